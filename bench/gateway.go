@@ -135,8 +135,13 @@ func servePerigee(ctx context.Context, cacheDir string) error {
 		return err
 	}
 	f, err := devcluster.Start(ctx, devcluster.Config{
-		Dir: tmp, CodeDir: filepath.Join(cacheDir, "node"), Regions: []perigee.Region{"fra"}, Admit: []string{self, "admit"}, NoLatency: true, PlainHTTP: true,
-		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
+		Dir:       tmp,
+		CodeDir:   filepath.Join(cacheDir, "node"),
+		Regions:   []perigee.Region{"fra"},
+		Admit:     []string{self, "admit"},
+		NoLatency: true,
+		PlainHTTP: true,
+		Logger:    slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	})
 	if err != nil {
 		return err

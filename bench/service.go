@@ -42,7 +42,11 @@ func withRuntime(ctx context.Context, c runtime.Config, f func(*runtime.Runtime)
 }
 
 func loadRevision(ctx context.Context, r *runtime.Runtime, id perigee.RevisionID, wasm []byte, timeout time.Duration) error {
-	return r.Load(ctx, id, runtime.Spec{Function: string(id), Wasm: wasm, Limits: perigee.Limits{Timeout: perigee.Duration(timeout)}})
+	return r.Load(ctx, id, runtime.Spec{
+		Function: string(id),
+		Wasm:     wasm,
+		Limits:   perigee.Limits{Timeout: perigee.Duration(timeout)},
+	})
 }
 
 func timeRequest(ctx context.Context, r *runtime.Runtime, id perigee.RevisionID) (time.Duration, error) {

@@ -37,7 +37,14 @@ type Line struct {
 // Make prices a month's usage. The rows can be in any order.
 func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 	from := time.Date(month.Year(), month.Month(), 1, 0, 0, 0, 0, time.UTC)
-	b := &Bill{From: from, To: from.AddDate(0, 1, 0), Name: t.Name, Currency: t.Currency, Lines: []Line{}, Unpriced: []string{}}
+	b := &Bill{
+		From:     from,
+		To:       from.AddDate(0, 1, 0),
+		Name:     t.Name,
+		Currency: t.Currency,
+		Lines:    []Line{},
+		Unpriced: []string{},
+	}
 	unpriced := map[string]bool{}
 	pools := map[sharedUsagePool]map[functionRegion]*big.Int{}
 	for i := range rows {
@@ -145,8 +152,14 @@ func (at sharedUsagePool) billLines(consumers map[functionRegion]*big.Int) []Lin
 			quantity := new(big.Rat).SetInt(n)
 			quantity.Quo(quantity, size)
 			out = append(out, Line{
-				Account: at.account, Function: sorted[j].function, Region: sorted[j].region, Of: at.price.Of, Tier: tier.name,
-				Quantity: Decimal{quantity}, Price: Decimal{tier.price}, Cost: Decimal{new(big.Rat).Mul(quantity, tier.price)},
+				Account:  at.account,
+				Function: sorted[j].function,
+				Region:   sorted[j].region,
+				Of:       at.price.Of,
+				Tier:     tier.name,
+				Quantity: Decimal{quantity},
+				Price:    Decimal{tier.price},
+				Cost:     Decimal{new(big.Rat).Mul(quantity, tier.price)},
 			})
 		}
 		if left == nil {

@@ -53,7 +53,13 @@ type Purse struct {
 // NewPurse returns the purse of a node that has already spent the given amount this month. The purse calls ask when it
 // runs low. A soft purse admits every request and only reports costs to the coordinator.
 func NewPurse(spent float64, soft bool, ask func()) *Purse {
-	return &Purse{requestAllowance: ask, reportOnly: soft, entry: Entry{Spent: spent, Allowed: spent}, spentAtLastCheck: spent, changed: make(chan struct{})}
+	return &Purse{
+		requestAllowance: ask,
+		reportOnly:       soft,
+		entry:            Entry{Spent: spent, Allowed: spent},
+		spentAtLastCheck: spent,
+		changed:          make(chan struct{}),
+	}
 }
 
 // Set sets the cluster-wide limit and the number of nodes that share it.

@@ -92,11 +92,26 @@ func (l *accessLog) write(line []byte) {
 func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 	r := v.clientRequest
 	line := accessLogEntry{
-		Time: v.startedAt.UTC().Format("2006-01-02T15:04:05.000Z07:00"), ID: v.meta.id, Trace: v.trace.traceIDHex(),
-		Method: r.Method, Scheme: v.meta.scheme, Host: truncateForDisplay(v.host), Protocol: r.Proto,
-		Status: v.response.status, Sent: v.response.wireBytes, Millis: millis(elapsed), EntryNode: v.proxy.cfg.Self,
-		Node: v.receipt.Node, Region: v.receipt.Region, Revision: v.receipt.Revision, StartKind: v.receipt.Start, Reason: v.receipt.Reason,
-		Cache: v.cacheResult, Attempts: v.attempts, HopMillis: millis(v.receipt.Hop), Fuel: v.receipt.Fuel,
+		Time:      v.startedAt.UTC().Format("2006-01-02T15:04:05.000Z07:00"),
+		ID:        v.meta.id,
+		Trace:     v.trace.traceIDHex(),
+		Method:    r.Method,
+		Scheme:    v.meta.scheme,
+		Host:      truncateForDisplay(v.host),
+		Protocol:  r.Proto,
+		Status:    v.response.status,
+		Sent:      v.response.wireBytes,
+		Millis:    millis(elapsed),
+		EntryNode: v.proxy.cfg.Self,
+		Node:      v.receipt.Node,
+		Region:    v.receipt.Region,
+		Revision:  v.receipt.Revision,
+		StartKind: v.receipt.Start,
+		Reason:    v.receipt.Reason,
+		Cache:     v.cacheResult,
+		Attempts:  v.attempts,
+		HopMillis: millis(v.receipt.Hop),
+		Fuel:      v.receipt.Fuel,
 	}
 	if v.excludingResidencyRule == "" {
 		line.Client, line.Path = v.meta.clientIP, truncateBytes(r.URL.EscapedPath(), maxLoggedValueBytes)

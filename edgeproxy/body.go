@@ -75,7 +75,13 @@ var (
 
 func newReplayableBody(r *http.Request, s *stallGuard, rate int64) *replayableBody {
 	stripForbiddenRequestTrailers(r.Trailer)
-	b := &replayableBody{src: r.Body, stallGuard: s, chunked: r.ContentLength < 0, trailer: r.Trailer, minBytesPerSecond: rate}
+	b := &replayableBody{
+		src:               r.Body,
+		stallGuard:        s,
+		chunked:           r.ContentLength < 0,
+		trailer:           r.Trailer,
+		minBytesPerSecond: rate,
+	}
 	b.declaredTrailer = r.Trailer.Clone()
 	b.bufferingForReplay.Store(true)
 	return b

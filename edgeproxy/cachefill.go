@@ -108,8 +108,21 @@ func (v *requestState) joinOrStartCacheFill(q *cacheLookup, plan *cache.Plan, re
 		}
 	}
 	f = &cacheFill{
-		responseCache: c, key: key, acceptsFollowers: shared, rules: q.rules, requestCacheControl: q.requestCacheControl, requestHeader: q.header, header: http.Header{}, staleEntry: plan.Entry, requestedAt: time.Now(), runsWithoutClients: renew,
-		earlyHints: make(chan informationalResponse, maxEarlyHints), headerReady: make(chan struct{}), entryReady: make(chan struct{}), done: make(chan struct{}), bodyChanged: make(chan struct{}),
+		responseCache:       c,
+		key:                 key,
+		acceptsFollowers:    shared,
+		rules:               q.rules,
+		requestCacheControl: q.requestCacheControl,
+		requestHeader:       q.header,
+		header:              http.Header{},
+		staleEntry:          plan.Entry,
+		requestedAt:         time.Now(),
+		runsWithoutClients:  renew,
+		earlyHints:          make(chan informationalResponse, maxEarlyHints),
+		headerReady:         make(chan struct{}),
+		entryReady:          make(chan struct{}),
+		done:                make(chan struct{}),
+		bodyChanged:         make(chan struct{}),
 	}
 	if !renew {
 		f.clientCount = 1
@@ -156,12 +169,30 @@ func (f *cacheFill) start(of *requestState, q *cacheLookup) {
 		f.staleEntry.Validators(in.Header)
 	}
 	v := &requestState{
-		proxy: p, startedAt: f.requestedAt, clientRequest: in, outRequest: in, meta: q.meta, trace: of.trace, host: of.host,
-		view: of.view, fn: of.fn, rollout: of.rollout, split: of.split, choseRevision: of.choseRevision, regionSteering: of.regionSteering, receiptLevel: ReceiptOff,
+		proxy:          p,
+		startedAt:      f.requestedAt,
+		clientRequest:  in,
+		outRequest:     in,
+		meta:           q.meta,
+		trace:          of.trace,
+		host:           of.host,
+		view:           of.view,
+		fn:             of.fn,
+		rollout:        of.rollout,
+		split:          of.split,
+		choseRevision:  of.choseRevision,
+		regionSteering: of.regionSteering,
+		receiptLevel:   ReceiptOff,
 	}
 	v.receipt = Receipt{Entry: of.receipt.Entry, Reason: ReasonRefused, ID: of.meta.id}
 	v.stallGuard.idleCtx = quiet
-	v.response = responseWriter{w: f, request: v, stallGuard: &v.stallGuard, metrics: p.metrics, onHeader: f.saveGatewayCacheControl}
+	v.response = responseWriter{
+		w:          f,
+		request:    v,
+		stallGuard: &v.stallGuard,
+		metrics:    p.metrics,
+		onHeader:   f.saveGatewayCacheControl,
+	}
 	if q.forPublicFile {
 		v.fileFill = f
 	}
@@ -228,7 +259,13 @@ func (f *cacheFill) WriteHeader(status int) {
 	}
 	now, v := time.Now(), f.upstreamRequest
 	f.status, f.sentHeader, f.executionInfoAtHeader = status, maps.Clone(f.header), v.executionInfo()
-	x := cache.Exchange{Request: f.requestHeader, Status: status, Response: f.sentHeader, Asked: f.requestedAt, Answered: now}
+	x := cache.Exchange{
+		Request:  f.requestHeader,
+		Status:   status,
+		Response: f.sentHeader,
+		Asked:    f.requestedAt,
+		Answered: now,
+	}
 	if f.gatewayCacheControl != nil {
 		x.Response = maps.Clone(f.sentHeader)
 		x.Response[cache.TargetedField] = f.gatewayCacheControl

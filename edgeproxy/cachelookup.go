@@ -144,7 +144,8 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 		key:                 v.cacheKey(),
 		requestCacheControl: cache.ParseControl(v.clientRequest.Header["Cache-Control"]),
 		rules:               cache.Rules{Cookies: m.Cookies, Heuristics: m.Heuristics},
-		meta:                v.meta, forwardsAllHeaders: slices.Contains(m.Headers, "*"),
+		meta:                v.meta,
+		forwardsAllHeaders:  slices.Contains(m.Headers, "*"),
 	}
 	if q.rules.Cookies == "" {
 		q.rules.Cookies = perigee.CookiesBypass
@@ -190,7 +191,12 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 
 func (v *requestState) cacheKey() cache.Key {
 	return cache.Key{
-		Function: v.fn.Name, Revision: v.fn.Live.ID, Scheme: v.meta.scheme, Host: v.host, Port: portOf(v.clientRequest.Host), Target: v.outRequest.URL.RequestURI(),
+		Function: v.fn.Name,
+		Revision: v.fn.Live.ID,
+		Scheme:   v.meta.scheme,
+		Host:     v.host,
+		Port:     portOf(v.clientRequest.Host),
+		Target:   v.outRequest.URL.RequestURI(),
 	}
 }
 

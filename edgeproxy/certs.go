@@ -61,7 +61,14 @@ type certManager struct {
 var errIssueBackoff = errors.New("certificate issuance failed recently; waiting before the next attempt")
 
 func newCertManager(cfg *Config, mine func(host string) bool) *certManager {
-	return &certManager{cfg: cfg, mayTerminateTLS: mine, log: cfg.Logger, store: newCertStorage(cfg.CertDir), challengeLimiter: rate.NewLimiter(challengeLookupRate, challengeLookupBurst), backoffUntil: map[string]time.Time{}}
+	return &certManager{
+		cfg:              cfg,
+		mayTerminateTLS:  mine,
+		log:              cfg.Logger,
+		store:            newCertStorage(cfg.CertDir),
+		challengeLimiter: rate.NewLimiter(challengeLookupRate, challengeLookupBurst),
+		backoffUntil:     map[string]time.Time{},
+	}
 }
 
 // start starts certmagic's cache. The caller must call stop.
@@ -91,7 +98,10 @@ func (c *certManager) deleteExpired(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		err := certmagic.CleanStorage(ctx, cleanupStorage{c.store}, certmagic.CleanStorageOptions{
-			ExpiredCerts: true, ExpiredCertGracePeriod: certCleanupInterval, Interval: certCleanupInterval, Logger: zap.NewNop(),
+			ExpiredCerts:           true,
+			ExpiredCertGracePeriod: certCleanupInterval,
+			Interval:               certCleanupInterval,
+			Logger:                 zap.NewNop(),
 		})
 		if err != nil && ctx.Err() == nil {
 			c.log.Warn("cannot delete expired certificates", "err", err)

@@ -36,7 +36,12 @@ func (v *requestState) repeatedBody(status int, h http.Header) (storedBody, bool
 	}
 	v.proxy.ObeyPurges()
 	// The URL is left out, because the fallback page of a single-page app has many.
-	key := cache.Key{Function: v.fn.Name, Scheme: fileCopyScheme, Host: v.host, Target: h["Etag"][0] + strconv.FormatInt(length, 10)}
+	key := cache.Key{
+		Function: v.fn.Name,
+		Scheme:   fileCopyScheme,
+		Host:     v.host,
+		Target:   h["Etag"][0] + strconv.FormatInt(length, 10),
+	}
 	return storedBody{key, c.store.Lookup(key)}, true
 }
 

@@ -137,7 +137,11 @@ func (e *explanation) keepOnlyPrimary() {
 	c, why := e.request.primaryCandidate()
 	if why != "" {
 		e.Candidates, e.Changes, e.Hedge = []placement.Ranked{}, []string{}, nil
-		e.Refusal = &placement.Refusal{Status: http.StatusServiceUnavailable, Cause: placement.CauseAllowedDown, Detail: e.request.noPrimary(why).Error()}
+		e.Refusal = &placement.Refusal{
+			Status: http.StatusServiceUnavailable,
+			Cause:  placement.CauseAllowedDown,
+			Detail: e.request.noPrimary(why).Error(),
+		}
 		return
 	}
 	if i := e.indexOf(c.Node); i >= 0 {

@@ -91,7 +91,15 @@ func (v *requestState) mustQueue() bool { return v.isLastCandidate || v.staysAtP
 
 // placementInput returns the input for placement.Route.
 func (v *requestState) placementInput() placement.Demand {
-	return placement.Demand{Function: v.fn, Entry: v.proxy.cfg.Self, Caller: v.meta.clientRegion, Steer: v.regionSteering, Rollout: v.rollout, Tried: v.nodesWithRejectedRevision(), CallFree: v.isCallFree()}
+	return placement.Demand{
+		Function: v.fn,
+		Entry:    v.proxy.cfg.Self,
+		Caller:   v.meta.clientRegion,
+		Steer:    v.regionSteering,
+		Rollout:  v.rollout,
+		Tried:    v.nodesWithRejectedRevision(),
+		CallFree: v.isCallFree(),
+	}
 }
 
 // rootCause returns the underlying cause of a failed attempt. Client errors and timeouts take precedence over the
@@ -323,8 +331,15 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	f := &hopAttempt{targetNode: c, peerRequest: tr}
 	ctx, f.cancel = context.WithCancelCause(ctx)
 	meta := hopMeta{
-		requestMeta: v.meta, function: v.fn.Name, revision: v.revisionOn(c.Node), entryNode: cfg.Self,
-		visitedNodes: []perigee.NodeID{cfg.Self}, allowColdStart: cold, isLastCandidateNode: v.mustQueue(), callDepth: perigee.DepthFrom(ctx), callingFunction: perigee.CallerFrom(ctx),
+		requestMeta:         v.meta,
+		function:            v.fn.Name,
+		revision:            v.revisionOn(c.Node),
+		entryNode:           cfg.Self,
+		visitedNodes:        []perigee.NodeID{cfg.Self},
+		allowColdStart:      cold,
+		isLastCandidateNode: v.mustQueue(),
+		callDepth:           perigee.DepthFrom(ctx),
+		callingFunction:     perigee.CallerFrom(ctx),
 	}
 	meta.vote = v.voteFor(ctx, c.Node)
 	if related := bookmark.From(ctx); related != nil {

@@ -52,11 +52,21 @@ type http3Server struct {
 
 func newHTTP3Server(p *Proxy, socket net.PacketConn) *http3Server {
 	shake := rate.NewLimiter(quicHandshakesPerSecond, quicHandshakesPerSecond)
-	h := &http3Server{p: p, socket: socket, handshakes: conn.NewHandshakes(), headerTimeout: headerTimeout, handshakeTimeout: quicHandshakeTimeout, draining: make(chan struct{}), stopped: make(chan struct{})}
+	h := &http3Server{
+		p:                p,
+		socket:           socket,
+		handshakes:       conn.NewHandshakes(),
+		headerTimeout:    headerTimeout,
+		handshakeTimeout: quicHandshakeTimeout,
+		draining:         make(chan struct{}),
+		stopped:          make(chan struct{}),
+	}
 	h.conns.Add(1) // for the accept loop in run
 	h.transport = &quic.Transport{
-		Conn: socket, ConnectionIDGenerator: handover.ConnIDPrefix(p.cfg.Mark), StatelessResetKey: (*quic.StatelessResetKey)(p.cfg.ResetKey),
-		VerifySourceAddress: func(a net.Addr) bool { return h.handshakes.Crowded(conn.AddrOf(a)) || !shake.Allow() },
+		Conn:                  socket,
+		ConnectionIDGenerator: handover.ConnIDPrefix(p.cfg.Mark),
+		StatelessResetKey:     (*quic.StatelessResetKey)(p.cfg.ResetKey),
+		VerifySourceAddress:   func(a net.Addr) bool { return h.handshakes.Crowded(conn.AddrOf(a)) || !shake.Allow() },
 		ConnContext: func(ctx context.Context, client *quic.ClientInfo) (context.Context, error) {
 			if p.connLimiter.Full() { // the address may be spoofed, so do not count it yet
 				return nil, errors.New("too many connections")
@@ -89,12 +99,16 @@ func newHTTP3Server(p *Proxy, socket net.PacketConn) *http3Server {
 
 func (h *http3Server) quicConfig() *quic.Config {
 	return &quic.Config{
-		HandshakeIdleTimeout: h.handshakeTimeout, MaxIdleTimeout: h.p.cfg.IdleTimeout + webSocketCloseTimeout, // leave time to close idle WebSockets cleanly
-		MaxIncomingStreams: maxStreamsPerConn, MaxIncomingUniStreams: maxUniStreams,
-		InitialStreamReceiveWindow: flow.InitialStreamWindow, MaxStreamReceiveWindow: flow.MaxStreamWindow,
-		InitialConnectionReceiveWindow: flow.InitialConnWindow, MaxConnectionReceiveWindow: flow.MaxConnWindow,
-		AllowConnectionWindowIncrease: h.allowWindowIncrease,
-		InitialPacketSize:             quicPacketSize,
+		HandshakeIdleTimeout:           h.handshakeTimeout,
+		MaxIdleTimeout:                 h.p.cfg.IdleTimeout + webSocketCloseTimeout, // leave time to close idle WebSockets cleanly
+		MaxIncomingStreams:             maxStreamsPerConn,
+		MaxIncomingUniStreams:          maxUniStreams,
+		InitialStreamReceiveWindow:     flow.InitialStreamWindow,
+		MaxStreamReceiveWindow:         flow.MaxStreamWindow,
+		InitialConnectionReceiveWindow: flow.InitialConnWindow,
+		MaxConnectionReceiveWindow:     flow.MaxConnWindow,
+		AllowConnectionWindowIncrease:  h.allowWindowIncrease,
+		InitialPacketSize:              quicPacketSize,
 
 		Allow0RTT: false, // 0-RTT data can be replayed by an attacker
 	}
@@ -113,7 +127,9 @@ func (h *http3Server) run(ctx context.Context) error {
 	defer h.conns.Wait()
 	defer h.transport.Close() // its only error comes from closing the socket
 	l, err := h.transport.Listen(h.p.withSessionTickets(&tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{http3.NextProtoH3}, GetCertificate: h.p.certs.getCertificate,
+		MinVersion:     tls.VersionTLS13,
+		NextProtos:     []string{http3.NextProtoH3},
+		GetCertificate: h.p.certs.getCertificate,
 	}), h.quicConfig())
 	if err != nil {
 		return fmt.Errorf("serve HTTP/3 on %s: %w", h.socket.LocalAddr(), err)

@@ -143,7 +143,13 @@ const (
 // runHop runs a function for a peer and returns the outcome.
 func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee.Function) string {
 	ctx := r.Context()
-	w := &hopResponseWriter{w: hw, startedAt: time.Now(), currentLoad: func() perigee.Load { return p.cfg.Local.Load(m.revision) }, isLastCandidateNode: m.isLastCandidateNode, tunnels: &p.tunnels}
+	w := &hopResponseWriter{
+		w:                   hw,
+		startedAt:           time.Now(),
+		currentLoad:         func() perigee.Load { return p.cfg.Local.Load(m.revision) },
+		isLastCandidateNode: m.isLastCandidateNode,
+		tunnels:             &p.tunnels,
+	}
 	w.mayCompress = !p.cfg.DisableCompression
 	switch {
 	case m.upgradeProtocol != "":

@@ -63,7 +63,11 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 	if !withTLS {
 		server.Handler, server.ConnState = plainHTTPHandler{p}, conn.WatchReplies
 	} else {
-		server.TLSConfig = p.withSessionTickets(&tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: p.certs.getCertificate, NextProtos: []string{"h2", "http/1.1", acme.Protocol}})
+		server.TLSConfig = p.withSessionTickets(&tls.Config{
+			MinVersion:     tls.VersionTLS12,
+			GetCertificate: p.certs.getCertificate,
+			NextProtos:     []string{"h2", "http/1.1", acme.Protocol},
+		})
 	}
 	return server
 }

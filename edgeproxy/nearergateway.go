@@ -100,8 +100,11 @@ func (v *requestState) redirectToNearer(client netip.Addr) bool {
 	}
 	v.receipt.Reason = ReasonNearer
 	v.writeError(&errorResponse{
-		status: http.StatusTemporaryRedirect, causeLabel: ReasonNearer, location: n.Location,
-		message: "A gateway much nearer to you can serve this request.", remedy: "Repeat the request with the same method and body at: " + n.Location,
+		status:     http.StatusTemporaryRedirect,
+		causeLabel: ReasonNearer,
+		location:   n.Location,
+		message:    "A gateway much nearer to you can serve this request.",
+		remedy:     "Repeat the request with the same method and body at: " + n.Location,
 	})
 	return true
 }
@@ -109,7 +112,13 @@ func (v *requestState) redirectToNearer(client netip.Addr) bool {
 // ExplainNearer returns the hint and redirect that a client would get for its first HTTP/1 or HTTP/2 request for u,
 // without credentials.
 func (p *Proxy) ExplainNearer(fn *perigee.Function, u *url.URL, client netip.Addr) Nearer {
-	v := &requestState{proxy: p, view: p.cfg.View(), fn: fn, host: canonicalHost(u.Host), clientRequest: &http.Request{Method: http.MethodGet, URL: u}}
+	v := &requestState{
+		proxy:         p,
+		view:          p.cfg.View(),
+		fn:            fn,
+		host:          canonicalHost(u.Host),
+		clientRequest: &http.Request{Method: http.MethodGet, URL: u},
+	}
 	v.meta.scheme = u.Scheme
 	return v.findNearerGateway(client, true)
 }

@@ -111,8 +111,13 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 		offer := newPassthroughOffer(ctx, x, read)
 		// A ClientHello is safe to repeat. An idempotent method lets the mesh give up on a silent gateway.
 		r := (&http.Request{
-			Method: http.MethodPut, URL: &url.URL{Path: "/"}, Host: host, ContentLength: -1, Body: offer.original, GetBody: offer.newCopy,
-			Header: http.Header{headerHopPassthrough: {conn.RemoteAddr().String()}},
+			Method:        http.MethodPut,
+			URL:           &url.URL{Path: "/"},
+			Host:          host,
+			ContentLength: -1,
+			Body:          offer.original,
+			GetBody:       offer.newCopy,
+			Header:        http.Header{headerHopPassthrough: {conn.RemoteAddr().String()}},
 		}).WithContext(ctx)
 		late := time.AfterFunc(headerTimeout, cancel) // no client waits longer for a handshake
 		resp, _, err := p.cfg.Hops.RoundTrip(ctx, id, r)

@@ -132,7 +132,14 @@ type passthroughConn struct {
 }
 
 func newPassthroughConn(w hopResponder, body io.ReadCloser, client netip.AddrPort, local net.Addr, from perigee.NodeClaims) *passthroughConn {
-	c := &passthroughConn{w: w, body: body, clientAddr: net.TCPAddrFromAddrPort(client), localAddr: local, sender: from, closed: make(chan struct{})}
+	c := &passthroughConn{
+		w:          w,
+		body:       body,
+		clientAddr: net.TCPAddrFromAddrPort(client),
+		localAddr:  local,
+		sender:     from,
+		closed:     make(chan struct{}),
+	}
 	c.Conn, c.pipeWriter = net.Pipe()
 	return c
 }

@@ -54,8 +54,10 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 			if err == nil && v.response.replaying.Load() {
 				v.response.discardHeaders()
 				return &replayError{errorResponse{
-					status: http.StatusBadGateway, causeLabel: "replay", remedy: "Do not set the header " + headerReplay + ".",
-					message: fmt.Sprintf("The function %q asked for a replay, but it runs as a single instance.", v.fn.Name),
+					status:     http.StatusBadGateway,
+					causeLabel: "replay",
+					remedy:     "Do not set the header " + headerReplay + ".",
+					message:    fmt.Sprintf("The function %q asked for a replay, but it runs as a single instance.", v.fn.Name),
 				}}
 			}
 			if err == nil {
@@ -110,7 +112,12 @@ func (v *requestState) primaryCandidate() (c placement.Candidate, why string) {
 	if _, ok := placement.AllowedForAllCallers(v.fn.Policy(), p.NodeClaims, v.view.Desired.Regions); !ok {
 		return c, "a hard rule excludes its primary, which has not moved yet"
 	}
-	return placement.Candidate{Node: p.ID, Region: p.Region, Warm: p.Revisions[v.revisionOn(p.ID)] == perigee.Warm, Reason: placement.ReasonOnlyAllowed}, ""
+	return placement.Candidate{
+		Node:   p.ID,
+		Region: p.Region,
+		Warm:   p.Revisions[v.revisionOn(p.ID)] == perigee.Warm,
+		Reason: placement.ReasonOnlyAllowed,
+	}, ""
 }
 
 func (v *requestState) noPrimary(why string) error {
@@ -118,8 +125,9 @@ func (v *requestState) noPrimary(why string) error {
 		why = "its primary does not accept requests"
 	}
 	return &noPrimaryError{errorResponse{
-		status: http.StatusServiceUnavailable, causeLabel: "no-primary",
-		message: fmt.Sprintf("The function %q runs as a single instance, but %s.", v.fn.Name, why),
-		remedy:  fmt.Sprintf("`perigee state ls %s` shows the primary and its replicas.", v.fn.Name),
+		status:     http.StatusServiceUnavailable,
+		causeLabel: "no-primary",
+		message:    fmt.Sprintf("The function %q runs as a single instance, but %s.", v.fn.Name, why),
+		remedy:     fmt.Sprintf("`perigee state ls %s` shows the primary and its replicas.", v.fn.Name),
 	}}
 }

@@ -57,9 +57,11 @@ func (v *requestState) checkPrivateTarget() *errorResponse {
 		return v.privateError(fn.Name)
 	case v.excludingResidencyRule != "":
 		return &errorResponse{
-			status: http.StatusForbidden, causeLabel: "residency", responsibleRule: v.excludingResidencyRule,
-			message: fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, fn.Name),
-			remedy:  "Call the function from a node that its residency allows.",
+			status:          http.StatusForbidden,
+			causeLabel:      "residency",
+			responsibleRule: v.excludingResidencyRule,
+			message:         fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, fn.Name),
+			remedy:          "Call the function from a node that its residency allows.",
 		}
 	}
 	return nil
@@ -68,9 +70,11 @@ func (v *requestState) checkPrivateTarget() *errorResponse {
 // privateError returns the response to a request that may not call a private function.
 func (v *requestState) privateError(function string) *errorResponse {
 	pr := &errorResponse{
-		status: http.StatusForbidden, causeLabel: "private", responsibleRule: "private = true",
-		message: fmt.Sprintf("The function %q is private.", function),
-		remedy:  "Use `perigee invoke` with a key that may deploy the function.",
+		status:          http.StatusForbidden,
+		causeLabel:      "private",
+		responsibleRule: "private = true",
+		message:         fmt.Sprintf("The function %q is private.", function),
+		remedy:          "Use `perigee invoke` with a key that may deploy the function.",
 	}
 	if caller := perigee.CallerFrom(v.clientRequest.Context()); caller != "" {
 		pr.remedy = fmt.Sprintf("Add %q to allowed_callers in the manifest of %q, and deploy it.", caller, function)

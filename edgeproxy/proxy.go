@@ -68,7 +68,15 @@ func New(cfg Config) (*Proxy, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
-	p := &Proxy{cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, peers: newPeerStatsTable(), functionRouting: newRoutingTable(), rateLimiter: ratelimit.New(), buffers: newBufferPool()}
+	p := &Proxy{
+		cfg:             cfg,
+		log:             cfg.Logger,
+		metrics:         cfg.Metrics,
+		peers:           newPeerStatsTable(),
+		functionRouting: newRoutingTable(),
+		rateLimiter:     ratelimit.New(),
+		buffers:         newBufferPool(),
+	}
 	countEjected := func() int { return len(p.Ejected()) }
 	p.metrics.countEjected.Store(&countEjected)
 	p.uploadWindows = flow.NewBudget(uploadWindowBudget)
@@ -112,7 +120,14 @@ func New(cfg Config) (*Proxy, error) {
 			}
 		}
 		if on != nil {
-			on = &conn.Listener{Listener: on, Limiter: p.connLimiter, Refused: p.rejectionLog, Measure: cfg.Measured, Proxies: cfg.ProxyProtocol, Life: p.lifetimeCtx}
+			on = &conn.Listener{
+				Listener: on,
+				Limiter:  p.connLimiter,
+				Refused:  p.rejectionLog,
+				Measure:  cfg.Measured,
+				Proxies:  cfg.ProxyProtocol,
+				Life:     p.lifetimeCtx,
+			}
 			if l.tls {
 				p.sniRouter, p.passthroughListener = newSNIRouter(on, p), newPassthroughListener(on.Addr())
 				on = p.sniRouter

@@ -66,9 +66,12 @@ func (v *requestState) applyRateLimit() *errorResponse {
 	}
 	v.receipt.Limit = LimitRate
 	return &errorResponse{
-		status: http.StatusTooManyRequests, retryAfter: wait, causeLabel: "rate",
-		message: "Too many requests from this client.", responsibleRule: fmt.Sprintf("limits.rate: %d requests per %v, in bursts of up to %d", l.Requests, q.Interval*time.Duration(l.Requests), q.Burst),
-		remedy: "Wait for the time in Retry-After, and reduce your request rate.",
+		status:          http.StatusTooManyRequests,
+		retryAfter:      wait,
+		causeLabel:      "rate",
+		message:         "Too many requests from this client.",
+		responsibleRule: fmt.Sprintf("limits.rate: %d requests per %v, in bursts of up to %d", l.Requests, q.Interval*time.Duration(l.Requests), q.Burst),
+		remedy:          "Wait for the time in Retry-After, and reduce your request rate.",
 	}
 }
 

@@ -142,8 +142,10 @@ func (v *requestState) checkReplayRule(text string) (*replayRule, error) {
 func (v *requestState) steerReplay(target string, earlier int) error {
 	refuse := func(status int, why, remedy string) error {
 		return &replayError{errorResponse{
-			status: status, causeLabel: "replay", remedy: remedy,
-			message: fmt.Sprintf("The function %q asked for a replay, but %s.", v.fn.Name, why),
+			status:     status,
+			causeLabel: "replay",
+			remedy:     remedy,
+			message:    fmt.Sprintf("The function %q asked for a replay, but %s.", v.fn.Name, why),
 		}}
 	}
 	if earlier == maxReplays {

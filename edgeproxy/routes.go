@@ -167,8 +167,11 @@ func (v *requestState) pickCachedCandidates(now time.Time, random float64, out [
 	if p == nil || !p.isFresh(v.fn, v.view, now) {
 		fact := func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }
 		p = &cachedCandidates{
-			fn: v.fn, desired: v.view.Desired, observed: v.view.Observed, computedAt: now,
-			choices: placement.NewChoices(v.fn, v.proxy.cfg.Self, "", v.view, fact, now),
+			fn:         v.fn,
+			desired:    v.view.Desired,
+			observed:   v.view.Observed,
+			computedAt: now,
+			choices:    placement.NewChoices(v.fn, v.proxy.cfg.Self, "", v.view, fact, now),
 		}
 		cached.Store(p)
 	}

@@ -119,7 +119,16 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, 
 //go:noinline
 func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bool, target *Target) (*requestState, netip.Addr) {
 	r, up := parseWebSocketUpgrade(w, r)
-	v := &requestState{proxy: p, startedAt: time.Now(), clientRequest: r, upgrade: up, receiptLevel: p.cfg.Receipt, view: p.cfg.View(), redirectToHTTPS: toTLS, targetFunction: target}
+	v := &requestState{
+		proxy:           p,
+		startedAt:       time.Now(),
+		clientRequest:   r,
+		upgrade:         up,
+		receiptLevel:    p.cfg.Receipt,
+		view:            p.cfg.View(),
+		redirectToHTTPS: toTLS,
+		targetFunction:  target,
+	}
 	session := conn.SessionOf(r.Context())
 	// A call from a function inherits the context of the client's request. It does not use that connection, and may
 	// run concurrently with the request and with other calls.
@@ -127,7 +136,12 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 		v.clientSession = session
 	}
 	v.clientSession.GiveWay(r, v.startedAt)
-	v.meta = requestMeta{id: newRequestID(), entryRegion: p.cfg.Region, httpVersion: r.Proto, triggerKind: perigee.TriggerFrom(r.Context())}
+	v.meta = requestMeta{
+		id:          newRequestID(),
+		entryRegion: p.cfg.Region,
+		httpVersion: r.Proto,
+		triggerKind: perigee.TriggerFrom(r.Context()),
+	}
 	client, proto := p.clientOf(r, v.clientSession)
 	v.meta.clientIP, v.meta.scheme = client.Text, proto
 	near := p.cfg.Region
@@ -142,7 +156,15 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 	}
 	v.receipt = Receipt{Via: by.Region, Entry: p.cfg.Region, Reason: ReasonRefused, ID: v.meta.id}
 	v.stallGuard.init(w, r.ProtoMajor, p.cfg.StallTimeout, v.clientSession)
-	v.response = responseWriter{w: w, isHEAD: r.Method == http.MethodHead, request: v, stallGuard: &v.stallGuard, encoders: p.encoders, requestHeader: r.Header, metrics: p.metrics}
+	v.response = responseWriter{
+		w:             w,
+		isHEAD:        r.Method == http.MethodHead,
+		request:       v,
+		stallGuard:    &v.stallGuard,
+		encoders:      p.encoders,
+		requestHeader: r.Header,
+		metrics:       p.metrics,
+	}
 	if r.TLS != nil && r.ProtoMajor < 3 && p.altSvc != "" && !passed && !p.draining.Load() && v.clientSession.First() {
 		v.response.altSvc = p.altSvc
 	}
@@ -175,8 +197,11 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 		defer p.clientRequestGate.leave()
 	} else if perigee.DepthFrom(r.Context()) == 0 { // a call belongs to a request that the drain is waiting for
 		v.writeError(&errorResponse{
-			status: http.StatusServiceUnavailable, retryAfter: time.Second, causeLabel: "draining",
-			message: "This node is shutting down.", remedy: "Try again: other nodes can serve the request.",
+			status:     http.StatusServiceUnavailable,
+			retryAfter: time.Second,
+			causeLabel: "draining",
+			message:    "This node is shutting down.",
+			remedy:     "Try again: other nodes can serve the request.",
 		})
 		return
 	}
@@ -219,9 +244,10 @@ func (v *requestState) validateAndRoute() *errorResponse {
 	r := v.clientRequest
 	if r.TLS != nil && !v.proxy.certs.canCoalesceConnection(canonicalHost(r.TLS.ServerName), v.host) {
 		return &errorResponse{
-			status: http.StatusMisdirectedRequest, causeLabel: "misdirected",
-			message: fmt.Sprintf("The request is for the host %q, but the connection was opened for %q.", truncateForDisplay(v.host), r.TLS.ServerName),
-			remedy:  "Open a separate connection for each host.",
+			status:     http.StatusMisdirectedRequest,
+			causeLabel: "misdirected",
+			message:    fmt.Sprintf("The request is for the host %q, but the connection was opened for %q.", truncateForDisplay(v.host), r.TLS.ServerName),
+			remedy:     "Open a separate connection for each host.",
 		}
 	}
 	if pr := v.checkPrivateTarget(); pr != nil {
@@ -232,20 +258,27 @@ func (v *requestState) validateAndRoute() *errorResponse {
 	}
 	if (r.Method == http.MethodConnect && len(r.Header[pseudoHeaderProtocol]) > 0) || (r.ProtoMajor == 3 && r.Proto != "HTTP/3.0") {
 		return &errorResponse{
-			status: http.StatusNotImplemented, causeLabel: "protocol",
-			message: "The protocol requested with CONNECT is not supported.", remedy: "Only WebSocket is supported.",
+			status:     http.StatusNotImplemented,
+			causeLabel: "protocol",
+			message:    "The protocol requested with CONNECT is not supported.",
+			remedy:     "Only WebSocket is supported.",
 		}
 	}
 	if r.Method == http.MethodConnect {
 		return &errorResponse{
-			status: http.StatusMethodNotAllowed, causeLabel: "method", allowedMethods: allowHeaderValue,
-			message: "The CONNECT method is not supported.", remedy: "Use another method.",
+			status:         http.StatusMethodNotAllowed,
+			causeLabel:     "method",
+			allowedMethods: allowHeaderValue,
+			message:        "The CONNECT method is not supported.",
+			remedy:         "Use another method.",
 		}
 	}
 	if message := checkHeaderLimits(r); message != "" {
 		return &errorResponse{
-			status: http.StatusRequestHeaderFieldsTooLarge, causeLabel: "header", message: message,
-			remedy: "Send fewer or smaller headers. In a browser, delete the cookies for this site.",
+			status:     http.StatusRequestHeaderFieldsTooLarge,
+			causeLabel: "header",
+			message:    message,
+			remedy:     "Send fewer or smaller headers. In a browser, delete the cookies for this site.",
 		}
 	}
 	path := r.URL.Path
@@ -253,23 +286,34 @@ func (v *requestState) validateAndRoute() *errorResponse {
 		path = "/"
 	}
 	if path[0] != '/' {
-		return &errorResponse{status: http.StatusBadRequest, causeLabel: "path", message: "The path of the request does not start with a slash."}
+		return &errorResponse{
+			status:     http.StatusBadRequest,
+			causeLabel: "path",
+			message:    "The path of the request does not start with a slash.",
+		}
 	}
 	v.fn = v.lookupFunction(path)
 	if v.fn == nil {
 		if err := checkHost(v.host); err != nil {
-			return &errorResponse{status: http.StatusBadRequest, causeLabel: "host", message: "The Host header is invalid: " + err.Error() + "."}
+			return &errorResponse{
+				status:     http.StatusBadRequest,
+				causeLabel: "host",
+				message:    "The Host header is invalid: " + err.Error() + ".",
+			}
 		}
 		return &errorResponse{
-			status: http.StatusNotFound, causeLabel: "unknown",
-			message: fmt.Sprintf("No function is routed to %q.", truncateForDisplay(v.host+path)),
-			remedy:  "Check the address. If you just deployed it, check the [[route]] of its manifest: `perigee ls` shows the routes.",
+			status:     http.StatusNotFound,
+			causeLabel: "unknown",
+			message:    fmt.Sprintf("No function is routed to %q.", truncateForDisplay(v.host+path)),
+			remedy:     "Check the address. If you just deployed it, check the [[route]] of its manifest: `perigee ls` shows the routes.",
 		}
 	}
 	if v.redirectToHTTPS && v.meta.scheme == "http" {
 		return &errorResponse{
-			status: http.StatusPermanentRedirect, causeLabel: "plain", location: v.proxy.httpsURL(r, v.host),
-			message: fmt.Sprintf("%q is served over https.", truncateForDisplay(v.host)),
+			status:     http.StatusPermanentRedirect,
+			causeLabel: "plain",
+			location:   v.proxy.httpsURL(r, v.host),
+			message:    fmt.Sprintf("%q is served over https.", truncateForDisplay(v.host)),
 		}
 	}
 	v.bindFunction(v.fn)
@@ -314,9 +358,11 @@ func (v *requestState) setLiveFunction(view *perigee.View, fn *perigee.Function)
 // HTTP, or over a TLS connection opened before the policy changed.
 func (p *Proxy) residencyError(r *http.Request, host, rule string) *errorResponse {
 	pr := &errorResponse{
-		status: http.StatusMisdirectedRequest, causeLabel: "residency", responsibleRule: rule,
-		message: fmt.Sprintf("This node, in %s, may not see requests for %q.", p.cfg.Region, truncateForDisplay(host)),
-		remedy:  "Use https: encrypted connections are passed through to a permitted node.",
+		status:          http.StatusMisdirectedRequest,
+		causeLabel:      "residency",
+		responsibleRule: rule,
+		message:         fmt.Sprintf("This node, in %s, may not see requests for %q.", p.cfg.Region, truncateForDisplay(host)),
+		remedy:          "Use https: encrypted connections are passed through to a permitted node.",
 	}
 	if r.TLS == nil {
 		pr.status, pr.location = http.StatusPermanentRedirect, p.httpsURL(r, host)

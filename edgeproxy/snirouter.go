@@ -30,7 +30,13 @@ type sniRouter struct {
 }
 
 func newSNIRouter(l net.Listener, p *Proxy) *sniRouter {
-	s := &sniRouter{Listener: l, p: p, clientHelloTimeout: headerTimeout, conns: make(chan net.Conn), acceptErrs: make(chan error)}
+	s := &sniRouter{
+		Listener:           l,
+		p:                  p,
+		clientHelloTimeout: headerTimeout,
+		conns:              make(chan net.Conn),
+		acceptErrs:         make(chan error),
+	}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s
 }

@@ -58,7 +58,14 @@ func (v *requestState) startChildSpan(name string, kind SpanKind, h http.Header)
 	if !v.isTraced() {
 		return nil
 	}
-	s := &Span{Trace: v.trace.traceID, ID: newSpanID(), Parent: v.trace.spanID, Name: name + " " + v.fn.Name, Kind: kind, Start: time.Now()}
+	s := &Span{
+		Trace:  v.trace.traceID,
+		ID:     newSpanID(),
+		Parent: v.trace.spanID,
+		Name:   name + " " + v.fn.Name,
+		Kind:   kind,
+		Start:  time.Now(),
+	}
 	below := v.trace
 	below.spanID = s.ID
 	below.inject(h)
@@ -84,8 +91,14 @@ func (v *requestState) recordSpan(elapsed time.Duration) {
 		return
 	}
 	s := Span{
-		Trace: v.trace.traceID, ID: v.trace.spanID, Parent: v.trace.parentSpanID, Remote: v.trace.startedByClient,
-		Name: v.clientRequest.Method, Kind: SpanServer, Start: v.startedAt, End: v.startedAt.Add(elapsed),
+		Trace:  v.trace.traceID,
+		ID:     v.trace.spanID,
+		Parent: v.trace.parentSpanID,
+		Remote: v.trace.startedByClient,
+		Name:   v.clientRequest.Method,
+		Kind:   SpanServer,
+		Start:  v.startedAt,
+		End:    v.startedAt.Add(elapsed),
 		Attributes: []slog.Attr{
 			slog.String("http.request.method", v.clientRequest.Method), slog.String("url.scheme", v.meta.scheme), slog.String("server.address", truncateForDisplay(v.host)),
 			slog.String("network.protocol.version", strings.TrimPrefix(v.clientRequest.Proto, "HTTP/")),
@@ -119,7 +132,15 @@ func (p *Proxy) startHopSpan(h http.Header, function string) *Span {
 	}
 	t.spanID, t.startedByClient = newSpanID(), true
 	t.inject(h)
-	return &Span{Trace: t.traceID, ID: t.spanID, Parent: t.parentSpanID, Remote: true, Name: "run " + function, Kind: SpanServer, Start: time.Now()}
+	return &Span{
+		Trace:  t.traceID,
+		ID:     t.spanID,
+		Parent: t.parentSpanID,
+		Remote: true,
+		Name:   "run " + function,
+		Kind:   SpanServer,
+		Start:  time.Now(),
+	}
 }
 
 // endHopSpan records a span returned by startHopSpan.

@@ -58,9 +58,10 @@ func (v *requestState) checkChosenRevision() *errorResponse {
 		return nil
 	}
 	return &errorResponse{
-		status: http.StatusConflict, causeLabel: "revision",
-		message: fmt.Sprintf("The revision %q of %q is not serving.", truncateForDisplay(string(v.chosenRevision())), v.fn.Name),
-		remedy:  "Remove the header " + HeaderRevision + ", or name a revision that `perigee split " + v.fn.Name + "` shows.",
+		status:     http.StatusConflict,
+		causeLabel: "revision",
+		message:    fmt.Sprintf("The revision %q of %q is not serving.", truncateForDisplay(string(v.chosenRevision())), v.fn.Name),
+		remedy:     "Remove the header " + HeaderRevision + ", or name a revision that `perigee split " + v.fn.Name + "` shows.",
 	}
 }
 

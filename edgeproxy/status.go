@@ -96,25 +96,33 @@ func errorResponseFor(err error, fn *perigee.Function) errorResponse {
 		return errorResponseForGuest(guest, fn)
 	case errors.Is(err, errOnlyIfCached):
 		return errorResponse{
-			status: http.StatusGatewayTimeout, causeLabel: "only-if-cached",
-			message: "The request specifies only-if-cached, but no response is cached.", remedy: "Retry without only-if-cached.",
+			status:     http.StatusGatewayTimeout,
+			causeLabel: "only-if-cached",
+			message:    "The request specifies only-if-cached, but no response is cached.",
+			remedy:     "Retry without only-if-cached.",
 		}
 	case errors.Is(err, errUpgradeDeclined):
 		return errorResponse{
-			status: http.StatusNotImplemented, causeLabel: "protocol",
-			message: fmt.Sprintf("The function %q did not accept the WebSocket upgrade.", fn.Name), remedy: "To proxy WebSockets, set next in the manifest to an origin that supports them.",
+			status:     http.StatusNotImplemented,
+			causeLabel: "protocol",
+			message:    fmt.Sprintf("The function %q did not accept the WebSocket upgrade.", fn.Name),
+			remedy:     "To proxy WebSockets, set next in the manifest to an origin that supports them.",
 		}
 	case errors.Is(err, errClientGone), errors.Is(err, context.Canceled):
 		return errorResponse{status: statusClientClosedRequest, causeLabel: "client-gone"}
 	case errors.Is(err, errBodyStalled):
 		return errorResponse{
-			status: http.StatusRequestTimeout, causeLabel: "body-stalled",
-			message: "The body of the request stopped arriving.", remedy: "Send the request again without pausing the upload.",
+			status:     http.StatusRequestTimeout,
+			causeLabel: "body-stalled",
+			message:    "The body of the request stopped arriving.",
+			remedy:     "Send the request again without pausing the upload.",
 		}
 	case errors.Is(err, errBodyTruncated):
 		return errorResponse{
-			status: http.StatusBadRequest, causeLabel: "body-broken",
-			message: "The request body was truncated.", remedy: "Retry with the complete body.",
+			status:     http.StatusBadRequest,
+			causeLabel: "body-broken",
+			message:    "The request body was truncated.",
+			remedy:     "Retry with the complete body.",
 		}
 	case errors.As(err, &hop):
 		return errorResponseForHop(hop, fn)
@@ -122,14 +130,17 @@ func errorResponseFor(err error, fn *perigee.Function) errorResponse {
 		return errorResponseForGuest(&GuestError{Kind: FaultDeadline}, fn)
 	case errors.Is(err, errNodeLost):
 		return errorResponse{
-			status: http.StatusBadGateway, causeLabel: "lost",
-			message: fmt.Sprintf("The connection to the node that ran %q was lost before it responded.", fn.Name),
-			remedy:  "The function may have run. Requests with an idempotent method or an Idempotency-Key header are retried on another node automatically.",
+			status:     http.StatusBadGateway,
+			causeLabel: "lost",
+			message:    fmt.Sprintf("The connection to the node that ran %q was lost before it responded.", fn.Name),
+			remedy:     "The function may have run. Requests with an idempotent method or an Idempotency-Key header are retried on another node automatically.",
 		}
 	}
 	return errorResponse{
-		status: http.StatusInternalServerError, causeLabel: "internal",
-		message: "This node failed while it served the request.", remedy: "Try again; the operator can find the cause in the node's log under the request id.",
+		status:     http.StatusInternalServerError,
+		causeLabel: "internal",
+		message:    "This node failed while it served the request.",
+		remedy:     "Try again; the operator can find the cause in the node's log under the request id.",
 	}
 }
 
@@ -237,7 +248,12 @@ func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 
 // errorResponseForHop returns the error response for a node's rejection that was not retried.
 func errorResponseForHop(e *perigee.HopError, fn *perigee.Function) errorResponse {
-	pr := errorResponse{status: http.StatusServiceUnavailable, retryAfter: time.Second, causeLabel: string(e.Code), remedy: "Try again in a moment."}
+	pr := errorResponse{
+		status:     http.StatusServiceUnavailable,
+		retryAfter: time.Second,
+		causeLabel: string(e.Code),
+		remedy:     "Try again in a moment.",
+	}
 	switch e.Code {
 	case perigee.RefusedOverloaded:
 		pr.message = fmt.Sprintf("All nodes that may run %q are busy.", fn.Name)

@@ -85,7 +85,8 @@ func resolveSteering(w steeringOptions, fn *perigee.Function, maxLevel string) (
 	switch {
 	case w.force != "" && allowed != steerForce:
 		return placement.Steer{}, &errorResponse{
-			status: http.StatusForbidden, causeLabel: "steer",
+			status:          http.StatusForbidden,
+			causeLabel:      "steer",
 			message:         "The function \"" + fn.Name + "\" does not let clients force a region.",
 			responsibleRule: "steer = \"" + allowed + "\"",
 			remedy:          "Retry without " + headerForceRegion + " and " + queryForceRegion + ". To allow them, both the manifest and node.toml need steer = \"force\".",
@@ -93,9 +94,10 @@ func resolveSteering(w steeringOptions, fn *perigee.Function, maxLevel string) (
 	case w.force != "":
 		if err := perigee.CheckLabel(w.force); err != nil {
 			return placement.Steer{}, &errorResponse{
-				status: http.StatusBadRequest, causeLabel: "steer",
-				message: "The forced region is not a valid region name.",
-				remedy:  err.Error(),
+				status:     http.StatusBadRequest,
+				causeLabel: "steer",
+				message:    "The forced region is not a valid region name.",
+				remedy:     err.Error(),
 			}
 		}
 		return placement.Steer{Mode: placement.SteerForce, Place: w.force}, nil

@@ -64,8 +64,15 @@ const maxSummaryTextBytes = 256
 func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 	r := v.clientRequest
 	s := RequestSummary{
-		ID: v.meta.id, Started: v.startedAt, Duration: elapsed, Method: r.Method, Host: v.host, Status: v.response.status,
-		Bytes: v.response.wireBytes, Trigger: v.meta.triggerKind, breakdown: v.breakdown(elapsed),
+		ID:        v.meta.id,
+		Started:   v.startedAt,
+		Duration:  elapsed,
+		Method:    r.Method,
+		Host:      v.host,
+		Status:    v.response.status,
+		Bytes:     v.response.wireBytes,
+		Trigger:   v.meta.triggerKind,
+		breakdown: v.breakdown(elapsed),
 	}
 	if v.excludingResidencyRule == "" {
 		s.Path = r.URL.EscapedPath()
@@ -100,8 +107,10 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 func (v *requestState) failure() *RequestFailure {
 	if v.exception != "" {
 		return &RequestFailure{
-			Exception: true, Cause: "exception", Message: "Uncaught exception: " + v.exception,
-			Remedy: "`perigee logs " + v.fn.Name + "` shows the function's output.",
+			Exception: true,
+			Cause:     "exception",
+			Message:   "Uncaught exception: " + v.exception,
+			Remedy:    "`perigee logs " + v.fn.Name + "` shows the function's output.",
 		}
 	}
 	pr := v.sentError

@@ -65,14 +65,18 @@ func (v *requestState) serveTrigger(w http.ResponseWriter) {
 	switch {
 	case fn == nil:
 		v.writeError(&errorResponse{
-			status: http.StatusServiceUnavailable, causeLabel: "unknown", retryAfter: time.Second,
-			message: fmt.Sprintf("The function %q is not deployed.", v.targetFunction.Function),
+			status:     http.StatusServiceUnavailable,
+			causeLabel: "unknown",
+			retryAfter: time.Second,
+			message:    fmt.Sprintf("The function %q is not deployed.", v.targetFunction.Function),
 		})
 	case v.excludingResidencyRule != "":
 		v.writeError(&errorResponse{
-			status: http.StatusServiceUnavailable, causeLabel: "residency", responsibleRule: v.excludingResidencyRule,
-			message: fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, fn.Name),
-			remedy:  "Send the request through a node that the function's residency allows.",
+			status:          http.StatusServiceUnavailable,
+			causeLabel:      "residency",
+			responsibleRule: v.excludingResidencyRule,
+			message:         fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, fn.Name),
+			remedy:          "Send the request through a node that the function's residency allows.",
 		})
 	default:
 		v.bindFunction(fn)

@@ -30,8 +30,15 @@ type middlewareCall struct {
 func startMiddleware(x *exchange) uint64 {
 	w, r := &x.response, x.request
 	p := &middlewareCall{
-		response: w, originalHeader: r.Header.Clone(), method: r.Method, uri: r.RequestURI, host: r.Host, body: r.Body,
-		yieldedToNext: make(chan bool), nextFailed: make(chan bool), cancelContext: x.ctx.finish,
+		response:       w,
+		originalHeader: r.Header.Clone(),
+		method:         r.Method,
+		uri:            r.RequestURI,
+		host:           r.Host,
+		body:           r.Body,
+		yieldedToNext:  make(chan bool),
+		nextFailed:     make(chan bool),
+		cancelContext:  x.ctx.finish,
 	}
 	currentCall = p
 	go func() {

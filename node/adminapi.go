@@ -39,7 +39,12 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 			Drain:   n.beginDrain,
 			Upgrade: n.Upgrade,
 		},
-		Commands:    &adminapi.Commands{Member: member, Runner: n.commands, Changes: n.changes, Cluster: n.membership.Genesis.Cluster},
+		Commands: &adminapi.Commands{
+			Member:  member,
+			Runner:  n.commands,
+			Changes: n.changes,
+			Cluster: n.membership.Genesis.Cluster,
+		},
 		Deploys:     &adminapi.Deploys{Member: member, Replicator: n.replicator, Deployer: n.deployer},
 		Functions:   &adminapi.Functions{Member: member, Rollouts: n.rollouts, Plans: n.plans, Logs: n.logs},
 		History:     &adminapi.History{Member: member, Journal: n.history, Changes: n.changes},

@@ -13,7 +13,9 @@ import (
 func (n *Node) initRestore() {
 	n.restores = &monitor.Restores{Claims: n.Claims, Plans: n.plans, HasBundle: n.bundleStore.HasRevision}
 	n.backupLoader = &restore.Loader{
-		Dir: n.cfg.Dir, Logger: n.log, Needs: func() []admin.RestoreNeed { return n.restores.Pending(n.View()) },
+		Dir:    n.cfg.Dir,
+		Logger: n.log,
+		Needs:  func() []admin.RestoreNeed { return n.restores.Pending(n.View()) },
 		Dial: func(_ context.Context, id perigee.NodeID) (*admin.Client, func(), error) {
 			if id == n.ID() {
 				return n.Client(), func() {}, nil

@@ -22,7 +22,14 @@ func (n *Node) initBilling(mux *http.ServeMux) {
 	kept.MayExpire = n.gossip.ClusterTime().Trusted
 	n.hourlyUsage = &billing.Hours{Self: n.ID(), Kept: kept, Members: n.gossip.Members, To: n.meshLink.Control, Log: n.log}
 	n.hourlyUsage.Control(mux, n.trackPendingWrite)
-	n.budgets = &billing.Budgets{Self: n.ID(), Kept: kept, Members: n.gossip.Members, View: n.View, To: n.meshLink.Control, Log: n.log}
+	n.budgets = &billing.Budgets{
+		Self:    n.ID(),
+		Kept:    kept,
+		Members: n.gossip.Members,
+		View:    n.View,
+		To:      n.meshLink.Control,
+		Log:     n.log,
+	}
 	n.budgets.Serving = func(v *perigee.View, fn *perigee.Function) *perigee.Revision {
 		return n.rollouts.Of(v, fn).Function(fn).Live
 	}

@@ -13,8 +13,15 @@ type S3Service = blob.S3Config
 
 func (n *Node) initBlobs() {
 	n.blobs = blob.New(blob.Config{
-		Groups: n.state.Groups(), Self: n.Claims(), View: n.View, Full: n.disk.Full, S3: n.cfg.S3, EmbedAll: n.cfg.EmbedBlobs,
-		TempDir: string(n.cfg.Dir), Observe: newBlobRequestMetrics(n.metricsRegistry), Logger: n.log,
+		Groups:   n.state.Groups(),
+		Self:     n.Claims(),
+		View:     n.View,
+		Full:     n.disk.Full,
+		S3:       n.cfg.S3,
+		EmbedAll: n.cfg.EmbedBlobs,
+		TempDir:  string(n.cfg.Dir),
+		Observe:  newBlobRequestMetrics(n.metricsRegistry),
+		Logger:   n.log,
 	})
 }
 

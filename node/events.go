@@ -19,8 +19,16 @@ import (
 // initEvents creates the event runner.
 func (n *Node) initEvents() {
 	n.events = events.New(events.Config{
-		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.triggersRest, State: n.state.Do, Written: n.state.Written,
-		Send: n.queue.Send, Rollout: n.rollouts.Of, Logger: n.log,
+		Self:    n.ID(),
+		View:    n.View,
+		Watch:   n.state.WatchLed,
+		Led:     n.state.Led,
+		Resting: n.triggersRest,
+		State:   n.state.Do,
+		Written: n.state.Written,
+		Send:    n.queue.Send,
+		Rollout: n.rollouts.Of,
+		Logger:  n.log,
 		Problems: func(ctx context.Context, receiver *perigee.Revision) (problemevent.Observation, bool) {
 			return n.problems.Observe(ctx, receiver) // the feed is created later
 		},
@@ -30,7 +38,9 @@ func (n *Node) initEvents() {
 // withWebhookGate wraps the node's runtime so that it verifies and enqueues webhooks.
 func (n *Node) withWebhookGate(local edgeproxy.Local) edgeproxy.Local {
 	return &events.Gate{
-		Local: local, Runner: n.events, Secret: n.secrets.Value,
+		Local:  local,
+		Runner: n.events,
+		Secret: n.secrets.Value,
 		Path: func(m *perigee.Manifest, r *http.Request) string {
 			return worker.PathSeen(m, n.View().Desired.Domain, r)
 		},
@@ -42,7 +52,14 @@ func (n *Node) withWebhookGate(local edgeproxy.Local) edgeproxy.Local {
 			return time.Now().Add(c.Off)
 		},
 		Refuse: func(function string, rev perigee.RevisionID, request, text string) {
-			n.logBuffer.Keep(runtime.Line{Time: time.Now(), Level: slog.LevelWarn, Function: function, Revision: rev, Request: request, Text: text})
+			n.logBuffer.Keep(runtime.Line{
+				Time:     time.Now(),
+				Level:    slog.LevelWarn,
+				Function: function,
+				Revision: rev,
+				Request:  request,
+				Text:     text,
+			})
 		},
 	}
 }
@@ -50,15 +67,31 @@ func (n *Node) withWebhookGate(local edgeproxy.Local) edgeproxy.Local {
 // initCron creates the schedule runner.
 func (n *Node) initCron() {
 	n.cron = cron.New(cron.Config{
-		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.triggersRest, State: n.state.Do,
-		Rollout: n.rollouts.Of, Serve: n.serveTrigger, Logger: n.log,
+		Self:    n.ID(),
+		View:    n.View,
+		Watch:   n.state.WatchLed,
+		Led:     n.state.Led,
+		Resting: n.triggersRest,
+		State:   n.state.Do,
+		Rollout: n.rollouts.Of,
+		Serve:   n.serveTrigger,
+		Logger:  n.log,
 	})
 }
 
 // initQueue creates the queue runner.
 func (n *Node) initQueue() {
 	n.queue = queue.New(queue.Config{
-		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.triggersRest, Control: n.meshLink.Control, State: n.state,
-		Rollout: n.rollouts.Of, InScope: n.gossip.InScope, Serve: n.serveTrigger, Logger: n.log,
+		Self:    n.ID(),
+		View:    n.View,
+		Watch:   n.state.WatchLed,
+		Led:     n.state.Led,
+		Resting: n.triggersRest,
+		Control: n.meshLink.Control,
+		State:   n.state,
+		Rollout: n.rollouts.Of,
+		InScope: n.gossip.InScope,
+		Serve:   n.serveTrigger,
+		Logger:  n.log,
 	})
 }

@@ -20,15 +20,26 @@ import (
 func (n *Node) initGeoRouting() (err error) {
 	n.clientLatencies = newClientLatencies(n)
 	n.geoLocator = geo.New(geo.Config{Databases: n.cfg.GeoDatabases, Logger: n.log})
-	n.gatewayChooser = gateways.New(gateways.Config{Self: n.ID(), Locate: n.geoLocator.Locate, Measured: n.clientLatencies.rttByRegion})
+	n.gatewayChooser = gateways.New(gateways.Config{
+		Self:     n.ID(),
+		Locate:   n.geoLocator.Locate,
+		Measured: n.clientLatencies.rttByRegion,
+	})
 	metrics := dns.NewMetrics(n.metricsRegistry)
 	if n.cfg.DNS == "" {
 		return nil
 	}
 	servers, nodes := n.cfg.nameServers()
 	n.dns, err = dns.New(dns.Config{
-		View: n.View, Choose: n.gatewayChooser.Addrs, Listen: n.cfg.DNS, Zones: n.cfg.dnsZones(n.membership.Genesis.Domain),
-		Servers: servers, ServerNodes: nodes, Records: n.cfg.DNSRecords, Logger: n.log, Metrics: metrics,
+		View:        n.View,
+		Choose:      n.gatewayChooser.Addrs,
+		Listen:      n.cfg.DNS,
+		Zones:       n.cfg.dnsZones(n.membership.Genesis.Domain),
+		Servers:     servers,
+		ServerNodes: nodes,
+		Records:     n.cfg.DNSRecords,
+		Logger:      n.log,
+		Metrics:     metrics,
 	})
 	if err != nil {
 		return fmt.Errorf("%w (dns in node.toml)", withListenErrorHint(err))
@@ -91,9 +102,13 @@ func (n *Node) probeAsVisitor(ctx context.Context) error {
 
 // checkGateways checks the public addresses of other gateways until ctx is canceled.
 func (n *Node) checkGateways(ctx context.Context) error {
-	c := ingress.Checker{View: n.View, Probe: ingress.Probe, Publish: func(checks map[string]string) {
-		n.gossip.SetRow(func(r *perigee.Row) { r.Checks = checks })
-	}}
+	c := ingress.Checker{
+		View:  n.View,
+		Probe: ingress.Probe,
+		Publish: func(checks map[string]string) {
+			n.gossip.SetRow(func(r *perigee.Row) { r.Checks = checks })
+		},
+	}
 	return c.Run(ctx)
 }
 

@@ -59,7 +59,9 @@ func (n *Node) healthHandler() http.Handler {
 		fmt.Fprintln(w, "ok")
 	})
 	mux.Handle("GET /metrics", promhttp.HandlerFor(n.metricsRegistry, promhttp.HandlerOpts{
-		ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelWarn), Timeout: metricsScrapeTimeout, MaxRequestsInFlight: maxConcurrentScrapes,
+		ErrorLog:            slog.NewLogLogger(n.log.Handler(), slog.LevelWarn),
+		Timeout:             metricsScrapeTimeout,
+		MaxRequestsInFlight: maxConcurrentScrapes,
 	}))
 	return mux
 }

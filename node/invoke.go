@@ -24,7 +24,11 @@ func (n *Node) serveWithFunction(w http.ResponseWriter, r *http.Request, name, p
 func (n *Node) serveTrigger(w http.ResponseWriter, r *http.Request, name, path string) {
 	d := triggerset.DeliveryFrom(r.Context())
 	r.URL.RawQuery = d.Query
-	d.Overloaded = n.serveTarget(w, r, edgeproxy.Target{Function: name, Caller: d.CallerRegion, Accepts: d.Trigger.HandledBy}, path)
+	d.Overloaded = n.serveTarget(w, r, edgeproxy.Target{
+		Function: name,
+		Caller:   d.CallerRegion,
+		Accepts:  d.Trigger.HandledBy,
+	}, path)
 }
 
 func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgeproxy.Target, path string) (overloaded bool) {

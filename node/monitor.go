@@ -15,12 +15,17 @@ import (
 // initMonitor sets up the status and the metrics of problems.
 func (n *Node) initMonitor(mux *http.ServeMux) {
 	n.monitor = &monitor.Monitor{
-		Membership:   n.membership,
-		Gossip:       n.gossip,
-		Control:      n.meshLink.Control,
-		Access:       n.access,
-		Rollouts:     n.rollouts,
-		States:       &monitor.States{Self: n.ID(), Gossip: n.gossip, Control: n.meshLink.Control, LocalReport: n.state.Report},
+		Membership: n.membership,
+		Gossip:     n.gossip,
+		Control:    n.meshLink.Control,
+		Access:     n.access,
+		Rollouts:   n.rollouts,
+		States: &monitor.States{
+			Self:        n.ID(),
+			Gossip:      n.gossip,
+			Control:     n.meshLink.Control,
+			LocalReport: n.state.Report,
+		},
 		Restores:     n.restores,
 		Traffic:      n.traffic,
 		History:      n.history,

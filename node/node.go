@@ -172,7 +172,13 @@ type Node struct {
 
 // New opens the data directory and the sockets and creates the components. It does not start them.
 func New(cfg Config) (_ *Node, err error) {
-	n := &Node{cfg: cfg, metricsRegistry: prometheus.NewRegistry(), connIDPrefix: handover.NewConnIDPrefix(), upgradeRequests: make(chan string), pendingWrites: control.NewErrands()}
+	n := &Node{
+		cfg:             cfg,
+		metricsRegistry: prometheus.NewRegistry(),
+		connIDPrefix:    handover.NewConnIDPrefix(),
+		upgradeRequests: make(chan string),
+		pendingWrites:   control.NewErrands(),
+	}
 	n.drainRequests = make(chan struct{}, 1)
 	defer func() {
 		if err != nil {
@@ -236,8 +242,13 @@ func (n *Node) initComponents() error {
 	}
 	n.logBuffer = logs.NewLines()
 	n.runtime, err = runtime.New(runtime.Config{
-		Dir: n.cfg.CodeDir, Admit: n.cfg.Admit, MemoryBudget: n.cfg.MemoryBudget, MaxResponse: n.cfg.MaxResponse,
-		Lines: n.logBuffer.Keep, Logger: n.log, Metrics: runtime.NewMetrics(n.metricsRegistry),
+		Dir:          n.cfg.CodeDir,
+		Admit:        n.cfg.Admit,
+		MemoryBudget: n.cfg.MemoryBudget,
+		MaxResponse:  n.cfg.MaxResponse,
+		Lines:        n.logBuffer.Keep,
+		Logger:       n.log,
+		Metrics:      runtime.NewMetrics(n.metricsRegistry),
 	})
 	if err != nil {
 		return err
@@ -284,18 +295,63 @@ func (n *Node) initComponents() error {
 	n.metricsRegistry.MustRegister(newStateMetrics(n))
 	n.initRouteProfiles(mux)
 	n.replicator = worker.NewReplicator(worker.Config{
-		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, Files: n.files, Blobs: n.blobs, Objects: n.objects.For, RevisionMessages: n.queue.RevisionTransport,
-		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Routes: n.routeProfiles, Usage: n.usage, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
-		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, UnloadDelay: n.cfg.UnloadDelay, SignGood: n.signGoodRevision,
-		Containers: n.cfg.Containers, SandboxOwner: fmt.Sprint(n.membership.Genesis.Cluster, "/", n.ID()), Lines: n.logBuffer.Keep, Budgets: n.budgets,
+		Self:             n.Claims,
+		Gossip:           n.gossip,
+		Plans:            n.plans,
+		Rollouts:         n.rollouts,
+		Trials:           n.canaries,
+		Secrets:          n.secrets,
+		State:            n.state,
+		SQL:              n.sql,
+		Files:            n.files,
+		Blobs:            n.blobs,
+		Objects:          n.objects.For,
+		RevisionMessages: n.queue.RevisionTransport,
+		Store:            n.bundleStore,
+		Disk:             n.disk,
+		Runtime:          n.runtime,
+		Egress:           n.egress,
+		Routes:           n.routeProfiles,
+		Usage:            n.usage,
+		Control:          n.meshLink.Control,
+		RTT:              n.meshLink.RTT,
+		Metrics:          worker.NewMetrics(n.metricsRegistry),
+		Logger:           n.log,
+		Disposable:       n.cfg.Disposable,
+		UnloadDelay:      n.cfg.UnloadDelay,
+		SignGood:         n.signGoodRevision,
+		Containers:       n.cfg.Containers,
+		SandboxOwner:     fmt.Sprint(n.membership.Genesis.Cluster, "/", n.ID()),
+		Lines:            n.logBuffer.Keep,
+		Budgets:          n.budgets,
 	})
 	n.initCommands()
 	n.deployer = deploy.New(deploy.Config{
-		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, SQL: n.sql, SQLAdmin: n.sqlAdmin, Blobs: n.blobs, Objects: n.objectStore, Control: n.meshLink.Control,
-		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, Commands: n.commands, RecordCommand: n.changes.RecordCommand,
+		Self:          n.Claims(),
+		Gossip:        n.gossip,
+		Store:         n.bundleStore,
+		Worker:        n.replicator,
+		State:         n.state,
+		SQL:           n.sql,
+		SQLAdmin:      n.sqlAdmin,
+		Blobs:         n.blobs,
+		Objects:       n.objectStore,
+		Control:       n.meshLink.Control,
+		Metrics:       deploy.NewMetrics(n.metricsRegistry),
+		Logger:        n.log,
+		Disposable:    n.cfg.Disposable,
+		Commands:      n.commands,
+		RecordCommand: n.changes.RecordCommand,
 	})
 	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
-	web := webcert.Config{Identity: n.membership.Identity, Epoch: n.membership.Epoch, CA: n.membership.Web, Gossip: n.gossip, Control: n.meshLink.Control, Logger: n.log}
+	web := webcert.Config{
+		Identity: n.membership.Identity,
+		Epoch:    n.membership.Epoch,
+		CA:       n.membership.Web,
+		Gossip:   n.gossip,
+		Control:  n.meshLink.Control,
+		Logger:   n.log,
+	}
 	n.webCertSigner = webcert.NewSigner(web, n.replicator.Nearest)
 	mux.Handle("/gossip/", n.gossip.Handler())
 	mux.Handle("/bundles", n.deployer.BundleHandler(n.trackPendingWrite))
@@ -336,30 +392,59 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		return err
 	}
 	n.meshLink, err = peerlink.New(peerlink.Config{
-		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.membership.Identity, Allow: n.checkPeerNotRemoved, AllowKey: n.checkPeerKey, Addr: n.peerAddr,
-		NodeAt: n.peerAt, Level: n.peerLevel, Members: n.relayMembers, DisableCompression: n.cfg.NoCompression,
-		Hops:    n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
-		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), ConnIDPrefix: n.connIDPrefix,
-		Admin:       n.rejectAfterHandover(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.meshAdmin.ServeHTTP(w, r) })),
-		DialTimeout: dialTimeout, StatelessResetKey: n.statelessResetKey(""), Logger: n.log, Metrics: peerlink.NewMetrics(n.metricsRegistry),
+		Socket:             n.cfg.Socket,
+		TCP:                n.meshTCP,
+		Identity:           n.membership.Identity,
+		Allow:              n.checkPeerNotRemoved,
+		AllowKey:           n.checkPeerKey,
+		Addr:               n.peerAddr,
+		NodeAt:             n.peerAt,
+		Level:              n.peerLevel,
+		Members:            n.relayMembers,
+		DisableCompression: n.cfg.NoCompression,
+		Hops:               n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
+		Control:            n.rejectAfterHandover(n.requireMember("/gossip/", members)),
+		Join:               server.Handler(n.pendingWrites),
+		ConnIDPrefix:       n.connIDPrefix,
+		Admin:              n.rejectAfterHandover(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.meshAdmin.ServeHTTP(w, r) })),
+		DialTimeout:        dialTimeout,
+		StatelessResetKey:  n.statelessResetKey(""),
+		Logger:             n.log,
+		Metrics:            peerlink.NewMetrics(n.metricsRegistry),
 	})
 	if err != nil {
 		return err
 	}
-	status := perigee.Row{Version: perigee.Version, Manifests: feature.Level, HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget, Containers: n.cfg.Containers.Support()}
+	status := perigee.Row{
+		Version:    perigee.Version,
+		Manifests:  feature.Level,
+		HTTPS:      n.HTTPSAddr(),
+		Memory:     n.cfg.MemoryBudget,
+		Containers: n.cfg.Containers.Support(),
+	}
 	if err := n.describeIngress(&status); err != nil {
 		return err
 	}
 	n.revocationCheck = join.NewRevocationCheck(n.membership, n.peerAddrsFunc(""), n.log)
 	n.gossip, err = gossip.New(gossip.Config{
-		Identity: n.membership.Identity, Genesis: n.membership.GenesisRecord, Dir: n.cfg.Dir.Path("state"), FS: n.dataDirLease,
-		Mesh: control.Mesh{Link: n.meshLink, Ended: n.revocationCheck.NoteCall}, GossipKey: n.membership.GossipKey,
-		Advertise: n.advertisedAddr, Seeds: join.Contacts(n.cfg.Peers, n.seedFile.Seeds, n.View),
+		Identity:      n.membership.Identity,
+		Genesis:       n.membership.GenesisRecord,
+		Dir:           n.cfg.Dir.Path("state"),
+		FS:            n.dataDirLease,
+		Mesh:          control.Mesh{Link: n.meshLink, Ended: n.revocationCheck.NoteCall},
+		GossipKey:     n.membership.GossipKey,
+		Advertise:     n.advertisedAddr,
+		Seeds:         join.Contacts(n.cfg.Peers, n.seedFile.Seeds, n.View),
 		Hushed:        n.cfg.Predecessor != nil,
 		Row:           status,
-		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) }, Read: n.dryRunChangedFunctions,
-		Applied: n.history.Record, AppliedSince: time.Now().Add(-history.Retention),
-		Boot: bootID(), Peer: control.PeerOf, Logger: n.log, Metrics: gossip.NewMetrics(n.metricsRegistry),
+		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) },
+		Read:          n.dryRunChangedFunctions,
+		Applied:       n.history.Record,
+		AppliedSince:  time.Now().Add(-history.Retention),
+		Boot:          bootID(),
+		Peer:          control.PeerOf,
+		Logger:        n.log,
+		Metrics:       gossip.NewMetrics(n.metricsRegistry),
 	})
 	if errors.Is(err, gossip.ErrForeign) {
 		return fmt.Errorf("data directory %s: %w: its state/ directory does not match its certificate; restore both "+
@@ -383,7 +468,12 @@ func (n *Node) initGateway() error {
 	me := n.Claims()
 	var spans edgeproxy.Spans
 	if n.cfg.TraceEndpoint != "" {
-		n.traceExporter, err = otlp.New(otlp.Config{Endpoint: n.cfg.TraceEndpoint, Node: me.ID, Region: me.Region, Logger: n.log})
+		n.traceExporter, err = otlp.New(otlp.Config{
+			Endpoint: n.cfg.TraceEndpoint,
+			Node:     me.ID,
+			Region:   me.Region,
+			Logger:   n.log,
+		})
 		if err != nil {
 			return err
 		}
@@ -393,20 +483,59 @@ func (n *Node) initGateway() error {
 	local.ObjectCrashed = n.logBuffer.CrashedWithin
 	n.objects.SetRunner(local)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
-		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
-		Split: n.rollouts.SplitOf, CountSplitClient: n.replicator.CountSplitClientRequest, ClassCost: n.routeProfiles.RouteCost,
-		CallFree: n.routeProfiles.CallFree, Vote: n.state.Groups().Vote, Wake: n.replicator.Wake,
-		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, RelayOf: n.relayRegion, WithAccepted: peerlink.WithAcceptCallback,
-		WithPatience: peerlink.WithoutAcceptTimeout, Peer: control.PeerOf, Client: n.geoLocator.Client,
-		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gatewayChooser,
-		GatewayDomains: n.cfg.GatewayDomains, OnHTTPS: n.cfg.OnHTTPS, OnHTTP: n.cfg.OnHTTP, OnHTTP3: n.cfg.OnHTTP3,
-		Mark: n.connIDPrefix, ResetKey: n.statelessResetKey(" http3"), SignWeb: n.webCertSigner.Sign, WebRoot: identity.WithoutExpiry(webRoot),
-		CertDir: n.cfg.Dir.Path("web"), Shared: n.webCerts.ForHost, TicketKeys: n.sessionTickets.ForHost,
-		Challenges: n.certIssuer.Challenges, Messages: n.queue.AcceptKey, MaxConns: n.cfg.MaxConns, MaxConnsPerIP: n.cfg.MaxConnsPerIP,
-		MinBodyRate: n.cfg.MinBodyRate, CacheSize: n.cfg.CacheSize, DisableCompression: n.cfg.NoCompression,
-		Spans: spans, TraceSample: n.cfg.TraceSample, AccessLog: n.cfg.AccessLog, Observe: n.observeRequest, ProxyProtocol: n.cfg.ProxyProtocol,
-		Trusted: n.cfg.Trusted, RedirectHTTP: n.cfg.RedirectHTTP, DefaultHost: n.cfg.DefaultHost,
-		Receipt: n.cfg.Receipt, ServerTiming: n.cfg.ServerTiming, Steer: n.cfg.Steer, Logger: n.log, Metrics: edgeproxy.NewMetrics(n.metricsRegistry),
+		Self:               me.ID,
+		Region:             me.Region,
+		View:               n.View,
+		Rollout:            n.rollouts.Of,
+		Local:              n.withWebhookGate(local),
+		WarmUp:             local.WarmUp,
+		Split:              n.rollouts.SplitOf,
+		CountSplitClient:   n.replicator.CountSplitClientRequest,
+		ClassCost:          n.routeProfiles.RouteCost,
+		CallFree:           n.routeProfiles.CallFree,
+		Vote:               n.state.Groups().Vote,
+		Wake:               n.replicator.Wake,
+		Hops:               meshForwarder{n.meshLink},
+		LoadOf:             peerlink.LoadOf,
+		RelayOf:            n.relayRegion,
+		WithAccepted:       peerlink.WithAcceptCallback,
+		WithPatience:       peerlink.WithoutAcceptTimeout,
+		Peer:               control.PeerOf,
+		Client:             n.geoLocator.Client,
+		Measured:           n.clientLatencies.observe,
+		NearerGateway:      n.cfg.NearerGateway,
+		Gateways:           n.gatewayChooser,
+		GatewayDomains:     n.cfg.GatewayDomains,
+		OnHTTPS:            n.cfg.OnHTTPS,
+		OnHTTP:             n.cfg.OnHTTP,
+		OnHTTP3:            n.cfg.OnHTTP3,
+		Mark:               n.connIDPrefix,
+		ResetKey:           n.statelessResetKey(" http3"),
+		SignWeb:            n.webCertSigner.Sign,
+		WebRoot:            identity.WithoutExpiry(webRoot),
+		CertDir:            n.cfg.Dir.Path("web"),
+		Shared:             n.webCerts.ForHost,
+		TicketKeys:         n.sessionTickets.ForHost,
+		Challenges:         n.certIssuer.Challenges,
+		Messages:           n.queue.AcceptKey,
+		MaxConns:           n.cfg.MaxConns,
+		MaxConnsPerIP:      n.cfg.MaxConnsPerIP,
+		MinBodyRate:        n.cfg.MinBodyRate,
+		CacheSize:          n.cfg.CacheSize,
+		DisableCompression: n.cfg.NoCompression,
+		Spans:              spans,
+		TraceSample:        n.cfg.TraceSample,
+		AccessLog:          n.cfg.AccessLog,
+		Observe:            n.observeRequest,
+		ProxyProtocol:      n.cfg.ProxyProtocol,
+		Trusted:            n.cfg.Trusted,
+		RedirectHTTP:       n.cfg.RedirectHTTP,
+		DefaultHost:        n.cfg.DefaultHost,
+		Receipt:            n.cfg.Receipt,
+		ServerTiming:       n.cfg.ServerTiming,
+		Steer:              n.cfg.Steer,
+		Logger:             n.log,
+		Metrics:            edgeproxy.NewMetrics(n.metricsRegistry),
 	})
 	return err
 }

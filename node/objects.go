@@ -9,8 +9,14 @@ import (
 // initObjects sets up the service that runs and calls Durable Objects.
 func (n *Node) initObjects() {
 	n.objects = object.New(object.Config{
-		Self: n.Claims(), View: n.View, Watch: n.gossip.Watch, Groups: n.state.Groups(), Store: n.objectStore,
-		Memory: int64(n.cfg.MemoryBudget / 8), Metrics: object.NewMetrics(n.metricsRegistry), Logger: n.log,
+		Self:    n.Claims(),
+		View:    n.View,
+		Watch:   n.gossip.Watch,
+		Groups:  n.state.Groups(),
+		Store:   n.objectStore,
+		Memory:  int64(n.cfg.MemoryBudget / 8),
+		Metrics: object.NewMetrics(n.metricsRegistry),
+		Logger:  n.log,
 		Crowded: func(id perigee.RevisionID) bool { return n.runtime.ObjectsCrowded(id) },
 		Publish: func(flags map[string]perigee.ObjectFlags) {
 			n.gossip.SetRow(func(r *perigee.Row) { r.Objects = flags })

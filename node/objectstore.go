@@ -12,7 +12,11 @@ import (
 func (n *Node) initObjectStore() {
 	groups := n.state.Groups()
 	n.objectStore = objectdb.New(objectdb.Config{
-		Pages: n.files.Set(), Write: groups.Write, TempDir: string(n.cfg.Dir), Full: n.disk.Full, Logger: n.log,
+		Pages:    n.files.Set(),
+		Write:    groups.Write,
+		TempDir:  string(n.cfg.Dir),
+		Full:     n.disk.Full,
+		Logger:   n.log,
 		Memory:   n.storageMemory().objects,
 		Now:      func() time.Time { return time.Now().Add(-alarmDelay(n.gossip.Clocks())) },
 		BackedUp: func(key group.Key) uint64 { return n.backups.BackedUp(key) },

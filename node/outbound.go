@@ -24,9 +24,12 @@ func (n *Node) initEgress() (err error) {
 	limits := egress.LimitsFor(int64(n.cfg.MemoryBudget), machine.OpenFiles())
 	limits.MaxResponseBytes = max(egress.DefaultMaxResponseBytes, int64(n.cfg.MaxResponse)) // a function may pass a response on
 	n.egress, err = egress.New(egress.Config{
-		Guard: guard, Functions: functionInvoker{n}, Logger: n.log, Metrics: egress.NewMetrics(n.metricsRegistry),
-		Drill:  n.isDrill(),
-		Limits: limits,
+		Guard:     guard,
+		Functions: functionInvoker{n},
+		Logger:    n.log,
+		Metrics:   egress.NewMetrics(n.metricsRegistry),
+		Drill:     n.isDrill(),
+		Limits:    limits,
 	})
 	return err
 }

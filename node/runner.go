@@ -16,7 +16,11 @@ import (
 
 // initCommands sets up one-off commands.
 func (n *Node) initCommands() {
-	n.commands = runner.New(runner.Config{Exec: n.execCommand, Record: n.changes.RecordCommand, Announce: n.announceCommand})
+	n.commands = runner.New(runner.Config{
+		Exec:     n.execCommand,
+		Record:   n.changes.RecordCommand,
+		Announce: n.announceCommand,
+	})
 }
 
 // execCommand runs a command, and stops it if the function is removed or may no longer run here. A release command

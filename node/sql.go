@@ -16,14 +16,25 @@ import (
 func (n *Node) initSQL() {
 	groups := n.state.Groups()
 	n.files = pagefile.New(pagefile.Config{
-		Groups: groups, View: n.View, Logger: n.log,
+		Groups: groups,
+		View:   n.View,
+		Logger: n.log,
 		Resolve: func(m *perigee.Manifest, name string) (function, database string, err error) {
 			return sqldb.Resolve(n.View(), m, name, n.Claims())
 		},
 	})
-	n.sqlAdmin = sqladmin.New(sqladmin.Config{Groups: groups, Pages: n.files.Set(), Self: n.ID(), View: n.View, Bulk: n.meshLink.Bulk})
+	n.sqlAdmin = sqladmin.New(sqladmin.Config{
+		Groups: groups,
+		Pages:  n.files.Set(),
+		Self:   n.ID(),
+		View:   n.View,
+		Bulk:   n.meshLink.Bulk,
+	})
 	n.sql = sqldb.New(sqldb.Config{
-		Self: n.Claims(), View: n.View, Groups: groups, Files: n.files.Set(),
+		Self:   n.Claims(),
+		View:   n.View,
+		Groups: groups,
+		Files:  n.files.Set(),
 		Pool: sqlrun.Config{
 			Memory:    n.storageMemory().databases,
 			TempDir:   string(n.cfg.Dir),

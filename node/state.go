@@ -16,10 +16,27 @@ import (
 // initState sets up key-value storage. Nothing runs and no file is created until a function has a bucket.
 func (n *Node) initState(mux *http.ServeMux) {
 	n.state = state.New(state.Config{
-		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
-		Watch: n.gossip.Watch, Control: n.meshLink.Control, Bulk: n.meshLink.Bulk, Peer: control.PeerOf, Claim: n.claimState, ClaimCell: n.claimCell, Logger: n.log,
-		Full: n.disk.Full, Room: n.disk.Room, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of, Moved: n.changes.RecordStateMove,
-		Clock: n.gossip.ClusterTime(), RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor, Observe: newBucketRequestMetrics(n.metricsRegistry),
+		Dir:       n.cfg.Dir.Path("buckets"),
+		Socket:    n.cfg.Dir.Path("state.sock"),
+		Self:      n.Claims(),
+		View:      n.View,
+		Watch:     n.gossip.Watch,
+		Control:   n.meshLink.Control,
+		Bulk:      n.meshLink.Bulk,
+		Peer:      control.PeerOf,
+		Claim:     n.claimState,
+		ClaimCell: n.claimCell,
+		Logger:    n.log,
+		Full:      n.disk.Full,
+		Room:      n.disk.Room,
+		Stuck:     n.replaceProcess,
+		NATS:      n.cfg.NATS,
+		Rollout:   n.rollouts.Of,
+		Moved:     n.changes.RecordStateMove,
+		Clock:     n.gossip.ClusterTime(),
+		RTT:       n.meshLink.RTT,
+		Upgrading: n.upgrade.overlapsPredecessor,
+		Observe:   newBucketRequestMetrics(n.metricsRegistry),
 	})
 	n.state.Groups().Buffers().SetSize(n.storageMemory().buffers)
 	n.initSQL()
@@ -46,7 +63,14 @@ func (n *Node) claimState(ctx context.Context, function string, number uint64, s
 // claimCell writes the record that makes this node the primary of one of a function's groups.
 func (n *Node) claimCell(ctx context.Context, key perigee.CellKey, h perigee.Home) error {
 	_, b, err := record.Sign(n.membership.Identity.Key(), n.membership.Genesis.Cluster, n.membership.Epoch, claimTimestamp(n.gossip.Now(), n.gossip.Clocks()), nil,
-		&record.Home{Function: key.Function, Cell: key.Cell, Number: h.Number, Standby: h.Standby, Cells: h.Cells, Chain: n.membership.Identity.Chain()})
+		&record.Home{
+			Function: key.Function,
+			Cell:     key.Cell,
+			Number:   h.Number,
+			Standby:  h.Standby,
+			Cells:    h.Cells,
+			Chain:    n.membership.Identity.Chain(),
+		})
 	if err != nil {
 		return err
 	}

@@ -15,9 +15,17 @@ func (n *Node) initTraffic(mux *http.ServeMux) {
 	n.observeRequest, n.observeEvent = recorder.Observe, recorder.ObserveEvent
 	n.metricsRegistry.MustRegister(recorder.Collector(n.Claims().Region))
 	n.traffic = traffic.New(traffic.Config{
-		Self: n.Claims(), Recorder: recorder, Dir: n.cfg.Dir.Path("traffic"), View: n.View, Members: n.gossip.Members,
-		Control: n.meshLink.Control, KeyOf: access.CallerKey, Access: n.access.ForTraffic, Upgrading: n.upgrade.overlapsPredecessor, Logger: n.log,
-		Clock: n.gossip.ClusterTime(),
+		Self:      n.Claims(),
+		Recorder:  recorder,
+		Dir:       n.cfg.Dir.Path("traffic"),
+		View:      n.View,
+		Members:   n.gossip.Members,
+		Control:   n.meshLink.Control,
+		KeyOf:     access.CallerKey,
+		Access:    n.access.ForTraffic,
+		Upgrading: n.upgrade.overlapsPredecessor,
+		Logger:    n.log,
+		Clock:     n.gossip.ClusterTime(),
 	})
 	n.traffic.Handle(mux)
 }
@@ -25,8 +33,14 @@ func (n *Node) initTraffic(mux *http.ServeMux) {
 // initRouteProfiles sets up the measurement of each route's round trips.
 func (n *Node) initRouteProfiles(mux *http.ServeMux) {
 	n.routeProfiles = affinity.New(affinity.Config{
-		Self: n.ID(), View: n.View, Control: n.meshLink.Control, PeerOf: control.PeerOf, RTT: n.meshLink.RTT,
-		Connect: n.egress.ConnectLatency, File: n.cfg.Dir.Path("routes.json"), Logger: n.log,
+		Self:    n.ID(),
+		View:    n.View,
+		Control: n.meshLink.Control,
+		PeerOf:  control.PeerOf,
+		RTT:     n.meshLink.RTT,
+		Connect: n.egress.ConnectLatency,
+		File:    n.cfg.Dir.Path("routes.json"),
+		Logger:  n.log,
 	})
 	n.routeProfiles.Handle(mux)
 	n.plans.Profile = n.routeProfiles.Profile

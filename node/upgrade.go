@@ -269,7 +269,13 @@ func runningExecutablePath(path string) string {
 
 // startSuccessor starts a program, with copies of the sockets, and waits until it has read its settings.
 func (n *Node) startSuccessor(ctx context.Context, program, failureReason string) (_ *handover.Successor, siblings []net.PacketConn, err error) {
-	offer := handover.Offer{PredecessorPrefix: n.connIDPrefix, SuccessorPrefix: handover.NewConnIDPrefix(), PreviousError: failureReason, WaitsForProgress: true, HeldPorts: []string{n.socketName(socketNameDNS, n.cfg.DNS)}}
+	offer := handover.Offer{
+		PredecessorPrefix: n.connIDPrefix,
+		SuccessorPrefix:   handover.NewConnIDPrefix(),
+		PreviousError:     failureReason,
+		WaitsForProgress:  true,
+		HeldPorts:         []string{n.socketName(socketNameDNS, n.cfg.DNS)},
+	}
 	sockets := map[string]any{}
 	defer func() {
 		if err != nil {

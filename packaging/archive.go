@@ -65,7 +65,15 @@ func (b build) writeTar(w io.Writer, entries []entry) (err error) {
 				return err
 			}
 		}
-		h := &tar.Header{Typeflag: tar.TypeReg, Name: e.name, Mode: e.mode, Uid: e.owner, Gid: e.owner, Size: int64(len(e.data)), ModTime: b.time}
+		h := &tar.Header{
+			Typeflag: tar.TypeReg,
+			Name:     e.name,
+			Mode:     e.mode,
+			Uid:      e.owner,
+			Gid:      e.owner,
+			Size:     int64(len(e.data)),
+			ModTime:  b.time,
+		}
 		if strings.HasSuffix(e.name, "/") {
 			h.Typeflag = tar.TypeDir
 		}

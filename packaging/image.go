@@ -47,7 +47,11 @@ func (b build) writeImage(w io.Writer) error {
 		return err
 	}
 	blob := func(d v1.Descriptor) string { return "blobs/sha256/" + d.Digest.Hex }
-	dockerManifest, err := json.Marshal(tarball.Manifest{{Config: blob(m.Config), RepoTags: []string{tag}, Layers: []string{blob(m.Layers[0])}}})
+	dockerManifest, err := json.Marshal(tarball.Manifest{{
+		Config:   blob(m.Config),
+		RepoTags: []string{tag},
+		Layers:   []string{blob(m.Layers[0])},
+	}})
 	if err != nil {
 		return err
 	}
@@ -75,7 +79,11 @@ func (b build) image() (v1.Image, error) {
 		{name: "data/", mode: 0o700, owner: imageUser},
 		{name: "etc/", mode: 0o755},
 		{name: "etc/group", mode: 0o644, data: fmt.Appendf(nil, "root:x:0:\nperigee:x:%d:\n", imageUser)},
-		{name: "etc/passwd", mode: 0o644, data: fmt.Appendf(nil, "root:x:0:0::/:/sbin/nologin\nperigee:x:%d:%[1]d::/data:/sbin/nologin\n", imageUser)},
+		{
+			name: "etc/passwd",
+			mode: 0o644,
+			data: fmt.Appendf(nil, "root:x:0:0::/:/sbin/nologin\nperigee:x:%d:%[1]d::/data:/sbin/nologin\n", imageUser),
+		},
 		{name: "etc/ssl/", mode: 0o755},
 		{name: "etc/ssl/certs/", mode: 0o755},
 		{name: "etc/ssl/certs/ca-certificates.crt", mode: 0o644, data: rootCertificates()},
@@ -100,7 +108,10 @@ func (b build) image() (v1.Image, error) {
 	created := v1.Time{Time: b.time}
 	image := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
 	image, err = mutate.ConfigFile(image, &v1.ConfigFile{
-		OS: b.os, Architecture: b.arch, Created: created, RootFS: v1.RootFS{Type: "layers"},
+		OS:           b.os,
+		Architecture: b.arch,
+		Created:      created,
+		RootFS:       v1.RootFS{Type: "layers"},
 		Config: v1.Config{
 			User:         fmt.Sprintf("%d:%[1]d", imageUser), // numeric, so that Kubernetes can verify runAsNonRoot
 			Entrypoint:   []string{"/usr/bin/perigee"},

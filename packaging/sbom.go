@@ -37,7 +37,9 @@ func (b build) writeSBOM(w io.Writer) error {
 			return err
 		}
 		*bom.Components = append(*bom.Components, cdx.Component{
-			BOMRef: path, Type: cdx.ComponentTypeFile, Name: path,
+			BOMRef:      path,
+			Type:        cdx.ComponentTypeFile,
+			Name:        path,
 			Description: "Embedded language engine. `perigee licenses` lists the software in it.",
 			Hashes:      &[]cdx.Hash{{Algorithm: cdx.HashAlgoSHA256, Value: fmt.Sprintf("%x", sha256.Sum256(data))}},
 		})

@@ -160,8 +160,13 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 		return compileRecord{}, fmt.Errorf("the compiler process produced %d files of compiled code; want 1", len(codeFiles))
 	}
 	rec := compileRecord{
-		Module: module, Engine: v.Engine, Linker: component.Version, CodePath: r.wazeroVersionDir + "/" + filepath.Base(codeFiles[0]),
-		Skeleton: v.Module, Report: *v.Report, CreatedAt: time.Now().UTC(),
+		Module:    module,
+		Engine:    v.Engine,
+		Linker:    component.Version,
+		CodePath:  r.wazeroVersionDir + "/" + filepath.Base(codeFiles[0]),
+		Skeleton:  v.Module,
+		Report:    *v.Report,
+		CreatedAt: time.Now().UTC(),
 	}
 	if rec.CodeDigest, rec.Size, err = digestFile(codeFiles[0]); err != nil {
 		return compileRecord{}, err

@@ -107,5 +107,10 @@ func validateAndCompile(wasm []byte, dir string) (compilerResult, error) {
 	if err != nil || len(dirs) != 1 {
 		return compilerResult{}, fmt.Errorf("the compiler created %d cache directories in %s, expected 1; this CPU may not be supported", len(dirs), filepath.Base(dir))
 	}
-	return compilerResult{Engine: compilerFingerprint(dirs[0].Name()), Module: digest.Sum(module.Skeleton), Report: &report, CompileMillis: elapsed.Milliseconds()}, nil
+	return compilerResult{
+		Engine:        compilerFingerprint(dirs[0].Name()),
+		Module:        digest.Sum(module.Skeleton),
+		Report:        &report,
+		CompileMillis: elapsed.Milliseconds(),
+	}, nil
 }

@@ -68,7 +68,13 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 	if err != nil {
 		return 0, usage, err
 	}
-	q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodGet, Host: "localhost", URL: &url.URL{Path: "/"}, Header: http.Header{}, Body: http.NoBody})
+	q := newInvocation(r, rev, i, discardWriter{}, &http.Request{
+		Method: http.MethodGet,
+		Host:   "localhost",
+		URL:    &url.URL{Path: "/"},
+		Header: http.Header{},
+		Body:   http.NoBody,
+	})
 	ctx = q.bindContext(i.Begin(ctx, 0))
 	if err = i.Start(ctx); err == nil {
 		err = q.runCommand(ctx)

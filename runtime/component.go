@@ -248,15 +248,31 @@ func (q *invocation) componentConfig() wasip2.Config {
 		object = s.object.Object
 	}
 	return wasip2.Config{
-		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.startupHandles,
-		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.resolver(), Databases: q.rev.databases,
-		DiscardedPreload: q.rev.discardedPreload, WarmPaths: q.rev.spec.warm, StaticFiles: q.rev.outboundTransport,
+		Env:              q.rev.env,
+		Files:            files,
+		Temp:             q.instance.TakeBeside,
+		Outbound:         q.outbound,
+		Connect:          q.connect,
+		Function:         q.instance.Function,
+		Handles:          q.rev.startupHandles,
+		MemoryLimit:      q.instance.MemoryLimit(),
+		Resolve:          q.resolver(),
+		Databases:        q.rev.databases,
+		DiscardedPreload: q.rev.discardedPreload,
+		WarmPaths:        q.rev.spec.warm,
+		StaticFiles:      q.rev.outboundTransport,
 
-		Lingers: q.canLinger(), SkipWarmUp: q.rev.discardedWarmUp != nil, Shared: q.instance.Shared(), Primed: q.rev.primed,
+		Lingers:     q.canLinger(),
+		SkipWarmUp:  q.rev.discardedWarmUp != nil,
+		Shared:      q.instance.Shared(),
+		Primed:      q.rev.primed,
 		UTF8Headers: q.rev.utf8Headers,
-		Mailbox:     q.openMailbox, Object: object, Single: q.rev.single,
-		Command:    q.rev.command.args(),
-		StartFiles: q.rev.startFiles, Modified: modified,
+		Mailbox:     q.openMailbox,
+		Object:      object,
+		Single:      q.rev.single,
+		Command:     q.rev.command.args(),
+		StartFiles:  q.rev.startFiles,
+		Modified:    modified,
 	}
 }
 

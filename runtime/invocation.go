@@ -64,7 +64,15 @@ type invocation struct {
 }
 
 func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseWriter, req *http.Request) *invocation {
-	q := &invocation{runtime: r, rev: rev, dial: rev.dial, instance: i, writer: w, httpWasmFeatures: rev.httpWasmFeatures, started: time.Now()}
+	q := &invocation{
+		runtime:          r,
+		rev:              rev,
+		dial:             rev.dial,
+		instance:         i,
+		writer:           w,
+		httpWasmFeatures: rev.httpWasmFeatures,
+		started:          time.Now(),
+	}
 	in := *req
 	if in.Body != nil && in.Body != http.NoBody {
 		in.Body = countingBody{inputBody{in.Body, q, in.ContentLength == 0}, &q.bytesIn}
@@ -97,11 +105,19 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		}
 	}
 	c := wasip1.Config{
-		Args: rev.args, Env: rev.environ, Files: rev.files,
-		Stdout: q.exchange.Log.Stream(slog.LevelInfo), Stderr: q.exchange.Log.Stream(slog.LevelWarn),
-		Sleep: q.sleep, Check: q.abortIfCanceled, Charge: q.chargeFuel,
-		Connect: q.connect, Requests: (*requestPoller)(q),
-		Temp: i.TakeBeside, Random: q.exchange.Draws.Random, Clock: q.exchange.Draws.Time,
+		Args:     rev.args,
+		Env:      rev.environ,
+		Files:    rev.files,
+		Stdout:   q.exchange.Log.Stream(slog.LevelInfo),
+		Stderr:   q.exchange.Log.Stream(slog.LevelWarn),
+		Sleep:    q.sleep,
+		Check:    q.abortIfCanceled,
+		Charge:   q.chargeFuel,
+		Connect:  q.connect,
+		Requests: (*requestPoller)(q),
+		Temp:     i.TakeBeside,
+		Random:   q.exchange.Draws.Random,
+		Clock:    q.exchange.Draws.Time,
 	}
 	if rev.outlivesClient {
 		c.ClientGone = func() <-chan struct{} { return q.exchange.Answer.Client.Gone() }
@@ -240,9 +256,17 @@ func (q *invocation) usage() Usage {
 	}
 	wall := time.Since(q.started)
 	return Usage{
-		Start: q.startKind(), Wall: wall, Init: q.initDuration, Guest: wall - q.instance.Waited() + q.scope.Computed(), Fuel: q.instance.Fuel(),
-		MemoryPages: int(q.instance.MemorySize() / pageBytes), Sent: q.exchange.Answer.Sent(),
-		BytesIn: q.bytesIn.Load(), BytesOut: q.exchange.Answer.Bytes(), Final: q.guestResponded, Exception: q.exchange.Exception(),
+		Start:       q.startKind(),
+		Wall:        wall,
+		Init:        q.initDuration,
+		Guest:       wall - q.instance.Waited() + q.scope.Computed(),
+		Fuel:        q.instance.Fuel(),
+		MemoryPages: int(q.instance.MemorySize() / pageBytes),
+		Sent:        q.exchange.Answer.Sent(),
+		BytesIn:     q.bytesIn.Load(),
+		BytesOut:    q.exchange.Answer.Bytes(),
+		Final:       q.guestResponded,
+		Exception:   q.exchange.Exception(),
 	}
 }
 

@@ -26,7 +26,9 @@ func (q *invocation) openMailbox() *mailbox.Mailbox {
 	if q.mailbox == nil {
 		sockets := q.requestSockets()
 		q.mailbox = mailbox.New(mailbox.Config{
-			Budget: residentBudget{q.runtime, q.rev}, Outbound: q.rev.outboundTransport, Objects: q.rev.spec.Objects,
+			Budget:    residentBudget{q.runtime, q.rev},
+			Outbound:  q.rev.outboundTransport,
+			Objects:   q.rev.spec.Objects,
 			RequestID: q.exchange.Request.Header.Get(abi.RequestID),
 		})
 		q.mailbox.Attach(mailbox.Guest{

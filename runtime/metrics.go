@@ -36,7 +36,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 				"response-too-large, memory, bad-response, fuel).",
 		}, []string{"outcome"}),
 		invokeSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "perigee_runtime_invoke_seconds", Help: "Time from the start of an instance to the end of its response.",
+			Name:    "perigee_runtime_invoke_seconds",
+			Help:    "Time from the start of an instance to the end of its response.",
 			Buckets: prometheus.ExponentialBuckets(50e-6, 2, 20),
 		}),
 		compilations: prometheus.NewCounterVec(prometheus.CounterOpts{

@@ -163,7 +163,12 @@ func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision, full fun
 // becomeObject connects a resident that has not started to an object's mailbox, storage and output gate.
 func (s *resident) becomeObject(o *mailbox.Object, started func()) {
 	q := s.q
-	s.object = &residentObject{Object: o, started: started, stopping: make(chan *mailbox.Reset, 1), onLogLine: s.runtime.lineReceiver(s.rev, o.Within)}
+	s.object = &residentObject{
+		Object:    o,
+		started:   started,
+		stopping:  make(chan *mailbox.Reset, 1),
+		onLogLine: s.runtime.lineReceiver(s.rev, o.Within),
+	}
 	s.mailbox, q.mailbox = o.Mailbox, o.Mailbox
 	transport, notify := o.Gate.Transport(s.rev.outboundTransport), q.outbound.Wake
 	q.outbound = outbound.NewCall(q.exchange, transport)

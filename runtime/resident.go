@@ -71,7 +71,15 @@ type resident struct {
 
 // newResident prepares an instance, without running it. host is the host name of its first request.
 func newResident(r *Runtime, rev *revision, i *sandbox.Instance, key, host string, lease mailbox.Lease) *resident {
-	s := &resident{runtime: r, rev: rev, key: key, lease: lease, busy: make(chan struct{}, 1), idle: make(chan struct{}, 1), ended: make(chan struct{})}
+	s := &resident{
+		runtime: r,
+		rev:     rev,
+		key:     key,
+		lease:   lease,
+		busy:    make(chan struct{}, 1),
+		idle:    make(chan struct{}, 1),
+		ended:   make(chan struct{}),
+	}
 	s.ctx, s.kill = context.WithCancelCause(context.WithoutCancel(lease.Context))
 	var timelines *timeline.Shared
 	if key != "" {
@@ -79,10 +87,20 @@ func newResident(r *Runtime, rev *revision, i *sandbox.Instance, key, host strin
 		s.ctx = timelines.Context(s.ctx)
 	}
 	s.mailbox = mailbox.New(mailbox.Config{
-		Budget: residentBudget{r, rev}, Outbound: rev.outboundTransport, Objects: rev.spec.Objects, Resident: true,
-		OnPost: func() { wake(s.busy) }, OnIdle: func() { wake(s.idle) }, Timelines: timelines,
+		Budget:    residentBudget{r, rev},
+		Outbound:  rev.outboundTransport,
+		Objects:   rev.spec.Objects,
+		Resident:  true,
+		OnPost:    func() { wake(s.busy) },
+		OnIdle:    func() { wake(s.idle) },
+		Timelines: timelines,
 	})
-	q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodOptions, Host: host, URL: &url.URL{Path: "/"}, Header: http.Header{}})
+	q := newInvocation(r, rev, i, discardWriter{}, &http.Request{
+		Method: http.MethodOptions,
+		Host:   host,
+		URL:    &url.URL{Path: "/"},
+		Header: http.Header{},
+	})
 	s.q, q.resident, q.mailbox = q, s, s.mailbox
 	q.exchange.Await, q.exchange.Linger, q.exchange.Outlive = s.await, nil, nil
 	q.scope.Isolate = func() scope.Isolation { return s.mailbox.Isolate() } // an object replaces the mailbox
@@ -347,7 +365,12 @@ func (m *residentMeter) record() error {
 	total := s.usage
 	s.mu.Unlock()
 	total.Wall = time.Since(s.q.started)
-	u := mailbox.Usage{Wall: total.Wall - m.recorded.Wall, Guest: max(0, total.Guest-m.recorded.Guest), Fuel: total.Fuel - m.recorded.Fuel, MemoryPages: total.MemoryPages}
+	u := mailbox.Usage{
+		Wall:        total.Wall - m.recorded.Wall,
+		Guest:       max(0, total.Guest-m.recorded.Guest),
+		Fuel:        total.Fuel - m.recorded.Fuel,
+		MemoryPages: total.MemoryPages,
+	}
 	u.BytesIn, u.BytesOut = s.mailbox.TakeTraffic()
 	u.Calls, u.MemoryBytes = s.mailbox.TakeCalls(), total.MemoryBytes
 	m.recorded = total

@@ -27,7 +27,11 @@ func (rev *revision) residentBinding(ctx context.Context, req *http.Request) *ma
 	b := mailbox.BindingOf(ctx)
 	if b == nil && rev.single { // A health check gets an instance of its own, because it runs on every replica.
 		return &mailbox.Binding{Lease: func() (mailbox.Lease, error) {
-			return mailbox.Lease{Context: context.WithoutCancel(ctx), Record: func(mailbox.Usage) error { return nil }, Release: func() {}}, nil
+			return mailbox.Lease{
+				Context: context.WithoutCancel(ctx),
+				Record:  func(mailbox.Usage) error { return nil },
+				Release: func() {},
+			}, nil
 		}}
 	}
 	return b
@@ -62,7 +66,12 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 		ctx, cancel = context.WithTimeoutCause(ctx, rev.timeout, errDeadline)
 		defer cancel()
 	}
-	q := &residentRequest{binding: b, writer: &upgradeWriter{ResponseWriter: w}, started: time.Now(), result: Usage{Start: StartShared}}
+	q := &residentRequest{
+		binding: b,
+		writer:  &upgradeWriter{ResponseWriter: w},
+		started: time.Now(),
+		result:  Usage{Start: StartShared},
+	}
 	q.answer = abi.NewAnswer(q.writer, req.Method, r.limits)
 	in := *req.WithContext(timeline.With(req.Context(), timeline.From(ctx)))
 	if in.Body != nil && in.Body != http.NoBody {

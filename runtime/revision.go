@@ -195,13 +195,28 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
 	}
 	rev := &revision{
-		id: id, function: spec.Function, compileRecord: rec, hooks: hooksByABI[rec.Report.ABI],
-		env: spec.Env, environ: sortedEnviron(spec.Env), files: spec.Files, program: spec.Program, outboundTransport: spec.Outbound, dial: spec.Dial, resolve: spec.Resolve,
-		timeout: time.Duration(spec.Limits.Timeout), fuelLimit: spec.Limits.Fuel,
-		maxConcurrent: int32(spec.Limits.Concurrency), reportedCapacity: int32(spec.Limits.Concurrency),
-		logger: r.config.Logger.With("function", spec.Function, "revision", id), logRate: abi.NewLogRate(),
-		args: append([]string{spec.Function}, spec.Args...), command: spec.command, databases: spec.Databases,
-		objectStarts: make(chan struct{}, concurrentObjectStarts), handshakeQueue: make(chan struct{}, 1),
+		id:                id,
+		function:          spec.Function,
+		compileRecord:     rec,
+		hooks:             hooksByABI[rec.Report.ABI],
+		env:               spec.Env,
+		environ:           sortedEnviron(spec.Env),
+		files:             spec.Files,
+		program:           spec.Program,
+		outboundTransport: spec.Outbound,
+		dial:              spec.Dial,
+		resolve:           spec.Resolve,
+		timeout:           time.Duration(spec.Limits.Timeout),
+		fuelLimit:         spec.Limits.Fuel,
+		maxConcurrent:     int32(spec.Limits.Concurrency),
+		reportedCapacity:  int32(spec.Limits.Concurrency),
+		logger:            r.config.Logger.With("function", spec.Function, "revision", id),
+		logRate:           abi.NewLogRate(),
+		args:              append([]string{spec.Function}, spec.Args...),
+		command:           spec.command,
+		databases:         spec.Databases,
+		objectStarts:      make(chan struct{}, concurrentObjectStarts),
+		handshakeQueue:    make(chan struct{}, 1),
 	}
 	rev.spec = spec
 	rev.spec.Wasm = nil

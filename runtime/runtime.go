@@ -162,8 +162,13 @@ func New(c Config) (*Runtime, error) {
 		return nil, err
 	}
 	r := &Runtime{
-		config:       c,
-		limits:       abi.Limits{Response: int64(c.MaxResponse), Buffer: int64(c.MaxBuffer), Headers: maxHeaders, HeaderBytes: maxHeaderBytes},
+		config: c,
+		limits: abi.Limits{
+			Response:    int64(c.MaxResponse),
+			Buffer:      int64(c.MaxBuffer),
+			Headers:     maxHeaders,
+			HeaderBytes: maxHeaderBytes,
+		},
 		cacheDirLock: lock,
 
 		crashBreaker:  crashLoopBreaker{dir: filepath.Join(c.Dir, crashRecordDir)},
@@ -204,8 +209,11 @@ func (r *Runtime) openEngine(exclusive bool) (err error) {
 	ctx := context.Background()
 	taken := r.config.Metrics.memoryBytes
 	r.engine, err = sandbox.New(ctx, sandbox.Config{
-		Cache: code, Memory: int64(r.config.MemoryBudget), DisableReuse: r.config.DisableReuse, Logger: r.config.Logger,
-		Taken: func(delta int64) { taken.Add(float64(delta)) },
+		Cache:        code,
+		Memory:       int64(r.config.MemoryBudget),
+		DisableReuse: r.config.DisableReuse,
+		Logger:       r.config.Logger,
+		Taken:        func(delta int64) { taken.Add(float64(delta)) },
 	})
 	if err != nil {
 		return err

@@ -151,7 +151,14 @@ func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []s
 		if err != nil {
 			return nil, nil, err
 		}
-		request := &http.Request{Method: http.MethodGet, Host: "localhost", URL: &url.URL{Path: p}, RequestURI: p, Header: http.Header{}, Body: http.NoBody}
+		request := &http.Request{
+			Method:     http.MethodGet,
+			Host:       "localhost",
+			URL:        &url.URL{Path: p},
+			RequestURI: p,
+			Header:     http.Header{},
+			Body:       http.NoBody,
+		}
 		q := newInvocation(r, rev, i, discardWriter{}, request)
 		limited, cancel := context.WithTimeoutCause(ctx, programInitTimeout, errDeadline)
 		ok := q.run(limited, http.NotFoundHandler()) == nil && q.exchange.Answer.Status() == http.StatusOK

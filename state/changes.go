@@ -67,7 +67,12 @@ func (b bucketReader) serveChanges(r *http.Request) (*http.Response, error) {
 	}
 	out := Changes{Keys: []Change{}, More: true}
 	for known := at.lastVersion; out.More && len(out.Keys) < maxKeysPerPage; {
-		page, next, err := b.scan(store.Range{Prefix: q.Get("prefix"), From: at.logPosition, Limit: maxKeysPerPage - len(out.Keys), Tombstones: true})
+		page, next, err := b.scan(store.Range{
+			Prefix:     q.Get("prefix"),
+			From:       at.logPosition,
+			Limit:      maxKeysPerPage - len(out.Keys),
+			Tombstones: true,
+		})
 		if err != nil {
 			return nil, err
 		}

@@ -184,11 +184,22 @@ func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (
 	if !tx.HasOnlyBuckets() || tx.Settings().Restore.Pending || tx.Meta(provenanceRecord, new(provenance)) {
 		return dumpHeader{Snapshot: true}, nil
 	}
-	header := dumpHeader{Number: tx.Settings().Number, Sync: !tx.Settings().Async, Chooser: tx.Settings().Chooser, Whole: true}
+	header := dumpHeader{
+		Number:  tx.Settings().Number,
+		Sync:    !tx.Settings().Async,
+		Chooser: tx.Settings().Chooser,
+		Whole:   true,
+	}
 	for _, b := range tx.Buckets() {
 		one := dumpBucket{Name: b.Name, Limits: wire.EncodeLimits(b.Limits), Next: max(next[b.Name], 1)}
 		for one.Next < b.Next && entries.Len() < engine.MaxValue {
-			list, more := tx.Scan(b, store.Range{From: one.Next, Limit: maxKeysPerPage, Values: true, Tombstones: true, History: true})
+			list, more := tx.Scan(b, store.Range{
+				From:       one.Next,
+				Limit:      maxKeysPerPage,
+				Values:     true,
+				Tombstones: true,
+				History:    true,
+			})
 			for _, e := range list {
 				if e.Time.After(header.lastWrite) {
 					header.lastWrite = e.Time

@@ -60,7 +60,13 @@ func (s *Service) whileHeld(ctx context.Context, function string, admit func(gro
 		cells = cellKeys(function, home.Cells)
 	}
 	for range cellListAttempts {
-		h := &cellHold{cells: cells, failed: map[group.Key]error{}, holder: s.holder, id: rand.Text(), held: map[group.Key]bool{}}
+		h := &cellHold{
+			cells:  cells,
+			failed: map[group.Key]error{},
+			holder: s.holder,
+			id:     rand.Text(),
+			held:   map[group.Key]bool{},
+		}
 		err = h.run(ctx, admit, func(h *cellHold) error {
 			if err := h.checkRetired(s.cfg.View()); err != nil {
 				return err

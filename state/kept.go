@@ -121,8 +121,16 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 
 func (s *Service) describeBucket(function string, b *store.Bucket, settings store.Settings) Kept {
 	return Kept{
-		Function: function, Bucket: b.Name, Node: s.cfg.Self.ID, ID: b.Label, Role: KeptHome, Keys: b.Keys, Bytes: b.Bytes,
-		Since: b.Created, Number: settings.Number, Limits: wire.EncodeLimits(b.Limits),
+		Function: function,
+		Bucket:   b.Name,
+		Node:     s.cfg.Self.ID,
+		ID:       b.Label,
+		Role:     KeptHome,
+		Keys:     b.Keys,
+		Bytes:    b.Bytes,
+		Since:    b.Created,
+		Number:   settings.Number,
+		Limits:   wire.EncodeLimits(b.Limits),
 	}
 }
 

@@ -114,7 +114,12 @@ func (x *keyIndex) update(k keyspace, directory string, deadline time.Time) erro
 	changes := map[string]bool{} // whether each written key has a value
 	defer x.apply(changes)
 	for time.Now().Before(deadline) {
-		page, next, err := k.scan(store.Range{Prefix: directory, From: x.nextLogPosition, Limit: maxKeysPerPage, Tombstones: true})
+		page, next, err := k.scan(store.Range{
+			Prefix:     directory,
+			From:       x.nextLogPosition,
+			Limit:      maxKeysPerPage,
+			Tombstones: true,
+		})
 		if err != nil {
 			return err
 		}

@@ -9,10 +9,19 @@ import (
 // newKind describes buckets to package group.
 func (s *Service) newKind() *group.Kind {
 	return &group.Kind{
-		PeerPath: "/buckets", ProcessPath: "", // both are fixed by released versions
-		Forward: forwardHeaders, FromPeer: s.serveFromPeer, FromProcess: s.serveFromProcess, NewFeatures: newFeatures,
-		Serve: s.servePrimary, ServeStale: s.serveRead,
-		Upkeep: s.startUpkeep, Expire: s.listings.expire, CleanUp: s.startRestoredGroups, Full: fullStores, Removed: s.removedStores,
+		PeerPath:    "/buckets",
+		ProcessPath: "", // both are fixed by released versions
+		Forward:     forwardHeaders,
+		FromPeer:    s.serveFromPeer,
+		FromProcess: s.serveFromProcess,
+		NewFeatures: newFeatures,
+		Serve:       s.servePrimary,
+		ServeStale:  s.serveRead,
+		Upkeep:      s.startUpkeep,
+		Expire:      s.listings.expire,
+		CleanUp:     s.startRestoredGroups,
+		Full:        fullStores,
+		Removed:     s.removedStores,
 	}
 }
 
@@ -34,7 +43,11 @@ func (s *Service) peerRoutes() map[string]group.PeerHandler {
 // acknowledge the messages of queues.
 func (s *Service) admitAndRoute(function, bucket string, r *http.Request) (*http.Response, error) {
 	if !isRead(r) && r.Method != http.MethodDelete {
-		done, err := s.groups.Admit(r.Context(), group.PendingWrite{Function: function, Stores: "buckets and queues", Bytes: len(bodyOf(r))})
+		done, err := s.groups.Admit(r.Context(), group.PendingWrite{
+			Function: function,
+			Stores:   "buckets and queues",
+			Bytes:    len(bodyOf(r)),
+		})
 		if err != nil {
 			return nil, err
 		}

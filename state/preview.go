@@ -81,7 +81,12 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 			err := s.keepDeclared(tx, source, m, &copied)
 			tx.Detach(now)
 			old := tx.Settings()
-			tx.SetSettings(store.Settings{Number: old.Number, Chooser: store.ChosenAutomatically, Cell: old.Cell, Cells: s.placeableCells(old.Cells, m)})
+			tx.SetSettings(store.Settings{
+				Number:  old.Number,
+				Chooser: store.ChosenAutomatically,
+				Cell:    old.Cell,
+				Cells:   s.placeableCells(old.Cells, m),
+			})
 			if cell.key.Cell == 0 {
 				setProvenance(tx, provenance{Function: source, Rules: *rules}, copied.Stores)
 			}

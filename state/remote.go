@@ -106,8 +106,14 @@ func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
 			size, err = b.Size()
 		}
 		list = append(list, Kept{
-			Function: m.Name, Bucket: name, Node: s.cfg.Self.ID, ID: engine.RemoteID(m.Name, name), Role: KeptNATS,
-			Keys: size.Keys, Bytes: size.Bytes, Limits: wire.EncodeLimits(limitsOf(declared)),
+			Function: m.Name,
+			Bucket:   name,
+			Node:     s.cfg.Self.ID,
+			ID:       engine.RemoteID(m.Name, name),
+			Role:     KeptNATS,
+			Keys:     size.Keys,
+			Bytes:    size.Bytes,
+			Limits:   wire.EncodeLimits(limitsOf(declared)),
 		})
 	}
 	return list, err

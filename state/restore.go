@@ -156,11 +156,19 @@ func loadDumpPart(db *store.DB, part []byte, durable bool) error {
 		return err
 	}
 	return db.Update(durable, func(tx *store.Tx) error {
-		tx.SetSettings(store.Settings{Number: max(tx.Settings().Number, header.Number+1), Async: !header.Sync, Chooser: header.Chooser})
+		tx.SetSettings(store.Settings{
+			Number:  max(tx.Settings().Number, header.Number+1),
+			Async:   !header.Sync,
+			Chooser: header.Chooser,
+		})
 		for _, one := range header.Buckets {
 			b := tx.Bucket(one.Name)
 			if b == nil {
-				b = tx.CreateBucket(store.Bucket{Name: one.Name, Limits: wire.DecodeLimits(one.Name, one.Limits), Created: time.Now()})
+				b = tx.CreateBucket(store.Bucket{
+					Name:    one.Name,
+					Limits:  wire.DecodeLimits(one.Name, one.Limits),
+					Created: time.Now(),
+				})
 			}
 			for range one.Entries {
 				e, err := engine.Read(in)

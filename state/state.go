@@ -84,9 +84,25 @@ func New(c Config) *Service {
 	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default()), nats: engine.NewRemote(c.NATS.RemoteConfig)}
 	s.kind = s.newKind()
 	s.groups = group.New(group.Config{
-		Dir: c.Dir, Socket: c.Socket, Self: c.Self, View: c.View, Watch: c.Watch, Control: c.Control, Bulk: c.Bulk, Peer: c.Peer,
-		Claim: c.Claim, ClaimCell: c.ClaimCell, Full: c.Full, Room: c.Room, RTT: c.RTT, Upgrading: c.Upgrading, Moved: c.Moved, Logger: s.log,
-		Fallback: s.fallbackManifest, Legacy: s.newLegacyReader, Clock: c.Clock,
+		Dir:       c.Dir,
+		Socket:    c.Socket,
+		Self:      c.Self,
+		View:      c.View,
+		Watch:     c.Watch,
+		Control:   c.Control,
+		Bulk:      c.Bulk,
+		Peer:      c.Peer,
+		Claim:     c.Claim,
+		ClaimCell: c.ClaimCell,
+		Full:      c.Full,
+		Room:      c.Room,
+		RTT:       c.RTT,
+		Upgrading: c.Upgrading,
+		Moved:     c.Moved,
+		Logger:    s.log,
+		Fallback:  s.fallbackManifest,
+		Legacy:    s.newLegacyReader,
+		Clock:     c.Clock,
 	})
 	s.kind.Routes = s.peerRoutes()
 	s.groups.Register(s.kind)

@@ -53,27 +53,48 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 	}
 	for _, d := range c.Databases {
 		add(Kept{
-			Kind: KindSQL, Bucket: d.Name, Bytes: d.Size(), Since: d.Created, Limits: engine.Limits{Size: databaseLimit(d)},
-			Bookmark: pagedb.Bookmark{Number: settings.Number, Version: d.Version}.String(), HistoryBytes: d.HistoryBytes, HistorySince: d.OldestTime,
+			Kind:         KindSQL,
+			Bucket:       d.Name,
+			Bytes:        d.Size(),
+			Since:        d.Created,
+			Limits:       engine.Limits{Size: databaseLimit(d)},
+			Bookmark:     pagedb.Bookmark{Number: settings.Number, Version: d.Version}.String(),
+			HistoryBytes: d.HistoryBytes,
+			HistorySince: d.OldestTime,
 		}, d.Removed)
 	}
 	for _, b := range c.BlobStores {
 		add(Kept{
-			Kind: KindBlob, Bucket: b.Name, Keys: int(b.Objects), Bytes: b.Bytes, Since: b.Created, Location: b.Location,
-			Limits: engine.Limits{Size: blobLimit(s.cfg.View(), function, b)},
+			Kind:     KindBlob,
+			Bucket:   b.Name,
+			Keys:     int(b.Objects),
+			Bytes:    b.Bytes,
+			Since:    b.Created,
+			Location: b.Location,
+			Limits:   engine.Limits{Size: blobLimit(s.cfg.View(), function, b)},
 		}, b.Removed)
 	}
 	for _, n := range c.Namespaces {
 		add(Kept{
-			Kind: KindObjects, Bucket: n.Name, Keys: int(n.Objects), Bytes: n.Bytes, Since: n.Created, HistoryBytes: n.HistoryBytes,
-			Bookmark: pagedb.Bookmark{Number: settings.Number, Version: n.Changes}.String(),
+			Kind:         KindObjects,
+			Bucket:       n.Name,
+			Keys:         int(n.Objects),
+			Bytes:        n.Bytes,
+			Since:        n.Created,
+			HistoryBytes: n.HistoryBytes,
+			Bookmark:     pagedb.Bookmark{Number: settings.Number, Version: n.Changes}.String(),
 		}, n.Removed)
 	}
 	return list
 }
 
 func (s *Service) describeTx(function string, tx *store.Tx) []Kept {
-	return s.describe(function, &replica.Summary{Buckets: tx.Buckets(), Databases: tx.Databases(), BlobStores: tx.BlobStores(), Namespaces: tx.Namespaces()}, tx.Settings())
+	return s.describe(function, &replica.Summary{
+		Buckets:    tx.Buckets(),
+		Databases:  tx.Databases(),
+		BlobStores: tx.BlobStores(),
+		Namespaces: tx.Namespaces(),
+	}, tx.Settings())
 }
 
 func databaseLimit(d *store.Database) int64 { return cmp.Or(d.MaxSize, pagedb.DefaultMaxSize) }

@@ -26,8 +26,15 @@ type unconvertedData interface {
 // newLegacyReader implements group.Config.Legacy.
 func (s *Service) newLegacyReader(groups *group.Service) group.Legacy {
 	s.unconverted = legacy.New(legacy.Config{
-		Dir: s.cfg.Dir, Self: s.cfg.Self, View: s.cfg.View, Control: s.cfg.Control, Full: s.cfg.Full, Stuck: s.cfg.Stuck, Logger: s.log,
-		Kind: s.kind, Converted: s.databaseBucketIDs,
+		Dir:       s.cfg.Dir,
+		Self:      s.cfg.Self,
+		View:      s.cfg.View,
+		Control:   s.cfg.Control,
+		Full:      s.cfg.Full,
+		Stuck:     s.cfg.Stuck,
+		Logger:    s.log,
+		Kind:      s.kind,
+		Converted: s.databaseBucketIDs,
 		Read: func(b *engine.Bucket, r *http.Request) (*http.Response, error) {
 			return bucketReader{natsKeyspace{b, &s.listings, s.cfg.Clock}, &s.listings}.serve(r)
 		},
@@ -61,8 +68,16 @@ func (s *Service) withUnconverted(function string, listCurrent func() ([]Kept, e
 		}
 		info := b.Info()
 		k := Kept{
-			Function: info.Function, Bucket: info.Name, Node: s.cfg.Self.ID, ID: b.ID(), Role: KeptCopy, Keys: size.Keys, Bytes: size.Bytes,
-			Since: time.Unix(info.Since, 0).UTC(), Number: info.Number, Limits: info.Limits,
+			Function: info.Function,
+			Bucket:   info.Name,
+			Node:     s.cfg.Self.ID,
+			ID:       b.ID(),
+			Role:     KeptCopy,
+			Keys:     size.Keys,
+			Bytes:    size.Bytes,
+			Since:    time.Unix(info.Since, 0).UTC(),
+			Number:   info.Number,
+			Limits:   info.Limits,
 		}
 		switch {
 		case info.Role == legacy.RoleSetAside:

@@ -72,7 +72,11 @@ func OpenHistory(fsys vfs.FS, dir string, node perigee.NodeID, t *Table, now tim
 	err := h.load()
 	switch {
 	case err != nil || h.currentHour.Hour.IsZero():
-		h.currentHour = currentHourState{TableCreatedAt: t.Began(), Hour: startOfHour(now), TotalsAtHourStart: rowTotals(t.Rows())}
+		h.currentHour = currentHourState{
+			TableCreatedAt:    t.Began(),
+			Hour:              startOfHour(now),
+			TotalsAtHourStart: rowTotals(t.Rows()),
+		}
 		failed := h.save()
 		h.dirty, err = failed != nil, errors.Join(err, failed)
 	case !h.currentHour.TableCreatedAt.Equal(t.Began()): // the table was recreated, so all of its counts are new

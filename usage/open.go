@@ -98,7 +98,13 @@ func openFile(path string, cfg Config, report *Opened) (*Table, error) {
 
 // newInMemoryTable returns an empty table without a file.
 func newInMemoryTable(cfg Config) *Table {
-	t := &Table{storage: newHeapStorage(int(fileSize(cfg.Rows + 1))), slotCount: cfg.Rows + 1, nextFreeSlot: 1, createdAt: time.Unix(cfg.Now.Unix(), 0).UTC(), inMemoryOnly: true}
+	t := &Table{
+		storage:      newHeapStorage(int(fileSize(cfg.Rows + 1))),
+		slotCount:    cfg.Rows + 1,
+		nextFreeSlot: 1,
+		createdAt:    time.Unix(cfg.Now.Unix(), 0).UTC(),
+		inMemoryOnly: true,
+	}
 	rest := slotAt(t.storage.data(), 0)
 	rest.assignKey(Key{})
 	t.rows = map[Key]*slot{{}: rest}
@@ -122,7 +128,13 @@ func readHeader(path string) (h fileHeader, err error) {
 		return h, fmt.Errorf("%w: the file has only %d bytes", errInvalidFile, info.Size())
 	}
 	o := binary.NativeEndian
-	h = fileHeader{version: o.Uint32(b[16:]), slotSize: o.Uint32(b[20:]), slotCount: o.Uint32(b[24:]), checksumState: o.Uint32(b[28:]), createdAt: int64(o.Uint64(b[32:]))}
+	h = fileHeader{
+		version:       o.Uint32(b[16:]),
+		slotSize:      o.Uint32(b[20:]),
+		slotCount:     o.Uint32(b[24:]),
+		checksumState: o.Uint32(b[28:]),
+		createdAt:     int64(o.Uint64(b[32:])),
+	}
 	switch {
 	case string(b[:16]) != fileMagic:
 		return h, fmt.Errorf("%w: the file begins with unexpected bytes %q", errInvalidFile, b[:16])
@@ -184,7 +196,12 @@ func loadTableFile(path string, h fileHeader, shared bool, report *Opened) (*Tab
 	if err != nil {
 		return nil, err
 	}
-	t := &Table{storage: mem, rows: map[Key]*slot{}, slotCount: int(h.slotCount), createdAt: time.Unix(h.createdAt, 0).UTC()}
+	t := &Table{
+		storage:   mem,
+		rows:      map[Key]*slot{},
+		slotCount: int(h.slotCount),
+		createdAt: time.Unix(h.createdAt, 0).UTC(),
+	}
 	rest := slotAt(mem.data(), 0)
 	if k, taken, damaged := rest.readKey(); !taken || k != (Key{}) || (h.checksumState == rowChecksumsValid && rest.isCorrupt()) {
 		if damaged || taken {

@@ -68,8 +68,14 @@ func run(ctx context.Context) error {
 		return err
 	}
 	f, err := devcluster.Start(ctx, devcluster.Config{
-		Dir: filepath.Join(tmp, "fleet"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, NoLatency: true, PlainHTTP: true, Receipt: "region",
-		OutboundAllow: []string{origin, content.addr}, Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
+		Dir:           filepath.Join(tmp, "fleet"),
+		Regions:       []perigee.Region{"fra"},
+		Admit:         []string{admit, "admit"},
+		NoLatency:     true,
+		PlainHTTP:     true,
+		Receipt:       "region",
+		OutboundAllow: []string{origin, content.addr},
+		Logger:        slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	})
 	if err != nil {
 		return err

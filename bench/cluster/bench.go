@@ -49,7 +49,13 @@ func run(ctx context.Context, hop, burst bool) error {
 	defer os.RemoveAll(tmp)
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	if !hop {
-		err := measurePageBurst(ctx, devcluster.Config{Dir: filepath.Join(tmp, "page"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, NoLatency: true, Logger: logger})
+		err := measurePageBurst(ctx, devcluster.Config{
+			Dir:       filepath.Join(tmp, "page"),
+			Regions:   []perigee.Region{"fra"},
+			Admit:     []string{admit, "admit"},
+			NoLatency: true,
+			Logger:    logger,
+		})
 		if err != nil || burst {
 			return err
 		}
@@ -62,7 +68,12 @@ func run(ctx context.Context, hop, burst bool) error {
 
 	// Disable simulated latency to measure only Perigee's overhead.
 	near, err := devcluster.Start(ctx, devcluster.Config{
-		Dir: filepath.Join(tmp, "near"), Regions: []perigee.Region{"fra", "wdc", "syd"}, Admit: []string{admit, "admit"}, NoLatency: true, PlainHTTP: true, Logger: logger,
+		Dir:       filepath.Join(tmp, "near"),
+		Regions:   []perigee.Region{"fra", "wdc", "syd"},
+		Admit:     []string{admit, "admit"},
+		NoLatency: true,
+		PlainHTTP: true,
+		Logger:    logger,
 	})
 	if err != nil {
 		return err

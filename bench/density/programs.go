@@ -14,7 +14,8 @@ type language struct {
 }
 
 var javaScript = language{
-	name: "javascript", file: "app.js",
+	name:  "javascript",
+	file:  "app.js",
 	route: "  '/%s': (url) => Response.json({ text: '%s', query: url.search }),\n",
 	source: `const routes = {
 %s  '/': () => new Response('%s says hello'),
@@ -25,10 +26,12 @@ export default {
     return routes[url.pathname]?.(url) ?? new Response('not found', { status: 404 });
   },
 };
-`}
+`,
+}
 
 var python = language{
-	name: "python", file: "app.py",
+	name:  "python",
+	file:  "app.py",
 	route: "    '/%s': lambda query: json.dumps({'text': '%s', 'query': query}),\n",
 	source: `import json
 
@@ -41,7 +44,8 @@ def app(environ, start_response):
     route = routes.get(environ['PATH_INFO'])
     start_response('200 OK' if route else '404 Not Found', [('Content-Type', 'text/plain')])
     return [route(environ['QUERY_STRING']).encode() if route else b'not found']
-`}
+`,
+}
 
 func functionName(i int) string { return fmt.Sprint("f", i) }
 

@@ -31,19 +31,39 @@ var attacks = []attack{
 	{name: "tls_renegotiation", prepare: renegotiate},
 	{name: "h1_slow_heads", prepare: slowloris("http/1.1", "GET / HTTP/1.1\r\nHost: localhost\r\nX-A: ", "a")},
 	{name: "h1_slow_bodies", prepare: slowloris("http/1.1", "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n", "a")},
-	{name: "h1_requests", prepare: h1Attack(strings.Repeat("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", 400), true), isLegitimateBaseline: true},
-	{name: "h2_requests", prepare: h2Attack(newPerStreamFrameGenerator(func(b []byte, stream uint32) []byte {
-		return appendH2Frame(b, 1, flagEndStream|flagEndHeaders, stream, getHeaderBlock)
-	})), isLegitimateBaseline: true},
+	{
+		name:                 "h1_requests",
+		prepare:              h1Attack(strings.Repeat("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", 400), true),
+		isLegitimateBaseline: true,
+	},
+	{
+		name: "h2_requests",
+		prepare: h2Attack(newPerStreamFrameGenerator(func(b []byte, stream uint32) []byte {
+			return appendH2Frame(b, 1, flagEndStream|flagEndHeaders, stream, getHeaderBlock)
+		})),
+		isLegitimateBaseline: true,
+	},
 	{name: "h1_unread_answers", prepare: h1UnreadResponses},
-	{name: "h1_many_fields", prepare: h1Attack(h1GetRequest(strings.Repeat("A: b\r\n", 120)), true), isLegitimateBaseline: true},
+	{
+		name:                 "h1_many_fields",
+		prepare:              h1Attack(h1GetRequest(strings.Repeat("A: b\r\n", 120)), true),
+		isLegitimateBaseline: true,
+	},
 	{name: "h1_too_many_fields", prepare: h1Attack(h1GetRequest(strings.Repeat("A: b\r\n", 2000)), true)},
-	{name: "h1_large_head", prepare: h1Attack(h1GetRequest("A: "+strings.Repeat("b", 15<<10)+"\r\n"), true), isLegitimateBaseline: true},
+	{
+		name:                 "h1_large_head",
+		prepare:              h1Attack(h1GetRequest("A: "+strings.Repeat("b", 15<<10)+"\r\n"), true),
+		isLegitimateBaseline: true,
+	},
 	{name: "h1_endless_head", prepare: h1Attack("GET / HTTP/1.1\r\nHost: localhost\r\n"+strings.Repeat("A: b\r\n", 100_000), true)},
 	{name: "h1_tiny_chunks", prepare: h1Attack("POST / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"+strings.Repeat("1\r\na\r\n", 20_000)+"0\r\n\r\n", true)},
 	{name: "h1_chunk_extensions", prepare: h1Attack("POST / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"+strings.Repeat("1;"+strings.Repeat("x", 1000)+"\r\na\r\n", 300)+"0\r\n\r\n", true)},
 	{name: "h1_two_lengths", prepare: h1Attack("POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", true)},
-	{name: "h1_cookies", prepare: h1Attack(h1GetRequest(strings.Repeat("Cookie: "+strings.Repeat("a=b; ", 20)+"\r\n", 100)), true), isLegitimateBaseline: true},
+	{
+		name:                 "h1_cookies",
+		prepare:              h1Attack(h1GetRequest(strings.Repeat("Cookie: "+strings.Repeat("a=b; ", 20)+"\r\n", 100)), true),
+		isLegitimateBaseline: true,
+	},
 	{name: "h2_rapid_reset", prepare: h2Attack(rapidResetFlood)},
 	{name: "h2_made_you_reset", prepare: h2Attack(serverResetFlood)},
 	{name: "h2_continuation", prepare: h2Attack(continuationFlood)},
@@ -114,7 +134,12 @@ func (a *attacker) dial(ctx context.Context) (net.Conn, error) {
 }
 
 func lowCostTLSConfig(protocol string) *tls.Config {
-	return &tls.Config{ServerName: host, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}, NextProtos: []string{protocol}}
+	return &tls.Config{
+		ServerName:         host,
+		InsecureSkipVerify: true,
+		CurvePreferences:   []tls.CurveID{tls.X25519},
+		NextProtos:         []string{protocol},
+	}
 }
 
 // dialTLS connects and completes the TLS handshake. If read is true, further data from the server is read and

@@ -67,7 +67,11 @@ type tls13RecordSealer struct {
 }
 
 func (s *tls13RecordSealer) setTrafficSecret(secret []byte) {
-	*s = tls13RecordSealer{secret: secret, aead: newAESGCM(hkdfExpandLabel(secret, "key", 16)), iv: hkdfExpandLabel(secret, "iv", 12)}
+	*s = tls13RecordSealer{
+		secret: secret,
+		aead:   newAESGCM(hkdfExpandLabel(secret, "key", 16)),
+		iv:     hkdfExpandLabel(secret, "iv", 12),
+	}
 }
 
 // hkdfExpandLabel is HKDF-Expand-Label without a context.

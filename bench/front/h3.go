@@ -24,7 +24,11 @@ func measureHTTP3Rate(addr string) (float64, error) {
 	var wg sync.WaitGroup
 	stop := time.Now().Add(roundSeconds * time.Second)
 	for range conns {
-		conn, err := quic.DialAddr(ctx, addr, &tls.Config{ServerName: host, InsecureSkipVerify: true, NextProtos: []string{"h3"}}, nil)
+		conn, err := quic.DialAddr(ctx, addr, &tls.Config{
+			ServerName:         host,
+			InsecureSkipVerify: true,
+			NextProtos:         []string{"h3"},
+		}, nil)
 		if err != nil {
 			return 0, err
 		}

@@ -170,7 +170,12 @@ func transportsFor(addr string) []http.RoundTripper {
 	one.SetHTTP1(true)
 	two.SetHTTP2(true)
 	return []http.RoundTripper{
-		&http.Transport{DialContext: dial, TLSClientConfig: conf(), Protocols: &one, MaxIdleConnsPerHost: 2 * clientsPerNodeAndProtocol},
+		&http.Transport{
+			DialContext:         dial,
+			TLSClientConfig:     conf(),
+			Protocols:           &one,
+			MaxIdleConnsPerHost: 2 * clientsPerNodeAndProtocol,
+		},
 		&http.Transport{DialContext: dial, TLSClientConfig: conf(), Protocols: &two},
 		&http3.Transport{TLSClientConfig: conf(), Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
 			return quic.DialAddrEarly(ctx, addr, t, q)

@@ -31,8 +31,17 @@ func runServer(kind, addr, dir string) error {
 	}
 	if kind == "bare" {
 		s := &http.Server{
-			Addr: addr, MaxHeaderBytes: 16 << 10, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
-			HTTP2:     &http.HTTP2Config{MaxConcurrentStreams: 100, MaxReceiveBufferPerStream: 256 << 10, MaxReceiveBufferPerConnection: 1 << 20, SendPingTimeout: 30 * time.Second, WriteByteTimeout: time.Minute},
+			Addr:              addr,
+			MaxHeaderBytes:    16 << 10,
+			ReadHeaderTimeout: 10 * time.Second,
+			IdleTimeout:       2 * time.Minute,
+			HTTP2: &http.HTTP2Config{
+				MaxConcurrentStreams:          100,
+				MaxReceiveBufferPerStream:     256 << 10,
+				MaxReceiveBufferPerConnection: 1 << 20,
+				SendPingTimeout:               30 * time.Second,
+				WriteByteTimeout:              time.Minute,
+			},
 			ErrorLog:  log.New(io.Discard, "", 0),
 			TLSConfig: &tls.Config{Certificates: []tls.Certificate{pair}},
 			Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -53,10 +62,17 @@ func runServer(kind, addr, dir string) error {
 		return err
 	}
 	p, err := edgeproxy.New(edgeproxy.Config{
-		Self: "fra-1", Region: "fra", View: func() *perigee.View { return view }, Local: staticFunction{}, Hops: noPeerTransport{},
-		OnHTTPS: tcp, OnHTTP3: udp, CertDir: filepath.Join(dir, "web"), MaxConnsPerIP: 5000,
-		SignWeb: func(_ context.Context, der []byte) ([]byte, error) { return signCSR(pair, der) },
-		Logger:  slog.New(slog.DiscardHandler),
+		Self:          "fra-1",
+		Region:        "fra",
+		View:          func() *perigee.View { return view },
+		Local:         staticFunction{},
+		Hops:          noPeerTransport{},
+		OnHTTPS:       tcp,
+		OnHTTP3:       udp,
+		CertDir:       filepath.Join(dir, "web"),
+		MaxConnsPerIP: 5000,
+		SignWeb:       func(_ context.Context, der []byte) ([]byte, error) { return signCSR(pair, der) },
+		Logger:        slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err
@@ -69,11 +85,20 @@ func singleNodeView() *perigee.View {
 	fn := &perigee.Function{Name: "static", Live: &perigee.Revision{ID: "a1b2c3d4e5f6"}}
 	fn.Live.Manifest = perigee.Manifest{Name: "static", Routes: []perigee.Route{{Host: host}}}
 	return &perigee.View{
-		Desired: perigee.NewDesired(perigee.Desired{Domain: "fn.test", Functions: map[string]*perigee.Function{"static": fn}, Regions: perigee.BuiltinRegions()}),
-		Observed: &perigee.Observed{Self: "fra-1", At: time.Now(), Nodes: map[perigee.NodeID]*perigee.Peer{"fra-1": {
-			NodeClaims: perigee.NodeClaims{ID: "fra-1", Region: "fra"}, State: perigee.NodeAlive,
-			Row: perigee.Row{Node: "fra-1", Revisions: map[perigee.RevisionID]perigee.Warmth{"a1b2c3d4e5f6": perigee.Warm}},
-		}}},
+		Desired: perigee.NewDesired(perigee.Desired{
+			Domain:    "fn.test",
+			Functions: map[string]*perigee.Function{"static": fn},
+			Regions:   perigee.BuiltinRegions(),
+		}),
+		Observed: &perigee.Observed{
+			Self: "fra-1",
+			At:   time.Now(),
+			Nodes: map[perigee.NodeID]*perigee.Peer{"fra-1": {
+				NodeClaims: perigee.NodeClaims{ID: "fra-1", Region: "fra"},
+				State:      perigee.NodeAlive,
+				Row:        perigee.Row{Node: "fra-1", Revisions: map[perigee.RevisionID]perigee.Warmth{"a1b2c3d4e5f6": perigee.Warm}},
+			}},
+		},
 	}
 }
 
@@ -103,7 +128,12 @@ func signCSR(ca tls.Certificate, der []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(2), DNSNames: csr.DNSNames, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(12 * time.Hour)}
+	tmpl := &x509.Certificate{
+		SerialNumber: big.NewInt(2),
+		DNSNames:     csr.DNSNames,
+		NotBefore:    time.Now().Add(-time.Hour),
+		NotAfter:     time.Now().Add(12 * time.Hour),
+	}
 	leaf, err := x509.CreateCertificate(rand.Reader, tmpl, ca.Leaf, csr.PublicKey, ca.PrivateKey.(*ecdsa.PrivateKey))
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: leaf}), err
 }

@@ -79,9 +79,13 @@ func newSingleConnClient(proto, addr string) singleConnClient {
 	var p http.Protocols
 	p.SetHTTP1(proto == "h1")
 	p.SetHTTP2(proto == "h2")
-	t := &http.Transport{TLSClientConfig: conf, Protocols: &p, DialContext: func(ctx context.Context, n, _ string) (net.Conn, error) {
-		return (&net.Dialer{}).DialContext(ctx, n, addr)
-	}}
+	t := &http.Transport{
+		TLSClientConfig: conf,
+		Protocols:       &p,
+		DialContext: func(ctx context.Context, n, _ string) (net.Conn, error) {
+			return (&net.Dialer{}).DialContext(ctx, n, addr)
+		},
+	}
 	return singleConnClient{t, t.CloseIdleConnections}
 }
 
@@ -139,7 +143,11 @@ func startSlowClients(proto, addr string) (stop func(), err error) {
 			if i%100 != 0 {
 				continue
 			}
-			c, err := quic.DialAddr(ctx, addr, &tls.Config{ServerName: host, InsecureSkipVerify: true, NextProtos: []string{"h3"}}, &quic.Config{KeepAlivePeriod: time.Second})
+			c, err := quic.DialAddr(ctx, addr, &tls.Config{
+				ServerName:         host,
+				InsecureSkipVerify: true,
+				NextProtos:         []string{"h3"},
+			}, &quic.Config{KeepAlivePeriod: time.Second})
 			if err != nil {
 				stop()
 				return nil, err
@@ -157,7 +165,11 @@ func startSlowClients(proto, addr string) (stop func(), err error) {
 			stop()
 			return nil, err
 		}
-		c := tls.Client(raw, &tls.Config{ServerName: host, InsecureSkipVerify: true, NextProtos: []string{map[string]string{"h1": "http/1.1", "h2": "h2"}[proto]}})
+		c := tls.Client(raw, &tls.Config{
+			ServerName:         host,
+			InsecureSkipVerify: true,
+			NextProtos:         []string{map[string]string{"h1": "http/1.1", "h2": "h2"}[proto]},
+		})
 		if err := c.HandshakeContext(ctx); err != nil {
 			stop()
 			return nil, err
@@ -202,7 +214,12 @@ func rapidReset(ctx context.Context, addr string) {
 	_, _ = io.WriteString(c, http2.ClientPreface)
 	_ = f.WriteSettings()
 	for id := uint32(1); ; id += 2 {
-		if f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: head.Bytes(), EndStream: true, EndHeaders: true}) != nil || f.WriteRSTStream(id, http2.ErrCodeCancel) != nil {
+		if f.WriteHeaders(http2.HeadersFrameParam{
+			StreamID:      id,
+			BlockFragment: head.Bytes(),
+			EndStream:     true,
+			EndHeaders:    true,
+		}) != nil || f.WriteRSTStream(id, http2.ErrCodeCancel) != nil {
 			return
 		}
 		time.Sleep(50 * time.Microsecond)

@@ -52,8 +52,13 @@ func run(ctx context.Context) error {
 		return err
 	}
 	f, err := devcluster.Start(ctx, devcluster.Config{
-		Dir: filepath.Join(tmp, "fleet"), Regions: []perigee.Region{"fra", "wdc"}, Admit: []string{admit, "admit"}, NoLatency: true, PlainHTTP: true,
-		OutboundAllow: []string{origin}, Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
+		Dir:           filepath.Join(tmp, "fleet"),
+		Regions:       []perigee.Region{"fra", "wdc"},
+		Admit:         []string{admit, "admit"},
+		NoLatency:     true,
+		PlainHTTP:     true,
+		OutboundAllow: []string{origin},
+		Logger:        slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	})
 	if err != nil {
 		return err

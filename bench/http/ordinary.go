@@ -36,7 +36,11 @@ var ordinaryRequests = []program{
 }
 
 func ordinary(name, target string, headers []string, f function, peers ...server) program {
-	return program{name: name, request: request{target, headers}, servers: append([]server{onPerigee("default", f)}, peers...)}
+	return program{
+		name:    name,
+		request: request{target, headers},
+		servers: append([]server{onPerigee("default", f)}, peers...),
+	}
 }
 
 func oneFile(file, settings string) function {

@@ -43,8 +43,12 @@ func onWorkerd(file string) server {
 			return nil, err
 		}
 		bundle := esbuild.Build(esbuild.BuildOptions{
-			EntryPoints: []string{filepath.Join(dir, file)}, Outfile: filepath.Join(dir, "bundle.js"), Write: true,
-			Bundle: true, Format: esbuild.FormatESModule, Define: map[string]string{"process.env.NODE_ENV": `"production"`},
+			EntryPoints: []string{filepath.Join(dir, file)},
+			Outfile:     filepath.Join(dir, "bundle.js"),
+			Write:       true,
+			Bundle:      true,
+			Format:      esbuild.FormatESModule,
+			Define:      map[string]string{"process.env.NODE_ENV": `"production"`},
 		})
 		if len(bundle.Errors) > 0 {
 			return nil, errors.New(bundle.Errors[0].Text)

@@ -54,11 +54,15 @@ var programs = []program{
 	sourceProgram("hono", "hono.js", onWorkerd, onWasmtime),
 	sourceProgram("react", "react.js", onWorkerd, onWasmtime),
 	pythonProgram("flask", "web.py", "flask==3.1.3"),
-	{name: "server", sameResponse: true, servers: []server{
-		onPerigee("default", function{copyTestdata("server"), `source = "main.go"`}),
-		onPerigee("image", function{copyTestdata("server"), "source = \"main.go\"\nisolation = \"image\""}),
-		{name: "native", start: startNativeServer},
-	}},
+	{
+		name:         "server",
+		sameResponse: true,
+		servers: []server{
+			onPerigee("default", function{copyTestdata("server"), `source = "main.go"`}),
+			onPerigee("image", function{copyTestdata("server"), "source = \"main.go\"\nisolation = \"image\""}),
+			{name: "native", start: startNativeServer},
+		},
+	},
 	sourceProgram("express", "express.cjs", onNode),
 	frameworkProgram("sveltekit", "out/worker.js", 1),
 	frameworkProgram("next", ".open-next/worker.js", 3, server{name: "node", start: startNextOnNode}),
@@ -75,7 +79,11 @@ func variants(write func(context.Context, string) error, entry string) (servers 
 
 // sourceProgram runs a JavaScript file in testdata.
 func sourceProgram(name, file string, peers ...func(file string) server) program {
-	p := program{name: name, sameResponse: true, servers: variants(func(_ context.Context, dir string) error { return copySource(dir, file) }, file)}
+	p := program{
+		name:         name,
+		sameResponse: true,
+		servers:      variants(func(_ context.Context, dir string) error { return copySource(dir, file) }, file),
+	}
 	for _, peer := range peers {
 		p.servers = append(p.servers, peer(file))
 	}
@@ -89,7 +97,9 @@ func pythonProgram(name, entry, requirement string) program {
 		return errors.Join(copyTestdata(name)(ctx, dir), os.CopyFS(filepath.Join(dir, "lib"), os.DirFS(lib)))
 	}
 	return program{
-		name: name, sameResponse: true, servers: append(variants(write, entry), onGunicorn(write, entry)),
+		name:         name,
+		sameResponse: true,
+		servers:      append(variants(write, entry), onGunicorn(write, entry)),
 		build: func(ctx context.Context) error {
 			if _, err := os.Stat(lib); err == nil {
 				return nil
@@ -108,7 +118,9 @@ func frameworkProgram(name, worker string, seconds int, peers ...server) program
 	}
 	bundle := filepath.Join(project, "bundle", "worker.js")
 	return program{
-		name: name, seconds: seconds, servers: append(append(variants(write, "app.js"), bundleOnWorkerd(bundle)), peers...),
+		name:    name,
+		seconds: seconds,
+		servers: append(append(variants(write, "app.js"), bundleOnWorkerd(bundle)), peers...),
 		build: func(ctx context.Context) error {
 			if _, err := os.Stat(bundle); err == nil {
 				return nil
@@ -162,24 +174,28 @@ func withBaseline(servers []server) (pairs []server) {
 
 // onBinary keeps the node's compiled code in the directory codeName, for the next node.
 func onBinary(name string, f function, binary serve.Binary, codeName string) server {
-	return server{name: name, function: &f, start: func(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
-		app, code := filepath.Join(dir, "app"), filepath.Join(packagesDir, codeName)
-		if err := os.Mkdir(app, 0o700); err != nil {
-			return nil, err
-		}
-		if err := f.write(ctx, app); err != nil {
-			return nil, err
-		}
-		node, err := serve.StartNodeWithCode(ctx, binary, dir, addr, code)
-		if node == nil {
-			return nil, err
-		}
-		if err == nil {
-			err = node.DeployDir(ctx, "app", f.settings)
-		}
-		if err == nil {
-			err = node.SaveCode(code)
-		}
-		return node.Process, err
-	}}
+	return server{
+		name:     name,
+		function: &f,
+		start: func(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
+			app, code := filepath.Join(dir, "app"), filepath.Join(packagesDir, codeName)
+			if err := os.Mkdir(app, 0o700); err != nil {
+				return nil, err
+			}
+			if err := f.write(ctx, app); err != nil {
+				return nil, err
+			}
+			node, err := serve.StartNodeWithCode(ctx, binary, dir, addr, code)
+			if node == nil {
+				return nil, err
+			}
+			if err == nil {
+				err = node.DeployDir(ctx, "app", f.settings)
+			}
+			if err == nil {
+				err = node.SaveCode(code)
+			}
+			return node.Process, err
+		},
+	}
 }

@@ -33,7 +33,12 @@ func allComparisons() []comparison {
 	one := &scenario{site: worker, users: users}
 	all := []comparison{
 		{"defaults", &scenario{site: worker, users: users, joining: distant}, one},
-		{"local", &scenario{site: worker, users: users, joining: distant, manifest: "reads = \"local\"\nreads_cookie = true\n"}, one},
+		{"local", &scenario{
+			site:     worker,
+			users:    users,
+			joining:  distant,
+			manifest: "reads = \"local\"\nreads_cookie = true\n",
+		}, one},
 		{"five", &scenario{site: worker, users: users, joining: []perigee.Region{"wdc", "syd", "lon", "tok"}}, one},
 		{"django", &scenario{site: django, users: users, joining: distant}, &scenario{site: django, users: users}},
 		{"gateways", &scenario{site: worker, users: users, joining: distant, anyGateway: true}, one},

@@ -42,10 +42,27 @@ func cpuRows() []row {
 		{name: "loop", measure: neighbour{loops: math.MaxInt}.measure},
 		{name: "fetch-loop", measure: neighbour{wait: time.Second, loops: 40}.measure},
 		{name: "cluster-fetch-loop", nodes: 3, measure: neighbour{wait: 3 * time.Second, loops: 100}.measure},
-		{name: "background", languages: onlyJavaScript, measure: neighbour{path: "/background", wait: time.Second, loops: 40}.measure},
+		{
+			name:      "background",
+			languages: onlyJavaScript,
+			measure:   neighbour{path: "/background", wait: time.Second, loops: 40}.measure,
+		},
 		{name: "hash", languages: onlyJavaScript, measure: neighbour{path: "/hash", wait: time.Second, loops: 40}.measure},
-		{name: "sql", languages: onlyJavaScript, measure: neighbour{path: "/sql", wait: time.Second, loops: 40, manifest: `sql.main.binding = "DB"`}.measure},
-		{name: "objects", languages: onlyJavaScript, measure: neighbour{path: "/object", wait: time.Second, loops: 40, manifest: `objects.Busy.bindings = ["BUSY"]`}.measure},
+		{
+			name:      "sql",
+			languages: onlyJavaScript,
+			measure:   neighbour{path: "/sql", wait: time.Second, loops: 40, manifest: `sql.main.binding = "DB"`}.measure,
+		},
+		{
+			name:      "objects",
+			languages: onlyJavaScript,
+			measure: neighbour{
+				path:     "/object",
+				wait:     time.Second,
+				loops:    40,
+				manifest: `objects.Busy.bindings = ["BUSY"]`,
+			}.measure,
+		},
 	}
 }
 

@@ -52,7 +52,14 @@ func (s *site) run(ctx context.Context) error {
 		return err
 	}
 	defer log.Close()
-	s.cluster, err = survive.ClusterConfig{Program: s.program, Dir: s.dir, Host: s.host, Nodes: s.nodes, Log: log, CodeDir: code}.Start(ctx)
+	s.cluster, err = survive.ClusterConfig{
+		Program: s.program,
+		Dir:     s.dir,
+		Host:    s.host,
+		Nodes:   s.nodes,
+		Log:     log,
+		CodeDir: code,
+	}.Start(ctx)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,11 @@ func countMoves(nodes []placement.PrimaryNode, first placement.PrimaryNode, phas
 	}
 	for elapsed := time.Duration(0); elapsed < time.Hour; elapsed += 200 * time.Millisecond {
 		in.Now = began.Add(elapsed)
-		in.Traffic.Add(in.Now, placement.StateOperation{Region: []perigee.Region{"fra", "syd"}[(elapsed+phase)/time.Minute%2], Trip: true, Write: true})
+		in.Traffic.Add(in.Now, placement.StateOperation{
+			Region: []perigee.Region{"fra", "syd"}[(elapsed+phase)/time.Minute%2],
+			Trip:   true,
+			Write:  true,
+		})
 		if elapsed%placement.StateTrafficSlot != 0 {
 			continue
 		}

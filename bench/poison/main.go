@@ -85,8 +85,11 @@ func runNode(dir node.Dir) error {
 		return err
 	}
 	n, err := node.New(node.Config{
-		Dir: dir, Listen: os.Getenv("LISTEN"), Advertise: os.Getenv("LISTEN"), Admit: []string{admit, "admit"},
-		Logger: slog.New(crashOnLoadHandler{Handler: slog.DiscardHandler, digest: os.Getenv("POISON")}),
+		Dir:       dir,
+		Listen:    os.Getenv("LISTEN"),
+		Advertise: os.Getenv("LISTEN"),
+		Admit:     []string{admit, "admit"},
+		Logger:    slog.New(crashOnLoadHandler{Handler: slog.DiscardHandler, digest: os.Getenv("POISON")}),
 	})
 	if err != nil {
 		return err

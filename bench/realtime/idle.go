@@ -74,12 +74,18 @@ func seed(ctx context.Context, c *survive.Cluster, count int) error {
 	c.Kill()
 	home := stored.Homes[function].Home
 	view := &perigee.View{Observed: &perigee.Observed{}, Desired: &perigee.Desired{
-		Functions: map[string]*perigee.Function{function: fn.Function}, Homes: map[string][]*perigee.Home{function: {&home}}, Regions: perigee.BuiltinRegions(),
+		Functions: map[string]*perigee.Function{function: fn.Function},
+		Homes:     map[string][]*perigee.Home{function: {&home}},
+		Regions:   perigee.BuiltinRegions(),
 	}}
 	s := state.New(state.Config{
-		Dir: c.StateDir(0), Self: perigee.NodeClaims{ID: home.Node}, View: func() *perigee.View { return view }, Logger: slog.New(slog.DiscardHandler),
-		Watch: func(ctx context.Context) <-chan struct{} { return ctx.Done() }, Full: func() error { return nil },
-		Claim: func(context.Context, string, uint64, perigee.NodeID) error { return nil },
+		Dir:    c.StateDir(0),
+		Self:   perigee.NodeClaims{ID: home.Node},
+		View:   func() *perigee.View { return view },
+		Logger: slog.New(slog.DiscardHandler),
+		Watch:  func(ctx context.Context) <-chan struct{} { return ctx.Done() },
+		Full:   func() error { return nil },
+		Claim:  func(context.Context, string, uint64, perigee.NodeID) error { return nil },
 	})
 	defer s.Close()
 	ctx, cancel := context.WithCancel(ctx)

@@ -95,7 +95,14 @@ func (b *bench) withCluster(ctx context.Context, dir string, nodes int, use func
 		return err
 	}
 	defer log.Close()
-	c, err := survive.ClusterConfig{Program: b.program, Dir: dir, Host: b.host, Nodes: nodes, Log: log, CodeDir: code}.Start(ctx)
+	c, err := survive.ClusterConfig{
+		Program: b.program,
+		Dir:     dir,
+		Host:    b.host,
+		Nodes:   nodes,
+		Log:     log,
+		CodeDir: code,
+	}.Start(ctx)
 	if err != nil {
 		return err
 	}

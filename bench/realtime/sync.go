@@ -100,8 +100,12 @@ const config :Workerd.Config = (
 func (b *bench) withSyncServers(ctx context.Context, dir, app string, use func([2]server) error) error {
 	home := filepath.Join(dir, "workerd")
 	bundle := esbuild.Build(esbuild.BuildOptions{
-		EntryPoints: []string{filepath.Join(app, "worker.js")}, Outfile: filepath.Join(home, "bundle.js"), Write: true,
-		Bundle: true, Format: esbuild.FormatESModule, External: []string{"cloudflare:*"},
+		EntryPoints: []string{filepath.Join(app, "worker.js")},
+		Outfile:     filepath.Join(home, "bundle.js"),
+		Write:       true,
+		Bundle:      true,
+		Format:      esbuild.FormatESModule,
+		External:    []string{"cloudflare:*"},
 	})
 	if len(bundle.Errors) > 0 {
 		return fmt.Errorf("bundle for workerd: %s", bundle.Errors[0].Text)

@@ -214,8 +214,10 @@ func (b *benchEnv) measureDeploys() error {
 // clientFor returns an HTTP/1.1 client that sends all requests to a loopback port.
 func clientFor(port string, conns int) *http.Client {
 	return &http.Client{Transport: &http.Transport{
-		MaxConnsPerHost: conns, MaxIdleConnsPerHost: conns, TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the server is a local child process
+		MaxConnsPerHost:     conns,
+		MaxIdleConnsPerHost: conns,
+		TLSNextProto:        map[string]func(string, *tls.Conn) http.RoundTripper{},
+		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true}, // the server is a local child process
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, "127.0.0.1:"+port)
 		},

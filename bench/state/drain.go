@@ -68,7 +68,12 @@ func newBacklog(ctx context.Context, dir string, messages int) (*backlog, error)
 		return nil, err
 	}
 	runner := queue.New(queue.Config{
-		Self: self, View: s.view.Load, Watch: neverChanges, Resting: func() bool { return false }, State: s.Service, Logger: warningLogger(),
+		Self:    self,
+		View:    s.view.Load,
+		Watch:   neverChanges,
+		Resting: func() bool { return false },
+		State:   s.Service,
+		Logger:  warningLogger(),
 		Serve: func(w http.ResponseWriter, r *http.Request, _, _ string) {
 			_, _ = io.Copy(io.Discard, r.Body) // it is in memory
 			w.WriteHeader(http.StatusNoContent)

@@ -68,7 +68,15 @@ func (b *bench) measureUpgrades(ctx context.Context, dir string) error {
 // upgrade is a faultRun.
 func upgrade(cfg survive.ClusterConfig, ctx context.Context, seed uint64, n int) (survive.StateResult, error) {
 	u, err := survive.UpgradeConfig{
-		Programs: []string{cfg.Program}, Dir: cfg.Dir, Host: cfg.Host, Nodes: cfg.Nodes, Log: cfg.Log, Seed: seed, Upgrades: n, StateOnly: true, Writes: cfg.Writes,
+		Programs:  []string{cfg.Program},
+		Dir:       cfg.Dir,
+		Host:      cfg.Host,
+		Nodes:     cfg.Nodes,
+		Log:       cfg.Log,
+		Seed:      seed,
+		Upgrades:  n,
+		StateOnly: true,
+		Writes:    cfg.Writes,
 	}.Upgrade(ctx)
 	return survive.StateResult{StateCounts: u.State, Faults: u.Upgrades}, err
 }

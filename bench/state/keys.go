@@ -105,7 +105,12 @@ func fill(ctx context.Context, stateDir string, keys keySet) (file string, err e
 		err = db.Update(false, func(tx *store.Tx) error {
 			b := tx.Bucket(bucket)
 			for i := first; i < min(first+keysPerTransaction, total); i++ {
-				tx.Import(b, store.Entry{Key: keys.key(i), Value: value, Time: now, Version: store.Version{Number: tx.Settings().Number, Seq: b.Next}})
+				tx.Import(b, store.Entry{
+					Key:     keys.key(i),
+					Value:   value,
+					Time:    now,
+					Version: store.Version{Number: tx.Settings().Number, Seq: b.Next},
+				})
 			}
 			return ctx.Err()
 		})

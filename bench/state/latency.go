@@ -23,7 +23,10 @@ func (b *bench) measureLatency(ctx context.Context, dir string) error {
 func (b *bench) measureWrites(ctx context.Context, dir, prefix, manifest string, write func(c client, i int) error) error {
 	const primary, nearest, farthest perigee.Region = "fra", "mad", "wdc"
 	c, err := devcluster.Start(ctx, devcluster.Config{
-		Dir: dir, Regions: []perigee.Region{primary, nearest, farthest}, Admit: []string{b.program, "admit"}, Logger: slog.New(slog.DiscardHandler),
+		Dir:     dir,
+		Regions: []perigee.Region{primary, nearest, farthest},
+		Admit:   []string{b.program, "admit"},
+		Logger:  slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err

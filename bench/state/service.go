@@ -36,12 +36,17 @@ func openService(ctx context.Context, dir string, self perigee.NodeID, m perigee
 	setHomes := func(homes ...*perigee.Home) {
 		s.view.Store(&perigee.View{Observed: &perigee.Observed{}, Desired: &perigee.Desired{
 			Functions: map[string]*perigee.Function{m.Name: {Name: m.Name, Live: &perigee.Revision{Manifest: m}}},
-			Regions:   perigee.BuiltinRegions(), Homes: map[string][]*perigee.Home{m.Name: homes},
+			Regions:   perigee.BuiltinRegions(),
+			Homes:     map[string][]*perigee.Home{m.Name: homes},
 		}})
 	}
 	setHomes(homes...)
 	s.Service = state.New(state.Config{
-		Dir: dir, Self: perigee.NodeClaims{ID: self}, View: s.view.Load, Watch: neverChanges, Full: func() error { return nil },
+		Dir:    dir,
+		Self:   perigee.NodeClaims{ID: self},
+		View:   s.view.Load,
+		Watch:  neverChanges,
+		Full:   func() error { return nil },
 		Logger: warningLogger(),
 		Claim: func(_ context.Context, _ string, number uint64, _ perigee.NodeID) error {
 			setHomes(&perigee.Home{Node: self, Number: number})

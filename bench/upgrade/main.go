@@ -42,7 +42,12 @@ func run(ctx context.Context) error {
 	}
 	var sum survive.UpgradeResult
 	for _, nodes := range []int{1, 3} {
-		u, err := runUpgrades(ctx, survive.UpgradeConfig{Programs: []string{program}, Seed: seed, Nodes: nodes, Upgrades: (n + 1) / 2})
+		u, err := runUpgrades(ctx, survive.UpgradeConfig{
+			Programs: []string{program},
+			Seed:     seed,
+			Nodes:    nodes,
+			Upgrades: (n + 1) / 2,
+		})
 		for _, why := range append(u.Failures, u.State.Failures...) {
 			fmt.Fprintln(os.Stderr, why)
 		}

@@ -10,7 +10,9 @@ import (
 // module.
 func newAdmitCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "admit", Hidden: true, DisableFlagParsing: true,
+		Use:                "admit",
+		Hidden:             true,
+		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if runtime.AdmitMain(cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr(), args) != 0 {
 				return errAlreadyPrinted

@@ -35,7 +35,8 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 	var via string
 	var allowStale bool
 	c := &cobra.Command{
-		Use: "create FILE", Short: "Back up the cluster to an unencrypted file",
+		Use:   "create FILE",
+		Short: "Back up the cluster to an unencrypted file",
 		Long: "A backup contains the cluster's configuration, the code of live revisions and rollback targets, and\n" +
 			"the buckets, queues, SQL databases, Durable Objects and embedded blobs of functions, but no blobs in S3.\n" +
 			"It omits the code and data of functions whose placement excludes the node that takes it, and names\n" +

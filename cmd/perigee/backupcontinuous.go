@@ -28,7 +28,8 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 	var retention string
 	var interval time.Duration
 	c := &cobra.Command{
-		Use: "enable SERVICE", Short: "Back up the cluster continuously to an S3 service",
+		Use:   "enable SERVICE",
+		Short: "Back up the cluster continuously to an S3 service",
 		Long: "SERVICE is a name in s3_services of node.toml. The nodes upload a full copy of the cluster's records, code\n" +
 			"and state, and then the changes of each interval. Everything is signed, and encrypted to the operator keys.\n" +
 			"A function is included only if its hard rules allow the region of the service, so you can enable several.\n\n" +
@@ -110,7 +111,8 @@ func describeShorterRetention(s admin.BackupStatus, service string, period perig
 
 func newBackupDisable(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "disable SERVICE", Short: "Stop the continuous backup to an S3 service",
+		Use:     "disable SERVICE",
+		Short:   "Stop the continuous backup to an S3 service",
 		Long:    "The existing backup stays in the bucket and can be restored. It no longer expires.",
 		Example: "  perigee backup disable vault",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -138,7 +140,8 @@ func newBackupDisable(t *clusterTarget) *cobra.Command {
 func newBackupStatus(t *clusterTarget) *cobra.Command {
 	var wait time.Duration
 	c := &cobra.Command{
-		Use: "status", Short: "Show what the continuous backup can restore, and what it omits",
+		Use:   "status",
+		Short: "Show what the continuous backup can restore, and what it omits",
 		Long: "A backup is behind by the age of the oldest change that it lacks. With --wait, the command succeeds once\n" +
 			"all destinations have every change that was made before it started. The nodes list the bucket to confirm\n" +
 			"that, and first replace any object that is missing, changed or archived.",

@@ -14,7 +14,8 @@ import (
 
 func newBackupResolve(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "resolve SERVICE", Short: "Choose this cluster's data after its continuous backup has forked",
+		Use:   "resolve SERVICE",
+		Short: "Choose this cluster's data after its continuous backup has forked",
 		Long: "A backup forks if it has writes that the cluster lacks, for example after a node has started from an old disk\n" +
 			"image, or a drill has enabled the backup. It then keeps both histories, and a restore asks which one to use.\n\n" +
 			"Resolve makes the data that this cluster has now the default, with new full copies. Other histories expire\n" +

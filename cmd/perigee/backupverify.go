@@ -21,7 +21,8 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 	var flags backupFlags
 	var function string
 	c := &cobra.Command{
-		Use: "verify SOURCE", Short: "Test a backup by restoring it to a temporary directory",
+		Use:   "verify SOURCE",
+		Short: "Test a backup by restoring it to a temporary directory",
 		Long: backupSourceHelp + "\n\n" +
 			"Verify checks all signatures and digests, rebuilds the data of one function at a time in TMPDIR, reads every\n" +
 			"value, blob and object, and runs SQLite's integrity check on each database. It needs no cluster, runs no\n" +
@@ -49,7 +50,11 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 				}
 			}
 			show := display.NewProgress(cmd.ErrOrStderr())
-			verifier := restore.Verifier{Source: source, CheckDatabase: sqltool.CheckIntegrity, Progress: func(name string) { show.ShowPending("verifying %s", name) }}
+			verifier := restore.Verifier{
+				Source:        source,
+				CheckDatabase: sqltool.CheckIntegrity,
+				Progress:      func(name string) { show.ShowPending("verifying %s", name) },
+			}
 			verdicts, err := verifier.Verify(cmd.Context(), functions)
 			show.ClearPending()
 			if err != nil {

@@ -21,7 +21,8 @@ import (
 func newBill(t *clusterTarget) *cobra.Command {
 	var month, tariff, format string
 	c := &cobra.Command{
-		Use: "bill --tariff FILE", Short: "Calculate a month's costs from a tariff",
+		Use:   "bill --tariff FILE",
+		Short: "Calculate a month's costs from a tariff",
 		Long: "Bill multiplies the usage of one calendar month (UTC) by the prices in a tariff, using exact\n" +
 			"arithmetic. The focus format follows the FinOps Open Cost and Usage Specification 1.2.\n\n" +
 			"See docs/operate/bill.md for the tariff format. examples/tariffs contains AWS Lambda's prices for\n" +

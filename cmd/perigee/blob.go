@@ -56,7 +56,8 @@ func blobJSON(ctx context.Context, p *admin.Person, args []string, r *http.Reque
 
 func newBlobLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION [STORE [PREFIX]]]", Short: "List blob stores, or the objects in one",
+		Use:     "ls [FUNCTION [STORE [PREFIX]]]",
+		Short:   "List blob stores, or the objects in one",
 		Long:    "With a store, ls lists its objects in the order of their keys.",
 		Example: "  perigee blob ls shop photos\n  perigee blob ls shop photos products/",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -110,7 +111,8 @@ func (t *clusterTarget) listBlobStores(cmd *cobra.Command, function string) erro
 
 func newBlobGet(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "get FUNCTION STORE KEY [FILE]", Short: "Download an object to a file, or to standard output",
+		Use:     "get FUNCTION STORE KEY [FILE]",
+		Short:   "Download an object to a file, or to standard output",
 		Example: "  perigee blob get shop photos products/tea.jpg tea.jpg",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -155,7 +157,8 @@ func saveDownload(file string, body io.Reader) error {
 func newBlobPut(t *clusterTarget) *cobra.Command {
 	var mediaType string
 	c := &cobra.Command{
-		Use: "put FUNCTION STORE KEY [FILE]", Short: "Upload a file, or standard input, as an object",
+		Use:     "put FUNCTION STORE KEY [FILE]",
+		Short:   "Upload a file, or standard input, as an object",
 		Example: "  perigee blob put shop photos products/tea.jpg tea.jpg\n  tar cz logs | perigee blob put shop archive logs.tgz --type application/gzip",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := blob.CheckContentType(mediaType); err != nil {
@@ -198,7 +201,8 @@ func newBlobPut(t *clusterTarget) *cobra.Command {
 
 func newBlobRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION STORE KEY...", Short: "Delete objects",
+		Use:     "rm FUNCTION STORE KEY...",
+		Short:   "Delete objects",
 		Example: "  perigee blob rm shop photos products/tea.jpg",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -224,7 +228,8 @@ func newBlobMove(t *clusterTarget) *cobra.Command {
 	var to string
 	var abortUploads bool
 	c := &cobra.Command{
-		Use: "move FUNCTION STORE --to LOCATION", Short: "Move a blob store between the nodes and an S3 service",
+		Use:   "move FUNCTION STORE --to LOCATION",
+		Short: "Move a blob store between the nodes and an S3 service",
 		Long: "Move copies all objects while the function keeps using the store, pauses writes for a moment to switch over,\n" +
 			"and deletes the objects in the old location. No acknowledged write is lost. All revisions follow the store to\n" +
 			"its new location. Afterwards, set `store` in perigee.toml to match.\n\n" +

@@ -17,7 +17,8 @@ func newBlobSign(t *clusterTarget) *cobra.Command {
 	var method, expires, maxSize, mediaType, filename string
 	var ifAbsent bool
 	c := &cobra.Command{
-		Use: "sign FUNCTION STORE KEY", Short: "Print a URL with which anyone can download or upload one object",
+		Use:   "sign FUNCTION STORE KEY",
+		Short: "Print a URL with which anyone can download or upload one object",
 		Long: "The URL is on the function's first route, and works without running the function. It stays valid until it\n" +
 			"expires or `perigee blob revoke-urls` ends it, even if your key is revoked.",
 		Example: "  perigee blob sign shop photos tea.jpg --expires 24h\n  perigee blob sign shop photos new.jpg --method PUT --max-size 10MiB",
@@ -64,7 +65,8 @@ func newBlobSign(t *clusterTarget) *cobra.Command {
 
 func newBlobRevokeURLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "revoke-urls FUNCTION STORE", Short: "End all signed URLs of a blob store",
+		Use:     "revoke-urls FUNCTION STORE",
+		Short:   "End all signed URLs of a blob store",
 		Long:    "Revoke-urls replaces the store's signing key, and waits 15 seconds until no node uses the old one. URLs that\nare signed meanwhile may end too. Transfers that have begun are finished.",
 		Example: "  perigee blob revoke-urls shop photos",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -12,7 +12,8 @@ import (
 
 func newBudget(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "budget", Short: "Show monthly budgets and current spending",
+		Use:   "budget",
+		Short: "Show monthly budgets and current spending",
 		Long: "Budget lists this month's function and account budgets, with the spending of all nodes so far.\n" +
 			"Declare budgets in the manifest, as described in docs/operate/bill.md.",
 		Example: "  perigee budget",

@@ -16,7 +16,8 @@ import (
 func newBuild(t *clusterTarget) *cobra.Command {
 	var out string
 	c := &cobra.Command{
-		Use: "build FILE", Short: "Build a portable WebAssembly component from JavaScript or TypeScript",
+		Use:   "build FILE",
+		Short: "Build a portable WebAssembly component from JavaScript or TypeScript",
 		Long: "Build a component that runs on wasmtime serve and other wasi:http 0.2 hosts. The program's top-level code runs\n" +
 			"once during the build, with an empty environment. You do not need this command to deploy to Perigee.\n\n" +
 			"Other hosts lack Perigee's services for most cryptography, node:zlib, TCP sockets and Intl. The build prints a\n" +

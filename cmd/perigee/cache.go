@@ -16,7 +16,8 @@ func newCache(t *clusterTarget) *cobra.Command {
 func newCachePurge(t *clusterTarget) *cobra.Command {
 	var m perigee.PurgeMatch
 	c := &cobra.Command{
-		Use: "purge", Short: "Remove cached responses from all gateways",
+		Use:   "purge",
+		Short: "Remove cached responses from all gateways",
 		Long: "Purge removes the cached responses that match all of the given flags. A gateway that is offline\n" +
 			"applies the purge when it returns, before it uses its cache. The cluster keeps the last 256 purges\n" +
 			"of each function. A gateway that may have missed older ones drops all of that function's cached\n" +

@@ -21,7 +21,8 @@ func newCert(t *clusterTarget) *cobra.Command {
 
 func newCertLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List hosts and their certificates",
+		Use:   "ls",
+		Short: "List hosts and their certificates",
 		Long: "Ls shows whether each host's certificate comes from a public CA or from the cluster's own CA, when\n" +
 			"it expires, and why its last order failed, if it did.",
 		Example: "  perigee cert ls",
@@ -75,7 +76,8 @@ func describeCertStatus(c *admin.CertStatus) string {
 
 func newCertRenew(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "renew HOST", Short: "Order a new certificate for a host now",
+		Use:     "renew HOST",
+		Short:   "Order a new certificate for a host now",
 		Example: "  perigee cert renew shop.example.com",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -93,7 +95,8 @@ func newCertRenew(t *clusterTarget) *cobra.Command {
 
 func newCertImport(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "import HOST CHAIN KEY", Short: "Import an existing certificate and private key",
+		Use:   "import HOST CHAIN KEY",
+		Short: "Import an existing certificate and private key",
 		Long: "Import encrypts a certificate and its key for the nodes that serve the host. The files can be PEM or\n" +
 			"DER, in either order. If one file contains both, give it twice. HOST can be a wildcard such as\n" +
 			"\"*.example.com\".\n\n" +

@@ -8,7 +8,8 @@ import (
 
 func newCertCA(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ca", Short: "Print the cluster's CA certificate for clients to trust",
+		Use:   "ca",
+		Short: "Print the cluster's CA certificate for clients to trust",
 		Long: "Hosts without a public certificate use one from the cluster's own CA. Install this command's output\n" +
 			"on clients that need to trust those hosts. A year before the CA certificate expires,\n" +
 			"`perigee status` warns you and this command prints its successor, which has the same key.",

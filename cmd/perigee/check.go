@@ -36,7 +36,8 @@ type checkResult struct {
 
 func newCheck(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "check [DIR|FILE…]", Short: "Validate a function without a cluster",
+		Use:   "check [DIR|FILE…]",
+		Short: "Validate a function without a cluster",
 		Long: "Check a project directory, a JavaScript, TypeScript or Python file, a manifest (.toml) or a\n" +
 			"WebAssembly module. Source files are bundled and modules are compiled as for a deploy. Neither the\n" +
 			"function nor its build command is run, so build the project first.\n\n" +

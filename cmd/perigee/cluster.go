@@ -29,7 +29,8 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 	var place firstRegionFlags
 	var set nodeConfigFlags
 	c := &cobra.Command{
-		Use: "init --region REGION", Short: "Create a cluster with this machine as its first node",
+		Use:   "init --region REGION",
+		Short: "Create a cluster with this machine as its first node",
 		Long: "Init writes node.toml, the operator key, the root CA and the first node's data directory, and prints the DNS\n" +
 			"records to create. With --start, it puts the files where the systemd service expects them and starts it, so\n" +
 			"the first example is all that a server needs after the package. Open its TCP ports 80 and 443, and its UDP\n" +
@@ -77,8 +78,14 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 				}
 			}
 			if err := m.write(&set, join.FoundConfig{
-				Dir: join.Dir(m.Data), ID: perigee.NodeID(id), Region: perigee.Region(region), Zone: zone, Labels: labels, Domain: domain,
-				OperatorName: keyName, NewRegion: newRegion,
+				Dir:          join.Dir(m.Data),
+				ID:           perigee.NodeID(id),
+				Region:       perigee.Region(region),
+				Zone:         zone,
+				Labels:       labels,
+				Domain:       domain,
+				OperatorName: keyName,
+				NewRegion:    newRegion,
 			}); err != nil {
 				return err
 			}
@@ -129,7 +136,13 @@ type clusterFiles struct {
 
 func newClusterFiles(dir, region string) clusterFiles {
 	config := filepath.Join(dir, localConfigFile)
-	return clusterFiles{Region: region, Config: config, OperatorKey: filepath.Join(dir, operatorKeyFile), Root: filepath.Join(dir, rootCAFile), Data: resolvePath(config, newDataDir(config))}
+	return clusterFiles{
+		Region:      region,
+		Config:      config,
+		OperatorKey: filepath.Join(dir, operatorKeyFile),
+		Root:        filepath.Join(dir, rootCAFile),
+		Data:        resolvePath(config, newDataDir(config)),
+	}
 }
 
 // write creates the cluster and its files. It never overwrites a file.

@@ -27,7 +27,8 @@ func newClusterJoin(t *clusterTarget) *cobra.Command {
 	var dir, id string
 	var set nodeConfigFlags
 	c := &cobra.Command{
-		Use: "join TOKEN", Short: "Add this machine to a cluster without starting its node",
+		Use:   "join TOKEN",
+		Short: "Add this machine to a cluster without starting its node",
 		Long: "Join redeems a token from `perigee token create`, writes node.toml and the node's data directory, and\n" +
 			"exits. Use it when a service manager will start the node. `perigee node run --join` joins and starts\n" +
 			"the node in one step.\n\n" + nodeConfigFlagsHelp,
@@ -67,7 +68,13 @@ func newClusterJoin(t *clusterTarget) *cobra.Command {
 			if err := errors.Join(err, giveToDirOwner(string(r.dataDir()))); err != nil {
 				return err
 			}
-			j := joinedNode{Node: r.joined.ID, Region: r.joined.Region, Config: path, Data: string(r.dataDir()), NextCommand: startCommand(path)}
+			j := joinedNode{
+				Node:        r.joined.ID,
+				Region:      r.joined.Region,
+				Config:      path,
+				Data:        string(r.dataDir()),
+				NextCommand: startCommand(path),
+			}
 			return t.printResult(cmd, j, "joined as %s in %s\nnext: %s\n", j.Node, j.Region, j.NextCommand)
 		},
 	}

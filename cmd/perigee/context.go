@@ -93,7 +93,13 @@ func saveContextIn(dir string, in *join.LoggedIn) error {
 	if err := identity.SaveKey(filepath.Join(made, contextKeyFile), in.Key); err != nil {
 		return err
 	}
-	c := clusterContext{Name: filepath.Base(dir), Cluster: in.Cluster, Role: string(in.Role), Addrs: in.Addrs, Genesis: in.Genesis}
+	c := clusterContext{
+		Name:    filepath.Base(dir),
+		Cluster: in.Cluster,
+		Role:    string(in.Role),
+		Addrs:   in.Addrs,
+		Genesis: in.Genesis,
+	}
 	if err := c.write(made); err != nil {
 		return err
 	}
@@ -193,7 +199,8 @@ type listedContext struct {
 
 func newContextLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List saved contexts",
+		Use:     "ls",
+		Short:   "List saved contexts",
 		Example: "  perigee context ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			list, err := listContexts()
@@ -245,7 +252,8 @@ func listContexts() ([]listedContext, error) {
 
 func newContextUse(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "use NAME", Short: "Select the default context",
+		Use:     "use NAME",
+		Short:   "Select the default context",
 		Example: "  perigee context use production",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := loadContext(args[0])
@@ -255,7 +263,13 @@ func newContextUse(t *clusterTarget) *cobra.Command {
 			if err := useContext(c.Name); err != nil {
 				return err
 			}
-			return t.printResult(cmd, listedContext{Name: c.Name, Current: true, Cluster: c.Cluster, Role: c.Role, Addrs: c.Addrs},
+			return t.printResult(cmd, listedContext{
+				Name:    c.Name,
+				Current: true,
+				Cluster: c.Cluster,
+				Role:    c.Role,
+				Addrs:   c.Addrs,
+			},
 				"commands now go to cluster %s, as %s%s\n", c.Cluster, c.Role, contextOverrideNote())
 		},
 	}
@@ -263,7 +277,8 @@ func newContextUse(t *clusterTarget) *cobra.Command {
 
 func newContextRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm NAME", Short: "Log out by deleting a context and its key",
+		Use:     "rm NAME",
+		Short:   "Log out by deleting a context and its key",
 		Long:    "Rm changes only this machine. If the key may have been copied, run `perigee key revoke` first.",
 		Example: "  perigee context rm production",
 		RunE: func(cmd *cobra.Command, args []string) error {

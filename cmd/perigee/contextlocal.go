@@ -30,7 +30,13 @@ func saveLocalContext(config string, cluster perigee.ClusterID) (name string, se
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", false, err
 	}
-	c := clusterContext{Name: name, Cluster: cluster, Role: string(record.TokenOperator), Addrs: []string{}, Config: config}
+	c := clusterContext{
+		Name:    name,
+		Cluster: cluster,
+		Role:    string(record.TokenOperator),
+		Addrs:   []string{},
+		Config:  config,
+	}
 	if err := c.write(dir); err != nil {
 		return "", false, err
 	}

@@ -21,7 +21,8 @@ func newCron(t *clusterTarget) *cobra.Command {
 
 func newCronLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List schedules with their recent and next runs",
+		Use:   "ls [FUNCTION]",
+		Short: "List schedules with their recent and next runs",
 		Long: "List the schedules of one function or of all functions. LAST shows the time and response status of recent\n" +
 			"runs, newest first. See docs/write/triggers.md for how to declare a schedule.",
 		Example: "  perigee cron ls digest",
@@ -66,7 +67,8 @@ func formatRunStatus(r *schedule.Run) string {
 
 func newCronRun(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "run FUNCTION PATH", Short: "Run a scheduled handler now",
+		Use:   "run FUNCTION PATH",
+		Short: "Run a scheduled handler now",
 		Long: "Send a cron request to a path of a function and print the response, as `perigee invoke` does. The path\n" +
 			"does not need to have a schedule. The request does not affect scheduled runs, and\n" +
 			"`perigee cron ls` does not list it.",

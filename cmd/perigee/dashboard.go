@@ -18,7 +18,8 @@ func newDashboard(t *clusterTarget) *cobra.Command {
 	var listen string
 	var noOpen bool
 	c := &cobra.Command{
-		Use: "dashboard", Short: "Open a read-only web dashboard of the cluster",
+		Use:   "dashboard",
+		Short: "Open a read-only web dashboard of the cluster",
 		Long: "Serve the dashboard on this machine's loopback interface until you press Ctrl-C. It queries the cluster\n" +
 			"with your key, so it shows what the other commands may show you. Nothing new listens on the nodes.\n\n" +
 			"The printed link signs in one browser. When another browser visits the dashboard, a new link is printed.\n" +
@@ -42,7 +43,11 @@ func newDashboard(t *clusterTarget) *cobra.Command {
 					fmt.Fprintf(cmd.OutOrStdout(), "open: %s\n", link)
 				}
 			}
-			server, err := dashboard.New(l, dashboard.Config{Connect: t.connectDashboard, Flags: t.suggestedFlags, OnNewLink: printLink})
+			server, err := dashboard.New(l, dashboard.Config{
+				Connect:   t.connectDashboard,
+				Flags:     t.suggestedFlags,
+				OnNewLink: printLink,
+			})
 			if err != nil {
 				return err
 			}

@@ -46,7 +46,8 @@ type deployCommand struct {
 func newDeploy(t *clusterTarget) *cobra.Command {
 	d := deployCommand{target: t}
 	c := &cobra.Command{
-		Use: "deploy [DIR|FILE]", Short: "Deploy a directory or source file",
+		Use:   "deploy [DIR|FILE]",
+		Short: "Deploy a directory or source file",
 		Long: "Deploy runs the manifest's build command, validates the function and uploads a revision signed with\n" +
 			"your key. One node compiles it and another stores a copy before it goes live. The command then waits\n" +
 			"until the revision has passed its canary and the planned replicas are warm (loaded and ready to serve).\n\n" +

@@ -24,7 +24,8 @@ func newDev(t *clusterTarget) *cobra.Command {
 	var d dev.Config
 	var listen string
 	c := &cobra.Command{
-		Use: "dev [DIR|FILE] [-- COMMAND...]", Short: "Run a function locally and reload it when files change, or run its tests",
+		Use:   "dev [DIR|FILE] [-- COMMAND...]",
+		Short: "Run a function locally and reload it when files change, or run its tests",
 		Long: "Start a local cluster with one node per region and simulated latency between the regions. The function is\n" +
 			"deployed to it, and deployed again whenever one of its files changes.\n\n" +
 			"DIR contains a perigee.toml, a Workers, Vercel, Lambda, Deno, Node.js or Python project, or a Go server.\n" +

@@ -22,7 +22,8 @@ import (
 func newDrop(t *clusterTarget, kind, operand string) *cobra.Command {
 	noun := storekind.Listed(kind).Noun
 	return &cobra.Command{
-		Use: "drop FUNCTION " + operand, Short: "Delete a " + noun + " that is no longer in the manifest",
+		Use:   "drop FUNCTION " + operand,
+		Short: "Delete a " + noun + " that is no longer in the manifest",
 		Long: "A " + noun + " is kept for 30 days after it has left the manifest or its function was removed. Drop\n" +
 			"deletes it from the nodes now. This cannot be undone. On a terminal, drop asks for confirmation.",
 		Example: "  perigee " + storekind.Listed(kind).Table + " drop shop old",

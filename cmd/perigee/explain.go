@@ -28,7 +28,8 @@ func newExplain(t *clusterTarget) *cobra.Command {
 
 func newExplainPlacement(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "placement FUNCTION", Short: "Explain why each node does or does not host a function",
+		Use:   "placement FUNCTION",
+		Short: "Explain why each node does or does not host a function",
 		Long: "For a function with state, the output also names the primary and the other replicas, the guarantee that\n" +
 			"holds for writes, and their latency. For a function that makes calls, it shows each route's round trips,\n" +
 			"the region where the route runs, the time that this saves, and what a hard rule costs. Hints say when\n" +
@@ -185,7 +186,8 @@ func formatRequestRates(c *placement.Calls) string {
 func newExplainRoute(t *clusterTarget) *cobra.Command {
 	var from, at, prefer, force, method string
 	c := &cobra.Command{
-		Use: "route URL|FUNCTION", Short: "Explain which node would serve a request",
+		Use:   "route URL|FUNCTION",
+		Short: "Explain which node would serve a request",
 		Long: "Route asks the client's gateway how it would route a request now. The gateway uses the same rules\n" +
 			"and latency measurements as for a real request, but does not invoke the function.\n\n" +
 			"A function's name stands for its first route.",
@@ -335,7 +337,8 @@ func newWhatIf(t *clusterTarget) *cobra.Command {
 	var lose, add []string
 	var rate, spec string
 	c := &cobra.Command{
-		Use: "what-if", Short: "Simulate an outage, new nodes, more traffic or a manifest change",
+		Use:   "what-if",
+		Short: "Simulate an outage, new nodes, more traffic or a manifest change",
 		Long: "What-if runs the cluster's placement and routing logic on a copy of its current state and reports\n" +
 			"which functions would move. It changes nothing. The exit status is 1 if a placement rule could not\n" +
 			"be satisfied, requests would be rejected or nodes would be overloaded.",

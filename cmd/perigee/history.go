@@ -15,7 +15,8 @@ func newHistory(t *clusterTarget) *cobra.Command {
 	var q admin.HistoryQuery
 	var since, until string
 	c := &cobra.Command{
-		Use: "history [FUNCTION]", Short: "Show who changed what",
+		Use:   "history [FUNCTION]",
+		Short: "Show who changed what",
 		Long: "History lists deploys, rollbacks, promotions and traffic splits, and changes to placement, secrets,\n" +
 			"keys, nodes and regions, newest first. It shows the names of secrets, never their values. Changes are\n" +
 			"kept for a year, also for removed functions, and are included in backups.\n\n" +

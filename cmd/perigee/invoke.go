@@ -26,7 +26,8 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 	var headers []string
 	var candidate bool
 	c := &cobra.Command{
-		Use: "invoke FUNCTION", Short: "Send a request to a function without using DNS",
+		Use:   "invoke FUNCTION",
+		Short: "Send a request to a function without using DNS",
 		Long: "Invoke sends a request through a node, as if a client had sent it to the function's first route. It\n" +
 			"prints the response body to standard output. The status, the Perigee-Receipt header and where the\n" +
 			"time went go to standard error. The exit status is 1 if the HTTP status is 400 or higher.\n\n" +

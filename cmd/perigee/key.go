@@ -27,7 +27,8 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 	var ci bool
 	var addrs []string
 	c := &cobra.Command{
-		Use: "create", Short: "Create a deploy key for a user or a CI system",
+		Use:   "create",
+		Short: "Create a deploy key for a user or a CI system",
 		Long: "Create prints a secret, single-use token. `perigee login` exchanges it for a key that is generated\n" +
 			"on the user's machine. The flags limit the key to certain functions, hosts, places and billing\n" +
 			"accounts.\n\n" +
@@ -92,7 +93,8 @@ func checkKeyFlags(f *pflag.FlagSet, name string, ci bool, addrs []string) error
 
 func newKeyLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List keys and their scopes",
+		Use:     "ls",
+		Short:   "List keys and their scopes",
 		Example: "  perigee key ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -168,7 +170,8 @@ func resolveKeyName(arg string, tokens []admin.TokenStatus) (string, error) {
 
 func newKeyRename(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rename KEY NAME", Short: "Change the name of a key",
+		Use:   "rename KEY NAME",
+		Short: "Change the name of a key",
 		Long: "Rename takes an ID or a name from `perigee key ls`, and requires an operator key. The new name also\n" +
 			"appears next to the key's earlier changes in `perigee history` and `perigee show`.",
 		Example: "  perigee key rename k3f9a1b2c4d5e6f70 release-bot",
@@ -207,7 +210,9 @@ func foundingOperatorKeys(status admin.Status, tokens []admin.TokenStatus) (keys
 		key := record.KeyIDOf(e.Genesis.Operator)
 		if !slices.ContainsFunc(slices.Concat(tokens, keys), func(k admin.TokenStatus) bool { return k.Redeemed == string(key) }) {
 			keys = append(keys, admin.TokenStatus{
-				Kind: record.TokenOperator, Redeemed: string(key), Name: status.FounderNames[key],
+				Kind:       record.TokenOperator,
+				Redeemed:   string(key),
+				Name:       status.FounderNames[key],
 				KeyRevoked: status.Operators != nil && !slices.Contains(status.Operators, key), // the first release does not report operators
 			})
 		}

@@ -19,7 +19,8 @@ International License (https://creativecommons.org/licenses/by/4.0/), and comes 
 
 func newLicenses() *cobra.Command {
 	return &cobra.Command{
-		Use: "licenses", Short: "Print the licenses of the third-party software in this binary",
+		Use:     "licenses",
+		Short:   "Print the licenses of the third-party software in this binary",
 		Example: "  perigee licenses > THIRD_PARTY_NOTICES.txt",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s\n%s\n%s\nThe locale data comes from the Unicode CLDR:\n\n%s\nThe Node.js compatibility modules include these npm packages:\n\n%s\nThe dashboard includes these npm packages:\n\n%s",

@@ -19,7 +19,8 @@ import (
 func newLogin(t *clusterTarget) *cobra.Command {
 	name := "default"
 	c := &cobra.Command{
-		Use: "login TOKEN", Short: "Log in to a cluster with a token",
+		Use:   "login TOKEN",
+		Short: "Log in to a cluster with a token",
 		Long: "Login redeems a token from `perigee key create` or `perigee token create` and saves a context. It\n" +
 			"generates a key on this machine and sends only the public key to the cluster. Use \"-\" as TOKEN to\n" +
 			"read the token from standard input.\n\n" +

@@ -17,7 +17,8 @@ func newLogs(t *clusterTarget) *cobra.Command {
 	var q admin.LogsQuery
 	var since, on string
 	c := &cobra.Command{
-		Use: "logs FUNCTION", Short: "Show a function's logs from all nodes",
+		Use:   "logs FUNCTION",
+		Short: "Show a function's logs from all nodes",
 		Long: "Logs prints the recent lines that the nodes keep in memory, oldest first. They include log calls,\n" +
 			"standard output, standard error and the causes of failed requests. The third column is the request\n" +
 			"ID, which also appears in the Perigee-Receipt response header.",

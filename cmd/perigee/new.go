@@ -60,7 +60,8 @@ type newProjectResult struct {
 func newNewCommand(t *clusterTarget) *cobra.Command {
 	var lang, guest string
 	c := &cobra.Command{
-		Use: "new NAME", Short: "Create a function from a template",
+		Use:   "new NAME",
+		Short: "Create a function from a template",
 		Long: "New creates the directory NAME with a working function, its manifest, types and tests, and prints the next\n" +
 			"steps. It does not need a cluster. Go projects include a copy of Perigee's guest module, so they build\n" +
 			"offline.",

@@ -28,7 +28,8 @@ func newNode(t *clusterTarget) *cobra.Command {
 
 func newNodeLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List the cluster's nodes",
+		Use:     "ls",
+		Short:   "List the cluster's nodes",
 		Example: "  perigee node ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -102,7 +103,8 @@ func formatDaysLeft(t time.Time) string {
 
 func newNodeDrain(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "drain", Short: "Stop sending traffic to a node without shutting it down",
+		Use:   "drain",
+		Short: "Stop sending traffic to a node without shutting it down",
 		Long: "Drain applies to the node that the command connects to, so run it on that machine with --config.\n" +
 			"Restart the node to make it accept traffic again.",
 		Example: "  perigee --config /etc/perigee/node.toml node drain",
@@ -134,7 +136,8 @@ const (
 func newNodeRm(t *clusterTarget) *cobra.Command {
 	var lose, now bool
 	c := &cobra.Command{
-		Use: "rm NODE", Short: "Permanently remove a node and revoke its certificate",
+		Use:   "rm NODE",
+		Short: "Permanently remove a node and revoke its certificate",
 		Long: "Rm gives a running node up to 30 seconds to hand over its work and finish its requests, and then revokes\n" +
 			"it. A gateway with dns_drain_timeout first waits for its address to expire from DNS caches.\n" +
 			"For a stolen or compromised machine, --now skips both waits. The name cannot be reused.\n" +

@@ -18,7 +18,8 @@ import (
 
 func newNodeExport(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "export FILE", Short: "Save the data of this machine's stopped node as a backup file",
+		Use:   "export FILE",
+		Short: "Save the data of this machine's stopped node as a backup file",
 		Long: "Export reads the records, code and replicas in the data directory. It needs no cluster and runs no function,\n" +
 			"so it works for a node that was removed, or whose cluster was restored without it. Use the file with\n" +
 			"`perigee restore`, like any other backup. Run the command as the user who owns the data directory.",

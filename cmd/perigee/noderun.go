@@ -44,7 +44,8 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 	var minLevel uint32
 	var set nodeConfigFlags
 	c := &cobra.Command{
-		Use: "run [--join TOKEN]", Short: "Run this machine's node",
+		Use:   "run [--join TOKEN]",
+		Short: "Run this machine's node",
 		Long: "Run starts the node in the foreground. On SIGTERM or SIGINT, the node stops accepting requests,\n" +
 			"finishes its in-flight requests, notifies the cluster and exits. With dns_drain_timeout, a gateway\n" +
 			"first waits for its address to expire from DNS caches; a second signal skips that wait. SIGUSR2 has\n" +
@@ -334,19 +335,56 @@ func (r *nodeRunner) run(ctx context.Context) error {
 // nodeConfig combines node.toml with the resources from openConfiguredFiles and listenAndJoin.
 func (r *nodeRunner) nodeConfig() node.Config {
 	return node.Config{
-		Command: node.Command(), Predecessor: r.predecessor, ACME: r.acmeConfig, AccessLog: r.accessLog.Writer,
-		Dir: r.dataDir(), Socket: r.socket, Peers: r.cfg.Peers, Advertise: r.cfg.Advertise, HTTPS: r.cfg.HTTPS, HTTP: r.cfg.HTTP, Admin: r.cfg.AdminHTTP,
-		AdminSocket: admin.SocketPath(adminSocketPath(r.configPath, r.cfg)), Admit: r.compilerCommand, MemoryBudget: r.cfg.Memory, MaxResponse: cmp.Or(r.cfg.MaxResponse, math.MaxInt64),
-		DiskReserve: r.cfg.DiskReserve, Trial: time.Duration(r.cfg.TrialTime), DrainTimeout: time.Duration(r.cfg.DrainTimeout), OutboundAllow: r.cfg.OutboundAllow, OutboundDeny: r.cfg.OutboundDeny,
-		GeoDatabases: resolvePaths(r.configPath, r.cfg.GeoDatabases), DNS: r.cfg.DNS, DNSZones: r.cfg.DNSZones, DNSServers: r.cfg.DNSServers,
-		DNSRecords: r.cfg.DNSRecords, DNSWildcard: asksForWildcard(r.cfg), PublicAddrs: r.cfg.PublicAddrs(),
-		DNSDrainTimeout: time.Duration(r.cfg.DNSDrainTimeout), HurrySignals: []os.Signal{os.Interrupt, syscall.SIGTERM},
-		NearerGateway: r.cfg.NearerGateway, GatewayDomains: configs.Domains(r.cfg.GatewayDomains),
-		DisableHTTP3: !r.cfg.HTTP3, MaxConns: r.cfg.MaxConnections, MaxConnsPerIP: r.cfg.MaxConnectionsPerIP, MinBodyRate: minBodyRate(r.cfg), CacheSize: cacheSize(r.cfg), NoCompression: !r.cfg.Compress,
-		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSampleRate(r.cfg),
-		ProxyProtocol: configs.Prefixes(r.cfg.ProxyProtocol), Trusted: configs.Prefixes(r.cfg.TrustedProxies),
-		RedirectHTTP: r.cfg.RedirectHTTP, DefaultHost: r.cfg.DefaultHost, Settings: settingsForBackup(r.cfg),
-		NATS: r.natsConfig(), S3: s3Services(r.configPath, r.cfg), Containers: r.containerConfig(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
+		Command:         node.Command(),
+		Predecessor:     r.predecessor,
+		ACME:            r.acmeConfig,
+		AccessLog:       r.accessLog.Writer,
+		Dir:             r.dataDir(),
+		Socket:          r.socket,
+		Peers:           r.cfg.Peers,
+		Advertise:       r.cfg.Advertise,
+		HTTPS:           r.cfg.HTTPS,
+		HTTP:            r.cfg.HTTP,
+		Admin:           r.cfg.AdminHTTP,
+		AdminSocket:     admin.SocketPath(adminSocketPath(r.configPath, r.cfg)),
+		Admit:           r.compilerCommand,
+		MemoryBudget:    r.cfg.Memory,
+		MaxResponse:     cmp.Or(r.cfg.MaxResponse, math.MaxInt64),
+		DiskReserve:     r.cfg.DiskReserve,
+		Trial:           time.Duration(r.cfg.TrialTime),
+		DrainTimeout:    time.Duration(r.cfg.DrainTimeout),
+		OutboundAllow:   r.cfg.OutboundAllow,
+		OutboundDeny:    r.cfg.OutboundDeny,
+		GeoDatabases:    resolvePaths(r.configPath, r.cfg.GeoDatabases),
+		DNS:             r.cfg.DNS,
+		DNSZones:        r.cfg.DNSZones,
+		DNSServers:      r.cfg.DNSServers,
+		DNSRecords:      r.cfg.DNSRecords,
+		DNSWildcard:     asksForWildcard(r.cfg),
+		PublicAddrs:     r.cfg.PublicAddrs(),
+		DNSDrainTimeout: time.Duration(r.cfg.DNSDrainTimeout),
+		HurrySignals:    []os.Signal{os.Interrupt, syscall.SIGTERM},
+		NearerGateway:   r.cfg.NearerGateway,
+		GatewayDomains:  configs.Domains(r.cfg.GatewayDomains),
+		DisableHTTP3:    !r.cfg.HTTP3,
+		MaxConns:        r.cfg.MaxConnections,
+		MaxConnsPerIP:   r.cfg.MaxConnectionsPerIP,
+		MinBodyRate:     minBodyRate(r.cfg),
+		CacheSize:       cacheSize(r.cfg),
+		NoCompression:   !r.cfg.Compress,
+		TraceEndpoint:   r.cfg.TraceEndpoint,
+		TraceSample:     traceSampleRate(r.cfg),
+		ProxyProtocol:   configs.Prefixes(r.cfg.ProxyProtocol),
+		Trusted:         configs.Prefixes(r.cfg.TrustedProxies),
+		RedirectHTTP:    r.cfg.RedirectHTTP,
+		DefaultHost:     r.cfg.DefaultHost,
+		Settings:        settingsForBackup(r.cfg),
+		NATS:            r.natsConfig(),
+		S3:              s3Services(r.configPath, r.cfg),
+		Containers:      r.containerConfig(),
+		Receipt:         r.cfg.Receipt,
+		Steer:           r.cfg.Steer,
+		Logger:          r.log,
 	}
 }
 
@@ -362,8 +400,12 @@ func s3Services(configPath string, cfg configs.Node) map[string]node.S3Service {
 	services := map[string]node.S3Service{}
 	for _, s := range cfg.S3Services {
 		services[s.Name] = node.S3Service{
-			Endpoint: s.Endpoint, Bucket: s.Bucket, Prefix: s.Prefix, Region: perigee.Region(s.Region), SigningRegion: s.SigningRegion,
-			Credentials: resolvePath(configPath, s.Credentials),
+			Endpoint:      s.Endpoint,
+			Bucket:        s.Bucket,
+			Prefix:        s.Prefix,
+			Region:        perigee.Region(s.Region),
+			SigningRegion: s.SigningRegion,
+			Credentials:   resolvePath(configPath, s.Credentials),
 		}
 	}
 	return services

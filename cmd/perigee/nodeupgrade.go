@@ -28,7 +28,8 @@ const (
 
 func newNodeUpgrade(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "upgrade [PROGRAM]", Short: "Upgrade or restart this machine's node without downtime",
+		Use:   "upgrade [PROGRAM]",
+		Short: "Upgrade or restart this machine's node without downtime",
 		Long: "Upgrade starts PROGRAM with the running node's arguments and sockets. Once the new process is ready,\n" +
 			"it handles all new requests. The old process finishes its in-flight requests, waiting up to\n" +
 			"drain_timeout, and exits. If the new process fails to start, the old one keeps serving and this\n" +

@@ -79,7 +79,8 @@ func newObjectsLs(t *clusterTarget) *cobra.Command {
 	var active bool
 	var jurisdiction string
 	c := &cobra.Command{
-		Use: "ls [FUNCTION [CLASS]]", Short: "List classes, or the objects of one",
+		Use:   "ls [FUNCTION [CLASS]]",
+		Short: "List classes, or the objects of one",
 		Long: "With a class, ls lists its objects in the order of their IDs. An object is listed while it has stored data,\n" +
 			"an alarm, an instance or WebSockets. It is \"awake\" with an instance, and \"hibernating\" with only\n" +
 			"WebSockets. Listing and inspecting wake no object.\n\n" +
@@ -203,7 +204,8 @@ func formatAlarm(o objectapi.Object) string {
 
 func newObjectsDrop(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "drop FUNCTION NAMESPACE", Short: "Delete all objects of a class that has been deleted",
+		Use:   "drop FUNCTION NAMESPACE",
+		Short: "Delete all objects of a class that has been deleted",
 		Long: "Objects are kept for 30 days after a migration has deleted their class or their function was removed.\n" +
 			"Drop deletes them now. This cannot be undone. On a terminal, drop asks for confirmation.",
 		Example: "  perigee objects drop chat OldRoom",

@@ -59,7 +59,8 @@ func (o selectedObject) call(method, operation string, body io.Reader, out any) 
 
 func newObjectsShow(t *clusterTarget) *cobra.Command {
 	return t.objectCommand(&cobra.Command{
-		Use: "show FUNCTION CLASS OBJECT", Short: "Show an object's location, state, storage and alarm",
+		Use:     "show FUNCTION CLASS OBJECT",
+		Short:   "Show an object's location, state, storage and alarm",
 		Long:    "Show does not wake the object.",
 		Example: "  perigee objects show chat Room lobby",
 	}, func(o selectedObject, _ []string) error {
@@ -94,7 +95,8 @@ func printableText(text string) string {
 func newObjectsKeys(t *clusterTarget) *cobra.Command {
 	var pages pageFlags
 	c := t.objectCommand(&cobra.Command{
-		Use: "keys FUNCTION CLASS OBJECT [PREFIX]", Short: "List an object's keys with their values",
+		Use:   "keys FUNCTION CLASS OBJECT [PREFIX]",
+		Short: "List an object's keys with their values",
 		Long: "Values are shown as JSON, and cut off after 4 KiB. Types that JSON lacks, such as Map and Date, appear as\n" +
 			"arrays that begin with the type's name.",
 		Example: "  perigee objects keys shop Cart anna\n  perigee objects keys shop Cart anna item: --json",
@@ -122,7 +124,8 @@ func newObjectsKeys(t *clusterTarget) *cobra.Command {
 
 func newObjectsSQL(t *clusterTarget) *cobra.Command {
 	return t.objectCommand(&cobra.Command{
-		Use: "sql FUNCTION CLASS OBJECT SQL", Short: "Run a read-only query on an object's database",
+		Use:   "sql FUNCTION CLASS OBJECT SQL",
+		Short: "Run a read-only query on an object's database",
 		Long: "The query sees the committed data, and does not hold the object up. Statements that write are refused. The\n" +
 			"output is that of `perigee sql exec`.",
 		Example: "  perigee objects sql chat Room lobby 'SELECT * FROM messages ORDER BY number DESC LIMIT 10'",
@@ -170,7 +173,8 @@ func rowsAsObjects(r *sqlapi.Result) error {
 
 func newObjectsExport(t *clusterTarget) *cobra.Command {
 	return t.objectCommand(&cobra.Command{
-		Use: "export FUNCTION CLASS OBJECT FILE", Short: "Save an object's storage as a SQLite file",
+		Use:     "export FUNCTION CLASS OBJECT FILE",
+		Short:   "Save an object's storage as a SQLite file",
 		Long:    "The file must not exist. `perigee state export` saves all objects of a namespace.",
 		Example: "  perigee objects export chat Room lobby lobby.sqlite3",
 	}, func(o selectedObject, file []string) error {
@@ -191,7 +195,8 @@ func newObjectsExport(t *clusterTarget) *cobra.Command {
 
 func newObjectsRm(t *clusterTarget) *cobra.Command {
 	return t.objectCommand(&cobra.Command{
-		Use: "rm FUNCTION CLASS OBJECT", Short: "Delete an object's storage and alarm",
+		Use:   "rm FUNCTION CLASS OBJECT",
+		Short: "Delete an object's storage and alarm",
 		Long: "Rm also ends the object's instance and closes its WebSockets. The next call starts it with empty storage.\n" +
 			"This cannot be undone. On a terminal, rm asks for confirmation.",
 		Example: "  perigee objects rm chat Room lobby",

@@ -16,7 +16,8 @@ import (
 func newObjectsMove(t *clusterTarget) *cobra.Command {
 	var auto bool
 	c := t.objectCommand(&cobra.Command{
-		Use: "move FUNCTION CLASS OBJECT [NODE|REGION]", Short: "Move an object to a node or a region",
+		Use:   "move FUNCTION CLASS OBJECT [NODE|REGION]",
+		Short: "Move an object to a node or a region",
 		Args: func(_ *cobra.Command, args []string) error {
 			if (auto && len(args) == 3) || (!auto && len(args) == 4) {
 				return nil
@@ -46,7 +47,8 @@ func newObjectsMove(t *clusterTarget) *cobra.Command {
 
 func newObjectsCells(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "cells FUNCTION", Short: "List the replica groups that store a function's objects",
+		Use:   "cells FUNCTION",
+		Short: "List the replica groups that store a function's objects",
 		Long: "A cell's objects run on its node, which is its anchor unless that is unavailable. A directory records where\n" +
 			"the named objects of its jurisdiction are. `perigee state ls` shows the size and the replicas of each cell.",
 		Example: "  perigee objects cells chat",

@@ -137,7 +137,8 @@ func addCompletion(root *cobra.Command) {
 // newHelp is like cobra's help command, but an unknown command is a usage error.
 func newHelp() *cobra.Command {
 	return &cobra.Command{
-		Use: "help [COMMAND]", Short: "Show help for a command",
+		Use:     "help [COMMAND]",
+		Short:   "Show help for a command",
 		Example: "  perigee help deploy\n  perigee help manifest sql",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			about, rest, err := cmd.Root().Find(args)
@@ -159,7 +160,13 @@ func newHelp() *cobra.Command {
 
 // newCommandGroup returns a command that only has subcommands. Its help shows the first example of each.
 func newCommandGroup(use, short string, subs ...*cobra.Command) *cobra.Command {
-	c := &cobra.Command{Use: use, Short: short, SuggestionsMinimumDistance: 2, Args: rejectUnknownSubcommand, RunE: showHelp}
+	c := &cobra.Command{
+		Use:                        use,
+		Short:                      short,
+		SuggestionsMinimumDistance: 2,
+		Args:                       rejectUnknownSubcommand,
+		RunE:                       showHelp,
+	}
 	c.AddCommand(subs...)
 	var examples []string
 	for _, sub := range subs {

@@ -18,7 +18,8 @@ func newPlacement(t *clusterTarget) *cobra.Command {
 
 func newPlacementShow(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "show FUNCTION", Short: "Show a function's current placement rules",
+		Use:     "show FUNCTION",
+		Short:   "Show a function's current placement rules",
 		Example: "  perigee placement show shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())

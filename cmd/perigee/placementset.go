@@ -42,7 +42,8 @@ type placementChange struct {
 func newPlacementSet(t *clusterTarget) *cobra.Command {
 	var ch placementChange
 	c := &cobra.Command{
-		Use: "set FUNCTION", Short: "Change where a function runs without redeploying it",
+		Use:   "set FUNCTION",
+		Short: "Change where a function runs without redeploying it",
 		Long: "Set changes a function's placement while it keeps serving. Each flag replaces one rule, and an empty\n" +
 			"value removes the rule. --file replaces all rules with a manifest's [placement] table or with the\n" +
 			"output of `perigee placement show`.\n\n" +

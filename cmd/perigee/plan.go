@@ -21,7 +21,8 @@ import (
 func newPlan(t *clusterTarget) *cobra.Command {
 	var opt admin.DeployOptions
 	c := &cobra.Command{
-		Use: "plan [DIR]", Short: "Preview where a function would be deployed",
+		Use:   "plan [DIR]",
+		Short: "Preview where a function would be deployed",
 		Long: "Plan shows which nodes would host the function if you deployed it now, and why. It changes nothing.\n" +
 			"The exit status is 1 if the placement would be rejected.",
 		Example: "  perigee plan shop/",

@@ -28,7 +28,8 @@ type previewListing struct {
 
 func newPreviewLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List previews with their URLs and expiry times",
+		Use:     "ls [FUNCTION]",
+		Short:   "List previews with their URLs and expiry times",
 		Example: "  perigee preview ls\n  perigee preview ls shop --json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -56,7 +57,8 @@ func formatExpiry(at time.Time) string { return at.UTC().Format("2006-01-02 15:0
 
 func newPreviewRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION [BRANCH]", Short: "Remove a preview with its state and secrets",
+		Use:     "rm FUNCTION [BRANCH]",
+		Short:   "Remove a preview with its state and secrets",
 		Long:    "Rm removes a preview before it expires. BRANCH defaults to the current Git or CI branch.",
 		Example: "  perigee preview rm shop feature/cart",
 		RunE: func(cmd *cobra.Command, args []string) error {

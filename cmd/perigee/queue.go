@@ -19,7 +19,8 @@ func newQueue(t *clusterTarget) *cobra.Command {
 
 func newQueueLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List queues and their backlogs",
+		Use:   "ls [FUNCTION]",
+		Short: "List queues and their backlogs",
 		Long: "List the queues of one function or of all functions. DEAD counts dead letters, which are messages that\n" +
 			"failed every attempt. A count with + is a lower bound. If a queue cannot be read, its counts are ? and the\n" +
 			"exit code is 1. See docs/write/triggers.md for how to declare a queue.",
@@ -64,7 +65,8 @@ func newQueuePeek(t *clusterTarget) *cobra.Command {
 	var dead bool
 	var limit int
 	c := &cobra.Command{
-		Use: "peek FUNCTION QUEUE", Short: "Show queued messages without removing them",
+		Use:     "peek FUNCTION QUEUE",
+		Short:   "Show queued messages without removing them",
 		Example: "  perigee queue peek digest mail --dead",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -104,7 +106,8 @@ func queueName(name string, dead bool) string {
 
 func newQueueRetry(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "retry FUNCTION QUEUE [ID…]", Short: "Redeliver dead letters",
+		Use:     "retry FUNCTION QUEUE [ID…]",
+		Short:   "Redeliver dead letters",
 		Long:    "Move dead letters back to the queue and reset their attempt counts. If you give no IDs, all dead\nletters of the queue are retried.",
 		Example: "  perigee queue retry digest mail order-17",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -116,7 +119,8 @@ func newQueueRetry(t *clusterTarget) *cobra.Command {
 func newQueuePurge(t *clusterTarget) *cobra.Command {
 	var dead bool
 	c := &cobra.Command{
-		Use: "purge FUNCTION QUEUE [ID…]", Short: "Delete queued messages",
+		Use:     "purge FUNCTION QUEUE [ID…]",
+		Short:   "Delete queued messages",
 		Long:    "Delete the messages with the given IDs, or all messages of the queue. Deliveries that are already in\nprogress continue, and are retried if they fail.",
 		Example: "  perigee queue purge digest mail --dead",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -172,7 +176,8 @@ func purgeWarning(cmd *cobra.Command, p *admin.Person, function, name string, id
 
 func newQueueKey(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "key", Short: "Generate a key that lets an external sender post to a queue",
+		Use:   "key",
+		Short: "Generate a key that lets an external sender post to a queue",
 		Long: "Print a new key and its digest. Give the key to the sender and put the digest in perigee.toml.\n" +
 			"The sender posts to https://HOST/.well-known/perigee/queue/QUEUE with `Authorization: Bearer KEY`.",
 		Example: "  perigee queue key",

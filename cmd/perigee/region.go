@@ -25,7 +25,8 @@ func newRegion(t *clusterTarget) *cobra.Command {
 func newRegionLs(t *clusterTarget) *cobra.Command {
 	var builtin bool
 	c := &cobra.Command{
-		Use: "ls", Short: "List regions and their groups",
+		Use:   "ls",
+		Short: "List regions and their groups",
 		Example: "  perigee region ls\n" +
 			"  perigee region ls --builtin",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -54,7 +55,8 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 	var at, city, country string
 	var groups []string
 	c := &cobra.Command{
-		Use: "add REGION --at LAT,LON", Short: "Add or replace a region",
+		Use:   "add REGION --at LAT,LON",
+		Short: "Add or replace a region",
 		Long: "Perigee uses a region's coordinates to estimate latency until it has measurements. Groups let a\n" +
 			"manifest refer to several regions by one name.\n\n" +
 			"The country decides the groups, unless --group lists all of them. A replaced region keeps the city,\n" +
@@ -202,7 +204,13 @@ func (r *firstRegionFlags) define(code perigee.Region) (*perigee.RegionInfo, err
 	case !isCountry:
 		return nil, usageErrorf("--country %q: want an ISO 3166-1 code like FI, because residency rules depend on it", r.country)
 	}
-	return &perigee.RegionInfo{Code: code, City: cmp.Or(r.city, string(code)), Country: country, Point: point, Groups: groups}, nil
+	return &perigee.RegionInfo{
+		Code:    code,
+		City:    cmp.Or(r.city, string(code)),
+		Country: country,
+		Point:   point,
+		Groups:  groups,
+	}, nil
 }
 
 func parsePoint(s string) (p perigee.Point, ok bool) {

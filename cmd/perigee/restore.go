@@ -28,7 +28,8 @@ type restoreCommand struct {
 func newRestore(t *clusterTarget) *cobra.Command {
 	r := &restoreCommand{target: t}
 	c := &cobra.Command{
-		Use: "restore SOURCE...", Short: "Restore a cluster, a function, a store or a blob from a backup",
+		Use:   "restore SOURCE...",
+		Short: "Restore a cluster, a function, a store or a blob from a backup",
 		Long: backupSourceHelp + "\n\n" +
 			"With --region alone, restore recreates a cluster whose nodes are permanently lost. It writes node.toml, a\n" +
 			"new root CA and the first node's data directory, and exits. It needs an operator key (--key,\n" +

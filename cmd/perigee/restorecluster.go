@@ -63,14 +63,20 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 		r.repeatFlags = " --secrets"
 	}
 	cfg := join.RestoreConfig{
-		FoundConfig: join.FoundConfig{Dir: join.Dir(m.Data), ID: perigee.NodeID(r.id), Region: perigee.Region(r.region), Zone: r.zone, Labels: r.labels},
-		Operator:    key,
-		Secrets:     secrets,
-		Drill:       r.drill,
-		Offsite:     source.Offsite,
-		Later:       source.Later,
-		Overrides:   source.LaterOverrides(),
-		Progress:    func(function string) { show.ShowPending("downloading %s", function) },
+		FoundConfig: join.FoundConfig{
+			Dir:    join.Dir(m.Data),
+			ID:     perigee.NodeID(r.id),
+			Region: perigee.Region(r.region),
+			Zone:   r.zone,
+			Labels: r.labels,
+		},
+		Operator:  key,
+		Secrets:   secrets,
+		Drill:     r.drill,
+		Offsite:   source.Offsite,
+		Later:     source.Later,
+		Overrides: source.LaterOverrides(),
+		Progress:  func(function string) { show.ShowPending("downloading %s", function) },
 	}
 	for _, older := range m.files[1:] { // its node may have been on the other side of a partition
 		cfg.Later = append(cfg.Later, older.Backup)

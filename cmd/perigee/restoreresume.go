@@ -40,7 +40,8 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, c restoreTarget, sourc
 
 func newStateReset(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "reset FUNCTION", Short: "Give up on lost state and start with empty buckets",
+		Use:   "reset FUNCTION",
+		Short: "Give up on lost state and start with empty buckets",
 		Long: "Use reset when a function's state is lost and is not in any backup: after a restore, after all nodes with a\n" +
 			"replica were removed, or when the only copy is missing or damaged. Afterwards, `perigee restore --resume` no\n" +
 			"longer loads state for the function. Reset is refused while an intact copy remains. It requires an\n" +

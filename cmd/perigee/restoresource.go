@@ -98,7 +98,12 @@ func (b *backupFlags) open(cmd *cobra.Command, t *clusterTarget, args []string, 
 	case len(args) > 1:
 		return nil, usageErrorf("name one continuous backup and nothing else: `perigee restore --resume` loads others afterwards")
 	default:
-		sources, err = b.openDestination(cmd, t, args[0], key, offsite.Options{At: at, Genesis: genesis, Known: b.knownGenesis, History: int(b.history)})
+		sources, err = b.openDestination(cmd, t, args[0], key, offsite.Options{
+			At:      at,
+			Genesis: genesis,
+			Known:   b.knownGenesis,
+			History: int(b.history),
+		})
 	}
 	for _, s := range sources {
 		s.Machine.Claims = perigee.NodeClaims{ID: perigee.NodeID(b.id), Region: perigee.Region(b.region), Labels: b.labels}

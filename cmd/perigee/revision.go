@@ -17,7 +17,8 @@ import (
 func newPromote(t *clusterTarget) *cobra.Command {
 	var opt admin.DeployOptions
 	c := &cobra.Command{
-		Use: "promote FUNCTION [REVISION]", Short: "Make an existing revision live, or finish a traffic split",
+		Use:   "promote FUNCTION [REVISION]",
+		Short: "Make an existing revision live, or finish a traffic split",
 		Long: "Promote makes a revision listed by `perigee show` live, and resolves conflicts between concurrent\n" +
 			"deploys. The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
 			"--placement manifest to restore the rules that the revision was deployed with.\n\n" +
@@ -40,7 +41,8 @@ func newPromote(t *clusterTarget) *cobra.Command {
 func newRollback(t *clusterTarget) *cobra.Command {
 	var opt admin.DeployOptions
 	c := &cobra.Command{
-		Use: "rollback FUNCTION", Short: "Roll back to the previous revision, or abort a traffic split",
+		Use:   "rollback FUNCTION",
+		Short: "Roll back to the previous revision, or abort a traffic split",
 		Long: "Rollback makes the previously serving revision live. Replicas keep two earlier revisions, and\n" +
 			"the last good one. Use `perigee promote` to choose a specific revision.\n\n" +
 			openingsHelp +

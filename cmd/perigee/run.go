@@ -48,7 +48,8 @@ type runCommand struct {
 func newRunCommand(t *clusterTarget) *cobra.Command {
 	r := runCommand{target: t}
 	c := &cobra.Command{
-		Use: "run FUNCTION [COMMAND [ARGUMENT...]]", Short: "Run a one-off command, such as a database migration",
+		Use:   "run FUNCTION [COMMAND [ARGUMENT...]]",
+		Short: "Run a one-off command, such as a database migration",
 		Long: "Run starts a command on one of the function's replicas, with the live revision's code, variables, secrets,\n" +
 			"state and outbound rules. It prints the command's output. Your key must be allowed to deploy the function.\n" +
 			"Put the flags of run before FUNCTION, because all later words belong to the command.\n\n" +
@@ -233,7 +234,13 @@ func (r *runCommand) call(ctx context.Context, at command.Cursor) (s command.Sta
 // sendInput makes one call with input. It leaves reconnecting to call.
 func (r *runCommand) sendInput(ctx context.Context, in command.Input) (command.Status, error) {
 	p := r.connected.Load()
-	request := command.Request{Cluster: p.Cluster, Node: r.request.Node, ID: r.request.ID, Function: r.request.Function, Input: &in}
+	request := command.Request{
+		Cluster:  p.Cluster,
+		Node:     r.request.Node,
+		ID:       r.request.ID,
+		Function: r.request.Function,
+		Input:    &in,
+	}
 	signed, err := request.Sign(p.Key)
 	if err != nil {
 		return command.Status{}, command.Refusal(err.Error())

@@ -15,7 +15,8 @@ func newSandbox(t *clusterTarget) *cobra.Command {
 	var config sandbox.Config
 	var check bool
 	cmd := &cobra.Command{
-		Use: "sandbox", Short: "Run the service that starts containers for this machine's nodes",
+		Use:   "sandbox",
+		Short: "Run the service that starts containers for this machine's nodes",
 		Long: `Run the service that starts containers for this machine's nodes.
 
 Usually systemd runs it, as the unit perigee-sandbox. The service first starts a test container. If

@@ -32,7 +32,8 @@ func newSecret(t *clusterTarget) *cobra.Command {
 func newSecretSet(t *clusterTarget) *cobra.Command {
 	var dir string
 	c := &cobra.Command{
-		Use: "set FUNCTION NAME", Short: "Set a secret from standard input",
+		Use:   "set FUNCTION NAME",
+		Short: "Set a secret from standard input",
 		Long: "Set reads a value from standard input, or prompts for it on a terminal, and removes one trailing\n" +
 			"newline. It encrypts the value on this machine for the nodes that the function's hard placement\n" +
 			"rules allow.\n\n" +
@@ -156,7 +157,8 @@ func readSecret(cmd *cobra.Command, name string) ([]byte, error) {
 
 func newSecretLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls FUNCTION", Short: "List a function's secrets without their values",
+		Use:     "ls FUNCTION",
+		Short:   "List a function's secrets without their values",
 		Example: "  perigee secret ls shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -200,7 +202,8 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 
 func newSecretRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION NAME", Short: "Delete a secret",
+		Use:   "rm FUNCTION NAME",
+		Short: "Delete a secret",
 		Long: "Rm deletes a secret's value. A container that needs it stops, unless its compatibility is before 0.6.\n" +
 			"Other running instances keep it until they are reloaded. Nodes and backups may still have the encrypted\n" +
 			"value, so also rotate the underlying credential.",

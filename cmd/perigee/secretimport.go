@@ -23,7 +23,8 @@ const maxImportedSecrets = 64
 func newSecretImport(t *clusterTarget) *cobra.Command {
 	var dir string
 	c := &cobra.Command{
-		Use: "import FUNCTION FILE", Short: "Set several secrets from a .env file",
+		Use:   "import FUNCTION FILE",
+		Short: "Set several secrets from a .env file",
 		Long: "Import sets a secret for each NAME=VALUE entry of a file such as .env or .dev.vars. If FILE is -, it reads\n" +
 			"standard input. Values may be quoted and may span several lines. Secrets that the file does not name stay\n" +
 			"as they are.\n\n" +

@@ -26,7 +26,8 @@ func newSplit(t *clusterTarget) *cobra.Command {
 	var flags splitFlags
 	var wait time.Duration
 	c := &cobra.Command{
-		Use: "split FUNCTION [PERCENT]", Short: "Show, watch or change a traffic split",
+		Use:   "split FUNCTION [PERCENT]",
+		Short: "Show, watch or change a traffic split",
 		Long: "Split shows how a function's clients are divided between the live revision and the candidate that\n" +
 			"`perigee deploy --split` added, with the requests and errors of each. With PERCENT, it changes the\n" +
 			"candidate's share. Clients that have the candidate keep it when the share rises.\n\n" +

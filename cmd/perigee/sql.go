@@ -35,7 +35,8 @@ func (t *clusterTarget) database(ctx context.Context, function, name string) (sq
 
 func newSQLLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List databases with their sizes and history",
+		Use:   "ls [FUNCTION]",
+		Short: "List databases with their sizes and history",
 		Long: "Ls lists each database on its primary, with the oldest time to which it can be restored and its current\n" +
 			"bookmark. `perigee state ls` also lists the replicas and set-aside copies.",
 		Example: "  perigee sql ls\n  perigee sql ls shop --json",
@@ -70,7 +71,8 @@ func (t *clusterTarget) sqlOutput(cmd *cobra.Command, counts bool) sqltool.Outpu
 
 func newSQLShell(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "shell FUNCTION DATABASE", Short: "Run SQL interactively, or from standard input",
+		Use:   "shell FUNCTION DATABASE",
+		Short: "Run SQL interactively, or from standard input",
 		Long: "The shell reads statements that end with a semicolon, and the commands .tables, .schema, .bookmark, .help\n" +
 			"and .quit. Each statement commits by itself, unless it follows BEGIN. An open transaction blocks the\n" +
 			"function's writes, and is rolled back when the shell ends.\n\n" +
@@ -97,7 +99,8 @@ func newSQLShell(t *clusterTarget) *cobra.Command {
 func newSQLExec(t *clusterTarget) *cobra.Command {
 	var params []string
 	c := &cobra.Command{
-		Use: "exec FUNCTION DATABASE SQL", Short: "Run a statement and print its result",
+		Use:   "exec FUNCTION DATABASE SQL",
+		Short: "Run a statement and print its result",
 		Long: "Exec prints the rows as a table. With --json, it prints a line with \"columns\", \"rows\", \"changes\" and\n" +
 			"\"last_row_id\". Each row is an object, and a blob is {\"blob\": BASE64}.\n\n" +
 			"SQL may hold several statements. Each has its own result and commits by itself, unless it follows BEGIN.",
@@ -117,7 +120,11 @@ func newSQLExec(t *clusterTarget) *cobra.Command {
 				}
 				statement.Params = append(statement.Params, value)
 			}
-			response, err := conn.Run(cmd.Context(), sqlapi.Request{Statements: []sqlapi.Statement{statement}, Each: true, Objects: t.jsonOutput})
+			response, err := conn.Run(cmd.Context(), sqlapi.Request{
+				Statements: []sqlapi.Statement{statement},
+				Each:       true,
+				Objects:    t.jsonOutput,
+			})
 			if conn.InTransaction {
 				err = errors.Join(err, errors.New("the transaction was not committed, and is rolled back"))
 			}

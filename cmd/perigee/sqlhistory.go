@@ -14,7 +14,8 @@ import (
 
 func newSQLHistory(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "history FUNCTION DATABASE", Short: "Show how far back a database can be restored",
+		Use:   "history FUNCTION DATABASE",
+		Short: "Show how far back a database can be restored",
 		Long: "History prints the earliest time that can be restored now, and the limits that history and history_size set\n" +
 			"in the manifest. It then lists the undo points: the versions from before each import, restore, migration and\n" +
 			"release command. Those are kept for eight days, whatever the limits are.",

@@ -49,7 +49,8 @@ func (t *clusterTarget) localMigrations(args []string) ([]sqlapi.Migration, erro
 
 func newSQLMigrationsLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls FUNCTION DATABASE [DIR]", Short: "List the applied and the pending migrations",
+		Use:     "ls FUNCTION DATABASE [DIR]",
+		Short:   "List the applied and the pending migrations",
 		Long:    migrationsDirHelp + " Without one, only the applied migrations are listed. In JSON,\na pending migration has an empty \"applied_at\".",
 		Example: "  perigee sql migrations ls shop main",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -82,7 +83,8 @@ func newSQLMigrationsLs(t *clusterTarget) *cobra.Command {
 
 func newSQLMigrationsApply(t *clusterTarget) *cobra.Command {
 	return addUndoFlags(&cobra.Command{
-		Use: "apply FUNCTION DATABASE [DIR]", Short: "Apply the pending migrations",
+		Use:     "apply FUNCTION DATABASE [DIR]",
+		Short:   "Apply the pending migrations",
 		Long:    "A deploy applies the migrations by itself. Use this command after an import or a restore.\n\n" + migrationsDirHelp,
 		Example: "  perigee sql migrations apply shop main\n  perigee sql migrations apply shop main drizzle",
 		RunE: func(cmd *cobra.Command, args []string) error {

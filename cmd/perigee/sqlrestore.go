@@ -10,7 +10,8 @@ import (
 
 func newSQLRestore(t *clusterTarget) *cobra.Command {
 	return addUndoFlags(&cobra.Command{
-		Use: "restore FUNCTION DATABASE POINT", Short: "Return a database to an earlier time or a bookmark",
+		Use:   "restore FUNCTION DATABASE POINT",
+		Short: "Return a database to an earlier time or a bookmark",
 		Long: "POINT is a bookmark, a time with its zone such as 2026-01-31T09:00:00Z, or an age such as 90m or 2d.\n" +
 			"`perigee sql history` shows what can be restored. To look first, use `perigee sql export --at POINT`.\n\n" +
 			"The restore is one new transaction, and prints the bookmark that undoes it. It affects neither the code nor\n" +
@@ -60,7 +61,8 @@ func parseRestorePoint(text string, now time.Time) (string, error) {
 
 func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "erase-history FUNCTION DATABASE", Short: "Delete the earlier versions of a database",
+		Use:   "erase-history FUNCTION DATABASE",
+		Short: "Delete the earlier versions of a database",
 		Long: "The history that `perigee sql restore` uses still has the rows that were deleted or changed. This command\n" +
 			"deletes it and its undo points from all replicas for good. Deleted rows can also remain inside the\n" +
 			"database itself, so run VACUUM first. Backups and set-aside copies are not changed. On a terminal, it asks\n" +
@@ -84,7 +86,8 @@ func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
 
 func newSQLRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION DATABASE", Short: "Like drop, but also works with nodes before 0.6",
+		Use:   "rm FUNCTION DATABASE",
+		Short: "Like drop, but also works with nodes before 0.6",
 		Long: "A database is kept for 30 days after it has left the manifest or its function was removed. Rm deletes it now,\n" +
 			"with its history. This cannot be undone. On a terminal, rm asks for confirmation.",
 		Example: "  perigee sql rm shop old",

@@ -20,7 +20,8 @@ import (
 
 func newSQLImport(t *clusterTarget) *cobra.Command {
 	return addUndoFlags(&cobra.Command{
-		Use: "import FUNCTION DATABASE FILE", Short: "Replace a database with a SQLite file or a SQL dump",
+		Use:   "import FUNCTION DATABASE FILE",
+		Short: "Replace a database with a SQLite file or a SQL dump",
 		Long: "FILE is a SQLite database, the output of sqlite3's .dump or of `wrangler d1 export`, or - for standard input.\n" +
 			"Import converts it in the temporary directory and checks its integrity before it sends anything. It then\n" +
 			"replaces the whole database in one transaction, and prints the bookmark that undoes this. The function's\n" +
@@ -125,7 +126,8 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 	var dump bool
 	var at string
 	c := &cobra.Command{
-		Use: "export FUNCTION DATABASE FILE", Short: "Save a database as a SQLite file or a SQL dump",
+		Use:   "export FUNCTION DATABASE FILE",
+		Short: "Save a database as a SQLite file or a SQL dump",
 		Long: "Export writes the database as of one moment, while the function keeps running. FILE must not exist, and gets\n" +
 			"its name only when it is complete. Use - for standard output.\n\n" +
 			"To export a replica while there is no primary, or a copy that was set aside, use `perigee state export --id`.",
@@ -150,7 +152,12 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			defer body.Close()
-			download := &progressReader{Reader: body, show: display.NewProgress(cmd.ErrOrStderr()), verb: "received", shown: time.Now()}
+			download := &progressReader{
+				Reader: body,
+				show:   display.NewProgress(cmd.ErrOrStderr()),
+				verb:   "received",
+				shown:  time.Now(),
+			}
 			if args[2] == "-" {
 				defer download.show.ClearPending()
 				return writeExport(cmd.Context(), download, cmd.OutOrStdout(), dump)

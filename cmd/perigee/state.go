@@ -36,7 +36,8 @@ func newState(t *clusterTarget) *cobra.Command {
 
 func newStateLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, databases, blob stores and object namespaces, or the keys in a bucket",
+		Use:   "ls [FUNCTION [BUCKET [PREFIX]]]",
+		Short: "List buckets, databases, blob stores and object namespaces, or the keys in a bucket",
 		Long: "Without a bucket, ls lists the buckets on every node with their role: \"primary\", \"replica\", \"set aside\" for\n" +
 			"data that a promotion or a restore has superseded, or \"removed\" for a bucket that is no longer in the\n" +
 			"manifest. Removed buckets are deleted after 30 days, unless you declare them again. In JSON, the first two\n" +
@@ -269,7 +270,8 @@ func checkNotInternal(bucket string) error {
 
 func newStateGet(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "get FUNCTION BUCKET KEY", Short: "Print the value of a key",
+		Use:     "get FUNCTION BUCKET KEY",
+		Short:   "Print the value of a key",
 		Example: "  perigee state get shop carts anna",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -290,7 +292,8 @@ func newStateGet(t *clusterTarget) *cobra.Command {
 func newStatePut(t *clusterTarget) *cobra.Command {
 	var mediaType string
 	c := &cobra.Command{
-		Use: "put FUNCTION BUCKET KEY [VALUE]", Short: "Set a key to a value, or to standard input",
+		Use:     "put FUNCTION BUCKET KEY [VALUE]",
+		Short:   "Set a key to a value, or to standard input",
 		Example: "  perigee state put shop carts anna tea\n  perigee state put shop images logo --type image/png < logo.png",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkNotInternal(args[1]); err != nil {
@@ -325,7 +328,8 @@ func newStatePut(t *clusterTarget) *cobra.Command {
 
 func newStateRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION BUCKET KEY", Short: "Delete a key",
+		Use:     "rm FUNCTION BUCKET KEY",
+		Short:   "Delete a key",
 		Example: "  perigee state rm shop carts anna",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkNotInternal(args[1]); err != nil {
@@ -351,7 +355,8 @@ func newStateRm(t *clusterTarget) *cobra.Command {
 func newStateMove(t *clusterTarget) *cobra.Command {
 	var auto bool
 	cmd := &cobra.Command{
-		Use: "move FUNCTION {NODE | --auto}", Short: "Move a function's state to another node, or let it follow its traffic",
+		Use:   "move FUNCTION {NODE | --auto}",
+		Short: "Move a function's state to another node, or let it follow its traffic",
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case !auto && len(args) == 1:

@@ -17,7 +17,9 @@ const asideCopyHelp = "`perigee status` and `perigee state ls` name each set-asi
 func newStateReinstate(t *clusterTarget) *cobra.Command {
 	var revision string
 	c := &cobra.Command{
-		Use: "reinstate FUNCTION NODE/COPY", Short: "Put set-aside state back into service", Args: asideArgs,
+		Use:   "reinstate FUNCTION NODE/COPY",
+		Short: "Put set-aside state back into service",
+		Args:  asideArgs,
 		Long: "Reinstate replaces a function's state with a copy that was set aside, and makes that copy's node the primary.\n" +
 			"Nothing is merged. The state that it replaces is set aside in turn, so you can export it or go back to it.\n" +
 			"The settings and triggers of the live revision apply to the copy. To undo a restore of code and data,\nadd --revision.\n\n" +
@@ -82,7 +84,9 @@ func warnOfShorterTTLs(cmd *cobra.Command, p *admin.Person, function, copyID str
 
 func newStateDiscard(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "discard FUNCTION NODE/COPY", Short: "Delete set-aside state", Args: asideArgs,
+		Use:   "discard FUNCTION NODE/COPY",
+		Short: "Delete set-aside state",
+		Args:  asideArgs,
 		Long: "Discard deletes a copy of a function's state that was set aside. This cannot be undone, so first save the\n" +
 			"writes that you need with `perigee state export --id`. The state in service is not affected.\n\n" + asideCopyHelp,
 		Example: "  perigee state discard shop fra-1/df3k2x9a1b7c",

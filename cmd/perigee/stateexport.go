@@ -22,7 +22,8 @@ import (
 func newStateExport(t *clusterTarget) *cobra.Command {
 	var id, jurisdiction string
 	c := &cobra.Command{
-		Use: "export FUNCTION BUCKET", Short: "Export a bucket as JSON Lines",
+		Use:   "export FUNCTION BUCKET",
+		Short: "Export a bucket as JSON Lines",
 		Long: "Export reads the bucket on the primary. Use --id to export another entry of `perigee state ls`, such as a\n" +
 			"replica while there is no primary, or a bucket that was set aside by a promotion. If several nodes have\n" +
 			"an entry with that ID, choose one with --id NODE/ID.\n\n" +

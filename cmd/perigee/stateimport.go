@@ -49,7 +49,8 @@ type stateImport struct {
 func newStateImport(t *clusterTarget) *cobra.Command {
 	i := &stateImport{target: t}
 	c := &cobra.Command{
-		Use: "import FUNCTION BUCKET", Short: "Import keys and values from standard input",
+		Use:   "import FUNCTION BUCKET",
+		Short: "Import keys and values from standard input",
 		Long: "Import reads the JSON Lines format of `perigee state export`. Each record needs \"key\" and either\n" +
 			"\"value\" or \"base64\". Existing keys are overwritten, and other keys are left alone. If any record is\n" +
 			"invalid, or the input exceeds a limit of the store, nothing is written. To check that first,\n" +

@@ -17,7 +17,8 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 	var at string
 	var force, dryRun bool
 	c := &cobra.Command{
-		Use: "promote FUNCTION", Short: "Force a failover when a function's state cannot elect a primary",
+		Use:   "promote FUNCTION",
+		Short: "Force a failover when a function's state cannot elect a primary",
 		Long: "State with three replicas fails over automatically. Use promote when two of the three are lost, or when\n" +
 			"the primary of state with only a standby is lost. It makes the most recent copy on a running node the\n" +
 			"primary, and changes nothing if the replicas have a primary or elect one. It does the same for each cell\n" +

@@ -22,7 +22,8 @@ const (
 func newStatus(t *clusterTarget) *cobra.Command {
 	var check bool
 	c := &cobra.Command{
-		Use: "status", Short: "Show the cluster's health",
+		Use:   "status",
+		Short: "Show the cluster's health",
 		Long: "Status starts with a verdict: healthy, degraded or critical. It then lists each problem with its\n" +
 			"severity, the affected functions and a command to run next. Entries marked \"info\" do not affect the\n" +
 			"verdict. The connected node asks all running nodes for their problems and error rates. Only production\n" +

@@ -96,7 +96,12 @@ func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin
 		}
 		lookups.Go(func() error {
 			message := adviseOnHost(ctx, resolver, nodes, host, target)
-			problems[i] = admin.Problem{Kind: admin.ProblemDNS, Severity: admin.SeverityInfo, Message: message, Functions: hosts[host]}
+			problems[i] = admin.Problem{
+				Kind:      admin.ProblemDNS,
+				Severity:  admin.SeverityInfo,
+				Message:   message,
+				Functions: hosts[host],
+			}
 			return nil
 		})
 	}

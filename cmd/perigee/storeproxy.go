@@ -34,7 +34,8 @@ const proxyHelp = "The proxy listens on 127.0.0.1 and acts with your key. Client
 
 func newSQLProxy(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
-		Use: "proxy FUNCTION DATABASE [-- COMMAND...]", Short: "Offer a database to libSQL clients on this machine",
+		Use:     "proxy FUNCTION DATABASE [-- COMMAND...]",
+		Short:   "Offer a database to libSQL clients on this machine",
 		Long:    proxyHelp,
 		Example: "  perigee sql proxy shop main\n  perigee sql proxy shop main -- npx drizzle-kit studio",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -75,7 +76,8 @@ func migrationsTable(ctx context.Context, c *admin.Client, function, database st
 
 func newBlobProxy(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
-		Use: "proxy FUNCTION [STORE] [-- COMMAND...]", Short: "Offer blob stores to S3 clients on this machine",
+		Use:     "proxy FUNCTION [STORE] [-- COMMAND...]",
+		Short:   "Offer blob stores to S3 clients on this machine",
 		Long:    proxyHelp + "\n\nEach of the function's stores is a bucket, unless you name one.\nThe variables also define the rclone remote perigee.",
 		Example: "  perigee blob proxy shop\n  perigee blob proxy shop photos -- rclone sync ./photos perigee:photos",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -31,7 +31,8 @@ func newTail(t *clusterTarget) *cobra.Command {
 	var id string
 	var noFollow bool
 	c := &cobra.Command{
-		Use: "tail [FUNCTION]", Short: "Stream requests from all nodes, or look one up by its ID",
+		Use:   "tail [FUNCTION]",
+		Short: "Stream requests from all nodes, or look one up by its ID",
 		Long: "Tail prints a line for each request as it finishes, until you press Ctrl-C. A line has the time, the request\n" +
 			"ID, the function and its revision, the entry and execution regions, the status, the duration, the method and\n" +
 			"the path. For a request that was refused or failed, it ends with the reason.\n\n" +

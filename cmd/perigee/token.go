@@ -28,7 +28,8 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 	var region, role, signer string
 	var ttl time.Duration
 	c := &cobra.Command{
-		Use: "create --region REGION | --role deploy", Short: "Create a single-use token for a node or user",
+		Use:   "create --region REGION | --role deploy",
+		Short: "Create a single-use token for a node or user",
 		Long: "Create prints a secret token. Anyone who has the token can use it, once. A node token fixes the\n" +
 			"region, zone and labels in the new node's certificate. A deploy token can be limited to certain\n" +
 			"functions, hosts, places and billing accounts.",
@@ -164,7 +165,8 @@ func resolveAutoSignerFlag(ctx context.Context, p *admin.Person) (string, error)
 
 func newTokenLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List tokens",
+		Use:     "ls",
+		Short:   "List tokens",
 		Example: "  perigee token ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -202,7 +204,8 @@ const revokedOperatorHelp = "A revoked operator key can still decrypt the contin
 
 func newTokenRevoke(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "revoke TOKEN-ID | KEY-ID", Short: "Revoke an unused token or a key",
+		Use:   "revoke TOKEN-ID | KEY-ID",
+		Short: "Revoke an unused token or a key",
 		Long: "Revoke takes an ID from `perigee token ls`: either an unused token or the key that redeemed a token.\n" +
 			"Functions that the key deployed keep running. To remove a node, use `perigee node rm`.",
 		Example: "  perigee token revoke k3f9a1b2c4d5e6f70",

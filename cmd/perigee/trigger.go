@@ -16,7 +16,8 @@ func newTriggerTest(t *clusterTarget) *cobra.Command {
 	var data string
 	var headers []string
 	c := &cobra.Command{
-		Use: "test FUNCTION PATH", Short: "Send a sample event to a trigger's handler",
+		Use:   "test FUNCTION PATH",
+		Short: "Send a sample event to a trigger's handler",
 		Long: "Send a sample event for the trigger with the given path and print the response, as `perigee invoke` does.\n" +
 			"The event is neither queued nor retried. For a webhook, it is the request that the function receives after\n" +
 			"the signature has been verified. See docs/write/triggers.md for the event formats.",

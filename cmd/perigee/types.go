@@ -21,7 +21,8 @@ const (
 func newTypes(t *clusterTarget) *cobra.Command {
 	var out string
 	c := &cobra.Command{
-		Use: "types [DIR|FILE]", Short: "Generate the types that an editor needs for TypeScript or Python",
+		Use:   "types [DIR|FILE]",
+		Short: "Generate the types that an editor needs for TypeScript or Python",
 		Long: "Write a declaration file in which Perigee.Env lists the function's variables, secrets, stores, Durable\n" +
 			"Objects and other bindings, and Perigee.Handler describes its default export. Run the command again after\n" +
 			"you change perigee.toml or the Wrangler configuration.\n\n" +

@@ -18,7 +18,8 @@ func newUsage(t *clusterTarget) *cobra.Command {
 	var month string
 	var hours int
 	c := &cobra.Command{
-		Use: "usage [FUNCTION]", Short: "Show the resource usage of functions",
+		Use:   "usage [FUNCTION]",
+		Short: "Show the resource usage of functions",
 		Long: "Usage shows all-time totals from all nodes, by function, revision, region and caller. The caller is\n" +
 			"the region where the requests arrived, or \"fn:\" followed by the calling function. Totals survive\n" +
 			"restarts. Nodes that do not respond are listed, and their usage is not included.\n\n" +

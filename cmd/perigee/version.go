@@ -14,7 +14,8 @@ var commit string
 
 func newVersion(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Print the version of this program",
+		Use:     "version",
+		Short:   "Print the version of this program",
 		Example: "  perigee version",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.printResult(cmd, map[string]string{"version": perigee.Version}, "perigee version %s\n", versionText())

@@ -88,9 +88,13 @@ func New(cfg Config) (*Client, error) {
 	}
 	c := &Client{cfg: cfg, pendingChallenges: map[string][]Challenge{}}
 	c.httpALPNClient.Client = &rfc8555.Client{
-		Directory: cfg.Directory, UserAgent: cfg.Agent, PollTimeout: time.Minute,
+		Directory:   cfg.Directory,
+		UserAgent:   cfg.Agent,
+		PollTimeout: time.Minute,
 		HTTPClient: &http.Client{Timeout: httpTimeout, Transport: retryAfterTransport{&http.Transport{
-			Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}, IdleConnTimeout: time.Minute,
+			Proxy:           http.ProxyFromEnvironment,
+			TLSClientConfig: &tls.Config{RootCAs: roots},
+			IdleConnTimeout: time.Minute,
 		}}},
 	}
 	c.httpALPNClient.ChallengeSolvers = map[string]acmez.Solver{TypeHTTP: challengeSolver{c}, TypeTLS: challengeSolver{c}}
@@ -295,7 +299,11 @@ func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x
 	if err != nil {
 		return nil, err
 	}
-	got := &Certificate{Chain: chains[0].ChainPEM, Key: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), From: c.cfg.Directory}
+	got := &Certificate{
+		Chain: chains[0].ChainPEM,
+		Key:   pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}),
+		From:  c.cfg.Directory,
+	}
 	_, err = got.Parse(name)
 	return got, err
 }
@@ -388,7 +396,10 @@ func (s challengeSolver) CleanUp(_ context.Context, ch rfc8555.Challenge) error 
 // HandshakeCert is the certificate that answers a tls-alpn-01 challenge.
 func (ch Challenge) HandshakeCert() (*tls.Certificate, error) {
 	return acmez.TLSALPN01ChallengeCert(rfc8555.Challenge{
-		Type: ch.Type, Token: ch.Token, KeyAuthorization: ch.KeyProof, Identifier: rfc8555.Identifier{Type: "dns", Value: ch.Host},
+		Type:             ch.Type,
+		Token:            ch.Token,
+		KeyAuthorization: ch.KeyProof,
+		Identifier:       rfc8555.Identifier{Type: "dns", Value: ch.Host},
 	})
 }
 

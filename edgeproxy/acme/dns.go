@@ -30,7 +30,10 @@ const (
 func (d *DNS) solver() *certmagic.DNS01Solver {
 	return &certmagic.DNS01Solver{DNSManager: certmagic.DNSManager{
 		DNSProvider:        &rfc2136.Provider{KeyName: d.KeyName, KeyAlg: d.Algorithm, Key: d.Key, Server: d.Server},
-		PropagationTimeout: dnsPropagationTimeout, Resolvers: d.Resolvers, TTL: recordTTL, Logger: zap.NewNop(),
+		PropagationTimeout: dnsPropagationTimeout,
+		Resolvers:          d.Resolvers,
+		TTL:                recordTTL,
+		Logger:             zap.NewNop(),
 	}}
 }
 

@@ -56,8 +56,12 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 		return nil, "trailer"
 	}
 	e := &Entry{
-		Status: x.Status, Header: cacheableHeaders(h), tags: tagsOf(h), cacheControl: c, requestedAt: x.Asked,
-		vary: varyValues(vary, x.Request),
+		Status:       x.Status,
+		Header:       cacheableHeaders(h),
+		tags:         tagsOf(h),
+		cacheControl: c,
+		requestedAt:  x.Asked,
+		vary:         varyValues(vary, x.Request),
 	}
 	if r.Cookies == perigee.CookiesStrip {
 		delete(e.Header, "Set-Cookie")

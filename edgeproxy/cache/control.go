@@ -38,7 +38,14 @@ type Control struct {
 
 // emptyCacheControl returns a Control with no directives.
 func emptyCacheControl() Control {
-	return Control{MaxAge: deltaSecondsUnset, SharedMaxAge: deltaSecondsUnset, StaleWhileRevalidate: deltaSecondsUnset, StaleIfError: deltaSecondsUnset, MinFresh: deltaSecondsUnset, MaxStale: deltaSecondsUnset}
+	return Control{
+		MaxAge:               deltaSecondsUnset,
+		SharedMaxAge:         deltaSecondsUnset,
+		StaleWhileRevalidate: deltaSecondsUnset,
+		StaleIfError:         deltaSecondsUnset,
+		MinFresh:             deltaSecondsUnset,
+		MaxStale:             deltaSecondsUnset,
+	}
 }
 
 // responseCacheControl returns the response directives that apply to this cache.

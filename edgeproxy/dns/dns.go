@@ -126,9 +126,21 @@ func (s *Server) Close() { s.udp.Close(); s.tcp.Close() }
 // Run serves queries until ctx is canceled.
 func (s *Server) Run(ctx context.Context) error {
 	servers := []*dns.Server{
-		{PacketConn: s.udp, Handler: dns.HandlerFunc(s.serveUDP), UDPSize: maxUDPResponseBytes, MsgAcceptFunc: acceptOnlyQueries},
-		{Listener: &connLimitListener{s.tcp, make(chan struct{}, maxTCPConns)}, Handler: dns.HandlerFunc(s.serveTCP), ReadTimeout: tcpTimeout, WriteTimeout: tcpTimeout,
-			IdleTimeout: func() time.Duration { return tcpTimeout }, MaxTCPQueries: 100, MsgAcceptFunc: acceptOnlyQueries},
+		{
+			PacketConn:    s.udp,
+			Handler:       dns.HandlerFunc(s.serveUDP),
+			UDPSize:       maxUDPResponseBytes,
+			MsgAcceptFunc: acceptOnlyQueries,
+		},
+		{
+			Listener:      &connLimitListener{s.tcp, make(chan struct{}, maxTCPConns)},
+			Handler:       dns.HandlerFunc(s.serveTCP),
+			ReadTimeout:   tcpTimeout,
+			WriteTimeout:  tcpTimeout,
+			IdleTimeout:   func() time.Duration { return tcpTimeout },
+			MaxTCPQueries: 100,
+			MsgAcceptFunc: acceptOnlyQueries,
+		},
 	}
 	errs := make(chan error, len(servers))
 	var started sync.WaitGroup

@@ -161,9 +161,14 @@ func clientSubnetBits(a netip.Addr) uint8 {
 // soa returns the zone's SOA record. The serial is constant because zone transfers are not supported.
 func (s *Server) soa(zone, owner string) *dns.SOA {
 	return &dns.SOA{
-		Hdr: dns.RR_Header{Name: owner, Rrtype: dns.TypeSOA, Class: dns.ClassINET, Ttl: uint32(zoneTTL / time.Second)},
-		Ns:  dns.Fqdn(s.conf.Servers[0]), Mbox: "hostmaster." + dns.Fqdn(zone), Serial: 1,
-		Refresh: 3600, Retry: 600, Expire: 86400, Minttl: uint32(negativeTTL / time.Second),
+		Hdr:     dns.RR_Header{Name: owner, Rrtype: dns.TypeSOA, Class: dns.ClassINET, Ttl: uint32(zoneTTL / time.Second)},
+		Ns:      dns.Fqdn(s.conf.Servers[0]),
+		Mbox:    "hostmaster." + dns.Fqdn(zone),
+		Serial:  1,
+		Refresh: 3600,
+		Retry:   600,
+		Expire:  86400,
+		Minttl:  uint32(negativeTTL / time.Second),
 	}
 }
 
@@ -186,7 +191,12 @@ func readEDNS(req, m *dns.Msg) (*dns.EDNS0_SUBNET, int) {
 		if !validSubnet(in) {
 			return nil, dns.RcodeFormatError
 		}
-		out := &dns.EDNS0_SUBNET{Code: dns.EDNS0SUBNET, Family: in.Family, SourceNetmask: in.SourceNetmask, Address: in.Address}
+		out := &dns.EDNS0_SUBNET{
+			Code:          dns.EDNS0SUBNET,
+			Family:        in.Family,
+			SourceNetmask: in.SourceNetmask,
+			Address:       in.Address,
+		}
 		m.IsEdns0().Option = append(m.IsEdns0().Option, out)
 		if in.SourceNetmask == 0 { // the client opted out of sharing its subnet
 			return nil, dns.RcodeSuccess

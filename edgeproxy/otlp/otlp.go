@@ -93,7 +93,10 @@ func (e *Exporter) Record(s edgeproxy.Span) {
 	ctx := context.WithValue(context.Background(), spanKey{}, &s)
 	if s.Parent != [8]byte{} {
 		ctx = trace.ContextWithSpanContext(ctx, trace.NewSpanContext(trace.SpanContextConfig{
-			TraceID: s.Trace, SpanID: s.Parent, TraceFlags: trace.FlagsSampled, Remote: s.Remote,
+			TraceID:    s.Trace,
+			SpanID:     s.Parent,
+			TraceFlags: trace.FlagsSampled,
+			Remote:     s.Remote,
 		}))
 	}
 	kind := map[edgeproxy.SpanKind]trace.SpanKind{edgeproxy.SpanServer: trace.SpanKindServer, edgeproxy.SpanClient: trace.SpanKindClient}[s.Kind]

@@ -150,7 +150,11 @@ func (s Store) Put(ctx context.Context, key string, data io.Reader, o *PutOption
 // Delete removes the keys that exist.
 func (s Store) Delete(ctx context.Context, keys ...string) error {
 	for batch := range slices.Chunk(keys, 1000) {
-		if err := s.exchange(ctx, call{method: http.MethodPost, query: url.Values{"delete": {""}}, body: jsonBody(batch)}, nil); err != nil {
+		if err := s.exchange(ctx, call{
+			method: http.MethodPost,
+			query:  url.Values{"delete": {""}},
+			body:   jsonBody(batch),
+		}, nil); err != nil {
 			return err
 		}
 	}

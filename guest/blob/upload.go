@@ -23,7 +23,11 @@ type Part struct {
 // CreateUpload starts a multipart upload. m must have no checksums.
 func (s Store) CreateUpload(ctx context.Context, key string, m Metadata) (Upload, error) {
 	var created struct{ UploadID string }
-	err := s.exchange(ctx, call{method: http.MethodPost, query: url.Values{"key": {key}, "uploads": {""}}, metadata: m}, &created)
+	err := s.exchange(ctx, call{
+		method:   http.MethodPost,
+		query:    url.Values{"key": {key}, "uploads": {""}},
+		metadata: m,
+	}, &created)
 	return Upload{s, key, created.UploadID}, err
 }
 

@@ -63,8 +63,13 @@ func parseResponse(head string, r *http.Request) (*http.Response, error) {
 		return nil, fmt.Errorf("outbound: the host's response starts with %q", line)
 	}
 	resp := &http.Response{
-		Status: code + " " + http.StatusText(status), StatusCode: status, Proto: proto, Header: http.Header{}, Trailer: http.Header{},
-		ContentLength: -1, Request: r,
+		Status:        code + " " + http.StatusText(status),
+		StatusCode:    status,
+		Proto:         proto,
+		Header:        http.Header{},
+		Trailer:       http.Header{},
+		ContentLength: -1,
+		Request:       r,
 	}
 	resp.ProtoMajor, resp.ProtoMinor, _ = http.ParseHTTPVersion(proto)
 	parseHeaderLines(fields, resp.Header)

@@ -217,7 +217,11 @@ func (c *conn) run(ctx context.Context, query string, args []driver.NamedValue, 
 	}
 	defer release()
 	answer, reached, err := post(ctx, c.database, request{
-		Statements: []boundStatement{s}, Connection: c.name, Transaction: c.inTransaction, Pragmas: c.pragmas, Types: wantTypes,
+		Statements:  []boundStatement{s},
+		Connection:  c.name,
+		Transaction: c.inTransaction,
+		Pragmas:     c.pragmas,
+		Types:       wantTypes,
 	})
 	if err != nil {
 		c.discard = true

@@ -52,7 +52,13 @@ func parseDSN(dsn string, dialect Dialect) (o options, err error) {
 	if uri, ok := strings.CutPrefix(name, "file:"); ok && err == nil {
 		name, err = url.PathUnescape(strings.TrimPrefix(uri, "//localhost"))
 	}
-	o = options{dialect: dialect, path: name, pragmas: map[string]int{}, timeLayout: timeLayouts[0], integerToTime: dialect != Modernc}
+	o = options{
+		dialect:       dialect,
+		path:          name,
+		pragmas:       map[string]int{},
+		timeLayout:    timeLayouts[0],
+		integerToTime: dialect != Modernc,
+	}
 	if err == nil {
 		err = o.apply(query)
 	}

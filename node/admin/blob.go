@@ -30,7 +30,12 @@ func (c *Client) Blob(ctx context.Context, function, store string, r *http.Reque
 func (c *Client) S3(ctx context.Context, function, store string, r *http.Request) (*http.Response, error) {
 	out := r.Clone(ctx)
 	out.Host, out.RequestURI = "", ""
-	out.URL = &url.URL{Scheme: "http", Host: "perigee", Path: "/v1/s3/" + function, RawQuery: url.Values{"uri": {r.URL.RequestURI()}, "store": {store}}.Encode()}
+	out.URL = &url.URL{
+		Scheme:   "http",
+		Host:     "perigee",
+		Path:     "/v1/s3/" + function,
+		RawQuery: url.Values{"uri": {r.URL.RequestURI()}, "store": {store}}.Encode(),
+	}
 	resp, err := c.rt.RoundTrip(out)
 	if err != nil {
 		return nil, fmt.Errorf("request to %s: %w", c.name, err)

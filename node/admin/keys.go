@@ -19,7 +19,11 @@ func (p *Person) RenameKey(ctx context.Context, key perigee.KeyID, name string) 
 		return Ack{}, err
 	}
 	return p.signAndSubmit(ctx, nil, &record.Token{
-		Kind: record.TokenDeploy, Public: discarded.Public().(ed25519.PublicKey), Signer: "none", Expires: 1,
-		Name: name, Renames: key,
+		Kind:    record.TokenDeploy,
+		Public:  discarded.Public().(ed25519.PublicKey),
+		Signer:  "none",
+		Expires: 1,
+		Name:    name,
+		Renames: key,
 	})
 }

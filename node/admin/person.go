@@ -123,8 +123,16 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 		return t, err
 	}
 	_, b, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Token{
-		Kind: spec.Kind, Public: t.Key().Public().(ed25519.PublicKey), Signer: signer, Expires: status.Now.Time().Add(spec.TTL).Unix(),
-		Region: spec.Region, Zone: spec.Zone, Labels: spec.Labels, Roles: spec.Roles, Scope: spec.Scope, Name: spec.Name,
+		Kind:    spec.Kind,
+		Public:  t.Key().Public().(ed25519.PublicKey),
+		Signer:  signer,
+		Expires: status.Now.Time().Add(spec.TTL).Unix(),
+		Region:  spec.Region,
+		Zone:    spec.Zone,
+		Labels:  spec.Labels,
+		Roles:   spec.Roles,
+		Scope:   spec.Scope,
+		Name:    spec.Name,
 	})
 	if err != nil {
 		return t, err
@@ -311,12 +319,22 @@ func (p *Person) signDeploy(ctx context.Context, opt DeployOptions, m *perigee.M
 		return nil, nil, err
 	}
 	rev, revBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Revision{
-		Manifest: *m, Bundle: d.bundle, Size: d.size, Commit: record.OneLine(opt.Commit), Message: record.OneLine(opt.Message),
+		Manifest: *m,
+		Bundle:   d.bundle,
+		Size:     d.size,
+		Commit:   record.OneLine(opt.Commit),
+		Message:  record.OneLine(opt.Message),
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	ptr := &record.Pointer{Function: m.Name, Revision: record.ID(revBytes), Placement: d.policy, Rollout: opt.Rollout, Past: d.old.Past}
+	ptr := &record.Pointer{
+		Function:  m.Name,
+		Revision:  record.ID(revBytes),
+		Placement: d.policy,
+		Rollout:   opt.Rollout,
+		Past:      d.old.Past,
+	}
 	if opt.Split != nil {
 		if ptr, err = splitPointer(d.live, record.ID(revBytes), *opt.Split); err != nil {
 			return nil, nil, err

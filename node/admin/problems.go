@@ -249,8 +249,11 @@ func healthFromWarnings(s Status) Health {
 func (s *Status) OwnProblems() (problems []Problem) {
 	add := func(kind ProblemKind, severity Severity, format string, args ...any) {
 		problems = append(problems, Problem{
-			Kind: kind, Severity: severity, Subject: Subject{Node: s.Node, Region: s.Region},
-			Message: fmt.Sprintf(format, args...), Command: "perigee node ls",
+			Kind:     kind,
+			Severity: severity,
+			Subject:  Subject{Node: s.Node, Region: s.Region},
+			Message:  fmt.Sprintf(format, args...),
+			Command:  "perigee node ls",
 		})
 	}
 	if !s.Ready {

@@ -83,7 +83,13 @@ func currentPointer(fn *FunctionStatus) (*record.Pointer, error) {
 	if at < 0 {
 		return nil, fmt.Errorf("the node does not list the live revision %s", fn.Live.ID)
 	}
-	ptr := &record.Pointer{Function: fn.Name, Revision: fn.Revisions[at].Record, Placement: fn.Placement, Rollout: fn.Function.Rollout, Past: fn.Past}
+	ptr := &record.Pointer{
+		Function:  fn.Name,
+		Revision:  fn.Revisions[at].Record,
+		Placement: fn.Placement,
+		Rollout:   fn.Function.Rollout,
+		Past:      fn.Past,
+	}
 	if fn.Split != nil {
 		ptr.Split = &record.Split{Revision: fn.Split.Record, Settings: fn.Split.SplitSettings}
 	}

@@ -161,7 +161,9 @@ func (c *Client) Bucket(ctx context.Context, function, bucket string, r *http.Re
 func (c *Client) asGuest(ctx context.Context, path string, r *http.Request) (*http.Response, error) {
 	out := r.Clone(ctx)
 	out.URL = &url.URL{
-		Scheme: "http", Host: "perigee", Path: path,
+		Scheme:   "http",
+		Host:     "perigee",
+		Path:     path,
 		RawQuery: url.Values{"uri": {r.URL.RequestURI()}}.Encode(),
 	}
 	resp, err := c.rt.RoundTrip(out)
@@ -197,7 +199,11 @@ func (c *Client) ExportBucket(ctx context.Context, k state.Kept) (io.ReadCloser,
 
 // ExportObjects streams the Durable Objects of a namespace from all cells, as a tar archive. See state.Service.ExportObjects.
 func (c *Client) ExportObjects(ctx context.Context, function, namespace string, jurisdictions []string) (io.ReadCloser, error) {
-	return c.export(ctx, state.Kept{Function: function, Node: "-", ID: state.KindObjects + ":" + namespace}, url.Values{"jurisdiction": jurisdictions})
+	return c.export(ctx, state.Kept{
+		Function: function,
+		Node:     "-",
+		ID:       state.KindObjects + ":" + namespace,
+	}, url.Values{"jurisdiction": jurisdictions})
 }
 
 func (c *Client) export(ctx context.Context, k state.Kept, query url.Values) (io.ReadCloser, error) {

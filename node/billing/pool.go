@@ -26,7 +26,13 @@ type localBudget struct {
 }
 
 func newLocalBudget(id budgetID, terms *perigee.Budget, self perigee.NodeID, rows map[perigee.NodeID][]usage.Span) *localBudget {
-	p := &localBudget{id: id, config: terms, prices: newUnitPrices(&terms.Price), refillRequested: make(chan struct{}, 1), ledger: budget.Book{}}
+	p := &localBudget{
+		id:              id,
+		config:          terms,
+		prices:          newUnitPrices(&terms.Price),
+		refillRequested: make(chan struct{}, 1),
+		ledger:          budget.Book{},
+	}
 	for node, rows := range rows {
 		spent := 0.0
 		for i := range rows {
@@ -81,7 +87,13 @@ func (b *Budgets) requestAllowance(ctx context.Context, p *localBudget) error {
 	amount := p.config.Amount.Float()
 	limit := spendingLimitAt(p.config, now)
 	p.allowance.Set(limit, len(nodes))
-	q := allowanceRequest{BudgetID: p.id, Limit: limit, Amount: amount, Soft: p.config.Then == perigee.BudgetWarn, Question: p.allowance.Question(now)}
+	q := allowanceRequest{
+		BudgetID: p.id,
+		Limit:    limit,
+		Amount:   amount,
+		Soft:     p.config.Then == perigee.BudgetWarn,
+		Question: p.allowance.Question(now),
+	}
 	if p.fallbackAllowance == 0 {
 		p.updateFallbackAllowance(b.Self, limit, len(nodes))
 	}

@@ -56,7 +56,12 @@ type Runner struct {
 
 // New returns a Runner. It starts nothing.
 func New(c Config) *Runner {
-	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), runStore: runStore{c.State}, led: group.LedTracker{Self: c.Self, Led: c.Led}}
+	return &Runner{
+		cfg:      c,
+		log:      cmp.Or(c.Logger, slog.Default()),
+		runStore: runStore{c.State},
+		led:      group.LedTracker{Self: c.Self, Led: c.Led},
+	}
 }
 
 const (

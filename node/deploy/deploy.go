@@ -98,9 +98,23 @@ type Config struct {
 // New returns a Deployer. It starts no goroutines.
 func New(cfg Config) *Deployer {
 	return &Deployer{
-		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State, sql: cfg.SQL, blobs: cfg.Blobs, objects: cfg.Objects,
-		controlTransport: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, deploySemaphore: make(chan struct{}, maxConcurrentDeploys),
-		sqlAdmin: cfg.SQLAdmin, commands: cfg.Commands, recordCommand: cfg.RecordCommand,
+		self:             cfg.Self.ID,
+		selfClaims:       cfg.Self,
+		gossip:           cfg.Gossip,
+		store:            cfg.Store,
+		replicator:       cfg.Worker,
+		state:            cfg.State,
+		sql:              cfg.SQL,
+		blobs:            cfg.Blobs,
+		objects:          cfg.Objects,
+		controlTransport: cfg.Control,
+		metrics:          cfg.Metrics,
+		log:              cfg.Logger,
+		disposable:       cfg.Disposable,
+		deploySemaphore:  make(chan struct{}, maxConcurrentDeploys),
+		sqlAdmin:         cfg.SQLAdmin,
+		commands:         cfg.Commands,
+		recordCommand:    cfg.RecordCommand,
 	}
 }
 
@@ -240,10 +254,18 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 		return nil, errors.New("the deploy's records do not match: the revision to make live is not the submitted revision")
 	}
 	fn := &perigee.Function{
-		Name: p.Manifest.Name, Head: record.ID(pointer), Placement: ptr.Placement, Rollout: ptr.Rollout,
+		Name:      p.Manifest.Name,
+		Head:      record.ID(pointer),
+		Placement: ptr.Placement,
+		Rollout:   ptr.Rollout,
 		Live: &perigee.Revision{
-			ID: record.RevisionID(record.ID(revision)), Manifest: p.Manifest, Bundle: p.Bundle, Size: p.Size, Author: r.Key, Created: r.HLC.Time(),
-			Message: p.Message,
+			ID:       record.RevisionID(record.ID(revision)),
+			Manifest: p.Manifest,
+			Bundle:   p.Bundle,
+			Size:     p.Size,
+			Author:   r.Key,
+			Created:  r.HLC.Time(),
+			Message:  p.Message,
 		},
 	}
 	if startsSplit(ptr, revision) {

@@ -95,7 +95,12 @@ func (d *Deployer) keepUndoPoints(ctx context.Context, fn *perigee.Function) err
 		if err != nil || len(v.Desired.Homes[owner]) == 0 { // the command cannot reach it, or it does not exist yet
 			continue
 		}
-		result, err := d.sqlAdmin.Do(ctx, sqladmin.Command{Function: owner, Database: stored, Operation: sqladmin.KeepUndoPoint, Declared: true})
+		result, err := d.sqlAdmin.Do(ctx, sqladmin.Command{
+			Function:  owner,
+			Database:  stored,
+			Operation: sqladmin.KeepUndoPoint,
+			Declared:  true,
+		})
 		if err != nil {
 			return fmt.Errorf("keep an undo point before the release command: %w", err)
 		}

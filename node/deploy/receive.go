@@ -133,7 +133,13 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 	case bad && probeLackedState(d.gossip.View(), fn, answer):
 		answer, bad = "skipped, because a new function gets its buckets and queues only when it goes live; set `health` to check it earlier", false
 	}
-	return &admin.DeployEvent{Step: admin.StepAnswered, Node: d.self, Revision: fn.Live.ID, Detail: answer, Failed: bad}, nil
+	return &admin.DeployEvent{
+		Step:     admin.StepAnswered,
+		Node:     d.self,
+		Revision: fn.Live.ID,
+		Detail:   answer,
+		Failed:   bad,
+	}, nil
 }
 
 // copyBundleFrom downloads a revision from a peer and compiles it. It is not loaded until it has passed its canary run on

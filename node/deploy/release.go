@@ -192,9 +192,22 @@ func (d *Deployer) startRelease(ctx context.Context, revision, pointer []byte) e
 		}
 	}
 	return d.commands.Start(runner.Job{
-		Info:     command.Info{ID: string(rev.ID), Node: d.self, Function: fn.Name, Revision: rev.ID, Key: rev.Author, Summary: rev.Manifest.Release, Release: true},
-		Revision: rev, Residency: fn.Policy().Residency, Commands: commands, Timeout: command.DefaultTimeout, Signed: rev.Created, StartWindow: Timeout,
-		Admit: func() error { return d.checkNoOtherRelease(ctx, fn) },
+		Info: command.Info{
+			ID:       string(rev.ID),
+			Node:     d.self,
+			Function: fn.Name,
+			Revision: rev.ID,
+			Key:      rev.Author,
+			Summary:  rev.Manifest.Release,
+			Release:  true,
+		},
+		Revision:    rev,
+		Residency:   fn.Policy().Residency,
+		Commands:    commands,
+		Timeout:     command.DefaultTimeout,
+		Signed:      rev.Created,
+		StartWindow: Timeout,
+		Admit:       func() error { return d.checkNoOtherRelease(ctx, fn) },
 	})
 }
 

@@ -34,14 +34,18 @@ func Sample(fn *perigee.Function, t *perigee.Trigger, now time.Time) (m queue.Me
 }
 
 func sampleProblem(id string, now time.Time) problemevent.Event {
-	return problemevent.Event{Incident: id, State: problemevent.Started, Problem: admin.Problem{
-		Kind:     admin.ProblemNodeDown,
-		Severity: admin.SeverityWarning,
-		Subject:  admin.Subject{Node: "sample-1", Region: "fra"},
-		Message:  "sample-1 is dead (this is only a test)",
-		Command:  "perigee node ls",
-		Since:    now,
-	}}
+	return problemevent.Event{
+		Incident: id,
+		State:    problemevent.Started,
+		Problem: admin.Problem{
+			Kind:     admin.ProblemNodeDown,
+			Severity: admin.SeverityWarning,
+			Subject:  admin.Subject{Node: "sample-1", Region: "fra"},
+			Message:  "sample-1 is dead (this is only a test)",
+			Command:  "perigee node ls",
+			Since:    now,
+		},
+	}
 }
 
 // sampleWebhook imitates the test event of the trigger's webhook sender.

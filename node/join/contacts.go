@@ -67,9 +67,13 @@ func resolveHostPorts(names []string) (found []netip.AddrPort) {
 // Contacts returns a function that lists candidate peer addresses from the peers setting and the join seeds. The
 // function is not safe for concurrent use.
 func Contacts(peers []string, join []seedPeer, view func() *perigee.View) func() []netip.AddrPort {
-	c := &peerAddressList{configuredPeers: peers, joinSeeds: join, isObsoleteSeed: func(s seedPeer) bool {
-		v := view()
-		return v.Desired.Revoked[s.ID] || v.Observed.Nodes[s.ID] != nil
-	}}
+	c := &peerAddressList{
+		configuredPeers: peers,
+		joinSeeds:       join,
+		isObsoleteSeed: func(s seedPeer) bool {
+			v := view()
+			return v.Desired.Revoked[s.ID] || v.Observed.Nodes[s.ID] != nil
+		},
+	}
 	return c.addrs
 }

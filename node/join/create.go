@@ -116,7 +116,14 @@ func (cfg FoundConfig) createCluster(c *clusterBootstrap, regions *perigee.Regio
 	if err := cfg.Dir.Fill(c.firstNode); err != nil {
 		return nil, err
 	}
-	return &Founded{Cluster: c.id, Epoch: c.epoch, Node: cfg.ID, Genesis: c.firstNode.GenesisRecord, Operator: c.operatorKey, Root: rootPEM}, nil
+	return &Founded{
+		Cluster:  c.id,
+		Epoch:    c.epoch,
+		Node:     cfg.ID,
+		Genesis:  c.firstNode.GenesisRecord,
+		Operator: c.operatorKey,
+		Root:     rootPEM,
+	}, nil
 }
 
 // clusterBootstrap holds a new cluster or epoch before it is written to disk.
@@ -150,8 +157,11 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 		return err
 	}
 	claims := perigee.NodeClaims{
-		ID: cfg.ID, Region: cfg.Region, Zone: cfg.Zone, Labels: cfg.Labels,
-		Roles: []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer},
+		ID:     cfg.ID,
+		Region: cfg.Region,
+		Zone:   cfg.Zone,
+		Labels: cfg.Labels,
+		Roles:  []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer},
 	}
 	chain, err := c.firstNode.Signer.IssueNode(c.id, claims, key.Public().(ed25519.PublicKey), now)
 	if err != nil {
@@ -161,10 +171,15 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 		return err
 	}
 	_, c.firstNode.GenesisRecord, err = record.Sign(c.operatorKey, c.id, c.epoch, c.previousEpochEnd.Next(now), nil, &record.Genesis{
-		OperatorName: c.operatorName,
-		Drill:        c.drill,
-		Cluster:      c.id, Domain: cfg.Domain, Operator: c.operatorKey.Public().(ed25519.PublicKey),
-		Root: c.rootCA.Cert().Raw, WebRoot: c.firstNode.Web.Cert().Raw, PreviousGenesis: c.previousGenesis, Until: c.previousEpochEnd,
+		OperatorName:    c.operatorName,
+		Drill:           c.drill,
+		Cluster:         c.id,
+		Domain:          cfg.Domain,
+		Operator:        c.operatorKey.Public().(ed25519.PublicKey),
+		Root:            c.rootCA.Cert().Raw,
+		WebRoot:         c.firstNode.Web.Cert().Raw,
+		PreviousGenesis: c.previousGenesis,
+		Until:           c.previousEpochEnd,
 	})
 	return err
 }

@@ -123,7 +123,10 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 		err := s.post(ctx, "/name", nodeIDRequest{Token: s.tokenID(), RequestedID: cfg.ID, PublicKey: pub}, &name)
 		if err == nil {
 			err = s.postSigned(ctx, "/join", cfg.Token.Key(), key, joinRequest{
-				Token: s.tokenID(), ID: name.ID, PublicKey: pub, Advertise: cfg.Advertise,
+				Token:           s.tokenID(),
+				ID:              name.ID,
+				PublicKey:       pub,
+				Advertise:       cfg.Advertise,
 				RedeemSignature: ed25519.Sign(cfg.Token.Key(), record.RedeemMessage(s.genesis.Cluster, pub, name.ID)),
 			}, &reply)
 		}

@@ -57,14 +57,22 @@ func loginWith(ctx context.Context, token identity.Token, key ed25519.PrivateKey
 	if err != nil {
 		return nil, err
 	}
-	return &LoggedIn{Cluster: s.genesis.Cluster, Genesis: s.epoch.Raw, Key: key, ID: reply.Key, Role: token.Kind, Addrs: reply.Addrs}, nil
+	return &LoggedIn{
+		Cluster: s.genesis.Cluster,
+		Genesis: s.epoch.Raw,
+		Key:     key,
+		ID:      reply.Key,
+		Role:    token.Kind,
+		Addrs:   reply.Addrs,
+	}, nil
 }
 
 // login registers key with the cluster. It retries if the response is lost.
 func (s *joinSession) login(ctx context.Context, key ed25519.PrivateKey) (reply loginReply, err error) {
 	pub := key.Public().(ed25519.PublicKey)
 	req := loginRequest{
-		Token: s.tokenID(), PublicKey: pub,
+		Token:           s.tokenID(),
+		PublicKey:       pub,
 		RedeemSignature: ed25519.Sign(s.token.Key(), record.RedeemMessage(s.genesis.Cluster, pub, "")),
 	}
 	for try := 1; ; try++ {

@@ -40,7 +40,13 @@ const (
 )
 
 func newReachabilityChecker(self perigee.NodeClaims, view func() *perigee.View, link *peerlink.Link) *reachabilityChecker {
-	return &reachabilityChecker{self: self, view: view, probe: link.CheckReachable, controlTransport: link.Control, limiter: rate.NewLimiter(reachabilityChecksPerSecond, reachabilityBurstLimit)}
+	return &reachabilityChecker{
+		self:             self,
+		view:             view,
+		probe:            link.CheckReachable,
+		controlTransport: link.Control,
+		limiter:          rate.NewLimiter(reachabilityChecksPerSecond, reachabilityBurstLimit),
+	}
 }
 
 // check returns an error unless this node and at least one of the queried peers can reach the address. Peers that do
@@ -72,7 +78,8 @@ func (c *reachabilityChecker) check(ctx context.Context, addr netip.AddrPort) er
 		return nil
 	}
 	return &requestError{
-		status: http.StatusConflict, joinerUnreachable: err != nil,
+		status:            http.StatusConflict,
+		joinerUnreachable: err != nil,
 		text: fmt.Sprintf(
 			"udp %s is not reachable from %s: open that port for UDP in the new node's firewall (or for TCP if "+
 				"the network drops UDP), or specify a reachable address with --advertise IP:PORT; the token is "+

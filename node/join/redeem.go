@@ -63,14 +63,25 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	claims := perigee.NodeClaims{ID: req.ID, Region: t.Token.Region, Zone: t.Token.Zone, Labels: t.Token.Labels, Roles: t.Token.Roles}
+	claims := perigee.NodeClaims{
+		ID:     req.ID,
+		Region: t.Token.Region,
+		Zone:   t.Token.Zone,
+		Labels: t.Token.Labels,
+		Roles:  t.Token.Roles,
+	}
 	reply, err := s.newJoinReply(claims, req.PublicKey, advertise)
 	if err != nil {
 		return nil, err
 	}
 	reply.Unreachable = unreachable
 	if !again {
-		err := s.recordRedemption(ctx, &record.Redeem{Token: req.Token, Public: req.PublicKey, Node: req.ID, Proof: req.RedeemSignature})
+		err := s.recordRedemption(ctx, &record.Redeem{
+			Token:  req.Token,
+			Public: req.PublicKey,
+			Node:   req.ID,
+			Proof:  req.RedeemSignature,
+		})
 		if gossip.RuleOf(err) == gossip.RuleUsed {
 			err = cmp.Or(s.checkNodeIDAvailable(req.ID), err) // another machine may have just taken the ID
 		}
@@ -148,7 +159,11 @@ func (s *Server) handleLogin(r *http.Request, raw []byte) (any, error) {
 		return nil, err
 	}
 	if !again {
-		if err := s.recordRedemption(r.Context(), &record.Redeem{Token: req.Token, Public: req.PublicKey, Proof: req.RedeemSignature}); err != nil {
+		if err := s.recordRedemption(r.Context(), &record.Redeem{
+			Token:  req.Token,
+			Public: req.PublicKey,
+			Proof:  req.RedeemSignature,
+		}); err != nil {
 			return nil, err
 		}
 	}

@@ -41,7 +41,14 @@ func (r *Renewer) Run(ctx context.Context) error {
 // NewRenewer returns a Renewer. Only a signer needs the join server. latestRecordTime reads the cluster metadata,
 // and addrs lists node addresses with signers first.
 func NewRenewer(dir Dir, m *Membership, join *Server, latestRecordTime func() time.Time, addrs func() []string, log *slog.Logger) *Renewer {
-	return &Renewer{dir: dir, membership: m, joinServer: join, latestRecordTime: latestRecordTime, peerAddrs: addrs, log: log}
+	return &Renewer{
+		dir:              dir,
+		membership:       m,
+		joinServer:       join,
+		latestRecordTime: latestRecordTime,
+		peerAddrs:        addrs,
+		log:              log,
+	}
 }
 
 // renewIfDue renews the certificate if it is due and returns the delay until the next check.

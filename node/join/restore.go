@@ -103,7 +103,14 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	past := b.metadataHistory.Desired()
 	cfg.Domain = past.Domain
 	out := &Restored{Backup: b, Missing: []string{}, Unset: []string{}}
-	c := clusterBootstrap{id: b.Cluster, epoch: b.Epoch + 1, previousGenesis: b.genesis, previousEpochEnd: b.metadataHistory.Until(), operatorKey: cfg.Operator, drill: cfg.Drill}
+	c := clusterBootstrap{
+		id:               b.Cluster,
+		epoch:            b.Epoch + 1,
+		previousGenesis:  b.genesis,
+		previousEpochEnd: b.metadataHistory.Until(),
+		operatorKey:      cfg.Operator,
+		drill:            cfg.Drill,
+	}
 	out.Founded, err = cfg.createCluster(&c, past.Regions, time.Now(), func(c *clusterBootstrap) error {
 		if err := cfg.beginAttempt(); err != nil {
 			return err

@@ -39,5 +39,12 @@ func sealFor(node *identity.Node, s offsite.Secret, at record.HLC) (record.Paylo
 	if !s.IsCertificate() {
 		return &record.Secret{Function: s.Owner, Name: s.Name, Sealed: sealed}, err
 	}
-	return &record.SharedTLSData{Item: perigee.WebCertificate, Name: s.Name, Version: s.Version, Expires: s.Expires.Unix(), Sealed: sealed, Chain: node.Chain()}, err
+	return &record.SharedTLSData{
+		Item:    perigee.WebCertificate,
+		Name:    s.Name,
+		Version: s.Version,
+		Expires: s.Expires.Unix(),
+		Sealed:  sealed,
+		Chain:   node.Chain(),
+	}, err
 }

@@ -50,8 +50,12 @@ const (
 // NewServer returns a Server. Call Connect before using it.
 func NewServer(m *Membership, metrics *Metrics, log *slog.Logger) *Server {
 	return &Server{
-		self: m.Identity.Claims().ID, membership: m, metrics: metrics, log: log,
-		tokenCheckRateLimiter: rate.NewLimiter(joinRequestsPerSecond, joinRequestBurstLimit), renewalRateLimiter: rate.NewLimiter(joinRequestsPerSecond, joinRequestBurstLimit),
+		self:                  m.Identity.Claims().ID,
+		membership:            m,
+		metrics:               metrics,
+		log:                   log,
+		tokenCheckRateLimiter: rate.NewLimiter(joinRequestsPerSecond, joinRequestBurstLimit),
+		renewalRateLimiter:    rate.NewLimiter(joinRequestsPerSecond, joinRequestBurstLimit),
 	}
 }
 
@@ -110,7 +114,13 @@ func (s *Server) cborHandler(kind string, f func(r *http.Request, body []byte) (
 		if err != nil {
 			e := s.toRequestError(err)
 			s.log.Log(r.Context(), e.logLevel(), "join refused", "path", r.URL.Path, "from", r.RemoteAddr, "err", err)
-			status, reply = e.status, joinError{Error: e.text, RetryAddr: e.redirectAddr, IDTaken: e.nodeIDTaken, JoinerUnreachable: e.joinerUnreachable, Retryable: e.retryable}
+			status, reply = e.status, joinError{
+				Error:             e.text,
+				RetryAddr:         e.redirectAddr,
+				IDTaken:           e.nodeIDTaken,
+				JoinerUnreachable: e.joinerUnreachable,
+				Retryable:         e.retryable,
+			}
 		}
 		b, err := record.Marshal(reply)
 		if err != nil {
@@ -172,7 +182,8 @@ func (s *Server) checkToken(ctx context.Context, id perigee.KeyID, public []byte
 				"down: start it, or create a token for another signer", t.Token.Signer)
 		}
 		return t, again, &requestError{
-			status: http.StatusMisdirectedRequest, text: fmt.Sprintf("only %s may redeem this token", t.Token.Signer),
+			status:       http.StatusMisdirectedRequest,
+			text:         fmt.Sprintf("only %s may redeem this token", t.Token.Signer),
 			redirectAddr: p.Addr.String(),
 		}
 	case s.membership.Signer == nil:
@@ -238,9 +249,13 @@ func (s *Server) checkNodeIDAvailable(id perigee.NodeID) error {
 		return newRequestError(http.StatusBadRequest, "node id: %v", err)
 	}
 	if s.isNodeIDTaken(id) {
-		return &requestError{status: http.StatusConflict, nodeIDTaken: true, text: fmt.Sprintf(
-			"the cluster has or had a node %q, and a name is bound to one key permanently: set another id in "+
-				"node.toml, or leave it out", id)}
+		return &requestError{
+			status:      http.StatusConflict,
+			nodeIDTaken: true,
+			text: fmt.Sprintf(
+				"the cluster has or had a node %q, and a name is bound to one key permanently: set another id in "+
+					"node.toml, or leave it out", id),
+		}
 	}
 	return nil
 }

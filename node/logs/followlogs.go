@@ -30,8 +30,12 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	f := &logStream{
-		emit: emit, stop: cancel, backlog: &logMerger{},
-		awaitingBacklog: map[perigee.NodeID]bool{}, lastLineTime: map[perigee.NodeID]time.Time{}, reportedUnavailable: map[perigee.NodeID]bool{},
+		emit:                emit,
+		stop:                cancel,
+		backlog:             &logMerger{},
+		awaitingBacklog:     map[perigee.NodeID]bool{},
+		lastLineTime:        map[perigee.NodeID]time.Time{},
+		reportedUnavailable: map[perigee.NodeID]bool{},
 	}
 	nodes := l.gossip.View().Observed.ByID()
 	for _, p := range nodes { // before any stream starts, or the first node to finish would end the backlog

@@ -79,7 +79,15 @@ func (l *Lines) CrashedWithin(within, function string, rev perigee.RevisionID, r
 	if err.Detail != "" {
 		text += ": " + err.Detail
 	}
-	l.Keep(runtime.Line{Time: time.Now(), Level: slog.LevelError, Function: function, Revision: rev, Request: request, Text: printableLine(text), Within: within})
+	l.Keep(runtime.Line{
+		Time:     time.Now(),
+		Level:    slog.LevelError,
+		Function: function,
+		Revision: rev,
+		Request:  request,
+		Text:     printableLine(text),
+		Within:   within,
+	})
 }
 
 // printableLine truncates s and replaces its non-printable characters.

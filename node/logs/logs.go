@@ -148,8 +148,14 @@ func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEven
 
 func (l *Logs) logEvent(line *runtime.Line) admin.LogEvent {
 	return admin.LogEvent{Node: l.self.ID, Line: &admin.LogLine{
-		Time: line.Time, Node: l.self.ID, Region: l.self.Region, Function: line.Function, Revision: line.Revision,
-		Request: line.Request, Level: line.Level.String(), Text: line.Text,
+		Time:     line.Time,
+		Node:     l.self.ID,
+		Region:   l.self.Region,
+		Function: line.Function,
+		Revision: line.Revision,
+		Request:  line.Request,
+		Level:    line.Level.String(),
+		Text:     line.Text,
 	}}
 }
 

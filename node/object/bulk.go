@@ -113,7 +113,11 @@ type bulkStream struct {
 var errBulkStreamClosed = errors.New("the bulk stream is closed")
 
 func newBulkStream(p *pipe) *bulkStream {
-	return &bulkStream{pipe: p, changed: make(chan struct{}, 1), encoded: appendFrame(nil, heartbeat)} // a body begins with its first bytes
+	return &bulkStream{
+		pipe:    p,
+		changed: make(chan struct{}, 1),
+		encoded: appendFrame(nil, heartbeat),
+	} // a body begins with its first bytes
 }
 
 // attach lets the stream carry the pipe's parts, in place of any earlier one.

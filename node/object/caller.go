@@ -44,7 +44,11 @@ func (c caller) LocalizeID(ctx context.Context, class, id string) (string, error
 	if err != nil {
 		return "", err
 	}
-	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), origin: c.service.locality.Origin(ctx, c.manifest.Name, t.Function)}
+	head := callHead{
+		namespace: t.Namespace,
+		id:        objectdb.ID(t.ID),
+		origin:    c.service.locality.Origin(ctx, c.manifest.Name, t.Function),
+	}
 	cell := c.service.routerOf(t.Function).cellForUniqueID(v, &head)
 	return t.ID.InCell(t.Namespace, cell).String(), nil
 }
@@ -72,7 +76,13 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	if err := group.Allows(v, t.Function, s.cfg.Self); err != nil {
 		return nil, err
 	}
-	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), name: stub.Name, hint: stub.Hint, origin: s.locality.Origin(ctx, c.manifest.Name, t.Function)}
+	head := callHead{
+		namespace: t.Namespace,
+		id:        objectdb.ID(t.ID),
+		name:      stub.Name,
+		hint:      stub.Hint,
+		origin:    s.locality.Origin(ctx, c.manifest.Name, t.Function),
+	}
 	locality.CountObjectCall(ctx, func() group.Key { return r.lastCellOf(head.object()) })
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
 	head.callerTerm, _ = ctx.Value(termContextKey{}).(*term)

@@ -112,7 +112,15 @@ const (
 
 // newCall returns the call that opens a session. That changes nothing, so it can be repeated.
 func (s *Service) newCall(key group.Key, r *http.Request) *group.Call {
-	return &group.Call{Kind: s.kind, Function: key.Function, Cell: key.Cell, Name: "calls", Request: r, Repeatable: true, ReadOnly: true}
+	return &group.Call{
+		Kind:       s.kind,
+		Function:   key.Function,
+		Cell:       key.Cell,
+		Name:       "calls",
+		Request:    r,
+		Repeatable: true,
+		ReadOnly:   true,
+	}
 }
 
 // receiveLink serves a link from another node or process. If this node is not the primary, the sender opens another one.

@@ -74,7 +74,12 @@ func (o *object) learnName(name string) {
 }
 
 func (o *object) describe() Active {
-	a := Active{Cell: o.term.key.Cell, Namespace: o.ref.Namespace, ID: o.ref.ID, LastEvent: time.Unix(0, o.lastEvent.Load())}
+	a := Active{
+		Cell:      o.term.key.Cell,
+		Namespace: o.ref.Namespace,
+		ID:        o.ref.ID,
+		LastEvent: time.Unix(0, o.lastEvent.Load()),
+	}
 	a.Calls, a.Sockets = o.mailbox.Channels()
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -218,9 +223,16 @@ func (o *object) runInstance() *mailbox.Reset {
 	// A failure closes the object's sockets, so it waits out a brief shortage of memory.
 	for began := time.Now(); ; {
 		err = s.runner.RunObject(ctx, c.revision, &mailbox.Object{
-			Mailbox: o.mailbox, Gate: gate, Class: c.class, ID: hex.EncodeToString(o.ref.ID[:]), Name: name, Within: jurisdictionOf(o.ref).Group(),
-			Ops: storage.Ops(), EndTurn: storage.Commit, Failed: o.observeException,
-			Lease: mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
+			Mailbox: o.mailbox,
+			Gate:    gate,
+			Class:   c.class,
+			ID:      hex.EncodeToString(o.ref.ID[:]),
+			Name:    name,
+			Within:  jurisdictionOf(o.ref).Group(),
+			Ops:     storage.Ops(),
+			EndTurn: storage.Commit,
+			Failed:  o.observeException,
+			Lease:   mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
 		})
 		if !errors.Is(err, runtime.ErrOverloaded) || time.Since(began) > startPatience || !backoff.Sleep(o.life, startRetry) {
 			break

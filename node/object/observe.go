@@ -108,14 +108,26 @@ func (o *object) observeException(requestID, exception string) {
 	cfg := &o.term.service.cfg
 	cfg.Metrics.failures.WithLabelValues(failureException).Inc()
 	s := o.summary(requestID, "EXCEPTION", time.Now())
-	s.Status, s.Failure = http.StatusInternalServerError, &edgeproxy.RequestFailure{Exception: true, Cause: failureException, Message: exception}
+	s.Status, s.Failure = http.StatusInternalServerError, &edgeproxy.RequestFailure{
+		Exception: true,
+		Cause:     failureException,
+		Message:   exception,
+	}
 	cfg.Observe(s)
 }
 
 // summary describes an event as a request for /CLASS/NAME, or for /CLASS/ID if the object has no name.
 func (o *object) summary(requestID, method string, started time.Time) edgeproxy.RequestSummary {
 	self := &o.term.service.cfg.Self
-	s := edgeproxy.RequestSummary{ID: requestID, Started: started, Function: o.ref.Function, Method: method, Status: http.StatusOK, Region: self.Region, Node: self.ID}
+	s := edgeproxy.RequestSummary{
+		ID:       requestID,
+		Started:  started,
+		Function: o.ref.Function,
+		Method:   method,
+		Status:   http.StatusOK,
+		Region:   self.Region,
+		Node:     self.ID,
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	class := o.ref.Namespace

@@ -96,16 +96,26 @@ func New(c Config) *Service {
 	if c.Observe == nil {
 		c.Observe = func(edgeproxy.RequestSummary) {}
 	}
-	s := &Service{cfg: c, id: rand.Text(), routers: map[string]*router{}, terms: map[group.Key]*term{}, budgets: map[string]*messageBudget{}}
+	s := &Service{
+		cfg:     c,
+		id:      rand.Text(),
+		routers: map[string]*router{},
+		terms:   map[group.Key]*term{},
+		budgets: map[string]*messageBudget{},
+	}
 	s.locality = follower{s}.newLocality()
 	s.messages.limit = max(c.Memory, 128<<20)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.kind = &group.Kind{
-		PeerPath: "/objectlink", ProcessPath: "/objectlink",
-		FromPeer: s.receiveLink, FromProcess: s.receiveLink,
+		PeerPath:    "/objectlink",
+		ProcessPath: "/objectlink",
+		FromPeer:    s.receiveLink,
+		FromProcess: s.receiveLink,
 		NewFeatures: group.NewFeature("Durable Objects"),
-		Serve:       s.serveLink, Expire: s.endStaleTerms,
-		InCells: true, Upkeep: follower{s}.noticePin,
+		Serve:       s.serveLink,
+		Expire:      s.endStaleTerms,
+		InCells:     true,
+		Upkeep:      follower{s}.noticePin,
 	}
 	c.Groups.Register(s.kind)
 	c.Store.HandleInUse(s.isInUse)

@@ -81,8 +81,14 @@ func (s *Service) termOf(key group.Key, g *replica.Group) (*term, error) {
 		return nil, err
 	}
 	t := &term{
-		service: s, key: key, group: g, number: number, finished: make(chan struct{}),
-		objects: map[objectdb.Ref]*object{}, sessions: map[*session]struct{}{}, codes: map[string]*code{},
+		service:  s,
+		key:      key,
+		group:    g,
+		number:   number,
+		finished: make(chan struct{}),
+		objects:  map[objectdb.Ref]*object{},
+		sessions: map[*session]struct{}{},
+		codes:    map[string]*code{},
 	}
 	t.leading, t.abort = context.WithCancelCause(context.Background())
 	t.admitting, t.drain = context.WithCancel(t.leading)

@@ -75,8 +75,11 @@ func New(c Config) *Runner {
 		c.InScope = func(perigee.KeyID, string) bool { return false }
 	}
 	return &Runner{
-		cfg: c, log: cmp.Or(c.Logger, slog.Default()), led: group.LedTracker{Self: c.Self, Led: c.Led},
-		deadLetterKeys: map[queueID][]string{}, messageKeysWithoutTrigger: map[queueID][]string{},
+		cfg:                       c,
+		log:                       cmp.Or(c.Logger, slog.Default()),
+		led:                       group.LedTracker{Self: c.Self, Led: c.Led},
+		deadLetterKeys:            map[queueID][]string{},
+		messageKeysWithoutTrigger: map[queueID][]string{},
 	}
 }
 

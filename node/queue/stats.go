@@ -44,8 +44,13 @@ func (r *Runner) Stats(ctx context.Context) (out []Stats) {
 				continue
 			}
 			out = append(out, Stats{
-				Function: function, Queue: name, Counted: counts.byQueue != nil, Waiting: counts.byQueue[name], Dead: counts.byQueue[queue.Dead(name)],
-				Delivered: f.attempts[attemptOutcome{name, queue.Done}], Retried: f.attempts[attemptOutcome{name, queue.Again}],
+				Function:     function,
+				Queue:        name,
+				Counted:      counts.byQueue != nil,
+				Waiting:      counts.byQueue[name],
+				Dead:         counts.byQueue[queue.Dead(name)],
+				Delivered:    f.attempts[attemptOutcome{name, queue.Done}],
+				Retried:      f.attempts[attemptOutcome{name, queue.Again}],
 				DeadLettered: f.attempts[attemptOutcome{name, queue.Died}],
 			})
 		}

@@ -203,7 +203,15 @@ func textResponse(r *http.Request, status int, text string) *http.Response {
 	}
 	h.Set("Content-Length", strconv.Itoa(len(text)))
 	return &http.Response{
-		Status: strconv.Itoa(status) + " " + http.StatusText(status), StatusCode: status, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		Header: h, Trailer: http.Header{}, ContentLength: int64(len(text)), Body: io.NopCloser(bytes.NewReader([]byte(text))), Request: r,
+		Status:        strconv.Itoa(status) + " " + http.StatusText(status),
+		StatusCode:    status,
+		Proto:         "HTTP/1.1",
+		ProtoMajor:    1,
+		ProtoMinor:    1,
+		Header:        h,
+		Trailer:       http.Header{},
+		ContentLength: int64(len(text)),
+		Body:          io.NopCloser(bytes.NewReader([]byte(text))),
+		Request:       r,
 	}
 }

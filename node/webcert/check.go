@@ -100,7 +100,11 @@ func (c *certCheck) host(host string) certfault.Fault {
 	cert := c.certs.ForHost(host) // as in a handshake
 	switch {
 	case c.now.After(e.Expires):
-		return certfault.Fault{Kind: certfault.Untrusted, Since: e.Expires, Cause: "the certificate has expired: see `perigee cert ls`"}
+		return certfault.Fault{
+			Kind:  certfault.Untrusted,
+			Since: e.Expires,
+			Cause: "the certificate has expired: see `perigee cert ls`",
+		}
 	case cert == nil:
 		return c.missingKey(e.Name)
 	case c.now.Before(cert.Leaf.NotBefore):

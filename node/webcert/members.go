@@ -76,7 +76,14 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 		name := host
 		if e := view.Desired.CertificateFor(host); e != nil {
 			name = e.Name
-			c = &admin.CertStatus{Host: name, From: "public", Expires: e.Expires, Created: e.Created, By: e.By, Here: certs.ForHost(host) != nil}
+			c = &admin.CertStatus{
+				Host:    name,
+				From:    "public",
+				Expires: e.Expires,
+				Created: e.Created,
+				By:      e.By,
+				Here:    certs.ForHost(host) != nil,
+			}
 		} else if wildcard := routehost.WildcardOf(host); isPending(wildcard) {
 			name, c.Host = wildcard, wildcard // show the state of the first order
 		}

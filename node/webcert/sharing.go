@@ -46,7 +46,12 @@ func (s *Issuer) writeEncryptedEntry(ctx context.Context, name perigee.WebName, 
 	if err != nil {
 		return 0, err
 	}
-	p := &record.SharedTLSData{Item: name.Item, Name: name.Name, Version: uint64(time.Now().UnixMicro()), Chain: s.identity.Chain()}
+	p := &record.SharedTLSData{
+		Item:    name.Item,
+		Name:    name.Name,
+		Version: uint64(time.Now().UnixMicro()),
+		Chain:   s.identity.Chain(),
+	}
 	if !expires.IsZero() {
 		p.Expires = expires.Unix()
 	}

@@ -42,8 +42,12 @@ const (
 // NewSigner returns a signer; nearest sorts nodes by their distance.
 func NewSigner(cfg Config, nearest func([]perigee.NodeID) []perigee.NodeID) *Signer {
 	return &Signer{
-		identity: cfg.Identity, ca: cfg.CA, gossip: cfg.Gossip, controlTransport: cfg.Control, sortByDistance: nearest,
-		limiter: rate.NewLimiter(signRequestsPerSecond, 5*signRequestsPerSecond),
+		identity:         cfg.Identity,
+		ca:               cfg.CA,
+		gossip:           cfg.Gossip,
+		controlTransport: cfg.Control,
+		sortByDistance:   nearest,
+		limiter:          rate.NewLimiter(signRequestsPerSecond, 5*signRequestsPerSecond),
 	}
 }
 

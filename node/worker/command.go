@@ -59,9 +59,17 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	status, used, err := r.executorOf(rev).RunCommand(sqldb.WithCommand(ctx), spec, runtime.Command{Args: args, Stdout: stdout, Stderr: stderr})
 	if used.Start != "" {
 		region := r.self().Region
-		meter := requestUsage{table: l.usage, spending: spending, key: usage.Key{
-			Function: rev.Manifest.Name, Revision: rev.ID, Region: region, Caller: string(region), Account: rev.Manifest.Account,
-		}}
+		meter := requestUsage{
+			table:    l.usage,
+			spending: spending,
+			key: usage.Key{
+				Function: rev.Manifest.Name,
+				Revision: rev.ID,
+				Region:   region,
+				Caller:   string(region),
+				Account:  rev.Manifest.Account,
+			},
+		}
 		meter.recordUsage(used, usage.Counts{})
 	}
 	return status, err

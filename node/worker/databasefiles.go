@@ -35,17 +35,22 @@ func (bs *bindings) databaseFiles(rev *perigee.Revision) *sqlfile.Databases {
 	if len(names) == 0 || !strings.HasSuffix(m.Source, ".py") {
 		return nil
 	}
-	return &sqlfile.Databases{Names: names, Snapshots: defaults.SnapshotReads.AppliesTo(m), Code: sqliteCode, Connect: func(ctx context.Context, command bool) sqlfile.Session {
-		var options pagedb.Options
-		if command {
-			options = commandTransactions
-		}
-		session := bs.files.NewSession(group.WithRevision(ctx, group.OriginalID(rev)), m, options)
-		if request := group.SessionOf(ctx, m.Name); request.IsSafe() {
-			session.ReadLocally(request.Since())
-		}
-		return fileSession{session, ctx, m}
-	}}
+	return &sqlfile.Databases{
+		Names:     names,
+		Snapshots: defaults.SnapshotReads.AppliesTo(m),
+		Code:      sqliteCode,
+		Connect: func(ctx context.Context, command bool) sqlfile.Session {
+			var options pagedb.Options
+			if command {
+				options = commandTransactions
+			}
+			session := bs.files.NewSession(group.WithRevision(ctx, group.OriginalID(rev)), m, options)
+			if request := group.SessionOf(ctx, m.Name); request.IsSafe() {
+				session.ReadLocally(request.Since())
+			}
+			return fileSession{session, ctx, m}
+		},
+	}
 }
 
 func sqliteCode(err error) sqlfile.Code {

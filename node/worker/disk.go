@@ -52,7 +52,14 @@ type Disk struct {
 
 // NewDisk returns a monitor for the disk that contains dir. It keeps reserve bytes free for cluster metadata.
 func NewDisk(fsys vfs.FS, dir string, reserve perigee.Bytes, log *slog.Logger) *Disk {
-	return &Disk{dir: dir, reservedBytes: reserve, log: log, fs: fsys, onChange: func(bool) {}, checkNow: make(chan struct{}, 1)}
+	return &Disk{
+		dir:           dir,
+		reservedBytes: reserve,
+		log:           log,
+		fs:            fsys,
+		onChange:      func(bool) {},
+		checkNow:      make(chan struct{}, 1),
+	}
 }
 
 // Notify sets the callback for when the disk becomes full or recovers.

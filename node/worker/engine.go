@@ -26,8 +26,11 @@ func (r *Replicator) sourceProgram(rev *perigee.Revision, b *bundle.Bundle) *run
 	}
 	d := rev.Manifest.Engine
 	return &runtime.Program{
-		Engine: d, Component: func(ctx context.Context) ([]byte, error) { return r.readEngine(ctx, d) },
-		Files: b.Source, Places: engine.SourceMapper(b.Source), Modified: rev.Created,
+		Engine:    d,
+		Component: func(ctx context.Context) ([]byte, error) { return r.readEngine(ctx, d) },
+		Files:     b.Source,
+		Places:    engine.SourceMapper(b.Source),
+		Modified:  rev.Created,
 	}
 }
 

@@ -290,10 +290,21 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 // newSpec describes a revision to an executor, which is enough to prepare it.
 func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) *guestSpec {
 	m := &rev.Manifest
-	return &guestSpec{rev: rev, processes: b.Processes, Spec: runtime.Spec{
-		Function: m.Name, Digest: rev.Bundle, Wasm: b.Wasm, Program: r.sourceProgram(rev, b), Files: zoneinfo.Files(b.Files),
-		Limits: m.Limits, Isolation: m.Isolation, Args: m.Args, Patient: defaults.IsPatient(m),
-	}}
+	return &guestSpec{
+		rev:       rev,
+		processes: b.Processes,
+		Spec: runtime.Spec{
+			Function:  m.Name,
+			Digest:    rev.Bundle,
+			Wasm:      b.Wasm,
+			Program:   r.sourceProgram(rev, b),
+			Files:     zoneinfo.Files(b.Files),
+			Limits:    m.Limits,
+			Isolation: m.Isolation,
+			Args:      m.Args,
+			Patient:   defaults.IsPatient(m),
+		},
+	}
 }
 
 // loadAsCanary loads a revision, as a canary run if it is the first time. The canary run is saved to disk and announced to

@@ -115,9 +115,17 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, lay
 	defer into.Close()
 	self := r.self()
 	f := &bundleDownload{
-		replicator: r, rev: rev, layer: layer, preferredSource: from, partialBundle: into, sliceScheduler: swarm.New(self.ID, self.Region, into.SliceCount(), time.Now()),
-		pendingCallbacks: make(chan func(), 64), cancelBySliceRequest: map[swarm.SliceRequest]context.CancelCauseFunc{},
-		retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
+		replicator:           r,
+		rev:                  rev,
+		layer:                layer,
+		preferredSource:      from,
+		partialBundle:        into,
+		sliceScheduler:       swarm.New(self.ID, self.Region, into.SliceCount(), time.Now()),
+		pendingCallbacks:     make(chan func(), 64),
+		cancelBySliceRequest: map[swarm.SliceRequest]context.CancelCauseFunc{},
+		retryAfter:           map[perigee.NodeID]time.Time{},
+		lastErrors:           map[perigee.NodeID]error{},
+		slicesBySource:       map[perigee.NodeID]int{},
 	}
 	here, _, _ := into.SlicesAfter(0)
 	for _, i := range here {

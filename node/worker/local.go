@@ -97,10 +97,24 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 	ctx = l.withStateSession(ctx, fn, h, r, res.Start == edgeproxy.StartCold)
 	l.countSingleRequest(ctx, &h.rev.Manifest)
-	m := &meteredWriter{ResponseWriter: w, timeline: spent, result: res, requestUsage: requestUsage{
-		table: l.usage, coldStart: res.Start == edgeproxy.StartCold, spending: spending,
-		key: usage.Key{Function: fn.Name, Revision: rev, Region: l.replicator.self().Region, Caller: usageCaller(ctx, r), Account: h.rev.Manifest.Account},
-	}, isHeadRequest: r.Method == http.MethodHead}
+	m := &meteredWriter{
+		ResponseWriter: w,
+		timeline:       spent,
+		result:         res,
+		requestUsage: requestUsage{
+			table:     l.usage,
+			coldStart: res.Start == edgeproxy.StartCold,
+			spending:  spending,
+			key: usage.Key{
+				Function: fn.Name,
+				Revision: rev,
+				Region:   l.replicator.self().Region,
+				Caller:   usageCaller(ctx, r),
+				Account:  h.rev.Manifest.Account,
+			},
+		},
+		isHeadRequest: r.Method == http.MethodHead,
+	}
 	defer m.finishAfterPanic()
 	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired.Domain, r)
 	isUpgrade := r.Header.Get("Upgrade") != ""
@@ -264,7 +278,12 @@ func (l *Local) translateError(rev perigee.RevisionID, err error) error {
 		return l.notLoadedError(err)
 	case errors.As(err, &full):
 		load := l.Load(rev)
-		return &perigee.HopError{Node: l.replicator.self().ID, Code: perigee.RefusedOverloaded, Load: &load, Limit: full.Limit}
+		return &perigee.HopError{
+			Node:  l.replicator.self().ID,
+			Code:  perigee.RefusedOverloaded,
+			Load:  &load,
+			Limit: full.Limit,
+		}
 	case errors.As(err, &guest):
 		return &edgeproxy.GuestError{Kind: edgeproxy.Fault(guest.Kind), Detail: guest.Detail, Limit: guest.Limit}
 	}

@@ -38,7 +38,13 @@ func (l *Local) ObjectRevision(function, namespace string) (_ *perigee.Revision,
 // and records the usage before it passes it to the lease.
 func (l *Local) RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox.Object) error {
 	r, m := l.replicator, &rev.Manifest
-	key := usage.Key{Function: m.Name, Revision: rev.ID, Region: r.self().Region, Caller: "fn:" + m.Name, Account: m.Account}
+	key := usage.Key{
+		Function: m.Name,
+		Revision: rev.ID,
+		Region:   r.self().Region,
+		Caller:   "fn:" + m.Name,
+		Account:  m.Account,
+	}
 	if err := recordInstance(l.usage, l.budgets, key, mailbox.Usage{}); err != nil {
 		return &mailbox.Reset{Code: socket.CloseOverloaded, Reason: err.Error()}
 	}

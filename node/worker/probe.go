@@ -84,7 +84,11 @@ func (r *Replicator) probeHealth(rev *perigee.Revision, h *localRevision) probeR
 	defer cancel()
 	path := rev.Manifest.Health
 	code, err := r.sendProbe(ctx, rev, h, path, readinessProbe(&rev.Manifest, r.gossip.View().Desired.Domain), func() {})
-	got := probeResult{summary: fmt.Sprintf("GET %s: %d", path, code), failed: err != nil || !process.IsHealthy(&rev.Manifest, code), usedHealthPath: true}
+	got := probeResult{
+		summary:        fmt.Sprintf("GET %s: %d", path, code),
+		failed:         err != nil || !process.IsHealthy(&rev.Manifest, code),
+		usedHealthPath: true,
+	}
 	if err != nil {
 		got.summary = fmt.Sprintf("GET %s: %v", path, err)
 	}
@@ -129,7 +133,11 @@ func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeRe
 	if bad {
 		err = guest // omit the function name
 	}
-	return probeResult{summary: fmt.Sprintf("GET %s: %v", at, err), failed: bad, retryable: ctx.Err() == nil && (!bad || guest.Kind != runtime.GuestDeadline)}
+	return probeResult{
+		summary:   fmt.Sprintf("GET %s: %v", at, err),
+		failed:    bad,
+		retryable: ctx.Err() == nil && (!bad || guest.Kind != runtime.GuestDeadline),
+	}
 }
 
 // uncaughtException is the error of a request that failed with status 500 because the guest threw an exception.

@@ -30,7 +30,12 @@ func NewRollouts(p *Plans) *Rollouts { return &Rollouts{plans: p} }
 
 // refresh recomputes the rollouts for a View.
 func (r *Rollouts) refresh(v *perigee.View) {
-	set := &rolloutSet{view: v, all: r.reportedRollouts(v), byName: map[string]*placement.Rollout{}, splits: map[string]*placement.Split{}}
+	set := &rolloutSet{
+		view:   v,
+		all:    r.reportedRollouts(v),
+		byName: map[string]*placement.Rollout{},
+		splits: map[string]*placement.Split{},
+	}
 	set.finished = make(map[perigee.RevisionID]bool, len(v.Desired.Functions))
 	plans := r.plans.At(v)
 	for name, fn := range v.Desired.Functions {

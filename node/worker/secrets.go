@@ -57,8 +57,12 @@ const (
 // NewSecrets returns a Secrets that stores the keys received from peers in dir.
 func NewSecrets(self *identity.Node, g *gossip.Gossip, control func(perigee.NodeID) http.RoundTripper, dir string, log *slog.Logger) *Secrets {
 	s := &Secrets{
-		self: self, gossip: g, controlTransport: control, keyDir: dir, log: log,
-		decrypted: map[secretVersionID]string{},
+		self:             self,
+		gossip:           g,
+		controlTransport: control,
+		keyDir:           dir,
+		log:              log,
+		decrypted:        map[secretVersionID]string{},
 	}
 	s.Leave(g.View().Desired)
 	return s

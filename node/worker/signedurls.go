@@ -37,7 +37,13 @@ func (l *Local) serveSignedURL(ctx context.Context, fn *perigee.Function, rev pe
 	defer spending.End()
 	m := &meteredWriter{ResponseWriter: w, result: res, isHeadRequest: r.Method == http.MethodHead}
 	m.table, m.spending = l.usage, spending
-	m.key = usage.Key{Function: fn.Name, Revision: rev, Region: l.replicator.self().Region, Caller: usageCaller(ctx, r), Account: fn.Live.Manifest.Account}
+	m.key = usage.Key{
+		Function: fn.Name,
+		Revision: rev,
+		Region:   l.replicator.self().Region,
+		Caller:   usageCaller(ctx, r),
+		Account:  fn.Live.Manifest.Account,
+	}
 	var in, out countedBody
 	m.Meter(func() runtime.Usage {
 		return runtime.Usage{Wall: time.Since(began), BytesIn: in.bytes.Load(), BytesOut: out.bytes.Load(), Final: true}

@@ -23,7 +23,11 @@ func (r *Replicator) reconcileSplit(view *perigee.View, s *placement.Split, plan
 	want := r.desiredStateOfLiveRevision(view, candidate, plan)
 	switch {
 	case report.FailedAt != 0: // keep the bundle, in case the user promotes the revision anyway
-		targets[s.Candidate] = desiredRevisionState{replicaState: perigee.Held, keepBundle: want.keepBundle, rollbackOnly: true}
+		targets[s.Candidate] = desiredRevisionState{
+			replicaState: perigee.Held,
+			keepBundle:   want.keepBundle,
+			rollbackOnly: true,
+		}
 		if want.keepBundle && r.replicaState(s.Candidate) == perigee.Absent && r.store.HasRevision(candidate.Live) {
 			r.replicateInBackground(candidate.Live, perigee.Held, now) // advertise it again after a restart
 		}

@@ -18,8 +18,11 @@ func appendBuffered(body, p []byte, reserveMemory func(bytes int64) bool) ([]byt
 		extraBytes -= cap(body)
 	}
 	if reserveMemory != nil && !reserveMemory(int64(extraBytes)) {
-		return nil, &GuestError{Kind: Memory, Limit: LimitNodeMemory,
-			Detail: fmt.Sprintf("cannot buffer a body of more than %d KiB: the node's memory budget, or this function's share of it, is exhausted", len(body)>>10)}
+		return nil, &GuestError{
+			Kind:   Memory,
+			Limit:  LimitNodeMemory,
+			Detail: fmt.Sprintf("cannot buffer a body of more than %d KiB: the node's memory budget, or this function's share of it, is exhausted", len(body)>>10),
+		}
 	}
 	return append(append(make([]byte, 0, newCap), body...), p...), nil
 }

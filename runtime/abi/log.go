@@ -78,7 +78,13 @@ type Log struct {
 
 // NewLog returns the log of one request. rate is shared by all requests to the function.
 func NewLog(out *slog.Logger, rate *LogRate, dropped *atomic.Int64) *Log {
-	return &Log{out: out, rate: rate, remainingBytes: maxLogBytesPerRequest, Dropped: dropped, partialLines: map[slog.Level][]byte{}}
+	return &Log{
+		out:            out,
+		rate:           rate,
+		remainingBytes: maxLogBytesPerRequest,
+		Dropped:        dropped,
+		partialLines:   map[slog.Level][]byte{},
+	}
 }
 
 // Tag sets the request ID that is attached to each log line. If keep is not nil, it also receives each line.

@@ -54,7 +54,15 @@ func (a *Answer) awaitSend() error {
 
 // NewAnswer returns a response that writes to w, for a request with the given method.
 func NewAnswer(w http.ResponseWriter, method string, l Limits) *Answer {
-	return &Answer{w: w, method: method, limits: l, status: http.StatusOK, contentLength: -1, header: NewFields(nil, l), trailer: NewFields(nil, l)}
+	return &Answer{
+		w:             w,
+		method:        method,
+		limits:        l,
+		status:        http.StatusOK,
+		contentLength: -1,
+		header:        NewFields(nil, l),
+		trailer:       NewFields(nil, l),
+	}
 }
 
 // Sent reports whether the headers were sent, after which the response cannot be replaced.

@@ -70,7 +70,12 @@ func newMemoryBudget(size int64, onChange func(delta int64), evictIdle func(need
 
 // newAccount returns an account that may hold three quarters of the budget.
 func (b *memoryBudget) newAccount(evictIdle func()) *memoryAccount {
-	return &memoryAccount{budget: b, limit: b.totalBytes - b.totalBytes/4, evictIdle: evictIdle, instances: map[*Instance]struct{}{}}
+	return &memoryAccount{
+		budget:    b,
+		limit:     b.totalBytes - b.totalBytes/4,
+		evictIdle: evictIdle,
+		instances: map[*Instance]struct{}{},
+	}
 }
 
 func (b *memoryBudget) freeBytes() int64 {

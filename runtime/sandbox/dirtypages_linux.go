@@ -66,7 +66,9 @@ func openDirtyPageTracker() (*dirtyPageTracker, error) {
 		return nil, err
 	}
 	t := &dirtyPageTracker{
-		pageSize: int64(os.Getpagesize()), pagemap: f, fd: f.Fd(),
+		pageSize:    int64(os.Getpagesize()),
+		pagemap:     f,
+		fd:          f.Fd(),
 		scanBuffers: sync.Pool{New: func() any { return new(pagemapScanBuffer) }},
 		readBuffers: sync.Pool{New: func() any { b := make([]byte, 512*pagemapEntryBytes); return &b }},
 	}
@@ -106,10 +108,15 @@ func (t *dirtyPageTracker) scanDirtyPages(start uint64, size int64, found func(f
 	end := start + uint64(size)
 	for at := start; at < end; {
 		sc.args = pagemapScanArgs{
-			size: uint64(unsafe.Sizeof(pagemapScanArgs{})), start: at, end: end,
-			vec: uint64(uintptr(unsafe.Pointer(&sc.ranges))), vecLen: uint64(len(sc.ranges)),
-			categoryInverted: pageIsFile | pageIsZero, categoryMask: pageIsFile | pageIsZero, categoryAnyOfMask: pageIsPresent | pageIsSwapped,
-			returnMask: pageIsPresent | pageIsSwapped,
+			size:              uint64(unsafe.Sizeof(pagemapScanArgs{})),
+			start:             at,
+			end:               end,
+			vec:               uint64(uintptr(unsafe.Pointer(&sc.ranges))),
+			vecLen:            uint64(len(sc.ranges)),
+			categoryInverted:  pageIsFile | pageIsZero,
+			categoryMask:      pageIsFile | pageIsZero,
+			categoryAnyOfMask: pageIsPresent | pageIsSwapped,
+			returnMask:        pageIsPresent | pageIsSwapped,
 		}
 		n, _, errno := unix.Syscall(unix.SYS_IOCTL, t.fd, pagemapScanIoctl, uintptr(unsafe.Pointer(&sc.args)))
 		if errno != 0 {

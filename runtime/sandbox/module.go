@@ -76,8 +76,10 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		o.Memory = 4 << 30
 	}
 	m := &Module{
-		engine: e, options: o, mutableGlobalNames: w.State,
-		restorable: w.Restorable(),
+		engine:             e,
+		options:            o,
+		mutableGlobalNames: w.State,
+		restorable:         w.Restorable(),
 	}
 	m.memoryAccount = e.memoryBudget.newAccount(m.pool.evictAll)
 	m.pool.keepsLast = o.Isolation == Shared || o.Isolation == Request

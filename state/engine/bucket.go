@@ -96,11 +96,23 @@ func (b *Bucket) saveInfo(operation string, info Info) error {
 		return err
 	}
 	c := server.StreamConfig{
-		Name: b.id, Subjects: []string{b.id + ".>"}, Storage: server.FileStorage, Replicas: 1,
-		Retention: server.LimitsPolicy, Discard: server.DiscardNew, MaxMsgs: -1, MaxConsumers: -1, MaxMsgSize: -1,
-		MaxBytes: cmp.Or(info.Limits.Size, -1), MaxAge: info.Limits.Age, MaxMsgsPer: int64(info.Limits.History) + 1,
-		AllowDirect: true, AllowMsgTTL: true, AllowAtomicPublish: true, Metadata: map[string]string{infoMetadataKey: string(text)},
-		Duplicates: 100 * time.Millisecond, // the default would deduplicate messages over two minutes
+		Name:               b.id,
+		Subjects:           []string{b.id + ".>"},
+		Storage:            server.FileStorage,
+		Replicas:           1,
+		Retention:          server.LimitsPolicy,
+		Discard:            server.DiscardNew,
+		MaxMsgs:            -1,
+		MaxConsumers:       -1,
+		MaxMsgSize:         -1,
+		MaxBytes:           cmp.Or(info.Limits.Size, -1),
+		MaxAge:             info.Limits.Age,
+		MaxMsgsPer:         int64(info.Limits.History) + 1,
+		AllowDirect:        true,
+		AllowMsgTTL:        true,
+		AllowAtomicPublish: true,
+		Metadata:           map[string]string{infoMetadataKey: string(text)},
+		Duplicates:         100 * time.Millisecond, // the default would deduplicate messages over two minutes
 	}
 	var answer server.JSApiStreamCreateResponse
 	if err := b.engine.call(operation+c.Name, c, &answer); err != nil {

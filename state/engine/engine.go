@@ -114,9 +114,18 @@ func (e *Engine) open() (err error) {
 // startServer starts the server and connects to it.
 func (e *Engine) startServer() (err error) {
 	e.server, err = server.NewServer(&server.Options{
-		ServerName: "perigee", DontListen: true, NoSigs: true, NoSystemAccount: true, DisableJetStreamBanner: true,
-		JetStream: true, StoreDir: e.cfg.Dir, SyncAlways: true, MaxPayload: maxMessageBytes, MaxControlLine: 16 << 10,
-		JetStreamMaxMemory: 1, JetStreamMaxStore: 1 << 60, // free space is checked before each write
+		ServerName:             "perigee",
+		DontListen:             true,
+		NoSigs:                 true,
+		NoSystemAccount:        true,
+		DisableJetStreamBanner: true,
+		JetStream:              true,
+		StoreDir:               e.cfg.Dir,
+		SyncAlways:             true,
+		MaxPayload:             maxMessageBytes,
+		MaxControlLine:         16 << 10,
+		JetStreamMaxMemory:     1,
+		JetStreamMaxStore:      1 << 60, // free space is checked before each write
 	})
 	if err != nil {
 		return err

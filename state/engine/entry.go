@@ -69,7 +69,12 @@ func decode(key string, b []byte, seq uint64, stored time.Time) (*Entry, error) 
 	if len(b) == 0 || (b[0]&^flagSkipChangeFeed != formatValue && b[0]&^flagSkipChangeFeed != formatTombstone) {
 		return nil, fmt.Errorf("read %.80q: %w", key, errCorrupt)
 	}
-	e := &Entry{Key: key, Removed: b[0]&^flagSkipChangeFeed == formatTombstone, Quiet: b[0]&flagSkipChangeFeed != 0, Seq: seq}
+	e := &Entry{
+		Key:     key,
+		Removed: b[0]&^flagSkipChangeFeed == formatTombstone,
+		Quiet:   b[0]&flagSkipChangeFeed != 0,
+		Seq:     seq,
+	}
 	var fields [4]uint64
 	b = b[1:]
 	for i := range fields {

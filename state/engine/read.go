@@ -90,7 +90,12 @@ var errTooManyKeys = errors.New("too many keys to list from the NATS subject ind
 // listFromIndex returns the latest entries of the subjects that match a filter. It returns errTooManyKeys if the index
 // cannot list them.
 func (b *Bucket) listFromIndex(filter string, from uint64, limit int) (list []*Entry, next uint64, err error) {
-	request, err := json.Marshal(server.JSApiMsgGetRequest{Seq: from, MultiLastFor: []string{filter}, Batch: limit, MaxBytes: maxPageBytes})
+	request, err := json.Marshal(server.JSApiMsgGetRequest{
+		Seq:          from,
+		MultiLastFor: []string{filter},
+		Batch:        limit,
+		MaxBytes:     maxPageBytes,
+	})
 	if err != nil {
 		return nil, 0, err
 	}

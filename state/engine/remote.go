@@ -142,7 +142,13 @@ func (b *RemoteBucket) createOrUpdate() error {
 	limits := b.info.Limits
 	stream, err := js.Stream(ctx, b.streamName())
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		c := jetstream.KeyValueConfig{Bucket: b.id, History: uint8(limits.History + 1), TTL: limits.Age, MaxBytes: limits.Size, Replicas: 1}
+		c := jetstream.KeyValueConfig{
+			Bucket:   b.id,
+			History:  uint8(limits.History + 1),
+			TTL:      limits.Age,
+			MaxBytes: limits.Size,
+			Replicas: 1,
+		}
 		c.Metadata = map[string]string{limitsMetadataKey: limitsMetadata(limits)}
 		if conn.ConnectedClusterName() != "" {
 			c.Replicas = 3
@@ -235,8 +241,13 @@ func (b *RemoteBucket) get(request server.JSApiMsgGetRequest) (*Entry, error) {
 		return nil, err
 	}
 	return &Entry{
-		Key: b.key(m.Subject), Version: Version{Number: b.info.Number, Seq: m.Sequence}, Seq: m.Sequence, Time: m.Time.UTC(),
-		Type: h.Get("Content-Type"), Removed: h.Get(headerOperation)+h.Get(server.JSMarkerReason) != "", Value: m.Data,
+		Key:     b.key(m.Subject),
+		Version: Version{Number: b.info.Number, Seq: m.Sequence},
+		Seq:     m.Sequence,
+		Time:    m.Time.UTC(),
+		Type:    h.Get("Content-Type"),
+		Removed: h.Get(headerOperation)+h.Get(server.JSMarkerReason) != "",
+		Value:   m.Data,
 	}, nil
 }
 

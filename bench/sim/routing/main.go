@@ -99,7 +99,13 @@ func comparePolicies(seed uint64) {
 	for _, kind := range routing.Kinds() {
 		p99 := map[routing.Policy]float64{}
 		for _, policy := range routing.Policies() {
-			r := routing.Run(routing.Config{Seed: seed, Kind: kind, Policy: policy, Load: loadFraction, Duration: simulatedDuration})
+			r := routing.Run(routing.Config{
+				Seed:     seed,
+				Kind:     kind,
+				Policy:   policy,
+				Load:     loadFraction,
+				Duration: simulatedDuration,
+			})
 			ms := func(q float64) float64 { return stats.Quantile(r.Latencies, q).Seconds() * 1000 }
 			p99[policy] = ms(0.99)
 			fmt.Printf("# %-12s %-12s p50 %6.0f ms  p99 %6.0f ms  p99.9 %6.0f ms  %d requests, %d unanswered\n", kind, policy, ms(0.5), ms(0.99), ms(0.999), len(r.Latencies), r.Failed)

@@ -67,14 +67,25 @@ func NewCA(t testing.TB) *CA {
 		t.Fatal(err)
 	}
 	root := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test CA"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: "test CA"},
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(24 * time.Hour),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, root, root, &key.PublicKey, key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ca := &CA{Types: []string{"http-01", "tls-alpn-01"}, t: t, key: key, accounts: map[string]*ecdsa.PublicKey{}, deactivated: map[string]bool{}}
+	ca := &CA{
+		Types:       []string{"http-01", "tls-alpn-01"},
+		t:           t,
+		key:         key,
+		accounts:    map[string]*ecdsa.PublicKey{},
+		deactivated: map[string]bool{},
+	}
 	if ca.cert, err = x509.ParseCertificate(der); err != nil {
 		t.Fatal(err)
 	}
@@ -454,7 +465,12 @@ func (ca *CA) issueCertificate(o *order, payload []byte) error {
 	if err != nil {
 		return err
 	}
-	leaf := &x509.Certificate{SerialNumber: serial, DNSNames: csr.DNSNames, NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(24 * time.Hour)}
+	leaf := &x509.Certificate{
+		SerialNumber: serial,
+		DNSNames:     csr.DNSNames,
+		NotBefore:    time.Now().Add(-time.Minute),
+		NotAfter:     time.Now().Add(24 * time.Hour),
+	}
 	if ca.Edit != nil {
 		ca.Edit(leaf)
 	}

@@ -111,7 +111,16 @@ func (z *Zone) answer(r *dns.Msg, q dns.Question) {
 	head := func(kind uint16) dns.RR_Header {
 		return dns.RR_Header{Name: q.Name, Rrtype: kind, Class: dns.ClassINET, Ttl: zoneTTL}
 	}
-	soa := &dns.SOA{Hdr: dns.RR_Header{Name: z.Name, Rrtype: dns.TypeSOA, Class: dns.ClassINET, Ttl: zoneTTL}, Ns: "ns." + z.Name, Mbox: "ops." + z.Name, Serial: 1, Refresh: 60, Retry: 60, Expire: 60, Minttl: zoneTTL}
+	soa := &dns.SOA{
+		Hdr:     dns.RR_Header{Name: z.Name, Rrtype: dns.TypeSOA, Class: dns.ClassINET, Ttl: zoneTTL},
+		Ns:      "ns." + z.Name,
+		Mbox:    "ops." + z.Name,
+		Serial:  1,
+		Refresh: 60,
+		Retry:   60,
+		Expire:  60,
+		Minttl:  zoneTTL,
+	}
 	apex := strings.EqualFold(q.Name, z.Name)
 	switch {
 	case q.Qtype == dns.TypeSOA && apex:

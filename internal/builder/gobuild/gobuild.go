@@ -101,7 +101,12 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(work)
-	b := &builder{Config: config, tempDir: work, env: []string{"GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0"}, overlay: map[string][]byte{}}
+	b := &builder{
+		Config:  config,
+		tempDir: work,
+		env:     []string{"GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0"},
+		overlay: map[string][]byte{},
+	}
 	if err := b.findToolchain(ctx); err != nil {
 		return nil, err
 	}
@@ -128,7 +133,12 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Module{UsesAdapter: !b.imports(guestImportPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaImportPath), CgoPackages: cgoPackages(b.packages), Source: source}
+	m := &Module{
+		UsesAdapter: !b.imports(guestImportPath) || !guestCallPattern.Match(source),
+		Lambda:      b.imports(lambdaImportPath),
+		CgoPackages: cgoPackages(b.packages),
+		Source:      source,
+	}
 	m.UsesSQL = len(drivers) > 0 || b.imports(sqlImportPath)
 	if m.UsesAdapter {
 		if err := b.addStdlibHooks(); err != nil {

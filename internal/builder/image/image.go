@@ -100,7 +100,12 @@ func (p *packer) archive(m *perigee.Manifest, images []baseImage) (*bundle.Archi
 			if l.Entries == 0 || slices.Contains(base.Layers[i+1:], l) {
 				continue
 			}
-			image.Layers = append(image.Layers, perigee.Layer{Digest: l.Digest, Size: l.Size, Unpacked: l.Unpacked, Proof: bundle.LayerProof(l.Key, m.Name)})
+			image.Layers = append(image.Layers, perigee.Layer{
+				Digest:   l.Digest,
+				Size:     l.Size,
+				Unpacked: l.Unpacked,
+				Proof:    bundle.LayerProof(l.Key, m.Name),
+			})
 			files[l.Digest] = p.cache.layerFile(l.Digest)
 		}
 		processes[base.Arch] = process

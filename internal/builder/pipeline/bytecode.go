@@ -102,10 +102,16 @@ func startPythonCompiler(ctx context.Context, e *engine.Engine) (*runtime.Runtim
 		return nil, err
 	}
 	program := &runtime.Program{
-		Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
-		Files: engine.WithGeneratedFiles(engine.InMemoryFS(source.PythonCompiler()), nil),
+		Engine:    e.Digest,
+		Component: func(context.Context) ([]byte, error) { return e.Component() },
+		Files:     engine.WithGeneratedFiles(engine.InMemoryFS(source.PythonCompiler()), nil),
 	}
-	if err := r.Load(ctx, pythonCompilerName, runtime.Spec{Function: pythonCompilerName, Digest: e.Digest, Program: program, Limits: perigee.Limits{Memory: perigee.DefaultMemory}}); err != nil {
+	if err := r.Load(ctx, pythonCompilerName, runtime.Spec{
+		Function: pythonCompilerName,
+		Digest:   e.Digest,
+		Program:  program,
+		Limits:   perigee.Limits{Memory: perigee.DefaultMemory},
+	}); err != nil {
 		return nil, errors.Join(err, r.Close(ctx))
 	}
 	return r, nil

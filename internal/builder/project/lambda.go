@@ -228,6 +228,10 @@ func (s *lambdaStack) addQueue(to handlerRef, arn yamlValue, batch int) error {
 		return errors.New("cannot determine the name of the SQS queue: use a literal ARN or GetAtt")
 	}
 	s.warn("the SQS queue %s becomes the unordered Perigee queue %q: messages that are sent to AWS do not arrive there", name, toDNSLabel(name))
-	s.addTrigger(perigee.Trigger{Queue: toDNSLabel(name), Path: "/queues/" + toDNSLabel(name), Batch: cmp.Or(batch, defaultSQSBatchSize)}, trigger{Name: name, LambdaHandler: to})
+	s.addTrigger(perigee.Trigger{
+		Queue: toDNSLabel(name),
+		Path:  "/queues/" + toDNSLabel(name),
+		Batch: cmp.Or(batch, defaultSQSBatchSize),
+	}, trigger{Name: name, LambdaHandler: to})
 	return nil
 }

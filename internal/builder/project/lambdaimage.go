@@ -222,12 +222,23 @@ func (p *Project) completeLambdaContainer() error {
 	events := &perigee.LambdaEvents{HTTP: m.Lambda.HTTP}
 	for _, r := range p.jsRuntimeConfig.Lambda.Routes {
 		if events.HTTP != "off" {
-			events.Routes = append(events.Routes, perigee.LambdaRoute{Method: r.Method, Path: r.Path, Version: r.PayloadVersion, Gateway: r.Gateway})
+			events.Routes = append(events.Routes, perigee.LambdaRoute{
+				Method:  r.Method,
+				Path:    r.Path,
+				Version: r.PayloadVersion,
+				Gateway: r.Gateway,
+			})
 		}
 	}
 	p.describeTriggers()
 	for _, t := range p.jsRuntimeConfig.Triggers {
-		events.Triggers = append(events.Triggers, perigee.LambdaTrigger{Kind: t.Kind, ID: t.ID, Path: t.Path, Name: t.Name, Input: t.Input})
+		events.Triggers = append(events.Triggers, perigee.LambdaTrigger{
+			Kind:  t.Kind,
+			ID:    t.ID,
+			Path:  t.Path,
+			Name:  t.Name,
+			Input: t.Input,
+		})
 	}
 	m.Container.Events = events
 	return p.nameAfterPath("")

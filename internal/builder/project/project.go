@@ -188,7 +188,15 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 	named := m.Source != ""
 	isWritten := func(key string) bool { return doc.Has(key) || doc.Has("environments."+o.Environment.Name+"."+key) }
 	detect := func(m *perigee.Manifest, effective Options) (p *Project, err error) {
-		p = &Project{Dir: dir, Manifest: m, Environments: environments, options: effective, selectedEnvironment: o.Environment.Name, entryFile: m.Source, staticDir: m.Files}
+		p = &Project{
+			Dir:                 dir,
+			Manifest:            m,
+			Environments:        environments,
+			options:             effective,
+			selectedEnvironment: o.Environment.Name,
+			entryFile:           m.Source,
+			staticDir:           m.Files,
+		}
 		p.choosesIsolation = isWritten("isolation")
 		p.choosesSteer = isWritten("steer")
 		p.AssumesCompatibility = m.Compatibility == "" && o.Compatibility == ""

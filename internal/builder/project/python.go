@@ -95,8 +95,15 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 		}
 	}
 	contents, err := pyproject.Collect(ctx, pyproject.Config{
-		Dir: p.realDir, Entry: entry, ImportRoot: p.pythonImportRoot, Include: m.Include, Engine: pythonEngine, Progress: progress,
-		Layers: p.pythonLayers, EnginePydantic: m.EnginePydantic, Databases: databases,
+		Dir:            p.realDir,
+		Entry:          entry,
+		ImportRoot:     p.pythonImportRoot,
+		Include:        m.Include,
+		Engine:         pythonEngine,
+		Progress:       progress,
+		Layers:         p.pythonLayers,
+		EnginePydantic: m.EnginePydantic,
+		Databases:      databases,
 		AllowsPsycopg2: p.AssumesCompatibility || !defaults.Psycopg2Refused.AppliesTo(m),
 	})
 	if err != nil {

@@ -186,7 +186,13 @@ func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 		if allowed != "" {
 			p.allowOutboundTo(allowed)
 		}
-		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: s.Binding, Type: bindService, Resource: function, Entrypoint: s.Entrypoint, Props: s.Props})
+		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{
+			Name:       s.Binding,
+			Type:       bindService,
+			Resource:   function,
+			Entrypoint: s.Entrypoint,
+			Props:      s.Props,
+		})
 	}
 	for _, q := range c.Queues.Producers {
 		address := p.queueAddress(c, q.Queue)
@@ -249,11 +255,21 @@ func (p *Project) applyWranglerTriggers(c *wrangler.Config) error {
 		if q.Queue == "" || (q.Type != "" && q.Type != "worker") {
 			return fmt.Errorf("queues.consumers: queue %q of type %q is not supported: name a queue and export a queue() handler", q.Queue, q.Type)
 		}
-		t := perigee.Trigger{Queue: toDNSLabel(q.Queue), Path: "/queues/" + toDNSLabel(q.Queue), Batch: cmp.Or(q.MaxBatchSize, defaultWorkersBatchSize), Retry: defaultWorkersRetries}
+		t := perigee.Trigger{
+			Queue: toDNSLabel(q.Queue),
+			Path:  "/queues/" + toDNSLabel(q.Queue),
+			Batch: cmp.Or(q.MaxBatchSize, defaultWorkersBatchSize),
+			Retry: defaultWorkersRetries,
+		}
 		if q.MaxRetries != nil {
 			t.Retry = cmp.Or(*q.MaxRetries, perigee.NoRetry)
 		}
-		details := trigger{Name: q.Queue, HandlerRequired: true, RetryDelay: q.RetryDelay, DeadLetterQueue: p.queueAddress(c, q.DeadLetterQueue)}
+		details := trigger{
+			Name:            q.Queue,
+			HandlerRequired: true,
+			RetryDelay:      q.RetryDelay,
+			DeadLetterQueue: p.queueAddress(c, q.DeadLetterQueue),
+		}
 		if q.DeadLetterQueue != "" && details.DeadLetterQueue == "" {
 			p.warn("%s: the dead-letter queue %q has no known consumer, so failed messages stay with %q: see them with `perigee queue peek --dead`", c.File, q.DeadLetterQueue, t.Queue)
 		}

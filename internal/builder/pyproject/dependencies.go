@@ -99,7 +99,12 @@ func (c *collector) addInstalledPackages(site string, skip []string) error {
 	if err != nil {
 		return err
 	}
-	if err := c.walk(walkState{diskPath: site, bundlePath: LibDir, perigeeignoreRules: rules.UnderDir(LibDir), skipPatterns: skip}); err != nil {
+	if err := c.walk(walkState{
+		diskPath:           site,
+		bundlePath:         LibDir,
+		perigeeignoreRules: rules.UnderDir(LibDir),
+		skipPatterns:       skip,
+	}); err != nil {
 		return err
 	}
 	for _, target := range editableInstallDirs(site) {

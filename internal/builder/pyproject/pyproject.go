@@ -67,7 +67,11 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 	if _, err := os.Stat(filepath.Join(config.Dir, config.Entry)); err != nil {
 		return nil, fmt.Errorf("read the entry point: %w", err)
 	}
-	c := &collector{Config: config, Contents: Contents{Files: map[string][]byte{}, Omitted: map[string]string{}}, declared: map[string]bool{}}
+	c := &collector{
+		Config:   config,
+		Contents: Contents{Files: map[string][]byte{}, Omitted: map[string]string{}},
+		declared: map[string]bool{},
+	}
 	if err := c.addProject(); err != nil {
 		return nil, err
 	}

@@ -52,8 +52,11 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 	wrapped := fmt.Sprintf("var perigeeStarted = []; perigeeStarted.push((async () => {%s\n})());\n%s\n//# sourceMappingURL=data:application/json;base64,%s\n",
 		envImportPattern.ReplaceAll(script, nil), imports, base64.StdEncoding.EncodeToString(sourceMap))
 	r := esbuild.Transform(wrapped, esbuild.TransformOptions{
-		Target: esbuild.ES2022, Supported: map[string]bool{"async-await": false},
-		Sourcemap: esbuild.SourceMapExternal, SourcesContent: esbuild.SourcesContentExclude, LogLevel: esbuild.LogLevelSilent,
+		Target:         esbuild.ES2022,
+		Supported:      map[string]bool{"async-await": false},
+		Sourcemap:      esbuild.SourceMapExternal,
+		SourcesContent: esbuild.SourcesContentExclude,
+		LogLevel:       esbuild.LogLevelSilent,
 	})
 	if len(r.Errors) > 0 {
 		return nil, nil, errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))

@@ -133,7 +133,13 @@ func (d *denoResolver) setup(b esbuild.PluginBuild) {
 			specifier = d.applyImportMap(specifier)
 		}
 		resolve := func(specifier, dir string) (esbuild.OnResolveResult, error) {
-			found := b.Resolve(specifier, esbuild.ResolveOptions{Importer: a.Importer, Namespace: "file", ResolveDir: dir, Kind: a.Kind, PluginData: importMapApplied{}})
+			found := b.Resolve(specifier, esbuild.ResolveOptions{
+				Importer:   a.Importer,
+				Namespace:  "file",
+				ResolveDir: dir,
+				Kind:       a.Kind,
+				PluginData: importMapApplied{},
+			})
 			if len(found.Errors) > 0 {
 				return r, errors.New(found.Errors[0].Text)
 			}

@@ -63,8 +63,10 @@ var starExportPattern = regexp.MustCompile(`(?m)^export \* from '(.*)'`)
 func exportNames(file string) []string {
 	module, _ := lang.JavaScript.ReadFile(file)
 	r := esbuild.Build(esbuild.BuildOptions{
-		Stdin:  &esbuild.StdinOptions{Contents: string(module), Loader: esbuild.LoaderTS},
-		Format: esbuild.FormatESModule, Metafile: true, LogLevel: esbuild.LogLevelSilent,
+		Stdin:    &esbuild.StdinOptions{Contents: string(module), Loader: esbuild.LoaderTS},
+		Format:   esbuild.FormatESModule,
+		Metafile: true,
+		LogLevel: esbuild.LogLevelSilent,
 	})
 	var meta struct {
 		Outputs map[string]struct{ Exports []string }

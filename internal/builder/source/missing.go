@@ -73,8 +73,13 @@ func (p *resolver) setupMissingModules(b esbuild.PluginBuild) {
 // resolvePackage returns the file that require(specifier) loads in dir, or "".
 func (p *resolver) resolvePackage(dir, specifier string) (file string) {
 	esbuild.Build(esbuild.BuildOptions{
-		Stdin: &esbuild.StdinOptions{}, AbsWorkingDir: p.dir, Bundle: true, LogLevel: esbuild.LogLevelSilent,
-		Platform: esbuild.PlatformNode, Conditions: []string{}, MainFields: []string{"main", "module"},
+		Stdin:         &esbuild.StdinOptions{},
+		AbsWorkingDir: p.dir,
+		Bundle:        true,
+		LogLevel:      esbuild.LogLevelSilent,
+		Platform:      esbuild.PlatformNode,
+		Conditions:    []string{},
+		MainFields:    []string{"main", "module"},
 		Plugins: []esbuild.Plugin{{Name: "resolve", Setup: func(b esbuild.PluginBuild) {
 			b.OnStart(func() (esbuild.OnStartResult, error) {
 				if r := b.Resolve(specifier, esbuild.ResolveOptions{ResolveDir: dir, Kind: esbuild.ResolveJSRequireCall}); r.Namespace == "file" {

@@ -79,7 +79,13 @@ type nestedResolveMarker struct{}
 
 // resolveDefault returns the result that esbuild finds without the calling plugin.
 func resolveDefault(b esbuild.PluginBuild, a esbuild.OnResolveArgs) esbuild.ResolveResult {
-	return b.Resolve(a.Path, esbuild.ResolveOptions{Importer: a.Importer, Namespace: a.Namespace, ResolveDir: a.ResolveDir, Kind: a.Kind, PluginData: nestedResolveMarker{}})
+	return b.Resolve(a.Path, esbuild.ResolveOptions{
+		Importer:   a.Importer,
+		Namespace:  a.Namespace,
+		ResolveDir: a.ResolveDir,
+		Kind:       a.Kind,
+		PluginData: nestedResolveMarker{},
+	})
 }
 
 func resolveNode(b esbuild.PluginBuild, a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {

@@ -46,7 +46,9 @@ func declareModuleLocation(text, file string, isMain bool, loader esbuild.Loader
 		return strings.Replace(use, "import.meta", name, 1)
 	})
 	parsed := string(esbuild.Transform(numbered, esbuild.TransformOptions{
-		Loader: loader, Define: define, TsconfigRaw: `{"compilerOptions": {"experimentalDecorators": true}}`,
+		Loader:      loader,
+		Define:      define,
+		TsconfigRaw: `{"compilerOptions": {"experimentalDecorators": true}}`,
 	}).Code)
 
 	n = 0

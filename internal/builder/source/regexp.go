@@ -80,7 +80,9 @@ func unicodePropertyPrelude(script []byte) string {
 	table, _ := json.Marshal(classes) // strings always encode
 	module, _ := lang.JavaScript.ReadFile("js/web/regexp.ts")
 	return string(esbuild.Transform(string(module), esbuild.TransformOptions{
-		Loader: esbuild.LoaderTS, Format: esbuild.FormatIIFE, MinifyWhitespace: true,
-		Define: map[string]string{"UNICODE_CLASSES": string(table)},
+		Loader:           esbuild.LoaderTS,
+		Format:           esbuild.FormatIIFE,
+		MinifyWhitespace: true,
+		Define:           map[string]string{"UNICODE_CLASSES": string(table)},
 	}).Code)
 }

@@ -41,7 +41,9 @@ func (p *resolver) isServiceWorker(entry string, inputs []string) bool {
 // exportedNames lists the exports of an ES module that has been bundled without errors.
 func exportedNames(file string) (names []string) {
 	r := esbuild.Build(esbuild.BuildOptions{
-		EntryPoints: []string{file}, Metafile: true, LogLevel: esbuild.LogLevelSilent,
+		EntryPoints: []string{file},
+		Metafile:    true,
+		LogLevel:    esbuild.LogLevelSilent,
 		TsconfigRaw: `{"compilerOptions": {"experimentalDecorators": true}}`,
 	})
 	var meta struct {

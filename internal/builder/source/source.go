@@ -86,9 +86,16 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	}
 	entry := filepath.Join(dir, name)
 	p := &resolver{
-		dir: dir, root: root, platform: &o.Platform, deno: deno, includedFiles: included, startupHooks: !o.NoStartupHooks, entryFile: entry,
+		dir:                     dir,
+		root:                    root,
+		platform:                &o.Platform,
+		deno:                    deno,
+		includedFiles:           included,
+		startupHooks:            !o.NoStartupHooks,
+		entryFile:               entry,
 		preferNodePackageBuilds: o.Platform.Node || isNodeEntry(entry),
-		missingModules:          map[missingModule]bool{}, computedModules: map[string]computedModule{},
+		missingModules:          map[missingModule]bool{},
+		computedModules:         map[string]computedModule{},
 	}
 	if o.Command || (o.Platform.Functions == nil && !slices.Contains(o.Platform.Modules, "lambda")) {
 		p.mainFile = entry
@@ -183,18 +190,31 @@ func entryModule(file string, optional []string, o Options) string {
 func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 	dir := p.dir
 	r := esbuild.Build(esbuild.BuildOptions{
-		Stdin:         &esbuild.StdinOptions{Contents: entry, ResolveDir: dir, Sourcefile: entryModuleName, Loader: esbuild.LoaderJS},
-		AbsWorkingDir: dir, Outfile: filepath.Join(dir, scriptName), Metafile: true,
-		Bundle: true, Format: esbuild.FormatESModule, Platform: esbuild.PlatformBrowser, Target: esbuild.ES2022,
-		Conditions: []string{"workerd", "worker", "module"}, MainFields: []string{"browser", "module", "main"},
-		Define:    defaultDefines(),
-		Inject:    []string{"perigee:js/inject.ts"},
-		JSX:       esbuild.JSXAutomatic,
-		Supported: map[string]bool{"regexp-sticky-and-unicode-flags": false, "regexp-set-notation": false}, // see regexp.go
-		Sourcemap: esbuild.SourceMapExternal, SourcesContent: esbuild.SourcesContentExclude, LegalComments: esbuild.LegalCommentsNone,
-		Loader:   map[string]esbuild.Loader{".txt": esbuild.LoaderText, ".html": esbuild.LoaderText, ".wasm": esbuild.LoaderBinary, ".bin": esbuild.LoaderBinary, ".css": esbuild.LoaderEmpty},
-		LogLevel: esbuild.LogLevelSilent,
-		Plugins:  []esbuild.Plugin{{Name: "perigee", Setup: p.setup}},
+		Stdin: &esbuild.StdinOptions{
+			Contents:   entry,
+			ResolveDir: dir,
+			Sourcefile: entryModuleName,
+			Loader:     esbuild.LoaderJS,
+		},
+		AbsWorkingDir:  dir,
+		Outfile:        filepath.Join(dir, scriptName),
+		Metafile:       true,
+		Bundle:         true,
+		Format:         esbuild.FormatESModule,
+		Platform:       esbuild.PlatformBrowser,
+		Target:         esbuild.ES2022,
+		Conditions:     []string{"workerd", "worker", "module"},
+		MainFields:     []string{"browser", "module", "main"},
+		Define:         defaultDefines(),
+		Inject:         []string{"perigee:js/inject.ts"},
+		JSX:            esbuild.JSXAutomatic,
+		Supported:      map[string]bool{"regexp-sticky-and-unicode-flags": false, "regexp-set-notation": false}, // see regexp.go
+		Sourcemap:      esbuild.SourceMapExternal,
+		SourcesContent: esbuild.SourcesContentExclude,
+		LegalComments:  esbuild.LegalCommentsNone,
+		Loader:         map[string]esbuild.Loader{".txt": esbuild.LoaderText, ".html": esbuild.LoaderText, ".wasm": esbuild.LoaderBinary, ".bin": esbuild.LoaderBinary, ".css": esbuild.LoaderEmpty},
+		LogLevel:       esbuild.LogLevelSilent,
+		Plugins:        []esbuild.Plugin{{Name: "perigee", Setup: p.setup}},
 	})
 	if p.deferMissingModules(r.Errors) {
 		return bundleScript(p, entry)

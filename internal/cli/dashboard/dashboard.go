@@ -113,8 +113,10 @@ func New(l net.Listener, cfg Config) (*Server, error) {
 	}
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	return &Server{
-		cfg: cfg, listener: l, templates: templates,
-		sessions: sessions{cookieName: "perigee-dashboard-" + port, secret: rand.Text()},
+		cfg:       cfg,
+		listener:  l,
+		templates: templates,
+		sessions:  sessions{cookieName: "perigee-dashboard-" + port, secret: rand.Text()},
 	}, nil
 }
 
@@ -133,9 +135,12 @@ func (s *Server) Serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	s.ctx = ctx
 	server := &http.Server{
-		Handler: s.handler(), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10,
-		BaseContext: func(net.Listener) context.Context { return ctx },
-		ErrorLog:    slog.NewLogLogger(slog.Default().Handler(), slog.LevelWarn),
+		Handler:           s.handler(),
+		ReadHeaderTimeout: 10 * time.Second,
+		IdleTimeout:       time.Minute,
+		MaxHeaderBytes:    64 << 10,
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ErrorLog:          slog.NewLogLogger(slog.Default().Handler(), slog.LevelWarn),
 		ConnState: func(_ net.Conn, state http.ConnState) { // makes Serve wait for the handlers
 			switch state {
 			case http.StateNew:

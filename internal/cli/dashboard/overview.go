@@ -36,7 +36,12 @@ func overviewPage(v *visit) page {
 	live := v.trafficQuery(livePeriod, admin.TrafficQuery{Groups: []admin.Grouping{admin.ByEntry, byRoute}}).start(v)
 	total := v.trafficQuery(v.Range, admin.TrafficQuery{Groups: []admin.Grouping{admin.ByTime, admin.ByFunction, byRoute}}).load(v)
 
-	o := overview{Status: status(), Traffic: total, History: history(), Geography: v.geography(live(), livePeriod, total.Value)}
+	o := overview{
+		Status:    status(),
+		Traffic:   total,
+		History:   history(),
+		Geography: v.geography(live(), livePeriod, total.Value),
+	}
 	all := functions()
 	if slices.ContainsFunc(all.Value, func(f admin.FunctionStatus) bool { return f.Live.Manifest.HasObjects() }) {
 		v.drawObjects(&o.Geography.Map, v.stateQuery("").load(v).Value)
@@ -45,7 +50,13 @@ func overviewPage(v *visit) page {
 	o.Functions.sort("")
 	o.Functions.Rows = o.Functions.Rows[:min(len(o.Functions.Rows), overviewFunctions)]
 	o.Faults = v.faultSwitches(&o.Geography.Map)
-	return page{Template: "overview", Title: "Overview", Section: "overview", Commands: []string{"status", "ls", "history"}, Data: o}
+	return page{
+		Template: "overview",
+		Title:    "Overview",
+		Section:  "overview",
+		Commands: []string{"status", "ls", "history"},
+		Data:     o,
+	}
 }
 
 // RecentChanges returns the changes that the overview lists.
@@ -125,8 +136,11 @@ func changesPage(v *visit) page {
 		command += " " + suggest.Quote(function)
 	}
 	return page{
-		Template: "changes", Title: "Changes", Section: "changes", Commands: []string{command + flag("by", author)},
-		Data: v.historyQuery(function, author).load(v),
+		Template: "changes",
+		Title:    "Changes",
+		Section:  "changes",
+		Commands: []string{command + flag("by", author)},
+		Data:     v.historyQuery(function, author).load(v),
 	}
 }
 

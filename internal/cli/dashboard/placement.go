@@ -36,7 +36,12 @@ type verdictRow struct {
 }
 
 func placementTab(v *visit, f *admin.FunctionStatus) page {
-	t := placementView{Rules: rulesOf(f.Policy()), Routes: loadRoutes(v, f), Regions: v.regions(), Catalogue: v.catalogue.All()}
+	t := placementView{
+		Rules:     rulesOf(f.Policy()),
+		Routes:    loadRoutes(v, f),
+		Regions:   v.regions(),
+		Catalogue: v.catalogue.All(),
+	}
 	slices.SortFunc(t.Catalogue, func(a, b perigee.RegionInfo) int { return cmp.Compare(a.City, b.City) })
 	actual := map[perigee.NodeID]admin.Holder{}
 	for _, h := range f.Holders {

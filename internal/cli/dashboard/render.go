@@ -79,7 +79,12 @@ func (s *Server) render(r *http.Request, load pageLoader, patience time.Duration
 	case err != nil:
 		v.page = page{Template: "message", Title: "Invalid address", Data: err.Error(), Status: http.StatusBadRequest}
 	case !v.loadNodes():
-		v.page = page{Template: "unreachable", Title: "Cluster unreachable", Commands: []string{"status"}, Status: http.StatusBadGateway}
+		v.page = page{
+			Template: "unreachable",
+			Title:    "Cluster unreachable",
+			Commands: []string{"status"},
+			Status:   http.StatusBadGateway,
+		}
 	default:
 		v.page = load(v.visit)
 	}

@@ -34,7 +34,13 @@ func requestsTab(v *visit, f *admin.FunctionStatus) page {
 // followRequests returns the requests that match the URL's filters, and the command that streams them.
 func (v *visit) followRequests(function string, node perigee.NodeID) (requestList, string) {
 	status := v.Query.Get("status")
-	q := admin.TailQuery{Function: function, Path: strings.TrimSpace(v.Query.Get("path")), Region: perigee.Region(v.Query.Get("region")), Last: feedSize, Follow: true}
+	q := admin.TailQuery{
+		Function: function,
+		Path:     strings.TrimSpace(v.Query.Get("path")),
+		Region:   perigee.Region(v.Query.Get("region")),
+		Last:     feedSize,
+		Follow:   true,
+	}
 	if status != "" {
 		q.Status = []string{status}
 	}
@@ -116,7 +122,12 @@ func requestPage(v *visit) page {
 	found := query[*admin.RequestLookup]{"request", id, time.Hour, func(ctx context.Context, c Cluster) (*admin.RequestLookup, error) {
 		return v.server.lookUpRequest(ctx, c, id, nodes)
 	}}.load(v)
-	p := page{Template: "request", Title: "Request " + id, Section: "requests", Commands: []string{"tail" + flag("id", id)}}
+	p := page{
+		Template: "request",
+		Title:    "Request " + id,
+		Section:  "requests",
+		Commands: []string{"tail" + flag("id", id)},
+	}
 	if !found.OK {
 		p.Template, p.Data, p.Status = "message", sentence(found.Err.Error())+".", http.StatusNotFound
 		return p

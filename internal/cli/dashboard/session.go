@@ -100,7 +100,11 @@ func (s *Server) requireSession(next http.Handler) http.Handler {
 		switch {
 		case r.Method == http.MethodGet && query.Has("token") && (s.sessions.redeem(query.Get("token")) || s.sessions.signedIn(r)):
 			http.SetCookie(w, &http.Cookie{
-				Name: s.sessions.cookieName, Value: s.sessions.secret, Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode,
+				Name:     s.sessions.cookieName,
+				Value:    s.sessions.secret,
+				Path:     "/",
+				HttpOnly: true,
+				SameSite: http.SameSiteLaxMode,
 			})
 			query.Del("token")
 			http.Redirect(w, r, localURL(r.URL.EscapedPath(), query), http.StatusSeeOther)

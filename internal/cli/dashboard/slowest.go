@@ -29,7 +29,12 @@ func slowestTab(v *visit, f *admin.FunctionStatus) page {
 		err = v.server.callNode(ctx, node, func(c Cluster) error { return s.load(ctx, c, f.Name) })
 		return s, err
 	}}.load(v)
-	return page{Template: "function-slowest", Title: "Slow requests", Commands: []string{"tail " + f.Name + " --min-duration 100ms --no-follow"}, Data: slow}
+	return page{
+		Template: "function-slowest",
+		Title:    "Slow requests",
+		Commands: []string{"tail " + f.Name + " --min-duration 100ms --no-follow"},
+		Data:     slow,
+	}
 }
 
 func (s *slowRequests) load(ctx context.Context, c Cluster, function string) error {

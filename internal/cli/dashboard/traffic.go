@@ -178,8 +178,11 @@ func routesOf(t, usual *traffic) (routes []route) {
 	}
 	for _, row := range t.tables[byRoute] {
 		routes = append(routes, route{
-			TrafficStats: row.TrafficStats, From: row.Entry, To: row.Region,
-			Share: float64(row.Requests) / float64(max(1, entered[row.Entry])), Usual: usualP95[[2]perigee.Region{row.Entry, row.Region}],
+			TrafficStats: row.TrafficStats,
+			From:         row.Entry,
+			To:           row.Region,
+			Share:        float64(row.Requests) / float64(max(1, entered[row.Entry])),
+			Usual:        usualP95[[2]perigee.Region{row.Entry, row.Region}],
 		})
 	}
 	return routes

@@ -109,8 +109,10 @@ func fitWorld(regions []*region) box {
 	}
 	scale := min(mapWidth/max(minMapSpan, (right-left)*1.2), mapHeight/max(1, (bottom-top)*1.45))
 	return box{
-		X: round1(mapWidth/2 - (left+right)/2*scale), Y: round1(mapHeight/2 + 12 - (top+bottom)/2*scale),
-		Width: round1(worldWidth * scale), Height: round1(worldHeight * scale),
+		X:      round1(mapWidth/2 - (left+right)/2*scale),
+		Y:      round1(mapHeight/2 + 12 - (top+bottom)/2*scale),
+		Width:  round1(worldWidth * scale),
+		Height: round1(worldHeight * scale),
 	}
 }
 
@@ -161,8 +163,9 @@ func drawArc(r route, from, to marker, busiest float64) arc {
 	}
 	cx, cy := (from.X+to.X)/2+dy*bend, max(4, (from.Y+to.Y)/2-dx*bend)
 	return arc{
-		route: r, Width: round1(1 + 3*math.Sqrt(float64(r.Requests)/busiest)),
-		Path: fmt.Sprintf("M%g %gQ%.1f %.1f %g %g", from.X, from.Y, cx, cy, to.X, to.Y),
+		route: r,
+		Width: round1(1 + 3*math.Sqrt(float64(r.Requests)/busiest)),
+		Path:  fmt.Sprintf("M%g %gQ%.1f %.1f %g %g", from.X, from.Y, cx, cy, to.X, to.Y),
 		// Halfway along a quadratic curve, the tangent is parallel to the chord.
 		Arrow: fmt.Sprintf("translate(%.1f %.1f) rotate(%.0f)", (from.X+2*cx+to.X)/4, (from.Y+2*cy+to.Y)/4, math.Atan2(dy, dx)*180/math.Pi),
 	}

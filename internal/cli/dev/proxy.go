@@ -39,13 +39,25 @@ type functionProxy struct {
 
 // startProxy starts the local HTTP proxy, which runs until ctx is canceled.
 func startProxy(ctx context.Context, f *devcluster.Cluster, address Address, anyPort bool, name string, stderr io.Writer) (*functionProxy, error) {
-	fr := &functionProxy{cluster: f, functionName: name, cancelLogStream: func() {}, stderr: stderr, transport: f.Client(f.Members()[0]).Transport, logLines: map[string][]string{}, logUpdated: make(chan struct{})}
+	fr := &functionProxy{
+		cluster:         f,
+		functionName:    name,
+		cancelLogStream: func() {},
+		stderr:          stderr,
+		transport:       f.Client(f.Members()[0]).Transport,
+		logLines:        map[string][]string{},
+		logUpdated:      make(chan struct{}),
+	}
 	l, err := address.listenHTTP(anyPort)
 	if err != nil {
 		return nil, err
 	}
 	fr.address = address.url(l)
-	server := &http.Server{Handler: fr, ReadHeaderTimeout: time.Minute, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)}
+	server := &http.Server{
+		Handler:           fr,
+		ReadHeaderTimeout: time.Minute,
+		ErrorLog:          slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
+	}
 	context.AfterFunc(ctx, func() { server.Close() })
 	go func() { _ = server.Serve(l) }() // returns when ctx is canceled
 	go fr.streamLogs(ctx)
@@ -111,7 +123,9 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	pages := source.IsPython(fn.Live.Manifest.Source) // Python frameworks hide exceptions behind generic error pages
 	local, public := "http://"+r.Host, "https://"+routes[0].Host
 	proxy := httputil.ReverseProxy{
-		Transport: f.transport, FlushInterval: -1, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
+		Transport:     f.transport,
+		FlushInterval: -1,
+		ErrorLog:      slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", routes[0].Host, routes[0].Host
 			// The function sees its own host, so same-origin checks and absolute redirects need translating.

@@ -127,7 +127,18 @@ func (d *session) run(ctx context.Context) (err error) {
 	fmt.Fprintf(d.Stderr, "starting %s: %s\n", display.Plural(len(first), "node"), strings.Join(first, ", "))
 	containers := &lazySandbox{socket: filepath.Join(tmp, "sandbox"), logger: logger, stderr: d.Stderr}
 	defer containers.close()
-	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: toRegions(first[:1]), Admit: admit, IP: d.Address.ip, Port: d.Port, Disposable: !d.Tour, OutboundAllow: d.OutboundAllow, Containers: containers.config(), Logger: logger})
+	d.cluster, err = devcluster.Start(ctx, devcluster.Config{
+		Dir:           tmp,
+		CodeDir:       code,
+		Regions:       toRegions(first[:1]),
+		Admit:         admit,
+		IP:            d.Address.ip,
+		Port:          d.Port,
+		Disposable:    !d.Tour,
+		OutboundAllow: d.OutboundAllow,
+		Containers:    containers.config(),
+		Logger:        logger,
+	})
 	if ctx.Err() != nil && err != nil {
 		return ctx.Err()
 	}
@@ -147,7 +158,13 @@ func (d *session) run(ctx context.Context) (err error) {
 	if err := d.cluster.Grow(ctx, toRegions(first[1:])); err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
-	d.stores = &keptStores{dir: d.DataDir, client: d.cluster.Operator().Client, operator: d.cluster.Operator(), stderr: d.Stderr, saved: map[string]string{}}
+	d.stores = &keptStores{
+		dir:      d.DataDir,
+		client:   d.cluster.Operator().Client,
+		operator: d.cluster.Operator(),
+		stderr:   d.Stderr,
+		saved:    map[string]string{},
+	}
 	stopSaving := d.stores.savePeriodically(ctx)
 	defer func() { err = errors.Join(err, stopSaving()) }()
 	withdraw, err := d.writeContext()

@@ -239,7 +239,12 @@ func (k *keptStores) saveFile(ctx context.Context, s admin.State, store state.Ke
 	if store.Kind == state.KindObjects {
 		ctx, hangUpAll := context.WithCancel(ctx)
 		defer hangUpAll()
-		export := remote.ObjectExport{Function: store.Function, Namespace: store.Bucket, State: s, Connect: k.connector(ctx, store.Function)}
+		export := remote.ObjectExport{
+			Function:  store.Function,
+			Namespace: store.Bucket,
+			State:     s,
+			Connect:   k.connector(ctx, store.Function),
+		}
 		return atomicfile.WriteFunc(path, func(f *os.File) error { return errors.Join(export.Write(ctx, f), f.Sync()) })
 	}
 	contents, err := k.client.ExportBucket(ctx, store)

@@ -142,10 +142,15 @@ func measureFuel(ctx context.Context, r *runtime.Runtime, p *project.Project, pa
 	maps.Copy(env, m.Env)
 	maps.Copy(env, p.Local.Secrets)
 	err = r.Reload(ctx, id, runtime.Spec{
-		Function: m.Name, Digest: e.Digest, Env: env, Limits: m.Limits, Isolation: m.Isolation,
+		Function:  m.Name,
+		Digest:    e.Digest,
+		Env:       env,
+		Limits:    m.Limits,
+		Isolation: m.Isolation,
 		Program: &runtime.Program{
-			Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
-			Files: engine.WithGeneratedFiles(engine.InMemoryFS(files), env),
+			Engine:    e.Digest,
+			Component: func(context.Context) ([]byte, error) { return e.Component() },
+			Files:     engine.WithGeneratedFiles(engine.InMemoryFS(files), env),
 		},
 	})
 	if err != nil {

@@ -248,10 +248,26 @@ func (f *Cluster) startMember(dir join.Dir, region perigee.Region, socket net.Pa
 // runNode starts a member's node; it closes the socket when that fails.
 func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error {
 	cfg := node.Config{
-		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit, Disposable: f.cfg.Disposable,
-		DrainTimeout: drainTimeout, Trial: f.cfg.CanaryDuration, Receipt: f.cfg.Receipt, ServerTiming: f.cfg.Receipt == "full", OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.TrustedProxies,
-		GeoDatabases: f.cfg.GeoDatabases, NearerGateway: f.cfg.NearerGateway, GatewayDomains: f.cfg.GatewayDomains, Logger: f.cfg.Logger,
-		UnloadDelay: f.cfg.UnloadDelay, Containers: f.cfg.Containers, MaxResponse: math.MaxInt64,
+		Dir:            m.Dir,
+		Socket:         socket,
+		HTTPS:          https,
+		CodeDir:        f.cfg.CodeDir,
+		Admit:          f.cfg.Admit,
+		Disposable:     f.cfg.Disposable,
+		DrainTimeout:   drainTimeout,
+		Trial:          f.cfg.CanaryDuration,
+		Receipt:        f.cfg.Receipt,
+		ServerTiming:   f.cfg.Receipt == "full",
+		OutboundAllow:  f.cfg.OutboundAllow,
+		TraceEndpoint:  f.cfg.TraceEndpoint,
+		Trusted:        f.cfg.TrustedProxies,
+		GeoDatabases:   f.cfg.GeoDatabases,
+		NearerGateway:  f.cfg.NearerGateway,
+		GatewayDomains: f.cfg.GatewayDomains,
+		Logger:         f.cfg.Logger,
+		UnloadDelay:    f.cfg.UnloadDelay,
+		Containers:     f.cfg.Containers,
+		MaxResponse:    math.MaxInt64,
 	}
 	cfg.NATS.Local = true // no external NATS server is needed
 	cfg.EmbedBlobs = true // nor an S3 service

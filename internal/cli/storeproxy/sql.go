@@ -22,7 +22,11 @@ type SQL struct {
 // NewSQL returns the handler for the clients that have a bearer token. migrationsTable may be "" for the default.
 func NewSQL(link *Link, database, migrationsTable, token string) *SQL {
 	open := func(name string) hrana.Conn {
-		return &remoteConn{link: link, migrationsTable: migrationsTable, conn: sqltool.Conn{Database: sqltool.Database{Function: link.Function, Name: name}}}
+		return &remoteConn{
+			link:            link,
+			migrationsTable: migrationsTable,
+			conn:            sqltool.Conn{Database: sqltool.Database{Function: link.Function, Name: name}},
+		}
 	}
 	return &SQL{streams: &hrana.Server{Open: open, MaxStreams: maxStreams}, database: database, token: token}
 }
@@ -39,7 +43,11 @@ func (s *SQL) answer(r *http.Request) (status int, body []byte) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	hasToken := strings.EqualFold(scheme, "Bearer") && subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) == 1
 	if !hasToken && !hrana.IsVersionProbe(r) {
-		refusal := hrana.Error{Status: http.StatusUnauthorized, Code: "UNAUTHORIZED", Message: "the auth token is missing or wrong: each run of the proxy has a new one"}
+		refusal := hrana.Error{
+			Status:  http.StatusUnauthorized,
+			Code:    "UNAUTHORIZED",
+			Message: "the auth token is missing or wrong: each run of the proxy has a new one",
+		}
 		return refusal.Response()
 	}
 	return s.streams.Serve(r, s.database)

@@ -52,7 +52,12 @@ func Routes(ctx context.Context, f *devcluster.Cluster, out io.Writer) error {
 	}
 	fmt.Fprintf(out, "\nclients in %s, no placement rules: %s needs no data, and %s reads the counter in %s %d times\n\n",
 		from.Region(), pagePath, checkoutPath, primary.Region(), checkoutReads)
-	t := &runner{cluster: f, functionName: CounterFunction, out: out, clients: map[perigee.NodeID]*http.Client{from.ID(): f.Client(from)}}
+	t := &runner{
+		cluster:      f,
+		functionName: CounterFunction,
+		out:          out,
+		clients:      map[perigee.NodeID]*http.Client{from.ID(): f.Client(from)},
+	}
 	defer t.close()
 	if err := t.awaitRoutes(ctx, from); err != nil {
 		return err

@@ -54,9 +54,14 @@ type delayedPacket struct {
 
 func newDelayedSocket(c net.PacketConn, n *Network, region perigee.Region, number uint64) *delayedSocket {
 	return &delayedSocket{
-		PacketConn: c, net: n, region: region, addrs: localAddrs(c.LocalAddr()),
-		lastSendByDest: map[address]sendTime{}, rng: rand.New(rand.NewPCG(number, 0)),
-		wake: make(chan struct{}, 1), done: make(chan struct{}),
+		PacketConn:     c,
+		net:            n,
+		region:         region,
+		addrs:          localAddrs(c.LocalAddr()),
+		lastSendByDest: map[address]sendTime{},
+		rng:            rand.New(rand.NewPCG(number, 0)),
+		wake:           make(chan struct{}, 1),
+		done:           make(chan struct{}),
 	}
 }
 
@@ -105,7 +110,13 @@ func (e *delayedSocket) enqueueOrDrop(b []byte, addr net.Addr, key address, rout
 	if due.Before(last.due) {
 		due = last.due // preserve packet order when the latency decreases
 	}
-	e.push(delayedPacket{sendTime: sendTime{due: due}, to: addr, destKey: key, destRegion: route.to, data: e.net.copyToPooledBuffer(b)})
+	e.push(delayedPacket{
+		sendTime:   sendTime{due: due},
+		to:         addr,
+		destKey:    key,
+		destRegion: route.to,
+		data:       e.net.copyToPooledBuffer(b),
+	})
 	return false, nil
 }
 

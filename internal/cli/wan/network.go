@@ -40,8 +40,12 @@ type address struct {
 // called concurrently for every packet. A result of zero or less means no delay.
 func New(rtt func(from, to perigee.Region) time.Duration) *Network {
 	return &Network{
-		rtt: rtt, locations: map[address]location{}, lossRate: map[regionPair]float64{}, blocked: map[regionPair]bool{}, partitionedRegions: map[perigee.Region]bool{},
-		buffers: sync.Pool{New: func() any { b := make([]byte, 0, 2048); return &b }},
+		rtt:                rtt,
+		locations:          map[address]location{},
+		lossRate:           map[regionPair]float64{},
+		blocked:            map[regionPair]bool{},
+		partitionedRegions: map[perigee.Region]bool{},
+		buffers:            sync.Pool{New: func() any { b := make([]byte, 0, 2048); return &b }},
 	}
 }
 
@@ -112,7 +116,12 @@ func (n *Network) conditions(from perigee.Region, to address) linkConditions {
 		return linkConditions{reachable: !n.partitionedRegions[from]}
 	}
 	p := regionPair{from, h.region}
-	return linkConditions{simulated: true, to: h.region, reachable: !n.partitionedRegions[from] && !n.partitionedRegions[h.region] && !n.blocked[p], lossRate: n.lossRate[p]}
+	return linkConditions{
+		simulated: true,
+		to:        h.region,
+		reachable: !n.partitionedRegions[from] && !n.partitionedRegions[h.region] && !n.blocked[p],
+		lossRate:  n.lossRate[p],
+	}
 }
 
 func (n *Network) isReachable(from, to perigee.Region) bool {

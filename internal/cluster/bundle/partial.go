@@ -63,7 +63,14 @@ func (s *Store) openPartial(d perigee.Digest, size int64) (*Partial, error) {
 	if s.downloads[d] != nil {
 		return nil, errors.New("download already in progress")
 	}
-	p := &Partial{store: s, blobDigest: d, size: size, filePath: s.path(partialDir, blobFileName(d)), extentBySlice: map[int]extent{}, changed: make(chan struct{})}
+	p := &Partial{
+		store:         s,
+		blobDigest:    d,
+		size:          size,
+		filePath:      s.path(partialDir, blobFileName(d)),
+		extentBySlice: map[int]extent{},
+		changed:       make(chan struct{}),
+	}
 	if err := p.open(); err != nil {
 		return nil, err
 	}

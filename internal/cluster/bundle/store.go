@@ -137,7 +137,13 @@ func (s *Store) Open(d perigee.Digest) (io.ReadCloser, int64, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	b := &blobReader{r: f, h: digest.New(), remaining: size, wantDigest: d, onCorrupt: func() error { return s.quarantine(d, f) }}
+	b := &blobReader{
+		r:          f,
+		h:          digest.New(),
+		remaining:  size,
+		wantDigest: d,
+		onCorrupt:  func() error { return s.quarantine(d, f) },
+	}
 	return struct {
 		io.Reader
 		io.Closer

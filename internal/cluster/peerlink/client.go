@@ -200,7 +200,11 @@ func newTransport(socket net.PacketConn, resetKey *[32]byte, mark [4]byte) *quic
 		resetKey = new([32]byte)
 		_, _ = rand.Read(resetKey[:]) // never fails
 	}
-	return &quic.Transport{Conn: socket, ConnectionIDGenerator: handover.ConnIDPrefix(mark), StatelessResetKey: (*quic.StatelessResetKey)(resetKey)}
+	return &quic.Transport{
+		Conn:                  socket,
+		ConnectionIDGenerator: handover.ConnIDPrefix(mark),
+		StatelessResetKey:     (*quic.StatelessResetKey)(resetKey),
+	}
 }
 
 // answerProbes answers probes until Close.

@@ -214,7 +214,11 @@ type connRegistry struct {
 }
 
 func newConnRegistry() *connRegistry {
-	return &connRegistry{all: map[*conn]struct{}{}, byNode: map[perigee.NodeID][]*conn{}, nonMembersBySource: map[netip.Addr]int{}}
+	return &connRegistry{
+		all:                map[*conn]struct{}{},
+		byNode:             map[perigee.NodeID][]*conn{},
+		nonMembersBySource: map[netip.Addr]int{},
+	}
 }
 
 // add registers a connection unless its protocol has reached the inbound limit. For join and admin connections, one

@@ -67,7 +67,13 @@ func (x *clientStream) sendEarly(r *http.Request, accepted <-chan struct{}) (io.
 	}
 	_ = x.stream.SetWriteDeadline(time.Time{}) // the accept timeout must not break the body; never fails
 	early := *r
-	early.Body = &earlyBody{ReadCloser: body, x: x, accepted: accepted, limited: r.ContentLength <= 0, remaining: earlyBodyLimit(r)}
+	early.Body = &earlyBody{
+		ReadCloser: body,
+		x:          x,
+		accepted:   accepted,
+		limited:    r.ContentLength <= 0,
+		remaining:  earlyBodyLimit(r),
+	}
 	x.sendBody(&early)
 	return body, nil
 }

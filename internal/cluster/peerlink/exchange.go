@@ -119,7 +119,14 @@ func (w headWriter) Write(p []byte) (int, error) {
 
 // newRequestHeader builds the request frame's contents for r and validates them as the receiver would.
 func newRequestHeader(r *http.Request, flags uint64) (*requestHeader, error) {
-	h := &requestHeader{flags: flags, bodySize: -1, method: r.Method, authority: r.Host, target: r.URL.RequestURI(), header: r.Header}
+	h := &requestHeader{
+		flags:     flags,
+		bodySize:  -1,
+		method:    r.Method,
+		authority: r.Host,
+		target:    r.URL.RequestURI(),
+		header:    r.Header,
+	}
 	if h.method == "" {
 		h.method = http.MethodGet
 	}

@@ -43,7 +43,14 @@ func (h *requestHeader) append(b []byte) []byte {
 
 func decodeRequest(payload string) (requestHeader, error) {
 	c := payloadReader{remaining: payload}
-	h := requestHeader{flags: c.readVarint(), timeout: c.readMicroseconds(), bodySize: c.readBodySize(), method: c.readString(), authority: c.readString(), target: c.readString()}
+	h := requestHeader{
+		flags:     c.readVarint(),
+		timeout:   c.readMicroseconds(),
+		bodySize:  c.readBodySize(),
+		method:    c.readString(),
+		authority: c.readString(),
+		target:    c.readString(),
+	}
 	h.header = c.readHeaders()
 	switch {
 	case c.err != nil:

@@ -118,8 +118,13 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 		return nil, err
 	}
 	h := hop{
-		link: l, node: id, pool: l.poolFor(poolKey{proto: protoPeer, node: id}), request: r, head: head,
-		idempotent: idempotent.Request(r), current: l.supports(id, feature.EarlyBodies),
+		link:       l,
+		node:       id,
+		pool:       l.poolFor(poolKey{proto: protoPeer, node: id}),
+		request:    r,
+		head:       head,
+		idempotent: idempotent.Request(r),
+		current:    l.supports(id, feature.EarlyBodies),
 	}
 	var last redialError
 	for range 3 { // a pooled connection may have died unnoticed

@@ -181,8 +181,12 @@ func (ls *laneSet) dial(common bool, account *flow.Account) (*receiveLane, error
 		return nil, err
 	}
 	return &receiveLane{
-		conn: c, request: request, common: common,
-		unclaimed: map[quic.StreamID]*quic.ReceiveStream{}, latest: noStream, changed: make(chan struct{}),
+		conn:      c,
+		request:   request,
+		common:    common,
+		unclaimed: map[quic.StreamID]*quic.ReceiveStream{},
+		latest:    noStream,
+		changed:   make(chan struct{}),
 	}, nil
 }
 

@@ -74,7 +74,9 @@ func New(cfg Config) (*Link, error) {
 		return nil, err
 	}
 	l := &Link{
-		cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics,
+		cfg:               cfg,
+		log:               cfg.Logger,
+		metrics:           cfg.Metrics,
 		conns:             newConnRegistry(),
 		windows:           flow.NewBudget(int64(cfg.WindowBudget)),
 		codec:             newFrameCodec(),

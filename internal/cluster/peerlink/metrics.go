@@ -90,7 +90,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: space + "detours_total",
 			Help: "Switches to a relay because a peer was unreachable directly.",
 		}),
-		relayForwarded: relayed.WithLabelValues("forwarded"), relayDropped: relayed.WithLabelValues("dropped"), relayRefused: relayed.WithLabelValues("refused"),
+		relayForwarded: relayed.WithLabelValues("forwarded"),
+		relayDropped:   relayed.WithLabelValues("dropped"),
+		relayRefused:   relayed.WithLabelValues("refused"),
 		connections: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: space + "connections",
 			Help: "Open QUIC connections on the cluster port. " +
@@ -134,9 +136,12 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: space + "fallbacks_total",
 			Help: "Fallbacks to TCP because a peer was unreachable over UDP.",
 		}),
-		dialsOK: dials.WithLabelValues("ok"), dialsFailed: dials.WithLabelValues("failed"),
-		packetsIn: packets.WithLabelValues("received"), packetsDropped: packets.WithLabelValues("dropped"),
-		packetsOut: packets.WithLabelValues("sent"), packetsFailed: packets.WithLabelValues("failed"),
+		dialsOK:           dials.WithLabelValues("ok"),
+		dialsFailed:       dials.WithLabelValues("failed"),
+		packetsIn:         packets.WithLabelValues("received"),
+		packetsDropped:    packets.WithLabelValues("dropped"),
+		packetsOut:        packets.WithLabelValues("sent"),
+		packetsFailed:     packets.WithLabelValues("failed"),
 		forwardedRequests: map[string]prometheus.Counter{},
 	}
 	for _, o := range []string{

@@ -47,7 +47,12 @@ type prober struct {
 }
 
 func newProber(write func([]byte, net.Addr) (int, error), answered func()) *prober {
-	return &prober{write: write, onReply: answered, replyLimiter: rate.NewLimiter(probeRepliesPerSecond, probeRepliesPerSecond), pendingByNonce: map[probeNonce]chan struct{}{}}
+	return &prober{
+		write:          write,
+		onReply:        answered,
+		replyLimiter:   rate.NewLimiter(probeRepliesPerSecond, probeRepliesPerSecond),
+		pendingByNonce: map[probeNonce]chan struct{}{},
+	}
 }
 
 // handle processes a probe request or reply. Replies are matched by nonce only, because a multihomed host may reply

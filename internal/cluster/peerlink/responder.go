@@ -87,8 +87,14 @@ const acceptFlushDelay = time.Millisecond
 func newResponder(st *stream, flags uint64, headOnly bool) *responder {
 	answerFirst := flags&flagRequireAccept != 0
 	return &responder{
-		stream: st, w: frameWriter{w: st}, header: make(http.Header),
-		requiresAccept: answerFirst, hasRequestBody: flags&flagNoBody == 0, acceptOrRefusalSent: !answerFirst, isHEAD: headOnly, declaredLength: -1,
+		stream:              st,
+		w:                   frameWriter{w: st},
+		header:              make(http.Header),
+		requiresAccept:      answerFirst,
+		hasRequestBody:      flags&flagNoBody == 0,
+		acceptOrRefusalSent: !answerFirst,
+		isHEAD:              headOnly,
+		declaredLength:      -1,
 	}
 }
 

@@ -80,10 +80,15 @@ func (x *clientStream) handleInterimResponse(ctx context.Context, payload string
 
 func (x *clientStream) newResponse(r *http.Request, h *responseHeader) *http.Response {
 	x.resp = &http.Response{
-		Status:     strconv.Itoa(h.status) + " " + http.StatusText(h.status),
-		StatusCode: h.status, Proto: "HTTP/2.0", ProtoMajor: 2,
-		Header: h.header, ContentLength: h.bodySize, Body: x, Request: r,
-		Trailer: extractDeclaredTrailers(h.header),
+		Status:        strconv.Itoa(h.status) + " " + http.StatusText(h.status),
+		StatusCode:    h.status,
+		Proto:         "HTTP/2.0",
+		ProtoMajor:    2,
+		Header:        h.header,
+		ContentLength: h.bodySize,
+		Body:          x,
+		Request:       r,
+		Trailer:       extractDeclaredTrailers(h.header),
 	}
 	if h.bodySize >= 0 {
 		h.header["Content-Length"] = []string{strconv.FormatInt(h.bodySize, 10)}

@@ -105,10 +105,18 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 	}
 	_ = st.SetDeadline(deadline) // never fails
 	r := (&http.Request{
-		Method: head.method, URL: url, Proto: "HTTP/2.0", ProtoMajor: 2,
-		Header: head.header, Host: head.authority, RequestURI: head.target,
-		ContentLength: head.bodySize, RemoteAddr: in.addr, TLS: &in.tls,
-		Trailer: extractDeclaredTrailers(head.header), Body: http.NoBody,
+		Method:        head.method,
+		URL:           url,
+		Proto:         "HTTP/2.0",
+		ProtoMajor:    2,
+		Header:        head.header,
+		Host:          head.authority,
+		RequestURI:    head.target,
+		ContentLength: head.bodySize,
+		RemoteAddr:    in.addr,
+		TLS:           &in.tls,
+		Trailer:       extractDeclaredTrailers(head.header),
+		Body:          http.NoBody,
 	}).WithContext(ctx)
 	w := newResponder(st, head.flags, head.method == http.MethodHead)
 	w.expectsContinue, w.processHandedOver = head.flags&flagExpectContinue != 0, &l.processHandedOver

@@ -65,8 +65,13 @@ func (t *tunnel) String() string { return t.remote.String() }
 
 func newTunnel(in *tunnelPacketConn, conn *tls.Conn, outbound bool) *tunnel {
 	t := &tunnel{
-		conn: conn, packetConn: in, outbound: outbound, remote: addrPort(conn.RemoteAddr()), openedAt: time.Now(),
-		sendQueue: make(chan *packetBuffer, tunnelQueueLength), done: make(chan struct{}),
+		conn:       conn,
+		packetConn: in,
+		outbound:   outbound,
+		remote:     addrPort(conn.RemoteAddr()),
+		openedAt:   time.Now(),
+		sendQueue:  make(chan *packetBuffer, tunnelQueueLength),
+		done:       make(chan struct{}),
 	}
 	t.lastActivity.Store(t.openedAt.UnixNano())
 	return t
@@ -228,7 +233,13 @@ type tunnelPacketConn struct {
 }
 
 func newTunnelPacketConn(local net.Addr, writeTimeout time.Duration, dropped func()) *tunnelPacketConn {
-	return &tunnelPacketConn{local: local, writeTimeout: writeTimeout, onDrop: dropped, incoming: make(chan *packetBuffer, tunnelQueueLength), closed: make(chan struct{})}
+	return &tunnelPacketConn{
+		local:        local,
+		writeTimeout: writeTimeout,
+		onDrop:       dropped,
+		incoming:     make(chan *packetBuffer, tunnelQueueLength),
+		closed:       make(chan struct{}),
+	}
 }
 
 // enqueue queues an incoming packet, blocking to apply backpressure. It returns false if the socket is closed.

@@ -68,7 +68,11 @@ func (e *Event) failWith(exception string) *lambda.Response {
 	if e.options.Version == "1.0" && e.options.Gateway != "http" {
 		status = http.StatusBadGateway
 	}
-	return &lambda.Response{Status: status, Header: http.Header{"Content-Type": {"application/json"}}, Body: []byte(`{"message":"Internal server error"}`)}
+	return &lambda.Response{
+		Status: status,
+		Header: http.Header{"Content-Type": {"application/json"}},
+		Body:   []byte(`{"message":"Internal server error"}`),
+	}
 }
 
 func readError(post *http.Request) string {

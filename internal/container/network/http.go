@@ -33,7 +33,13 @@ func destinationOf(r *http.Request) origin.Origin {
 func newHTTPProxy(n *Network) *httpProxy {
 	p := &httpProxy{network: n}
 	errorLog := slog.NewLogLogger(slog.Default().Handler(), slog.LevelDebug) // a program must not fill the node's log
-	p.proxy = &httputil.ReverseProxy{Rewrite: p.rewrite, Transport: p, ErrorHandler: p.fail, ErrorLog: errorLog, BufferPool: new(bufferPool)}
+	p.proxy = &httputil.ReverseProxy{
+		Rewrite:      p.rewrite,
+		Transport:    p,
+		ErrorHandler: p.fail,
+		ErrorLog:     errorLog,
+		BufferPool:   new(bufferPool),
+	}
 	p.server = &http.Server{
 		Handler:        p,
 		Protocols:      new(http.Protocols),

@@ -69,7 +69,13 @@ func (e *Executor) Failures() (failures []Failure) {
 	defer e.mu.Unlock()
 	for id, p := range e.pools {
 		if p.loaded && p.isStalledLocked() {
-			failures = append(failures, Failure{Function: p.manifest.Name, Revision: id, Reason: errStalled.Error(), At: time.Now(), Down: true})
+			failures = append(failures, Failure{
+				Function: p.manifest.Name,
+				Revision: id,
+				Reason:   errStalled.Error(),
+				At:       time.Now(),
+				Down:     true,
+			})
 		} else if p.loaded && p.failure != nil && time.Since(p.failedAt) < failureMemory {
 			_, exited := p.failure.(*runtime.GuestError)
 			failures = append(failures, Failure{p.manifest.Name, id, Reason(p.failure), p.failedAt, p.down, exited && p.lambda == nil})

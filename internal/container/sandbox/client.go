@@ -72,7 +72,13 @@ const selfTestDisk = 64 << 20
 // Check runs a container without an image, which uses every feature that the service needs from the machine.
 func (c *Client) Check(ctx context.Context) error {
 	var output strings.Builder
-	in, err := c.Create(ctx, Spec{Args: []string{initPath, "--version"}, Memory: 256 << 20, CPU: 1, Disk: selfTestDisk, Stderr: &output})
+	in, err := c.Create(ctx, Spec{
+		Args:   []string{initPath, "--version"},
+		Memory: 256 << 20,
+		CPU:    1,
+		Disk:   selfTestDisk,
+		Stderr: &output,
+	})
 	if err != nil {
 		return err
 	}

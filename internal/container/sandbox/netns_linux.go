@@ -50,13 +50,25 @@ func routeAllToLoopback() error {
 		send(unix.RTM_NEWADDR, unix.IfAddrmsg{Family: unix.AF_INET, Prefixlen: 32, Index: loopbackIndex},
 			netlink.Attribute{Type: unix.IFA_LOCAL, Data: []byte{192, 0, 0, 8}}),
 		// ip route add local default dev lo src 127.0.0.1: with this source, replies are not diverted.
-		send(unix.RTM_NEWROUTE, unix.RtMsg{Family: unix.AF_INET, Table: unix.RT_TABLE_LOCAL, Protocol: unix.RTPROT_BOOT, Scope: unix.RT_SCOPE_HOST, Type: unix.RTN_LOCAL},
+		send(unix.RTM_NEWROUTE, unix.RtMsg{
+			Family:   unix.AF_INET,
+			Table:    unix.RT_TABLE_LOCAL,
+			Protocol: unix.RTPROT_BOOT,
+			Scope:    unix.RT_SCOPE_HOST,
+			Type:     unix.RTN_LOCAL,
+		},
 			netlink.Attribute{Type: unix.RTA_OIF, Data: binary.NativeEndian.AppendUint32(nil, loopbackIndex)},
 			netlink.Attribute{Type: unix.RTA_PREFSRC, Data: []byte{127, 0, 0, 1}}),
 	)
 	// ip route add local fd00:17::1 dev lo: with an address instead, programs would try IPv6 for outbound connections.
 	// This fails on a machine without IPv6, where no server can listen on it either.
-	_ = send(unix.RTM_NEWROUTE, unix.RtMsg{Family: unix.AF_INET6, Dst_len: 128, Table: unix.RT_TABLE_LOCAL, Protocol: unix.RTPROT_BOOT, Type: unix.RTN_LOCAL},
+	_ = send(unix.RTM_NEWROUTE, unix.RtMsg{
+		Family:   unix.AF_INET6,
+		Dst_len:  128,
+		Table:    unix.RT_TABLE_LOCAL,
+		Protocol: unix.RTPROT_BOOT,
+		Type:     unix.RTN_LOCAL,
+	},
 		netlink.Attribute{Type: unix.RTA_OIF, Data: binary.NativeEndian.AppendUint32(nil, loopbackIndex)},
 		netlink.Attribute{Type: unix.RTA_DST, Data: net.ParseIP(GatewayIPv6)})
 	return err
@@ -79,15 +91,19 @@ func divertOutbound() error {
 		Hooknum:  nftables.ChainHookPrerouting,
 		Priority: nftables.ChainPriorityMangle,
 	})
-	conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: destinationOffset, Len: 4},
-		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{127, 0, 0, 1}},
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_TCP}},
-		&expr.Immediate{Register: 1, Data: []byte{127, 0, 0, 1}},
-		&expr.Immediate{Register: 2, Data: binary.BigEndian.AppendUint16(nil, OutboundPort)},
-		&expr.TProxy{Family: unix.NFPROTO_IPV4, TableFamily: unix.NFPROTO_IPV4, RegAddr: 1, RegPort: 2},
-	}})
+	conn.AddRule(&nftables.Rule{
+		Table: table,
+		Chain: chain,
+		Exprs: []expr.Any{
+			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: destinationOffset, Len: 4},
+			&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{127, 0, 0, 1}},
+			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_TCP}},
+			&expr.Immediate{Register: 1, Data: []byte{127, 0, 0, 1}},
+			&expr.Immediate{Register: 2, Data: binary.BigEndian.AppendUint16(nil, OutboundPort)},
+			&expr.TProxy{Family: unix.NFPROTO_IPV4, TableFamily: unix.NFPROTO_IPV4, RegAddr: 1, RegPort: 2},
+		},
+	})
 	err = conn.Flush()
 	go conn.CloseLasting() // closing can wait many milliseconds for an RCU grace period
 	return err

@@ -67,7 +67,13 @@ func StartDevelopment(ctx context.Context, log *slog.Logger) (*Service, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := Start(ctx, Config{Socket: filepath.Join(dir, "socket"), Dir: dir, Development: true, Logger: log, temporary: true})
+	s, err := Start(ctx, Config{
+		Socket:      filepath.Join(dir, "socket"),
+		Dir:         dir,
+		Development: true,
+		Logger:      log,
+		temporary:   true,
+	})
 	if err != nil {
 		os.RemoveAll(dir)
 	}

@@ -130,10 +130,14 @@ func (t *Transport) dial(ctx context.Context, guard *Guard, network, address str
 	}
 	roundtrip.From(ctx).Connected(roundtrip.Host(address), handshake)
 	t.egress.metrics.openConns.Inc()
-	return &slotReleasingConn{Conn: conn, handshake: handshake, onClose: sync.OnceFunc(func() {
-		t.egress.connSlots.release(t)
-		t.egress.metrics.openConns.Dec()
-	})}, nil
+	return &slotReleasingConn{
+		Conn:      conn,
+		handshake: handshake,
+		onClose: sync.OnceFunc(func() {
+			t.egress.connSlots.release(t)
+			t.egress.metrics.openConns.Dec()
+		}),
+	}, nil
 }
 
 var errDialTimeout = timeoutError("connection timed out")
@@ -144,7 +148,11 @@ func (e timeoutError) Error() string { return string(e) }
 func (timeoutError) Timeout() bool   { return true }
 
 func deniedInDrill(host string) error {
-	return &DeniedError{Rule: "drill", Target: truncateForMessage(host), remedy: "a cluster from `perigee restore --drill` makes no outbound calls"}
+	return &DeniedError{
+		Rule:   "drill",
+		Target: truncateForMessage(host),
+		remedy: "a cluster from `perigee restore --drill` makes no outbound calls",
+	}
 }
 
 // resolveHost resolves a host name or IP literal. Every connection and probe begins with it.

@@ -110,8 +110,14 @@ func New(c Config) (*Egress, error) {
 		return nil, errors.New("egress: a limit is negative: use 0 for its default")
 	}
 	e := &Egress{
-		guard: c.Guard, functions: c.Functions, resolver: c.Resolver, limits: l.withDefaults(),
-		log: cmp.Or(c.Logger, slog.Default()), metrics: c.Metrics, createdAt: time.Now(), drill: c.Drill,
+		guard:     c.Guard,
+		functions: c.Functions,
+		resolver:  c.Resolver,
+		limits:    l.withDefaults(),
+		log:       cmp.Or(c.Logger, slog.Default()),
+		metrics:   c.Metrics,
+		createdAt: time.Now(),
+		drill:     c.Drill,
 	}
 	e.publicGuard = Guard{Deny: c.Guard.Deny, IsClusterEndpoint: c.Guard.IsClusterEndpoint, publicOnly: true}
 	if e.resolver == nil {

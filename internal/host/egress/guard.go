@@ -46,9 +46,17 @@ func (g *Guard) Check(a netip.AddrPort) error {
 	case rule == "":
 		return nil
 	case g.publicOnly:
-		return &DeniedError{Rule: rule, Target: a.String(), remedy: `"*" under outbound covers only public addresses: list this origin itself, and its address under outbound_allow in node.toml`}
+		return &DeniedError{
+			Rule:   rule,
+			Target: a.String(),
+			remedy: `"*" under outbound covers only public addresses: list this origin itself, and its address under outbound_allow in node.toml`,
+		}
 	}
-	return &DeniedError{Rule: rule, Target: a.String(), remedy: "functions can reach only public addresses and those listed under outbound_allow in node.toml"}
+	return &DeniedError{
+		Rule:   rule,
+		Target: a.String(),
+		remedy: "functions can reach only public addresses and those listed under outbound_allow in node.toml",
+	}
 }
 
 // denyingRule returns the rule that forbids an address, or "".

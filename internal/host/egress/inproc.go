@@ -152,9 +152,15 @@ func (w *inProcessWriter) WriteHeader(status int) {
 	w.once.Do(func() {
 		w.noBody = w.request.Method == http.MethodHead || status == http.StatusNoContent || status == http.StatusNotModified
 		w.resp = &http.Response{
-			Status: strconv.Itoa(status) + " " + http.StatusText(status), StatusCode: status,
-			Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-			Header: w.header.Clone(), Trailer: http.Header{}, ContentLength: -1, Request: w.request,
+			Status:        strconv.Itoa(status) + " " + http.StatusText(status),
+			StatusCode:    status,
+			Proto:         "HTTP/1.1",
+			ProtoMajor:    1,
+			ProtoMinor:    1,
+			Header:        w.header.Clone(),
+			Trailer:       http.Header{},
+			ContentLength: -1,
+			Request:       w.request,
 		}
 		if n, err := strconv.ParseInt(w.header.Get("Content-Length"), 10, 64); err == nil && n >= 0 {
 			w.resp.ContentLength = n

@@ -162,7 +162,12 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 		delete(resp.Header, "Perigee-Replay-Cache")
 	}
 	resp.Request = r
-	resp.Body = &limitedResponseBody{ReadCloser: resp.Body, remainingBytes: t.egress.limits.MaxResponseBytes, metrics: t.egress.metrics, release: release}
+	resp.Body = &limitedResponseBody{
+		ReadCloser:     resp.Body,
+		remainingBytes: t.egress.limits.MaxResponseBytes,
+		metrics:        t.egress.metrics,
+		release:        release,
+	}
 	return resp, nil
 }
 

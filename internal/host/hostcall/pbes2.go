@@ -90,8 +90,9 @@ func (c *Call) encryptPKCS8(der []byte, cipherName string, passphrase []byte) (_
 	k.Scheme.ID, params.KDF.ID = oidPBES2, oidPBKDF2
 	params.Cipher.ID, params.Cipher.IV = pbes2Ciphers[i].id, random[:aes.BlockSize]
 	params.KDF.Params = pbkdf2Params{
-		Salt: random[aes.BlockSize:], Iterations: iterations,
-		PRF: pkix.AlgorithmIdentifier{Algorithm: oidHMACSHA256, Parameters: asn1.NullRawValue},
+		Salt:       random[aes.BlockSize:],
+		Iterations: iterations,
+		PRF:        pkix.AlgorithmIdentifier{Algorithm: oidHMACSHA256, Parameters: asn1.NullRawValue},
 	}
 	if k.Data, err = c.cryptPBES2(&k, passphrase, true); err != nil {
 		return nil, err

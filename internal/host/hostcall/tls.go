@@ -107,7 +107,11 @@ func (c *Call) tlsConfig(o tlsOptions, info *tlsInfo) (*tls.Config, error) {
 		return nil, err
 	}
 	return &tls.Config{
-		ServerName: o.ServerName, NextProtos: o.ALPN, MinVersion: max(minVersion, tls.VersionTLS12), MaxVersion: maxVersion, CipherSuites: o.Ciphers,
+		ServerName:           o.ServerName,
+		NextProtos:           o.ALPN,
+		MinVersion:           max(minVersion, tls.VersionTLS12),
+		MaxVersion:           maxVersion,
+		CipherSuites:         o.Ciphers,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return client, nil },
 		// VerifyConnection replaces the standard verification, so that the guest learns the result in every case.
 		InsecureSkipVerify: true,
@@ -184,9 +188,14 @@ func (info *tlsInfo) fillFromState(state tls.ConnectionState) {
 			names = append(names, "IP Address:"+ip.String())
 		}
 		info.Certificates = append(info.Certificates, certificateInfo{
-			Raw: cert.Raw, Subject: distinguishedNameFields(cert.Subject), Issuer: distinguishedNameFields(cert.Issuer), AltNames: strings.Join(names, ", "),
-			NotBefore: cert.NotBefore.UTC().Format(dateLayout), NotAfter: cert.NotAfter.UTC().Format(dateLayout),
-			Serial: fmt.Sprintf("%X", cert.SerialNumber.Bytes()), CA: cert.IsCA,
+			Raw:       cert.Raw,
+			Subject:   distinguishedNameFields(cert.Subject),
+			Issuer:    distinguishedNameFields(cert.Issuer),
+			AltNames:  strings.Join(names, ", "),
+			NotBefore: cert.NotBefore.UTC().Format(dateLayout),
+			NotAfter:  cert.NotAfter.UTC().Format(dateLayout),
+			Serial:    fmt.Sprintf("%X", cert.SerialNumber.Bytes()),
+			CA:        cert.IsCA,
 		})
 	}
 }

@@ -40,8 +40,10 @@ func newPatternSet(c calendar) *datePatternMatcher {
 	}
 	for _, key := range c.locale.Children(c.name, "skeleton") {
 		next := patternCandidate{
-			skeleton: parseDatePattern(key).skeleton().normalized(), pattern: parseDatePattern(c.cldrValue("skeleton/" + key)),
-			inheritanceDepth: c.locale.Depth(c.name, "skeleton", key), skeletonFromCLDR: true,
+			skeleton:         parseDatePattern(key).skeleton().normalized(),
+			pattern:          parseDatePattern(c.cldrValue("skeleton/" + key)),
+			inheritanceDepth: c.locale.Depth(c.name, "skeleton", key),
+			skeletonFromCLDR: true,
 		}
 		if next.pattern == nil {
 			continue

@@ -55,7 +55,13 @@ func parseTag(text string) (languageTag, error) {
 	if m == nil {
 		return invalid()
 	}
-	t := languageTag{language: m[1], script: titleCase(m[2]), region: strings.ToUpper(m[3]), keywords: map[string]string{}, privateUse: m[6]}
+	t := languageTag{
+		language:   m[1],
+		script:     titleCase(m[2]),
+		region:     strings.ToUpper(m[3]),
+		keywords:   map[string]string{},
+		privateUse: m[6],
+	}
 	t.variants = strings.Split(m[4], "-")[1:]
 	slices.Sort(t.variants)
 	if len(slices.Compact(t.variants)) != len(t.variants) {

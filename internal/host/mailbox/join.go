@@ -52,7 +52,12 @@ func (m *Mailbox) join(client, object *stream) {
 	if client.conn == nil {
 		object.forward, client.forward, fromClient = client.channel.peer, object.channel.peer, client.channel.parked
 	} else {
-		client.joint = &joint{conn: client.conn, object: object.channel.peer, budget: m.config.Budget, reservedBytes: client.reservedBytes}
+		client.joint = &joint{
+			conn:          client.conn,
+			object:        object.channel.peer,
+			budget:        m.config.Budget,
+			reservedBytes: client.reservedBytes,
+		}
 		object.forward, client.reservedBytes = client.joint, 0
 	}
 	fromObject := object.channel.parked

@@ -65,7 +65,11 @@ func NewForObject(messages socket.Budget, onPost func()) *Mailbox {
 
 // Accept queues a call, and returns the object's end of its channel. If the object is overloaded, it closes the channel.
 func (m *Mailbox) Accept(first Frame, requestID string, caller Peer) Peer {
-	s := &stream{mailbox: m, requestID: requestID, channel: &channel{peer: caller, opening: first.Kind, incoming: true, parking: true}}
+	s := &stream{
+		mailbox:   m,
+		requestID: requestID,
+		channel:   &channel{peer: caller, opening: first.Kind, incoming: true, parking: true},
+	}
 	s.channel.handshake = isHandshake(first)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -77,7 +81,12 @@ func (m *Mailbox) Accept(first Frame, requestID string, caller Peer) Peer {
 	}
 	m.addLocked(s)
 	m.enqueueLocked(&m.object.queue, event{
-		kind: kindCall + kind(first.Kind-FrameCall), handle: s.handle, data: first.payload(), requestID: requestID, stream: s, cost: first.cost(),
+		kind:      kindCall + kind(first.Kind-FrameCall),
+		handle:    s.handle,
+		data:      first.payload(),
+		requestID: requestID,
+		stream:    s,
+		cost:      first.cost(),
 	})
 	m.scheduleExpiryLocked()
 	return s

@@ -60,7 +60,12 @@ func IsUpgrade(r *http.Request) bool { return strings.EqualFold(r.Header.Get("Up
 
 // Post adds a request. target is its path and query. The caller must call End.
 func (m *Mailbox) Post(r *http.Request, target, id string) (*Request, error) {
-	q := &Request{upgrade: IsUpgrade(r), changed: make(chan struct{}, 1), readSize: 4 << 10, timeline: timeline.From(r.Context())}
+	q := &Request{
+		upgrade:  IsUpgrade(r),
+		changed:  make(chan struct{}, 1),
+		readSize: 4 << 10,
+		timeline: timeline.From(r.Context()),
+	}
 	if r.Body != nil && r.Body != http.NoBody {
 		q.body = r.Body
 	}
@@ -236,7 +241,13 @@ func (q *Request) respondLocked(status int, header [][2]string, exception string
 		}
 		q.complete = true
 	}
-	q.responded, q.output = true, Output{Status: status, Header: header, Exception: exception, Socket: s.conn, Last: q.complete}
+	q.responded, q.output = true, Output{
+		Status:    status,
+		Header:    header,
+		Exception: exception,
+		Socket:    s.conn,
+		Last:      q.complete,
+	}
 	q.notifyLocked()
 	return nil
 }

@@ -42,7 +42,11 @@ func (c *Conn) Dial(ctx context.Context, outbound http.RoundTripper, h Handshake
 	}()
 	t := &clientTransport{outbound: outbound, responded: h.Responded}
 	client := &http.Client{Transport: t, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	ws, resp, err := websocket.Dial(dialCtx, h.URL, &websocket.DialOptions{HTTPClient: client, HTTPHeader: h.Header, Subprotocols: h.Protocols})
+	ws, resp, err := websocket.Dial(dialCtx, h.URL, &websocket.DialOptions{
+		HTTPClient:   client,
+		HTTPHeader:   h.Header,
+		Subprotocols: h.Protocols,
+	})
 	cancel()
 	if err != nil {
 		if t.err != nil {

@@ -25,7 +25,12 @@ func (c *Conn) Serve(ctx context.Context, in io.Reader, out http.ResponseWriter)
 	r := interruptible(in)
 	t := &serverTransport{in: r, out: out}
 	defer t.awaitWrite()
-	ws, err := websocket.Accept(completedHandshake{t, http.Header{}}, &http.Request{Method: http.MethodGet, ProtoMajor: 1, ProtoMinor: 1, Header: HandshakeHeader()}, nil)
+	ws, err := websocket.Accept(completedHandshake{t, http.Header{}}, &http.Request{
+		Method:     http.MethodGet,
+		ProtoMajor: 1,
+		ProtoMinor: 1,
+		Header:     HandshakeHeader(),
+	}, nil)
 	if err != nil {
 		r.Close()
 		c.Abort()

@@ -104,8 +104,12 @@ type Conn struct {
 // New returns a connection that is not connected yet. The caller must call Serve, Dial or Abort.
 func New(r Receiver, b Budget) *Conn {
 	return &Conn{
-		receiver: r, budget: b,
-		wanted: make(chan struct{}, 1), flushed: make(chan struct{}, 1), closing: make(chan struct{}), closed: make(chan struct{}),
+		receiver: r,
+		budget:   b,
+		wanted:   make(chan struct{}, 1),
+		flushed:  make(chan struct{}, 1),
+		closing:  make(chan struct{}),
+		closed:   make(chan struct{}),
 	}
 }
 

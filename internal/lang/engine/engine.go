@@ -40,8 +40,12 @@ var Notices string
 
 // JavaScript is the SpiderMonkey-based StarlingMonkey engine from componentize-js.
 var JavaScript = &Engine{
-	Language: "JavaScript", Version: "0.23.0", Size: 10587292, compressedComponent: javaScriptZstd, patches: javaScriptPatches,
-	Digest: mustDigest(perigee.ParseDigest("b3:b5a406810243eb7ef779948233b069658bfdd903726a8dc9d3201be92ceb832c")),
+	Language:            "JavaScript",
+	Version:             "0.23.0",
+	Size:                10587292,
+	compressedComponent: javaScriptZstd,
+	patches:             javaScriptPatches,
+	Digest:              mustDigest(perigee.ParseDigest("b3:b5a406810243eb7ef779948233b069658bfdd903726a8dc9d3201be92ceb832c")),
 }
 
 func mustDigest(d perigee.Digest, err error) perigee.Digest {

@@ -31,8 +31,11 @@ var pythonZstd []byte
 // EmbeddedPython is CPython from componentize-py, with its standard library and a few native modules. The runtime around
 // a program (internal/lang/python) is part of each bundle, so changing it needs no new engine and no compilation.
 var EmbeddedPython = &Engine{
-	Language: "Python", Version: "0.25.1", Size: 37196787, compressedComponent: pythonZstd,
-	Digest: mustDigest(perigee.ParseDigest("b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406")),
+	Language:            "Python",
+	Version:             "0.25.1",
+	Size:                37196787,
+	compressedComponent: pythonZstd,
+	Digest:              mustDigest(perigee.ParseDigest("b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406")),
 }
 
 // pythonEnginesByPath caches the engines that PythonEnvVar has selected, by path.

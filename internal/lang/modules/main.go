@@ -75,11 +75,21 @@ func run(from, to string) error {
 			drop = esbuild.DropConsole // url.parse would log a deprecation warning in every request
 		}
 		r := esbuild.Build(esbuild.BuildOptions{
-			Stdin:         &esbuild.StdinOptions{Contents: "module.exports = " + exported, ResolveDir: from},
-			AbsWorkingDir: from, Bundle: true, Format: esbuild.FormatCommonJS, Platform: esbuild.PlatformBrowser, Target: esbuild.ES2022,
-			External: []string{"node:*"}, Plugins: []esbuild.Plugin{{Name: "replace", Setup: replacePolyfills}},
-			Banner: map[string]string{"js": banner}, LegalComments: esbuild.LegalCommentsNone,
-			MinifyWhitespace: true, MinifySyntax: true, Drop: drop, Metafile: true, LogLevel: esbuild.LogLevelWarning,
+			Stdin:            &esbuild.StdinOptions{Contents: "module.exports = " + exported, ResolveDir: from},
+			AbsWorkingDir:    from,
+			Bundle:           true,
+			Format:           esbuild.FormatCommonJS,
+			Platform:         esbuild.PlatformBrowser,
+			Target:           esbuild.ES2022,
+			External:         []string{"node:*"},
+			Plugins:          []esbuild.Plugin{{Name: "replace", Setup: replacePolyfills}},
+			Banner:           map[string]string{"js": banner},
+			LegalComments:    esbuild.LegalCommentsNone,
+			MinifyWhitespace: true,
+			MinifySyntax:     true,
+			Drop:             drop,
+			Metafile:         true,
+			LogLevel:         esbuild.LogLevelWarning,
 		})
 		if len(r.Errors) > 0 {
 			return fmt.Errorf("%s: %s", name, r.Errors[0].Text)

@@ -46,7 +46,12 @@ func (api *Backups) serveBackup(w http.ResponseWriter, r *http.Request) {
 func (api *Backups) Write(ctx context.Context, to io.Writer, allowStale bool) error {
 	journal := api.Journal.Export() // before the records, so that it lists no change that the backup lacks
 	records := api.Gossip.Records()
-	b, err := backup.NewWriter(to, &backup.Head{Genesis: api.Membership.GenesisRecord, Node: api.ID(), Chain: api.Membership.Identity.Chain(), CreatedAt: api.Gossip.Now()})
+	b, err := backup.NewWriter(to, &backup.Head{
+		Genesis:   api.Membership.GenesisRecord,
+		Node:      api.ID(),
+		Chain:     api.Membership.Identity.Chain(),
+		CreatedAt: api.Gossip.Now(),
+	})
 	if err != nil {
 		return err
 	}

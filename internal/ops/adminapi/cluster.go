@@ -61,9 +61,14 @@ func (api *Cluster) tokenStatuses() []admin.TokenStatus {
 	out := []admin.TokenStatus{}
 	for _, t := range api.Gossip.Tokens() {
 		s := admin.TokenStatus{
-			ID: record.KeyIDOf(t.Token.Public), Kind: t.Token.Kind, Region: t.Token.Region, Signer: t.Token.Signer,
-			Roles: t.Token.Roles, Expires: t.Token.ExpiresAt(), Revoked: t.Revoked || (t.Former && t.Redeemed == nil),
-			Scope: t.Token.Scope,
+			ID:      record.KeyIDOf(t.Token.Public),
+			Kind:    t.Token.Kind,
+			Region:  t.Token.Region,
+			Signer:  t.Token.Signer,
+			Roles:   t.Token.Roles,
+			Expires: t.Token.ExpiresAt(),
+			Revoked: t.Revoked || (t.Former && t.Redeemed == nil),
+			Scope:   t.Token.Scope,
 		}
 		if t.Redeemed == nil {
 			s.Name = api.Gossip.KeyName(s.ID)

@@ -129,9 +129,22 @@ func (api *Commands) startCommand(r *command.Request, key perigee.KeyID) error {
 	}
 	program := slices.DeleteFunc(slices.Clone(r.Entrypoint), func(word string) bool { return word == "" })
 	return api.Runner.Start(runner.Job{
-		Info:       command.Info{ID: r.ID, Node: api.ID(), Function: fn.Name, Revision: rev.ID, Key: key, Summary: command.Summary(slices.Concat(program, r.Args))},
-		Entrypoint: r.Entrypoint, TakesInput: r.Stdin,
-		Revision: rev, Residency: fn.Policy().Residency, Commands: [][]string{r.Args}, Timeout: r.Timeout, Signed: r.Time, StartWindow: command.StartWindow,
+		Info: command.Info{
+			ID:       r.ID,
+			Node:     api.ID(),
+			Function: fn.Name,
+			Revision: rev.ID,
+			Key:      key,
+			Summary:  command.Summary(slices.Concat(program, r.Args)),
+		},
+		Entrypoint:  r.Entrypoint,
+		TakesInput:  r.Stdin,
+		Revision:    rev,
+		Residency:   fn.Policy().Residency,
+		Commands:    [][]string{r.Args},
+		Timeout:     r.Timeout,
+		Signed:      r.Time,
+		StartWindow: command.StartWindow,
 	})
 }
 

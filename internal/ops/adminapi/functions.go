@@ -48,7 +48,9 @@ func (api *Functions) serveFunction(w http.ResponseWriter, r *http.Request) {
 	fn := v.Desired.Functions[name]
 	if fn == nil {
 		control.WriteJSON(w, http.StatusNotFound, admin.APIError{
-			Error: "no function " + name, Heads: api.Gossip.Heads(name), Past: api.Gossip.Past(name),
+			Error: "no function " + name,
+			Heads: api.Gossip.Heads(name),
+			Past:  api.Gossip.Past(name),
 		})
 		return
 	}
@@ -68,8 +70,16 @@ func (api *Functions) revisionStatus(v *perigee.View, fn *perigee.Function) []ad
 			continue
 		}
 		s := admin.RevisionStatus{
-			ID: id, Record: record, Author: rev.Author, AuthorName: api.Gossip.KeyName(rev.Author), Created: rev.Created, Placement: rev.Manifest.Placement,
-			Commit: rev.Commit, Message: rev.Message, State: revisionState(fn, rev), Nodes: []perigee.NodeID{},
+			ID:         id,
+			Record:     record,
+			Author:     rev.Author,
+			AuthorName: api.Gossip.KeyName(rev.Author),
+			Created:    rev.Created,
+			Placement:  rev.Manifest.Placement,
+			Commit:     rev.Commit,
+			Message:    rev.Message,
+			State:      revisionState(fn, rev),
+			Nodes:      []perigee.NodeID{},
 		}
 		promoted := &perigee.Function{Name: fn.Name, Live: rev, Placement: fn.Policy()}
 		if r := rollouts.Of(promoted, plan, ""); r != nil && r.Stage == placement.StageStopped {
@@ -124,8 +134,15 @@ func withCellLeaders(v *perigee.View, function string, plan placement.Plan) plac
 // functionStatus describes a function. Only a caller with the function in its scope gets the request counts of a split.
 func (api *Functions) functionStatus(v *perigee.View, fn *perigee.Function, plan placement.Plan, inScope bool) admin.FunctionStatus {
 	s := admin.FunctionStatus{
-		Function: fn, Heads: api.Gossip.Heads(fn.Name), Past: api.Gossip.Past(fn.Name), Holders: []admin.Holder{}, OutOfScope: !inScope,
-		Plan: withCellLeaders(v, fn.Name, plan), Rollout: api.Rollouts.Of(v, fn), SplitStatus: api.Rollouts.SplitOf(v, fn), LogRelay: logRelay(v, fn.Name),
+		Function:     fn,
+		Heads:        api.Gossip.Heads(fn.Name),
+		Past:         api.Gossip.Past(fn.Name),
+		Holders:      []admin.Holder{},
+		OutOfScope:   !inScope,
+		Plan:         withCellLeaders(v, fn.Name, plan),
+		Rollout:      api.Rollouts.Of(v, fn),
+		SplitStatus:  api.Rollouts.SplitOf(v, fn),
+		LogRelay:     logRelay(v, fn.Name),
 		RulesChanged: v.RuleChanges.Has(fn.Name),
 	}
 	if s.SplitStatus != nil && !inScope {
@@ -133,8 +150,14 @@ func (api *Functions) functionStatus(v *perigee.View, fn *perigee.Function, plan
 	}
 	for _, p := range v.Observed.ByID() {
 		h := admin.Holder{
-			Node: p.ID, Region: p.Region, Groups: v.Desired.Regions.Groups(p.Region), State: p.State,
-			Warmth: p.Revisions[fn.Live.ID], Wanted: worker.Wanted(plan, p.ID), Trial: p.Trials[fn.Live.ID], Stopped: p.Stopped[fn.Live.ID] > 0,
+			Node:    p.ID,
+			Region:  p.Region,
+			Groups:  v.Desired.Regions.Groups(p.Region),
+			State:   p.State,
+			Warmth:  p.Revisions[fn.Live.ID],
+			Wanted:  worker.Wanted(plan, p.ID),
+			Trial:   p.Trials[fn.Live.ID],
+			Stopped: p.Stopped[fn.Live.ID] > 0,
 		}
 		h.Planned = h.Wanted > perigee.Absent
 		if h.Planned || h.Warmth > perigee.Absent {
@@ -157,9 +180,13 @@ func (api *Functions) secretStatus(function string) []admin.SecretStatus {
 			_, chosen := d.SecretFor(&rev.Manifest, e.Name)
 			return chosen == e && slices.Contains(rev.Manifest.SecretNames(), e.Name)
 		}
-		s := admin.SecretStatus{Secret: *e, Sealed: []perigee.NodeID{}, Used: slices.ContainsFunc(users, func(fn *perigee.Function) bool {
-			return needs(fn.Live) || (fn.Split != nil && needs(fn.Split.Candidate))
-		})}
+		s := admin.SecretStatus{
+			Secret: *e,
+			Sealed: []perigee.NodeID{},
+			Used: slices.ContainsFunc(users, func(fn *perigee.Function) bool {
+				return needs(fn.Live) || (fn.Split != nil && needs(fn.Split.Candidate))
+			}),
+		}
 		if env, err := identity.ParseEnvelope(e.Sealed); err == nil {
 			for _, w := range env.Keys {
 				s.Sealed = append(s.Sealed, w.Node)

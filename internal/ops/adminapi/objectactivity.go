@@ -34,7 +34,8 @@ type ObjectActivity struct {
 func RegisterObjectActivity(groups *group.Service, objects *object.Service) *ObjectActivity {
 	oa := &ObjectActivity{groups: groups, objects: objects}
 	oa.kind = &group.Kind{
-		PeerPath: "/object-activity", ProcessPath: "/object-activity",
+		PeerPath:    "/object-activity",
+		ProcessPath: "/object-activity",
 		NewFeatures: group.NewFeature("Durable Objects"),
 		Decode: func(function, name string, r *http.Request) (*group.Call, error) {
 			return oa.newCall(group.Main(function), name, r), nil
@@ -48,7 +49,15 @@ func RegisterObjectActivity(groups *group.Service, objects *object.Service) *Obj
 }
 
 func (oa *ObjectActivity) newCall(key group.Key, name string, r *http.Request) *group.Call {
-	return &group.Call{Kind: oa.kind, Function: key.Function, Cell: key.Cell, Name: name, Request: r, Repeatable: true, ReadOnly: true}
+	return &group.Call{
+		Kind:       oa.kind,
+		Function:   key.Function,
+		Cell:       key.Cell,
+		Name:       name,
+		Request:    r,
+		Repeatable: true,
+		ReadOnly:   true,
+	}
 }
 
 func (oa *ObjectActivity) serve(ctx context.Context, g *replica.Group, call *group.Call) (*http.Response, error) {
@@ -73,7 +82,9 @@ func (oa *ObjectActivity) serve(ctx context.Context, g *replica.Group, call *gro
 			oa.objects.Reset(call.Function, a.Namespace, a.ID)
 		}
 		byNamespace[a.Namespace] = append(byNamespace[a.Namespace], objectapi.Object{
-			ID: id, Name: a.Name, Activity: objectapi.Activity{Awake: a.Awake, Sockets: a.Sockets, Calls: a.Calls, MemoryBytes: a.MemoryBytes},
+			ID:       id,
+			Name:     a.Name,
+			Activity: objectapi.Activity{Awake: a.Awake, Sockets: a.Sockets, Calls: a.Calls, MemoryBytes: a.MemoryBytes},
 		})
 	}
 	return group.RespondJSON(call.Request, byNamespace)

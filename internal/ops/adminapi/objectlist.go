@@ -224,7 +224,11 @@ func (api *Objects) describeActiveObject(ctx context.Context, key group.Key, ref
 	if isNotFound(err) && active.ID != "" {
 		return objectapi.Details{Object: active, Tables: []string{}}, nil
 	}
-	d := objectapi.Details{Object: api.describeObject(key, stored.Object), Keys: stored.Keys, Tables: append([]string{}, stored.Tables...)}
+	d := objectapi.Details{
+		Object: api.describeObject(key, stored.Object),
+		Keys:   stored.Keys,
+		Tables: append([]string{}, stored.Tables...),
+	}
 	d.Activity, d.Name = active.Activity, cmp.Or(d.Name, active.Name)
 	return d, err
 }

@@ -51,7 +51,11 @@ type objectRequest struct {
 func (api *Objects) objectRoute(serve func(objectRequest) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the default for mesh streams is too short
-		o := objectRequest{Request: r.WithContext(r.Context()), function: r.PathValue("function"), live: new(perigee.Manifest)}
+		o := objectRequest{
+			Request:  r.WithContext(r.Context()),
+			function: r.PathValue("function"),
+			live:     new(perigee.Manifest),
+		}
 		o.Body = io.NopCloser(control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout)))
 		if fn := api.View().Desired.Functions[o.function]; fn != nil {
 			o.live = &fn.Live.Manifest
@@ -236,7 +240,11 @@ func (api *Objects) importObjects(o objectRequest) (any, error) {
 // recordObjectCommand adds a successful command to the history. That reaches all nodes, so it names no object.
 func (api *Objects) recordObjectCommand(o objectRequest, action admin.Action, err error) (any, error) {
 	if err == nil {
-		api.Changes.RecordStateCommand(access.CallerKey(o.Request), admin.Change{Action: action, Function: o.function, Target: o.PathValue("class")})
+		api.Changes.RecordStateCommand(access.CallerKey(o.Request), admin.Change{
+			Action:   action,
+			Function: o.function,
+			Target:   o.PathValue("class"),
+		})
 	}
 	return struct{}{}, err
 }

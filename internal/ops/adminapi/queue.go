@@ -112,7 +112,12 @@ func (api *Queues) serveQueue(w http.ResponseWriter, r *http.Request) {
 	proxy := httputil.ReverseProxy{
 		Transport: api.Control(h.Node),
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL = &url.URL{Scheme: "http", Host: "perigee", Path: "/queue/" + function + "/" + r.PathValue("line"), RawQuery: r.URL.RawQuery}
+			p.Out.URL = &url.URL{
+				Scheme:   "http",
+				Host:     "perigee",
+				Path:     "/queue/" + function + "/" + r.PathValue("line"),
+				RawQuery: r.URL.RawQuery,
+			}
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			WriteError(w, http.StatusServiceUnavailable, fmt.Errorf("the messages of %s are on %s, which can't be reached: %w", function, h.Node, err))

@@ -156,7 +156,12 @@ func readSQLRequests(ctx context.Context, fail context.CancelCauseFunc, body io.
 // sqlCommand returns the handler for an operation on a whole database. If action is not "", it is added to the history.
 func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		c := sqladmin.Command{Function: r.PathValue("function"), Database: r.PathValue("database"), Operation: operation, At: r.URL.Query().Get("at")}
+		c := sqladmin.Command{
+			Function:  r.PathValue("function"),
+			Database:  r.PathValue("database"),
+			Operation: operation,
+			At:        r.URL.Query().Get("at"),
+		}
 		if operation == sqladmin.Import {
 			c.File = control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 		}
@@ -182,7 +187,12 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 		}
 		defer result.Close()
 		if action != "" {
-			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: action, Function: c.Function, Target: c.Database, Detail: history.Printable(c.At)})
+			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{
+				Action:   action,
+				Function: c.Function,
+				Target:   c.Database,
+				Detail:   history.Printable(c.At),
+			})
 		}
 		w.Header().Set("Content-Type", "application/json")
 		if operation == sqladmin.Export {
@@ -219,7 +229,12 @@ func (api *SQL) serveSQLMigrations(w http.ResponseWriter, r *http.Request) {
 		}
 		report, err := migrate(r.Context(), function, database, declared.MigrationsTable, all)
 		if err == nil && len(report.Applied) > 0 {
-			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionSQLMigrate, Function: function, Target: database, Detail: history.Printable(diagnosis.Abbreviate(report.Applied))})
+			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{
+				Action:   admin.ActionSQLMigrate,
+				Function: function,
+				Target:   database,
+				Detail:   history.Printable(diagnosis.Abbreviate(report.Applied)),
+			})
 		}
 		return report, err
 	})(w, r)

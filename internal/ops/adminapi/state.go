@@ -40,7 +40,12 @@ type State struct {
 // serveState lists the buckets on all nodes, and describes how each function's state is replicated.
 func (api *State) serveState(r *http.Request) (any, error) {
 	function, checkAccess := r.URL.Query().Get("function"), api.Access.ForRequest(r)
-	out := admin.State{Buckets: []state.Kept{}, Homes: map[string]admin.StateHome{}, Cells: map[string]admin.StateCell{}, Missing: map[perigee.NodeID]string{}}
+	out := admin.State{
+		Buckets: []state.Kept{},
+		Homes:   map[string]admin.StateHome{},
+		Cells:   map[string]admin.StateCell{},
+		Missing: map[perigee.NodeID]string{},
+	}
 	surveyed := make(chan *diagnosis.StateSurvey, 1) // in parallel, so that an unresponsive node costs only one timeout
 	go func() { surveyed <- api.Reports.Survey(r.Context(), function) }()
 	var mu sync.Mutex // guards out
@@ -166,7 +171,11 @@ func (api *State) serveStateMove(r *http.Request) (any, error) {
 	if err := api.State.Move(r.Context(), function, to); err != nil {
 		return nil, err
 	}
-	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionStateMove, Function: function, Target: string(to)})
+	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{
+		Action:   admin.ActionStateMove,
+		Function: function,
+		Target:   string(to),
+	})
 	return struct{}{}, nil
 }
 
@@ -222,6 +231,10 @@ func (api *State) serveStateDrop(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionStoreDrop, Function: function, Target: dropped})
+	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{
+		Action:   admin.ActionStoreDrop,
+		Function: function,
+		Target:   dropped,
+	})
 	return struct{}{}, nil
 }

@@ -45,7 +45,13 @@ type collector struct {
 }
 
 func newCollector(function string, now time.Time) *collector {
-	return &collector{function: function, id: rand.Uint64(), createdAt: now, askedAt: now, hosts: map[string]map[perigee.NodeID]*distance{}}
+	return &collector{
+		function:  function,
+		id:        rand.Uint64(),
+		createdAt: now,
+		askedAt:   now,
+		hosts:     map[string]map[perigee.NodeID]*distance{},
+	}
 }
 
 func (c *collector) isUnused(now time.Time) bool {
@@ -112,7 +118,11 @@ func (c *collector) adopt(p *placement.Profile, now time.Time) {
 }
 
 func (c *collector) rebuild(v *perigee.View, fn *perigee.Function, callee func(string) *placement.Profile, now time.Time) {
-	p := &placement.Profile{Routes: c.learner.Routes(now), Distances: map[string]map[perigee.NodeID]time.Duration{}, Primary: c.primary}
+	p := &placement.Profile{
+		Routes:    c.learner.Routes(now),
+		Distances: map[string]map[perigee.NodeID]time.Duration{},
+		Primary:   c.primary,
+	}
 	used := destinationsOf(p, func(*placement.RouteProfile) bool { return true })
 	for _, to := range used {
 		name, isFunction := strings.CutPrefix(to, "fn:")

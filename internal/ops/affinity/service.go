@@ -331,7 +331,12 @@ func (s *Service) install(f *function, p *placement.Profile, collector uint64, v
 	if fn == nil {
 		return
 	}
-	t := &routeTable{profile: visibleTo(v, fn, s.cfg.Self, p), collector: collector, desired: v.Desired, nodes: len(v.Observed.Nodes)}
+	t := &routeTable{
+		profile:   visibleTo(v, fn, s.cfg.Self, p),
+		collector: collector,
+		desired:   v.Desired,
+		nodes:     len(v.Observed.Nodes),
+	}
 	if inResidency(v, fn, s.cfg.Self) {
 		t.routes, t.costs, t.anchors = routestats.NewMatcher(p.Routes), p.Costs(fn, v), p.Anchors(fn, v)
 		t.newRoutes = costOfNewRoutes(p, fn, v)

@@ -131,7 +131,13 @@ func describeLag(p admin.BackupProgress) string {
 }
 
 func backupProblem(kind admin.ProblemKind, severity admin.Severity, functions []string, format string, args ...any) admin.Problem {
-	p := admin.Problem{Kind: kind, Severity: severity, Functions: functions, Message: fmt.Sprintf(format, args...), Command: "perigee backup status"}
+	p := admin.Problem{
+		Kind:      kind,
+		Severity:  severity,
+		Functions: functions,
+		Message:   fmt.Sprintf(format, args...),
+		Command:   "perigee backup status",
+	}
 	if len(functions) == 1 {
 		p.Subject.Function = functions[0]
 	}

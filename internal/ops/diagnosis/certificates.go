@@ -31,7 +31,12 @@ func (s *Snapshot) presentedCertificateProblems() (out []admin.Problem) {
 
 // certificateProblem describes faults with the same kind and cause.
 func (s *Snapshot) certificateProblem(faults []certfault.Fault) admin.Problem {
-	p := admin.Problem{Kind: admin.ProblemCertificate, Severity: admin.SeverityInfo, Since: faults[0].Since, Command: "perigee cert ls"}
+	p := admin.Problem{
+		Kind:     admin.ProblemCertificate,
+		Severity: admin.SeverityInfo,
+		Since:    faults[0].Since,
+		Command:  "perigee cert ls",
+	}
 	var hosts []string
 	for _, f := range faults {
 		hosts = append(hosts, f.Host)

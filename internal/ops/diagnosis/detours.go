@@ -26,8 +26,11 @@ func (s *Snapshot) detourProblems() (out []admin.Problem) {
 			return
 		}
 		p := admin.Problem{
-			Kind: admin.ProblemDetour, Severity: severity, Subject: admin.Subject{Node: s.Self.ID, Region: s.Self.Region},
-			Command: "perigee node ls", Since: detours[0].Since,
+			Kind:     admin.ProblemDetour,
+			Severity: severity,
+			Subject:  admin.Subject{Node: s.Self.ID, Region: s.Self.Region},
+			Command:  "perigee node ls",
+			Since:    detours[0].Since,
 		}
 		var paths []string
 		for _, d := range detours {

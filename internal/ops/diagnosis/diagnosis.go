@@ -167,7 +167,13 @@ func (s *Snapshot) LocalProblems() []admin.Problem {
 
 // processProblems reports that this node is not ready, or has a problem with its disk.
 func (s *Snapshot) processProblems(notReady error) []admin.Problem {
-	status := admin.Status{Node: s.Self.ID, Region: s.Self.Region, Ready: notReady == nil, Disk: s.Disk, Rotten: s.CorruptFiles}
+	status := admin.Status{
+		Node:   s.Self.ID,
+		Region: s.Self.Region,
+		Ready:  notReady == nil,
+		Disk:   s.Disk,
+		Rotten: s.CorruptFiles,
+	}
 	if notReady != nil {
 		status.Why = notReady.Error()
 		if self := s.View.Observed.Nodes[s.Self.ID]; self != nil && self.Draining {

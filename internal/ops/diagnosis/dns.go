@@ -50,7 +50,10 @@ func unreachableGatewayProblems(v *perigee.View) (out []admin.Problem) {
 				continue
 			}
 			out = append(out, admin.Problem{
-				Kind: admin.ProblemGatewayUnreachable, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Command: "perigee node ls",
+				Kind:     admin.ProblemGatewayUnreachable,
+				Severity: admin.SeverityWarning,
+				Subject:  nodeSubject(p),
+				Command:  "perigee node ls",
 				Message: fmt.Sprintf("gateway %s is unreachable at %s (from %s), so DNS omits this address for hosts that have a working one: open the TCP port, or correct public_addresses in its node.toml",
 					p.ID, addr, strings.Join(failing[addr], ", ")),
 			})

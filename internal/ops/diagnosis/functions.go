@@ -87,7 +87,11 @@ func SpentBudgets(spent map[string]billing.State) (out []admin.Problem) {
 // MissingCertificates ignores hosts for which nothing was ordered. A cluster without a public CA uses its own on purpose.
 func MissingCertificates(d *perigee.Desired, certs []admin.CertStatus, now time.Time) (out []admin.Problem) {
 	for _, c := range certs {
-		p := admin.Problem{Kind: admin.ProblemCertificateMissing, Severity: admin.SeverityCritical, Command: "perigee cert ls"}
+		p := admin.Problem{
+			Kind:     admin.ProblemCertificateMissing,
+			Severity: admin.SeverityCritical,
+			Command:  "perigee cert ls",
+		}
 		remedy := fmt.Sprintf("run `perigee cert renew %s`, or import one with `perigee cert import`", c.Host)
 		if c.Error != "" {
 			remedy = fmt.Sprintf("the last order failed (%s): fix that, and then %s", c.Error, remedy)

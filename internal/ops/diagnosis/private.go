@@ -25,7 +25,10 @@ func privateFunctionProblems(v *perigee.View) []admin.Problem {
 		return nil
 	}
 	return []admin.Problem{{
-		Kind: admin.ProblemPrivateUnsupported, Severity: admin.SeverityCritical, Functions: private, Command: "perigee node ls",
-		Message: fmt.Sprintf("the earlier release on %s does not support private functions, and serves them publicly if it already has their code: upgrade or stop it", strings.Join(old, ", ")),
+		Kind:      admin.ProblemPrivateUnsupported,
+		Severity:  admin.SeverityCritical,
+		Functions: private,
+		Command:   "perigee node ls",
+		Message:   fmt.Sprintf("the earlier release on %s does not support private functions, and serves them publicly if it already has their code: upgrade or stop it", strings.Join(old, ", ")),
 	}}
 }

@@ -46,8 +46,11 @@ func RegionProblems(v *perigee.View, members []gossip.Member) (out []admin.Probl
 			continue
 		}
 		p := admin.Problem{
-			Kind: admin.ProblemRegionDown, Severity: admin.SeverityCritical, Subject: admin.Subject{Region: region},
-			Functions: functionsOn(v, nodes...), Command: "perigee node ls",
+			Kind:      admin.ProblemRegionDown,
+			Severity:  admin.SeverityCritical,
+			Subject:   admin.Subject{Region: region},
+			Functions: functionsOn(v, nodes...),
+			Command:   "perigee node ls",
 		}
 		var names []string
 		for _, m := range nodes {
@@ -84,9 +87,13 @@ func stoppedNodeProblems(v *perigee.View, members []gossip.Member) (out []admin.
 
 func nodeDownProblem(v *perigee.View, m gossip.Member, condition string) admin.Problem {
 	return admin.Problem{
-		Kind: admin.ProblemNodeDown, Severity: admin.SeverityWarning, Subject: nodeSubject(m.Peer), Since: m.Seen,
-		Functions: functionsOn(v, m), Command: "perigee node ls",
-		Message: fmt.Sprintf("%s %s%s: start it, or remove it with `perigee node rm %[1]s`", m.ID, condition, formatLastSeen(m)),
+		Kind:      admin.ProblemNodeDown,
+		Severity:  admin.SeverityWarning,
+		Subject:   nodeSubject(m.Peer),
+		Since:     m.Seen,
+		Functions: functionsOn(v, m),
+		Command:   "perigee node ls",
+		Message:   fmt.Sprintf("%s %s%s: start it, or remove it with `perigee node rm %[1]s`", m.ID, condition, formatLastSeen(m)),
 	}
 }
 
@@ -137,8 +144,12 @@ func unsupportedManifestProblems(v *perigee.View) (out []admin.Problem) {
 		}
 		if len(withCells) > 0 && !feature.Supports(p, feature.Cells) {
 			out = append(out, admin.Problem{
-				Kind: admin.ProblemManifestUnsupported, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Functions: withCells, Command: "perigee node ls",
-				Message: fmt.Sprintf("the earlier release on %s cannot find the state of %s, whose Durable Objects are in several cells, so requests through it may fail: upgrade or stop it", p.ID, Abbreviate(withCells)),
+				Kind:      admin.ProblemManifestUnsupported,
+				Severity:  admin.SeverityWarning,
+				Subject:   nodeSubject(p),
+				Functions: withCells,
+				Command:   "perigee node ls",
+				Message:   fmt.Sprintf("the earlier release on %s cannot find the state of %s, whose Durable Objects are in several cells, so requests through it may fail: upgrade or stop it", p.ID, Abbreviate(withCells)),
 			})
 		}
 		for _, fn := range v.Desired.ByName() {
@@ -148,8 +159,12 @@ func unsupportedManifestProblems(v *perigee.View) (out []admin.Problem) {
 		}
 		if len(names) > 0 {
 			out = append(out, admin.Problem{
-				Kind: admin.ProblemManifestUnsupported, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Functions: names, Command: "perigee node ls",
-				Message: fmt.Sprintf("the earlier release on %s does not know all manifest keys of %s, such as %s, so requests through it may fail: upgrade or stop it", p.ID, Abbreviate(names), key),
+				Kind:      admin.ProblemManifestUnsupported,
+				Severity:  admin.SeverityWarning,
+				Subject:   nodeSubject(p),
+				Functions: names,
+				Command:   "perigee node ls",
+				Message:   fmt.Sprintf("the earlier release on %s does not know all manifest keys of %s, such as %s, so requests through it may fail: upgrade or stop it", p.ID, Abbreviate(names), key),
 			})
 		}
 	}
@@ -159,8 +174,12 @@ func unsupportedManifestProblems(v *perigee.View) (out []admin.Problem) {
 // functionProblem returns a problem of one function. The function's name is appended to command.
 func functionProblem(kind admin.ProblemKind, severity admin.Severity, function, command, message string) admin.Problem {
 	return admin.Problem{
-		Kind: kind, Severity: severity, Subject: admin.Subject{Function: function}, Functions: []string{function},
-		Message: message, Command: command + " " + function,
+		Kind:      kind,
+		Severity:  severity,
+		Subject:   admin.Subject{Function: function},
+		Functions: []string{function},
+		Message:   message,
+		Command:   command + " " + function,
 	}
 }
 
@@ -202,7 +221,10 @@ func fewStateNodesProblems(v *perigee.View) (out []admin.Problem) {
 // Unresponsive returns the problem of a running node that did not answer another one.
 func Unresponsive(p *perigee.Peer, asker perigee.NodeID) admin.Problem {
 	return admin.Problem{
-		Kind: admin.ProblemNodeUnresponsive, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Command: "perigee node ls",
-		Message: fmt.Sprintf("%s did not answer %s: it is overloaded, restarting or has just failed, or the network between them is broken", p.ID, asker),
+		Kind:     admin.ProblemNodeUnresponsive,
+		Severity: admin.SeverityWarning,
+		Subject:  nodeSubject(p),
+		Command:  "perigee node ls",
+		Message:  fmt.Sprintf("%s did not answer %s: it is overloaded, restarting or has just failed, or the network between them is broken", p.ID, asker),
 	}
 }

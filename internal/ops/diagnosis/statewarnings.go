@@ -154,7 +154,13 @@ func stateProblem(kind admin.ProblemKind, severity admin.Severity, groups []stri
 	if len(functions) == 1 {
 		return functionProblem(kind, severity, functions[0], "perigee state ls", message)
 	}
-	return admin.Problem{Kind: kind, Severity: severity, Functions: functions, Message: message, Command: "perigee state ls"}
+	return admin.Problem{
+		Kind:      kind,
+		Severity:  severity,
+		Functions: functions,
+		Message:   message,
+		Command:   "perigee state ls",
+	}
 }
 
 func functionsOf(sortedGroups []string) (functions []string) {

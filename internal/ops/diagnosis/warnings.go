@@ -107,7 +107,10 @@ func (s *Snapshot) memberWarnings() (out []admin.Problem) {
 		}
 		if m.Twin != "" {
 			out = append(out, admin.Problem{
-				Kind: admin.ProblemNodeDuplicate, Severity: admin.SeverityCritical, Subject: nodeSubject(m.Peer), Command: "perigee node ls",
+				Kind:     admin.ProblemNodeDuplicate,
+				Severity: admin.SeverityCritical,
+				Subject:  nodeSubject(m.Peer),
+				Command:  "perigee node ls",
 				Message: fmt.Sprintf("%s runs on two machines, at %s, with copies of one data directory: stop one of them, save its data with `perigee node export FILE`, move its data directory away, and join it with a token of its own",
 					m.ID, strings.Join(slices.Compact([]string{m.Addr.String(), m.Twin}), " and ")),
 			})
@@ -124,8 +127,10 @@ func (s *Snapshot) memberWarnings() (out []admin.Problem) {
 	}
 	if len(signers) > 0 && signersUp == 0 {
 		out = append(out, admin.Problem{
-			Kind: admin.ProblemNoSigner, Severity: admin.SeverityWarning, Command: "perigee node ls",
-			Message: fmt.Sprintf("no signer is up: nodes cannot join, and node certificates expire within 30 days: start one of %s; if all are lost, recreate the cluster with `perigee backup` and `perigee restore`", strings.Join(signers, ", ")),
+			Kind:     admin.ProblemNoSigner,
+			Severity: admin.SeverityWarning,
+			Command:  "perigee node ls",
+			Message:  fmt.Sprintf("no signer is up: nodes cannot join, and node certificates expire within 30 days: start one of %s; if all are lost, recreate the cluster with `perigee backup` and `perigee restore`", strings.Join(signers, ", ")),
 		})
 	}
 	return append(out, dead...)
@@ -176,7 +181,10 @@ func outdatedEngineWarnings(v *perigee.View) []admin.Problem {
 	}
 	slices.Sort(old)
 	return []admin.Problem{{
-		Kind: admin.ProblemEngineOutdated, Severity: admin.SeverityWarning, Functions: old, Command: "perigee ls",
-		Message: fmt.Sprintf("these functions run on the engine of another release: %s: redeploy them from their source to get this release's engine and security fixes (see CHANGELOG.md)", strings.Join(old, ", ")),
+		Kind:      admin.ProblemEngineOutdated,
+		Severity:  admin.SeverityWarning,
+		Functions: old,
+		Command:   "perigee ls",
+		Message:   fmt.Sprintf("these functions run on the engine of another release: %s: redeploy them from their source to get this release's engine and security fixes (see CHANGELOG.md)", strings.Join(old, ", ")),
 	}}
 }

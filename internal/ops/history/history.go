@@ -72,7 +72,14 @@ type Journal struct {
 
 // New returns the journal stored at path. The file is read on first use, so that it does not delay a node's start.
 func New(fs vfs.FS, path string, log *slog.Logger) *Journal {
-	return &Journal{fs: fs, path: path, log: log, maxChanges: MaxChanges, wake: make(chan struct{}, 1), byID: map[perigee.Digest]*entry{}}
+	return &Journal{
+		fs:         fs,
+		path:       path,
+		log:        log,
+		maxChanges: MaxChanges,
+		wake:       make(chan struct{}, 1),
+		byID:       map[perigee.Digest]*entry{},
+	}
 }
 
 // Record adds records that have taken effect, and ignores those that it already has. It does not block.

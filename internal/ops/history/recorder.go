@@ -40,8 +40,11 @@ func (rec *Recorder) recordExpiredPreviews(v *perigee.View) {
 	for name, at := range v.Desired.EndedPreviews {
 		if time.Since(at) < expiryRecordingPeriod && rec.PreviewExpired(name) {
 			rec.Journal.Add(admin.Change{
-				ID: digest.Sum(fmt.Appendf(nil, "preview expiry\x00%s\x00%d", name, at.UnixNano())), Time: at,
-				Action: admin.ActionRemove, Function: name, Detail: "the preview expired",
+				ID:       digest.Sum(fmt.Appendf(nil, "preview expiry\x00%s\x00%d", name, at.UnixNano())),
+				Time:     at,
+				Action:   admin.ActionRemove,
+				Function: name,
+				Detail:   "the preview expired",
 			})
 		}
 	}
@@ -68,9 +71,13 @@ func (rec *Recorder) recordFailedRollouts(v *perigee.View) {
 		}
 		if r := rollouts().Of(fn, rec.Plan(v, fn), ""); r != nil && r.Stage == placement.StageStopped {
 			rec.Journal.Add(admin.Change{
-				ID:   digest.Sum(fmt.Appendf(nil, "failed rollout\x00%s\x00%s\x00%d", fn.Name, r.Live, fn.Live.Created.UnixNano())),
-				Time: time.Now().UTC(), Action: admin.ActionRolloutFailed, Function: fn.Name, Revision: r.Before, Target: string(r.Live),
-				Detail: Printable(strings.TrimPrefix(r.Text(), "stopped: ")),
+				ID:       digest.Sum(fmt.Appendf(nil, "failed rollout\x00%s\x00%s\x00%d", fn.Name, r.Live, fn.Live.Created.UnixNano())),
+				Time:     time.Now().UTC(),
+				Action:   admin.ActionRolloutFailed,
+				Function: fn.Name,
+				Revision: r.Before,
+				Target:   string(r.Live),
+				Detail:   Printable(strings.TrimPrefix(r.Text(), "stopped: ")),
 			})
 		}
 	}
@@ -89,9 +96,12 @@ func (rec *Recorder) recordSplitRollbacks(v *perigee.View) {
 			at = latest // RolledBackAt is rounded down, and would sort before the changes of the same second
 		}
 		rec.Journal.Add(admin.Change{
-			ID: digest.Sum(append([]byte("split rollback\x00"), fn.Split.Record[:]...)), Time: at,
-			Action: admin.ActionRollback, Function: fn.Name, Revision: split.Live,
-			Detail: Printable(fmt.Sprintf("candidate %s failed: %s", split.Candidate, split.Reason)),
+			ID:       digest.Sum(append([]byte("split rollback\x00"), fn.Split.Record[:]...)),
+			Time:     at,
+			Action:   admin.ActionRollback,
+			Function: fn.Name,
+			Revision: split.Live,
+			Detail:   Printable(fmt.Sprintf("candidate %s failed: %s", split.Candidate, split.Reason)),
 		})
 	}
 }
@@ -101,8 +111,14 @@ func (rec *Recorder) recordSplitRollbacks(v *perigee.View) {
 func (rec *Recorder) RecordCommand(c command.Info) {
 	add := func(action admin.Action, at time.Time, detail string) {
 		rec.Journal.Add(admin.Change{
-			ID: digest.Sum(fmt.Appendf(nil, "%s\x00%s\x00%s\x00%d", action, c.Function, c.Handle(), c.Started.UnixNano())), Time: at, Action: action,
-			Key: c.Key, Function: c.Function, Revision: c.Revision, Target: c.Handle(), Detail: Printable(detail),
+			ID:       digest.Sum(fmt.Appendf(nil, "%s\x00%s\x00%s\x00%d", action, c.Function, c.Handle(), c.Started.UnixNano())),
+			Time:     at,
+			Action:   action,
+			Key:      c.Key,
+			Function: c.Function,
+			Revision: c.Revision,
+			Target:   c.Handle(),
+			Detail:   Printable(detail),
 		})
 	}
 	if c.Release {
@@ -128,7 +144,11 @@ func (rec *Recorder) RecordStateCommand(key perigee.KeyID, c admin.Change) {
 // restart.
 func (rec *Recorder) RecordStateMove(function string, at time.Time, reason string) {
 	rec.Journal.Add(admin.Change{
-		ID: digest.Sum(fmt.Appendf(nil, "state move\x00%s\x00%d", function, at.UnixMilli())), Time: at,
-		Action: admin.ActionStateMove, Function: function, Target: string(rec.Self), Detail: Printable(reason),
+		ID:       digest.Sum(fmt.Appendf(nil, "state move\x00%s\x00%d", function, at.UnixMilli())),
+		Time:     at,
+		Action:   admin.ActionStateMove,
+		Function: function,
+		Target:   string(rec.Self),
+		Detail:   Printable(reason),
 	})
 }

@@ -108,5 +108,9 @@ func (f *Feed) Observe(ctx context.Context, receiver *perigee.Revision) (problem
 	inScope := func(function string) bool {
 		return f.monitor.Gossip.InScope(receiver.Author, function) && f.monitor.Gossip.InScope(fn.Live.Author, function)
 	}
-	return problemevent.Observation{At: s.at, Problems: diagnosis.ForReceiver(v, s.problems, fn, inScope), InScope: inScope}, true
+	return problemevent.Observation{
+		At:       s.at,
+		Problems: diagnosis.ForReceiver(v, s.problems, fn, inScope),
+		InScope:  inScope,
+	}, true
 }

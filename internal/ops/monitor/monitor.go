@@ -91,10 +91,20 @@ func (mon *Monitor) statusWith(survey *diagnosis.StateSurvey) admin.Status {
 	v, me, members := snapshot.View, snapshot.Self, snapshot.Members
 	snapshot.Local, snapshot.Functions, snapshot.State = mon.Local(v, snapshot.Now), mon.functions(v), survey
 	s := admin.Status{
-		Node: me.ID, Region: me.Region, Cluster: v.Desired.Cluster, Epoch: mon.Membership.Epoch, Domain: v.Desired.Domain,
-		Version: perigee.Version, Manifests: feature.Level, Functions: len(v.Desired.Functions),
-		State: v.Desired.Digest, Disk: snapshot.Disk, Rotten: snapshot.CorruptFiles, Genesis: mon.Membership.GenesisDigest,
-		Record: mon.Membership.GenesisRecord, Now: mon.Gossip.Now(),
+		Node:      me.ID,
+		Region:    me.Region,
+		Cluster:   v.Desired.Cluster,
+		Epoch:     mon.Membership.Epoch,
+		Domain:    v.Desired.Domain,
+		Version:   perigee.Version,
+		Manifests: feature.Level,
+		Functions: len(v.Desired.Functions),
+		State:     v.Desired.Digest,
+		Disk:      snapshot.Disk,
+		Rotten:    snapshot.CorruptFiles,
+		Genesis:   mon.Membership.GenesisDigest,
+		Record:    mon.Membership.GenesisRecord,
+		Now:       mon.Gossip.Now(),
 	}
 	if err := cmp.Or(snapshot.NotReady, snapshot.TakingOver); err != nil {
 		s.Why = err.Error()

@@ -28,7 +28,11 @@ type States struct {
 
 // localSurvey returns a survey with only this node's report.
 func (st *States) localSurvey(v *perigee.View, function string) *diagnosis.StateSurvey {
-	return &diagnosis.StateSurvey{View: v, Reports: map[perigee.NodeID]state.Report{st.Self: st.LocalReport(function)}, Silent: map[perigee.NodeID]bool{}}
+	return &diagnosis.StateSurvey{
+		View:    v,
+		Reports: map[perigee.NodeID]state.Report{st.Self: st.LocalReport(function)},
+		Silent:  map[perigee.NodeID]bool{},
+	}
 }
 
 // Survey asks every running node about a function's state, or about all state if function is "".

@@ -36,7 +36,13 @@ func SecretsOf(d *perigee.Desired) (list []Secret) {
 	}
 	for _, e := range d.Web {
 		if e.Item == perigee.WebCertificate {
-			list = append(list, Secret{Name: e.Name, Version: e.Version, Expires: e.Expires, Users: d.FunctionsAt(e.Name), Sealed: e.Sealed})
+			list = append(list, Secret{
+				Name:    e.Name,
+				Version: e.Version,
+				Expires: e.Expires,
+				Users:   d.FunctionsAt(e.Name),
+				Sealed:  e.Sealed,
+			})
 		}
 	}
 	slices.SortFunc(list, func(a, b Secret) int { return cmp.Or(cmp.Compare(a.Owner, b.Owner), cmp.Compare(a.Name, b.Name)) })

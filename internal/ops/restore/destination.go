@@ -47,7 +47,11 @@ func (d Destination) Open(ctx context.Context, o offsite.Options) (*Source, erro
 	_, last, err := d.read(ctx, offsite.Options{Genesis: r.Cluster.Genesis, History: offsite.AllHistories})
 	s.LaterErr = errors.Join(s.LaterErr, err)
 	if damage, ok := errors.AsType[*offsite.DamageError](err); ok && !damage.LastGood.IsZero() {
-		_, last, err = d.read(ctx, offsite.Options{Genesis: r.Cluster.Genesis, At: damage.LastGood, History: offsite.AllHistories})
+		_, last, err = d.read(ctx, offsite.Options{
+			Genesis: r.Cluster.Genesis,
+			At:      damage.LastGood,
+			History: offsite.AllHistories,
+		})
 	}
 	if err == nil {
 		s.Later = append(s.Later, last)
@@ -76,7 +80,11 @@ func (d Destination) readLastRules(ctx context.Context, s *Source, latest *offsi
 	}
 	slices.SortFunc(removals, time.Time.Compare)
 	for _, at := range slices.Backward(removals) {
-		_, before, err := d.read(ctx, offsite.Options{Genesis: latest.Cluster.Genesis, At: at.Add(-time.Millisecond), History: offsite.AllHistories})
+		_, before, err := d.read(ctx, offsite.Options{
+			Genesis: latest.Cluster.Genesis,
+			At:      at.Add(-time.Millisecond),
+			History: offsite.AllHistories,
+		})
 		if err != nil {
 			return err
 		}

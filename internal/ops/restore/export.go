@@ -34,7 +34,12 @@ func Export(dir join.Dir, to io.Writer) (omitted []string, err error) {
 		return nil, fmt.Errorf("%w, or use `perigee backup --allow-stale FILE`", err)
 	}
 	defer unlock()
-	w, err := backup.NewWriter(to, &backup.Head{Genesis: m.GenesisRecord, Node: m.Identity.Claims().ID, Chain: m.Identity.Chain(), CreatedAt: record.HLCAt(time.Now())})
+	w, err := backup.NewWriter(to, &backup.Head{
+		Genesis:   m.GenesisRecord,
+		Node:      m.Identity.Claims().ID,
+		Chain:     m.Identity.Chain(),
+		CreatedAt: record.HLCAt(time.Now()),
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -94,8 +94,13 @@ func parseStatus(text string) (func(*request) bool, error) {
 // parseFilter is the inverse of admin.TailQuery.Values.
 func parseFilter(v url.Values) (_ *Filter, err error) {
 	q := admin.TailQuery{
-		Function: v.Get("function"), Status: v["status"], Method: v["method"], Path: v.Get("path"),
-		Region: perigee.Region(v.Get("region")), Node: perigee.NodeID(v.Get("node")), Follow: v.Get("follow") == "1",
+		Function: v.Get("function"),
+		Status:   v["status"],
+		Method:   v["method"],
+		Path:     v.Get("path"),
+		Region:   perigee.Region(v.Get("region")),
+		Node:     perigee.NodeID(v.Get("node")),
+		Follow:   v.Get("follow") == "1",
 	}
 	if s := v.Get("min_duration"); s != "" {
 		if q.MinDuration, err = time.ParseDuration(s); err != nil {

@@ -95,7 +95,12 @@ func parseSelection(v url.Values, now time.Time) (selection, error) {
 // traffic answers a query. The sum of the minutes that are final is cached, so that a repeated query asks the nodes
 // only for the latest minute.
 func (s *Service) traffic(ctx context.Context, q selection, only perigee.NodeID, now time.Time) (*admin.Traffic, error) {
-	report := &admin.Traffic{From: minuteTime(q.From), To: minuteTime(q.To), Step: perigee.Duration(time.Duration(q.Step) * time.Minute), Tables: [][]admin.TrafficRow{}}
+	report := &admin.Traffic{
+		From:   minuteTime(q.From),
+		To:     minuteTime(q.To),
+		Step:   perigee.Duration(time.Duration(q.Step) * time.Minute),
+		Tables: [][]admin.TrafficRow{},
+	}
 	if report.To.After(now) {
 		report.To = now.UTC()
 	}

@@ -54,8 +54,10 @@ type batch struct {
 // NewRecorder returns an empty Recorder.
 func NewRecorder() *Recorder {
 	return &Recorder{
-		batches: make([]batch, 2*runtime.GOMAXPROCS(0)), openMinutes: map[int64]table{}, totals: functionTotals{},
-		history: history{maxBytes: maxHistoryBytes, since: minuteOf(time.Now())},
+		batches:     make([]batch, 2*runtime.GOMAXPROCS(0)),
+		openMinutes: map[int64]table{},
+		totals:      functionTotals{},
+		history:     history{maxBytes: maxHistoryBytes, since: minuteOf(time.Now())},
 	}
 }
 

@@ -122,11 +122,22 @@ func (s *stats) summary() admin.TrafficStats {
 	millis := func(micros float64) float64 { return math.Round(micros) / 1000 }
 	n := s.requests()
 	return admin.TrafficStats{
-		Requests: n, Status1xx: s[status1xx], Status2xx: s[status2xx], Status3xx: s[status3xx], Status4xx: s[status4xx],
-		Status5xx: s[status5xx], Disconnected: s[disconnected], Exceptions: s[exceptions], Refused: s[refused],
-		ColdStarts: s[coldStarts], CacheHits: s[cacheHits],
-		P50: millis(s.quantile(.5)), P95: millis(s.quantile(.95)), P99: millis(s.quantile(.99)),
-		Mean: millis(float64(s[sumMicros]) / float64(max(n, 1))), Max: millis(float64(s[maxMicros])),
+		Requests:     n,
+		Status1xx:    s[status1xx],
+		Status2xx:    s[status2xx],
+		Status3xx:    s[status3xx],
+		Status4xx:    s[status4xx],
+		Status5xx:    s[status5xx],
+		Disconnected: s[disconnected],
+		Exceptions:   s[exceptions],
+		Refused:      s[refused],
+		ColdStarts:   s[coldStarts],
+		CacheHits:    s[cacheHits],
+		P50:          millis(s.quantile(.5)),
+		P95:          millis(s.quantile(.95)),
+		P99:          millis(s.quantile(.99)),
+		Mean:         millis(float64(s[sumMicros]) / float64(max(n, 1))),
+		Max:          millis(float64(s[maxMicros])),
 	}
 }
 

@@ -113,10 +113,26 @@ func (s *Service) events(list []request) []admin.TailEvent {
 // describe converts a request to the form of the admin API.
 func (s *Service) describe(r *request) *admin.Request {
 	out := &admin.Request{
-		ID: r.ID, Time: r.Started.UTC(), Function: r.Function, Method: printable(r.Method), Host: printable(r.Host), Path: printable(r.Path),
-		Status: r.Status, Millis: float64(r.Duration.Microseconds()) / 1000, Bytes: r.Bytes, Trigger: r.Trigger, Caller: r.Caller,
-		Entry: s.cfg.Self.Region, EntryNode: s.cfg.Self.ID, Region: r.Region, Node: r.Node, Revision: r.Revision,
-		Placement: r.Placement, ColdStart: r.ColdStart, CacheHit: r.CacheHit, Parts: ParseParts(r.Timing()),
+		ID:        r.ID,
+		Time:      r.Started.UTC(),
+		Function:  r.Function,
+		Method:    printable(r.Method),
+		Host:      printable(r.Host),
+		Path:      printable(r.Path),
+		Status:    r.Status,
+		Millis:    float64(r.Duration.Microseconds()) / 1000,
+		Bytes:     r.Bytes,
+		Trigger:   r.Trigger,
+		Caller:    r.Caller,
+		Entry:     s.cfg.Self.Region,
+		EntryNode: s.cfg.Self.ID,
+		Region:    r.Region,
+		Node:      r.Node,
+		Revision:  r.Revision,
+		Placement: r.Placement,
+		ColdStart: r.ColdStart,
+		CacheHit:  r.CacheHit,
+		Parts:     ParseParts(r.Timing()),
 	}
 	if f := r.Failure; f != nil {
 		out.Refused, out.Exception, out.Cause = f.Refused, f.Exception, printable(f.Cause)
@@ -128,7 +144,12 @@ func (s *Service) describe(r *request) *admin.Request {
 // ParseParts converts the value of edgeproxy.HeaderTiming.
 func ParseParts(timing string) (parts []admin.RequestPart) {
 	for _, p := range timeline.Decode(timing) {
-		parts = append(parts, admin.RequestPart{Kind: p.Kind.String(), Name: p.Name, Calls: p.Calls, Millis: float64(p.Duration.Microseconds()) / 1000})
+		parts = append(parts, admin.RequestPart{
+			Kind:   p.Kind.String(),
+			Name:   p.Name,
+			Calls:  p.Calls,
+			Millis: float64(p.Duration.Microseconds()) / 1000,
+		})
 	}
 	return parts
 }

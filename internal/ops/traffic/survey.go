@@ -24,7 +24,13 @@ type Survey struct {
 // Survey asks all nodes for their requests since a time. It leaves out the nodes that do not respond.
 func (s *Service) Survey(ctx context.Context, key perigee.KeyID, since time.Time) (*Survey, error) {
 	const grouping = admin.ByTime | admin.ByFunction | admin.ByRevision
-	q := selection{From: minuteOf(since), To: minuteOf(time.Now()) + 2, Step: 1, Groups: []admin.Grouping{grouping}, Key: string(key)}
+	q := selection{
+		From:   minuteOf(since),
+		To:     minuteOf(time.Now()) + 2,
+		Step:   1,
+		Groups: []admin.Grouping{grouping},
+		Key:    string(key),
+	}
 	sum, err := s.askNodes(ctx, q, s.cfg.Members(), "")
 	if err != nil {
 		return nil, err

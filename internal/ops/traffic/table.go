@@ -72,8 +72,12 @@ func (t table) rows(g admin.Grouping) []admin.TrafficRow {
 	rows := make([]admin.TrafficRow, 0, len(t))
 	for _, k := range slices.SortedFunc(maps.Keys(t), compareKeys) {
 		row := admin.TrafficRow{
-			Function: k.function, Entry: perigee.Region(k.entry), Region: perigee.Region(k.region),
-			Revision: perigee.RevisionID(k.revision), Node: perigee.NodeID(k.node), TrafficStats: t[k].summary(),
+			Function:     k.function,
+			Entry:        perigee.Region(k.entry),
+			Region:       perigee.Region(k.region),
+			Revision:     perigee.RevisionID(k.revision),
+			Node:         perigee.NodeID(k.node),
+			TrafficStats: t[k].summary(),
 		}
 		if g&admin.ByTime != 0 {
 			row.Time = minuteTime(k.minute)

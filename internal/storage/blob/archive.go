@@ -59,8 +59,12 @@ func allBlobs(tx *store.Tx, s *store.BlobStore) iter.Seq[*store.Blob] {
 
 func entryHeader(b *store.Blob) *tar.Header {
 	return &tar.Header{
-		Name: cmp.Or(path.Clean("/" + strings.ReplaceAll(b.Key, "\x00", "_"))[1:], "_"), Size: b.Size, Mode: 0o644, ModTime: time.UnixMilli(b.Uploaded),
-		Format: tar.FormatPAX, PAXRecords: map[string]string{recordKey: b.Key, recordMetadata: cmp.Or(string(b.Metadata), "{}")},
+		Name:       cmp.Or(path.Clean("/" + strings.ReplaceAll(b.Key, "\x00", "_"))[1:], "_"),
+		Size:       b.Size,
+		Mode:       0o644,
+		ModTime:    time.UnixMilli(b.Uploaded),
+		Format:     tar.FormatPAX,
+		PAXRecords: map[string]string{recordKey: b.Key, recordMetadata: cmp.Or(string(b.Metadata), "{}")},
 	}
 }
 
@@ -114,7 +118,12 @@ func CheckWrite(r *http.Request) (key string, err error) {
 }
 
 func storeRequest(method string, query url.Values) *http.Request {
-	return &http.Request{Method: method, URL: &url.URL{Path: "/", RawQuery: query.Encode()}, Header: http.Header{}, Body: http.NoBody}
+	return &http.Request{
+		Method: method,
+		URL:    &url.URL{Path: "/", RawQuery: query.Encode()},
+		Header: http.Header{},
+		Body:   http.NoBody,
+	}
 }
 
 func objectRequest(method, key string) *http.Request {

@@ -48,7 +48,13 @@ func (e embedded) newDownload(ctx context.Context, o *Object, wanted Range, firs
 		}
 	}
 
-	d := &download{embedded: e, object: o, data: first, next: wanted.Offset + int64(len(first)), end: wanted.Offset + wanted.Length}
+	d := &download{
+		embedded: e,
+		object:   o,
+		data:     first,
+		next:     wanted.Offset + int64(len(first)),
+		end:      wanted.Offset + wanted.Length,
+	}
 	d.ctx, d.cancel = context.WithCancel(ctx)
 	return d, nil
 }

@@ -195,7 +195,11 @@ func (e embedded) List(ctx context.Context, o ListOptions) (*Page, error) {
 
 func (e embedded) CreateUpload(ctx context.Context, key string, m Metadata) (string, error) {
 	id := newToken()
-	return id, e.write(ctx, store.Op{Kind: store.OpBlobStart, Key: key, Blob: &store.BlobOp{Multipart: id, Metadata: m.encode()}})
+	return id, e.write(ctx, store.Op{
+		Kind: store.OpBlobStart,
+		Key:  key,
+		Blob: &store.BlobOp{Multipart: id, Metadata: m.encode()},
+	})
 }
 
 func (e embedded) CompleteUpload(ctx context.Context, key, id string, parts []Part) (*Object, error) {

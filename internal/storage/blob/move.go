@@ -152,7 +152,12 @@ func (m *mover) moveTo(ctx context.Context, to string) (err error) {
 	if err := m.checkUploads(ctx); err != nil {
 		return err
 	}
-	if err := m.step(ctx, store.OpBlobMove, store.BlobOp{Step: store.BeginMove, Location: to, Epoch: m.from.Epoch, Mover: m.id}); err != nil {
+	if err := m.step(ctx, store.OpBlobMove, store.BlobOp{
+		Step:     store.BeginMove,
+		Location: to,
+		Epoch:    m.from.Epoch,
+		Mover:    m.id,
+	}); err != nil {
 		return err
 	}
 	if m.from.Location != "" && !backoff.Sleep(ctx, m.cfg.Lease+m.cfg.Lease/10) {

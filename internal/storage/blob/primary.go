@@ -155,7 +155,14 @@ func (out *reply) fill(tx *store.Tx, name string, req *request) error {
 }
 
 func placeOf(s *store.BlobStore) *place {
-	return &place{Location: s.Location, Epoch: s.Epoch, Phase: s.Move.Phase, Other: s.Move.Other, Mover: s.Move.Mover, Paused: s.Move.Paused(time.Now())}
+	return &place{
+		Location: s.Location,
+		Epoch:    s.Epoch,
+		Phase:    s.Move.Phase,
+		Other:    s.Move.Other,
+		Mover:    s.Move.Mover,
+		Paused:   s.Move.Paused(time.Now()),
+	}
 }
 
 func rangeOrAll(r *Range) Range {

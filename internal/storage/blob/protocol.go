@@ -112,7 +112,11 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (_ *reply,
 
 // newPost returns the request for one call and its repetitions.
 func (s *Service) newPost(ctx context.Context, req *request) *http.Request {
-	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{group.HeaderRequestID: {cmp.Or(req.id, s.newRequestID())}}}
+	r := &http.Request{
+		Method: http.MethodPost,
+		URL:    &url.URL{Path: "/"},
+		Header: http.Header{group.HeaderRequestID: {cmp.Or(req.id, s.newRequestID())}},
+	}
 	return r.WithContext(ctx)
 }
 
@@ -122,7 +126,12 @@ func (s *Service) newRequestID() string {
 }
 
 func (s *Service) admit(ctx context.Context, function string, op *store.Op) (done func(), err error) {
-	return s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: function, Stores: "blob stores", Bytes: len(op.Value), Continues: op.Blob.Offset > 0})
+	return s.cfg.Groups.Admit(ctx, group.PendingWrite{
+		Function:  function,
+		Stores:    "blob stores",
+		Bytes:     len(op.Value),
+		Continues: op.Blob.Offset > 0,
+	})
 }
 
 // isBulky reports whether a write must wait for its turn, so that it does not hold up the group's small writes.
@@ -139,8 +148,13 @@ func (s *Service) newCall(id storeID, r *http.Request, req *request, body []byte
 	r = r.WithContext(context.WithValue(r.Context(), requestKey{}, req))
 	r.ContentLength, r.GetBody = int64(len(body)), func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
 	return &group.Call{
-		Kind: s.kind, Function: id.function, Name: id.name, Request: r,
-		Repeatable: true, ReadOnly: req.Op == nil, LocalRead: req.isLocal(r.Context()),
+		Kind:            s.kind,
+		Function:        id.function,
+		Name:            id.name,
+		Request:         r,
+		Repeatable:      true,
+		ReadOnly:        req.Op == nil,
+		LocalRead:       req.isLocal(r.Context()),
 		Strict:          req.Read == readPlace || req.Read == readSigningKey,
 		RepeatIfRefused: req.Op == nil, // keeps errors from suggesting max-stale, which blob stores do not have
 	}

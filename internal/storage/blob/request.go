@@ -173,7 +173,12 @@ func ParseRange(header string) *Range {
 }
 
 func parseListOptions(q url.Values) (o ListOptions, err error) {
-	o = ListOptions{Prefix: q.Get("prefix"), Delimiter: q.Get("delimiter"), StartAfter: q.Get("startAfter"), Cursor: q.Get("cursor")}
+	o = ListOptions{
+		Prefix:     q.Get("prefix"),
+		Delimiter:  q.Get("delimiter"),
+		StartAfter: q.Get("startAfter"),
+		Cursor:     q.Get("cursor"),
+	}
 	if q.Has("limit") {
 		if o.Limit, err = strconv.Atoi(q.Get("limit")); err != nil || o.Limit == 0 {
 			return o, &Error{http.StatusBadRequest, codeInvalidLimit, "invalid limit: use 1 to " + strconv.Itoa(maxKeys)}

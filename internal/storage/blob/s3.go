@@ -100,7 +100,15 @@ func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (_ *Object, 
 		body.Close()
 		return object, nil, err
 	}
-	return object, &s3Download{store: s, ctx: ctx, cancel: cancel, name: name, etag: object.Version, left: wanted, body: body}, nil
+	return object, &s3Download{
+		store:  s,
+		ctx:    ctx,
+		cancel: cancel,
+		name:   name,
+		etag:   object.Version,
+		left:   wanted,
+		body:   body,
+	}, nil
 }
 
 func (s s3Store) getObject(ctx context.Context, name string, o minio.GetObjectOptions) (body io.ReadCloser, info minio.ObjectInfo, h http.Header, err error) {

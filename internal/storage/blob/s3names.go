@@ -88,8 +88,13 @@ var (
 func putOptionsOf(p PutOptions) minio.PutObjectOptions {
 	m := p.Metadata
 	o := minio.PutObjectOptions{
-		ContentType: m.HTTP.ContentType, ContentLanguage: m.HTTP.ContentLanguage, ContentDisposition: m.HTTP.ContentDisposition,
-		ContentEncoding: m.HTTP.ContentEncoding, CacheControl: m.HTTP.CacheControl, UserMetadata: map[string]string{}, DisableContentSha256: true,
+		ContentType:          m.HTTP.ContentType,
+		ContentLanguage:      m.HTTP.ContentLanguage,
+		ContentDisposition:   m.HTTP.ContentDisposition,
+		ContentEncoding:      m.HTTP.ContentEncoding,
+		CacheControl:         m.HTTP.CacheControl,
+		UserMetadata:         map[string]string{},
+		DisableContentSha256: true,
 	}
 	if m.HTTP.CacheExpiry != 0 {
 		o.Expires = time.UnixMilli(m.HTTP.CacheExpiry)
@@ -114,7 +119,13 @@ func putOptionsOf(p PutOptions) minio.PutObjectOptions {
 // describe converts the response to a HEAD or GET, or an entry of a listing. Version is the service's own entity tag.
 func describe(key string, info minio.ObjectInfo) *Object {
 	etag := strings.Trim(info.ETag, `"`)
-	o := &Object{Key: key, Size: info.Size, ETag: etag, Version: etag, Uploaded: info.LastModified.Truncate(time.Second).UnixMilli()}
+	o := &Object{
+		Key:      key,
+		Size:     info.Size,
+		ETag:     etag,
+		Version:  etag,
+		Uploaded: info.LastModified.Truncate(time.Second).UnixMilli(),
+	}
 	if info.Headers == nil {
 		return o
 	}

@@ -66,10 +66,15 @@ func newS3Service(name string, c S3Config, spools *spoolSpace) *s3Service {
 		return s
 	}
 	options := minio.Options{
-		Creds: newCredentials(c.Credentials), Secure: u.Scheme == "https", Region: signingRegion(c, u),
+		Creds:  newCredentials(c.Credentials),
+		Secure: u.Scheme == "https",
+		Region: signingRegion(c, u),
 		Transport: impatientTransport{&http.Transport{
-			DialContext: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, TLSHandshakeTimeout: 5 * time.Second,
-			MaxIdleConnsPerHost: 32, IdleConnTimeout: 15 * time.Second, DisableCompression: true,
+			DialContext:         (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
+			TLSHandshakeTimeout: 5 * time.Second,
+			MaxIdleConnsPerHost: 32,
+			IdleConnTimeout:     15 * time.Second,
+			DisableCompression:  true,
 		}},
 		MaxRetries: 1,
 	}

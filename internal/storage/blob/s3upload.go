@@ -114,7 +114,14 @@ func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64
 		case err != nil:
 			return nil, err
 		}
-		object := &Object{Key: key, Size: b.size + int64(len(b.data)), ETag: info.ETag, Version: info.ETag, Uploaded: time.Now().Truncate(time.Second).UnixMilli(), Metadata: o.Metadata}
+		object := &Object{
+			Key:      key,
+			Size:     b.size + int64(len(b.data)),
+			ETag:     info.ETag,
+			Version:  info.ETag,
+			Uploaded: time.Now().Truncate(time.Second).UnixMilli(),
+			Metadata: o.Metadata,
+		}
 		if md5ETag.MatchString(info.ETag) {
 			object.Checksums = map[string]string{"md5": info.ETag}
 			maps.Copy(object.Checksums, o.Checksums)

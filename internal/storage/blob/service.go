@@ -61,8 +61,11 @@ type storeID struct{ function, name string }
 func New(c Config) *Service {
 	c.Lease = cmp.Or(c.Lease, 15*time.Second)
 	s := &Service{
-		cfg: c, log: cmp.Or(c.Logger, slog.Default()), services: map[string]*s3Service{},
-		sending: limiter{least: 2 * chunksInFlight}, proposing: limiter{least: chunksInFlight},
+		cfg:            c,
+		log:            cmp.Or(c.Logger, slog.Default()),
+		services:       map[string]*s3Service{},
+		sending:        limiter{least: 2 * chunksInFlight},
+		proposing:      limiter{least: chunksInFlight},
 		budget:         semaphore.NewWeighted(nodeWindowBytes),
 		signedFailures: rate.Sometimes{Interval: 10 * time.Second},
 	}
@@ -71,11 +74,16 @@ func New(c Config) *Service {
 		s.services[s3Scheme+name] = newS3Service(name, config, spools)
 	}
 	s.kind = &group.Kind{
-		PeerPath: "/blobs", ProcessPath: "/blobs",
+		PeerPath:    "/blobs",
+		ProcessPath: "/blobs",
 		Forward:     func(to, from *http.Request) { to.Header[group.HeaderRequestID] = from.Header[group.HeaderRequestID] },
 		Decode:      s.receive,
 		NewFeatures: group.NewFeature("blob stores"),
-		Serve:       s.servePrimary, ServeStale: serveCopy, Upkeep: s.startUpkeep, Expire: s.tick, Warnings: s.warnings,
+		Serve:       s.servePrimary,
+		ServeStale:  serveCopy,
+		Upkeep:      s.startUpkeep,
+		Expire:      s.tick,
+		Warnings:    s.warnings,
 		Routes: map[string]group.PeerHandler{
 			"POST /blob-locations/{function}":     s.serveLocations,
 			"POST /blob-chunks/{function}/{name}": c.Groups.FromAllowedNode(s.serveChunkStream),

@@ -70,7 +70,11 @@ func (l *located) sign(ctx context.Context, m *perigee.Manifest, name string, in
 	grant.Store = storename.Of(m.Blobs, name)
 	path := signedurl.Sign(m.Name, routes[0].Path, grant, secret)
 	host := routehost.RoutedSample(v.Desired, routes[0].Host)
-	return &SignedURL{URL: "https://" + host + publicPort(v.Observed.Nodes[l.cfg.Self.ID]) + path, Path: path, Expires: grant.Expires * 1000}, nil
+	return &SignedURL{
+		URL:     "https://" + host + publicPort(v.Observed.Nodes[l.cfg.Self.ID]) + path,
+		Path:    path,
+		Expires: grant.Expires * 1000,
+	}, nil
 }
 
 func parseGrant(key string, q url.Values, now time.Time) (signedurl.Grant, error) {

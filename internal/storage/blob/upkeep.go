@@ -81,7 +81,11 @@ func (s *Service) storeChanges(v *perigee.View, function string, stores []*store
 		}
 	}
 	step := func(name string, step store.BlobStep) {
-		ops = append(ops, store.Op{Kind: store.OpBlobLifecycle, Bucket: name, Blob: &store.BlobOp{Step: step, Location: live[name].Store}})
+		ops = append(ops, store.Op{
+			Kind:   store.OpBlobLifecycle,
+			Bucket: name,
+			Blob:   &store.BlobOp{Step: step, Location: live[name].Store},
+		})
 	}
 	for _, b := range stores {
 		_, isLive := live[b.Name]

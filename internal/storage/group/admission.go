@@ -65,7 +65,12 @@ func (s *Service) AdmitObjectCall(ctx context.Context, function string, bytes in
 		return nil, err
 	}
 	// Earlier calls may have written only after a fetch. This one runs when their commits have been sent.
-	passed, err := s.Admit(ctx, PendingWrite{Function: function, Stores: ObjectStores, Bytes: LargeWriteBytes + 1, Continues: true})
+	passed, err := s.Admit(ctx, PendingWrite{
+		Function:  function,
+		Stores:    ObjectStores,
+		Bytes:     LargeWriteBytes + 1,
+		Continues: true,
+	})
 	if err != nil {
 		done()
 		return nil, err

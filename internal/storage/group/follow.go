@@ -125,8 +125,10 @@ func (s *Service) reconsiderPrimary(ctx context.Context, function string, m *tra
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout+time.Duration(in.Bytes/slowestCopyRate)*time.Second)
 	defer cancel()
 	return s.moveAsPrimary(ctx, Main(function), choice{
-		Node: move.To, Chooser: store.ChosenAutomatically, Yields: true,
-		Moved: store.Move{To: string(move.To), At: now.UnixMilli(), Series: move.Series, Reason: move.Reason},
+		Node:    move.To,
+		Chooser: store.ChosenAutomatically,
+		Yields:  true,
+		Moved:   store.Move{To: string(move.To), At: now.UnixMilli(), Series: move.Series, Reason: move.Reason},
 	})
 }
 
@@ -150,10 +152,21 @@ func (s *Service) adviceFor(function string) string {
 // primaryInput describes the choices of a leader: one available node in each region that the hard rules allow.
 func (s *Service) primaryInput(v *perigee.View, function string, status replica.Status, now time.Time) placement.PrimaryInput {
 	in := placement.PrimaryInput{
-		Now: now, Regions: v.Desired.Regions, Current: placement.PrimaryNode{ID: s.cfg.Self.ID, Region: s.cfg.Self.Region},
-		LastMove: time.UnixMilli(status.Settings.Moved.At), Series: status.Settings.Moved.Series, Sockets: s.sockets.count(function),
+		Now:      now,
+		Regions:  v.Desired.Regions,
+		Current:  placement.PrimaryNode{ID: s.cfg.Self.ID, Region: s.cfg.Self.Region},
+		LastMove: time.UnixMilli(status.Settings.Moved.At),
+		Series:   status.Settings.Moved.Series,
+		Sockets:  s.sockets.count(function),
 	}
-	planner := memberPlanner{view: v, key: Main(function), self: s.cfg.Self, status: status, now: now, asyncReplication: s.replicatesAsync(v, Main(function), status)}
+	planner := memberPlanner{
+		view:             v,
+		key:              Main(function),
+		self:             s.cfg.Self,
+		status:           status,
+		now:              now,
+		asyncReplication: s.replicatesAsync(v, Main(function), status),
+	}
 	nodes := slices.DeleteFunc(planner.candidates(&replica.Target{}), func(c replicaCandidate) bool {
 		return !c.canLead || c.unreachableOrDiskFull || c.avoided || c.clockDiffers
 	})

@@ -66,7 +66,11 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		if r.Context().Err() != nil {
 			return nil, context.Cause(r.Context())
 		}
-		return nil, &retryError{text: fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", key, node, s.cfg.Self.ID, err), unreachable: !errors.Is(err, errNewElection), unanswered: true}
+		return nil, &retryError{
+			text:        fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", key, node, s.cfg.Self.ID, err),
+			unreachable: !errors.Is(err, errNewElection),
+			unanswered:  true,
+		}
 	}
 	resp.Request, resp.Body = r, &cancelingBody{resp.Body, cancel}
 	return checkRedirect(resp)
@@ -76,8 +80,19 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
 	r := c.Request
 	out := (&http.Request{
-		Method: r.Method, Host: "perigee", Header: http.Header{}, Body: http.NoBody, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		URL: &url.URL{Scheme: "http", Host: "perigee", Path: path, RawQuery: url.Values{"uri": {r.URL.RequestURI()}}.Encode()},
+		Method:     r.Method,
+		Host:       "perigee",
+		Header:     http.Header{},
+		Body:       http.NoBody,
+		Proto:      "HTTP/1.1",
+		ProtoMajor: 1,
+		ProtoMinor: 1,
+		URL: &url.URL{
+			Scheme:   "http",
+			Host:     "perigee",
+			Path:     path,
+			RawQuery: url.Values{"uri": {r.URL.RequestURI()}}.Encode(),
+		},
 	}).WithContext(ctx)
 	if c.Kind.Forward != nil {
 		c.Kind.Forward(out, r)

@@ -138,7 +138,11 @@ func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (
 			return m == nil || (!m.Current && (node == to || !m.Voter))
 		}
 		if to == s.cfg.Self.ID || (future.Leader == to && !lacksCode(v, key.Function, s.cfg.Self.ID, to) && !slices.ContainsFunc(future.Voters, lacksCopy)) {
-			return choice{Node: perigee.NodeID(status.Settings.Primary), Chooser: status.Settings.Chooser, Moved: status.Settings.Moved}, nil
+			return choice{
+				Node:    perigee.NodeID(status.Settings.Primary),
+				Chooser: status.Settings.Chooser,
+				Moved:   status.Settings.Moved,
+			}, nil
 		}
 		if lacksCopy(to) || !lacksCode(v, key.Function, s.cfg.Self.ID, to) {
 			copyingAt = time.Now()

@@ -28,9 +28,18 @@ func (s *Service) planMembers(key Key, status replica.Status) replica.Target {
 	verdict, _ := s.cfg.Clock.Verdict()
 	_, moving := s.moves.Load(key)
 	return memberPlanner{
-		view: v, key: key, anchor: anchor, anchorRegion: region, self: s.cfg.Self, status: status, now: time.Now(),
-		asyncReplication: s.replicatesAsync(v, key, status), leaderIsStopping: s.shuttingDown.Load(), leaderStays: s.leaderStays(key, status),
-		clockDisputed: verdict == clustertime.Disputed, moving: moving,
+		view:             v,
+		key:              key,
+		anchor:           anchor,
+		anchorRegion:     region,
+		self:             s.cfg.Self,
+		status:           status,
+		now:              time.Now(),
+		asyncReplication: s.replicatesAsync(v, key, status),
+		leaderIsStopping: s.shuttingDown.Load(),
+		leaderStays:      s.leaderStays(key, status),
+		clockDisputed:    verdict == clustertime.Disputed,
+		moving:           moving,
 	}.targetMembership()
 }
 
@@ -118,7 +127,11 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 			continue // a lost replica whose replacement is on the same node
 		}
 		peer := p.view.Observed.Nodes[m.Node]
-		c := replicaCandidate{NodeClaims: perigee.NodeClaims{ID: m.Node}, isMember: true, unreachableOrDiskFull: !m.SilentSince.IsZero() && p.now.Sub(m.SilentSince) > unreachableMemberTimeout}
+		c := replicaCandidate{
+			NodeClaims:            perigee.NodeClaims{ID: m.Node},
+			isMember:              true,
+			unreachableOrDiskFull: !m.SilentSince.IsZero() && p.now.Sub(m.SilentSince) > unreachableMemberTimeout,
+		}
 		if peer != nil {
 			c.NodeClaims, c.unreachableOrDiskFull = peer.NodeClaims, c.unreachableOrDiskFull || peer.Full
 			c.canLead = isAvailable(p.view, peer) && m.SilentSince.IsZero() && !m.Leaving

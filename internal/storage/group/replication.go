@@ -112,7 +112,11 @@ func (s *Service) serveReplication(r *http.Request, _ perigee.NodeClaims) (*http
 }
 
 func legacyReplication(v *perigee.View, function string, h *perigee.Home) Replication {
-	r := Replication{Guarantee: GuaranteeSingle, Primary: h.Node, Replicas: []Replica{{Node: h.Node, Voter: true, Current: true}}}
+	r := Replication{
+		Guarantee: GuaranteeSingle,
+		Primary:   h.Node,
+		Replicas:  []Replica{{Node: h.Node, Voter: true, Current: true}},
+	}
 	if fn := v.Desired.Functions[function]; fn != nil {
 		r.Revision = fn.Live.ID
 	}
@@ -133,7 +137,11 @@ func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error
 	}
 	status, self := g.Status(), s.cfg.Self
 	target := s.planWithMove(key, status)
-	r := Replication{Guarantee: GuaranteeSingle, Primary: self.ID, Replicas: []Replica{{Node: self.ID, Voter: true, Current: true}}}
+	r := Replication{
+		Guarantee: GuaranteeSingle,
+		Primary:   self.ID,
+		Replicas:  []Replica{{Node: self.ID, Voter: true, Current: true}},
+	}
 	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
 	if fn := v.Desired.Functions[key.Function]; fn != nil && cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
 		r.Revision = fn.Live.ID

@@ -43,8 +43,16 @@ func RetryLater(format string, args ...any) error {
 // Respond builds a response. Its Content-Length is that of body, also for a HEAD request.
 func Respond(r *http.Request, status int, h http.Header, body []byte) *http.Response {
 	resp := &http.Response{
-		Status: strconv.Itoa(status) + " " + http.StatusText(status), StatusCode: status, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		Header: h, Trailer: http.Header{}, ContentLength: int64(len(body)), Body: http.NoBody, Request: r,
+		Status:        strconv.Itoa(status) + " " + http.StatusText(status),
+		StatusCode:    status,
+		Proto:         "HTTP/1.1",
+		ProtoMajor:    1,
+		ProtoMinor:    1,
+		Header:        h,
+		Trailer:       http.Header{},
+		ContentLength: int64(len(body)),
+		Body:          http.NoBody,
+		Request:       r,
 	}
 	if status != http.StatusNoContent && status != http.StatusNotModified {
 		h.Set("Content-Length", strconv.Itoa(len(body)))

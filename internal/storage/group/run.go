@@ -32,7 +32,12 @@ func (s *Service) Run(ctx context.Context) error {
 	var scrubbing sync.WaitGroup
 	defer scrubbing.Wait()
 	scrubbing.Go(func() { s.scrubPeriodically(ctx) })
-	r := reconciler{Service: s, seed: maphash.MakeSeed(), upkeep: map[Key]upkeepState{}, replicaMissingSince: map[Key]time.Time{}}
+	r := reconciler{
+		Service:             s,
+		seed:                maphash.MakeSeed(),
+		upkeep:              map[Key]upkeepState{},
+		replicaMissingSince: map[Key]time.Time{},
+	}
 	viewChanged := s.cfg.Watch(ctx)
 	ticker := time.NewTicker(reconcileInterval)
 	defer ticker.Stop()

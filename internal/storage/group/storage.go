@@ -73,8 +73,13 @@ func (s *Service) Open() (*Storage, error) {
 	st := &Storage{lock: lock}
 	if err = s.legacy.Open(); err == nil {
 		st.Replicas, err = replica.Open(replica.Config{
-			Dir: s.cfg.Dir, Self: s.cfg.Self.ID, Call: s.callReplica, Changed: s.changedFunctions.add, Full: s.cfg.Full, Logger: s.log,
-			Plan: func(name string, status replica.Status) replica.Target { return s.planWithMove(KeyNamed(name), status) },
+			Dir:     s.cfg.Dir,
+			Self:    s.cfg.Self.ID,
+			Call:    s.callReplica,
+			Changed: s.changedFunctions.add,
+			Full:    s.cfg.Full,
+			Logger:  s.log,
+			Plan:    func(name string, status replica.Status) replica.Target { return s.planWithMove(KeyNamed(name), status) },
 			Allows: func(name string, node perigee.NodeID) bool {
 				_, ok := mayStoreOn(s.cfg.View(), KeyNamed(name), node)
 				return ok

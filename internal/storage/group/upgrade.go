@@ -137,9 +137,13 @@ func (s *Service) stopListening(server *http.Server) {
 }
 
 func (s *Service) otherProcess() http.RoundTripper {
-	return &http.Transport{DisableKeepAlives: true, DisableCompression: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", s.cfg.Socket)
-	}}
+	return &http.Transport{
+		DisableKeepAlives:  true,
+		DisableCompression: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", s.cfg.Socket)
+		},
+	}
 }
 
 // forwardToOtherProcess sends a call to the process that owns the directory.

@@ -153,7 +153,12 @@ func (st *stream) describe(ctx context.Context, s source) (*description, *Error)
 	}
 	r := &resp.Results[0]
 	st.responseRoom -= headSize(r)
-	d := &description{Params: make([]parameter, len(r.Params)), Columns: columnsOf(r), Explain: p.Verb == "EXPLAIN", ReadOnly: r.ReadOnly}
+	d := &description{
+		Params:   make([]parameter, len(r.Params)),
+		Columns:  columnsOf(r),
+		Explain:  p.Verb == "EXPLAIN",
+		ReadOnly: r.ReadOnly,
+	}
 	for i, name := range r.Params {
 		if name != "" {
 			d.Params[i].Name = &name

@@ -154,7 +154,12 @@ func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.
 	return digest, to.Load(func(tx *store.Tx) (size int, err error) {
 		b := tx.Bucket(info.Name)
 		if b == nil {
-			b = tx.CreateBucket(store.Bucket{Name: info.Name, Label: from.ID(), Limits: limits, Created: time.Unix(info.Since, 0)})
+			b = tx.CreateBucket(store.Bucket{
+				Name:    info.Name,
+				Label:   from.ID(),
+				Limits:  limits,
+				Created: time.Unix(info.Since, 0),
+			})
 			b.Limits.History = 1 << 10
 			if info.Removed > 0 { // raise the history limit so that no entry is evicted during the copy
 				b.Removed = time.Unix(info.Removed, 0)
@@ -195,7 +200,13 @@ func verifyBucket(db *store.DB, original *engine.Bucket, written *entryDigest) e
 		b := tx.Bucket(original.Info().Name)
 		for position := uint64(1); position > 0 && b != nil; {
 			var page []*store.Entry
-			page, position = tx.Scan(b, store.Range{From: position, Limit: entriesPerPage, Values: true, Tombstones: true, History: true})
+			page, position = tx.Scan(b, store.Range{
+				From:       position,
+				Limit:      entriesPerPage,
+				Values:     true,
+				Tombstones: true,
+				History:    true,
+			})
 			for _, e := range page {
 				read.add(e)
 			}

@@ -36,5 +36,9 @@ func (m *Meter) restoreLocked(l *layout) (move, bool) {
 	if i < 0 {
 		return move{}, false
 	}
-	return move{meter: m, Choice: Choice{Anchor: l.sites[i].anchorFor(m.ref.ID), Reason: p.Reason, Fixed: true}, restores: p}, true
+	return move{
+		meter:    m,
+		Choice:   Choice{Anchor: l.sites[i].anchorFor(m.ref.ID), Reason: p.Reason, Fixed: true},
+		restores: p,
+	}, true
 }

@@ -86,12 +86,14 @@ const maxCommandBytes = 2 << 20
 func (s *Service) Register(groups *group.Service, view func() *perigee.View) {
 	s.groups, s.view = groups, view
 	s.kind = &group.Kind{
-		PeerPath: "/objectdb", ProcessPath: "/objectdb",
+		PeerPath:    "/objectdb",
+		ProcessPath: "/objectdb",
 		InCells:     true,
 		Confined:    func(operation string) bool { return operation != "namespaces" && operation != "drop" },
 		Decode:      s.receive,
 		NewFeatures: group.NewFeature("Durable Objects"),
-		Serve:       s.serve, Expire: s.expire,
+		Serve:       s.serve,
+		Expire:      s.expire,
 	}
 	groups.Register(s.kind)
 	s.registerMoves()
@@ -112,7 +114,15 @@ func (s *Service) receive(function, operation string, r *http.Request) (*group.C
 func (s *Service) newCall(ctx context.Context, key group.Key, operation string, body []byte) *group.Call {
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/", bytes.NewReader(body)) // the URL is valid
 	writes := operation == "delete" || operation == "drop"
-	return &group.Call{Kind: s.kind, Function: key.Function, Cell: key.Cell, Name: operation, Request: r, Repeatable: true, ReadOnly: !writes}
+	return &group.Call{
+		Kind:       s.kind,
+		Function:   key.Function,
+		Cell:       key.Cell,
+		Name:       operation,
+		Request:    r,
+		Repeatable: true,
+		ReadOnly:   !writes,
+	}
 }
 
 func (s *Service) send(ctx context.Context, key group.Key, operation string, c command) (io.ReadCloser, error) {

@@ -46,7 +46,14 @@ func writeEntry(out *tar.Writer, tx *store.Tx, d *store.Database, records map[st
 	if o.Alarm.Time != 0 {
 		records[recordAlarm] = strconv.FormatInt(o.Alarm.Time, 10)
 	}
-	err := out.WriteHeader(&tar.Header{Name: formatID(o.ID) + archiveSuffix, Size: d.Size(), Mode: 0o644, ModTime: d.Modified, Format: tar.FormatPAX, PAXRecords: records})
+	err := out.WriteHeader(&tar.Header{
+		Name:       formatID(o.ID) + archiveSuffix,
+		Size:       d.Size(),
+		Mode:       0o644,
+		ModTime:    d.Modified,
+		Format:     tar.FormatPAX,
+		PAXRecords: records,
+	})
 	for number := uint32(0); number < d.Pages && err == nil; number++ {
 		tx.ReadPage(d, number, page)
 		if tx.Err() != nil {
@@ -84,7 +91,13 @@ func (s *Service) replace(ctx context.Context, g *replica.Group, ref Ref, a arch
 		return pagedb.Pending{}, err
 	}
 	const unlimited = store.MaxPages * pagedb.PageSize
-	f, err := t.openFile(ref, pagedb.Options{MaxSize: unlimited, MaxChange: unlimited, IdleTimeout: -1, Timeout: -1, Name: a.name})
+	f, err := t.openFile(ref, pagedb.Options{
+		MaxSize:     unlimited,
+		MaxChange:   unlimited,
+		IdleTimeout: -1,
+		Timeout:     -1,
+		Name:        a.name,
+	})
 	if err != nil {
 		return pagedb.Pending{}, err
 	}

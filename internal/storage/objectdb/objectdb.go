@@ -159,7 +159,13 @@ func New(c Config) *Service {
 		c.Now = time.Now
 	}
 	c.Logger = cmp.Or(c.Logger, slog.Default())
-	pool := sqlrun.Config{Connections: maxConnections, Memory: cmp.Or(c.Memory, defaultMemory), ReuseFrom: warmConnections, TempDir: c.TempDir, Full: c.Full}
+	pool := sqlrun.Config{
+		Connections: maxConnections,
+		Memory:      cmp.Or(c.Memory, defaultMemory),
+		ReuseFrom:   warmConnections,
+		TempDir:     c.TempDir,
+		Full:        c.Full,
+	}
 	return &Service{cfg: c, pool: sqlrun.NewPool(pool), terms: map[*replica.Group]*term{}}
 }
 

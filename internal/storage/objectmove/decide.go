@@ -19,7 +19,14 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 	// An earlier copy may be the only one in the backups. So it is sealed as by the move that its cell has lost, and released as
 	// usual. The lowest epoch that such a move can have had ranks it below all later copies.
 	sealedAfter := func(previous uint64) store.Owner {
-		return store.Owner{Object: unlisted.Object, Birth: birth, State: store.Sealed, Epoch: previous + 1, Location: winner, LocationEpoch: epoch}
+		return store.Owner{
+			Object:        unlisted.Object,
+			Birth:         birth,
+			State:         store.Sealed,
+			Epoch:         previous + 1,
+			Location:      winner,
+			LocationEpoch: epoch,
+		}
 	}
 	for cell, o := range rows {
 		switch {

@@ -176,7 +176,11 @@ func (c *Cell) resolveArrivals(source uint16) (time.Duration, error) {
 		return finished, err
 	}
 	for _, a := range abandoned {
-		op := store.OwnerOp{Generation: state.Generation, Copy: a.Copy, Objects: []store.Owner{{Object: a.Object, Ticket: a.Ticket}}}
+		op := store.OwnerOp{
+			Generation: state.Generation,
+			Copy:       a.Copy,
+			Objects:    []store.Owner{{Object: a.Object, Ticket: a.Ticket}},
+		}
 		if _, err := c.commit(store.OpDiscard, op); err != nil {
 			return pause, err
 		}

@@ -135,7 +135,12 @@ func (m *move) seal(ctx context.Context) ([]store.Owner, error) {
 		return nil, err
 	}
 	objects := withTicket([]store.Owner{m.object}, reservation.Number)
-	if _, err := m.commit(store.OpSeal, store.OwnerOp{Generation: m.generation, Peer: m.to, Objects: objects, Header: m.header}); err != nil {
+	if _, err := m.commit(store.OpSeal, store.OwnerOp{
+		Generation: m.generation,
+		Peer:       m.to,
+		Objects:    objects,
+		Header:     m.header,
+	}); err != nil {
 		return nil, err
 	}
 	rows, err := m.rowsOf(objects)

@@ -87,7 +87,13 @@ func (c *Cell) reconcile(members []uint16) error {
 		return err
 	}
 	// The time keeps a restore of all cells from repeating a generation.
-	r := &reconciliation{Cell: c, members: members, before: cells, generation: uint64(time.Now().UnixMicro()), states: map[uint16]store.Ownership{}}
+	r := &reconciliation{
+		Cell:       c,
+		members:    members,
+		before:     cells,
+		generation: uint64(time.Now().UnixMicro()),
+		states:     map[uint16]store.Ownership{},
+	}
 	needed := hasStaleRefusals(cells)
 	for _, resp := range cells {
 		needed = needed || needsReconciliation(resp.State) || resp.State.Generation != cells[c.number].State.Generation

@@ -270,7 +270,13 @@ func (p *parts) compare(tx *store.Tx, stored *store.Database) (diff store.Diff, 
 // operation returns the operation for the latest diff, which follows some staged parts.
 func (p *parts) operation(diff store.Diff, staged int) store.Op {
 	b := p.batch
-	op := store.Op{Kind: store.OpCommitPages, Pages: &store.PageChange{Base: b.base, Staged: staged, Pages: b.pages, Diff: diff, Epoch: b.layers[0].epoch}}
+	op := store.Op{Kind: store.OpCommitPages, Pages: &store.PageChange{
+		Base:   b.base,
+		Staged: staged,
+		Pages:  b.pages,
+		Diff:   diff,
+		Epoch:  b.layers[0].epoch,
+	}}
 	op.Pages.Reset = p.reset && staged == 0
 	if p.reset || b.layers.alarm() != nil {
 		op.Key = b.layers[len(b.layers)-1].name

@@ -184,7 +184,12 @@ func (f *File) DeltaSince(history, version uint64) (Delta, error) {
 		return Delta{}, err
 	}
 	d := f.stored
-	delta := Delta{History: f.history, Version: d.Version, Unconfirmed: f.layers.touched(d.Pages), Reset: history != f.history || version < d.Oldest || version > d.Version}
+	delta := Delta{
+		History:     f.history,
+		Version:     d.Version,
+		Unconfirmed: f.layers.touched(d.Pages),
+		Reset:       history != f.history || version < d.Oldest || version > d.Version,
+	}
 	delta.CopyHistory = historyOf(nil, f.bookmark.Number, d)
 	if delta.Reset || version == d.Version {
 		return delta, nil

@@ -220,7 +220,14 @@ func (s *stream) describe(b beginning, err error) *reply {
 		s.end()
 		return replyOf(err)
 	}
-	r := &reply{Pages: s.file.Pages(), History: d.History, Version: d.Version, Changed: d.Changed, Reset: d.Reset, CopyHistory: d.CopyHistory}
+	r := &reply{
+		Pages:       s.file.Pages(),
+		History:     d.History,
+		Version:     d.Version,
+		Changed:     d.Changed,
+		Reset:       d.Reset,
+		CopyHistory: d.CopyHistory,
+	}
 	if r.Uncacheable = len(d.Unconfirmed) > maxListedPages; !r.Uncacheable {
 		r.Unconfirmed = d.Unconfirmed
 	}

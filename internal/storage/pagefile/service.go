@@ -48,11 +48,15 @@ func New(c Config) *Service {
 	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default())}
 	s.set = s.newSet(s.write)
 	s.kind = &group.Kind{
-		PeerPath: "/sqlfile", ProcessPath: "/sqlfile",
-		FromPeer: s.receive, FromProcess: s.receive,
-		NewFeatures: group.NewFeature("SQL databases"),
-		Serve:       s.serve, Upkeep: s.startUpkeep, CarriesProofs: true,
-		Expire: func(now time.Time) { s.set.Expire(now); s.cache.expire(now) },
+		PeerPath:      "/sqlfile",
+		ProcessPath:   "/sqlfile",
+		FromPeer:      s.receive,
+		FromProcess:   s.receive,
+		NewFeatures:   group.NewFeature("SQL databases"),
+		Serve:         s.serve,
+		Upkeep:        s.startUpkeep,
+		CarriesProofs: true,
+		Expire:        func(now time.Time) { s.set.Expire(now); s.cache.expire(now) },
 	}
 	c.Groups.Register(s.kind)
 	return s
@@ -74,7 +78,12 @@ func (s *Service) Set() *pagedb.Set { return s.set }
 func (s *Service) write(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error) {
 	// The write lock limits the commits of a SQL database, but any number of objects can commit at once.
 	if op := &c.Ops[0]; op.Pages != nil && store.IsObject(op.Bucket) {
-		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: g.Name(), Stores: group.ObjectStores, Bytes: len(op.Pages.Diff), Continues: op.Pages.Staged > 0})
+		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{
+			Function:  g.Name(),
+			Stores:    group.ObjectStores,
+			Bytes:     len(op.Pages.Diff),
+			Continues: op.Pages.Staged > 0,
+		})
 		if err != nil {
 			return store.Result{}, err
 		}

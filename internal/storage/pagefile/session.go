@@ -120,7 +120,9 @@ func (s *Session) connect(f *File, b beginning) error {
 	parameter, _ := json.Marshal(local.opening) // only numbers
 	ctx, cancel := context.WithCancelCause(context.WithValue(s.ctx, localOpeningKey{}, local))
 	local.request = (&http.Request{
-		Method: http.MethodPost, Header: http.Header{}, URL: &url.URL{Path: "/", RawQuery: url.Values{openingParameter: {string(parameter)}}.Encode()},
+		Method: http.MethodPost,
+		Header: http.Header{},
+		URL:    &url.URL{Path: "/", RawQuery: url.Values{openingParameter: {string(parameter)}}.Encode()},
 	}).WithContext(ctx)
 	remote := &remoteFile{target: f.target, cache: &s.service.cache, cancel: cancel}
 	call := s.service.newCall(f.target.function, f.target.name, local.request)

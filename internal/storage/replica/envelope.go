@@ -100,7 +100,15 @@ func readEnvelope(in *bufio.Reader) (e envelope, err error) {
 		return e, fmt.Errorf("read a replication message: %w", err)
 	}
 	return envelope{
-		kind: envelopeKind(fields[0]), group: fields[1], from: fields[2], to: fields[3], flags: fields[4],
-		term: fields[5], applied: fields[6], appliedTerm: fields[7], name: string(data[:nameBytes]), payload: data[nameBytes:],
+		kind:        envelopeKind(fields[0]),
+		group:       fields[1],
+		from:        fields[2],
+		to:          fields[3],
+		flags:       fields[4],
+		term:        fields[5],
+		applied:     fields[6],
+		appliedTerm: fields[7],
+		name:        string(data[:nameBytes]),
+		payload:     data[nameBytes:],
 	}, nil
 }

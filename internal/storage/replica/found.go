@@ -26,8 +26,16 @@ func newID() uint64 { return 1 + rand.Uint64N(math.MaxInt64) }
 func (h *Host) foundingState(group uint64) persistentState {
 	id := newID()
 	return persistentState{
-		Group: group, ID: id, Term: 1, Commit: 1, Applied: 1, AppliedTerm: 1, Compacted: 1, CompactedTerm: 1, HasLineage: true,
-		Config: configuration{Voters: []uint64{id}, Nodes: map[uint64]perigee.NodeID{id: h.cfg.Self}},
+		Group:         group,
+		ID:            id,
+		Term:          1,
+		Commit:        1,
+		Applied:       1,
+		AppliedTerm:   1,
+		Compacted:     1,
+		CompactedTerm: 1,
+		HasLineage:    true,
+		Config:        configuration{Voters: []uint64{id}, Nodes: map[uint64]perigee.NodeID{id: h.cfg.Self}},
 	}
 }
 

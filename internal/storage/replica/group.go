@@ -104,8 +104,17 @@ const (
 
 func (h *Host) start(name string, db *store.DB, state persistentState) {
 	g := &Group{
-		host: h, name: name, group: state.Group, id: state.ID, log: h.log.With("function", name), state: state, leaderless: time.Now(),
-		signal: make(chan struct{}, 1), done: make(chan struct{}), changed: make(chan struct{}), routes: map[uint64]perigee.NodeID{},
+		host:       h,
+		name:       name,
+		group:      state.Group,
+		id:         state.ID,
+		log:        h.log.With("function", name),
+		state:      state,
+		leaderless: time.Now(),
+		signal:     make(chan struct{}, 1),
+		done:       make(chan struct{}),
+		changed:    make(chan struct{}),
+		routes:     map[uint64]perigee.NodeID{},
 		comparedAt: map[perigee.NodeID]time.Time{},
 	}
 	g.db.Store(db)
@@ -278,10 +287,21 @@ func (g *Group) restart() error {
 		g.state.Term, g.state.Vote = g.state.Term+1+rand.Uint64N(maxTermJump), raft.None
 	}
 	node, err := raft.NewRawNode(&raft.Config{
-		ID: g.id, ElectionTick: electionTicks, HeartbeatTick: heartbeatTicks, Storage: g.raftLog, Applied: g.state.Applied,
-		MaxSizePerMsg: 1 << 20, MaxCommittedSizePerReady: 8 << 20, MaxUncommittedEntriesSize: 64 << 20,
-		MaxInflightMsgs: 256, MaxInflightBytes: 16 << 20,
-		CheckQuorum: true, PreVote: true, DisableProposalForwarding: true, StepDownOnRemoval: true, Logger: raftLogger{g.log},
+		ID:                        g.id,
+		ElectionTick:              electionTicks,
+		HeartbeatTick:             heartbeatTicks,
+		Storage:                   g.raftLog,
+		Applied:                   g.state.Applied,
+		MaxSizePerMsg:             1 << 20,
+		MaxCommittedSizePerReady:  8 << 20,
+		MaxUncommittedEntriesSize: 64 << 20,
+		MaxInflightMsgs:           256,
+		MaxInflightBytes:          16 << 20,
+		CheckQuorum:               true,
+		PreVote:                   true,
+		DisableProposalForwarding: true,
+		StepDownOnRemoval:         true,
+		Logger:                    raftLogger{g.log},
 	})
 	if err != nil {
 		return err

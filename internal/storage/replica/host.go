@@ -115,7 +115,12 @@ var ErrClosed = errors.New("the replica has stopped")
 
 // Open starts the replicas in a directory, which it creates if necessary.
 func Open(c Config) (*Host, error) {
-	h := &Host{cfg: c, log: cmp.Or(c.Logger, slog.Default()), groups: map[string]*Group{}, peers: map[perigee.NodeID]*peer{}}
+	h := &Host{
+		cfg:    c,
+		log:    cmp.Or(c.Logger, slog.Default()),
+		groups: map[string]*Group{},
+		peers:  map[perigee.NodeID]*peer{},
+	}
 	if c.Forking == nil {
 		h.cfg.Forking = func(string, uint64, bool, *store.Tx) {}
 	}

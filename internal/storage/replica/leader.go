@@ -72,9 +72,15 @@ func (g *Group) lead(term uint64, reconfigured bool) {
 		g.holds.admit() // not when it steps down, because its status says that it leads until the next publish
 		g.promise.noteLeader(g.host.cfg.Self, term)
 		g.leadership = leadership{
-			leaderTerm: term, configuredAt: g.state.Applied, recentCommit: g.state.Applied, nextRecentCommit: g.state.Applied,
-			lost: map[uint64]bool{}, reports: map[uint64]report{}, leaseRequests: map[uint64]*leaseRequest{},
-			invitations: map[perigee.NodeID]time.Time{}, transfers: map[uint64]time.Time{},
+			leaderTerm:       term,
+			configuredAt:     g.state.Applied,
+			recentCommit:     g.state.Applied,
+			nextRecentCommit: g.state.Applied,
+			lost:             map[uint64]bool{},
+			reports:          map[uint64]report{},
+			leaseRequests:    map[uint64]*leaseRequest{},
+			invitations:      map[perigee.NodeID]time.Time{},
+			transfers:        map[uint64]time.Time{},
 		}
 		for id, node := range g.state.Config.Nodes { // no message reports the loss of this node's earlier replica
 			g.lost[id] = node == g.host.cfg.Self && id != g.id

@@ -50,7 +50,13 @@ type configuration struct {
 }
 
 func (c configuration) confState() *pb.ConfState {
-	return &pb.ConfState{Voters: c.Voters, Learners: c.Learners, VotersOutgoing: c.Outgoing, LearnersNext: c.LearnersNext, AutoLeave: new(false)}
+	return &pb.ConfState{
+		Voters:         c.Voters,
+		Learners:       c.Learners,
+		VotersOutgoing: c.Outgoing,
+		LearnersNext:   c.LearnersNext,
+		AutoLeave:      new(false),
+	}
 }
 
 // after returns the configuration that results from a change. The context of a change that adds a member is its node.
@@ -208,5 +214,9 @@ func (l *raftLog) FirstIndex() (uint64, error) { return l.g.state.Compacted + 1,
 func (l *raftLog) Snapshot() (*pb.Snapshot, error) { return l.g.state.snapshot(), nil }
 
 func (s persistentState) snapshot() *pb.Snapshot {
-	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: &s.Applied, Term: &s.AppliedTerm, ConfState: s.Config.confState()}}
+	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{
+		Index:     &s.Applied,
+		Term:      &s.AppliedTerm,
+		ConfState: s.Config.confState(),
+	}}
 }

@@ -38,7 +38,13 @@ func (g *Group) sendRaft(m *pb.Message) {
 		// An append without entries announces a commit. If it arrives together with the next entry, the member applies one
 		// entry and stores the other in a single transaction.
 		isAppend := m.GetType() == pb.MsgApp
-		g.send(node, envelope{kind: kindRaft, to: m.GetTo(), payload: payload, bulk: isAppend, mayWait: isAppend && len(m.Entries) == 0 && g.busy})
+		g.send(node, envelope{
+			kind:    kindRaft,
+			to:      m.GetTo(),
+			payload: payload,
+			bulk:    isAppend,
+			mayWait: isAppend && len(m.Entries) == 0 && g.busy,
+		})
 	}
 }
 

@@ -44,7 +44,14 @@ func (h *Host) peer(node perigee.NodeID) *peer {
 	defer h.mu.Unlock()
 	p := h.peers[node]
 	if p == nil {
-		p = &peer{host: h, node: node, heard: time.Now(), pinged: time.Now(), echo: newEcho(), lease: newLeaseLink(h.leaseClock)}
+		p = &peer{
+			host:   h,
+			node:   node,
+			heard:  time.Now(),
+			pinged: time.Now(),
+			echo:   newEcho(),
+			lease:  newLeaseLink(h.leaseClock),
+		}
 		p.control.peer, p.control.backlog = p, new(atomic.Int64)
 		p.entries.byGroup = map[string]*outbox{}
 		h.peers[node] = p
@@ -180,7 +187,12 @@ func (p *peer) ping(flags uint64) {
 	if p.host.leaving() {
 		flags |= flagLeaving
 	}
-	e := envelope{kind: kindPing, from: p.host.incarnation.Load() + p.failures.Load(), flags: flags, payload: p.host.witness.marksFor(p.node)}
+	e := envelope{
+		kind:    kindPing,
+		from:    p.host.incarnation.Load() + p.failures.Load(),
+		flags:   flags,
+		payload: p.host.witness.marksFor(p.node),
+	}
 	p.mu.Lock()
 	e.payload = p.lease.appendPing(e.payload)
 	p.echo.stamp(&e)

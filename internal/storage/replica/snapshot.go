@@ -140,7 +140,13 @@ func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name st
 		defer func() { stepped <- reply{} }()
 		g.wake()
 		g.incoming, g.routes[header.From] = &stagedSnapshot{db, state}, from
-		_ = g.node.Step(&pb.Message{Type: pb.MsgSnap.Enum(), From: &header.From, To: &header.To, Term: &header.Term, Snapshot: state.snapshot()}) // fails only for responses
+		_ = g.node.Step(&pb.Message{
+			Type:     pb.MsgSnap.Enum(),
+			From:     &header.From,
+			To:       &header.To,
+			Term:     &header.Term,
+			Snapshot: state.snapshot(),
+		}) // fails only for responses
 		g.guarded(g.advance)
 	})
 	_, err = g.await(ctx, stepped)

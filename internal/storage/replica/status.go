@@ -155,9 +155,19 @@ func (g *Group) confirm(at time.Time) {
 
 func (g *Group) currentStatus() Status {
 	s := Status{
-		Group: g.group, Term: g.state.Term, Applied: g.state.Applied, HasData: g.state.Applied > 0, IsLeader: g.isLeader(),
-		Settings: g.settings, Fault: g.fault, Asleep: g.ticker == nil && g.node != nil, behind: g.sleepsBehind,
-		VotersTerm: g.lineage.lastChange().Term, Origin: g.lineage.Origin, Orphaned: g.orphaned, Abstains: g.abstention.active.Load(),
+		Group:      g.group,
+		Term:       g.state.Term,
+		Applied:    g.state.Applied,
+		HasData:    g.state.Applied > 0,
+		IsLeader:   g.isLeader(),
+		Settings:   g.settings,
+		Fault:      g.fault,
+		Asleep:     g.ticker == nil && g.node != nil,
+		behind:     g.sleepsBehind,
+		VotersTerm: g.lineage.lastChange().Term,
+		Origin:     g.lineage.Origin,
+		Orphaned:   g.orphaned,
+		Abstains:   g.abstention.active.Load(),
 	}
 	if g.node != nil {
 		if leader := g.node.BasicStatus().Lead; leader != raft.None {

@@ -92,7 +92,11 @@ func (c *call) listParts() (*http.Response, error) {
 		PartNumberMarker, NextPartNumberMarker, MaxParts int
 		IsTruncated                                      bool
 		Part                                             []part
-	}{upload: upload{c.bucket, c.key, c.uploadID()}, PartNumberMarker: after, MaxParts: min(limit, maxKeys)}
+	}{
+		upload:           upload{c.bucket, c.key, c.uploadID()},
+		PartNumberMarker: after,
+		MaxParts:         min(limit, maxKeys),
+	}
 	out.IsTruncated = len(parts) > out.MaxParts
 	for _, p := range parts[:min(len(parts), out.MaxParts)] {
 		out.Part, out.NextPartNumberMarker = append(out.Part, part{p.Number, quote(p.ETag), p.Size}), p.Number
@@ -117,7 +121,11 @@ func (c *call) listUploads() (*http.Response, error) {
 		NextKey        string `xml:"NextKeyMarker,omitempty"`
 		NextID         string `xml:"NextUploadIdMarker,omitempty"`
 		Upload         []listedUpload
-	}{Bucket: c.bucket, Prefix: c.query.Get("prefix"), MaxUploads: min(cmp.Or(limit, maxKeys), maxKeys)}
+	}{
+		Bucket:     c.bucket,
+		Prefix:     c.query.Get("prefix"),
+		MaxUploads: min(cmp.Or(limit, maxKeys), maxKeys),
+	}
 	after := blob.Upload{Key: c.query.Get("key-marker"), ID: c.query.Get("upload-id-marker")}
 	uploads, more, err := c.store.Uploads(c.Context(), out.Prefix, after, out.MaxUploads)
 	if errors.Is(err, errors.ErrUnsupported) {

@@ -147,7 +147,13 @@ func replace(ctx context.Context, c Command, f *pagedb.File, p pagedb.Point) (r 
 
 func history(ctx context.Context, f *pagedb.File) (sqlapi.History, error) {
 	r, err := f.Reach(ctx)
-	h := sqlapi.History{Since: r.Since, Bytes: r.Bytes, MaxAge: perigee.Duration(r.Limits.Age), MaxBytes: r.Limits.Size, UndoPoints: []sqlapi.UndoPoint{}}
+	h := sqlapi.History{
+		Since:      r.Since,
+		Bytes:      r.Bytes,
+		MaxAge:     perigee.Duration(r.Limits.Age),
+		MaxBytes:   r.Limits.Size,
+		UndoPoints: []sqlapi.UndoPoint{},
+	}
 	for _, p := range r.Points {
 		h.UndoPoints = append(h.UndoPoints, sqlapi.UndoPoint{
 			Bookmark: pagedb.Bookmark{Number: r.Oldest.Number, Version: p.Version}.String(),

@@ -59,7 +59,8 @@ const (
 func New(c Config) *Service {
 	s := &Service{cfg: c}
 	s.kind = &group.Kind{
-		PeerPath: "/sqladmin", ProcessPath: "/sqladmin",
+		PeerPath:    "/sqladmin",
+		ProcessPath: "/sqladmin",
 		NewFeatures: group.NewFeature("SQL databases"),
 		Decode: func(function, name string, r *http.Request) (*group.Call, error) {
 			return s.findPrimary(function, name, r), nil
@@ -113,9 +114,13 @@ func (s *Service) Do(ctx context.Context, c Command) (io.ReadCloser, error) {
 
 func (s *Service) servePeer(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	body, err := s.run(r.Context(), Command{
-		Function: r.PathValue("function"), Database: r.PathValue("name"), Operation: r.PathValue("operation"),
-		At: r.URL.Query().Get("at"), File: r.Body, Declared: r.URL.Query().Get("declared") == "true",
-		NoUndo: r.URL.Query().Get("no-undo") == "true",
+		Function:  r.PathValue("function"),
+		Database:  r.PathValue("name"),
+		Operation: r.PathValue("operation"),
+		At:        r.URL.Query().Get("at"),
+		File:      r.Body,
+		Declared:  r.URL.Query().Get("declared") == "true",
+		NoUndo:    r.URL.Query().Get("no-undo") == "true",
 	})
 	if err != nil {
 		return nil, err

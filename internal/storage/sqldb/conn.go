@@ -295,7 +295,11 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 	// Small writes wait for the write lock at the primary. Large ones would pile up on their way there. A call within a
 	// transaction must not wait behind those that need its lock.
 	if len(body) > group.LargeWriteBytes && message.Write && !message.Resume && !message.Repeated {
-		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: c.key.Function, Stores: "SQL databases", Bytes: len(body)})
+		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{
+			Function: c.key.Function,
+			Stores:   "SQL databases",
+			Bytes:    len(body),
+		})
 		if err != nil {
 			return nil, err
 		}

@@ -307,7 +307,13 @@ func errUnknownOutcome(cause error) *sqlapi.Error {
 
 func fileOptions(c *call) pagedb.Options {
 	if c.Admin {
-		return pagedb.Options{MaxSize: c.MaxSize, Undo: c.Undo, LockTimeout: adminLockTimeout, IdleTimeout: adminIdleTimeout, Timeout: -1}
+		return pagedb.Options{
+			MaxSize:     c.MaxSize,
+			Undo:        c.Undo,
+			LockTimeout: adminLockTimeout,
+			IdleTimeout: adminIdleTimeout,
+			Timeout:     -1,
+		}
 	}
 	o := pagedb.Options{MaxSize: c.MaxSize, Timeout: guestTimeout}
 	if c.Patient {
@@ -326,7 +332,14 @@ func (c *callHead) timeLimit() time.Duration {
 func runWithTimeout(ctx context.Context, ses *sqlrun.Session, c *call) *sqlrun.Outcome {
 	ctx, cancel := context.WithTimeout(ctx, min(cmp.Or(c.Timeout, c.timeLimit()), c.timeLimit()))
 	defer cancel()
-	return ses.Run(ctx, &sqlrun.Call{Request: c.request, State: c.State, Write: c.Write, Admin: c.Admin, Fuel: c.Fuel, Snapshots: c.Snapshots})
+	return ses.Run(ctx, &sqlrun.Call{
+		Request:   c.request,
+		State:     c.State,
+		Write:     c.Write,
+		Admin:     c.Admin,
+		Fuel:      c.Fuel,
+		Snapshots: c.Snapshots,
+	})
 }
 
 func (s *Service) replyOf(head replyHead, out *sqlrun.Outcome, bookmark string, primary bool) *reply {
@@ -338,8 +351,15 @@ func (s *Service) replyOf(head replyHead, out *sqlrun.Outcome, bookmark string, 
 		return &reply{replyHead: head}
 	}
 	resp := sqlapi.Response{
-		Results: out.Results, Error: out.Error, Transaction: head.Transaction, Snapshot: head.Snapshot, Pragmas: out.State.Pragmas,
-		Bookmark: bookmark, Size: out.Size, Primary: primary, Region: string(s.cfg.Self.Region),
+		Results:     out.Results,
+		Error:       out.Error,
+		Transaction: head.Transaction,
+		Snapshot:    head.Snapshot,
+		Pragmas:     out.State.Pragmas,
+		Bookmark:    bookmark,
+		Size:        out.Size,
+		Primary:     primary,
+		Region:      string(s.cfg.Self.Region),
 	}
 	return &reply{replyHead: head, body: resp.AppendJSON(make([]byte, 0, 512))}
 }

@@ -55,10 +55,14 @@ type Service struct {
 func New(c Config) *Service {
 	s := &Service{cfg: c, pool: sqlrun.NewPool(c.Pool), held: map[string]*session{}, watched: map[string]*session{}}
 	s.kind = &group.Kind{
-		PeerPath: "/sql", ProcessPath: "/sql",
-		Decode:      s.receive,
-		NewFeatures: group.NewFeature("SQL databases"),
-		Serve:       s.servePrimary, ServeStale: s.serveReplica, Expire: s.expire, CarriesProofs: true,
+		PeerPath:      "/sql",
+		ProcessPath:   "/sql",
+		Decode:        s.receive,
+		NewFeatures:   group.NewFeature("SQL databases"),
+		Serve:         s.servePrimary,
+		ServeStale:    s.serveReplica,
+		Expire:        s.expire,
+		CarriesProofs: true,
 	}
 	c.Groups.Register(s.kind)
 	return s

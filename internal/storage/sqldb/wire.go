@@ -129,13 +129,22 @@ func decodeCall(body []byte) (*call, error) {
 // newGroupCall wraps a call for package group. body is its encoded form.
 func (s *Service) newGroupCall(ctx context.Context, key sqlrun.Key, c *call, body []byte) *group.Call {
 	r := &http.Request{
-		Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{}, Body: http.NoBody, ContentLength: int64(len(body)),
-		GetBody: func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil },
+		Method:        http.MethodPost,
+		URL:           &url.URL{Path: "/"},
+		Header:        http.Header{},
+		Body:          http.NoBody,
+		ContentLength: int64(len(body)),
+		GetBody:       func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil },
 	}
 	return &group.Call{
-		Kind: s.kind, Function: key.Function, Name: key.Database, Request: r.WithContext(context.WithValue(ctx, callKey{}, c)),
-		Repeatable: c.Close || c.Repeated || (!c.MayCommit && !c.Resume), RepeatIfRefused: true, ReadOnly: !c.MayCommit,
-		LocalRead: c.request.Replica && !c.Write && !c.Resume && !c.forwarded,
+		Kind:            s.kind,
+		Function:        key.Function,
+		Name:            key.Database,
+		Request:         r.WithContext(context.WithValue(ctx, callKey{}, c)),
+		Repeatable:      c.Close || c.Repeated || (!c.MayCommit && !c.Resume),
+		RepeatIfRefused: true,
+		ReadOnly:        !c.MayCommit,
+		LocalRead:       c.request.Replica && !c.Write && !c.Resume && !c.forwarded,
 	}
 }
 
@@ -187,5 +196,9 @@ func failure(e *sqlapi.Error) *reply {
 	case sqlapi.Limit:
 		status = http.StatusRequestEntityTooLarge
 	}
-	return &reply{replyHead: replyHead{Failed: true, Reason: e.Reason}, status: status, body: (&sqlapi.Response{Error: e}).AppendJSON(nil)}
+	return &reply{
+		replyHead: replyHead{Failed: true, Reason: e.Reason},
+		status:    status,
+		body:      (&sqlapi.Response{Error: e}).AppendJSON(nil),
+	}
 }

@@ -84,7 +84,12 @@ func (r *run) guarded() (inTransaction bool) {
 		r.internal("PRAGMA defer_foreign_keys = 0")
 		c.defersForeignKeys = false
 	}
-	r.out.State = State{Pragmas: c.settings, LastRowID: c.sqlite.LastInsertRowID(), Changes: r.changes(), TotalChanges: r.totalChanges()}
+	r.out.State = State{
+		Pragmas:      c.settings,
+		LastRowID:    c.sqlite.LastInsertRowID(),
+		Changes:      r.changes(),
+		TotalChanges: r.totalChanges(),
+	}
 	r.out.Size = int64(r.file.Pages()) * pagedb.PageSize
 	return inTransaction
 }

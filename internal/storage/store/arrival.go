@@ -96,7 +96,12 @@ func scanArrival(row *sqlite3.Stmt) Arrival {
 		round:        row.ColumnInt(4),
 		Touched:      timeIn(row, 5),
 		numberOffset: uint64(row.ColumnInt64(6)),
-		placement:    Placement{Reason: row.ColumnText(7), Fixed: row.ColumnBool(8), Series: row.ColumnInt(9), Region: row.ColumnText(10)},
+		placement: Placement{
+			Reason: row.ColumnText(7),
+			Fixed:  row.ColumnBool(8),
+			Series: row.ColumnInt(9),
+			Region: row.ColumnText(10),
+		},
 	}
 }
 

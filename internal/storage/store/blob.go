@@ -64,10 +64,16 @@ const selectBlobStores = "SELECT id, name, created, removed, objects, bytes, pen
 
 func scanBlobStore(row *sqlite3.Stmt) *BlobStore {
 	s := &BlobStore{
-		id: row.ColumnInt64(0), Name: row.ColumnText(1), Created: time.UnixMilli(row.ColumnInt64(2)).UTC(),
-		Objects: row.ColumnInt64(4), Bytes: row.ColumnInt64(5), Pending: row.ColumnInt64(6), Garbage: row.ColumnInt64(7),
-		Location: row.ColumnText(8), Epoch: row.ColumnInt64(9),
-		Move: BlobMove{MovePhase(row.ColumnInt(10)), row.ColumnText(11), row.ColumnText(12), row.ColumnInt64(13)},
+		id:       row.ColumnInt64(0),
+		Name:     row.ColumnText(1),
+		Created:  time.UnixMilli(row.ColumnInt64(2)).UTC(),
+		Objects:  row.ColumnInt64(4),
+		Bytes:    row.ColumnInt64(5),
+		Pending:  row.ColumnInt64(6),
+		Garbage:  row.ColumnInt64(7),
+		Location: row.ColumnText(8),
+		Epoch:    row.ColumnInt64(9),
+		Move:     BlobMove{MovePhase(row.ColumnInt(10)), row.ColumnText(11), row.ColumnText(12), row.ColumnInt64(13)},
 	}
 	if removed := row.ColumnInt64(3); removed != 0 {
 		s.Removed = time.UnixMilli(removed).UTC()
@@ -118,9 +124,18 @@ const selectBlobs = "SELECT id, store, token, state, key, size, etag, uploaded, 
 
 func scanBlob(row *sqlite3.Stmt) *Blob {
 	return &Blob{
-		id: row.ColumnInt64(0), store: row.ColumnInt64(1), Token: row.ColumnText(2), state: blobState(row.ColumnInt(3)),
-		Key: string(row.ColumnRawBlob(4)), Size: row.ColumnInt64(5), ETag: row.ColumnText(6), Uploaded: row.ColumnInt64(7),
-		parent: row.ColumnInt64(8), Part: row.ColumnInt(9), start: row.ColumnInt64(10), Metadata: row.ColumnBlob(11, nil),
+		id:       row.ColumnInt64(0),
+		store:    row.ColumnInt64(1),
+		Token:    row.ColumnText(2),
+		state:    blobState(row.ColumnInt(3)),
+		Key:      string(row.ColumnRawBlob(4)),
+		Size:     row.ColumnInt64(5),
+		ETag:     row.ColumnText(6),
+		Uploaded: row.ColumnInt64(7),
+		parent:   row.ColumnInt64(8),
+		Part:     row.ColumnInt(9),
+		start:    row.ColumnInt64(10),
+		Metadata: row.ColumnBlob(11, nil),
 	}
 }
 
@@ -159,7 +174,11 @@ func (tx *Tx) ListMultipartUploads(s *BlobStore, prefix, afterKey, afterToken st
 	const query = `SELECT key, token, expires FROM blobs INDEXED BY blobs_by_expiry WHERE store = ?1 AND expires IS NOT NULL AND state = ?2
 		AND key >= ?3 AND key < ?4 AND (key > ?5 OR key = ?5 AND ?6 != '' AND token > ?6) ORDER BY key, token LIMIT ?7`
 	for row := range tx.query(query, s.id, int(blobMultipart), []byte(prefix), []byte(prefix+"\xff"), []byte(afterKey), afterToken, limit) {
-		list = append(list, &Blob{Key: string(row.ColumnRawBlob(0)), Token: row.ColumnText(1), Uploaded: row.ColumnInt64(2) - multipartLifetime.Milliseconds()})
+		list = append(list, &Blob{
+			Key:      string(row.ColumnRawBlob(0)),
+			Token:    row.ColumnText(1),
+			Uploaded: row.ColumnInt64(2) - multipartLifetime.Milliseconds(),
+		})
 	}
 	return list
 }

@@ -12,8 +12,10 @@ type blobExtension struct{}
 // A store without a name was dropped, and is swept from the time in its column removed on. A chunk's ID is its blob's ID
 // in the high bits and its index in the low bits.
 var blobLayout = &layout{
-	bit: Blobs, firstOp: OpBlobChunk, lastOp: OpBlobMove,
-	tables: []table{{12, "blob_stores", 14}, {13, "blobs", 13}, {14, "blob_chunks", 2}, {15, "blob_changes", 3}},
+	bit:     Blobs,
+	firstOp: OpBlobChunk,
+	lastOp:  OpBlobMove,
+	tables:  []table{{12, "blob_stores", 14}, {13, "blobs", 13}, {14, "blob_chunks", 2}, {15, "blob_changes", 3}},
 	schema: `
 CREATE TABLE blob_stores (
 	id INTEGER PRIMARY KEY, name TEXT UNIQUE, created INTEGER NOT NULL, removed INTEGER NOT NULL,

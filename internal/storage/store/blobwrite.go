@@ -150,7 +150,13 @@ func (tx *Tx) applyBlobWrite(s *BlobStore, op *Op, now time.Time) Failure {
 		if tx.findBlob("WHERE token = ?", args.Multipart) != nil {
 			return NoSuchMultipart
 		}
-		tx.insertBlob(&Blob{Token: args.Multipart, Key: op.Key, Metadata: args.Metadata, store: s.id, state: blobMultipart}, now.Add(multipartLifetime))
+		tx.insertBlob(&Blob{
+			Token:    args.Multipart,
+			Key:      op.Key,
+			Metadata: args.Metadata,
+			store:    s.id,
+			state:    blobMultipart,
+		}, now.Add(multipartLifetime))
 	case OpBlobComplete:
 		return tx.completeMultipart(s, op, now)
 	case OpBlobAbort:

@@ -47,9 +47,14 @@ const selectBuckets = "SELECT id, name, label, created, removed, max_age, max_si
 
 func scanBucket(row *sqlite3.Stmt) *Bucket {
 	b := &Bucket{
-		id: row.ColumnInt64(0), Name: row.ColumnText(1), Label: row.ColumnText(2), Created: time.UnixMilli(row.ColumnInt64(3)).UTC(),
-		Limits: Limits{time.Duration(row.ColumnInt64(5)), row.ColumnInt64(6), row.ColumnInt(7), time.Duration(row.ColumnInt64(8)), row.ColumnBool(9)},
-		Next:   uint64(row.ColumnInt64(10)), Keys: row.ColumnInt(11), Bytes: row.ColumnInt64(12),
+		id:      row.ColumnInt64(0),
+		Name:    row.ColumnText(1),
+		Label:   row.ColumnText(2),
+		Created: time.UnixMilli(row.ColumnInt64(3)).UTC(),
+		Limits:  Limits{time.Duration(row.ColumnInt64(5)), row.ColumnInt64(6), row.ColumnInt(7), time.Duration(row.ColumnInt64(8)), row.ColumnBool(9)},
+		Next:    uint64(row.ColumnInt64(10)),
+		Keys:    row.ColumnInt(11),
+		Bytes:   row.ColumnInt64(12),
 	}
 	if removed := row.ColumnInt64(4); removed != 0 {
 		b.Removed = time.UnixMilli(removed).UTC()

@@ -111,7 +111,11 @@ type OpResult struct {
 }
 
 // decoder accepts any bytes in strings, because HTTP headers need not be UTF-8.
-var decoder, _ = cbor.DecOptions{UTF8: cbor.UTF8DecodeInvalid, ExtraReturnErrors: cbor.ExtraDecErrorUnknownField, MaxArrayElements: 1 << 24}.DecMode() // the options are valid
+var decoder, _ = cbor.DecOptions{
+	UTF8:              cbor.UTF8DecodeInvalid,
+	ExtraReturnErrors: cbor.ExtraDecErrorUnknownField,
+	MaxArrayElements:  1 << 24,
+}.DecMode() // the options are valid
 
 // SetTime dates the command. If the clock is not trusted, a command that only frees space gets a time at which nothing has
 // expired yet. A large transaction cannot do without OpTidyDatabase, which would also delete old history and undo points.
@@ -193,7 +197,14 @@ func (op *Op) Evaluate(current *Entry) (*Entry, OpResult, Failure) {
 		}
 		return nil, OpResult{Version: current.Version, Time: current.Time.UnixMilli()}, ConditionFailed
 	}
-	e := &Entry{Key: op.Key, Type: op.Type, Quiet: op.Quiet, Value: op.Value, Size: len(op.Value), Removed: op.Kind == OpDelete || op.Kind == OpTombstone}
+	e := &Entry{
+		Key:     op.Key,
+		Type:    op.Type,
+		Quiet:   op.Quiet,
+		Value:   op.Value,
+		Size:    len(op.Value),
+		Removed: op.Kind == OpDelete || op.Kind == OpTombstone,
+	}
 	switch {
 	case op.Kind == OpCheck, op.Kind == OpDelete && current == nil:
 		return nil, OpResult{}, Succeeded

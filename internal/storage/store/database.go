@@ -77,10 +77,23 @@ const selectDatabases = "SELECT * FROM databases "
 func scanDatabase(row *sqlite3.Stmt) *Database {
 	at := func(column int) time.Time { return timeIn(row, column) }
 	d := &Database{
-		id: row.ColumnInt64(0), Version: uint64(row.ColumnInt64(2)),
-		Pages: uint32(row.ColumnInt64(3)), MaxSize: row.ColumnInt64(4), Created: at(5), Modified: at(6), Removed: at(7),
-		Oldest: uint64(row.ColumnInt64(8)), OldestTime: at(9), HistoryBytes: row.ColumnInt64(10), nextChange: row.ColumnInt64(11),
-		staged: row.ColumnInt(12), stagedTime: at(13), merging: row.ColumnBool(14), erasing: row.ColumnBool(15), due: at(16), storedDue: at(16),
+		id:           row.ColumnInt64(0),
+		Version:      uint64(row.ColumnInt64(2)),
+		Pages:        uint32(row.ColumnInt64(3)),
+		MaxSize:      row.ColumnInt64(4),
+		Created:      at(5),
+		Modified:     at(6),
+		Removed:      at(7),
+		Oldest:       uint64(row.ColumnInt64(8)),
+		OldestTime:   at(9),
+		HistoryBytes: row.ColumnInt64(10),
+		nextChange:   row.ColumnInt64(11),
+		staged:       row.ColumnInt(12),
+		stagedTime:   at(13),
+		merging:      row.ColumnBool(14),
+		erasing:      row.ColumnBool(15),
+		due:          at(16),
+		storedDue:    at(16),
 	}
 	switch row.ColumnType(1) {
 	case sqlite3.NULL:
@@ -150,8 +163,17 @@ func (tx *Tx) Databases() (list []*Database) {
 func (tx *Tx) CreateDatabase(from Database) *Database {
 	tx.use(Databases)
 	d := &Database{
-		id: tx.takeDatabaseID(), object: from.object, Name: from.Name, Version: from.Version, Pages: from.Pages, MaxSize: from.MaxSize,
-		Created: from.Created, Modified: from.Modified, Removed: from.Removed, Oldest: from.Version, OldestTime: from.Modified,
+		id:         tx.takeDatabaseID(),
+		object:     from.object,
+		Name:       from.Name,
+		Version:    from.Version,
+		Pages:      from.Pages,
+		MaxSize:    from.MaxSize,
+		Created:    from.Created,
+		Modified:   from.Modified,
+		Removed:    from.Removed,
+		Oldest:     from.Version,
+		OldestTime: from.Modified,
 	}
 	var name any = d.Name
 	if d.object != nil {

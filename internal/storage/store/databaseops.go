@@ -54,8 +54,11 @@ type PageChange struct {
 type databaseExtension struct{}
 
 var databaseLayout = layout{
-	bit: Databases, firstOp: OpStagePages, lastOp: OpEraseHistory, schema: databaseSchema,
-	tables: []table{{6, "databases", 17}, {7, "pages", 2}, {8, "changes", 5}},
+	bit:     Databases,
+	firstOp: OpStagePages,
+	lastOp:  OpEraseHistory,
+	schema:  databaseSchema,
+	tables:  []table{{6, "databases", 17}, {7, "pages", 2}, {8, "changes", 5}},
 }
 
 func (databaseExtension) layout() *layout { return &databaseLayout }

@@ -80,8 +80,15 @@ func namespaceOf(key []byte) int64 { return int64(binary.BigEndian.Uint32(key)) 
 
 func scanNamespace(row *sqlite3.Stmt) *Namespace {
 	return &Namespace{
-		id: row.ColumnInt64(0), Name: row.ColumnText(1), Created: timeIn(row, 2), Removed: timeIn(row, 3), Objects: row.ColumnInt64(4),
-		Alarms: row.ColumnInt64(5), Bytes: row.ColumnInt64(6), HistoryBytes: row.ColumnInt64(7), Changes: uint64(row.ColumnInt64(8)),
+		id:           row.ColumnInt64(0),
+		Name:         row.ColumnText(1),
+		Created:      timeIn(row, 2),
+		Removed:      timeIn(row, 3),
+		Objects:      row.ColumnInt64(4),
+		Alarms:       row.ColumnInt64(5),
+		Bytes:        row.ColumnInt64(6),
+		HistoryBytes: row.ColumnInt64(7),
+		Changes:      uint64(row.ColumnInt64(8)),
 	}
 }
 
@@ -118,7 +125,12 @@ func (tx *Tx) namespaceRows() (list []*Namespace) {
 
 func (tx *Tx) createNamespace(from Namespace) *Namespace {
 	tx.use(Databases | Objects)
-	n := &Namespace{id: tx.queryInt("SELECT max(id) FROM namespaces") + 1, Name: from.Name, Created: from.Created, Removed: from.Removed}
+	n := &Namespace{
+		id:      tx.queryInt("SELECT max(id) FROM namespaces") + 1,
+		Name:    from.Name,
+		Created: from.Created,
+		Removed: from.Removed,
+	}
 	tx.exec("INSERT INTO namespaces VALUES (?, ?, ?, ?, 0, 0, 0, 0, 0)", n.id, n.Name, storedTime(n.Created), storedTime(n.Removed))
 	return n
 }

@@ -268,5 +268,10 @@ func (tx *Tx) completeCopy(d *Database, h *CopyHeader) {
 	d.Version, d.Pages, d.Modified = h.Version, h.Pages, timeAt(h.Modified)
 	d.Oldest, d.OldestTime, d.nextChange = h.Oldest, timeAt(h.OldestTime), max(d.nextChange, h.NextChange)
 	tx.exec("UPDATE databases SET created = ? WHERE id = ?", h.Created, d.id)
-	tx.setObjectDetails(d.object, ObjectDetails{}, ObjectDetails{Name: h.Name, Alarm: h.Alarm, Retries: h.Retries, Due: timeAt(h.Due)})
+	tx.setObjectDetails(d.object, ObjectDetails{}, ObjectDetails{
+		Name:    h.Name,
+		Alarm:   h.Alarm,
+		Retries: h.Retries,
+		Due:     timeAt(h.Due),
+	})
 }

@@ -28,8 +28,11 @@ const (
 type objectExtension struct{}
 
 var objectLayout = layout{
-	bit: Objects, firstOp: OpRetryAlarm, lastOp: OpDropNamespace, schema: objectSchema,
-	tables: []table{{24, "namespaces", 9}, {25, "objects", 7}, {26, "free_databases", 1}},
+	bit:     Objects,
+	firstOp: OpRetryAlarm,
+	lastOp:  OpDropNamespace,
+	schema:  objectSchema,
+	tables:  []table{{24, "namespaces", 9}, {25, "objects", 7}, {26, "free_databases", 1}},
 }
 
 func (objectExtension) layout() *layout      { return &objectLayout }

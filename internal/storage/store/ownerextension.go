@@ -61,8 +61,11 @@ type OwnerOp struct {
 type ownerExtension struct{}
 
 var ownerLayout = layout{
-	bit: Owners, firstOp: OpBeginCopy, lastOp: OpClose, schema: ownerSchema,
-	tables: []table{{50, "owners", 15}, {51, "arrivals", 11}},
+	bit:     Owners,
+	firstOp: OpBeginCopy,
+	lastOp:  OpClose,
+	schema:  ownerSchema,
+	tables:  []table{{50, "owners", 15}, {51, "arrivals", 11}},
 }
 
 func (ownerExtension) layout() *layout         { return &ownerLayout }
@@ -113,7 +116,14 @@ type ownerChange struct {
 }
 
 func (ownerExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
-	c := &ownerChange{OwnerOp: op.Owners, tx: tx, now: now, self: tx.Settings().Cell, state: tx.Ownership(), budget: tidyBytes}
+	c := &ownerChange{
+		OwnerOp: op.Owners,
+		tx:      tx,
+		now:     now,
+		self:    tx.Settings().Cell,
+		state:   tx.Ownership(),
+		budget:  tidyBytes,
+	}
 	var number uint64
 	var failure Failure
 	switch {

@@ -20,10 +20,14 @@ const (
 func scanEntry(row *sqlite3.Stmt) *Entry {
 	flags := row.ColumnInt(2)
 	e := &Entry{
-		Position: uint64(row.ColumnInt64(0)) & (1<<positionBits - 1), Key: string(row.ColumnRawBlob(1)),
-		Removed: flags&flagRemoved != 0, Quiet: flags&flagQuiet != 0,
-		Version: Version{Number: uint64(row.ColumnInt64(3)), Seq: uint64(row.ColumnInt64(4))},
-		Time:    time.UnixMilli(row.ColumnInt64(5)).UTC(), Type: string(row.ColumnRawBlob(6)), Size: row.ColumnInt(7),
+		Position: uint64(row.ColumnInt64(0)) & (1<<positionBits - 1),
+		Key:      string(row.ColumnRawBlob(1)),
+		Removed:  flags&flagRemoved != 0,
+		Quiet:    flags&flagQuiet != 0,
+		Version:  Version{Number: uint64(row.ColumnInt64(3)), Seq: uint64(row.ColumnInt64(4))},
+		Time:     time.UnixMilli(row.ColumnInt64(5)).UTC(),
+		Type:     string(row.ColumnRawBlob(6)),
+		Size:     row.ColumnInt(7),
 	}
 	if row.ColumnCount() > 8 {
 		e.Value = row.ColumnBlob(8, nil)

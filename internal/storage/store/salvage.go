@@ -26,7 +26,12 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 		position, limit, gap := uint64(1), 1000, uint64(1)
 		err := to.Load(func(tx *Tx) (size int, err error) {
 			if target = tx.Bucket(source.Name); target == nil {
-				target = tx.CreateBucket(Bucket{Name: source.Name, Limits: source.Limits, Created: source.Created, Removed: source.Removed})
+				target = tx.CreateBucket(Bucket{
+					Name:    source.Name,
+					Limits:  source.Limits,
+					Created: source.Created,
+					Removed: source.Removed,
+				})
 			}
 			if position == 0 || position >= source.Next {
 				tx.deleteOrphanedHistory(target)

@@ -18,9 +18,11 @@ const SigningKeyBytes = 32
 type signingKeyExtension struct{}
 
 var signingKeyLayout = &layout{
-	bit: SigningKeys, firstOp: OpCreateSigningKey, lastOp: OpReplaceSigningKey,
-	tables: []table{{36, "signing_keys", 3}},
-	schema: "CREATE TABLE signing_keys (id INTEGER PRIMARY KEY, store TEXT NOT NULL UNIQUE, key BLOB NOT NULL)",
+	bit:     SigningKeys,
+	firstOp: OpCreateSigningKey,
+	lastOp:  OpReplaceSigningKey,
+	tables:  []table{{36, "signing_keys", 3}},
+	schema:  "CREATE TABLE signing_keys (id INTEGER PRIMARY KEY, store TEXT NOT NULL UNIQUE, key BLOB NOT NULL)",
 }
 
 // IsSigningKeyOp reports whether the kind is an operation of the extension SigningKeys.

@@ -97,8 +97,11 @@ func (tx *Tx) ChangesBackTo(d *Database, version uint64) iter.Seq[Change] {
 type undoExtension struct{}
 
 var undoLayout = layout{
-	bit: Undo, firstOp: OpKeepUndoPoint, lastOp: OpLimitHistory, schema: undoSchema,
-	tables: []table{{30, "undo_points", 10}, {31, "undo_pages", 2}, {32, "history_limits", 3}},
+	bit:     Undo,
+	firstOp: OpKeepUndoPoint,
+	lastOp:  OpLimitHistory,
+	schema:  undoSchema,
+	tables:  []table{{30, "undo_points", 10}, {31, "undo_pages", 2}, {32, "history_limits", 3}},
 }
 
 func (undoExtension) layout() *layout      { return &undoLayout }

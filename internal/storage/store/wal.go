@@ -52,14 +52,18 @@ func (o *openLogs) open(path string, file vfs.File) *walFile {
 		o.logs[path] = sums
 	}
 	sums.users++
-	return &walFile{File: file, sums: sums, release: sync.OnceFunc(func() {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		sums.users--
-		if sums.users == 0 {
-			delete(o.logs, path)
-		}
-	})}
+	return &walFile{
+		File: file,
+		sums: sums,
+		release: sync.OnceFunc(func() {
+			o.mu.Lock()
+			defer o.mu.Unlock()
+			sums.users--
+			if sums.users == 0 {
+				delete(o.logs, path)
+			}
+		}),
+	}
 }
 
 // walFile is one connection's handle for a write-ahead log.

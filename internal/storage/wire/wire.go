@@ -13,8 +13,15 @@ const MessageBucket = "_queue"
 // DecodeEntry converts an entry to the form of package store.
 func DecodeEntry(e *engine.Entry) *store.Entry {
 	return &store.Entry{
-		Key: e.Key, Version: store.Version{Number: e.Version.Number, Seq: e.Version.Seq}, Time: e.Time, Type: e.Type,
-		Removed: e.Removed, Quiet: e.Quiet, Value: e.Value, Size: len(e.Value), Position: e.Seq,
+		Key:      e.Key,
+		Version:  store.Version{Number: e.Version.Number, Seq: e.Version.Seq},
+		Time:     e.Time,
+		Type:     e.Type,
+		Removed:  e.Removed,
+		Quiet:    e.Quiet,
+		Value:    e.Value,
+		Size:     len(e.Value),
+		Position: e.Seq,
 	}
 }
 
@@ -29,14 +36,26 @@ func DecodeEntries(list []*engine.Entry) (out []*store.Entry) {
 // EncodeEntry converts an entry to the form of package engine.
 func EncodeEntry(e *store.Entry) *engine.Entry {
 	return &engine.Entry{
-		Key: e.Key, Version: engine.Version{Number: e.Version.Number, Seq: e.Version.Seq}, Time: e.Time, Type: e.Type,
-		Removed: e.Removed, Quiet: e.Quiet, Value: e.Value, Seq: e.Position,
+		Key:     e.Key,
+		Version: engine.Version{Number: e.Version.Number, Seq: e.Version.Seq},
+		Time:    e.Time,
+		Type:    e.Type,
+		Removed: e.Removed,
+		Quiet:   e.Quiet,
+		Value:   e.Value,
+		Seq:     e.Position,
 	}
 }
 
 // DecodeLimits converts a bucket's limits to the form of package store.
 func DecodeLimits(bucket string, l engine.Limits) store.Limits {
-	return store.Limits{Age: l.Age, Size: l.Size, History: l.History, TombstoneAge: l.Forget, Counted: bucket == MessageBucket}
+	return store.Limits{
+		Age:          l.Age,
+		Size:         l.Size,
+		History:      l.History,
+		TombstoneAge: l.Forget,
+		Counted:      bucket == MessageBucket,
+	}
 }
 
 // EncodeLimits converts a bucket's limits to the form of package engine.

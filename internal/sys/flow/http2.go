@@ -70,7 +70,13 @@ type tlsStater interface{ ConnectionState() tls.ConnectionState }
 // NewHTTP2Conn wraps the connection of an HTTP/2 server that is configured with MaxStreamWindow and MaxConnWindow. It
 // closes the account when the connection is closed. prefaced means that the client preface has already been read.
 func NewHTTP2Conn(c net.Conn, account *Account, prefaced bool) net.Conn {
-	h := &http2Conn{Conn: c, account: account, window: InitialConnWindow, credit: InitialConnWindow, uploads: map[uint32]*upload{}}
+	h := &http2Conn{
+		Conn:    c,
+		account: account,
+		window:  InitialConnWindow,
+		credit:  InitialConnWindow,
+		uploads: map[uint32]*upload{},
+	}
 	if !prefaced {
 		h.in.skip = len(http2.ClientPreface)
 	}
@@ -269,7 +275,9 @@ func (r *frameParser) parse(p []byte, each func(f http2.FrameHeader, increment u
 
 func parseFrameHeader(b []byte) http2.FrameHeader {
 	return http2.FrameHeader{
-		Length: binary.BigEndian.Uint32(b) >> 8, Type: http2.FrameType(b[3]), Flags: http2.Flags(b[4]),
+		Length:   binary.BigEndian.Uint32(b) >> 8,
+		Type:     http2.FrameType(b[3]),
+		Flags:    http2.Flags(b[4]),
 		StreamID: binary.BigEndian.Uint32(b[5:]) & (1<<31 - 1),
 	}
 }

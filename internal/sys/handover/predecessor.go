@@ -38,7 +38,11 @@ func Inherit() (*Predecessor, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to the old process: %w", err)
 	}
-	p := &Predecessor{channel: newMessageConn(conn), listeners: map[string]net.Listener{}, packetConns: map[string]net.PacketConn{}}
+	p := &Predecessor{
+		channel:     newMessageConn(conn),
+		listeners:   map[string]net.Listener{},
+		packetConns: map[string]net.PacketConn{},
+	}
 	if err := p.readOffer(conn); err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("take over the sockets: %w", err)

@@ -54,8 +54,12 @@ func newNetwork(rtt func(from, to perigee.Region) time.Duration, seed uint64) (*
 		return nil, err
 	}
 	n := &network{
-		rtt: rtt, timer: a, buffers: sync.Pool{New: func() any { b := make([]byte, mtu); return &b }},
-		switchPortsByAddr: map[netip.Addr]*switchPort{}, links: map[portPair]*link{}, rng: rand.New(rand.NewPCG(seed, 0)),
+		rtt:               rtt,
+		timer:             a,
+		buffers:           sync.Pool{New: func() any { b := make([]byte, mtu); return &b }},
+		switchPortsByAddr: map[netip.Addr]*switchPort{},
+		links:             map[portPair]*link{},
+		rng:               rand.New(rand.NewPCG(seed, 0)),
 	}
 	n.running.Go(n.deliver)
 	return n, nil

@@ -100,7 +100,12 @@ func (d *Disk) newInode(dir bool) *inode {
 // FUSE is unavailable or that the user may not mount.
 func (d *Disk) Mount(dir string) (unmount func() error, err error) {
 	s, err := fuse.NewServer(d, dir, &fuse.MountOptions{
-		DirectMount: true, FsName: "lossyfs", Name: "lossyfs", DisableXAttrs: true, DisableReadDirPlus: true, ExplicitDataCacheControl: true,
+		DirectMount:              true,
+		FsName:                   "lossyfs",
+		Name:                     "lossyfs",
+		DisableXAttrs:            true,
+		DisableReadDirPlus:       true,
+		ExplicitDataCacheControl: true,
 	})
 	if err != nil {
 		return nil, err
@@ -213,8 +218,13 @@ func (n *inode) sync() {
 
 func (n *inode) attr() fuse.Attr {
 	a := fuse.Attr{
-		Ino: n.id, Mode: syscall.S_IFREG | 0o600, Nlink: 1, Size: uint64(len(n.data)), Blocks: uint64(len(n.data)+sectorSize-1) / sectorSize, Blksize: 4096,
-		Owner: fuse.Owner{Uid: uint32(os.Getuid()), Gid: uint32(os.Getgid())},
+		Ino:     n.id,
+		Mode:    syscall.S_IFREG | 0o600,
+		Nlink:   1,
+		Size:    uint64(len(n.data)),
+		Blocks:  uint64(len(n.data)+sectorSize-1) / sectorSize,
+		Blksize: 4096,
+		Owner:   fuse.Owner{Uid: uint32(os.Getuid()), Gid: uint32(os.Getgid())},
 	}
 	if n.entries != nil {
 		a.Mode = syscall.S_IFDIR | 0o700

@@ -45,7 +45,12 @@ type Config struct {
 // Open creates a member without starting it.
 func Open(t testing.TB, cfg Config) *Member {
 	t.Helper()
-	m := &Member{Identity: cfg.Identity, Mux: http.NewServeMux(), Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError})), t: t}
+	m := &Member{
+		Identity: cfg.Identity,
+		Mux:      http.NewServeMux(),
+		Log:      slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError})),
+		t:        t,
+	}
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -53,15 +58,28 @@ func Open(t testing.TB, cfg Config) *Member {
 	t.Cleanup(func() { socket.Close() })
 	m.Addr = socket.LocalAddr().(*net.UDPAddr).AddrPort()
 	m.Link, err = peerlink.New(peerlink.Config{
-		Socket: socket, Identity: cfg.Identity, Allow: func(perigee.NodeClaims) error { return nil }, Addr: m.peerAddr,
-		Hops: http.NotFoundHandler(), Control: m.Mux, Join: cfg.Join, Logger: m.Log,
+		Socket:   socket,
+		Identity: cfg.Identity,
+		Allow:    func(perigee.NodeClaims) error { return nil },
+		Addr:     m.peerAddr,
+		Hops:     http.NotFoundHandler(),
+		Control:  m.Mux,
+		Join:     cfg.Join,
+		Logger:   m.Log,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	m.Gossip, err = gossip.New(gossip.Config{
-		Identity: cfg.Identity, Genesis: cfg.Genesis, Dir: cfg.Dir, Mesh: control.Mesh{Link: m.Link, Ended: func(error) {}}, Peer: control.PeerOf,
-		Advertise: m.Addr, GossipKey: cfg.GossipKey, CheckManifest: func(*perigee.Manifest) error { return nil }, Logger: m.Log,
+		Identity:      cfg.Identity,
+		Genesis:       cfg.Genesis,
+		Dir:           cfg.Dir,
+		Mesh:          control.Mesh{Link: m.Link, Ended: func(error) {}},
+		Peer:          control.PeerOf,
+		Advertise:     m.Addr,
+		GossipKey:     cfg.GossipKey,
+		CheckManifest: func(*perigee.Manifest) error { return nil },
+		Logger:        m.Log,
 		Seeds: func() []netip.AddrPort {
 			if cfg.Seed.IsValid() {
 				return []netip.AddrPort{cfg.Seed}
@@ -137,11 +155,20 @@ func New(t testing.TB, domain string) *Cluster {
 	c.WebCA, err = identity.NewWebRoot(c.id, now)
 	must()
 	_, c.genesis, err = record.Sign(c.Operator, c.id, 1, record.HLCAt(now), nil, &record.Genesis{
-		Cluster: c.id, Domain: domain, Operator: c.Operator.Public().(ed25519.PublicKey), Root: c.Signer.Cert().Raw, WebRoot: c.WebCA.Cert().Raw,
+		Cluster:  c.id,
+		Domain:   domain,
+		Operator: c.Operator.Public().(ed25519.PublicKey),
+		Root:     c.Signer.Cert().Raw,
+		WebRoot:  c.WebCA.Cert().Raw,
 	})
 	must()
 	claims := perigee.NodeClaims{ID: "fra-1", Region: "fra", Roles: []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer}}
-	c.First = Open(t, Config{Identity: c.issueIdentity(claims), Genesis: c.genesis, GossipKey: c.gossipKey, Dir: t.TempDir()})
+	c.First = Open(t, Config{
+		Identity:  c.issueIdentity(claims),
+		Genesis:   c.genesis,
+		GossipKey: c.gossipKey,
+		Dir:       t.TempDir(),
+	})
 	return c
 }
 
@@ -174,13 +201,27 @@ func (c *Cluster) Add(region perigee.Region, roles ...perigee.Role) *Member {
 		c.t.Fatal(err)
 	}
 	c.Write(&record.Token{
-		Kind: record.TokenNode, Public: token.Public().(ed25519.PublicKey), Signer: c.First.ID(), Expires: time.Now().Add(time.Hour).Unix(), Region: region, Roles: roles,
+		Kind:    record.TokenNode,
+		Public:  token.Public().(ed25519.PublicKey),
+		Signer:  c.First.ID(),
+		Expires: time.Now().Add(time.Hour).Unix(),
+		Region:  region,
+		Roles:   roles,
 	})
 	c.signAndSubmit(c.First.Identity.Key(), &record.Redeem{
-		Token: record.KeyIDOf(token.Public().(ed25519.PublicKey)), Public: public, Node: claims.ID, Chain: c.First.Identity.Chain(),
-		Proof: ed25519.Sign(token, record.RedeemMessage(c.id, public, claims.ID)),
+		Token:  record.KeyIDOf(token.Public().(ed25519.PublicKey)),
+		Public: public,
+		Node:   claims.ID,
+		Chain:  c.First.Identity.Chain(),
+		Proof:  ed25519.Sign(token, record.RedeemMessage(c.id, public, claims.ID)),
 	})
-	return Open(c.t, Config{Identity: node, Genesis: c.genesis, GossipKey: c.gossipKey, Dir: c.t.TempDir(), Seed: c.First.Addr})
+	return Open(c.t, Config{
+		Identity:  node,
+		Genesis:   c.genesis,
+		GossipKey: c.gossipKey,
+		Dir:       c.t.TempDir(),
+		Seed:      c.First.Addr,
+	})
 }
 
 // Write submits an operator-signed record to the first member and returns its digest.

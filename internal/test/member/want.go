@@ -35,6 +35,11 @@ func (p Peer) RoundTrip(r *http.Request) (*http.Response, error) { return p(r) }
 // FixedResponsePeer returns a Peer with a fixed response.
 func FixedResponsePeer(status int, body []byte) Peer {
 	return func(r *http.Request) (*http.Response, error) {
-		return &http.Response{StatusCode: status, Status: http.StatusText(status), Body: io.NopCloser(bytes.NewReader(body)), Request: r}, nil
+		return &http.Response{
+			StatusCode: status,
+			Status:     http.StatusText(status),
+			Body:       io.NopCloser(bytes.NewReader(body)),
+			Request:    r,
+		}, nil
 	}
 }

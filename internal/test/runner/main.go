@@ -37,7 +37,11 @@ type runner struct {
 }
 
 func main() {
-	r := runner{out: os.Stdout, retryable: nonCommentLines(retryableTestsText), allowedSkips: nonCommentLines(allowedSkipsText)}
+	r := runner{
+		out:          os.Stdout,
+		retryable:    nonCommentLines(retryableTestsText),
+		allowedSkips: nonCommentLines(allowedSkipsText),
+	}
 	flags := flag.String("flags", "", "flags for go test, separated by spaces")
 	flag.StringVar(&r.skippedTestsFile, "save", "", "write the list of skipped tests to `file`")
 	flag.StringVar(&r.testListFile, "only", "", "run only the tests that -save wrote to `file`")

@@ -48,7 +48,13 @@ func RunGarage(ctx context.Context, garage, dir string) (*Server, error) {
 		cmd.Dir, cmd.Env, cmd.Stderr = dir, []string{"HOME=" + dir}, log
 		return cmd
 	}
-	s := &Server{S3Config: blob.S3Config{Endpoint: "http://" + api, Bucket: "media", Prefix: "perigee", Region: "fra", Credentials: keys}, cmd: command("server")}
+	s := &Server{S3Config: blob.S3Config{
+		Endpoint:    "http://" + api,
+		Bucket:      "media",
+		Prefix:      "perigee",
+		Region:      "fra",
+		Credentials: keys,
+	}, cmd: command("server")}
 	if err := s.cmd.Start(); err != nil {
 		return nil, err
 	}

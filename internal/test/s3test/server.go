@@ -90,7 +90,13 @@ func Run(ctx context.Context, weed, dir string) (*Server, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	s := &Server{blob.S3Config{Endpoint: "http://" + host, Bucket: "media", Prefix: "perigee", Region: "fra", Credentials: keys}, client, cmd}
+	s := &Server{blob.S3Config{
+		Endpoint:    "http://" + host,
+		Bucket:      "media",
+		Prefix:      "perigee",
+		Region:      "fra",
+		Credentials: keys,
+	}, client, cmd}
 	if err := s.await(ctx); err != nil {
 		s.Stop()
 		return nil, fmt.Errorf("start SeaweedFS: %w\n%s", err, s.logTail())

@@ -52,7 +52,13 @@ type bitRotTest struct {
 // perFile evenly spaced offsets per file, at multiples of 64 bytes. After each flip, it starts the node, checks
 // the reported functions, regions and usage, and sends an HTTPS request.
 func FlipBitsOnNode(ctx context.Context, program, tmp string, perFile int, log io.Writer) (NodeBitRotResult, error) {
-	r := &bitRotTest{program: program, tempDir: tmp, log: log, wantBody: "as it was written", usage: map[usage.Key]usage.Counts{}}
+	r := &bitRotTest{
+		program:  program,
+		tempDir:  tmp,
+		log:      log,
+		wantBody: "as it was written",
+		usage:    map[usage.Key]usage.Counts{},
+	}
 	if err := r.initCluster(ctx); err != nil {
 		return r.NodeBitRotResult, err
 	}
@@ -144,7 +150,12 @@ func (r *bitRotTest) startNode(ctx context.Context, dir string) (stop func() err
 }
 
 func (r *bitRotTest) node(dir string) launch.Node {
-	return launch.Node{Program: r.program, Dir: dir, Log: r.log, Env: []string{"PERIGEE_HOME=" + filepath.Join(r.tempDir, "home")}}
+	return launch.Node{
+		Program: r.program,
+		Dir:     dir,
+		Log:     r.log,
+		Env:     []string{"PERIGEE_HOME=" + filepath.Join(r.tempDir, "home")},
+	}
 }
 
 // populate deploys and invokes a function.
@@ -218,7 +229,8 @@ func (r *bitRotTest) sendRequest(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
 	defer cancel()
 	client := &http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: r.roots},
+		DisableKeepAlives: true,
+		TLSClientConfig:   &tls.Config{RootCAs: r.roots},
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, network, r.httpsAddr)
 		},

@@ -196,14 +196,22 @@ func transports(ctx context.Context, m *nodeProcess) []http.RoundTripper {
 		// Use a short idle timeout, because an HTTP/1 request that races with the server closing the connection
 		// fails.
 		&http.Transport{DialContext: dial(m.httpAddr), IdleConnTimeout: 500 * time.Millisecond},
-		&http.Transport{DialContext: dial(m.httpsAddr), TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, Protocols: &two},
-		&http3.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, QUICConfig: &quic.Config{KeepAlivePeriod: time.Second}, Dial: func(dial context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
-			conn, err := quic.DialAddrEarly(dial, m.httpsAddr, t, q)
-			if err == nil {
-				context.AfterFunc(ctx, func() { _ = conn.CloseWithError(0, "") })
-			}
-			return conn, err
-		}},
+		&http.Transport{
+			DialContext:     dial(m.httpsAddr),
+			TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+			Protocols:       &two,
+		},
+		&http3.Transport{
+			TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+			QUICConfig:      &quic.Config{KeepAlivePeriod: time.Second},
+			Dial: func(dial context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
+				conn, err := quic.DialAddrEarly(dial, m.httpsAddr, t, q)
+				if err == nil {
+					context.AfterFunc(ctx, func() { _ = conn.CloseWithError(0, "") })
+				}
+				return conn, err
+			},
+		},
 	}
 }
 

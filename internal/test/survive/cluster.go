@@ -48,7 +48,14 @@ func (cfg ClusterConfig) Start(ctx context.Context) (_ *Cluster, err error) {
 		}
 	}()
 	for _, region := range []perigee.Region{"fra", "wdc", "syd"}[:cfg.Nodes] {
-		m := &nodeProcess{program: cfg.Program, dir: filepath.Join(cfg.Dir, string(region)), region: region, host: cfg.Host, httpAddr: "any", log: cfg.Log}
+		m := &nodeProcess{
+			program:  cfg.Program,
+			dir:      filepath.Join(cfg.Dir, string(region)),
+			region:   region,
+			host:     cfg.Host,
+			httpAddr: "any",
+			log:      cfg.Log,
+		}
 		if err := os.MkdirAll(m.dir, 0o700); err != nil {
 			return nil, err
 		}

@@ -33,7 +33,11 @@ const (
 // KillNode runs a real node in dir and kills it n times at random moments, during writes or startup. After each
 // restart, it checks that all acknowledged writes survived.
 func KillNode(ctx context.Context, perigee, dir string, seed uint64, n int, log io.Writer) (KillResult, error) {
-	k := &killTest{nodeProcess: nodeProcess{program: perigee, dir: dir, region: "fra", log: log}, rng: rand.New(rand.NewPCG(seed, 0)), acked: map[string]int{}}
+	k := &killTest{
+		nodeProcess: nodeProcess{program: perigee, dir: dir, region: "fra", log: log},
+		rng:         rand.New(rand.NewPCG(seed, 0)),
+		acked:       map[string]int{},
+	}
 	if err := k.initCluster(ctx); err != nil {
 		return k.KillResult, err
 	}

@@ -34,8 +34,16 @@ type PowerCutResult struct {
 func (w *World) PowerCuts(ctx context.Context, seed uint64, n int) (PowerCutResult, error) {
 	var sum PowerCutResult
 	for i := uint64(0); sum.Cuts < n; i++ {
-		t := &powerCutTrial{world: w, ctx: ctx, rng: rand.New(rand.NewPCG(seed, i)), disk: simdisk.New(), result: &sum,
-			regions: map[perigee.Region]allowedValues[float64]{}, functions: map[string]allowedValues[deployedRevision]{}, now: record.HLCAt(w.began)}
+		t := &powerCutTrial{
+			world:     w,
+			ctx:       ctx,
+			rng:       rand.New(rand.NewPCG(seed, i)),
+			disk:      simdisk.New(),
+			result:    &sum,
+			regions:   map[perigee.Region]allowedValues[float64]{},
+			functions: map[string]allowedValues[deployedRevision]{},
+			now:       record.HLCAt(w.began),
+		}
 		for range powerCutsPerNode {
 			if err := t.run(); err != nil {
 				return sum, fmt.Errorf("seed %d, node %d: %w", seed, i, err)

@@ -65,7 +65,11 @@ func (m *nodeProcess) initCluster(ctx context.Context) error {
 
 // join starts this machine as a member of other's cluster.
 func (m *nodeProcess) join(ctx context.Context, other *nodeProcess) error {
-	token, err := other.operator.CreateToken(ctx, admin.TokenSpec{Kind: record.TokenNode, Region: m.region, Roles: []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer}})
+	token, err := other.operator.CreateToken(ctx, admin.TokenSpec{
+		Kind:   record.TokenNode,
+		Region: m.region,
+		Roles:  []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer},
+	})
 	if err != nil {
 		return err
 	}

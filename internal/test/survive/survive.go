@@ -65,8 +65,11 @@ func NewWorld(log io.Writer) (*World, error) {
 		return nil, err
 	}
 	_, w.genesis, err = record.Sign(w.operator, w.cluster, 1, record.HLCAt(now), nil, &record.Genesis{
-		Cluster: w.cluster, Domain: "perigee.internal", Operator: w.operator.Public().(ed25519.PublicKey),
-		Root: root.Cert().Raw, WebRoot: web.Cert().Raw,
+		Cluster:  w.cluster,
+		Domain:   "perigee.internal",
+		Operator: w.operator.Public().(ed25519.PublicKey),
+		Root:     root.Cert().Raw,
+		WebRoot:  web.Cert().Raw,
 	})
 	return w, err
 }
@@ -79,10 +82,16 @@ const (
 // open opens the node's metadata and bundle store on disk.
 func (w *World) open(disk vfs.FS) (*gossip.Gossip, *bundle.Store, error) {
 	g, err := gossip.New(gossip.Config{
-		Identity: w.self, Genesis: w.genesis, Dir: stateDir, FS: disk, Mesh: noPeers{}, Logger: w.logger,
+		Identity:      w.self,
+		Genesis:       w.genesis,
+		Dir:           stateDir,
+		FS:            disk,
+		Mesh:          noPeers{},
+		Logger:        w.logger,
 		Peer:          func(*http.Request) (perigee.NodeClaims, bool) { return perigee.NodeClaims{}, false },
 		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) },
-		Advertise:     netip.MustParseAddrPort("127.0.0.1:7443"), GossipKey: make([]byte, 32),
+		Advertise:     netip.MustParseAddrPort("127.0.0.1:7443"),
+		GossipKey:     make([]byte, 32),
 	})
 	if err != nil {
 		return nil, nil, err

@@ -58,7 +58,12 @@ const maxWriteDuration = 300 * time.Millisecond
 // send local and forwarded requests. Every second upgrade of a node is followed by SIGKILL. All acknowledged
 // writes must survive.
 func (c UpgradeConfig) Upgrade(ctx context.Context) (UpgradeResult, error) {
-	u := &upgradeTest{UpgradeConfig: c, writeLedger: newWriteLedger(), rng: rand.New(rand.NewPCG(c.Seed, 1)), certExpiryBase: time.Now().Truncate(time.Second).Add(24 * time.Hour)}
+	u := &upgradeTest{
+		UpgradeConfig:  c,
+		writeLedger:    newWriteLedger(),
+		rng:            rand.New(rand.NewPCG(c.Seed, 1)),
+		certExpiryBase: time.Now().Truncate(time.Second).Add(24 * time.Hour),
+	}
 	defer func() {
 		for _, m := range u.machines {
 			m.kill()
@@ -105,7 +110,14 @@ type upgradeTest struct {
 // startCluster starts the nodes and deploys the functions.
 func (u *upgradeTest) startCluster(ctx context.Context) error {
 	var err error
-	u.cluster, err = ClusterConfig{Program: u.Programs[0], Dir: u.Dir, Host: u.Host, Nodes: u.Nodes, Log: u.Log, Writes: u.Writes}.Start(ctx)
+	u.cluster, err = ClusterConfig{
+		Program: u.Programs[0],
+		Dir:     u.Dir,
+		Host:    u.Host,
+		Nodes:   u.Nodes,
+		Log:     u.Log,
+		Writes:  u.Writes,
+	}.Start(ctx)
 	if err != nil {
 		return err
 	}

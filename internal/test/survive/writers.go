@@ -203,7 +203,12 @@ func (u *upgradeTest) writeJoin(ctx context.Context, number uint64) ([]string, e
 	defer socket.Close()
 	dir := filepath.Join(u.Dir, fmt.Sprintf("machine-%d", number))
 	defer os.RemoveAll(dir)
-	if _, err := join.Join(ctx, join.JoinConfig{Dir: join.Dir(dir), Token: token, ID: perigee.NodeID(fmt.Sprintf("m-%d", number)), Socket: socket}); err != nil {
+	if _, err := join.Join(ctx, join.JoinConfig{
+		Dir:    join.Dir(dir),
+		Token:  token,
+		ID:     perigee.NodeID(fmt.Sprintf("m-%d", number)),
+		Socket: socket,
+	}); err != nil {
 		return nil, err
 	}
 	u.recordAcked(id, tokenRedeemed)

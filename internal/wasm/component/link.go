@@ -232,8 +232,11 @@ func (l *linker) addData(out *itemVector, m *moduleInstance) {
 // addCode copies the functions of a module.
 func (l *linker) addCode(m *moduleInstance) {
 	to := wasmbin.Relocation{
-		Funcs: l.outputIndices(m, wasmbin.Func, len(m.funcTypeIndices)), Tables: l.outputIndices(m, wasmbin.Table, len(m.tables)),
-		Globals: l.outputIndices(m, wasmbin.Global, len(m.globals)), DataIndexOffset: m.firstDataIndex, ElementIndexOffset: m.firstElementIndex,
+		Funcs:              l.outputIndices(m, wasmbin.Func, len(m.funcTypeIndices)),
+		Tables:             l.outputIndices(m, wasmbin.Table, len(m.tables)),
+		Globals:            l.outputIndices(m, wasmbin.Global, len(m.globals)),
+		DataIndexOffset:    m.firstDataIndex,
+		ElementIndexOffset: m.firstElementIndex,
 	}
 	for _, t := range m.types {
 		to.Types = append(to.Types, l.internType(t))

@@ -57,13 +57,23 @@ const (
 func (f *compileCostEstimator) beginFunction(locals uint64) {
 	set := slices.Grow(f.lastSetInBlock[:0], int(locals))[:locals]
 	clear(set)
-	*f = compileCostEstimator{blocks: append(f.blocks[:0], controlFrame{minBranchDominatorDepth: infiniteCount}), mergePoints: f.mergePoints[:0], lastSetInBlock: set}
+	*f = compileCostEstimator{
+		blocks:         append(f.blocks[:0], controlFrame{minBranchDominatorDepth: infiniteCount}),
+		mergePoints:    f.mergePoints[:0],
+		lastSetInBlock: set,
+	}
 }
 
 func (f *compileCostEstimator) beginBasicBlock() { f.currentBlock++; f.blocksSinceMerge++ }
 
 func (f *compileCostEstimator) openBlock(op byte) {
-	f.blocks = append(f.blocks, controlFrame{op: op, dominatorDepth: f.dominatorDepth, minBranchDominatorDepth: infiniteCount, loopCountAtStart: f.loopCount, localSetCountAtStart: f.localSetCount})
+	f.blocks = append(f.blocks, controlFrame{
+		op:                      op,
+		dominatorDepth:          f.dominatorDepth,
+		minBranchDominatorDepth: infiniteCount,
+		loopCountAtStart:        f.loopCount,
+		localSetCountAtStart:    f.localSetCount,
+	})
 	switch op {
 	case opLoop:
 		f.loopCount++

@@ -174,7 +174,11 @@ func checkModule(b []byte, part bool) (m *Module, err error) {
 	case Component:
 		return nil, &Error{Rule: "component", Detail: "the file is a component, not a core module"}
 	case UnknownVersion:
-		return nil, &Error{Rule: "version", Offset: 4, Detail: fmt.Sprintf("binary format % x is unknown; want version 1 (01 00 00 00)", b[4:8])}
+		return nil, &Error{
+			Rule:   "version",
+			Offset: 4,
+			Detail: fmt.Sprintf("binary format % x is unknown; want version 1 (01 00 00 00)", b[4:8]),
+		}
 	}
 	c := moduleChecker{Reader: Reader{Data: b, Pos: 8, End: len(b)}, willBeLinked: part}
 	c.checkSections()

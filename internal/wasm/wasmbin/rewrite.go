@@ -191,7 +191,12 @@ type rewriter struct {
 func newRewriter(b []byte) *rewriter {
 	c := moduleChecker{Reader: Reader{Data: b, Pos: 8, End: len(b)}}
 	c.checkSections()
-	w := &rewriter{moduleChecker: c, addedTypeIndexBySig: map[string]uint32{}, chunkedHelperByOp: map[bulkMemoryOp]uint32{}, largeSegmentSizes: map[uint32]uint32{}}
+	w := &rewriter{
+		moduleChecker:       c,
+		addedTypeIndexBySig: map[string]uint32{},
+		chunkedHelperByOp:   map[bulkMemoryOp]uint32{},
+		largeSegmentSizes:   map[uint32]uint32{},
+	}
 	w.result = Rewritten{Module: &w.out}
 	w.locateSections()
 	w.assignAddedIndices()

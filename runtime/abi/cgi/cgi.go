@@ -39,7 +39,11 @@ type Call struct {
 
 // New returns the CGI state for one request.
 func New(x *abi.Exchange) *Call {
-	return &Call{Exchange: x, parser: headerParser{response: x.Answer, maxBytes: x.Limits.HeaderBytes + 4*x.Limits.Headers}, stderr: stderrWriter{log: x.Log.Stream(slog.LevelWarn)}}
+	return &Call{
+		Exchange: x,
+		parser:   headerParser{response: x.Answer, maxBytes: x.Limits.HeaderBytes + 4*x.Limits.Headers},
+		stderr:   stderrWriter{log: x.Log.Stream(slog.LevelWarn)},
+	}
 }
 
 // Stdin returns the request body. Each read first flushes the response, because the client may wait for it before

@@ -155,11 +155,15 @@ func (c *Call) Send(ctx context.Context, r *http.Request) (*Sent, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	x := c.addExchange(ctx, cancel, r, nil)
 	handle := c.requestCount
-	return &Sent{Done: x.done, Result: func() (*http.Response, error) { return x.resp, x.err }, Close: func() {
-		if c.exchanges[handle] != nil {
-			c.closeExchange(handle)
-		}
-	}}, nil
+	return &Sent{
+		Done:   x.done,
+		Result: func() (*http.Response, error) { return x.resp, x.err },
+		Close: func() {
+			if c.exchanges[handle] != nil {
+				c.closeExchange(handle)
+			}
+		},
+	}, nil
 }
 
 // notAllowedError is the error for a function whose manifest allows no outbound origins.
@@ -229,7 +233,13 @@ type exchange struct {
 
 // startExchange sends a request in a goroutine.
 func startExchange(ctx context.Context, cancel context.CancelFunc, s Sender, r *http.Request, body *io.PipeWriter) *exchange {
-	x := &exchange{cancel: cancel, bodyReader: r.Body, bodyWriter: body, done: make(chan struct{}), stopCancelHook: func() bool { return true }}
+	x := &exchange{
+		cancel:         cancel,
+		bodyReader:     r.Body,
+		bodyWriter:     body,
+		done:           make(chan struct{}),
+		stopCancelHook: func() bool { return true },
+	}
 	r = r.WithContext(ctx)
 	switch {
 	case body != nil:

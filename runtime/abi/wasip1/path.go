@@ -57,7 +57,14 @@ func pathOpen(s *System, m api.Memory, p []uint64) errno {
 	if writable && (t.info == nil || !t.info.IsDir()) {
 		return s.openTempFile(m, p[8], fd, t, oflags, rights, uint16(flags))
 	}
-	d := &descriptor{kind: kindDirectory, path: t.path, info: t.info, flags: uint16(flags), rights: rights & dirRights, inheritingRights: inheriting}
+	d := &descriptor{
+		kind:             kindDirectory,
+		path:             t.path,
+		info:             t.info,
+		flags:            uint16(flags),
+		rights:           rights & dirRights,
+		inheritingRights: inheriting,
+	}
 	if !t.info.IsDir() {
 		f, err := s.config.Files.Open(t.path)
 		if err != nil {
@@ -84,7 +91,15 @@ func (s *System) openTempFile(m api.Memory, result uint64, fd int, t resolvedPat
 		_ = s.tempDir.Resize(f.Node, 0) // truncating to zero cannot fail
 	}
 	s.tempDir.Open(f.Node)
-	s.fds[fd] = &descriptor{kind: kindFile, path: t.path, info: f, file: f, tempNode: f.Node, flags: flags, rights: rights & tempFileRights}
+	s.fds[fd] = &descriptor{
+		kind:     kindFile,
+		path:     t.path,
+		info:     f,
+		file:     f,
+		tempNode: f.Node,
+		flags:    flags,
+		rights:   rights & tempFileRights,
+	}
 	m.WriteUint32Le(uint32(result), uint32(fd))
 	return errnoSuccess
 }

@@ -24,9 +24,13 @@ func (c *Call) databases() *sqlfile.FS {
 
 func (c *Call) databaseGuest() sqlfile.Guest {
 	return sqlfile.Guest{
-		Context: c.ctx, Starting: c.Phase == abi.Starting, Command: c.config.Command != nil, Await: c.Await, Fail: c.Fail,
-		Reserve: func(bytes int64) bool { return c.config.Temp != nil && c.config.Temp(bytes) },
-		Log:     func(line string) { c.Log.Line(slog.LevelWarn, []byte(line)) },
+		Context:  c.ctx,
+		Starting: c.Phase == abi.Starting,
+		Command:  c.config.Command != nil,
+		Await:    c.Await,
+		Fail:     c.Fail,
+		Reserve:  func(bytes int64) bool { return c.config.Temp != nil && c.config.Temp(bytes) },
+		Log:      func(line string) { c.Log.Line(slog.LevelWarn, []byte(line)) },
 	}
 }
 

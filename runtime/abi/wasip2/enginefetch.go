@@ -92,7 +92,11 @@ func (c *Call) newFetch(method, target, headers string) (*jsFetch, *http.Request
 		return nil, nil, err
 	}
 	r := &http.Request{Method: method, URL: u, Header: header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
-	return &jsFetch{method: method, host: u.Host, upload: &requestBodyPipe{body: &outgoingBody{}, changed: make(chan struct{})}}, r, nil
+	return &jsFetch{
+		method: method,
+		host:   u.Host,
+		upload: &requestBodyPipe{body: &outgoingBody{}, changed: make(chan struct{})},
+	}, r, nil
 }
 
 func (c *Call) sendFetch(f *jsFetch, r *http.Request) (handle int, err error) {

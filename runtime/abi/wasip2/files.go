@@ -465,7 +465,11 @@ func (c *Call) openAtOffset(d *descriptor, offset uint64) (*fileInputStream, err
 	case d.info.IsDir():
 		return nil, syscall.EISDIR
 	case d.node != nil:
-		return &fileInputStream{Reader: io.NewSectionReader(tempdir.Named(d.node, d.path), at, math.MaxInt64-at), source: *d, offset: offset}, nil
+		return &fileInputStream{
+			Reader: io.NewSectionReader(tempdir.Named(d.node, d.path), at, math.MaxInt64-at),
+			source: *d,
+			offset: offset,
+		}, nil
 	case c.databases().Has(d.path):
 		return &fileInputStream{Reader: &databaseReader{c.databases(), d.path, at}, source: *d, offset: offset}, nil
 	}

@@ -166,7 +166,11 @@ func (c *Call) newSession() *hostcall.Session {
 
 func (c *Call) sessionHost() hostcall.Host {
 	return hostcall.Host{
-		Context: c.ctx, MemoryLimit: c.config.MemoryLimit, Await: c.Await, Connect: c.config.Connect, Resolve: c.config.Resolve,
+		Context:     c.ctx,
+		MemoryLimit: c.config.MemoryLimit,
+		Await:       c.Await,
+		Connect:     c.config.Connect,
+		Resolve:     c.config.Resolve,
 		Charge: func(fuel int) {
 			if c.ctx.Err() != nil {
 				c.Fail(context.Cause(c.ctx))

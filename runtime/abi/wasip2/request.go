@@ -200,7 +200,14 @@ func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futur
 		return nil, httpError(httpErrURIInvalid)
 	}
 	ctx, stop := context.WithCancelCause(c.ctx)
-	out := (&http.Request{Method: r.method, URL: u, Header: r.header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1})
+	out := (&http.Request{
+		Method:     r.method,
+		URL:        u,
+		Header:     r.header.Map(),
+		Proto:      "HTTP/1.1",
+		ProtoMajor: 1,
+		ProtoMinor: 1,
+	})
 	if r.pipe != nil {
 		r.pipe.attachToRequest(out)
 	}
@@ -286,7 +293,8 @@ func consumeResponse(c *Call, p []uint64) {
 	s := c.newBodyReader(in, false, c.config.Outbound.Count)
 	s.onEOF = r.future.request.Close // a guest with a garbage collector may never drop the body
 	c.putHandle(p[1], &incomingBody{
-		source: s, close: r.future.request.Close,
+		source:  s,
+		close:   r.future.request.Close,
 		trailer: func() http.Header { return r.Trailer },
 	})
 }

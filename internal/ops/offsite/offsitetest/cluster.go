@@ -32,7 +32,12 @@ func (c *Cluster) Restored(operator ed25519.PrivateKey) *Cluster {
 	root, err := identity.NewRoot(c.id, time.Now())
 	c.must(err)
 	next := &Cluster{Operator: operator, t: c.t, id: c.id, epoch: c.epoch + 1, root: root}
-	g := &record.Genesis{Cluster: c.id, Domain: "perigee.internal", Operator: operator.Public().(ed25519.PublicKey), Root: root.Cert().Raw}
+	g := &record.Genesis{
+		Cluster:  c.id,
+		Domain:   "perigee.internal",
+		Operator: operator.Public().(ed25519.PublicKey),
+		Root:     root.Cert().Raw,
+	}
 	if c.Genesis != nil {
 		g.PreviousGenesis, g.Until = c.Genesis, record.HLCAt(time.Now())
 		time.Sleep(time.Millisecond) // the epochs must not overlap

@@ -48,7 +48,12 @@ func (s *Service) ReportSince(since time.Time) Report {
 		}
 	}
 	for _, d := range s.running() {
-		r := DestinationReport{Enabled: d.settings.Since, Desired: v.Desired.Digest, Files: d.files.report(since), Groups: map[string]admin.BackupProgress{}}
+		r := DestinationReport{
+			Enabled: d.settings.Since,
+			Desired: v.Desired.Digest,
+			Files:   d.files.report(since),
+			Groups:  map[string]admin.BackupProgress{},
+		}
 		if _, ok := s.cfg.S3[d.settings.Service]; ok {
 			r.Records = new(d.records.audit.amend(d.siteState.amend(d.records.report(), since), since))
 			r.RequestsPerMonth = d.requests.perMonth()
@@ -166,7 +171,12 @@ func uncoveredGroups(v *perigee.View, function string, enabled []gossip.Backup) 
 }
 
 func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.NodeID]DestinationReport) admin.BackupDestination {
-	out := admin.BackupDestination{Service: b.Service, Region: b.Region, Retention: perigee.Duration(b.Retention), Enabled: b.Since}
+	out := admin.BackupDestination{
+		Service:   b.Service,
+		Region:    b.Region,
+		Retention: perigee.Duration(b.Retention),
+		Enabled:   b.Since,
+	}
 	out.Interval = perigee.Duration(b.Interval)
 	var records []admin.BackupProgress
 	files, stranded := map[perigee.Digest][]admin.BackupProgress{}, map[string]bool{}
@@ -300,7 +310,12 @@ func worst(a, b admin.BackupProgress) admin.BackupProgress {
 	if b.Lag > a.Lag {
 		a, b = b, a
 	}
-	out := admin.BackupProgress{Complete: a.Complete && b.Complete, Lag: a.Lag, Error: cmp.Or(a.Error, b.Error), Checking: a.Checking || b.Checking}
+	out := admin.BackupProgress{
+		Complete: a.Complete && b.Complete,
+		Lag:      a.Lag,
+		Error:    cmp.Or(a.Error, b.Error),
+		Checking: a.Checking || b.Checking,
+	}
 	if out.Complete {
 		out.RestorableFrom = later(a.RestorableFrom, b.RestorableFrom)
 	}

@@ -32,7 +32,11 @@ type Visitor struct {
 
 // NewTransport returns a transport without connections, which prefers HTTP/2.
 func (v *Visitor) NewTransport() *http.Transport {
-	return &http.Transport{DialContext: v.dialHost, TLSClientConfig: &tls.Config{RootCAs: v.roots}, ForceAttemptHTTP2: true}
+	return &http.Transport{
+		DialContext:       v.dialHost,
+		TLSClientConfig:   &tls.Config{RootCAs: v.roots},
+		ForceAttemptHTTP2: true,
+	}
 }
 
 // dialHost tries the next address of a host only if TCP does not connect.

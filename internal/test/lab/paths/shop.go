@@ -48,7 +48,12 @@ func StartShop(ctx context.Context, binary string) (*Shop, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Shop{Nodes: map[perigee.Region]*cluster.Member{}, Clients: map[perigee.Region]*http.Client{}, connections: map[netip.Addr]int{}, database: &http.Server{}}
+	s := &Shop{
+		Nodes:       map[perigee.Region]*cluster.Member{},
+		Clients:     map[perigee.Region]*http.Client{},
+		connections: map[netip.Addr]int{},
+		database:    &http.Server{},
+	}
 	if err := s.start(ctx, l); err != nil {
 		return nil, errors.Join(err, s.database.Close(), l.Close())
 	}

@@ -96,7 +96,13 @@ func (s *attackFixture) signStatusWithChain(id perigee.NodeID, key string, chain
 }
 
 func (s *attackFixture) token(name string, kind record.TokenKind, signer perigee.NodeID, scope record.Scope) *record.Token {
-	t := &record.Token{Kind: kind, Public: s.publicKey(name), Signer: signer, Expires: s.now.Add(time.Hour).Unix(), Scope: scope}
+	t := &record.Token{
+		Kind:    kind,
+		Public:  s.publicKey(name),
+		Signer:  signer,
+		Expires: s.now.Add(time.Hour).Unix(),
+		Scope:   scope,
+	}
 	if kind == record.TokenNode {
 		t.Region = "fra"
 	}
@@ -105,9 +111,11 @@ func (s *attackFixture) token(name string, kind record.TokenKind, signer perigee
 
 func (s *attackFixture) redeem(token, who string, node, signer perigee.NodeID, roles ...perigee.Role) *record.Redeem {
 	return &record.Redeem{
-		Token: record.KeyIDOf(s.publicKey(token)), Public: s.publicKey(who), Node: node,
-		Chain: s.issueCertChain(perigee.NodeClaims{ID: signer, Region: "fra", Roles: roles}, string(signer), s.now),
-		Proof: ed25519.Sign(s.key(token), record.RedeemMessage(s.cluster, s.publicKey(who), node)),
+		Token:  record.KeyIDOf(s.publicKey(token)),
+		Public: s.publicKey(who),
+		Node:   node,
+		Chain:  s.issueCertChain(perigee.NodeClaims{ID: signer, Region: "fra", Roles: roles}, string(signer), s.now),
+		Proof:  ed25519.Sign(s.key(token), record.RedeemMessage(s.cluster, s.publicKey(who), node)),
 	}
 }
 
@@ -133,7 +141,11 @@ func newAttackFixture(now time.Time) (*attackFixture, error) {
 		return nil, err
 	}
 	s.genesis = s.signAt("operator", s.hlc, &record.Genesis{
-		Cluster: s.cluster, Domain: "fn.example.com", Operator: s.publicKey("operator"), Root: s.root.Cert().Raw, WebRoot: []byte{1},
+		Cluster:  s.cluster,
+		Domain:   "fn.example.com",
+		Operator: s.publicKey("operator"),
+		Root:     s.root.Cert().Raw,
+		WebRoot:  []byte{1},
 	})
 	op := func(p record.Payload) { s.validRecords = append(s.validRecords, s.sign("operator", p)) }
 	sg := func(p record.Payload) { s.validRecords = append(s.validRecords, s.sign("fra-1", p)) }
@@ -196,7 +208,12 @@ func (s *attackFixture) attacks() []Attack {
 		s.recordError(err)
 		return b
 	}())
-	add("a second genesis record for the cluster", s.signAt("evil-1", s.hlc, &record.Genesis{Cluster: s.cluster, Operator: s.publicKey("evil-1"), Root: s.root.Cert().Raw, WebRoot: []byte{1}}))
+	add("a second genesis record for the cluster", s.signAt("evil-1", s.hlc, &record.Genesis{
+		Cluster:  s.cluster,
+		Operator: s.publicKey("evil-1"),
+		Root:     s.root.Cert().Raw,
+		WebRoot:  []byte{1},
+	}))
 	add("a record whose signature is all zeros", s.tamperWith(rec, func(r *record.Record) { r.Signature = make([]byte, ed25519.SignatureSize) }))
 	add("a record of an unknown kind", s.tamperWith(rec, func(r *record.Record) { r.Kind = "king" }))
 	add("a record with an unsupported format version", s.tamperWith(rec, func(r *record.Record) { r.Version++ }))
@@ -307,8 +324,14 @@ func nodeStatusFromOtherCluster() ([]byte, error) {
 // newVictim creates a node with the valid records and full verification enabled.
 func (s *attackFixture) newVictim() (*gossip.Core, error) {
 	core, err := gossip.NewCore(gossip.CoreConfig{
-		Self: "victim-1", Region: "fra", Cluster: s.cluster, Root: s.root.Cert(), Genesis: s.genesis, Max: maxStateBytes,
-		CheckManifest: func(*perigee.Manifest) error { return nil }, Chance: rand.New(rand.NewPCG(1, 1)),
+		Self:          "victim-1",
+		Region:        "fra",
+		Cluster:       s.cluster,
+		Root:          s.root.Cert(),
+		Genesis:       s.genesis,
+		Max:           maxStateBytes,
+		CheckManifest: func(*perigee.Manifest) error { return nil },
+		Chance:        rand.New(rand.NewPCG(1, 1)),
 	})
 	if err != nil {
 		return nil, err
@@ -322,7 +345,11 @@ func (s *attackFixture) newVictim() (*gossip.Core, error) {
 
 // deliver delivers records and node statuses from a peer, and completes the resulting disk writes.
 func deliver(core *gossip.Core, now time.Time, from perigee.NodeID, records, rows [][]byte) {
-	completeDiskWrites(core, now, core.Step(now, gossip.Asked{From: from, Number: 1, Message: gossip.NewPush(records, rows, gossip.ReachAll)}))
+	completeDiskWrites(core, now, core.Step(now, gossip.Asked{
+		From:    from,
+		Number:  1,
+		Message: gossip.NewPush(records, rows, gossip.ReachAll),
+	}))
 }
 
 func completeDiskWrites(core *gossip.Core, now time.Time, out gossip.Effects) {

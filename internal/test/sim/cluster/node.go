@@ -40,7 +40,13 @@ func (n *Node) clock() time.Time { return n.now.Add(n.clockSkew) }
 // start starts the node from its synced records.
 func (n *Node) start() error {
 	core, err := gossip.NewCore(gossip.CoreConfig{
-		Self: n.id, Region: n.region, Cluster: n.World.id, Root: n.root, Genesis: n.genesis, Max: maxStateBytes, History: n.conf.History,
+		Self:          n.id,
+		Region:        n.region,
+		Cluster:       n.World.id,
+		Root:          n.root,
+		Genesis:       n.genesis,
+		Max:           maxStateBytes,
+		History:       n.conf.History,
 		CheckManifest: func(*perigee.Manifest) error { return nil },
 		Chance:        rand.New(rand.NewPCG(n.rng.Uint64(), 1)),
 		Claims: func(id perigee.NodeID) perigee.NodeClaims {
@@ -204,18 +210,28 @@ func (n *Node) deploy(function string) ([][]byte, error) {
 	n.World.lastCallID++
 	now := n.core.Now(n.clock())
 	_, rev, err := record.Sign(n.operator, n.World.id, 1, now, nil, &record.Revision{
-		Manifest: perigee.Manifest{Name: function, Wasm: "main.wasm", Env: map[string]string{"N": fmt.Sprint(n.lastCallID)}}, Bundle: perigee.Digest{1}, Size: 5,
+		Manifest: perigee.Manifest{Name: function, Wasm: "main.wasm", Env: map[string]string{"N": fmt.Sprint(n.lastCallID)}},
+		Bundle:   perigee.Digest{1},
+		Size:     5,
 	})
 	if err != nil {
 		return nil, err
 	}
-	_, ptr, err := record.Sign(n.operator, n.World.id, 1, now.Next(n.clock()), slices.Clone(n.core.Heads(function)), &record.Pointer{Function: function, Revision: record.ID(rev), Past: n.core.Past(function)})
+	_, ptr, err := record.Sign(n.operator, n.World.id, 1, now.Next(n.clock()), slices.Clone(n.core.Heads(function)), &record.Pointer{
+		Function: function,
+		Revision: record.ID(rev),
+		Past:     n.core.Past(function),
+	})
 	return [][]byte{rev, ptr}, err
 }
 
 // signLiveRevisionChange signs a record that makes an existing revision live, replacing the function's latest records
 // on this node. A zero digest removes the function.
 func (n *Node) signLiveRevisionChange(function string, revision perigee.Digest) ([][]byte, error) {
-	_, ptr, err := record.Sign(n.operator, n.World.id, 1, n.core.Now(n.clock()), slices.Clone(n.core.Heads(function)), &record.Pointer{Function: function, Revision: revision, Past: n.core.Past(function)})
+	_, ptr, err := record.Sign(n.operator, n.World.id, 1, n.core.Now(n.clock()), slices.Clone(n.core.Heads(function)), &record.Pointer{
+		Function: function,
+		Revision: revision,
+		Past:     n.core.Past(function),
+	})
 	return [][]byte{ptr}, err
 }

@@ -34,14 +34,27 @@ type TrialResult struct {
 // invariants. The seed determines the whole run.
 func RunFaultTrial(seed uint64) (TrialResult, error) {
 	var v TrialResult
-	w, err := New(Config{Seed: seed, Nodes: 5 + int(seed%5), Regions: Regions[:3+seed%4], Loss: 0.05, Skew: 400 * time.Millisecond, History: retainedRevisions})
+	w, err := New(Config{
+		Seed:    seed,
+		Nodes:   5 + int(seed%5),
+		Regions: Regions[:3+seed%4],
+		Loss:    0.05,
+		Skew:    400 * time.Millisecond,
+		History: retainedRevisions,
+	})
 	if err != nil {
 		return v, err
 	}
 	if seed%3 == 0 { // a node with a badly skewed clock must neither acknowledge writes nor cause damage
 		w.nodes[w.rng.IntN(len(w.nodes))].clockSkew = time.Duration(w.rng.Int64N(int64(20*time.Second))) - 10*time.Second
 	}
-	t := &faultTrial{World: w, result: &v, signedChanges: map[perigee.Digest]liveRevisionChange{}, everStoredRecords: map[perigee.Digest]bool{}, garbageCollectedRecords: map[perigee.Digest]bool{}}
+	t := &faultTrial{
+		World:                   w,
+		result:                  &v,
+		signedChanges:           map[perigee.Digest]liveRevisionChange{},
+		everStoredRecords:       map[perigee.Digest]bool{},
+		garbageCollectedRecords: map[perigee.Digest]bool{},
+	}
 	w.onStored = func(*Node) { t.noteGarbageCollectedRecords() }
 	t.after(0, t.deploy)
 	t.after(0, t.partition)
@@ -153,7 +166,12 @@ func decodeLiveRevisionChange(raw []byte) (c liveRevisionChange, err error) {
 		return c, err
 	}
 	p := body.(*record.Pointer)
-	return liveRevisionChange{function: p.Function, timestamp: rec.HLC, revision: p.Revision, replacedRecords: append(rec.Parents, p.Past...)}, nil
+	return liveRevisionChange{
+		function:        p.Function,
+		timestamp:       rec.HLC,
+		revision:        p.Revision,
+		replacedRecords: append(rec.Parents, p.Past...),
+	}, nil
 }
 
 // partition splits the cluster at random, sometimes in one direction only, and schedules the healing.

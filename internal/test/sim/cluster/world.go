@@ -70,16 +70,28 @@ func New(conf Config) (*World, error) {
 		conf.Regions = Regions
 	}
 	w := &World{
-		conf: conf, now: simulationStart, rng: rand.New(rand.NewPCG(conf.Seed, 0)), id: "00112233445566aa", byID: map[perigee.NodeID]*Node{},
-		rtt: wan.PublishedRTTs().RTTFunc(perigee.BuiltinRegions()), pendingCalls: map[uint64]pendingCall{}, outcomeCallbacks: map[uint64]func(gossip.Outcome){},
-		operator: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), onStored: func(*Node) {}, onSent: func(*Node, *Node, gossip.Message) {},
+		conf:             conf,
+		now:              simulationStart,
+		rng:              rand.New(rand.NewPCG(conf.Seed, 0)),
+		id:               "00112233445566aa",
+		byID:             map[perigee.NodeID]*Node{},
+		rtt:              wan.PublishedRTTs().RTTFunc(perigee.BuiltinRegions()),
+		pendingCalls:     map[uint64]pendingCall{},
+		outcomeCallbacks: map[uint64]func(gossip.Outcome){},
+		operator:         ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)),
+		onStored:         func(*Node) {},
+		onSent:           func(*Node, *Node, gossip.Message) {},
 	}
 	var err error
 	if w.root, err = rootCert(w.operator); err != nil {
 		return nil, fmt.Errorf("create a simulated cluster: %w", err)
 	}
 	_, w.genesis, err = record.Sign(w.operator, w.id, 1, record.HLCAt(simulationStart), nil, &record.Genesis{
-		Cluster: w.id, Domain: "fn.example.com", Operator: w.operator.Public().(ed25519.PublicKey), Root: w.root.Raw, WebRoot: []byte{1},
+		Cluster:  w.id,
+		Domain:   "fn.example.com",
+		Operator: w.operator.Public().(ed25519.PublicKey),
+		Root:     w.root.Raw,
+		WebRoot:  []byte{1},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("create a simulated cluster: %w", err)
@@ -103,7 +115,13 @@ func New(conf Config) (*World, error) {
 
 // rootCert returns a deterministic root certificate. Nothing in a simulation is signed with it.
 func rootCert(key ed25519.PrivateKey) (*x509.Certificate, error) {
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: simulationStart, NotAfter: simulationStart.AddDate(1, 0, 0), IsCA: true, BasicConstraintsValid: true}
+	template := &x509.Certificate{
+		SerialNumber:          big.NewInt(1),
+		NotBefore:             simulationStart,
+		NotAfter:              simulationStart.AddDate(1, 0, 0),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+	}
 	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key)
 	if err != nil {
 		return nil, err

@@ -75,7 +75,14 @@ func newWorkload(seed uint64) *workload {
 		data := oneOf(r, w.regions...)
 		for _, i := range r.Perm(len(w.regions))[:1+r.IntN(2)] {
 			w.classes = append(w.classes,
-				&class{entry: w.regions[i], data: data, credentials: true, rate: oneOf(r, 0.05, 0.3, 1, 3), trips: trips, withData: withData},
+				&class{
+					entry:       w.regions[i],
+					data:        data,
+					credentials: true,
+					rate:        oneOf(r, 0.05, 0.3, 1, 3),
+					trips:       trips,
+					withData:    withData,
+				},
 				&class{entry: w.regions[i], data: data, rate: oneOf(r, 0.05, 0.3, 1, 3), trips: visitorTrips, withData: 1})
 		}
 	}

@@ -129,7 +129,12 @@ func (w *RouteWorld) sample(batch *routestats.Batch, route simulatedRoute, gatew
 			}
 		}
 		path := fmt.Sprint(route.path, "/", w.random.Uint32())
-		batch.Add(routestats.Request{Method: "GET", Path: path, Class: placement.RouteClass{From: gateway.Region}, Steps: steps}, nil)
+		batch.Add(routestats.Request{
+			Method: "GET",
+			Path:   path,
+			Class:  placement.RouteClass{From: gateway.Region},
+			Steps:  steps,
+		}, nil)
 	}
 }
 

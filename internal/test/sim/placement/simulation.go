@@ -28,8 +28,11 @@ type Simulation struct {
 // NewSimulation returns a Simulation that modifies the node statuses of v in place.
 func NewSimulation(v *perigee.View) *Simulation {
 	c := &Simulation{
-		View: v, Fleet: placement.NewFleet(v), Now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC),
-		scalers: map[perigee.NodeID]*placement.Scaler{}, plannedSince: map[perigee.RevisionID]map[perigee.NodeID]time.Time{},
+		View:         v,
+		Fleet:        placement.NewFleet(v),
+		Now:          time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC),
+		scalers:      map[perigee.NodeID]*placement.Scaler{},
+		plannedSince: map[perigee.RevisionID]map[perigee.NodeID]time.Time{},
 	}
 	for id := range v.Observed.Nodes {
 		c.scalers[id] = placement.NewScaler(id)

@@ -37,7 +37,9 @@ func RandomCluster(r *rand.Rand, nodes, functions int) *perigee.View {
 // NewFunction returns a function with the given name and placement policy.
 func NewFunction(name string, p perigee.Policy) *perigee.Function {
 	return &perigee.Function{Name: name, Live: &perigee.Revision{
-		ID: perigee.RevisionID(name), Size: perigee.MiB, Manifest: perigee.Manifest{Name: name, Placement: p},
+		ID:       perigee.RevisionID(name),
+		Size:     perigee.MiB,
+		Manifest: perigee.Manifest{Name: name, Placement: p},
 	}}
 }
 

@@ -70,9 +70,19 @@ type simNode struct {
 
 // New creates a simulated cluster with no functions.
 func New(seed uint64) (*World, error) {
-	w := &World{rng: rand.New(rand.NewPCG(seed, 1)), byID: map[perigee.NodeID]*simNode{}, regions: perigee.BuiltinRegions(), latestDeploys: map[string]*perigee.Function{}}
+	w := &World{
+		rng:           rand.New(rand.NewPCG(seed, 1)),
+		byID:          map[perigee.NodeID]*simNode{},
+		regions:       perigee.BuiltinRegions(),
+		latestDeploys: map[string]*perigee.Function{},
+	}
 	for i, region := range nodeRegions {
-		m := &simNode{NodeClaims: perigee.NodeClaims{ID: perigee.NodeID(fmt.Sprintf("%s-%d", region, i)), Region: region}, world: w, up: true, telemetry: telemetry{metrics: prometheus.NewRegistry()}}
+		m := &simNode{
+			NodeClaims: perigee.NodeClaims{ID: perigee.NodeID(fmt.Sprintf("%s-%d", region, i)), Region: region},
+			world:      w,
+			up:         true,
+			telemetry:  telemetry{metrics: prometheus.NewRegistry()},
+		}
 		if i%3 == 0 {
 			m.Labels = map[string]string{"disk": "encrypted"}
 		}
@@ -82,12 +92,21 @@ func New(seed uint64) (*World, error) {
 		m.view = w.currentView()
 		var err error
 		m.gateway, err = edgeproxy.New(edgeproxy.Config{
-			Self: m.ID, Region: m.Region, View: func() *perigee.View { return m.view }, Local: stubRuntime{m}, Hops: stubTransport{m},
+			Self:   m.ID,
+			Region: m.Region,
+			View:   func() *perigee.View { return m.view },
+			Local:  stubRuntime{m},
+			Hops:   stubTransport{m},
 			Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
 				c, ok := r.Context().Value(peerContextKey{}).(perigee.NodeClaims)
 				return c, ok
 			},
-			Logger: m.telemetry.logger(), AccessLog: &m.telemetry, Spans: &m.telemetry, TraceSample: 1, Metrics: edgeproxy.NewMetrics(m.telemetry.metrics), DisableCompression: true,
+			Logger:             m.telemetry.logger(),
+			AccessLog:          &m.telemetry,
+			Spans:              &m.telemetry,
+			TraceSample:        1,
+			Metrics:            edgeproxy.NewMetrics(m.telemetry.metrics),
+			DisableCompression: true,
 		})
 		if err != nil {
 			return nil, err
@@ -98,7 +117,12 @@ func New(seed uint64) (*World, error) {
 
 // currentView returns an up-to-date View in which every function is warm on every node.
 func (w *World) currentView() *perigee.View {
-	d := perigee.Desired{Domain: "fn.test", Functions: map[string]*perigee.Function{}, Regions: w.regions, Revoked: map[perigee.NodeID]bool{}}
+	d := perigee.Desired{
+		Domain:    "fn.test",
+		Functions: map[string]*perigee.Function{},
+		Regions:   w.regions,
+		Revoked:   map[perigee.NodeID]bool{},
+	}
 	warm := map[perigee.RevisionID]perigee.Warmth{}
 	for name, fn := range w.latestDeploys {
 		d.Functions[name] = fn
@@ -110,7 +134,11 @@ func (w *World) currentView() *perigee.View {
 		if !m.up {
 			state = perigee.NodeDead
 		}
-		o.Nodes[m.ID] = &perigee.Peer{NodeClaims: m.NodeClaims, State: state, Row: perigee.Row{Node: m.ID, HTTPS: ":443", Sealing: []byte{1}, Revisions: warm}}
+		o.Nodes[m.ID] = &perigee.Peer{
+			NodeClaims: m.NodeClaims,
+			State:      state,
+			Row:        perigee.Row{Node: m.ID, HTTPS: ":443", Sealing: []byte{1}, Revisions: warm},
+		}
 	}
 	return &perigee.View{Desired: perigee.NewDesired(d), Observed: o}
 }
@@ -166,7 +194,10 @@ func (w *World) deploy() {
 		perigee.Policy{Forbid: []string{"eu", "nrt"}},
 	)
 	fn := &perigee.Function{Name: name, Live: &perigee.Revision{ID: id, Manifest: perigee.Manifest{
-		Name: name, Placement: p, Secrets: []string{"KEY"}, Routes: []perigee.Route{{Host: host, Path: path}},
+		Name:      name,
+		Placement: p,
+		Secrets:   []string{"KEY"},
+		Routes:    []perigee.Route{{Host: host, Path: path}},
 	}}}
 	if old := w.latestDeploys[name]; old != nil {
 		fn.History = append(slices.Clone(old.History), old.Live.ID)

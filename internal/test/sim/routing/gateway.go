@@ -29,7 +29,13 @@ type gateway struct {
 
 func newGateway(code perigee.Region, workers []*worker, between func(a, b perigee.Region) time.Duration) *gateway {
 	n := len(workers)
-	g := &gateway{region: code, loadEstimates: make([]placement.Ledger, n), ejections: make([]placement.Ejection, n), peakEWMA: make([]float64, n), peakEWMAUpdated: make([]time.Duration, n)}
+	g := &gateway{
+		region:          code,
+		loadEstimates:   make([]placement.Ledger, n),
+		ejections:       make([]placement.Ejection, n),
+		peakEWMA:        make([]float64, n),
+		peakEWMAUpdated: make([]time.Duration, n),
+	}
 	for _, wk := range workers {
 		g.rtt = append(g.rtt, between(code, wk.region))
 	}
@@ -153,7 +159,11 @@ func (w *world) complete(t *requestAttempt, report perigee.Load) {
 	if t.testsEjectedWorker {
 		g.ejections[t.workerIndex].Tried()
 	}
-	g.stats.Record(&t.plan, replicastats.Result{Node: w.workers[t.workerIndex].id, Outcome: replicastats.Succeeded, Duration: t.took}, w.time())
+	g.stats.Record(&t.plan, replicastats.Result{
+		Node:     w.workers[t.workerIndex].id,
+		Outcome:  replicastats.Succeeded,
+		Duration: t.took,
+	}, w.time())
 	w.updatePeakEWMA(g, t.workerIndex, w.now-t.sentAt)
 	w.inFlight--
 	if t.began >= warmUpDuration {

@@ -30,7 +30,11 @@ func RunScenarios(seed uint64) []Scenario {
 	for _, k := range Kinds() {
 		c := base
 		c.Kind = k
-		scenes = append(scenes, Scenario{Name: string(k), Title: string(k) + " service times at 50% load, with each node slow for a fifth of the time", Config: c})
+		scenes = append(scenes, Scenario{
+			Name:   string(k),
+			Title:  string(k) + " service times at 50% load, with each node slow for a fifth of the time",
+			Config: c,
+		})
 	}
 	for i := range scenes {
 		scenes[i].Results = map[Policy]Result{}

@@ -76,7 +76,11 @@ type worker struct {
 
 // load returns the worker's load report.
 func (wk *worker) load() perigee.Load {
-	return perigee.Load{InFlight: int32(wk.running + len(wk.queue)), Slots: int32(wk.concurrencyLimit), Service: wk.medianServiceMicros}
+	return perigee.Load{
+		InFlight: int32(wk.running + len(wk.queue)),
+		Slots:    int32(wk.concurrencyLimit),
+		Service:  wk.medianServiceMicros,
+	}
 }
 
 // updateMedian updates the median estimate as package node/worker does.

@@ -115,7 +115,10 @@ func (w *world) createNodes() {
 	for _, code := range Regions() {
 		for i := range workersPerRegion {
 			w.workers = append(w.workers, &worker{
-				id: perigee.NodeID(fmt.Sprintf("%s-%d", code, i)), region: code, concurrencyLimit: w.cfg.Kind.slots(), slowdown: 1,
+				id:               perigee.NodeID(fmt.Sprintf("%s-%d", code, i)),
+				region:           code,
+				concurrencyLimit: w.cfg.Kind.slots(),
+				slowdown:         1,
 			})
 		}
 	}
