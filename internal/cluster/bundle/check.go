@@ -121,21 +121,15 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	if err := defaults.Check(m.Compatibility); m.Compatibility != "" && err != nil {
 		c.addProblem("compatibility", "%v", err)
 	}
+
 	if len(m.Build) > maxBuildCommandBytes {
 		c.addProblem("build", "the command has %d bytes: use at most %d, or put it in a script", len(m.Build), maxBuildCommandBytes)
 	}
 	if strings.ContainsRune(m.Build, 0) {
 		c.addProblem("build", "the command contains a NUL byte: remove it")
 	}
-	if m.Source != "" {
-		c.checkSource(m)
-	} else if m.Wasm == "" && m.Files != "" {
-		c.addProblem("wasm", "static files need a program that serves them: start with `perigee new NAME --lang site`, or set source or wasm")
-	} else if m.Wasm == "" {
-		c.addProblem("wasm", "the program is missing: set source to its entry file, set wasm to its module, or add [container]")
-	} else if err := checkPath(m.Wasm); err != nil {
-		c.addProblem("wasm", "%v", err)
-	}
+	c.checkSourceOrModule(m)
+
 	if m.Files != "" {
 		if err := checkPath(m.Files); err != nil {
 			c.addProblem("files", "%v", err)
@@ -146,13 +140,16 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 			c.addProblem("health", "%v", err)
 		}
 	}
+
 	if err := perigee.CheckLabel(m.Account); m.Account != "" && err != nil {
 		c.addProblem("account", "%v", err)
 	}
 	c.checkBudget(m)
+
 	c.checkWarmUpPaths(m)
 	c.checkStaticPage("fallback", m.Fallback, m)
 	c.checkStaticPage("not_found", m.NotFound, m)
+
 	c.checkOneOf("receipt", m.Receipt, "full", "region", "off")
 	c.checkOneOf("replication", m.Replication, perigee.ReplicationSync, perigee.ReplicationAsync)
 	c.checkOneOf("reads", m.Reads, "primary", "local", "strict")
@@ -160,9 +157,26 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkObjectPlacement(m)
 	c.checkOneOf("steer", m.Steer, "off", steeringModePrefer, "force")
 	c.checkOneOf("isolation", m.Isolation, isolationPerRequest, "image", "fresh", "shared", "single")
+
 	c.checkUpstream(m.Next)
 	c.checkOutbound(m.Outbound)
 	c.checkSecrets(m)
+}
+
+// checkSourceOrModule checks the key that names the program.
+func (c *manifestChecker) checkSourceOrModule(m *perigee.Manifest) {
+	switch {
+	case m.Source != "":
+		c.checkSource(m)
+	case m.Wasm == "" && m.Files != "":
+		c.addProblem("wasm", "static files need a program that serves them: start with `perigee new NAME --lang site`, or set source or wasm")
+	case m.Wasm == "":
+		c.addProblem("wasm", "the program is missing: set source to its entry file, set wasm to its module, or add [container]")
+	default:
+		if err := checkPath(m.Wasm); err != nil {
+			c.addProblem("wasm", "%v", err)
+		}
+	}
 }
 
 // checkSource checks the keys of a function that is deployed as source code.
@@ -306,27 +320,33 @@ func (c *manifestChecker) checkRateLimit(l *perigee.RateLimit) {
 	if l.Requests == 0 && *l != (perigee.RateLimit{}) {
 		c.addProblem("limits.rate.requests", "this key is required by the other keys of limits.rate: set it, or remove them")
 	}
-	if l.Per < 0 || l.Per > maxRateWindow || (l.Per > 0 && l.Per < minRateWindow) {
+
+	windowInRange := l.Per >= minRateWindow && l.Per <= maxRateWindow
+	if l.Per != 0 && !windowInRange {
 		c.addProblem("limits.rate.per", `%s is out of range: use "1s" to "24h"`, l.Per)
 	}
+
 	if l.Burst < 0 || l.Burst > maxRateLimitRequests {
 		c.addProblem("limits.rate.burst", "%d is out of range: use 1 to %d, or 0 to use the value of requests", l.Burst, maxRateLimitRequests)
 	}
-	name, field := strings.CutPrefix(l.Key, "header:")
+
+	name, byHeader := strings.CutPrefix(l.Key, "header:")
 	switch {
-	case l.Key != "" && l.Key != "ip" && !field:
+	case l.Key != "" && l.Key != "ip" && !byHeader:
 		c.addProblem("limits.rate.key", `%.80q is not a valid value: use "ip" or "header:<name>"`, l.Key)
-	case field && !isHeaderName(name):
+	case byHeader && !isHeaderName(name):
 		c.addProblem("limits.rate.key", `%.80q is not a valid header name: use at most 64 letters, digits and "-"`, name)
 	}
 }
 
 // checkCache checks the response cache settings.
 func (c *manifestChecker) checkCache(m *perigee.Cache) {
-	if !m.Enabled && (len(m.Headers) > 0 || m.Cookies != "" || m.Heuristics) {
+	hasOtherKeys := len(m.Headers) > 0 || m.Cookies != "" || m.Heuristics
+	if !m.Enabled && hasOtherKeys {
 		c.addProblem("cache.enabled", "this key is required by the other keys of cache: set it to true, or remove them")
 	}
 	c.checkOneOf("cache.cookies", m.Cookies, perigee.CookiesBypass, perigee.CookiesStrip, perigee.CookiesPass)
+
 	if len(m.Headers) > maxCacheKeyHeaders {
 		c.addProblem("cache.headers", `there are %d headers: use at most %d, or "*"`, len(m.Headers), maxCacheKeyHeaders)
 		return
@@ -349,8 +369,11 @@ func isHeaderName(s string) bool {
 	if s == "" || len(s) > 64 {
 		return false
 	}
+
 	for _, c := range s {
-		if !((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-') {
+		letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
+		digit := c >= '0' && c <= '9'
+		if !letter && !digit && c != '-' {
 			return false
 		}
 	}

@@ -17,12 +17,15 @@ func (c *manifestChecker) checkCommands(m *perigee.Manifest) {
 	} else if _, err := command.Parse(m.Release); m.Release != "" && err != nil {
 		c.addProblem("release", "%v", err)
 	}
+
 	if len(m.Args) > 0 && m.Source != "" && !strings.HasSuffix(m.Source, ".go") {
 		c.addProblem("args", "only Go programs and WebAssembly modules take arguments: use [env] instead")
 	} else if err := command.CheckArgs(m.Args); err != nil {
 		c.addProblem("args", "%v", err)
 	}
-	if len(m.Commands) > 0 && (m.Source == "" || strings.HasSuffix(m.Source, ".py") || strings.HasSuffix(m.Source, ".go")) {
+
+	isJavaScript := m.Source != "" && !strings.HasSuffix(m.Source, ".py") && !strings.HasSuffix(m.Source, ".go")
+	if len(m.Commands) > 0 && !isJavaScript {
 		c.addProblem("commands", "only a JavaScript function has to list the files that commands can run: remove the key")
 	}
 	for i, pattern := range m.Commands {

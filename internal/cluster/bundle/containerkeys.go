@@ -79,56 +79,62 @@ const isolationAdvice = "remove it, because a process keeps its memory between r
 
 // checkContainer checks [container] and limits.cpu.
 func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
-	k, cpu := m.Container, m.Limits.CPU
-	if k == nil {
+	container, cpu := m.Container, m.Limits.CPU
+	if container == nil {
 		if cpu != 0 {
 			c.addProblem("limits.cpu", "this key applies only to [container]: use limits.fuel or limits.timeout for WebAssembly")
 		}
 		return
 	}
+
 	if cpu != 0 && !(cpu >= minCPU && cpu <= maxCPU) { // also refuses NaN
 		c.addProblem("limits.cpu", "%v is out of range: use %v to %v cores, or 0 for no quota", cpu, minCPU, maxCPU)
 	}
 	if m.Limits.Memory < minContainerMemory {
 		c.addProblem("limits.memory", "%s is too little to start a container: use %s or more", m.Limits.Memory, minContainerMemory)
 	}
-	if k.Image == "" || len(k.Image) > maxPathBytes || strings.ContainsFunc(k.Image, isInvalidPathRune) {
+
+	if container.Image == "" || len(container.Image) > maxPathBytes || strings.ContainsFunc(container.Image, isInvalidPathRune) {
 		c.addProblem("container.image", `name an image in a registry, such as "node:24-slim", or write "docker-archive:FILE" or "oci:DIR"`)
 	}
-	if err := checkPath(k.Add); k.Add != "" && path.Clean(k.Add) != "." && err != nil {
+	if err := checkPath(container.Add); container.Add != "" && path.Clean(container.Add) != "." && err != nil {
 		c.addProblem("container.add", "%v", err)
 	}
-	if err := command.CheckArgs(k.Entrypoint); err != nil {
+
+	if err := command.CheckArgs(container.Entrypoint); err != nil {
 		c.addProblem("container.entrypoint", "%v", err)
 	}
-	if err := command.CheckArgs(k.RunEntrypoint); err != nil {
+	if err := command.CheckArgs(container.RunEntrypoint); err != nil {
 		c.addProblem("container.run_entrypoint", "%v", err)
 	}
-	if err := command.CheckArgs(k.Command); err != nil {
+	if err := command.CheckArgs(container.Command); err != nil {
 		c.addProblem("container.command", "%v", err)
 	}
-	if k.Workdir != "" {
-		c.checkImagePath("container.workdir", k.Workdir)
+	if container.Workdir != "" {
+		c.checkImagePath("container.workdir", container.Workdir)
 	}
-	c.checkContainerFiles(k)
-	if k.Port < 0 || k.Port > maxPort {
-		c.addProblem("container.port", "%d is out of range: use 1 to %d", k.Port, maxPort)
+	c.checkContainerFiles(container)
+
+	if container.Port < 0 || container.Port > maxPort {
+		c.addProblem("container.port", "%d is out of range: use 1 to %d", container.Port, maxPort)
 	}
-	for i, arch := range k.Architectures {
+	for i, arch := range container.Architectures {
 		c.checkOneOf(fmt.Sprintf("container.architectures[%d]", i), arch, Architectures()...)
 	}
-	c.checkOneOf("container.protocol", k.Protocol, perigee.ProtocolHTTP, perigee.ProtocolH2C, perigee.ProtocolLambda, perigee.ProtocolNone)
+	c.checkOneOf("container.protocol", container.Protocol, perigee.ProtocolHTTP, perigee.ProtocolH2C, perigee.ProtocolLambda, perigee.ProtocolNone)
 	if m.IsBackgroundWorker() {
 		c.checkBackgroundWorker(m)
 	}
-	c.checkContainerTime("container.startup", k.Startup, 5*time.Minute)
-	c.checkContainerTime("container.idle", k.Idle, 30*24*time.Hour)
+
+	c.checkContainerTime("container.startup", container.Startup, 5*time.Minute)
+	c.checkContainerTime("container.idle", container.Idle, 30*24*time.Hour)
 	c.refuseKeysBesideContainer(m)
-	for _, image := range k.Images {
+
+	for _, image := range container.Images {
 		c.checkImage(image)
 	}
-	if len(k.Images) > len(Architectures()) {
-		c.addProblem("container.image", "there are %d images: use one for each architecture", len(k.Images))
+	if len(container.Images) > len(Architectures()) {
+		c.addProblem("container.image", "there are %d images: use one for each architecture", len(container.Images))
 	}
 }
 
@@ -238,9 +244,12 @@ func (c *manifestChecker) checkImage(image perigee.Image) {
 		c.addProblem("container.image", "the image has %d layers: use 1 to %d", n, MaxLayers)
 		return
 	}
+
 	seen := map[perigee.Digest]bool{}
 	for i, l := range image.Layers {
-		if l.Digest.IsZero() || seen[l.Digest] || min(l.Size, l.Unpacked) <= 0 || max(l.Size, l.Unpacked) > MaxLayerBytes {
+		hasOwnDigest := !l.Digest.IsZero() && !seen[l.Digest]
+		sizesInRange := min(l.Size, l.Unpacked) > 0 && max(l.Size, l.Unpacked) <= MaxLayerBytes
+		if !hasOwnDigest || !sizesInRange {
 			c.addProblem("container.image", "layer %d needs a digest of its own and a size from 1 byte to %s", i+1, MaxLayerBytes)
 		}
 		if l.Size > l.Unpacked+l.Unpacked/8+perigee.MiB { // max_image must also bound the compressed bytes

@@ -34,12 +34,14 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		c.addProblem("sql", "there are %d databases: use at most %d", len(m.SQL), maxDatabases)
 		return
 	}
-	files := map[string]string{}
+
+	databaseByFile := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(m.SQL)) {
 		key, d := "sql."+name, m.SQL[name]
 		if err := perigee.CheckLabel(name); err != nil {
 			c.addProblem(key, "%v", err)
 		}
+
 		file := d.File
 		if file != "" {
 			file = path.Clean(file)
@@ -47,10 +49,12 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 				c.addProblem(key+".file", "%s is not a usable file name: use the path that the program opens, such as db.sqlite3", quote(d.File))
 			}
 		}
-		if other := files[file]; other != "" && file != "" {
+		if other := databaseByFile[file]; other != "" && file != "" {
 			c.addProblem(key+".file", "the database %s has the same value: choose another", other)
 		}
-		files[file] = name
+		databaseByFile[file] = name
+
+		// The remaining keys apply only to the function that owns the database.
 		if d.Function != "" {
 			continue
 		}
@@ -63,6 +67,7 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		if d.HistorySize != 0 && d.HistorySize < minDatabaseSize {
 			c.addProblem(key+".history_size", "%s is too small: use %s or more", d.HistorySize, minDatabaseSize)
 		}
+
 		if err := checkPath(d.Migrations); d.Migrations != "" && cleanPath(d.Migrations) != "." && err != nil {
 			c.addProblem(key+".migrations", "%v", err)
 		}

@@ -167,7 +167,8 @@ func limitsHistory(m *perigee.Manifest) bool {
 // UnsupportedStorageKey is UnsupportedManifestKey for the keys that a node cannot ignore without losing data.
 func UnsupportedStorageKey(m *perigee.Manifest, level uint32) string {
 	for _, k := range manifestKeyLevels {
-		if (k.key == storedAsManifestKey || k.key == historyManifestKey || k.key == sharedBucketManifestKey) && k.level > level && k.used(m) {
+		affectsStorage := k.key == storedAsManifestKey || k.key == historyManifestKey || k.key == sharedBucketManifestKey
+		if affectsStorage && k.level > level && k.used(m) {
 			return k.key
 		}
 	}

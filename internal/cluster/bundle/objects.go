@@ -31,30 +31,36 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 		c.addProblem("objects", `only JavaScript and TypeScript can implement or call Durable Objects: use isolation = "single" with a database, or call a JavaScript function that has the objects`)
 		return
 	}
-	namespaces, bindings := map[string]string{}, map[string]string{}
+
+	classByNamespace, classByBinding := map[string]string{}, map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(m.Objects)) {
 		key, class := "objects."+name, m.Objects[name]
-		if parts := objectKeyPattern.FindStringSubmatch(name); parts == nil || (parts[1] != "" && class.Function == "") || (parts[2] != "" && !class.Deleted) {
+		if !isObjectKey(name, class) {
 			c.addProblem(key, "%s is not a valid class name: use the name of an export, in ASCII letters, digits and underscores", quote(name))
 		}
+
 		for _, binding := range class.Bindings {
 			if len(binding) > maxStoreLabel || !bindingNamePattern.MatchString(binding) {
 				c.addProblem(key+".bindings", "%s is not a valid name: use letters, digits and underscores, as in ROOMS", quote(binding))
-			} else if other := bindings[binding]; other != "" {
+			} else if other := classByBinding[binding]; other != "" {
 				c.addProblem(key+".bindings", "the class %s already has the binding %s: choose another name", other, binding)
 			}
-			bindings[binding] = name
+			classByBinding[binding] = name
 		}
+
+		// The remaining keys apply only to the function that implements the class.
 		if class.Function != "" {
 			continue
 		}
+
 		namespace := cmp.Or(class.Namespace, name)
 		if class.Namespace != "" && !objectNamespacePattern.MatchString(namespace) {
 			c.addProblem(key+".namespace", "%s is not a valid namespace: use the name that the class had first", quote(namespace))
-		} else if other := namespaces[namespace]; other != "" {
+		} else if other := classByNamespace[namespace]; other != "" {
 			c.addProblem(key, "the class %s has the namespace %s too: after a rename, keep only the table of the new name", other, quote(namespace))
 		}
-		namespaces[namespace] = name
+		classByNamespace[namespace] = name
+
 		if class.Deleted && len(class.Bindings) > 0 {
 			c.addProblem(key, "the class is deleted, but has the binding %s: remove the binding", quote(class.Bindings[0]))
 		}
@@ -62,6 +68,21 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 			c.addProblem(key+".size", "%s is too small: use %s or more", class.Size, minObjectSize)
 		}
 	}
+}
+
+// isObjectKey reports whether name may be the key of class under [objects]. FUNCTION.CLASS is reserved for the classes
+// of other functions, and CLASS~N for deleted ones.
+func isObjectKey(name string, class perigee.ObjectClass) bool {
+	parts := objectKeyPattern.FindStringSubmatch(name)
+	if parts == nil {
+		return false
+	}
+
+	hasFunction, hasNumber := parts[1] != "", parts[2] != ""
+	if hasFunction && class.Function == "" {
+		return false
+	}
+	return !hasNumber || class.Deleted
 }
 
 // checkObjectPlacement rejects a request to place objects that would have no effect.

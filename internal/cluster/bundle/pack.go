@@ -120,6 +120,7 @@ func (p *packer) pack(m *perigee.Manifest) error {
 			return err
 		}
 	}
+
 	if m.Files != "" {
 		p.extraIgnoreRules += migrationIgnoreRules(m)
 		list, err := p.listStaticFiles(cleanPath(m.Files), !m.Assets.IsZero())
@@ -131,17 +132,25 @@ func (p *packer) pack(m *perigee.Manifest) error {
 		}
 		sources = append(sources, list...)
 	}
+
+	return p.writeArchive(sources)
+}
+
+// writeArchive writes the files to p.out as a tar archive, which ends with two blocks of zeros.
+func (p *packer) writeArchive(sources []sourceFile) error {
 	total := int64(2 * tarBlockSize)
 	for _, s := range sources {
 		total += maxEntryHeaderBytes + roundUpToBlock(s.size)
 	}
 	p.out.Grow(int(total) + bytes.MinRead) // io.Copy needs spare capacity to detect EOF
+
 	for _, s := range sources {
 		if err := p.writeEntry(s); err != nil {
 			return err
 		}
 	}
 	p.writeZeros(2 * tarBlockSize)
+
 	if size := int64(p.out.Len()); size > maxArchiveBytes {
 		return fmt.Errorf("the program and the static files have %d MiB together, and the limit is %d MiB: remove files, or list the static files in .perigeeignore so that they are sent only once", size>>20, maxArchiveBytes>>20)
 	}
@@ -182,6 +191,7 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 	if !info.IsDir() {
 		return nil, fmt.Errorf("%s is %s: name a directory", dir, describeFileType(info.Mode()))
 	}
+
 	sub, err := fs.Sub(p.root.FS(), dir)
 	if err != nil {
 		return nil, err
@@ -194,38 +204,8 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 	if err != nil {
 		return nil, err
 	}
-	var list []sourceFile
-	err = fs.WalkDir(p.root.FS(), dir, func(at string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		ignored := ignore.ignores(strings.TrimPrefix(at, dir+"/"), d.IsDir())
-		if why := exclusionReason(d.Name()); (ignored || why != "") && at != dir {
-			if !ignored {
-				p.recordExclusion(at, why)
-			}
-			if d.IsDir() {
-				return fs.SkipDir
-			}
-			return nil
-		}
-		if d.IsDir() {
-			return nil
-		}
-		if !d.Type().IsRegular() {
-			return fmt.Errorf("%s is %s: a bundle holds only regular files, so copy or remove it", at, describeFileType(d.Type()))
-		}
-		if backupscan.FS(p.root.FS(), at) {
-			p.recordExclusion(at, "such a file "+backupscan.Reason+"; "+backupscan.Advice)
-			return nil
-		}
-		info, err := d.Info()
-		if err != nil {
-			return err
-		}
-		list = append(list, sourceFile{at, filesPrefix + norm.NFC.String(strings.TrimPrefix(at, dir+"/")), info.Size()})
-		return nil
-	})
+
+	list, err := p.walkStaticFiles(dir, ignore)
 	if err != nil {
 		return nil, err
 	}
@@ -234,19 +214,60 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 		return nil, fmt.Errorf("%s has %d files, and the limit is %d: list unused ones in .assetsignore, or serve them from a blob store", dir, len(list), MaxStaticFiles)
 	}
 
-	t := newStaticTree(Limits{})
+	tree := newStaticTree(Limits{})
 	for i, s := range list {
 		if i > 0 && s.name == list[i-1].name {
 			return nil, fmt.Errorf("%s and %s are the same name after Unicode normalization: remove one", quote(list[i-1].path), quote(s.path))
 		}
-		if err := t.add(s.name[len(filesPrefix):], 0, s.size); err != nil {
+		if err := tree.add(s.name[len(filesPrefix):], 0, s.size); err != nil {
 			return nil, fmt.Errorf("%s: %w", quote(s.path), err)
 		}
 	}
-	if t.entryCount > MaxEntries {
+
+	if tree.entryCount > MaxEntries {
 		p.featureLevel = uint32(feature.LargeSites)
 	}
 	return list, nil
+}
+
+// walkStaticFiles lists the files under dir that may be published. It records why it omits a file, unless an ignore
+// rule asked for that.
+func (p *packer) walkStaticFiles(dir string, ignore ignoreList) (list []sourceFile, err error) {
+	err = fs.WalkDir(p.root.FS(), dir, func(name string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+
+		ignored := ignore.ignores(strings.TrimPrefix(name, dir+"/"), d.IsDir())
+		if why := exclusionReason(d.Name()); (ignored || why != "") && name != dir {
+			if !ignored {
+				p.recordExclusion(name, why)
+			}
+			if d.IsDir() {
+				return fs.SkipDir
+			}
+			return nil
+		}
+
+		if d.IsDir() {
+			return nil
+		}
+		if !d.Type().IsRegular() {
+			return fmt.Errorf("%s is %s: a bundle holds only regular files, so copy or remove it", name, describeFileType(d.Type()))
+		}
+		if backupscan.FS(p.root.FS(), name) {
+			p.recordExclusion(name, "such a file "+backupscan.Reason+"; "+backupscan.Advice)
+			return nil
+		}
+
+		info, err := d.Info()
+		if err != nil {
+			return err
+		}
+		list = append(list, sourceFile{name, filesPrefix + norm.NFC.String(strings.TrimPrefix(name, dir+"/")), info.Size()})
+		return nil
+	})
+	return list, err
 }
 
 // checkFallbackPagesExist checks that the fallback and not_found pages are among the static files.

@@ -17,18 +17,23 @@ func (c *manifestChecker) checkPlatformCompatKeys(m *perigee.Manifest) {
 			c.addProblem(fmt.Sprintf("include[%d]", i), "%v", err)
 		}
 	}
+
 	a := m.Assets
 	if a.IsZero() {
 		return
 	}
-	if m.Source == "" || m.Files == "" || (m.Next != "" && m.Next != upstreamStaticFiles) {
+
+	hasOtherUpstream := m.Next != "" && m.Next != upstreamStaticFiles
+	if m.Source == "" || m.Files == "" || hasOtherUpstream {
 		c.addProblem("assets", `[assets] needs the keys source and files, and the key next must be "files"`)
 	}
 	if m.Fallback != "" || m.NotFound != "" {
 		c.addProblem("assets", "fallback and not_found cannot be combined with [assets]: use assets.not_found_handling")
 	}
+
 	c.checkOneOf("assets.html_handling", a.HTMLHandling, "auto-trailing-slash", "force-trailing-slash", "drop-trailing-slash", "none")
 	c.checkOneOf("assets.not_found_handling", a.NotFoundHandling, "none", "single-page-application", "404-page")
+
 	if len(a.RunWorkerFirst) > maxAssetPatterns {
 		c.addProblem("assets.run_worker_first", "there are %d patterns: use at most %d", len(a.RunWorkerFirst), maxAssetPatterns)
 		return

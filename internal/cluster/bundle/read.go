@@ -140,6 +140,8 @@ func (s *archiveScanner) readEntryHeader() (name string, size int64, err error) 
 	if err != nil || kind == tarTypeRegular {
 		return name, size, err
 	}
+
+	// A canonical pax header holds only a path, and only one that does not fit into a ustar header.
 	if name != paxHeaderName || size > maxPaxRecordBytes {
 		return "", 0, errInvalidPaxHeader
 	}
@@ -151,8 +153,10 @@ func (s *archiveScanner) readEntryHeader() (name string, size int64, err error) 
 	if _, _, short := splitUstarName(long); short || paxRecord(long) != record.String() {
 		return "", 0, errInvalidPaxHeader
 	}
+
 	name, size, kind, err = s.readHeaderBlock()
-	if errors.Is(err, errEndOfArchive) || (err == nil && (kind != tarTypeRegular || name != longNamePlaceholder)) {
+	wrongEntry := err == nil && (kind != tarTypeRegular || name != longNamePlaceholder)
+	if errors.Is(err, errEndOfArchive) || wrongEntry {
 		return "", 0, fmt.Errorf("entry %s: a pax header for a long path must be followed by a tar entry with the placeholder name %q", quote(long), longNamePlaceholder)
 	}
 	return long, size, err

@@ -11,9 +11,11 @@ func (c *manifestChecker) checkReadsCookie(m *perigee.Manifest) {
 	if !m.ReadsCookie {
 		return
 	}
+
 	used := defaults.HasLocalReads(m) || callgraph.UsesOthers(m)
 	for _, d := range m.SQL { // JavaScript chooses local reads in its code
-		used = used || (d.Reads == "" && d.File == "" && m.Source != "")
+		codeMayChoose := d.Reads == "" && d.File == "" && m.Source != ""
+		used = used || codeMayChoose
 	}
 	if !used {
 		c.addProblem("reads_cookie", `the function has no local reads, so it sees all writes already: add reads = "local", or remove this key`)

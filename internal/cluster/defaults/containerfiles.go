@@ -25,7 +25,10 @@ func omitsProtocol(m *perigee.Manifest) bool { return hasImage(m) && m.Container
 func omitsPort(m *perigee.Manifest) bool     { return listensOnPort(m) && m.Container.Port == 0 }
 
 func listensOnPort(m *perigee.Manifest) bool {
-	return omitsProtocol(m) || (hasImage(m) && (m.Container.Protocol == perigee.ProtocolHTTP || m.Container.Protocol == perigee.ProtocolH2C))
+	if omitsProtocol(m) {
+		return true
+	}
+	return hasImage(m) && (m.Container.Protocol == perigee.ProtocolHTTP || m.Container.Protocol == perigee.ProtocolH2C)
 }
 
 func hasDefaultFiles(m *perigee.Manifest) bool {

@@ -8,7 +8,10 @@ import (
 // ReadsLocally reports whether a database or a blob store has local reads. declared is its own reads key, which applies
 // with every compatibility value.
 func ReadsLocally(m *perigee.Manifest, declared string) bool {
-	return declared == "local" || (declared == "" && m.Reads == "local" && WideLocalReads.AppliesTo(m))
+	if declared != "" {
+		return declared == "local"
+	}
+	return m.Reads == "local" && WideLocalReads.AppliesTo(m)
 }
 
 // HasLocalReads reports whether a function or any of its stores asks for local reads.
@@ -21,7 +24,10 @@ func ReadsUnderLease(m *perigee.Manifest) bool { return mayLease(m) && LeasedRea
 
 // mayLease excludes containers, whose writes a node cannot connect to their reads.
 func mayLease(m *perigee.Manifest) bool {
-	return m.Reads != "strict" && m.Container == nil && (hasStorage(m) || m.HasObjects())
+	if m.Reads == "strict" || m.Container != nil {
+		return false
+	}
+	return hasStorage(m) || m.HasObjects()
 }
 
 // StartsRoutesAtPrimary reports whether requests may run at a function's primary before their route is learned.

@@ -154,7 +154,8 @@ func Supports(peer *perigee.Peer, f Feature) bool {
 func Lacking(v *perigee.View, f Feature) (names []string) {
 	for id, p := range v.Observed.Nodes {
 		up := p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
-		if !Supports(p, f) && (up || p.Manifests > 0) && !v.Desired.Revoked[id] {
+		levelKnown := up || p.Manifests > 0
+		if !Supports(p, f) && levelKnown && !v.Desired.Revoked[id] {
 			names = append(names, string(id))
 		}
 	}

@@ -187,8 +187,9 @@ func checkersOf(ring []ringNode, gateway int, addr netip.AddrPort, needs feature
 		for _, sameRegion := range []bool{false, true} {
 			for i := 1; i < len(ring) && len(ids) < checkersPerAddress; i++ {
 				n := ring[(gateway+i)%len(ring)]
+				familyMatches := n.hasIPv6 || !needsIPv6
 				// A loopback address means another machine to each node, unless the whole cluster runs on loopback.
-				reachable := (n.hasIPv6 || !needsIPv6) && (!addr.Addr().IsLoopback() || n.Addr.Addr().IsLoopback())
+				reachable := familyMatches && (!addr.Addr().IsLoopback() || n.Addr.Addr().IsLoopback())
 				if reachable && (n.Region == ring[gateway].Region) == sameRegion && feature.Supports(n.Peer, needs) {
 					ids = append(ids, n.ID)
 				}

@@ -133,14 +133,16 @@ func Failures(v *perigee.View) (out []Failure) {
 				failsFromAfar = failsFromAfar || p.Region != t.Node.Region
 			}
 		}
-		if 2*len(f.Reports) <= len(probers[key]) {
+		failsForMajority := 2*len(f.Reports) > len(probers[key])
+		if !failsForMajority {
 			continue
 		}
 
 		mayLackHairpinning := t.Node.Gateway.Translated && !failsFromAfar
 		// Resolvers may use a public address that the cluster does not know.
 		privateNameServer := t.Service.IsDNS() && !IsPublic(t.Addrs[0].Addr())
-		f.Doubtful = mayLackHairpinning || privateNameServer || (t.Node.Gateway.Proxied && !t.Service.IsDNS())
+		behindProxy := t.Node.Gateway.Proxied && !t.Service.IsDNS()
+		f.Doubtful = mayLackHairpinning || privateNameServer || behindProxy
 		out = append(out, f)
 	}
 	return out

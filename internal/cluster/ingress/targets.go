@@ -128,7 +128,9 @@ func (t Target) name(v *perigee.View) string {
 	for host := range v.Desired.Hosts() {
 		host = routehost.Sample(host)
 		inDomain := InZone(host, v.Desired.Domain)
-		better := best == "" || (inDomain && !bestInDomain) || (inDomain == bestInDomain && host < best)
+		winsByDomain := inDomain && !bestInDomain
+		winsByName := inDomain == bestInDomain && host < best
+		better := best == "" || winsByDomain || winsByName
 		if !better {
 			continue
 		}

@@ -21,7 +21,8 @@ import (
 
 // IsTooOld reports whether a node is running and known not to enforce consent.
 func IsTooOld(p *perigee.Peer) bool {
-	return (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) && p.Version != "" && !feature.Supports(p, feature.QueueConsent)
+	running := p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
+	return running && p.Version != "" && !feature.Supports(p, feature.QueueConsent)
 }
 
 // Verdict says why a function may send to a queue, or why it may not.
@@ -68,7 +69,9 @@ func Decide(sender *perigee.Revision, receiver *perigee.Manifest, queue string, 
 // Callees returns the other functions that a manifest lists under outbound.
 func Callees(m *perigee.Manifest) (names []string) {
 	for _, s := range m.Outbound {
-		if rule, err := origin.ParseRule(s); err == nil && rule.Scheme == origin.Function && rule.Host != m.Name && !slices.Contains(names, rule.Host) {
+		rule, err := origin.ParseRule(s)
+		isOtherFunction := err == nil && rule.Scheme == origin.Function && rule.Host != m.Name
+		if isOtherFunction && !slices.Contains(names, rule.Host) {
 			names = append(names, rule.Host)
 		}
 	}
@@ -128,7 +131,8 @@ func Carry(live, m *perigee.Manifest) *perigee.QueueExemptions {
 // ClosesQueues reports whether m ends the exemptions of live's queues with allowed_callers = []. A record does not tell
 // that from a missing key.
 func ClosesQueues(live, m *perigee.Manifest) bool {
-	return m.Private && m.AllowedCallers != nil && len(m.AllowedCallers) == 0 && len(ExemptQueues(live)) > 0
+	allowsNoCallers := m.AllowedCallers != nil && len(m.AllowedCallers) == 0
+	return m.Private && allowsNoCallers && len(ExemptQueues(live)) > 0
 }
 
 // CheckDeploy returns an error if a new revision would gain an exemption that its function does not have. It ignores

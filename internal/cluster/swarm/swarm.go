@@ -219,22 +219,23 @@ func (s *Swarm) Next(now time.Time) (asks []SliceRequest) {
 	s.regionShareProgress.update(s, now, sh.importedToRegionByNode)
 
 	stuck := now.Sub(s.lastProgressAt) > stallTimeout
-	own := stuck || s.nodeShareProgress.peerGracePeriodExpired(s, now)    // the node may go beyond its own share
-	ours := stuck || s.regionShareProgress.peerGracePeriodExpired(s, now) // and beyond what it imports for its region
-	may := func(src *sourceState, i int) bool {
+	mayExceedShare := stuck || s.nodeShareProgress.peerGracePeriodExpired(s, now)
+	mayImportAny := stuck || s.regionShareProgress.peerGracePeriodExpired(s, now)
+	mayImport := func(i int) bool { return mayImportAny || sh.importedToRegionByNode(i) }
+	mayRequest := func(src *sourceState, i int) bool {
 		switch {
 		case src.Region == s.region:
 			return true
 		case sh.regionHasBlob: // prefer the complete source in this region
 			return stuck
 		case src.Complete:
-			return sh.assignedToNode(i) || (own && (ours || sh.importedToRegionByNode(i)))
+			return sh.assignedToNode(i) || (mayExceedShare && mayImport(i))
 		}
-		return ours || sh.importedToRegionByNode(i)
+		return mayImport(i)
 	}
 
 	for {
-		src, i := s.pickSourceAndSlice(now, sh.firstSlice, may)
+		src, i := s.pickSourceAndSlice(now, sh.firstSlice, mayRequest)
 		if src == nil {
 			return asks
 		}
