@@ -23,12 +23,18 @@ var exceptionStart = regexp.MustCompile(`^(thrown: |Error while running |Uncaugh
 // level returns the level of the next line of standard error: ERROR within a report, and otherwise WARN.
 func (r *errorReport) level(line []byte) slog.Level {
 	starts := func(prefix string) bool { return bytes.HasPrefix(line, []byte(prefix)) }
+
+	continuesReport := func() bool {
+		indented := starts(" ") || starts("\t")
+		return indented || starts("caused by ") || starts("Stack:")
+	}
+
 	switch {
 	case *r == inCrash, starts("panic: "), starts("fatal error: "), starts("thread '") && bytes.Contains(line, []byte("panicked at")):
 		*r = inCrash
 	case starts("Traceback (most recent call last):"):
 		*r = inTraceback
-	case *r != noReport && (starts(" ") || starts("\t") || starts("caused by ") || starts("Stack:")):
+	case *r != noReport && continuesReport():
 	case *r == inTraceback, exceptionStart.Match(line):
 		*r = inStack
 	default:

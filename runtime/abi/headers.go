@@ -88,7 +88,10 @@ const (
 )
 
 func isForbiddenHeader(name string) bool {
-	return slices.Contains(hopByHopHeaders, name) || name == "Content-Length" || (strings.HasPrefix(name, reservedHeaderPrefix) && name != cdnCacheControlHeader && name != replayHeader)
+	if slices.Contains(hopByHopHeaders, name) || name == "Content-Length" {
+		return true
+	}
+	return strings.HasPrefix(name, reservedHeaderPrefix) && name != cdnCacheControlHeader && name != replayHeader
 }
 
 // isForbiddenTrailer also rejects headers that recipients need before the body (RFC 9110, section 6.5.1).
@@ -136,7 +139,8 @@ var lineBreakReplacer = strings.NewReplacer("\r", " ", "\n", " ")
 func Token(s string) bool {
 	for _, c := range []byte(s) {
 		letter := c|0x20 >= 'a' && c|0x20 <= 'z'
-		if !letter && (c < '0' || c > '9') && !strings.ContainsRune("!#$%&'*+-.^_`|~", rune(c)) {
+		digit := c >= '0' && c <= '9'
+		if !letter && !digit && !strings.ContainsRune("!#$%&'*+-.^_`|~", rune(c)) {
 			return false
 		}
 	}

@@ -212,18 +212,22 @@ var ansiColorPattern = regexp.MustCompile(`\x1b\[[0-9;]*m`)
 // terminal or forge log lines.
 func sanitizeLogLine(b []byte) string {
 	b = bytes.TrimRight(b[:min(len(b), maxLogLineBytes)], "\r\n")
-	clean := true
+
+	printableASCII := true
 	for _, c := range b {
 		if (c < 0x20 && c != '\t') || c >= 0x7f {
-			clean = false
+			printableASCII = false
 			break
 		}
 	}
-	if clean {
+	if printableASCII {
 		return string(b)
 	}
+
 	return strings.Map(func(r rune) rune {
-		if (r < 0x20 && r != '\t') || (r >= 0x7f && r < 0xa0) || r == utf8.RuneError {
+		lowControl := r < 0x20 && r != '\t'
+		highControl := r >= 0x7f && r < 0xa0 // DEL and the C1 controls
+		if lowControl || highControl || r == utf8.RuneError {
 			return '·'
 		}
 		return r

@@ -215,7 +215,11 @@ func (a *Answer) Dropped() []string { return a.droppedHeaders }
 
 // omitsBody reports whether the request method or the status code forbids a response body.
 func (a *Answer) omitsBody() bool {
-	return a.method == http.MethodHead || a.status == http.StatusSwitchingProtocols || a.status == http.StatusNoContent || a.status == http.StatusNotModified
+	switch a.status {
+	case http.StatusSwitchingProtocols, http.StatusNoContent, http.StatusNotModified:
+		return true
+	}
+	return a.method == http.MethodHead
 }
 
 // sendBuffered sends the headers and the buffered body. next is the data that will follow, used for content sniffing.
@@ -271,14 +275,18 @@ func (a *Answer) sendHeaders(total int64, start []byte) error {
 	if err := a.awaitSend(); err != nil {
 		return err
 	}
+
 	declared := a.declaredLength()
-	if total < 0 && declared > a.limits.Response && !a.fromNext && !a.omitsBody() { // the client can still get an error status
+	declaresTooMuch := total < 0 && declared > a.limits.Response
+	if declaresTooMuch && !a.fromNext && !a.omitsBody() { // the client can still get an error status
 		return a.errTooLarge()
 	}
+
 	out := a.w.Header()
 	for name, values := range a.sanitizeHeaders(a.header.header, isForbiddenHeader) {
 		out[name] = values
 	}
+
 	switch {
 	case a.status == http.StatusNoContent:
 	case a.omitsBody() && total <= 0: // keep the length that the guest declared for the equivalent GET
@@ -291,9 +299,12 @@ func (a *Answer) sendHeaders(total int64, start []byte) error {
 	if a.contentLength >= 0 {
 		out.Set("Content-Length", strconv.FormatInt(a.contentLength, 10))
 	}
-	if a.Guess && len(start) > 0 && out["Content-Type"] == nil && out["Content-Encoding"] == nil {
+
+	canGuessType := a.Guess && len(start) > 0
+	if canGuessType && out["Content-Type"] == nil && out["Content-Encoding"] == nil {
 		out.Set("Content-Type", http.DetectContentType(start))
 	}
+
 	a.headersSent = true
 	a.w.WriteHeader(a.status)
 	return nil

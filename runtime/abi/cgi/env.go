@@ -43,12 +43,14 @@ func (c *Call) Env(base map[string]string) []string {
 		}
 	}
 	set := func(name, value string) { env = append(env, name+"="+value) }
+
 	secure := r.TLS != nil
 	if p := r.Header.Get("X-Forwarded-Proto"); p != "" { // set by the gateway that terminated TLS
 		secure = p == "https"
 	}
 	host, port := splitHost(r.Host, secure)
 	pathInfo, _, _ := strings.Cut(r.URL.Path, "\x00")
+
 	set("GATEWAY_INTERFACE", "CGI/1.1")
 	set("SERVER_SOFTWARE", "Perigee/"+perigee.Version)
 	set("SERVER_NAME", host)
@@ -59,6 +61,7 @@ func (c *Call) Env(base map[string]string) []string {
 	set("SCRIPT_NAME", "")
 	set("PATH_INFO", pathInfo)
 	set("QUERY_STRING", r.URL.RawQuery)
+
 	addr, remotePort := splitRemoteAddr(r.RemoteAddr)
 	set("REMOTE_ADDR", addr)
 	set("REMOTE_HOST", addr)
@@ -68,6 +71,7 @@ func (c *Call) Env(base map[string]string) []string {
 	if secure {
 		set("HTTPS", "on")
 	}
+
 	if r.ContentLength > 0 {
 		set("CONTENT_LENGTH", strconv.FormatInt(r.ContentLength, 10))
 	}
@@ -77,6 +81,7 @@ func (c *Call) Env(base map[string]string) []string {
 	if r.Host != "" {
 		set("HTTP_HOST", r.Host)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(r.Header)) {
 		if v, ok := envNameForHeader(name); ok {
 			separator := ", "
@@ -99,11 +104,13 @@ func envNameForHeader(field string) (string, bool) {
 			c -= 'a' - 'A'
 		case c == '-':
 			c = '_'
-		case (c < 'A' || c > 'Z') && (c < '0' || c > '9'):
+		case c >= 'A' && c <= 'Z', c >= '0' && c <= '9':
+		default:
 			return "", false
 		}
 		b = append(b, c)
 	}
+
 	switch v := string(b); v {
 	case "HTTP_", "HTTP_PROXY", "HTTP_CONTENT_TYPE", "HTTP_CONTENT_LENGTH", "HTTP_HOST":
 		return "", false

@@ -71,7 +71,7 @@ func (c *Call) requestHeaderValues(name string) []string {
 	switch {
 	case name == "Host":
 		return []string{r.Host}
-	case name == "Content-Length" && (r.ContentLength > 0 || (r.ContentLength == 0 && methodExpectsBody(r.Method))):
+	case name == "Content-Length" && c.requestDeclaresLength():
 		return []string{strconv.FormatInt(r.ContentLength, 10)}
 	case name == "Transfer-Encoding" && r.ContentLength < 0:
 		return []string{"chunked"}
@@ -79,6 +79,12 @@ func (c *Call) requestHeaderValues(name string) []string {
 		return c.requestHeader.Values(name)
 	}
 	return r.Header[name]
+}
+
+// requestDeclaresLength reports whether the request's length is known and, if it is zero, worth stating.
+func (c *Call) requestDeclaresLength() bool {
+	r := c.Request
+	return r.ContentLength > 0 || (r.ContentLength == 0 && methodExpectsBody(r.Method))
 }
 
 // methodExpectsBody reports whether an empty request with this method carries Content-Length: 0.

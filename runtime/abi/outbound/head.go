@@ -21,9 +21,11 @@ func parseRequestHead(text string, maxFields int) (r *http.Request, length int64
 		return nil, 0, fmt.Errorf("invalid method %.40q", method)
 	}
 	u, err := origin.ParseURL(target)
-	if err != nil || u.Scheme == "" || u.Host == "" || strings.ContainsFunc(target, unicode.IsSpace) {
+	absolute := err == nil && u.Scheme != "" && u.Host != ""
+	if !absolute || strings.ContainsFunc(target, unicode.IsSpace) {
 		return nil, 0, fmt.Errorf("%.80q is not an absolute URL", target)
 	}
+
 	r = &http.Request{Method: method, URL: u, Header: http.Header{}, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
 	length = -1
 	for n := 0; rest != ""; n++ {
@@ -38,6 +40,7 @@ func parseRequestHead(text string, maxFields int) (r *http.Request, length int64
 		case strings.ContainsFunc(value, func(c rune) bool { return (c < 0x20 && c != '\t') || c == 0x7f }):
 			return nil, 0, fmt.Errorf("header %.40q has a control character in its value", name)
 		}
+
 		switch key := http.CanonicalHeaderKey(name); key {
 		case "Host":
 			r.Host = value

@@ -207,8 +207,9 @@ func (s *Socket) receiveLoop(conn net.Conn) {
 func (s *Socket) sendLoop(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for {
-		for len(s.sendBuf) == 0 && !s.writeClosed && !s.closed && s.pendingTLSConfig == nil {
+		for len(s.sendBuf) == 0 && !s.sendLoopMustEnd() {
 			s.changed.Wait()
 		}
 		if len(s.sendBuf) == 0 {
@@ -219,6 +220,7 @@ func (s *Socket) sendLoop(conn net.Conn) {
 			}
 			return
 		}
+
 		p := s.sendBuf
 		s.mu.Unlock()
 		_, err := conn.Write(p)
@@ -229,6 +231,11 @@ func (s *Socket) sendLoop(conn net.Conn) {
 			return
 		}
 	}
+}
+
+// sendLoopMustEnd reports whether the socket is shut down or about to switch to TLS. The caller holds mu.
+func (s *Socket) sendLoopMustEnd() bool {
+	return s.writeClosed || s.closed || s.pendingTLSConfig != nil
 }
 
 // Wake returns a channel that is signaled when any socket of the request changes state.

@@ -16,6 +16,9 @@ var errPlaintextBeforeTLS = errors.New("the server sent unencrypted data before 
 func (s *Socket) StartTLS(config *tls.Config) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	shutDown := s.closed || s.writeClosed
+	broken := s.recvErr != nil || s.sendErr != nil
 	switch {
 	case s.err != nil:
 		return s.err
@@ -23,9 +26,10 @@ func (s *Socket) StartTLS(config *tls.Config) error {
 		return errors.New("the connection already uses TLS")
 	case len(s.recvBuf) > 0:
 		return errPlaintextBeforeTLS
-	case s.closed || s.writeClosed || s.recvErr != nil || s.sendErr != nil:
+	case shutDown || broken:
 		return net.ErrClosed
 	}
+
 	s.pendingTLSConfig, s.tlsRequested, s.connectDone = config, true, false
 	if s.conn != nil {
 		_ = s.conn.SetReadDeadline(time.Unix(1, 0)) // Interrupt receiveLoop.

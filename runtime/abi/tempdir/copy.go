@@ -31,7 +31,12 @@ func (c Copies) Node(n *Node) *Node {
 // ownsChunk reports whether a chunk exists and is not shared with the original.
 func (n *Node) ownsChunk(i int64) bool {
 	chunk := n.chunks[i]
-	return chunk != nil && (n.copiedFrom == nil || n.copiedFrom.chunks[i] == nil || &chunk[0] != &n.copiedFrom.chunks[i][0])
+	if chunk == nil {
+		return false
+	}
+
+	shared := n.copiedFrom != nil && n.copiedFrom.chunks[i] != nil && &chunk[0] == &n.copiedFrom.chunks[i][0]
+	return !shared
 }
 
 // makeWritable allocates or copies a chunk if necessary. It returns false if there is no memory.

@@ -36,5 +36,6 @@ func (s *System) readClient(m api.Memory, p []uint64) errno {
 
 // waitsForClient reports whether a subscription is for clientFD, and the client is still connected.
 func (s *System) waitsForClient(sub []byte) bool {
-	return sub[8] == eventRead && littleEndian.Uint32(sub[16:]) == clientFD && s.clientGone() != nil && s.clientIsConnected()
+	readsClientFD := sub[subscriptionTypeOffset] == eventRead && littleEndian.Uint32(sub[subscriptionIDOffset:]) == clientFD
+	return readsClientFD && s.clientGone() != nil && s.clientIsConnected()
 }

@@ -180,19 +180,23 @@ func fdFilestatGet(s *System, m api.Memory, p []uint64) errno {
 func fdSeek(s *System, m api.Memory, p []uint64) errno {
 	const set, current, end = 0, 1, 2
 	delta, whence := int64(p[1]), uint32(p[2])
+	rewinds := delta == 0 && (whence == set || whence == current)
+	onlyTells := delta == 0 && whence == current
+
 	d := s.descriptorAt(p[0])
 	switch {
 	case d == nil:
 		return errnoBadf
-	case d.kind == kindDirectory && delta == 0 && (whence == set || whence == current): // allow rewinding a directory
+	case d.kind == kindDirectory && rewinds:
 		return putOffset(m, p[3], 0)
 	case d.kind == kindDirectory:
 		return errnoInval
 	case !d.seekable():
 		return errnoSpipe
-	case d.rights&rightSeek == 0 && (d.rights&rightTell == 0 || delta != 0 || whence != current):
+	case d.rights&rightSeek == 0 && (d.rights&rightTell == 0 || !onlyTells):
 		return errnoNotCapable
 	}
+
 	var base int64
 	switch whence {
 	case set:
@@ -206,6 +210,7 @@ func fdSeek(s *System, m api.Memory, p []uint64) errno {
 	if base+delta < 0 { // also catches overflow
 		return errnoInval
 	}
+
 	if e := putOffset(m, p[3], base+delta); e != errnoSuccess {
 		return e
 	}

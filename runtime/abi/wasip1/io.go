@@ -57,6 +57,7 @@ func fdWrite(s *System, m api.Memory, p []uint64) errno {
 	if uint32(p[0]) == callFD && s.calls != nil {
 		return s.transferCall(m, p, s.calls.Write)
 	}
+
 	var to io.Writer
 	switch d := s.descriptorAt(p[0]); {
 	case d == nil, d.rights&rightWrite == 0:
@@ -75,10 +76,16 @@ func fdWrite(s *System, m api.Memory, p []uint64) errno {
 	default:
 		to = s.config.Stderr
 	}
-	v, e := parseIovecs(m, p[1], p[2], p[3])
+	return s.writeOutput(to, m, p[1], p[2], p[3])
+}
+
+// writeOutput is fdWrite for standard output and standard error. A nil writer discards the data.
+func (s *System) writeOutput(to io.Writer, m api.Memory, iovs, count, result uint64) errno {
+	v, e := parseIovecs(m, iovs, count, result)
 	if e != errnoSuccess {
 		return e
 	}
+
 	written := 0
 	for {
 		b, e := v.next()
@@ -96,7 +103,8 @@ func fdWrite(s *System, m api.Memory, p []uint64) errno {
 		written += len(b)
 		s.config.Charge(len(b))
 	}
-	m.WriteUint32Le(uint32(p[3]), uint32(written))
+
+	m.WriteUint32Le(uint32(result), uint32(written))
 	return errnoSuccess
 }
 

@@ -25,6 +25,7 @@ const (
 func pathOpen(s *System, m api.Memory, p []uint64) errno {
 	follow, oflags, flags := p[1]&lookupFlagFollowSymlink != 0, uint32(p[4]), uint32(p[7])
 	rights, inheriting := p[5]&rightsAll, p[6]&rightsAll
+
 	need := rightOpen
 	if oflags&openCreate != 0 {
 		need |= rightCreateFile
@@ -32,21 +33,28 @@ func pathOpen(s *System, m api.Memory, p []uint64) errno {
 	if oflags&openTruncate != 0 {
 		need |= rightPathSetSize
 	}
+
+	// As in POSIX, exclusive creation does not follow a symbolic link at the end of the path.
 	exclusive := oflags&(openCreate|openExclusive) == openCreate|openExclusive
-	t, e := s.resolvePath(m, p[0], need, p[2], p[3], follow && !exclusive)
+	target, e := s.resolvePath(m, p[0], need, p[2], p[3], follow && !exclusive)
 	if e != errnoSuccess {
 		return e
 	}
+
 	if parent := s.descriptorAt(p[0]); (rights|inheriting)&^parent.inheritingRights != 0 {
 		return errnoNotCapable
 	}
-	if oflags&^allOpenFlags != 0 || flags&^allFDFlags != 0 || oflags&(openCreate|openDirectory) == openCreate|openDirectory {
+	unknownFlags := oflags&^allOpenFlags != 0 || flags&^allFDFlags != 0
+	createsDirectory := oflags&(openCreate|openDirectory) == openCreate|openDirectory
+	if unknownFlags || createsDirectory {
 		return errnoInval
 	}
-	writable := s.tempDir.Has(t.path)
-	if e := checkOpenable(t, oflags, rights, writable); e != errnoSuccess {
+	writable := s.tempDir.Has(target.path)
+	if e := checkOpenable(target, oflags, rights, writable); e != errnoSuccess {
 		return e
 	}
+
+	// Check the result's address and find a descriptor first, so that neither can fail after a file was created.
 	if _, ok := m.Read(uint32(p[8]), 4); !ok {
 		return errnoFault
 	}
@@ -54,24 +62,27 @@ func pathOpen(s *System, m api.Memory, p []uint64) errno {
 	if e != errnoSuccess {
 		return e
 	}
-	if writable && (t.info == nil || !t.info.IsDir()) {
-		return s.openTempFile(m, p[8], fd, t, oflags, rights, uint16(flags))
+
+	if writable && (target.info == nil || !target.info.IsDir()) {
+		return s.openTempFile(m, p[8], fd, target, oflags, rights, uint16(flags))
 	}
+
 	d := &descriptor{
 		kind:             kindDirectory,
-		path:             t.path,
-		info:             t.info,
+		path:             target.path,
+		info:             target.info,
 		flags:            uint16(flags),
 		rights:           rights & dirRights,
 		inheritingRights: inheriting,
 	}
-	if !t.info.IsDir() {
-		f, err := s.config.Files.Open(t.path)
+	if !target.info.IsDir() {
+		f, err := s.config.Files.Open(target.path)
 		if err != nil {
 			return errnoOf(err)
 		}
 		d.kind, d.file, d.rights, d.inheritingRights = kindFile, f, rights&fileRights, 0
 	}
+
 	s.fds[fd] = d
 	m.WriteUint32Le(uint32(p[8]), uint32(fd))
 	return errnoSuccess
@@ -106,6 +117,8 @@ func (s *System) openTempFile(m api.Memory, result uint64, fd int, t resolvedPat
 
 // checkOpenable checks whether t can be opened with the given flags and rights.
 func checkOpenable(t resolvedPath, oflags uint32, rights uint64, writable bool) errno {
+	writesAsFile := oflags&(openTruncate|openCreate) != 0 || (oflags&openDirectory == 0 && rights&rightWrite != 0)
+
 	switch {
 	case t.info == nil && oflags&openCreate == 0, t.info == nil && t.mustBeDir:
 		return errnoNoEnt
@@ -119,7 +132,7 @@ func checkOpenable(t resolvedPath, oflags uint32, rights uint64, writable bool) 
 		return errnoLoop
 	case oflags&openDirectory != 0 && !t.info.IsDir():
 		return errnoNotDir
-	case t.info.IsDir() && (oflags&(openTruncate|openCreate) != 0 || (oflags&openDirectory == 0 && rights&rightWrite != 0)):
+	case t.info.IsDir() && writesAsFile:
 		return errnoIsDir
 	case t.info.IsDir(), writable:
 		return errnoSuccess

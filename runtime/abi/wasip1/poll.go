@@ -14,6 +14,12 @@ const (
 	maxSubscriptions = 4096
 )
 
+// Offsets in a subscription, which begins with 8 bytes of user data that its event repeats.
+const (
+	subscriptionTypeOffset = 8  // the type of event
+	subscriptionIDOffset   = 16 // the descriptor or the clock
+)
+
 // The types of events.
 const (
 	eventClock = iota
@@ -39,14 +45,17 @@ func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 	if !ok || !m.WriteUint32Le(uint32(p[3]), 0) {
 		return errnoFault
 	}
+
 	var start clockReadings
 	start[clockRealtime], _ = readClock(clockRealtime)
 	start[clockMonotonic], _ = readClock(clockMonotonic)
+
+	// Wait until the earliest timeout, or not at all if a descriptor is ready.
 	wait := int64(math.MaxInt64)
 	var wake <-chan struct{}
 	for i := range n {
 		sub := in[i*subscriptionSize:][:subscriptionSize]
-		switch sub[8] {
+		switch sub[subscriptionTypeOffset] {
 		case eventClock:
 			left, _ := start.nanosUntil(sub)
 			wait = min(wait, left)
@@ -62,6 +71,7 @@ func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 			return errnoInval
 		}
 	}
+
 	if wake == nil && wait > 0 {
 		s.config.Sleep(time.Duration(wait), nil)
 		s.abortIfCanceled()
@@ -70,6 +80,7 @@ func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 		wait = s.waitForSockets(in, wait, start[clockMonotonic], wake)
 		s.pollsOneSource = false
 	}
+
 	events := uint32(0)
 	for i := range n {
 		sub := in[i*subscriptionSize:][:subscriptionSize]
@@ -110,10 +121,10 @@ func (s *System) anySocketReady(in []byte) bool {
 // pendingSocket returns a subscription's socket or outbound request if it is not ready yet, and nil otherwise. They all
 // share one wake channel.
 func (s *System) pendingSocket(sub []byte) interface{ Wake() <-chan struct{} } {
-	fd := littleEndian.Uint32(sub[16:])
+	fd := littleEndian.Uint32(sub[subscriptionIDOffset:])
 	d := s.descriptorAt(uint64(fd))
 	if d != nil && d.kind == kindRequest {
-		if ready, _ := s.config.Requests.Poll(fd, sub[8] == eventWrite); !ready {
+		if ready, _ := s.config.Requests.Poll(fd, sub[subscriptionTypeOffset] == eventWrite); !ready {
 			return s.config.Requests
 		}
 	}
@@ -121,7 +132,7 @@ func (s *System) pendingSocket(sub []byte) interface{ Wake() <-chan struct{} } {
 		return nil
 	}
 	ready := false
-	if sub[8] == eventRead {
+	if sub[subscriptionTypeOffset] == eventRead {
 		_, ready = d.socket.Readable()
 	} else {
 		_, ready = d.socket.Writable()
@@ -138,7 +149,7 @@ type clockReadings [clockMonotonic + 1]int64
 // nanosUntil returns the nanoseconds until a clock subscription fires, or 0 if it is invalid.
 func (t *clockReadings) nanosUntil(sub []byte) (int64, errno) {
 	const absolute = 1
-	clock, timeout, flags := littleEndian.Uint32(sub[16:]), littleEndian.Uint64(sub[24:]), littleEndian.Uint16(sub[40:])
+	clock, timeout, flags := littleEndian.Uint32(sub[subscriptionIDOffset:]), littleEndian.Uint64(sub[24:]), littleEndian.Uint16(sub[40:])
 	if clock > clockMonotonic || flags&^absolute != 0 {
 		return 0, errnoInval
 	}
@@ -153,40 +164,50 @@ func (t *clockReadings) nanosUntil(sub []byte) (int64, errno) {
 func (s *System) writeEventIfReady(out, sub []byte, start *clockReadings, waited int64) bool {
 	var e errno
 	var bytes uint64
-	user, tag := littleEndian.Uint64(sub), sub[8]
+	userData, tag := littleEndian.Uint64(sub), sub[subscriptionTypeOffset]
 	if (tag != eventClock && s.pendingSocket(sub) != nil) || s.waitsForClient(sub) {
 		return false
 	}
-	d := s.descriptorAt(uint64(littleEndian.Uint32(sub[16:])))
+
+	fd := uint64(littleEndian.Uint32(sub[subscriptionIDOffset:]))
+	d := s.descriptorAt(fd)
+	isRequest := d != nil && d.kind == kindRequest
 	switch {
-	case (tag == eventRead || tag == eventWrite) && d != nil && d.kind == kindRequest:
+	case (tag == eventRead || tag == eventWrite) && isRequest: // pendingSocket has found it ready
 	case tag == eventClock:
 		var left int64
 		if left, e = start.nanosUntil(sub); left > waited {
 			return false
 		}
 	case tag == eventRead:
-		bytes, e = s.readableBytes(uint64(littleEndian.Uint32(sub[16:])))
+		bytes, e = s.readableBytes(fd)
 	case tag == eventWrite:
-		if d, code := s.descriptorWithRights(uint64(littleEndian.Uint32(sub[16:])), rightPoll); code != errnoSuccess {
-			e = code
-		} else if d.rights&rightWrite == 0 {
-			e = errnoBadf
-		} else if d.kind == kindTCP {
-			n, _ := d.socket.Writable()
-			bytes = uint64(n)
-		} else {
-			bytes = maxTransferBytes
-		}
+		bytes, e = s.writableBytes(fd)
 	default:
 		return false // only possible if the guest's input and output lists overlap
 	}
+
 	clear(out)
-	littleEndian.PutUint64(out, user)
+	littleEndian.PutUint64(out, userData)
 	littleEndian.PutUint16(out[8:], uint16(e))
 	out[10] = tag
 	littleEndian.PutUint64(out[16:], bytes)
 	return true
+}
+
+// writableBytes returns how many bytes the guest can write to a descriptor at once.
+func (s *System) writableBytes(fd uint64) (uint64, errno) {
+	d, e := s.descriptorWithRights(fd, rightPoll)
+	switch {
+	case e != errnoSuccess:
+		return 0, e
+	case d.rights&rightWrite == 0:
+		return 0, errnoBadf
+	case d.kind == kindTCP:
+		n, _ := d.socket.Writable()
+		return uint64(n), errnoSuccess
+	}
+	return maxTransferBytes, errnoSuccess
 }
 
 // readableBytes returns the number of bytes available. For standard input the number is unknown, and it returns 1.

@@ -83,13 +83,14 @@ func readPathArg(m api.Memory, ptr, n uint64) (string, errno) {
 // lookup.
 func (s *System) walkPath(t *resolvedPath, base, rest string, follow bool) errno {
 	links := 0
-	depth := 0
+	depth := 0 // levels below the starting directory, which ".." must not leave
 	for rest != "" {
 		var name string
-		var more bool
-		name, rest, more = strings.Cut(rest, "/")
+		var hasSlash bool
+		name, rest, hasSlash = strings.Cut(rest, "/")
 		rest = strings.TrimLeft(rest, "/")
-		t.mustBeDir = more || name == "." || name == ".."
+		t.mustBeDir = hasSlash || name == "." || name == ".."
+
 		switch {
 		case name == "." || name == "":
 			continue
@@ -106,44 +107,49 @@ func (s *System) walkPath(t *resolvedPath, base, rest string, follow bool) errno
 		case len(name) > maxNameLength:
 			return errnoNameTooLong
 		}
+
 		t.path, t.info = path.Join(t.path, name), nil
 		depth++
 		if s.symlinkFS == nil {
 			continue
 		}
+
 		info, e := s.lstat(t.path)
 		switch {
-		case e == errnoNoEnt && rest == "":
+		case e == errnoNoEnt && rest == "": // the caller may create the last component
 			return errnoSuccess
 		case e != errnoSuccess:
 			return e
 		case info.Mode()&fs.ModeSymlink == 0 && rest != "" && !info.IsDir():
 			return errnoNotDir
-		case info.Mode()&fs.ModeSymlink == 0, rest == "" && !more && !follow:
+		case info.Mode()&fs.ModeSymlink == 0, rest == "" && !hasSlash && !follow:
 			t.info = info
 			continue
 		}
+
 		links++
 		if links > maxSymlinks {
 			return errnoLoop
 		}
-		to, e := s.readlink(t.path)
+		target, e := s.readlink(t.path)
 		switch {
 		case e != errnoSuccess:
 			return e
-		case to == "":
+		case target == "":
 			return errnoNoEnt
-		case to[0] == '/':
+		case target[0] == '/':
 			return errnoNotCapable
-		case len(to) > maxPathLength:
+		case len(target) > maxPathLength:
 			return errnoNameTooLong
 		}
+
+		// The target is relative to the link's directory, and passes through the same checks as the rest of the path.
 		t.path, t.info = path.Dir(t.path), nil
 		depth--
-		if more {
-			to += "/"
+		if hasSlash {
+			target += "/"
 		}
-		rest = to + rest
+		rest = target + rest
 	}
 	return errnoSuccess
 }

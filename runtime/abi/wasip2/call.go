@@ -138,10 +138,13 @@ func (c *Call) Serve(ctx context.Context) error {
 		c.responseSet, c.responseBody = true, &outgoingBody{wroteBytes: true}
 		err = c.Answer.SetStatus(http.StatusInternalServerError)
 	}
+
 	var exit *sys.ExitError
-	if errors.As(err, &exit) && exit.ExitCode() == 0 && c.responseSet && c.responseBody.isComplete() {
+	exitedCleanly := errors.As(err, &exit) && exit.ExitCode() == 0
+	if exitedCleanly && c.responseSet && c.responseBody.isComplete() {
 		err = nil // a clean exit after a complete response is a success
 	}
+
 	switch {
 	case err != nil:
 		return err

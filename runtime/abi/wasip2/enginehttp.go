@@ -78,10 +78,12 @@ func (c *Call) beginResponse(status int, headers string, body []byte, streams bo
 
 func (c *Call) writeResponse(b []byte) {
 	header := c.Answer.Header().Map()
-	if coding := header["Content-Encoding"]; len(coding) == 1 && c.Answer.Bytes() == 0 && c.Answer.Status() != http.StatusPartialContent &&
-		hostcall.LacksCoding(coding[0], b, header.Get("Content-Length") == strconv.Itoa(len(b))) {
+	coding := header["Content-Encoding"]
+	startsEncodedBody := len(coding) == 1 && c.Answer.Bytes() == 0 && c.Answer.Status() != http.StatusPartialContent
+	if startsEncodedBody && hostcall.LacksCoding(coding[0], b, header.Get("Content-Length") == strconv.Itoa(len(b))) {
 		header.Del("Content-Encoding") // the gateway compresses responses itself
 	}
+
 	var err error
 	c.Await(func() { err = c.Answer.Write(b) })
 	c.Must(err)

@@ -16,12 +16,16 @@ const (
 // relayFlushDelay returns the delay for a response from a host, which is 0 unless it is a file from within the cluster.
 func relayFlushDelay(host string, resp *http.Response) time.Duration {
 	switch {
-	case !strings.HasSuffix(host, ".internal") || resp.ContentLength <= 0 || resp.Header["Etag"] == nil || resp.Header["Last-Modified"] == nil:
+	case !strings.HasSuffix(host, ".internal") || !looksLikeFile(resp):
 		return 0
 	case host == "files.assets.internal":
 		return ownFileFlushDelay
 	}
 	return internalFileFlushDelay
+}
+
+func looksLikeFile(resp *http.Response) bool {
+	return resp.ContentLength > 0 && resp.Header["Etag"] != nil && resp.Header["Last-Modified"] != nil
 }
 
 // relayChunk sends the client a chunk that was read from s.

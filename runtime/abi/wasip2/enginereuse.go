@@ -35,12 +35,14 @@ var errEarlierRequest = errors.New("the body belongs to an earlier request: read
 func (c *Call) Suspend() (reusable bool) {
 	c.reuse.tainted = c.reuse.tainted || c.databaseFiles.Locked()
 	c.databaseFiles.EndRequest()
+
 	for _, s := range c.bodyReaders {
 		if s.readDone != nil {
 			<-s.readDone
 		}
 		*s = asyncBodyReader{err: errEarlierRequest}
 	}
+
 	for i, r := range c.handles {
 		switch r.(type) {
 		case *incomingRequest, responseOutparam:
@@ -50,10 +52,19 @@ func (c *Call) Suspend() (reusable bool) {
 			}
 		}
 	}
+
 	c.bodyReaders, c.jsClientExchange = nil, jsClientExchange{}
 	c.responseSet, c.responseBody, c.handlerError = false, nil, nil
-	return !c.reuse.tainted && len(c.handles)-len(c.freeHandles) <= maxCarriedHandles && len(c.resolvedNames) <= maxNameLookups/2 &&
-		(c.hostCalls == nil || !c.hostCalls.session.Crowded())
+	return !c.reuse.tainted && !c.holdsTooManyResources()
+}
+
+// holdsTooManyResources reports whether the instance has accumulated too much to carry over to another request.
+func (c *Call) holdsTooManyResources() bool {
+	openHandles := len(c.handles) - len(c.freeHandles)
+	if openHandles > maxCarriedHandles || len(c.resolvedNames) > maxNameLookups/2 {
+		return true
+	}
+	return c.hostCalls != nil && c.hostCalls.session.Crowded()
 }
 
 // Resume begins a request of a shared instance and returns the context for Serve. unread says that a socket has

@@ -48,9 +48,11 @@ func (c *Call) endWarmUpRequest() {
 // operation blocks, because an engine has no event loop while it starts.
 func readStaticFile(c *Call, call *hostcall.Call) (any, error) {
 	u, err := url.Parse(call.String(1))
-	if err != nil || u.Host != StaticFilesHost || c.config.StaticFiles == nil || c.Phase != abi.Starting {
+	isStaticFile := err == nil && u.Host == StaticFilesHost
+	if !isStaticFile || c.config.StaticFiles == nil || c.Phase != abi.Starting {
 		return nil, errors.New("only a warm-up request can read static files in this way")
 	}
+
 	header := abi.NewFields(nil, c.Limits)
 	if err := c.addHeaders(&header, call.String(2)); err != nil {
 		return nil, err
@@ -61,6 +63,7 @@ func readStaticFile(c *Call, call *hostcall.Call) (any, error) {
 	}
 	r.Header = header.Map()
 	r.Header.Del("Accept-Encoding")
+
 	resp, err := c.config.StaticFiles.RoundTrip(r)
 	if err != nil {
 		return nil, err
@@ -73,6 +76,7 @@ func readStaticFile(c *Call, call *hostcall.Call) (any, error) {
 	if len(body) > maxWarmUpFileBytes {
 		return nil, errors.New("a warm-up request cannot read a static file of more than 16 MiB")
 	}
+
 	head, err := json.Marshal(responseHead{resp.StatusCode, http.StatusText(resp.StatusCode), c.headerList(resp.Header), int64(len(body))})
 	return append(append(head, '\n'), body...), err
 }

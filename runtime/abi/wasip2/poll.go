@@ -103,34 +103,40 @@ func (c *Call) noteExpiry(e pollEvent) {
 // waitForEvents flushes the response and blocks until one of the events fires.
 func (c *Call) waitForEvents(events []pollEvent) {
 	events = slices.DeleteFunc(events, func(e pollEvent) bool { return e.internal })
-	var first time.Time
+
+	// The cases are the request's cancellation, then the events' channels, and last a timer for the earliest deadline.
+	var wakeAt time.Time
 	cases := []reflect.SelectCase{{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(c.ctx.Done())}}
 	for _, e := range events {
 		if e.recheck != nil {
 			cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(e.recheck)})
 		} else if e.done != nil {
 			cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(e.done)})
-		} else if first.IsZero() || e.deadline.Before(first) {
-			first = e.deadline
+		} else if wakeAt.IsZero() || e.deadline.Before(wakeAt) {
+			wakeAt = e.deadline
 		}
 	}
+
 	if !c.flushIsDelayed() {
 		c.flushResponse()
-	} else if at := c.jsClientExchange.flushAt; first.IsZero() || at.Before(first) {
-		first = at
+	} else if at := c.jsClientExchange.flushAt; wakeAt.IsZero() || at.Before(wakeAt) {
+		wakeAt = at
 	}
-	c.pollsOneSource = len(cases) == 2 && events[0].recheck != nil && (first.IsZero() || time.Until(first) > endlessTimeout)
+
+	hasOneSource := len(cases) == 2 && events[0].recheck != nil
+	c.pollsOneSource = hasOneSource && (wakeAt.IsZero() || time.Until(wakeAt) > endlessTimeout)
 	c.Await(func() {
-		if !first.IsZero() {
-			timer := time.NewTimer(time.Until(first))
+		if !wakeAt.IsZero() {
+			timer := time.NewTimer(time.Until(wakeAt))
 			defer timer.Stop()
 			cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(timer.C)})
 		}
-		if chosen, _, _ := reflect.Select(cases); !first.IsZero() && (chosen == 0 || chosen == len(cases)-1) {
+		if chosen, _, _ := reflect.Select(cases); !wakeAt.IsZero() && (chosen == 0 || chosen == len(cases)-1) {
 			timeline.From(c.ctx).Slept()
 		}
 	})
 	c.pollsOneSource = false
+
 	if c.ctx.Err() != nil {
 		c.Fail(context.Cause(c.ctx))
 	}
@@ -144,7 +150,12 @@ func (c *Call) PollsOneSource() bool { return c.pollsOneSource }
 
 // flushResponse flushes the response written so far.
 func (c *Call) flushResponse() {
-	if c.responseSet && (c.Answer.Waits() || (c.jsClientExchange.flushHeadersOnWait && !c.Answer.Sent())) {
+	if !c.responseSet {
+		return
+	}
+
+	headersDue := c.jsClientExchange.flushHeadersOnWait && !c.Answer.Sent()
+	if c.Answer.Waits() || headersDue {
 		c.Await(func() { c.Must(c.Answer.Flush()) })
 	}
 }

@@ -199,18 +199,20 @@ func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futur
 	if err != nil || r.authority == "" {
 		return nil, httpError(httpErrURIInvalid)
 	}
+
 	ctx, stop := context.WithCancelCause(c.ctx)
-	out := (&http.Request{
+	out := &http.Request{
 		Method:     r.method,
 		URL:        u,
 		Header:     r.header.Map(),
 		Proto:      "HTTP/1.1",
 		ProtoMajor: 1,
 		ProtoMinor: 1,
-	})
+	}
 	if r.pipe != nil {
 		r.pipe.attachToRequest(out)
 	}
+
 	if o.connectTimeout > 0 { // only matters for new connections
 		// The timer exists before the hooks run. HTTP/2 can call GotConn without GetConn, and the requests of a called
 		// function inherit the hooks and run them concurrently.
@@ -221,11 +223,13 @@ func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futur
 			GotConn: func(httptrace.GotConnInfo) { timer.Stop() },
 		})
 	}
+
 	sent, err := c.config.Outbound.Send(ctx, out)
 	if err != nil {
 		stop(err)
 		return nil, c.logOutboundError(err)
 	}
+
 	if o.firstByteTimeout > 0 {
 		timer := time.AfterFunc(o.connectTimeout+o.firstByteTimeout, func() { stop(httpError(httpErrResponseTimeout)) })
 		go func() {

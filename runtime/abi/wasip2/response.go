@@ -89,7 +89,12 @@ type bodySink interface {
 // isComplete reports whether the body was fully written. An untouched body counts as complete, because the JavaScript
 // engine leaves it that way when a handler fails.
 func (b *outgoingBody) isComplete() bool {
-	return b == nil || b.finished || (!b.wroteBytes && !b.dropped)
+	if b == nil {
+		return true
+	}
+
+	untouched := !b.wroteBytes && !b.dropped
+	return b.finished || untouched
 }
 
 func (b *outgoingBody) drop(*Call) {
