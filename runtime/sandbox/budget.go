@@ -86,8 +86,9 @@ func (b *memoryBudget) freeBytes() int64 {
 
 // fits reports whether a claim can be granted now. The caller holds mu.
 func (b *memoryBudget) fits(c *claim) bool {
-	a, left := c.account, b.free-c.bytes
-	if left < 0 || c.exceedsLimit() || (c.kind == admitClaim && a.blocked > 0) {
+	left := b.free - c.bytes
+	yieldsToBlocked := c.kind == admitClaim && c.account.blocked > 0 // running instances precede new ones
+	if left < 0 || c.exceedsLimit() || yieldsToBlocked {
 		return false
 	}
 	return left >= b.owedBytes+c.headroom() || c.withinShare()

@@ -160,10 +160,13 @@ func (i *Instance) End(clean bool) {
 		m.updatePeak(i.memory.size)
 		i.countUse()
 	}
-	if !clean || i.mod == nil || i.mod.IsClosed() || !i.prepareForReuse() {
+
+	intact := clean && i.mod != nil && !i.mod.IsClosed()
+	if !intact || !i.prepareForReuse() {
 		i.destroy()
 		return
 	}
+
 	spare := i.memory.trimReservation(m.peakMemoryBytes.Load())
 	if m.options.Isolation == Request {
 		spare += i.memory.suspend(i.privateBytes + idleInstanceOverheadBytes)

@@ -75,6 +75,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 	if o.Memory == 0 {
 		o.Memory = 4 << 30
 	}
+
 	m := &Module{
 		engine:             e,
 		options:            o,
@@ -88,6 +89,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		m.initialMemoryBytes = int64(w.Memory.Min) * pageBytes
 	}
 	m.peakMemoryBytes.Store(m.initialMemoryBytes)
+
 	var err error
 	if o.LanguageEngine == "" {
 		m.image, err = reserveInitialImage(w, m.memoryAccount)
@@ -98,6 +100,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 	if err != nil {
 		return nil, err
 	}
+
 	wasm := w.Skeleton
 	if e.cache == nil {
 		wasm = w.Wasm
@@ -107,6 +110,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		m.Close()
 		return nil, err
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.modules[m] = struct{}{}
@@ -120,6 +124,7 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	if !m.restorable || m.options.Isolation == Fresh {
 		return ErrNoImage
 	}
+
 	i, err := m.Wait(ctx, true)
 	if err != nil {
 		return err
@@ -130,6 +135,8 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	if err := i.Start(ctx); err != nil {
 		return err
 	}
+
+	// A guest may survive a denied allocation, but its state must not become that of all later instances.
 	err = start(ctx, i)
 	if strings.HasSuffix(i.memory.denialReason, ErrMemory.Error()) {
 		return ErrMemory
@@ -140,6 +147,7 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	if i.memory.denialReason != "" || i.mod.IsClosed() {
 		return ErrNoImage
 	}
+
 	var b []byte
 	if memory := i.mod.Memory(); memory != nil {
 		b, _ = memory.Read(0, memory.Size())
@@ -153,10 +161,12 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 		img.close()
 		return ErrMemory
 	}
+
 	for _, g := range i.mutableGlobals {
 		img.globals = append(img.globals, g.Get())
 	}
 	img.globals[len(img.globals)-1] = wasmbin.DepthIncrement // reset the depth allowance, which is the last global
+
 	m.releaseImage()
 	m.image = img
 	m.peakMemoryBytes.Store(max(m.peakMemoryBytes.Load(), img.size))

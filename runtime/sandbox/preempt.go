@@ -72,7 +72,8 @@ func (b *memoryBudget) chooseVictims(now time.Time) (aborts []func(), collect bo
 	missing, share := -b.free, b.totalBytes
 	for _, c := range b.queue {
 		waited := now.Sub(c.queuedAt)
-		if c.owed && (waited >= preemptBusyAfter || (waited >= preemptAfter && c.account.running == 0)) {
+		overdue := waited >= preemptBusyAfter || (waited >= preemptAfter && c.account.running == 0)
+		if c.owed && overdue {
 			missing += c.bytes
 			share = min(share, c.account.held+c.bytes)
 		}
@@ -80,6 +81,8 @@ func (b *memoryBudget) chooseVictims(now time.Time) (aborts []func(), collect bo
 	if missing <= 0 {
 		return nil, false
 	}
+
+	// Nothing has to be preempted for memory that is already on its way back.
 	for _, bytes := range b.awaitingGC {
 		missing -= bytes
 	}
@@ -92,6 +95,8 @@ func (b *memoryBudget) chooseVictims(now time.Time) (aborts []func(), collect bo
 		staying[a] = a.held - b.awaitingGC[a] - leaving
 		missing -= leaving
 	}
+
+	// An account loses instances only while it holds more than the smallest claimant would.
 	for missing > 0 {
 		var largest *memoryAccount
 		for a, bytes := range staying {
@@ -102,6 +107,7 @@ func (b *memoryBudget) chooseVictims(now time.Time) (aborts []func(), collect bo
 		if largest == nil {
 			break
 		}
+
 		victim := largest.newestPreemptible()
 		if victim == nil {
 			delete(staying, largest)
@@ -128,7 +134,9 @@ func (a *memoryAccount) leavingBytes(now time.Time) (bytes int64) {
 // newestPreemptible returns nil if no instance can be preempted. The caller holds mu.
 func (a *memoryAccount) newestPreemptible() (newest *tenancy) {
 	for i := range a.instances {
-		if t := &i.tenancy; t.abort != nil && t.abortedAt.IsZero() && (newest == nil || t.admission > newest.admission) {
+		t := &i.tenancy
+		preemptible := t.abort != nil && t.abortedAt.IsZero()
+		if preemptible && (newest == nil || t.admission > newest.admission) {
 			newest = t
 		}
 	}

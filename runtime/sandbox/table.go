@@ -70,9 +70,12 @@ func (c *mappedCode) instantiate(ctx context.Context, r wazero.Runtime) (mod api
 func (t *tableTemplate) takeFrom(mod api.Module) {
 	instance := reflect.ValueOf(mod)
 	functions, start := fieldAt(instance, "Engine", "localFunctionInstances"), fieldAt(instance, "Source", "StartSection")
-	if !holdsTableEntries(functions) || functions.Len() < minCopiedElements || start.Kind() != reflect.Pointer || !start.IsNil() {
+	worthCopying := holdsTableEntries(functions) && functions.Len() >= minCopiedElements
+	mayHaveStartFunction := start.Kind() != reflect.Pointer || !start.IsNil()
+	if !worthCopying || mayHaveStartFunction {
 		return
 	}
+
 	segments, ok := activeSegments(instance)
 	if !ok {
 		return
@@ -81,6 +84,7 @@ func (t *tableTemplate) takeFrom(mod api.Module) {
 		t.entries, t.slots, t.imported = nil, nil, nil
 		return
 	}
+
 	for _, elements := range segments {
 		elements.SetZero()
 	}
@@ -156,9 +160,11 @@ func (t *tableTemplate) fill(mod api.Module) []tableEntry {
 func tablesOf(instance reflect.Value) (tables [][]uintptr, context uintptr, ok bool) {
 	list, imports := fieldAt(instance, "Tables"), fieldAt(instance, "Source", "ImportTableCount")
 	opaque := fieldAt(instance, "Engine", "opaquePtr")
-	if list.Kind() != reflect.Slice || !imports.CanUint() || imports.Uint() > 0 || opaque.Kind() != reflect.Pointer {
+	knownLayout := list.Kind() == reflect.Slice && imports.CanUint() && opaque.Kind() == reflect.Pointer
+	if !knownLayout || imports.Uint() > 0 {
 		return nil, 0, false
 	}
+
 	for n := range list.Len() {
 		elements := fieldAt(list.Index(n), "References")
 		if !elements.IsValid() || !elements.CanInterface() || elements.Type() != reflect.TypeFor[[]uintptr]() {

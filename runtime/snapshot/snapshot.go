@@ -94,6 +94,9 @@ const (
 	secCustom, secImport, secMemory, secGlobal, secExport, secCode, secData, secDataCount = 0, 2, 5, 6, 7, 10, 11, 12
 )
 
+// Kinds of imports and exports.
+const externFunc, externGlobal = 0, 3
+
 // coreModule is the engine's core module.
 type coreModule struct {
 	preamble            []byte
@@ -116,49 +119,61 @@ func readModule(b []byte) *coreModule {
 		r := wasmReader{s.body}
 		switch s.id {
 		case secImport:
-			for range r.readUvarint() {
-				r.bytes(r.readUvarint())
-				r.bytes(r.readUvarint())
-				switch r.byte() {
-				case 0:
-					r.readUvarint()
-					m.importedFuncs++
-				case 3:
-					r.bytes(2)
-					m.importedGlobals++
-				default:
-					panic("imported memories and tables are not supported")
-				}
-			}
+			m.countImports(&r)
 		case secGlobal:
 			for range r.readUvarint() {
-				g := globalDef{valueType: r.byte(), mutable: r.byte() == 1}
-				from := r.b
-				switch r.byte() {
-				case 0x41, 0x42, 0x23, 0xd2: // instructions with a LEB128 operand
-					for r.byte() >= 0x80 {
-					}
-				case 0x43:
-					r.bytes(4)
-				case 0x44:
-					r.bytes(8)
-				default:
-					panic("a global's initializer uses an unknown instruction")
-				}
-				r.byte()
-				g.initExpr = from[:len(from)-len(r.b)]
-				m.globals = append(m.globals, g)
+				m.globals = append(m.globals, r.readGlobal())
 			}
 		case secExport:
 			for range r.readUvarint() {
 				name := string(r.bytes(r.readUvarint()))
-				if kind, i := r.byte(), r.readUvarint(); kind == 0 && name == "_initialize" {
+				if kind, i := r.byte(), r.readUvarint(); kind == externFunc && name == "_initialize" {
 					m.initializeFuncIndex = i
 				}
 			}
 		}
 	}
 	return m
+}
+
+// countImports reads the import section. Imports precede a module's own functions and globals in their index spaces.
+func (m *coreModule) countImports(r *wasmReader) {
+	for range r.readUvarint() {
+		r.bytes(r.readUvarint()) // module
+		r.bytes(r.readUvarint()) // name
+		switch r.byte() {
+		case externFunc:
+			r.readUvarint() // type index
+			m.importedFuncs++
+		case externGlobal:
+			r.bytes(2) // value type and mutability
+			m.importedGlobals++
+		default:
+			panic("imported memories and tables are not supported")
+		}
+	}
+}
+
+// readGlobal reads a global whose initializer is a single instruction.
+func (r *wasmReader) readGlobal() globalDef {
+	g := globalDef{valueType: r.byte(), mutable: r.byte() == 1}
+
+	from := r.b
+	switch r.byte() {
+	case 0x41, 0x42, 0x23, 0xd2: // i32.const, i64.const, global.get and ref.func have a LEB128 operand
+		for r.byte() >= 0x80 {
+		}
+	case 0x43: // f32.const
+		r.bytes(4)
+	case 0x44: // f64.const
+		r.bytes(8)
+	default:
+		panic("a global's initializer uses an unknown instruction")
+	}
+	r.byte() // end
+
+	g.initExpr = from[:len(from)-len(r.b)]
+	return g
 }
 
 // runStartup runs the engine until it has read the program, and returns its memory and the values of its globals.
@@ -341,7 +356,11 @@ func appendSLEB128(b []byte, v int64) []byte {
 	for {
 		c := byte(v & 0x7f)
 		v >>= 7
-		if (v == 0 && c&0x40 == 0) || (v == -1 && c&0x40 != 0) {
+		signExtension := int64(0) // the remaining bits that a decoder infers if c is the last byte
+		if c&0x40 != 0 {
+			signExtension = -1
+		}
+		if v == signExtension {
 			return append(b, c)
 		}
 		b = append(b, c|0x80)
