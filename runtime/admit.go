@@ -66,10 +66,13 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 	if len(wasm) > maxModuleBytes {
 		return compileRecord{}, &ErrRefused{Rule: "max-module", Detail: fmt.Sprintf("the module has %d bytes; at most %d are accepted", len(wasm), maxModuleBytes)}
 	}
+
 	module := digest.Sum(wasm)
 	if rec, err := r.readCompileRecord(module); err == nil {
 		return rec, nil
 	}
+
+	// One module is compiled at a time, by this Runtime and by all others that share its directory.
 	select {
 	case r.compileSem <- struct{}{}:
 		defer func() { <-r.compileSem }()
@@ -81,6 +84,7 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 		return compileRecord{}, err
 	}
 	defer unlock()
+
 	rec, err := r.readCompileRecord(module) // another caller may have compiled it while we waited
 	if err == nil {
 		return rec, nil
@@ -88,6 +92,7 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 	if !errors.Is(err, os.ErrNotExist) {
 		r.config.Logger.Warn("cached code is unusable, recompiling", "digest", d, "err", err)
 	}
+
 	rep, linked, err := checkAndLink(wasm, r.languageEngines.rewrite) // cheap, and rejects most invalid modules without starting a process
 	if err != nil {
 		r.config.Metrics.recordCompilation("refused", 0)
@@ -99,12 +104,14 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 			return rec, nil
 		}
 	}
+
 	if linked != nil {
 		linked.Wasm = nil // The child links the component again.
 	}
 	if len(wasm) > maxModuleBytes/4 {
 		debug.FreeOSMemory() // Linking leaves several copies behind, and the child needs the memory.
 	}
+
 	start := time.Now()
 	rec, err = r.compileInChild(ctx, module, wasm)
 	var refusal *ErrRefused
@@ -140,37 +147,41 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 		return compileRecord{}, fmt.Errorf("create staging directory: %w", err)
 	}
 	defer os.RemoveAll(staging)
-	v, err := r.runCompilerProcess(ctx, staging, wasm)
+
+	result, err := r.runCompilerProcess(ctx, staging, wasm)
 	if errors.Is(err, errCompilerOutOfMemory) {
 		debug.FreeOSMemory()
 		// The limits on modules bound the memory that one thread needs.
-		v, err = r.runCompilerProcess(ctx, staging, wasm, "GOMAXPROCS=1")
+		result, err = r.runCompilerProcess(ctx, staging, wasm, "GOMAXPROCS=1")
 	}
 	if err != nil {
 		return compileRecord{}, err
 	}
-	if v.Refused != nil {
-		return compileRecord{}, v.Refused
+
+	if result.Refused != nil {
+		return compileRecord{}, result.Refused
 	}
-	if v.Engine != compilerFingerprint(r.wazeroVersionDir) || v.Report == nil {
-		return compileRecord{}, fmt.Errorf("the compiler process uses engine version %s, but this process uses %s: restart the node after an upgrade", v.Engine, compilerFingerprint(r.wazeroVersionDir))
+	if result.Engine != compilerFingerprint(r.wazeroVersionDir) || result.Report == nil {
+		return compileRecord{}, fmt.Errorf("the compiler process uses engine version %s, but this process uses %s: restart the node after an upgrade", result.Engine, compilerFingerprint(r.wazeroVersionDir))
 	}
+
 	codeFiles, err := filepath.Glob(filepath.Join(staging, r.wazeroVersionDir, "*"))
 	if err != nil || len(codeFiles) != 1 {
 		return compileRecord{}, fmt.Errorf("the compiler process produced %d files of compiled code; want 1", len(codeFiles))
 	}
 	rec := compileRecord{
 		Module:    module,
-		Engine:    v.Engine,
+		Engine:    result.Engine,
 		Linker:    component.Version,
 		CodePath:  r.wazeroVersionDir + "/" + filepath.Base(codeFiles[0]),
-		Skeleton:  v.Module,
-		Report:    *v.Report,
+		Skeleton:  result.Module,
+		Report:    *result.Report,
 		CreatedAt: time.Now().UTC(),
 	}
 	if rec.CodeDigest, rec.Size, err = digestFile(codeFiles[0]); err != nil {
 		return compileRecord{}, err
 	}
+
 	target := r.codePath(rec)
 	if err := os.Rename(codeFiles[0], target); err != nil {
 		return compileRecord{}, fmt.Errorf("store compiled code: %w", err)
@@ -178,7 +189,8 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	if err := atomicfile.SyncDir(filepath.Dir(target)); err != nil {
 		return compileRecord{}, fmt.Errorf("store compiled code: %w", err)
 	}
-	rec.Report.Compiled, rec.Report.Compile = rec.Size, v.CompileMillis
+
+	rec.Report.Compiled, rec.Report.Compile = rec.Size, result.CompileMillis
 	if err := r.writeCompileRecord(rec); err != nil {
 		return compileRecord{}, err
 	}
@@ -208,10 +220,10 @@ func compilerMemory() (int64, error) {
 // runCompilerProcess runs the compiler in a child process and returns its result. A module that crashes the compiler is
 // rejected.
 func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm []byte, env ...string) (compilerResult, error) {
-	cpu := compilerCPUTimeLimit(len(wasm))
+	cpuLimit := compilerCPUTimeLimit(len(wasm))
 	run, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	wall := time.AfterFunc(wallToCPUTimeRatio*cpu, func() { cancel(errCompilerWallTimeout) })
+	wall := time.AfterFunc(wallToCPUTimeRatio*cpuLimit, func() { cancel(errCompilerWallTimeout) })
 	defer wall.Stop()
 
 	argv := append(append([]string{}, r.config.Admit...), staging)
@@ -224,6 +236,7 @@ func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm [
 	cmd.Stdout, cmd.Stderr = out, stderr
 	cmd.WaitDelay = time.Second
 	setProcessGroup(cmd)
+
 	start := time.Now()
 	if err := cmd.Start(); err != nil {
 		return compilerResult{}, fmt.Errorf("start compiler process: %w", err)
@@ -232,27 +245,29 @@ func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm [
 	err := cmd.Wait()
 	stop()
 
-	var v compilerResult
+	var result compilerResult
 	if err == nil {
-		if err := json.Unmarshal(out.b.Bytes(), &v); err != nil {
-			return v, fmt.Errorf("decode compiler process output: %w", err)
+		if err := json.Unmarshal(out.b.Bytes(), &result); err != nil {
+			return result, fmt.Errorf("decode compiler process output: %w", err)
 		}
-		return v, nil
+		return result, nil
 	}
+
+	// Rule out every other cause of the failure before blaming the module.
 	output := stderr.b.String()
 	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	switch cause := context.Cause(run); {
 	case cause == errCompilerMemoryLimit, strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
-		return v, outOfMemory
-	case cause == errCompilerWallTimeout, strings.Contains(output, cpuLimitMessage), used > cpu*9/10: // CPU accounting is coarse
-		return v, fmt.Errorf("%w: timed out after %v of CPU time in %v; try again when the machine is less busy",
+		return result, outOfMemory
+	case cause == errCompilerWallTimeout, strings.Contains(output, cpuLimitMessage), used > cpuLimit*9/10: // CPU accounting is coarse
+		return result, fmt.Errorf("%w: timed out after %v of CPU time in %v; try again when the machine is less busy",
 			ErrUnfinished, used.Round(time.Millisecond), time.Since(start).Round(time.Second))
 	case ctx.Err() != nil:
-		return v, context.Cause(ctx)
+		return result, context.Cause(ctx)
 	case cmd.ProcessState.ExitCode() < 0: // killed by a signal that this process did not send
-		return v, fmt.Errorf("the compiler process was killed externally: %w", err)
+		return result, fmt.Errorf("the compiler process was killed externally: %w", err)
 	}
-	return v, &ErrRefused{Rule: "compile", Detail: fmt.Sprintf("the compiler failed (%v): %s", err, firstLine(output))}
+	return result, &ErrRefused{Rule: "compile", Detail: fmt.Sprintf("the compiler failed (%v): %s", err, firstLine(output))}
 }
 
 func firstLine(s string) string {

@@ -55,35 +55,38 @@ func (q *invocation) canLinger() bool { return q.background != nil && q.backgrou
 // serveDetached runs serve in a goroutine and returns when the response is complete. The goroutine may keep running.
 func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usage, error) {
 	guestCtx, release := q.detach(ctx)
-	l := q.background
-	l.responseDone = make(chan Usage, 1)
+	work := q.background
+	work.responseDone = make(chan Usage, 1)
+
 	type result struct {
-		usage  Usage
-		err    error
-		failed any // the value with which the next handler panicked
+		usage    Usage
+		err      error
+		panicked any // the value with which the next handler panicked
 	}
 	ended := make(chan result, 1)
 	go func() {
 		heap.GrowStack()
 		var res result
 		defer func() {
-			res.failed = recover()
+			res.panicked = recover()
 			release()
 			ended <- res
 		}()
 		res.usage, res.err = q.serve(guestCtx, next)
 	}()
+
 	select {
 	case res := <-ended:
-		if res.failed != nil {
-			panic(res.failed)
+		if res.panicked != nil {
+			panic(res.panicked) // on the caller's goroutine, as Invoke promises
 		}
 		return res.usage, res.err
-	case u := <-l.responseDone:
+	case u := <-work.responseDone:
+		// The guest is still running. Its result can now reach only the log and the usage records.
 		go func() {
 			res := <-ended
-			if res.failed != nil {
-				res.err = fmt.Errorf("panic: %v", res.failed)
+			if res.panicked != nil {
+				res.err = fmt.Errorf("panic: %v", res.panicked)
 			}
 			if res.err != nil {
 				q.rev.logger.Warn("background work of a function failed after the response was sent", "err", res.err)
@@ -114,41 +117,54 @@ func (o detachedContext) Deadline() (time.Time, bool) {
 // continueInBackground lets the guest keep running after its client disconnects. If answered is true, it also finishes
 // the response and detaches the guest.
 func (q *invocation) continueInBackground(answered bool) {
-	l, x := q.background, q.exchange
+	work, exchange := q.background, q.exchange
 	if !q.canLinger() {
 		// A program did not declare its background work. This client has to wait for it, but later ones do not.
 		if !q.preparingImage {
 			q.rev.mayOutliveClient.Store(true)
 		}
-		if answered && q.rev.spec.Patient && q.rev.timeout > 0 && q.abortRequest != nil {
-			abort := q.abortRequest
-			late := time.AfterFunc(q.rev.timeout, func() { abort(errDeadline) })
-			context.AfterFunc(q.ctx, func() { late.Stop() })
+		if answered {
+			q.limitUndeclaredWork()
 		}
 		return
 	}
-	l.outlivesClient.Store(true)
-	l.requested = true
-	x.Answer.Alone()
-	if q.rev.program == nil && !x.Answer.Lost() {
-		x.Answer.Client = nil // After wait_until, a disconnect is no longer an event for the guest or its result.
+
+	work.outlivesClient.Store(true)
+	work.requested = true
+	exchange.Answer.Alone()
+	if q.rev.program == nil && !exchange.Answer.Lost() {
+		exchange.Answer.Client = nil // After wait_until, a disconnect is no longer an event for the guest or its result.
 	}
 	if !answered || q.guestResponded {
 		return
 	}
-	x.Await(func() { x.Must(x.Answer.Finish()) })
-	if x.Answer.Lost() { // Nobody waits, and the result of Invoke must say that the request was abandoned.
+
+	exchange.Await(func() { exchange.Must(exchange.Answer.Finish()) })
+	if exchange.Answer.Lost() { // Nobody waits, and the result of Invoke must say that the request was abandoned.
 		return
 	}
-	l.delivered.Store(true)
-	x.Answer.Leave()
+
+	// Invoke is about to return, so the guest must no longer use the response writer or the request body.
+	work.delivered.Store(true)
+	exchange.Answer.Leave()
 	if q.component != nil {
-		x.Await(q.interruptBodyRead)
+		exchange.Await(q.interruptBodyRead)
 	}
-	x.Request.Body = nil
-	l.startTimeout()
+	exchange.Request.Body = nil
+
+	work.startTimeout()
 	select {
-	case l.responseDone <- q.usage():
+	case work.responseDone <- q.usage():
 	default: // the end of the response was already reported
+	}
+}
+
+// limitUndeclaredWork applies the timeout to background work that runs as a part of the request. With Spec.Patient, the
+// request may have no deadline of its own.
+func (q *invocation) limitUndeclaredWork() {
+	if q.rev.spec.Patient && q.rev.timeout > 0 && q.abortRequest != nil {
+		abort := q.abortRequest
+		late := time.AfterFunc(q.rev.timeout, func() { abort(errDeadline) })
+		context.AfterFunc(q.ctx, func() { late.Stop() })
 	}
 }

@@ -68,18 +68,20 @@ func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 // cacheEntries lists the cached modules and the orphaned files. It skips files that are still being written, because
 // one revision may store its files while another is being compiled.
 func (r *Runtime) cacheEntries() (entries []codeCacheEntry, orphans []string) {
-	named := map[string]bool{}
+	referenced := map[string]bool{}
 	recordFiles, _ := filepath.Glob(filepath.Join(r.config.Dir, compileRecordDir, "*.json"))
 	for _, name := range recordFiles {
 		e := codeCacheEntry{files: []string{name}}
 		b, err := os.ReadFile(name)
-		if err != nil || json.Unmarshal(b, &e.compileRecord) != nil || e.compileRecord.Engine != compilerFingerprint(r.wazeroVersionDir) || !filepath.IsLocal(e.compileRecord.CodePath) {
+		readable := err == nil && json.Unmarshal(b, &e.compileRecord) == nil
+		if !readable || e.compileRecord.Engine != compilerFingerprint(r.wazeroVersionDir) || !filepath.IsLocal(e.compileRecord.CodePath) {
 			orphans = append(orphans, name)
 			continue
 		}
+
 		e.files = append(e.files, r.codePath(e.compileRecord), r.skeletonPath(e.compileRecord), r.linkedComponentPath(e.compileRecord))
 		e.files = slices.DeleteFunc(e.files, func(file string) bool {
-			named[file] = true
+			referenced[file] = true
 			info, err := os.Stat(file)
 			if err != nil {
 				return true
@@ -92,9 +94,12 @@ func (r *Runtime) cacheEntries() (entries []codeCacheEntry, orphans []string) {
 		})
 		entries = append(entries, e)
 	}
+
 	for _, dir := range []string{filepath.Join(codeDir, r.wazeroVersionDir), moduleDir} {
 		_ = fs.WalkDir(os.DirFS(r.config.Dir), filepath.ToSlash(dir), func(path string, d fs.DirEntry, err error) error {
-			if name := filepath.Join(r.config.Dir, filepath.FromSlash(path)); err == nil && !d.IsDir() && !named[name] && !isRecentTempFile(d) {
+			name := filepath.Join(r.config.Dir, filepath.FromSlash(path))
+			isFile := err == nil && !d.IsDir()
+			if isFile && !referenced[name] && !isRecentTempFile(d) {
 				orphans = append(orphans, name)
 			}
 			return nil

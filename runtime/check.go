@@ -164,6 +164,8 @@ func abiOf(m *wasmbin.Module) (string, error) {
 		return "", &ErrRefused{Rule: "abi", Detail: fmt.Sprintf(format, args...)}
 	}
 	memory, hasMemory := m.Export("memory")
+	exportsMemory := hasMemory && memory.Kind == wasmbin.Memory
+
 	request, hasRequest := m.Export(httpwasm.HandleRequest)
 	response, hasResponse := m.Export(httpwasm.HandleResponse)
 	if hasRequest || hasResponse {
@@ -182,11 +184,31 @@ func abiOf(m *wasmbin.Module) (string, error) {
 				return abiError("the export %s is a %s %s; it must be a func %s", want.name, want.got.Kind, want.got.Type, want.sig)
 			}
 		}
-		if !hasMemory || memory.Kind != wasmbin.Memory {
+		if !exportsMemory {
 			return abiError("found an http-wasm handler that does not export its memory as \"memory\"")
 		}
 		return ABIHTTPWasm, nil
 	}
+
+	// A module for another host may export _start too, so it must be recognized before WASI commands are.
+	if description := describeForeignABI(m); description != "" {
+		return abiError("found %s; %s", description, supportedABIsText)
+	}
+
+	if start, ok := m.Export(cgi.Start); ok {
+		switch {
+		case start.Kind != wasmbin.Func || start.Type.String() != "() -> ()":
+			return abiError("the export %s is a %s %s; it must be a func () -> ()", cgi.Start, start.Kind, start.Type)
+		case !exportsMemory:
+			return abiError("found a WASI command that does not export its memory as \"memory\"")
+		}
+		return ABICGI, nil
+	}
+	return abiError("found a module without a known entry point; %s", supportedABIsText)
+}
+
+// describeForeignABI names the kind of a module whose imports belong to another host. It returns "" for other modules.
+func describeForeignABI(m *wasmbin.Module) string {
 	for _, known := range []struct{ prefix, what string }{
 		{"fastly_", "a Fastly Compute program"},
 		{"wasi:http", "the core module of a component (convert it with wasm-tools component new)"},
@@ -198,19 +220,10 @@ func abiOf(m *wasmbin.Module) (string, error) {
 		if slices.ContainsFunc(m.Imports, func(im wasmbin.Import) bool {
 			return strings.HasPrefix(im.Module, known.prefix) || (im.Module == "env" && strings.HasPrefix(im.Name, known.prefix))
 		}) {
-			return abiError("found %s; %s", known.what, supportedABIsText)
+			return known.what
 		}
 	}
-	if start, ok := m.Export(cgi.Start); ok {
-		switch {
-		case start.Kind != wasmbin.Func || start.Type.String() != "() -> ()":
-			return abiError("the export %s is a %s %s; it must be a func () -> ()", cgi.Start, start.Kind, start.Type)
-		case !hasMemory || memory.Kind != wasmbin.Memory:
-			return abiError("found a WASI command that does not export its memory as \"memory\"")
-		}
-		return ABICGI, nil
-	}
-	return abiError("found a module without a known entry point; %s", supportedABIsText)
+	return ""
 }
 
 // checkImports rejects imports that the host does not provide, and reports them in one error.

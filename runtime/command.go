@@ -59,11 +59,13 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 	if spec.Program != nil {
 		spec.Isolation = "image"
 	}
+
 	rev, err := r.buildRevision(ctx, id, spec)
 	if err != nil {
 		return 0, usage, err
 	}
 	defer rev.unref()
+
 	i, err := rev.module.Wait(ctx, true)
 	if err != nil {
 		return 0, usage, err
@@ -75,10 +77,13 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 		Header: http.Header{},
 		Body:   http.NoBody,
 	})
+
 	ctx = q.bindContext(i.Begin(ctx, 0))
 	if err = i.Start(ctx); err == nil {
 		err = q.runCommand(ctx)
 	}
+
+	// A failure after a denied allocation is reported as a lack of memory, not as an exit status.
 	if exit, ok := errors.AsType[*sys.ExitError](err); ok && (exit.ExitCode() == 0 || i.Denied() == "") {
 		status, err = int(exit.ExitCode()&0xff), nil
 	} else if err != nil && err != errNoCommands {

@@ -93,17 +93,23 @@ func (q *invocation) withClientContext(ctx context.Context, next http.Handler) h
 
 // abandonedResult replaces the result of a guest whose client has left before it had the whole response.
 func (q *invocation) abandonedResult(err error) error {
-	a, l := q.exchange.Answer, q.background
-	if a.Client.Err() == nil || err == errPreempted || l.delivered.Load() || (err == nil && !a.Lost()) {
+	answer, work := q.exchange.Answer, q.background
+	if answer.Client.Err() == nil || err == errPreempted {
 		return err
 	}
-	if l.timedOut.Load() || isDeadline(context.Cause(l.request)) { // it was the timeout that broke the connection
+	responseComplete := work.delivered.Load() || (err == nil && !answer.Lost())
+	if responseComplete {
+		return err
+	}
+
+	if work.timedOut.Load() || isDeadline(context.Cause(work.request)) { // it was the timeout that broke the connection
 		return q.deadlineError()
 	}
+
 	// Leaving the response unfinished is the usual reaction to a disconnect.
 	if guest, ok := errors.AsType[*GuestError](err); ok && guest.Kind != GuestBadResponse && guest.Kind != GuestNoResponse {
 		q.exchange.Log.Line(slog.LevelWarn, []byte("the handler failed after its client disconnected: "+guest.Error()))
 	}
 	q.abandoned = true
-	return a.Client.Err()
+	return answer.Client.Err()
 }

@@ -35,12 +35,15 @@ func (f *fileDigests) digest(name string) (perigee.Digest, perigee.Bytes, error)
 	if err != nil {
 		return perigee.Digest{}, 0, err
 	}
+
 	f.mu.Lock()
 	known, ok := f.byName[name]
 	f.mu.Unlock()
-	if ok && os.SameFile(known.info, info) && known.info.Size() == info.Size() && known.info.ModTime().Equal(info.ModTime()) {
+	if ok && isUnchangedFile(known.info, info) {
 		return known.digest, perigee.Bytes(info.Size()), nil
 	}
+
+	// A recently written file is not cached, because another write might not change its modification time.
 	d, size, err := digestFile(name)
 	if err == nil && now.Sub(info.ModTime()) > modTimeGranularity {
 		f.mu.Lock()
@@ -51,4 +54,8 @@ func (f *fileDigests) digest(name string) (perigee.Digest, perigee.Bytes, error)
 		f.byName[name] = hashedFile{info, d}
 	}
 	return d, size, err
+}
+
+func isUnchangedFile(before, now os.FileInfo) bool {
+	return os.SameFile(before, now) && before.Size() == now.Size() && before.ModTime().Equal(now.ModTime())
 }

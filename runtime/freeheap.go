@@ -61,18 +61,23 @@ func (h guestHeap) freeChunks(at int64) (free [][]byte, chunks int) {
 		head := h.word(at + 4)
 		size := head &^ (chunkPreviousInUse | chunkInUse)
 		end := at + size
-		if size <= 0 || size%chunkAlignment != 0 || head&chunkPreviousInUse != previous || end > int64(len(h)) {
+		validSize := size > 0 && size%chunkAlignment == 0 && end <= int64(len(h))
+		if !validSize || head&chunkPreviousInUse != previous {
 			return free, chunks
 		}
+
 		previous = chunkPreviousInUse
 		if head&chunkInUse == 0 {
 			last := end+heapTrailerBytes == int64(len(h)) && h.word(end+4) == heapTrailerBytes
-			if h.word(h.word(at+8)+12) != at || h.word(h.word(at+12)+8) != at {
+			nextInBin, previousInBin := h.word(at+8), h.word(at+12)
+			linked := h.word(nextInBin+12) == at && h.word(previousInBin+8) == at
+			if !linked {
 				unlinked++
 			}
 			if !last && (h.word(end) != size || unlinked > 1) {
 				return free, chunks
 			}
+
 			previous = 0
 			if size > freeChunkHeaderBytes {
 				free = append(free, h[at+freeChunkHeaderBytes:end])

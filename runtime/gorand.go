@@ -46,10 +46,16 @@ func findGoRandStates(memory []byte, seed uint32) (found goRandStateAddrs) {
 
 // isChaCha8State reports whether b starts with a generator state, by recomputing the block from its seed.
 func isChaCha8State(b []byte) bool {
-	next, count, block := littleEndian.Uint32(b[chachaNextIndexOffset:]), littleEndian.Uint32(b[chachaCountOffset:]), littleEndian.Uint32(b[chachaBlockOffset:])
-	if next > count || block%4 != 0 || block > 12 || (count != 32 && (count != 28 || block != 12)) {
+	next := littleEndian.Uint32(b[chachaNextIndexOffset:])
+	count := littleEndian.Uint32(b[chachaCountOffset:])
+	block := littleEndian.Uint32(b[chachaBlockOffset:])
+
+	validBlock := block%4 == 0 && block <= 12
+	validCount := count == 32 || (count == 28 && block == 12) // the last block keeps four numbers as the next seed
+	if next > count || !validBlock || !validCount {
 		return false
 	}
+
 	text := binary.BigEndian.AppendUint64([]byte("chacha8:"), uint64(block)*8)
 	var rng rand.ChaCha8
 	if rng.UnmarshalBinary(append(text, b[chachaSeedOffset:chachaNextIndexOffset]...)) != nil {

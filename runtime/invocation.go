@@ -73,6 +73,8 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		httpWasmFeatures: rev.httpWasmFeatures,
 		started:          time.Now(),
 	}
+
+	// The guest works on a copy, because Invoke must not modify req.
 	in := *req
 	if in.Body != nil && in.Body != http.NoBody {
 		in.Body = countingBody{inputBody{in.Body, q, in.ContentLength == 0}, &q.bytesIn}
@@ -90,6 +92,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 	}
 	q.exchange.Answer.Take, q.exchange.AfterInput = i.Take, q.scope.NoteInput
 	q.exchange.BeforeOutput, q.exchange.Answer.BeforeSend = q.beforeOutput, q.awaitOutput
+
 	if rev.program != nil {
 		q.exchange.Log.Translate = rev.program.Places
 	}
@@ -97,6 +100,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 	if rev.command != nil {
 		q.exchange.Log.Redirect = q.writeCommandOutput
 	}
+
 	q.outbound = outbound.NewCall(q.exchange, rev.outboundTransport)
 	q.outbound.Wake = func() func() { return q.requestSockets().NotifyGuest }
 	q.flushResponse = func() {
@@ -104,6 +108,14 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 			q.exchange.Must(a.Flush())
 		}
 	}
+
+	q.initWASIPreview1()
+	return q
+}
+
+// initWASIPreview1 connects the guest's system calls to the invocation, whose exchange must be set.
+func (q *invocation) initWASIPreview1() {
+	rev, i := q.rev, q.instance
 	c := wasip1.Config{
 		Args:     rev.args,
 		Env:      rev.environ,
@@ -126,7 +138,6 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		rev.hooks.configureWASI(q, &c)
 	}
 	q.wasiPreview1 = wasip1.New(c)
-	return q
 }
 
 // countingBody counts the bytes read from a body.
@@ -162,6 +173,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	ctx = q.bindContext(q.instance.Begin(ctx, q.rev.fuelLimit))
 	q.limitCPU()
 	defer q.cpuLimit.end()
+
 	i := q.instance
 	if i.Used() && i.Shared() { // Its memory has what other requests have learned since this one arrived.
 		q.scope.NoteInput()
@@ -169,7 +181,10 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	if err := i.Start(ctx); err != nil {
 		return q.classifyError(ctx, err, "during startup")
 	}
-	if q.rev.module.Started() && !(i.Used() && i.Shared()) {
+
+	// Without new seeds, all requests that start from the image would get the same random numbers.
+	startsFromImage := q.rev.module.Started() && !(i.Used() && i.Shared())
+	if startsFromImage {
 		q.rev.randStates.reseed(q.memory())
 	}
 	if !i.Used() && !q.rev.module.Started() {
@@ -178,6 +193,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 		}
 	}
 	q.initDuration = time.Since(q.started)
+
 	q.timeline.Enter(timeline.Compute)
 	err := q.rev.hooks.serve(ctx, q, q.asInput(next))
 	if ctx.Err() != nil && context.Cause(ctx) == errPreempted { // Its canceled calls must not pass for a complete response.
@@ -190,11 +206,13 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	if err != nil {
 		return q.classifyError(ctx, err, "")
 	}
+
 	q.guestResponded = true
 	q.timeline.Enter(timeline.Waiting)
 	q.releaseCPU()
 	i.Yield() // Finish waits for the receiver, which may be another guest that needs the CPU time slice
 	err = q.exchange.Answer.Finish()
+
 	var guest *GuestError
 	q.instanceReusable = !errors.As(err, &guest) // a client disconnect does not prevent reuse
 	if i.Shared() && q.awaitOutput() != nil {    // A later request would find the lost data in its memory.
@@ -385,6 +403,7 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 	if cause := context.Cause(ctx); cause == errPreempted {
 		return cause
 	}
+
 	recorded := q.exchange.Err()
 	var guest *GuestError
 	if errors.As(recorded, &guest) {
@@ -399,9 +418,17 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 	if recorded != nil && recorded != sandbox.ErrMemory {
 		return recorded
 	}
+
+	return q.explainCrash(err, when)
+}
+
+// explainCrash returns the *GuestError for a guest that stopped with err. If the guest was denied memory before it
+// trapped or exited, the denial is given as the cause.
+func (q *invocation) explainCrash(err error, when string) error {
 	q.exchange.Log.Close() // flush the last line, which may explain the crash
-	guest = &GuestError{Kind: GuestTrap}
+	guest := &GuestError{Kind: GuestTrap}
 	denied := q.instance.Denied()
+
 	var abiErr *GuestError // reported by the ABI
 	var exit *sys.ExitError
 	switch {
@@ -428,6 +455,7 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 		guest.Detail, _, _ = strings.Cut(err.Error(), "\n")
 		guest.Detail = strings.TrimSuffix(guest.Detail, " (recovered by wazero)")
 	}
+
 	if denied != "" {
 		guest.Kind, guest.Detail = GuestMemory, denied+"; then: "+guest.Detail
 	}

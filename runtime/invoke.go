@@ -100,6 +100,7 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.DeadlineExceeded) {
 		return usage, fmt.Errorf("invoke %s: %w", id, cause) // already canceled; interrupting a guest would waste its instance
 	}
+
 	rev, err := r.acquireRevision(id)
 	if err != nil {
 		return usage, err
@@ -107,11 +108,13 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	if b := rev.residentBinding(ctx, req); b != nil {
 		return r.invokeResident(ctx, rev, b, w, req)
 	}
+
 	i, err := r.acquireInstance(ctx, rev, w, req)
 	if err != nil {
 		r.releaseRevision(rev)
 		return usage, err
 	}
+
 	if next == nil {
 		next = http.NotFoundHandler()
 	}
@@ -122,6 +125,7 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
+
 	q := newInvocation(r, rev, i, w, req)
 	q.abortRequest = abort
 	q.holdsCPU = r.cpuLimiter != nil
@@ -131,9 +135,13 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	r.config.Metrics.inFlight.Inc()
 	end := interruptIOOnCancel(ctx, w, q.exchange.Answer)
 	defer func() { end(err == nil) }()
+
 	if rev.outlivesClient && rev.program == nil {
 		next = q.withClientContext(ctx, next)
 	}
+
+	// Background work continues after Invoke returns, so it needs its own goroutine. A guest that only has to survive
+	// a disconnect needs no more than its own context.
 	if rev.mayOutliveClient.Load() {
 		return q.serveDetached(ctx, next)
 	}
@@ -213,6 +221,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 			}
 		}()
 	}
+
 	spent := timeline.From(ctx)
 	spent.Enter(timeline.Start)
 	if rev.codeUnmapped.Load() {
@@ -224,12 +233,15 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		}
 		r.unmapIdleRevisions()
 	}
+
 	i, err = r.getInstance(ctx, rev, true)
 	if errors.Is(err, sandbox.ErrMemory) && isAlone(w) && rev.module.ExpectsMemory() {
+		// No other node can take the request, and memory should be free soon, so it waits instead of being rejected.
 		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
 			return nil, err
 		}
-		defer spent.Enter(spent.Enter(timeline.Queue))
+		previousPhase := spent.Enter(timeline.Queue)
+		defer spent.Enter(previousPhase)
 		queued, cancel := context.WithDeadline(ctx, arrived.Add(queueLimit(ctx, arrived)))
 		defer cancel()
 		i, err = rev.module.WaitLong(queued) // It keeps its CPU slot, which bounds the number of such requests.
@@ -237,6 +249,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 	if err != nil {
 		return nil, r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
 	}
+
 	if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
 		i.End(true)
 		return nil, err

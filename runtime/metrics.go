@@ -101,8 +101,13 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Help: "The adaptive limit on the number of requests that may use the CPU concurrently.",
 		}),
 	}
+
 	if reg != nil {
-		reg.MustRegister(m.invocations, m.invokeSeconds, m.compilations, m.compileSeconds, m.loadSeconds, m.loadedRevisions, m.unmappedRevisions, m.codeCacheEvictions, m.inFlight, m.memoryBytes, m.droppedLogBytes, m.overloadRejections, m.queueSeconds, m.requestsOnCPU, m.cpuLimit, m.residents)
+		reg.MustRegister(
+			m.invocations, m.invokeSeconds, m.compilations, m.compileSeconds, m.loadSeconds, m.loadedRevisions,
+			m.unmappedRevisions, m.codeCacheEvictions, m.inFlight, m.memoryBytes, m.droppedLogBytes,
+			m.overloadRejections, m.queueSeconds, m.requestsOnCPU, m.cpuLimit, m.residents,
+		)
 	}
 	return m
 }

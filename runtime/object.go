@@ -99,22 +99,30 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 	}
 	defer r.inFlightRequests.Done()
 	defer rev.unref()
+
 	if !rev.takesEvents || rev.program == nil {
 		return nil, &GuestError{Kind: GuestNoResponse, Detail: "Durable Objects need a JavaScript program that was built by this release"}
 	}
+
 	_, sockets := o.Mailbox.Channels()
 	done, err := acquireObjectStart(ctx, rev.objectStarts, sockets > 0)
 	if err != nil {
 		return nil, err
 	}
+
 	wokenByAlarm := o.Mailbox.HasOnlyAlarms()
 	i, err := r.newObjectInstance(ctx, rev, func(b residentBudget) bool {
-		return b.exceeded() || (wokenByAlarm && rev.alarmInstances.Load() >= urgentAlarmInstances && b.crowded())
+		if b.exceeded() {
+			return true
+		}
+		yieldsToCalls := wokenByAlarm && rev.alarmInstances.Load() >= urgentAlarmInstances
+		return yieldsToCalls && b.crowded()
 	})
 	if err != nil {
 		done()
 		return nil, err
 	}
+
 	s := newResident(r, rev, i, "", "localhost", o.Lease)
 	s.becomeObject(o, done)
 	s.object.wokenByAlarm = wokenByAlarm

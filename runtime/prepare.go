@@ -36,50 +36,14 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 	}
 	ctx, clock, stop := limitStartup(ctx, limit)
 	defer stop()
+
 	err := rev.module.Prepare(ctx, func(ctx context.Context, i *sandbox.Instance) error {
 		q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}})
 		defer q.close()
 		q.preparingImage, q.exchange.Await = true, clock.countWaits(q.exchange.Await)
-		var output []string
-		if rev.program != nil {
-			q.captureOutput(&output)
-		}
-		ctx = q.bindContext(ctx)
-		err := rev.hooks.start(ctx, q)
-		if q.component != nil && rev.discardedPreload == "" {
-			if rev.discardedPreload = q.component.Startup().DiscardedPreload; rev.discardedPreload != "" {
-				return errPreloadDiscarded
-			}
-		}
-		if err != nil {
-			if rev.program != nil {
-				err = q.startupError(q.classifyError(ctx, err, "during startup"), output)
-			}
-			return err
-		}
-		if !q.wasiPreview1.Pristine() || q.exchange.Err() != nil {
-			return errStartupFiles
-		}
-		if q.component != nil && q.component.Startup().PendingWarmUp != "" { // It would continue in every request.
-			return &warmUpFault{path: q.component.Startup().PendingWarmUp, unfinished: true}
-		}
-		if err := q.checkTopLevelFinished(); err != nil {
-			return err
-		}
-		if err := q.checkStartupRandomness(); err != nil {
-			return err
-		}
-		if rev.program != nil {
-			q.reportStartupWarnings()
-			if slices.Contains(rev.compileRecord.Report.Imports, wasip2.HostCallImport) { // the JavaScript engine
-				clearFreeHeap(q.memory(), rev.linkedEngine)
-			}
-		}
-		if rev.hooks.saveState != nil {
-			return rev.hooks.saveState(q)
-		}
-		return nil
+		return q.startForImage(ctx)
 	})
+
 	if errors.Is(err, sandbox.ErrMemory) && r.isMemoryMostlyTaken() { // Without an image, it would stay slow after the overload.
 		return fmt.Errorf("%w: %w", errStartupStarved, err)
 	}
@@ -87,6 +51,58 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 		rev.reportRestarts(ctx, err, clock.used())
 	}
 	return err
+}
+
+// startForImage runs the guest's startup and leaves its memory ready to be saved.
+func (q *invocation) startForImage(ctx context.Context) error {
+	rev := q.rev
+	var output []string
+	if rev.program != nil {
+		q.captureOutput(&output)
+	}
+
+	ctx = q.bindContext(ctx)
+	err := rev.hooks.start(ctx, q)
+	if q.component != nil && rev.discardedPreload == "" {
+		if rev.discardedPreload = q.component.Startup().DiscardedPreload; rev.discardedPreload != "" {
+			return errPreloadDiscarded
+		}
+	}
+	if err != nil {
+		if rev.program != nil {
+			err = q.startupError(q.classifyError(ctx, err, "during startup"), output)
+		}
+		return err
+	}
+	if err := q.checkStateFitsImage(); err != nil {
+		return err
+	}
+
+	if rev.program != nil {
+		q.reportStartupWarnings()
+		if slices.Contains(rev.compileRecord.Report.Imports, wasip2.HostCallImport) { // the JavaScript engine
+			clearFreeHeap(q.memory(), rev.linkedEngine)
+		}
+	}
+	if rev.hooks.saveState != nil {
+		return rev.hooks.saveState(q)
+	}
+	return nil
+}
+
+// checkStateFitsImage returns an error if the startup has left state that an image cannot hold, or that requests must
+// not share.
+func (q *invocation) checkStateFitsImage() error {
+	if !q.wasiPreview1.Pristine() || q.exchange.Err() != nil {
+		return errStartupFiles
+	}
+	if q.component != nil && q.component.Startup().PendingWarmUp != "" { // It would continue in every request.
+		return &warmUpFault{path: q.component.Startup().PendingWarmUp, unfinished: true}
+	}
+	if err := q.checkTopLevelFinished(); err != nil {
+		return err
+	}
+	return q.checkStartupRandomness()
 }
 
 // checkStartupRandomness ensures that requests restored from the guest's current state will not share random numbers.

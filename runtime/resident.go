@@ -314,12 +314,16 @@ func (s *resident) supervise() {
 	defer r.config.Metrics.residents.Dec()
 	defer s.lease.Release()
 	defer context.AfterFunc(s.lease.Context, func() { s.stop(websocket.CloseRestart, restartReason) })()
+
 	busyInterval, stopTime := busyRecordInterval, maxStopTime
 	if t := s.rev.timeout; t > 0 {
 		busyInterval, stopTime = min(busyInterval, t/4), min(stopTime, t)
 	}
+
 	meter, watch := residentMeter{resident: s}, residentWatch{resident: s}
 	defer meter.record()
+
+	// The timer fires often while the guest works. Otherwise it fires rarely, until s.busy announces new work.
 	timer := time.NewTimer(busyInterval)
 	defer timer.Stop()
 	var busy <-chan struct{} // nil while the timer runs for busyInterval
@@ -328,10 +332,11 @@ func (s *resident) supervise() {
 		case <-s.ended:
 			return
 		case <-s.idle:
-			if s.key == "" {
+			if s.key == "" { // no later request can address this instance
 				s.stop(websocket.CloseNormal, "")
 			}
 		case <-stopping:
+			// The guest has stopTime to end by itself.
 			stopping = nil
 			defer time.AfterFunc(stopTime, func() { s.kill(errResidentStopped) }).Stop()
 		case <-busy:
@@ -342,6 +347,7 @@ func (s *resident) supervise() {
 			if err := meter.record(); err != nil {
 				s.stop(websocket.CloseOverloaded, "the function's budget is spent")
 			}
+
 			busy = nil
 			if working {
 				timer.Reset(busyInterval)

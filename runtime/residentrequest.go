@@ -55,6 +55,7 @@ type residentRequest struct {
 // after the status 101, and leaves the socket in the binding.
 func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.Binding, w http.ResponseWriter, req *http.Request) (usage Usage, err error) {
 	defer r.releaseRevision(rev)
+
 	if a, ok := w.(Accepter); ok && b.Key != "" { // No other node can serve it, and Accept must not block in post.
 		a.Accept()
 	}
@@ -66,6 +67,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 		ctx, cancel = context.WithTimeoutCause(ctx, rev.timeout, errDeadline)
 		defer cancel()
 	}
+
 	q := &residentRequest{
 		binding: b,
 		writer:  &upgradeWriter{ResponseWriter: w},
@@ -80,6 +82,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	if v := req.Header.Get("Sec-Websocket-Version"); mailbox.IsUpgrade(req) && v != "" && v != "13" { // RFC 6455, section 4.4
 		return q.rejectVersion(w)
 	}
+
 	var started bool
 	if q.resident, q.posted, started, err = r.post(ctx, rev, b, w, &in); err != nil {
 		return usage, err
@@ -88,14 +91,18 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 		q.result.Start = StartImage
 	}
 	q.metered, _ = w.(Metered)
-	deadline, queued := ctx.Deadline()
-	if !queued && rev.timeout > 0 { // patience is for a request that runs
-		deadline, queued = q.started.Add(rev.timeout), true
+
+	// A request that waits too long behind others is withdrawn before its deadline: see maxQueuedShare.
+	deadline, hasDeadline := ctx.Deadline()
+	if !hasDeadline && rev.timeout > 0 { // Spec.Patient does not extend the time in the queue
+		deadline, hasDeadline = q.started.Add(rev.timeout), true
 	}
-	if queued = queued && !started; queued { // the request that has started the instance waits for no other
+	queued := hasDeadline && !started // the request that has started the instance waits for no other
+	if queued {
 		posted := q.posted
 		defer time.AfterFunc(time.Duration(maxQueuedShare*float64(time.Until(deadline))), func() { posted.Withdraw() }).Stop()
 	}
+
 	r.config.Metrics.inFlight.Inc()
 	end := interruptIOOnCancel(ctx, w, q.answer)
 	defer func() {
@@ -111,21 +118,31 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 		r.config.Metrics.invokeSeconds.Observe(usage.Wall.Seconds())
 		r.config.Metrics.invocations.WithLabelValues(outcomeLabel(usage, err)).Inc()
 	}()
+
 	if err = q.copyResponse(ctx); err == nil {
 		return usage, nil
 	}
+
+	return usage, fmt.Errorf("invoke %s: %w", rev.function, r.settleResidentFailure(ctx, q, err, queued))
+}
+
+// settleResidentFailure returns the error to report for a request that failed with err. A queued request that timed out
+// before the instance took it counts as overload, and is not metered.
+func (r *Runtime) settleResidentFailure(ctx context.Context, q *residentRequest, err error, queued bool) error {
 	waited := time.Since(q.started).Round(time.Millisecond)
 	if isDeadline(context.Cause(ctx)) {
 		err = &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", waited)}
 	}
+
 	guest, _ := errors.AsType[*GuestError](err) // the instance may also have been ended for an earlier event's timeout
-	if queued && (errors.Is(err, mailbox.ErrWithdrawn) || (guest != nil && guest.Kind == GuestDeadline)) && q.posted.Withdraw() {
+	timedOut := errors.Is(err, mailbox.ErrWithdrawn) || (guest != nil && guest.Kind == GuestDeadline)
+	if queued && timedOut && q.posted.Withdraw() {
 		r.config.Metrics.overloadRejections.WithLabelValues(LimitNodeProcessor).Inc()
-		err = &Overload{Limit: LimitNodeProcessor, Detail: fmt.Sprintf("the single instance was busy for %v", waited)}
-	} else {
-		q.meter()
+		return &Overload{Limit: LimitNodeProcessor, Detail: fmt.Sprintf("the single instance was busy for %v", waited)}
 	}
-	return usage, fmt.Errorf("invoke %s: %w", rev.function, err)
+
+	q.meter()
+	return err
 }
 
 // meter makes the request count as usage, which a rejected one does not.

@@ -36,11 +36,15 @@ func (rev *revision) reportRestarts(ctx context.Context, err error, startup time
 	case errors.Is(err, sandbox.ErrNoImage):
 		cause = &restartCause{"changes state that a snapshot cannot hold, such as tables", `set isolation = "shared" if requests may see each other's data`}
 	}
-	// A command always gets a new instance, a shared or single instance starts only once, and requests report a crash themselves.
-	if isolation := rev.spec.Isolation; cause == nil || rev.compileRecord.Report.ABI == ABICGI || isolation == "fresh" || isolation == "shared" || rev.single {
+
+	crashed := cause == nil // requests report a crash themselves
+	alwaysRestarts := rev.compileRecord.Report.ABI == ABICGI || rev.spec.Isolation == "fresh"
+	startsOnce := rev.spec.Isolation == "shared" || rev.single
+	if crashed || alwaysRestarts || startsOnce {
 		rev.logger.Debug("guest starts without a snapshot", "err", err)
 		return
 	}
+
 	cost := fmt.Sprintf("about %d ms", max(startup.Milliseconds(), 1))
 	if errors.Is(err, sandbox.ErrNoImage) { // The guest may not have run.
 		cost = "the time of its startup"

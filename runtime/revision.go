@@ -187,6 +187,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 	if err != nil {
 		return nil, err
 	}
+
 	if rec.Report.MemoryMin > spec.Limits.Memory {
 		return nil, &ErrRefused{Rule: "memory",
 			Detail: fmt.Sprintf("the module starts with %s of memory, but limits.memory is %s; raise the limit", rec.Report.MemoryMin, spec.Limits.Memory)}
@@ -194,6 +195,20 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 	if rec.Report.ABI == ABIComponent && spec.Program == nil && spec.Isolation == "shared" {
 		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
 	}
+
+	rev := r.newRevision(id, spec, rec)
+	if err := r.initRevision(ctx, rev, spec.Wasm, sandboxOptions(spec, rec)); err != nil {
+		return nil, err
+	}
+	if err := rev.checkSingle(); err != nil {
+		rev.module.Close()
+		return nil, err
+	}
+	return rev, nil
+}
+
+// newRevision returns a revision with one reference, whose code is not mapped yet.
+func (r *Runtime) newRevision(id perigee.RevisionID, spec Spec, rec compileRecord) *revision {
 	rev := &revision{
 		id:                id,
 		function:          spec.Function,
@@ -220,16 +235,29 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 	}
 	rev.spec = spec
 	rev.spec.Wasm = nil
+
 	if spec.private {
 		rev.logger = slog.New(slog.DiscardHandler)
 	}
 	rev.onLogLine = r.lineReceiver(rev, "")
+
 	if rev.maxConcurrent == 0 {
 		rev.maxConcurrent, rev.reportedCapacity = maxInFlight, int32(r.config.Slots)
 	}
+	switch spec.Isolation {
+	case "image":
+		rev.mayShareStartupRandomness = true
+	case "single":
+		rev.single, rev.mayShareStartupRandomness = spec.command == nil, spec.Program != nil
+	}
+
 	rev.mayOutliveClient.Store(slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil))
 	rev.refs.Store(1)
 	rev.lastRequestNanos.Store(time.Now().UnixNano())
+	return rev
+}
+
+func sandboxOptions(spec Spec, rec compileRecord) sandbox.Options {
 	options := sandbox.Options{Memory: int64(spec.Limits.Memory), Function: spec.Function}
 	if spec.Program != nil {
 		options.LanguageEngine = rec.Module.String()
@@ -240,24 +268,14 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 			options.ExtraDepth = 8 * wasmbin.MaxDepth // CPython's evaluation loop is one very large function.
 		}
 	}
+
 	switch spec.Isolation {
 	case "fresh":
 		options.Isolation = sandbox.Fresh
 	case "shared":
 		options.Isolation = sandbox.Shared
-	case "image":
-		rev.mayShareStartupRandomness = true
-	case "single":
-		rev.single, rev.mayShareStartupRandomness = spec.command == nil, spec.Program != nil
 	}
-	if err := r.initRevision(ctx, rev, spec.Wasm, options); err != nil {
-		return nil, err
-	}
-	if err := rev.checkSingle(); err != nil {
-		rev.module.Close()
-		return nil, err
-	}
-	return rev, nil
+	return options
 }
 
 // initRevision maps a revision's code and initializes the guest. If the process crashes meanwhile, the breaker
@@ -271,6 +289,7 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 		return fmt.Errorf("wait for other revisions to load: %w", context.Cause(ctx))
 	}
 	defer r.loadSem.Release(slots)
+
 	if err := r.crashBreaker.beginLoad(rev.compileRecord.Module); err != nil {
 		return err
 	}
@@ -278,6 +297,8 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 	if err := r.mapCode(ctx, rev, wasm, o); err != nil {
 		return err
 	}
+
+	// If optional startup work spoils the image, the guest starts again without that work.
 	err := r.prepareImage(ctx, rev) // other revisions can map their code meanwhile
 	if errors.Is(err, errPreloadDiscarded) {
 		err = r.prepareImage(ctx, rev)
@@ -286,7 +307,14 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 		rev.discardedWarmUp = fault
 		err = r.prepareImage(ctx, rev)
 	}
-	if err != nil && (rev.program != nil || ctx.Err() != nil || errors.Is(err, errStartupStarved)) {
+	if err == nil {
+		return nil
+	}
+
+	// A module can run without an image, but a language engine cannot. After a temporary failure, a later load may
+	// still get the image.
+	temporary := ctx.Err() != nil || errors.Is(err, errStartupStarved)
+	if rev.program != nil || temporary {
 		rev.module.Close()
 		return err
 	}

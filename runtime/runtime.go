@@ -149,6 +149,7 @@ func New(c Config) (*Runtime, error) {
 	if err := c.setDefaults(); err != nil {
 		return nil, err
 	}
+
 	for _, sub := range []string{codeDir, moduleDir, compileRecordDir, crashRecordDir} {
 		if err := os.MkdirAll(filepath.Join(c.Dir, sub), 0o700); err != nil {
 			return nil, fmt.Errorf("open the code cache: %w", err)
@@ -161,6 +162,7 @@ func New(c Config) (*Runtime, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Runtime{
 		config: c,
 		limits: abi.Limits{
@@ -182,6 +184,8 @@ func New(c Config) (*Runtime, error) {
 	if !c.DisableLimit {
 		r.cpuLimiter = newCPULimiter(c.Metrics)
 	}
+
+	// An exclusive lock is downgraded only after openEngine has cleaned the directory.
 	err = r.openEngine(exclusive)
 	if err == nil {
 		err = lock.lockShared()

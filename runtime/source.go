@@ -121,8 +121,11 @@ func describeRejection(summary string, report []string) (lines []string) {
 				lines = []string{"the thrown value is " + value}
 			}
 		}
+
 		_, place, found := strings.Cut(line, "@")
-		if found && strings.HasPrefix(line, "  ") && !strings.HasPrefix(place, "perigee:") && !strings.HasPrefix(place, "source.js") && len(lines) < maxStartupFrames {
+		isFrame := found && strings.HasPrefix(line, "  ")
+		isInternal := strings.HasPrefix(place, "perigee:") || strings.HasPrefix(place, "source.js")
+		if isFrame && !isInternal && len(lines) < maxStartupFrames {
 			lines = append(lines, framePrefix+place)
 		}
 	}

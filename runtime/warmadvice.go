@@ -41,15 +41,30 @@ type warmAdvisor struct {
 // noteCostlyPath remembers a request that could be a warm-up request, if it was expensive.
 func (q *invocation) noteCostlyPath() {
 	a, r := &q.rev.advisor, q.exchange.Request
-	if !a.applies || q.instance.Fuel() < costlyFuel || r.Method != http.MethodGet || r.URL.RawQuery != "" || q.exchange.Answer.Status() != http.StatusOK {
+	if !a.applies || q.instance.Fuel() < costlyFuel {
 		return
 	}
+	plainGet := r.Method == http.MethodGet && r.URL.RawQuery == ""
+	if !plainGet || q.exchange.Answer.Status() != http.StatusOK {
+		return
+	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	p := r.URL.Path
-	if len(a.paths) < maxCostlyPaths && !slices.Contains(a.paths, p) && plainPathPattern.MatchString(p) && (p == path.Clean(p) || (p == path.Clean(p)+"/" && p != "//")) {
+	if len(a.paths) < maxCostlyPaths && !slices.Contains(a.paths, p) && isPlainPath(p) {
 		a.paths = append(a.paths, strings.Clone(p))
 	}
+}
+
+// isPlainPath reports whether p matches plainPathPattern and is in its shortest form, apart from a trailing slash.
+func isPlainPath(p string) bool {
+	if !plainPathPattern.MatchString(p) {
+		return false
+	}
+
+	clean := path.Clean(p)
+	return p == clean || (p == clean+"/" && p != "//")
 }
 
 // WarmAdvice says what a loaded revision would gain from the manifest key warm, or returns "" if it has served no
