@@ -46,7 +46,10 @@ func (auth *authState) userPermissions(id perigee.KeyID) (Person, bool) {
 // the revisions that a revoked key deployed keep running.
 func (g *Gossip) InScope(id perigee.KeyID, function string) bool {
 	return slices.ContainsFunc(g.currentState.Load().auth.grantsOf(id), func(gr permissionGrant) bool {
-		return gr.inEffect && (gr.role == roleOperator || (!gr.scope.PlacementOnly && gr.scope.AllowsFunction(function)))
+		if !gr.inEffect {
+			return false
+		}
+		return gr.role == roleOperator || (!gr.scope.PlacementOnly && gr.scope.AllowsFunction(function))
 	})
 }
 

@@ -158,20 +158,25 @@ func ConflictsWithCallees(fn *perigee.Function, v *perigee.View) bool {
 	if len(rules) == 0 {
 		return false
 	}
+
 	own := compileHardRules(fn.Policy(), v.Desired.Regions, nil)
 	conflictsIn := func(rule perigee.CallerRule) (conflict bool) {
 		run, _, _ := parseTerms(rule.Run, nil)
 		for id, p := range v.Observed.Nodes {
-			if v.Desired.Revoked[id] || own.excludingRuleFor(fn, p) != notExcluded || (len(run) > 0 && !own.matchesAny(run, p.NodeClaims)) {
+			excluded := v.Desired.Revoked[id] || own.excludingRuleFor(fn, p) != notExcluded
+			if excluded || (len(run) > 0 && !own.matchesAny(run, p.NodeClaims)) {
 				continue
 			}
-			if !slices.ContainsFunc(rules, func(r calleeRule) bool { return r.excludingRule(p.NodeClaims) != notExcluded }) {
+			refusesCall := slices.ContainsFunc(rules, func(r calleeRule) bool { return r.excludingRule(p.NodeClaims) != notExcluded })
+			if !refusesCall {
 				return false
 			}
 			conflict = true
 		}
 		return conflict
 	}
+
+	// The empty rule stands for the clients that no callers rule restricts.
 	return conflictsIn(perigee.CallerRule{}) || slices.ContainsFunc(own.policy.Callers, conflictsIn)
 }
 
@@ -214,9 +219,14 @@ func nodesAbleToServe(d Demand, v *perigee.View) (nodes []*perigee.Peer) {
 	if d.Caller != "" {
 		r.rules.addCallerRules(d.Caller)
 	}
+
 	for _, p := range v.Observed.Nodes {
 		fn := d.Rollout.On(d.Function, p)
-		if fn != nil && r.eligibilityOf(p) == nodeEligible && (!p.Full || p.Revisions[fn.Live.ID] != perigee.Absent) {
+		if fn == nil || r.eligibilityOf(p) != nodeEligible {
+			continue
+		}
+		canHoldBundle := !p.Full || p.Revisions[fn.Live.ID] != perigee.Absent
+		if canHoldBundle {
 			nodes = append(nodes, p)
 		}
 	}
@@ -313,5 +323,7 @@ func (d *planDraft) placeReplicasForCallees(groups []map[perigee.NodeID]bool) {
 
 // displacesReplicaForCallees reports whether a replica on s would use up max before any replica can make the calls.
 func (d *planDraft) displacesReplicaForCallees(s *eligibleNode) bool {
-	return s.avoided && !s.selected && len(d.replicas)+1 == d.policy.Max && !slices.ContainsFunc(d.replicas, func(h *replica) bool { return !h.avoided })
+	takesLastSlot := !s.selected && len(d.replicas)+1 == d.policy.Max
+	canMakeCalls := func(r *replica) bool { return !r.avoided }
+	return s.avoided && takesLastSlot && !slices.ContainsFunc(d.replicas, canMakeCalls)
 }
