@@ -262,11 +262,13 @@ func (c *Client) OrderWithChallenge(ctx context.Context, a *Account, name string
 	return c.order(ctx, a, name, replaces, client.ObtainCertificate)
 }
 
+// order generates a key and has obtain get a certificate for it. replaces is the certificate being renewed, or nil.
 func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x509.Certificate, obtain func(context.Context, acmez.OrderParameters) ([]rfc8555.Certificate, error)) (*Certificate, error) {
 	account, err := a.toLibraryAccount(a.Key)
 	if err != nil {
 		return nil, err
 	}
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
@@ -280,6 +282,7 @@ func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x
 		return nil, err
 	}
 	params.Replaces = replaces
+
 	ctx, retryAfter := withRetryAfterRecorder(ctx)
 	chains, err := obtain(ctx, params)
 	if replaces != nil && isOrderError(err) && retryAfter.retryAt.IsZero() {
@@ -295,6 +298,7 @@ func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x
 		}
 		return nil, retryAfter.wrap(err)
 	}
+
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return nil, err
@@ -314,10 +318,15 @@ func (c *Client) obtainCertificate(ctx context.Context, name string, params acme
 	if c.dns01Client == nil {
 		return c.httpALPNClient.ObtainCertificate(ctx, params)
 	}
+
 	chains, err := c.dns01Client.ObtainCertificate(ctx, params)
-	if err == nil || isOrderError(err) || ctx.Err() != nil || strings.HasPrefix(name, "*.") {
+	if err == nil || isOrderError(err) || ctx.Err() != nil {
 		return chains, err
 	}
+	if isWildcard := strings.HasPrefix(name, "*."); isWildcard {
+		return chains, err
+	}
+
 	chains, other := c.httpALPNClient.ObtainCertificate(ctx, params)
 	if other != nil {
 		return nil, fmt.Errorf("%w; acme_dns also failed: %w", other, err)

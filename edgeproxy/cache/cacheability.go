@@ -36,7 +36,7 @@ const (
 // body or the reason for not caching.
 func (r *Rules) Judge(x Exchange) (*Entry, string) {
 	h, c := x.Response, responseCacheControl(x.Response)
-	vary, any := varyHeaderNames(h, r.Keyed)
+	vary, variesOnAnything := varyHeaderNames(h, r.Keyed)
 	switch {
 	case x.Status == http.StatusPartialContent || x.Status == http.StatusNotModified || x.Status < 200:
 		return nil, "status"
@@ -46,15 +46,16 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 		return nil, "no-store"
 	case c.Private:
 		return nil, "private"
-	case any:
+	case variesOnAnything:
 		return nil, "vary"
 	case len(h["Set-Cookie"]) > 0 && r.Cookies == perigee.CookiesBypass:
 		return nil, "set-cookie"
-	case len(x.Request["Authorization"]) > 0 && !c.Public && !c.SharedMaxAge.isSet() && !c.MustRevalidate:
+	case len(x.Request["Authorization"]) > 0 && !c.allowsSharingAuthorized():
 		return nil, "authorization"
 	case len(h["Trailer"]) > 0:
 		return nil, "trailer"
 	}
+
 	e := &Entry{
 		Status:       x.Status,
 		Header:       cacheableHeaders(h),
@@ -66,16 +67,21 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 	if r.Cookies == perigee.CookiesStrip {
 		delete(e.Header, "Set-Cookie")
 	}
+
 	explicit := false
 	if e.freshnessLifetime, explicit = explicitLifetime(h, c, x.Answered); !explicit && !c.NoCache {
 		if e.freshnessLifetime = r.heuristicLifetime(h, c, x); e.freshnessLifetime <= 0 {
 			return nil, "no-lifetime"
 		}
 	}
+
+	// A response that is stale on arrival is worth keeping only if it can be revalidated or served stale.
 	e.initialAge = initialAge(h, x)
-	if (e.freshnessLifetime <= e.initialAge || c.NoCache) && !e.Validators(http.Header{}) && !c.StaleWhileRevalidate.isSet() && !c.StaleIfError.isSet() {
+	staleOnArrival := e.freshnessLifetime <= e.initialAge || c.NoCache
+	if staleOnArrival && !e.Validators(http.Header{}) && !c.hasStaleWindow() {
 		return nil, "stale"
 	}
+
 	if _, ok := e.Header["Date"]; !ok {
 		e.Header["Date"] = []string{x.Answered.UTC().Format(http.TimeFormat)}
 	}
@@ -192,9 +198,11 @@ func explicitLifetime(h http.Header, c Control, answered time.Time) (d time.Dura
 }
 
 func (r *Rules) heuristicLifetime(h http.Header, c Control, x Exchange) time.Duration {
-	if !r.Heuristics || c.NoCache || (!c.Public && !isHeuristicallyCacheable(x.Status)) {
+	eligible := c.Public || isHeuristicallyCacheable(x.Status)
+	if !r.Heuristics || c.NoCache || !eligible {
 		return 0
 	}
+
 	changed, err := http.ParseTime(http.Header(h).Get("Last-Modified"))
 	if err != nil {
 		return 0

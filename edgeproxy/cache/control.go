@@ -26,6 +26,9 @@ type deltaSeconds int64
 func (d deltaSeconds) isSet() bool             { return d != deltaSecondsUnset }
 func (d deltaSeconds) duration() time.Duration { return time.Duration(d) * time.Second }
 
+// covers reports whether the directive is present and at least as long as elapsed.
+func (d deltaSeconds) covers(elapsed time.Duration) bool { return d.isSet() && elapsed <= d.duration() }
+
 // Control holds the parsed cache directives of a request or response.
 type Control struct {
 	NoStore, NoCache, Private, Public                             bool
@@ -200,4 +203,15 @@ func parseDeltaSeconds(s string) deltaSeconds {
 // forbidsStale reports whether the response must never be served stale, regardless of other directives.
 func (c *Control) forbidsStale() bool {
 	return c.MustRevalidate || c.ProxyRevalidate || c.NoCache || c.SharedMaxAge.isSet()
+}
+
+// hasStaleWindow reports whether the response has one of the directives of RFC 5861 for serving it stale.
+func (c *Control) hasStaleWindow() bool {
+	return c.StaleWhileRevalidate.isSet() || c.StaleIfError.isSet()
+}
+
+// allowsSharingAuthorized reports whether a shared cache may reuse the response although its request had an Authorization
+// header (RFC 9111, section 3.5).
+func (c *Control) allowsSharingAuthorized() bool {
+	return c.Public || c.SharedMaxAge.isSet() || c.MustRevalidate
 }

@@ -98,8 +98,7 @@ func (e *Entry) MayReplaceError(reqControl Control, now time.Time) bool {
 		return false
 	}
 	staleFor := -e.Left(now)
-	return (e.cacheControl.StaleIfError.isSet() && staleFor <= e.cacheControl.StaleIfError.duration()) ||
-		(reqControl.StaleIfError.isSet() && staleFor <= reqControl.StaleIfError.duration())
+	return e.cacheControl.StaleIfError.covers(staleFor) || reqControl.StaleIfError.covers(staleFor)
 }
 
 // tagsOf reads the tags of a response.
@@ -107,7 +106,8 @@ func tagsOf(h http.Header) (tags []string) {
 	for _, line := range h[FieldTags] {
 		for tag := range strings.SplitSeq(line, ",") {
 			tag = strings.Trim(tag, " \t")
-			if tag != "" && len(tag) <= maxTagBytes && len(tags) < maxTagsPerResponse && !slices.Contains(tags, tag) {
+			valid := tag != "" && len(tag) <= maxTagBytes
+			if valid && len(tags) < maxTagsPerResponse && !slices.Contains(tags, tag) {
 				tags = append(tags, tag)
 			}
 		}

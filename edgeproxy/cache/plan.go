@@ -37,6 +37,7 @@ func (c *Cache) Plan(k Key, h http.Header, reqControl Control, now time.Time) Pl
 			p.Why = "vary-miss"
 		}
 	}
+
 	switch {
 	case e == nil:
 	case !e.cacheControl.NoCache && !reqControl.NoCache && e.isFreshEnough(reqControl, now):
@@ -50,11 +51,13 @@ func (c *Cache) Plan(k Key, h http.Header, reqControl Control, now time.Time) Pl
 				p.Why = "stale"
 			}
 		}
-		if staleFor >= 0 && !reqControl.Impatient() && !e.cacheControl.forbidsStale() &&
-			e.cacheControl.StaleWhileRevalidate.isSet() && staleFor <= e.cacheControl.StaleWhileRevalidate.duration() {
+
+		bothAcceptStale := !reqControl.Impatient() && !e.cacheControl.forbidsStale()
+		if staleFor >= 0 && bothAcceptStale && e.cacheControl.StaleWhileRevalidate.covers(staleFor) {
 			p.Use = Renew
 		}
 	}
+
 	if reqControl.OnlyIfCached && (p.Use == Ask || p.Use == Check) {
 		return Plan{Use: Refuse}
 	}

@@ -82,6 +82,7 @@ func New(conf Config) (*Server, error) {
 	if conf.View == nil || conf.Choose == nil || len(conf.Zones) == 0 || len(conf.Servers) == 0 {
 		return nil, errors.New("set up DNS: the Config fields View, Choose, Zones and Servers are required")
 	}
+
 	if conf.Rate == 0 {
 		conf.Rate = defaultResponsesPerSecond
 	}
@@ -91,11 +92,13 @@ func New(conf Config) (*Server, error) {
 	if conf.Metrics == nil {
 		conf.Metrics = NewMetrics(nil)
 	}
+
 	s := &Server{conf: conf, rateLimiter: newResponseRateLimiter(conf.Rate), logger: conf.Logger}
 	var err error
 	if s.records, err = parseRecords(conf.Records, conf.Zones); err != nil {
 		return nil, err
 	}
+
 	for range 10 { // with port 0, the chosen UDP port may already be in use for TCP
 		if err = s.listen(); err == nil || !strings.HasSuffix(conf.Listen, ":0") {
 			break
@@ -142,13 +145,15 @@ func (s *Server) Run(ctx context.Context) error {
 			MsgAcceptFunc: acceptOnlyQueries,
 		},
 	}
+
 	errs := make(chan error, len(servers))
 	var started sync.WaitGroup
-	for _, d := range servers {
+	for _, server := range servers {
 		started.Add(1)
-		d.NotifyStartedFunc = started.Done
-		go func() { errs <- d.ActivateAndServe() }()
+		server.NotifyStartedFunc = started.Done
+		go func() { errs <- server.ActivateAndServe() }()
 	}
+
 	var err error
 	pending := len(servers)
 	select {
@@ -156,13 +161,16 @@ func (s *Server) Run(ctx context.Context) error {
 	case err = <-errs: // a server failed or could not start
 		pending--
 	}
+
+	// Shutdown has no effect on a server that has not started yet.
 	if err == nil {
 		started.Wait()
 	}
-	for _, d := range servers {
-		_ = d.Shutdown() // fails only if the server is not running
+	for _, server := range servers {
+		_ = server.Shutdown() // fails only if the server is not running
 	}
 	s.Close()
+
 	for range pending {
 		if e := <-errs; err == nil && ctx.Err() == nil {
 			err = e

@@ -52,33 +52,36 @@ func errorReply(m *dns.Msg, rcode int) *dns.Msg {
 
 // addAnswerRecords fills in the records of a name in a zone.
 func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string, from netip.Addr, subnet *dns.EDNS0_SUBNET) {
-	head := func(t uint16, d time.Duration) dns.RR_Header {
+	header := func(t uint16, d time.Duration) dns.RR_Header {
 		return dns.RR_Header{Name: q.Name, Rrtype: t, Class: dns.ClassINET, Ttl: uint32(d / time.Second)}
 	}
-	address := func(a netip.Addr, d time.Duration) {
+	addAddress := func(a netip.Addr, d time.Duration) {
 		switch {
 		case q.Qtype == dns.TypeA && a.Is4():
-			m.Answer = append(m.Answer, &dns.A{Hdr: head(dns.TypeA, d), A: net.IP(a.AsSlice())})
+			m.Answer = append(m.Answer, &dns.A{Hdr: header(dns.TypeA, d), A: net.IP(a.AsSlice())})
 		case q.Qtype == dns.TypeAAAA && a.Is6():
-			m.Answer = append(m.Answer, &dns.AAAA{Hdr: head(dns.TypeAAAA, d), AAAA: net.IP(a.AsSlice())})
+			m.Answer = append(m.Answer, &dns.AAAA{Hdr: header(dns.TypeAAAA, d), AAAA: net.IP(a.AsSlice())})
 		}
 	}
+
 	view := s.conf.View()
 	routeHost := s.routeHostFor(view.Desired, name)
-	host, server := routeHost != "", slices.Contains(s.conf.Servers, name)
+	isHost, isNameServer := routeHost != "", slices.Contains(s.conf.Servers, name)
 	records, exists := s.recordsAt(view, name)
-	exists = exists || host || name == zone || s.hasHostInSubdomain(view.Desired, name) ||
-		slices.ContainsFunc(s.conf.Servers, func(server string) bool { return ingress.InZone(server, name) })
+	exists = exists || isHost || s.isApexOrAncestor(view.Desired, name, zone)
+	hasGeneratedRecords := isHost || isNameServer || name == zone
+	wantsAddress := q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA
+
 	switch {
-	case q.Qtype == dns.TypeANY && (host || server || name == zone || len(records) > 0):
-		m.Answer = append(m.Answer, &dns.HINFO{Hdr: head(dns.TypeHINFO, zoneTTL), Cpu: "RFC8482"})
+	case q.Qtype == dns.TypeANY && (hasGeneratedRecords || len(records) > 0): // the minimal answer of RFC 8482
+		m.Answer = append(m.Answer, &dns.HINFO{Hdr: header(dns.TypeHINFO, zoneTTL), Cpu: "RFC8482"})
 	case q.Qtype == dns.TypeSOA && name == zone:
 		m.Answer = append(m.Answer, s.soa(zone, q.Name))
 	case q.Qtype == dns.TypeNS && name == zone:
 		for _, server := range s.conf.Servers {
-			m.Answer = append(m.Answer, &dns.NS{Hdr: head(dns.TypeNS, zoneTTL), Ns: dns.Fqdn(server)})
+			m.Answer = append(m.Answer, &dns.NS{Hdr: header(dns.TypeNS, zoneTTL), Ns: dns.Fqdn(server)})
 		}
-	case host && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
+	case isHost && wantsAddress:
 		client := from
 		if subnet != nil {
 			client, _ = netip.AddrFromSlice(subnet.Address)
@@ -86,16 +89,16 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 		}
 		list := s.conf.Choose(view, routeHost, client.Unmap())
 		for _, a := range list {
-			address(a, addressTTL)
+			addAddress(a, addressTTL)
 		}
 		if len(list) == 0 { // the host exists, so let resolvers serve stale data (RFC 8767)
 			m.Rcode = dns.RcodeServerFailure
 		}
-	case server && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
+	case isNameServer && wantsAddress:
 		nodes := s.nodesOfServer(view, name)
 		for _, p := range nodes {
 			for _, a := range ingress.NameServerAddrs(p) {
-				address(a, addressTTL)
+				addAddress(a, addressTTL)
 			}
 		}
 		if len(nodes) == 0 { // unlike an empty answer, this does not displace the parent zone's glue
@@ -112,12 +115,20 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 			}
 		}
 	}
+
 	if len(m.Answer) == 0 && m.Rcode != dns.RcodeServerFailure {
 		// BIND caches a negative answer for the TTL of this record (RFC 2308, section 3).
 		soa := s.soa(zone, dns.Fqdn(zone))
 		soa.Hdr.Ttl = soa.Minttl
 		m.Ns = append(m.Ns, soa)
 	}
+}
+
+// isApexOrAncestor reports whether name is the zone itself, is above a host, or is at or above a name server. Such a name
+// exists even if it has no records.
+func (s *Server) isApexOrAncestor(desired *perigee.Desired, name, zone string) bool {
+	return name == zone || s.hasHostInSubdomain(desired, name) ||
+		slices.ContainsFunc(s.conf.Servers, func(server string) bool { return ingress.InZone(server, name) })
 }
 
 // nodesOfServer returns the nodes behind the name of a name server. Unless the configuration says otherwise, the nodes

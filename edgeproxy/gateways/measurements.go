@@ -52,14 +52,19 @@ func regionToExplore(list []regionGateways, measured map[perigee.Region]time.Dur
 	if len(measured) == 0 || len(list) == 0 || list[0].rtt < minRTTToExplore {
 		return -1
 	}
+
 	best, contradicted := -1, false
 	for i, a := range list {
 		if rtt, ok := measured[a.region]; ok {
 			contradicted = contradicted || (rtt-minRTTSavingToRedirect)/2 > a.estimate
-		} else if a.coordinates != nil && a.lowerBound < list[0].rtt/2 && (best < 0 || a.lowerBound < list[best].lowerBound) {
+			continue
+		}
+		mayHalveRTT := a.coordinates != nil && a.lowerBound < list[0].rtt/2
+		if mayHalveRTT && (best < 0 || a.lowerBound < list[best].lowerBound) {
 			best = i
 		}
 	}
+
 	if !contradicted {
 		return -1
 	}

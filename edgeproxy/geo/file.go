@@ -213,7 +213,8 @@ func (db flatSchemaDatabase) find(addr netip.Addr) (Place, error) {
 
 // validPoint returns the coordinates as a Point, or nil if they are out of range.
 func validPoint(lat, lon float64) *perigee.Point {
-	if !(lat >= -90 && lat <= 90 && lon >= -180 && lon <= 180) {
+	validLat, validLon := lat >= -90 && lat <= 90, lon >= -180 && lon <= 180 // false for NaN
+	if !validLat || !validLon {
 		return nil
 	}
 	return &perigee.Point{Lat: lat, Lon: lon}

@@ -131,10 +131,12 @@ func (l *Locator) Locate(addr netip.Addr) Place {
 func (l *Locator) Client(addr netip.Addr, regions *perigee.Regions) (country string, region perigee.Region) {
 	p := l.Locate(addr)
 	slot, since := l.cache.slot(addr), l.reloadCount.Load()
-	f := slot.Load()
-	if f != nil && f.addr == addr && f.reloadCount == since && f.regions == regions {
-		return f.place.Country, f.region
+	cached := slot.Load()
+	isCurrent := cached != nil && cached.addr == addr && cached.reloadCount == since
+	if isCurrent && cached.regions == regions {
+		return cached.place.Country, cached.region
 	}
+
 	region, _ = p.Region(regions)
 	slot.Store(&cacheEntry{addr, p, since, regions, region})
 	return p.Country, region

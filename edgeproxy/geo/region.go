@@ -15,6 +15,7 @@ func (p Place) Region(regions *perigee.Regions) (perigee.Region, bool) {
 	if !known || p.Point == nil {
 		return "", false
 	}
+
 	best, near := perigee.Region(""), 0.0
 	abroad := true // best is in another country
 	for _, r := range regions.All() {
@@ -23,7 +24,8 @@ func (p Place) Region(regions *perigee.Regions) (perigee.Region, bool) {
 			continue
 		}
 		km := p.Point.DistanceKm(r.Point)
-		if best == "" || (abroad && !foreign) || km < near {
+		firstInCountry := abroad && !foreign
+		if best == "" || firstInCountry || km < near {
 			best, near, abroad = r.Code, km, foreign
 		}
 	}

@@ -47,9 +47,12 @@ type Exporter struct {
 
 // New checks cfg. Nothing is sent before Run.
 func New(cfg Config) (*Exporter, error) {
-	if u, err := url.Parse(cfg.Endpoint); err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
+	u, err := url.Parse(cfg.Endpoint)
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Host == "" {
 		return nil, fmt.Errorf("invalid trace endpoint %q: expected a URL like %q", cfg.Endpoint, "http://127.0.0.1:4318/v1/traces")
 	}
+
 	if cfg.Every == 0 {
 		cfg.Every = 5 * time.Second
 	}

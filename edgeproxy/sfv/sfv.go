@@ -160,13 +160,14 @@ func (p *parser) consumeWhile(pass func(byte) bool) string {
 }
 
 func (p *parser) parseKey() (string, error) {
-	if p.remaining == "" || (!(p.remaining[0] >= 'a' && p.remaining[0] <= 'z') && p.remaining[0] != '*') {
+	if p.remaining == "" || !isKeyStart(p.remaining[0]) {
 		return "", fmt.Errorf("expected a key, found %.20q", p.remaining)
 	}
-	return p.consumeWhile(func(c byte) bool {
-		return (c >= 'a' && c <= 'z') || isDigit(c) || c == '_' || c == '-' || c == '.' || c == '*'
-	}), nil
+	return p.consumeWhile(isKeyChar), nil
 }
+
+func isKeyStart(c byte) bool { return (c >= 'a' && c <= 'z') || c == '*' }
+func isKeyChar(c byte) bool  { return isKeyStart(c) || isDigit(c) || strings.IndexByte("_-.", c) >= 0 }
 
 func (p *parser) parseParameters() (found bool, err error) {
 	for p.consumeByte(';') {

@@ -124,12 +124,13 @@ func (ca *CA) Replaced(name string) (n int) {
 // ServeHTTP implements http.Handler.
 func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Replay-Nonce", rand.Text())
-	at := func(p string) string { return ca.server.URL + p }
+	urlOf := func(p string) string { return ca.server.URL + p }
+
 	switch r.URL.Path {
 	case "/dir":
-		dir := map[string]string{"newNonce": at("/nonce"), "newAccount": at("/account"), "newOrder": at("/order"), "keyChange": at("/key")}
+		dir := map[string]string{"newNonce": urlOf("/nonce"), "newAccount": urlOf("/account"), "newOrder": urlOf("/order"), "keyChange": urlOf("/key")}
 		if ca.Renewal != nil {
-			dir["renewalInfo"] = at("/renewal")
+			dir["renewalInfo"] = urlOf("/renewal")
 		}
 		writeJSON(w, http.StatusOK, dir)
 		return
@@ -142,11 +143,13 @@ func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusOK, map[string]any{"suggestedWindow": map[string]time.Time{"start": from, "end": to}})
 		return
 	}
+
+	// All other resources require a signed request.
 	var m jwsMessage
 	var from string
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<20)).Decode(&m)
 	if err == nil {
-		from, err = ca.authenticate(&m, at(""))
+		from, err = ca.authenticate(&m, urlOf(""))
 	}
 	if err != nil {
 		kind := "unauthorized"
@@ -156,7 +159,8 @@ func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeProblem(w, http.StatusForbidden, kind, err)
 		return
 	}
-	what, rest := path.Split(r.URL.Path)
+
+	resource, rest := path.Split(r.URL.Path)
 	switch {
 	case r.URL.Path == "/account":
 		w.Header().Set("Location", from)
@@ -168,7 +172,7 @@ func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/order":
 		err = ca.newOrder(w, from, m.payload)
 	default:
-		err = ca.serveOrderResource(w, strings.Trim(what, "/"), rest, from, m.payload)
+		err = ca.serveOrderResource(w, strings.Trim(resource, "/"), rest, from, m.payload)
 	}
 	if err != nil {
 		writeProblem(w, http.StatusForbidden, "unauthorized", err)
@@ -461,6 +465,7 @@ func (ca *CA) issueCertificate(o *order, payload []byte) error {
 	case len(csr.DNSNames) != 1 || csr.DNSNames[0] != o.name:
 		return fmt.Errorf("CSR names %v do not match the order for %s", csr.DNSNames, o.name)
 	}
+
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 64))
 	if err != nil {
 		return err
@@ -478,6 +483,7 @@ func (ca *CA) issueCertificate(o *order, payload []byte) error {
 	if ca.Key != nil {
 		key = ca.Key(key)
 	}
+
 	if der, err = x509.CreateCertificate(rand.Reader, leaf, ca.cert, key, ca.key); err != nil {
 		return err
 	}
