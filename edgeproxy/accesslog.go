@@ -113,10 +113,13 @@ func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 		HopMillis: millis(v.receipt.Hop),
 		Fuel:      v.receipt.Fuel,
 	}
+
+	// A node outside the host's residency must not record who asked for what.
 	if v.excludingResidencyRule == "" {
 		line.Client, line.Path = v.meta.clientIP, truncateBytes(r.URL.EscapedPath(), maxLoggedValueBytes)
 		line.Agent, line.Referer = truncateBytes(r.Header.Get("User-Agent"), maxLoggedValueBytes), withoutQuery(r.Header.Get("Referer"))
 	}
+
 	if by, passed := conn.SessionOf(r.Context()).PassedFrom(); passed {
 		line.Via = by.ID
 	}
@@ -135,10 +138,13 @@ func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 	if v.err != nil {
 		line.Error = truncateBytes(v.err.Error(), maxLoggedValueBytes)
 	}
+
 	b, err := json.Marshal(&line)
 	if err != nil {
 		return // encoding strings and numbers cannot fail
 	}
+
+	// A slow or full disk costs log lines instead of delaying requests.
 	select {
 	case l.lines <- append(b, '\n'):
 	default:

@@ -189,6 +189,7 @@ func (v *attemptBodyReader) Close() error {
 	return nil
 }
 
+// readLocked reads from the client, and keeps a copy for retries while that is possible. The caller holds b.mu.
 func (b *replayableBody) readLocked(p []byte) (int, error) {
 	if err := b.err(); err != nil {
 		return 0, err
@@ -196,33 +197,38 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 	if b.reachedEOF {
 		return 0, io.EOF
 	}
+
 	if b.beforeFirstRead != nil {
 		b.beforeFirstRead()
 		b.beforeFirstRead = nil
 	}
+
 	// A read that began before the response may belong to a refused attempt, and the current attempt needs its data.
-	began, keep, limit := time.Now(), b.bufferingForReplay.Load(), b.replayLimit()
+	began, buffering, limit := time.Now(), b.bufferingForReplay.Load(), b.replayLimit()
 	if !b.stallGuard.beforeRead(b.bytesRead.Load() == 0, b.readTimeout()) {
 		return 0, os.ErrDeadlineExceeded
 	}
 	n, err := b.src.Read(p)
-	timely := b.stallGuard.afterRead(n)
+	notAborted := b.stallGuard.afterRead(n)
 	b.timeInReads += time.Since(began)
 	b.frameBudget.Refund(n)
+
+	// A retry starts at the first byte, so a buffer with a gap is useless.
 	b.bufferMu.Lock()
 	size := b.bytesRead.Add(int64(n))
-	if keep && size <= max(limit, b.replayLimit()) && size == int64(len(b.replayBuffer)+n) {
+	if buffering && size <= max(limit, b.replayLimit()) && size == int64(len(b.replayBuffer)+n) {
 		b.replayBuffer = append(b.replayBuffer, p[:n]...)
 	} else {
 		b.replayBuffer = nil
 	}
 	b.bufferMu.Unlock()
+
 	switch {
 	case err == io.EOF:
 		b.reachedEOF = true
 		b.stallGuard.clearReadDeadline()
 		stripForbiddenRequestTrailers(b.trailer)
-	case errors.Is(err, os.ErrDeadlineExceeded) && !timely: // we aborted the read, so the client is not at fault
+	case errors.Is(err, os.ErrDeadlineExceeded) && !notAborted: // we aborted the read, so the client is not at fault
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		err = errBodyStalled
 		b.readErr.Store(&err)

@@ -27,8 +27,15 @@ const (
 // usesReadsCookie reports whether a revision that serves clients has reads_cookie. During a split, a client's next request
 // may reach the other one.
 func (v *requestState) usesReadsCookie() bool {
+	if v.fn.Live.Manifest.ReadsCookie {
+		return true
+	}
+
 	fn := v.view.Desired.Functions[v.fn.Name]
-	return v.fn.Live.Manifest.ReadsCookie || (fn != nil && (fn.Live.Manifest.ReadsCookie || (fn.Split != nil && fn.Split.Candidate.Manifest.ReadsCookie)))
+	if fn == nil {
+		return false
+	}
+	return fn.Live.Manifest.ReadsCookie || (fn.Split != nil && fn.Split.Candidate.Manifest.ReadsCookie)
 }
 
 // takeBookmarkCookies starts the Set of a client's request to a function with reads_cookie, and removes the cookies from
@@ -104,11 +111,14 @@ func (v *requestState) setBookmarkCookies(h http.Header) {
 		}
 		h["Set-Cookie"] = append(slices.Clip(h["Set-Cookie"]), c.String())
 	}
-	streams := v.receipt.Partial && v.response.contentLength < 0 && !v.response.mustOmitBody && v.sentError == nil
+
+	// A function that is still running may write after the header, when it is too late for a cookie with the position.
+	streams := v.receipt.Partial && v.response.hasBodyOfUnknownLength() && v.sentError == nil
 	if streams && !isSafeMethod(v.clientRequest.Method) {
 		set(bookmark.AllFunctions, bookmark.Unknown, streamedCookieLifetime)
 		return
 	}
+
 	written := v.cookieBookmarks.Positions(bookmark.Written)
 	for _, key := range slices.Sorted(maps.Keys(written)) {
 		set(key, written[key], bookmark.Lifetime)

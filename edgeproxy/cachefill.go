@@ -137,55 +137,43 @@ func (v *requestState) joinOrStartCacheFill(q *cacheLookup, plan *cache.Plan, re
 // canceled reports whether the fill has been given up. Its handler may still be running, and may then end its response early.
 func (f *cacheFill) canceled() bool { return f.upstreamRequest.clientRequest.Context().Err() != nil }
 
-// start starts the fill's goroutine.
-func (f *cacheFill) start(of *requestState, q *cacheLookup) {
-	p := of.proxy
-	ctx, end := context.WithCancel(of.cacheFillContext(q.key))
-	stop := context.AfterFunc(p.lifetimeCtx, end)
-	f.cancel = end
+// start starts the fill's goroutine. leader is the request that caused the fill.
+func (f *cacheFill) start(leader *requestState, q *cacheLookup) {
+	p := leader.proxy
+	ctx, cancel := context.WithCancel(leader.cacheFillContext(q.key))
+	stop := context.AfterFunc(p.lifetimeCtx, cancel)
+	f.cancel = cancel
+
 	expire := func() {}
-	var quiet *idleContext
-	if limit := time.Duration(of.fn.Live.Manifest.Limits.Timeout); limit > 0 {
+	var idleCtx *idleContext
+	if limit := time.Duration(leader.fn.Live.Manifest.Limits.Timeout); limit > 0 {
 		var excused func() bool
-		if of.isPatient() {
+		if leader.isPatient() {
 			excused = f.hasClients
 		}
-		quiet, expire = withExcusableTimeout(ctx, limit, limit, excused)
-		ctx = quiet
+		idleCtx, expire = withExcusableTimeout(ctx, limit, limit, excused)
+		ctx = idleCtx
 	}
 
-	in := of.outRequest.WithContext(ctx)
-	in.Method, in.Host, in.RequestURI, in.RemoteAddr = http.MethodGet, q.host(), q.key.Target, ""
-	if q.meta.clientIP != "" {
-		in.RemoteAddr = of.clientRequest.RemoteAddr
-	}
-	in.Proto, in.ProtoMajor, in.ProtoMinor = "HTTP/1.1", 1, 1
-	in.Header = maps.Clone(q.header)
-	dropInternalHeaders(in.Header)
-	if of.trace != (traceContext{}) {
-		of.trace.inject(in.Header)
-	}
-	if f.staleEntry != nil {
-		f.staleEntry.Validators(in.Header)
-	}
+	r := f.newRequest(ctx, leader, q)
 	v := &requestState{
 		proxy:          p,
 		startedAt:      f.requestedAt,
-		clientRequest:  in,
-		outRequest:     in,
+		clientRequest:  r,
+		outRequest:     r,
 		meta:           q.meta,
-		trace:          of.trace,
-		host:           of.host,
-		view:           of.view,
-		fn:             of.fn,
-		rollout:        of.rollout,
-		split:          of.split,
-		choseRevision:  of.choseRevision,
-		regionSteering: of.regionSteering,
+		trace:          leader.trace,
+		host:           leader.host,
+		view:           leader.view,
+		fn:             leader.fn,
+		rollout:        leader.rollout,
+		split:          leader.split,
+		choseRevision:  leader.choseRevision,
+		regionSteering: leader.regionSteering,
 		receiptLevel:   ReceiptOff,
 	}
-	v.receipt = Receipt{Entry: of.receipt.Entry, Reason: ReasonRefused, ID: of.meta.id}
-	v.stallGuard.idleCtx = quiet
+	v.receipt = Receipt{Entry: leader.receipt.Entry, Reason: ReasonRefused, ID: leader.meta.id}
+	v.stallGuard.idleCtx = idleCtx
 	v.response = responseWriter{
 		w:          f,
 		request:    v,
@@ -197,18 +185,40 @@ func (f *cacheFill) start(of *requestState, q *cacheLookup) {
 		v.fileFill = f
 	}
 	f.upstreamRequest = v
+
 	leave := p.cacheFillGate.leave
 	if !p.cacheFillGate.enter() { // the proxy is shutting down
 		leave = func() {}
-		end()
+		cancel()
 	}
 	go func() {
 		defer leave()
 		defer stop()
-		defer end()
+		defer cancel()
 		defer expire()
 		f.finish(f.forward(ctx))
 	}()
+}
+
+// newRequest returns the fill's GET request, with the headers that the lookup lets the function see. It is conditional if
+// the fill revalidates an entry.
+func (f *cacheFill) newRequest(ctx context.Context, leader *requestState, q *cacheLookup) *http.Request {
+	r := leader.outRequest.WithContext(ctx)
+	r.Method, r.Host, r.RequestURI, r.RemoteAddr = http.MethodGet, q.host(), q.key.Target, ""
+	if q.meta.clientIP != "" {
+		r.RemoteAddr = leader.clientRequest.RemoteAddr
+	}
+	r.Proto, r.ProtoMajor, r.ProtoMinor = "HTTP/1.1", 1, 1
+
+	r.Header = maps.Clone(q.header)
+	dropInternalHeaders(r.Header)
+	if leader.trace != (traceContext{}) {
+		leader.trace.inject(r.Header)
+	}
+	if f.staleEntry != nil {
+		f.staleEntry.Validators(r.Header)
+	}
+	return r
 }
 
 // forward runs the function and converts panics to errors.
@@ -257,9 +267,10 @@ func (f *cacheFill) WriteHeader(status int) {
 		}
 		return
 	}
+
 	now, v := time.Now(), f.upstreamRequest
 	f.status, f.sentHeader, f.executionInfoAtHeader = status, maps.Clone(f.header), v.executionInfo()
-	x := cache.Exchange{
+	exchange := cache.Exchange{
 		Request:  f.requestHeader,
 		Status:   status,
 		Response: f.sentHeader,
@@ -267,35 +278,43 @@ func (f *cacheFill) WriteHeader(status int) {
 		Answered: now,
 	}
 	if f.gatewayCacheControl != nil {
-		x.Response = maps.Clone(f.sentHeader)
-		x.Response[cache.TargetedField] = f.gatewayCacheControl
+		exchange.Response = maps.Clone(f.sentHeader)
+		exchange.Response[cache.TargetedField] = f.gatewayCacheControl
 	}
-	settled := true
+
+	// Followers keep waiting only for a new cacheable response, whose entry still lacks its body.
+	entryIsFinal := true
 	switch {
 	case f.staleEntry != nil && status == http.StatusNotModified:
 		keep := false
-		f.entry, keep = f.rules.Freshen(f.staleEntry, x)
-		if f.onlyForFirstClient = !keep || !f.responseCache.store.Store(f.key.Key, f.entry); f.onlyForFirstClient {
+		f.entry, keep = f.rules.Freshen(f.staleEntry, exchange)
+		f.onlyForFirstClient = !keep || !f.responseCache.store.Store(f.key.Key, f.entry)
+		if f.onlyForFirstClient {
 			f.responseCache.store.Drop(f.key.Key, f.staleEntry)
 		}
 	case f.canServeStale(status, now):
 		f.entry, f.servesStaleOnError = f.staleEntry, true
 	default:
-		f.pendingEntry, f.uncacheableReason = f.checkCacheable(x)
-		if settled = f.pendingEntry == nil; settled && status < 500 {
+		f.pendingEntry, f.uncacheableReason = f.checkCacheable(exchange)
+		entryIsFinal = f.pendingEntry == nil
+		if entryIsFinal && status < 500 {
+			// The response is uncacheable, so later requests for it should not wait for each other.
 			f.responseCache.store.Drop(f.key.Key, f.staleEntry)
 			f.responseCache.store.Alone(f.key.Key, now)
 		}
 	}
+
 	f.mu.Lock()
-	if f.recordingBody = f.pendingEntry != nil; f.recordingBody && v.response.contentLength > 0 {
+	f.recordingBody = f.pendingEntry != nil
+	if f.recordingBody && v.response.contentLength > 0 {
 		f.body = make([]byte, 0, min(v.response.contentLength, cacheFillBufferBytes)) // grows as more data arrives
 	}
-	if settled && f.entry == nil {
+	if entryIsFinal && f.entry == nil {
 		f.cancelWithoutClientsLocked()
 	}
 	f.mu.Unlock()
-	if settled { // the leader checks entryReady without waiting, as soon as headerReady is closed
+
+	if entryIsFinal { // the leader checks entryReady without waiting, as soon as headerReady is closed
 		f.releaseFollowers()
 	}
 	close(f.headerReady)
@@ -303,7 +322,8 @@ func (f *cacheFill) WriteHeader(status int) {
 
 // canServeStale reports whether the stale entry may replace an error. Status 0 means that there was no response.
 func (f *cacheFill) canServeStale(status int, now time.Time) bool {
-	return f.staleEntry != nil && (status == 0 || status >= 500) && f.staleEntry.MayReplaceError(f.requestCacheControl, now)
+	failed := status == 0 || status >= 500
+	return f.staleEntry != nil && failed && f.staleEntry.MayReplaceError(f.requestCacheControl, now)
 }
 
 // checkCacheable returns a new entry for the response, or the reason why it is not cacheable.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -119,7 +120,9 @@ func (v *requestState) consultCache() (q *cacheLookup, plan cache.Plan, bypass c
 	if why := v.bypassReason(q); why != "" {
 		return q, plan, cache.Status{Forward: "bypass", Detail: why}
 	}
-	if r := v.clientRequest; (r.Method != http.MethodGet && r.Method != http.MethodHead) || v.body != nil || v.upgrade != nil {
+
+	isRead := v.clientRequest.Method == http.MethodGet || v.clientRequest.Method == http.MethodHead
+	if !isRead || v.body != nil || v.upgrade != nil {
 		return q, plan, cache.Status{Forward: "method"}
 	}
 	return q, v.proxy.responseCache.store.Plan(q.key, q.header, q.requestCacheControl, time.Now()), bypass
@@ -151,6 +154,7 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 		q.rules.Cookies = perigee.CookiesBypass
 	}
 	q.meta.httpVersion = "HTTP/1.1"
+
 	keyed := func(name string) bool { return q.forwardsAllHeaders || slices.Contains(q.rules.Keyed, name) }
 	if q.forwardsAllHeaders {
 		q.header = maps.Clone(v.outRequest.Header)
@@ -173,6 +177,8 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 			q.meta.country = ""
 		}
 	}
+
+	// A function that may not see the client's region sees the gateway's, which is the same for all clients.
 	switch {
 	case v.dependsOnClientRegion():
 		if !slices.Contains(q.rules.Keyed, headerClientRegion) {
@@ -181,6 +187,7 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 	case !keyed(headerClientRegion):
 		q.meta.clientRegion = v.proxy.cfg.Region
 	}
+
 	if q.rules.Cookies == perigee.CookiesStrip {
 		delete(q.header, "Cookie")
 	}
@@ -237,7 +244,9 @@ func (v *requestState) bypassReason(q *cacheLookup) string {
 func (v *requestState) bypassCache(ctx context.Context, q *cacheLookup, result string, s cache.Status) error {
 	v.setCacheStatus(result, s)
 	err := v.forward(ctx)
-	if err == nil && !isSafeMethod(v.clientRequest.Method) && v.response.status < 400 && !rpcsession.CallOf(v.outRequest.Header).IsRPC() {
+
+	succeeded := err == nil && v.response.status < 400
+	if succeeded && !isSafeMethod(v.clientRequest.Method) && !rpcsession.CallOf(v.outRequest.Header).IsRPC() {
 		v.invalidateCache(q)
 	}
 	return err
@@ -257,17 +266,26 @@ func (v *requestState) setCacheStatus(result string, s cache.Status) {
 func (v *requestState) invalidateCache(q *cacheLookup) {
 	now := time.Now()
 	v.invalidateCacheKey(q.key, now)
+
 	for _, name := range [...]string{"Location", "Content-Location"} {
 		value := v.response.Header().Get(name)
 		if value == "" {
 			continue
 		}
-		if u, err := v.outRequest.URL.Parse(value); err == nil && (u.Host == "" || (canonicalHost(u.Host) == q.key.Host && portOf(u.Host) == q.key.Port && u.Scheme == q.key.Scheme)) {
+		if u, err := v.outRequest.URL.Parse(value); err == nil && isSameOrigin(u, &q.key) {
 			k := q.key
 			k.Target = u.RequestURI()
 			v.invalidateCacheKey(k, now)
 		}
 	}
+}
+
+// isSameOrigin reports whether u has no host, or the host, port and scheme of key.
+func isSameOrigin(u *url.URL, key *cache.Key) bool {
+	if u.Host == "" {
+		return true
+	}
+	return canonicalHost(u.Host) == key.Host && portOf(u.Host) == key.Port && u.Scheme == key.Scheme
 }
 
 // serveCached responds with a cache entry.

@@ -124,6 +124,7 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 		named.ServerName = name
 		hello = &named
 	}
+
 	if !c.cfg.View().Desired.HasHost(name) {
 		c.cfg.Metrics.certRequests.WithLabelValues("unknown-host").Inc()
 		return nil, nil
@@ -132,6 +133,7 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 		c.cfg.Metrics.certRequests.WithLabelValues("outside").Inc()
 		return nil, nil
 	}
+
 	if len(hello.SupportedProtos) == 1 && hello.SupportedProtos[0] == acme.Protocol {
 		return c.alpnChallengeCert(hello, name)
 	}

@@ -77,7 +77,8 @@ type regionChoice struct {
 // hasClass reports whether the results of the request can depend on its region, and the gateway may choose that.
 func (v *requestState) hasClass() bool {
 	m := &v.fn.Live.Manifest
-	return (v.routeCost != nil || len(m.Outbound) > 0 || m.Next != "") && v.regionSteering.Mode == placement.SteerNone && !v.isSignedURL()
+	dependsOnRegion := v.routeCost != nil || len(m.Outbound) > 0 || m.Next != ""
+	return dependsOnRegion && v.regionSteering.Mode == placement.SteerNone && !v.isSignedURL()
 }
 
 func (v *requestState) classKey(client perigee.Region) classKey {
@@ -100,23 +101,28 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool
 	if !v.hasClass() || m.plan.ProbesEjected() || m.plan.TestsSuspect() {
 		return true
 	}
+
 	var list optionList
 	options := list.fill(v, candidates, now)
 	key := v.classKey(v.meta.clientRegion)
+
 	// The candidate of a split follows the live revision, so that both are judged in the same region.
-	s := m.stats
+	stats := m.stats
 	if m.live != nil {
-		s = m.live
+		stats = m.live
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	stats.mu.Lock()
+	defer stats.mu.Unlock()
+
+	// An explanation only previews the choice.
 	if e := m.explanation; e != nil {
-		choice, challenger, share := e.previewClass(s, key, options, stays)
+		choice, challenger, share := e.previewClass(stats, key, options, stays)
 		e.challenger, e.challengerShare = candidates[list.candidate[challenger]], share
 		list.apply(v, choice, candidates)
 		return false
 	}
-	class := s.class(key, now)
+
+	class := stats.class(key, now)
 	if class == nil {
 		return true
 	}
@@ -124,6 +130,9 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool
 	if v.routeCost != nil {
 		class.label = v.routeCost.Label
 	}
+
+	// Retries, requests to a split's candidate and WebSockets follow the class's choice. They get no class in m.region, so
+	// recordRegion ignores their results.
 	m.region = regionChoice{class: class, sentAt: now}
 	follows := v.attempts > 0 || v.onCandidate() || v.upgrade != nil
 	switch {
@@ -141,7 +150,9 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool
 		m.region.Choice = class.Guard(options, now)
 	}
 	list.apply(v, m.region.Choice, candidates)
-	return m.region.Index == 0 && (!m.region.Decided || (len(candidates) > 1 && candidates[0].Region == candidates[1].Region))
+
+	firstTwoShareRegion := len(candidates) > 1 && candidates[0].Region == candidates[1].Region
+	return m.region.Index == 0 && (!m.region.Decided || firstTwoShareRegion)
 }
 
 // optionList holds the candidates among which a class may choose: the first, and the replicas that prefer ranks with it.
@@ -151,15 +162,21 @@ type optionList struct {
 	candidate [placement.MaxCandidates]int // the index of each option among the candidates
 }
 
+// fill returns the options of a class: the first candidate, and the equally preferred ones that need no download.
 func (l *optionList) fill(v *requestState, candidates []placement.Candidate, now time.Time) []replicastats.Option {
 	n := 0
 	for i := range candidates {
 		c := &candidates[i]
-		if i > 0 && ((!c.Warm && !v.hasBundle(c.Node)) || !placement.EquallyPreferred(v.fn, v.view, candidates[0].Node, c.Node)) {
-			continue
+		if i > 0 {
+			needsDownload := !c.Warm && !v.hasBundle(c.Node)
+			if needsDownload || !placement.EquallyPreferred(v.fn, v.view, candidates[0].Node, c.Node) {
+				continue
+			}
 		}
-		f := v.nodeStats(c.Node, now)
-		works := (i == 0 || c.Score.Penalty < c.Score.Total) && !f.Failing && !f.EjectedUntil.After(now)
+
+		stats := v.nodeStats(c.Node, now)
+		demotedByFailures := i > 0 && c.Score.Penalty >= c.Score.Total
+		works := !demotedByFailures && !stats.Failing && !stats.EjectedUntil.After(now)
 		l.candidate[n] = i
 		l.options[n] = replicastats.Option{
 			Region: c.Region,
@@ -211,6 +228,7 @@ func (v *requestState) recordRegion(first *placement.Candidate, res replicastats
 	if choice.class == nil {
 		return
 	}
+
 	status, known := res.Status, res.Outcome != replicastats.Unknown
 	abandoned := errors.Is(err, errClientGone)
 	if abandoned {
@@ -219,12 +237,16 @@ func (v *requestState) recordRegion(first *placement.Candidate, res replicastats
 			status = replicastats.Unanswered
 		}
 	}
+
 	// The time until a hedge won is what the first region cost the client. Without it, hedges would hide a slow region.
 	outrun := v.receipt.Reason == string(placement.ReasonHedge) && status == replicastats.Answered
-	if !known || (res.Diverted && !outrun) || res.Canary || v.receipt.Start == StartCold || first.Score.Wait > 0 {
+	ranElsewhere := res.Diverted && !outrun
+	atypical := res.Canary || v.receipt.Start == StartCold || first.Score.Wait > 0
+	if !known || ranElsewhere || atypical { // the result says nothing about the region
 		choice.class.Finish(choice.Choice, now)
 		return
 	}
+
 	choice.class.Record(choice.Choice, replicastats.Response{
 		Node:      first.Node,
 		Region:    first.Region,

@@ -53,18 +53,22 @@ func (v *requestState) waitForCacheFill(ctx context.Context, f *cacheFill, q *ca
 func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan *cache.Plan) error {
 	defer f.removeClient()
 	gone := func() error { return v.rootCause(ctx, context.Cause(ctx)) }
-	for head := false; !head; {
+
+	for hasHeader := false; !hasHeader; {
 		select {
 		case h := <-f.earlyHints:
 			maps.Copy(v.response.Header(), h.header)
 			v.response.WriteHeader(h.status)
 			clear(v.response.Header())
 		case <-f.headerReady:
-			head = true
+			hasHeader = true
 		case <-ctx.Done():
 			return gone()
 		}
 	}
+
+	// The fill did not send the client's conditions, so only the complete entry can answer them. If the function did not
+	// respond, a stale entry may still replace the error.
 	if (f.pendingEntry != nil && isConditional(v.clientRequest.Header)) || f.status == 0 {
 		select {
 		case <-f.entryReady:
@@ -72,31 +76,35 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 			return gone()
 		}
 	}
+
+	// An entry that is ready is served like any cached response. Otherwise the body is streamed as it arrives.
 	v.copyExecutionInfo(f.executionInfoAtHeader)
-	s := cache.Status{Forward: plan.Why, Stored: f.pendingEntry != nil, Detail: f.uncacheableReason}
+	status := cache.Status{Forward: plan.Why, Stored: f.pendingEntry != nil, Detail: f.uncacheableReason}
 	select {
 	case <-f.entryReady:
 		switch {
 		case f.entry != nil && f.servesStaleOnError:
-			s.Status, s.Stored = f.status, false
-			return v.serveCached(f.entry, cacheStale, s)
+			status.Status, status.Stored = f.status, false
+			return v.serveCached(f.entry, cacheStale, status)
 		case f.entry != nil && f.pendingEntry == nil:
-			s.Status = f.status
-			return v.serveCached(f.entry, cacheRevalidated, s)
+			status.Status = f.status
+			return v.serveCached(f.entry, cacheRevalidated, status)
 		case f.entry != nil:
-			return v.serveCached(f.entry, cacheMiss, s)
+			return v.serveCached(f.entry, cacheMiss, status)
 		}
 	default:
 	}
+
 	if f.status == 0 {
-		v.setCacheStatus(cacheMiss, s)
+		v.setCacheStatus(cacheMiss, status)
 		v.lastOverload = f.upstreamRequest.lastOverload
 		return f.errorWithoutResponse()
 	}
+
 	if f.pendingEntry != nil {
-		s.TTL, s.HasTTL = f.pendingEntry.Left(time.Now()), true
+		status.TTL, status.HasTTL = f.pendingEntry.Left(time.Now()), true
 	}
-	v.setCacheStatus(cacheMiss, s)
+	v.setCacheStatus(cacheMiss, status)
 	return v.streamCacheFill(ctx, f)
 }
 

@@ -30,10 +30,15 @@ func (v *requestState) repeatedBody(status int, h http.Header) (storedBody, bool
 	if v.response.cached.entry != nil {
 		return v.response.cached, true
 	}
+
 	isUncached := v.cacheResult == "" || v.cacheResult == cacheBypass
-	if !isUncached || v.runLocation != ranLocally || status != http.StatusOK || !isSharedFile(v.clientRequest.Header, h) {
+	if !isUncached || v.runLocation != ranLocally {
 		return storedBody{}, false
 	}
+	if status != http.StatusOK || !isSharedFile(v.clientRequest.Header, h) {
+		return storedBody{}, false
+	}
+
 	v.proxy.ObeyPurges()
 	// The URL is left out, because the fallback page of a single-page app has many.
 	key := cache.Key{
@@ -47,8 +52,11 @@ func (v *requestState) repeatedBody(status int, h http.Header) (storedBody, bool
 
 // isSharedFile reports whether a response has the validators of a file server, and is not marked as one user's.
 func isSharedFile(request, h http.Header) bool {
-	return len(h["Etag"]) == 1 && len(h["Last-Modified"]) == 1 && len(request["Authorization"]) == 0 &&
-		!headerListContains(h["Cache-Control"], "private") && !headerListContains(h["Cache-Control"], "no-store")
+	hasValidators := len(h["Etag"]) == 1 && len(h["Last-Modified"]) == 1
+	if !hasValidators || len(request["Authorization"]) > 0 {
+		return false
+	}
+	return !headerListContains(h["Cache-Control"], "private") && !headerListContains(h["Cache-Control"], "no-store")
 }
 
 // onceEncoder encodes a body that repeats. If the cache has the compressed form, it only compares, and starts a real encoder

@@ -247,13 +247,15 @@ type Accepter interface{ Accept() }
 // candidate for the request, in which case the request may be queued for longer than a retry elsewhere would take.
 type Lone interface{ Alone() bool }
 
-func (cfg *Config) applyDefaults() error {
+// validate checks the fields whose validity does not depend on a default.
+func (cfg *Config) validate() error {
+	servesHTTPS := cfg.HTTPS != "" || cfg.OnHTTPS != nil
 	switch {
 	case cfg.Self == "" || cfg.Region == "":
 		return fmt.Errorf("edgeproxy: Config.Self and Config.Region are required, got %q and %q", cfg.Self, cfg.Region)
 	case cfg.View == nil || cfg.Local == nil || cfg.Hops == nil:
 		return errors.New("edgeproxy: Config.View, Config.Local and Config.Hops are required")
-	case (cfg.HTTPS != "" || cfg.OnHTTPS != nil) && (cfg.SignWeb == nil || cfg.CertDir == ""):
+	case servesHTTPS && (cfg.SignWeb == nil || cfg.CertDir == ""):
 		return errors.New("edgeproxy: HTTPS requires Config.SignWeb and Config.CertDir")
 	case cfg.StallTimeout < 0 || cfg.IdleTimeout < 0:
 		return errors.New("edgeproxy: timeouts can't be negative")
@@ -261,9 +263,18 @@ func (cfg *Config) applyDefaults() error {
 		return fmt.Errorf("edgeproxy: invalid TraceSample %v: expected a fraction from 0 to 1", cfg.TraceSample)
 	case cfg.MaxConns < 0 || cfg.MaxConnsPerIP < 0:
 		return errors.New("edgeproxy: connection limits can't be negative")
-	case cfg.OnHTTP3 != nil && cfg.HTTPS == "" && cfg.OnHTTPS == nil:
+	case cfg.OnHTTP3 != nil && !servesHTTPS:
 		return errors.New("edgeproxy: HTTP/3 needs HTTPS, where it is advertised to clients")
 	}
+	return nil
+}
+
+// applyDefaults checks cfg and fills in its zero fields.
+func (cfg *Config) applyDefaults() error {
+	if err := cfg.validate(); err != nil {
+		return err
+	}
+
 	if cfg.Receipt == "" {
 		cfg.Receipt = ReceiptRegion
 		if cfg.Dev {
@@ -280,6 +291,7 @@ func (cfg *Config) applyDefaults() error {
 	if !isValidReceiptLevel(cfg.Receipt) {
 		return fmt.Errorf("edgeproxy: invalid receipt level %q: expected %q, %q or %q", cfg.Receipt, ReceiptFull, ReceiptRegion, ReceiptOff)
 	}
+
 	if cfg.StallTimeout == 0 {
 		cfg.StallTimeout = defaultStallTimeout
 	}
@@ -290,6 +302,7 @@ func (cfg *Config) applyDefaults() error {
 	cfg.MinBodyRate = cmp.Or(cfg.MinBodyRate, defaultMinBodyRate)
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, defaultMaxConns)
 	cfg.MaxConnsPerIP = cmp.Or(cfg.MaxConnsPerIP, defaultMaxConnsPerIP)
+
 	if cfg.Measured == nil {
 		cfg.Measured = func(netip.Addr, time.Duration) {}
 	}

@@ -43,13 +43,16 @@ func negotiateCoding(lines []string) contentCoding {
 			}
 		}
 	}
+
+	// Among equal weights, the coding that is tried first wins, and any compression beats identity.
 	best, bestWeight := codingIdentity, max(0, weights[codingIdentity])
 	for c := codingZstd; c > codingIdentity; c-- {
 		w := weights[c]
 		if w < 0 {
 			w = others
 		}
-		if w > bestWeight || (w == bestWeight && w > 0 && best == codingIdentity) {
+		tiesWithIdentity := w == bestWeight && w > 0 && best == codingIdentity
+		if w > bestWeight || tiesWithIdentity {
 			best, bestWeight = c, w
 		}
 	}

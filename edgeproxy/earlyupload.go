@@ -15,15 +15,22 @@ func (v *requestState) beginEarlyUpload() {
 	if !defaults.EarlyUploads.AppliesTo(&v.fn.Live.Manifest) {
 		return
 	}
+
 	b, size := v.body, v.clientRequest.ContentLength
-	if b == nil || (!b.chunked && (size <= maxReplayBufferBytes || size > maxEarlyUploadBytes)) || v.clientRequest.Header.Get("Expect") != "" {
+	if b == nil {
 		return
 	}
+	mayBenefit := b.chunked || (size > maxReplayBufferBytes && size <= maxEarlyUploadBytes)
+	if !mayBenefit || v.clientRequest.Header.Get("Expect") != "" {
+		return
+	}
+
 	b.bufferMu.Lock()
 	defer b.bufferMu.Unlock()
 	if b.reservation != nil || b.bytesRead.Load() != int64(len(b.replayBuffer)) {
 		return
 	}
+
 	account := v.proxy.earlyUploads.Open()
 	reserve := account.Take
 	if b.chunked { // most of these are small, so they must leave a part of the budget to the others

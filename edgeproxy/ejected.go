@@ -30,7 +30,8 @@ func (p *Proxy) Ejected() (out []placement.EjectedReplica) {
 func (p *Proxy) ejectedReplicas(view *perigee.View, fn *perigee.Function, s *revisionStats, now time.Time) (out []placement.EjectedReplica) {
 	for _, e := range s.withRefusals(s.ejections(now), now) {
 		node := view.Observed.Nodes[e.Node]
-		if node != nil && node.Routable() && node.Revisions[s.revision] > perigee.Absent && p.rollout(view, fn).Function(fn).Live.ID == s.revision {
+		hasReplicaInService := node != nil && node.Routable() && node.Revisions[s.revision] > perigee.Absent
+		if hasReplicaInService && p.rollout(view, fn).Function(fn).Live.ID == s.revision {
 			out = append(out, placement.EjectedReplica{Function: fn.Name, Node: e.Node, Since: e.Since, Cause: e.Text()})
 		}
 	}

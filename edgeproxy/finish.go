@@ -13,13 +13,15 @@ import (
 // finishResponse completes the response after the function succeeded, and checks that the response is valid.
 func (v *requestState) finishResponse() {
 	v.response.WriteHeader(http.StatusOK)
+
 	stripForbiddenResponseTrailers(v.response.Header())
-	if v.receiptNeedsTrailer && v.response.status != http.StatusSwitchingProtocols && v.response.contentLength < 0 && !v.response.mustOmitBody {
+	if v.receiptNeedsTrailer && v.response.status != http.StatusSwitchingProtocols && v.response.hasBodyOfUnknownLength() {
 		v.response.Header()[http.TrailerPrefix+ReceiptHeader] = []string{v.receipt.Format(v.receiptLevel)}
 	}
-	if v.isInvokedByOwner() && v.upgrade == nil && v.response.contentLength < 0 && v.response.wireBytes > 0 && time.Since(v.response.headerAt) > slowBody {
+	if v.isInvokedByOwner() && v.streamedSlowly() {
 		v.response.Header()[http.TrailerPrefix+HeaderTiming] = v.encodeParts()
 	}
+
 	switch {
 	case v.response.headerErr != nil:
 		v.err = v.response.headerErr
@@ -32,6 +34,12 @@ func (v *requestState) finishResponse() {
 		v.err = errClientGone
 		v.abortResponse()
 	}
+}
+
+// streamedSlowly reports whether a body without a length took so long that the timing in the header is outdated.
+func (v *requestState) streamedSlowly() bool {
+	streamed := v.upgrade == nil && v.response.contentLength < 0 && v.response.wireBytes > 0
+	return streamed && time.Since(v.response.headerAt) > slowBody
 }
 
 // abortResponse terminates an incomplete response in a way that the client can detect, by panicking as net/http
@@ -115,6 +123,7 @@ func (v *requestState) cleanUpAndLog() {
 	v.body.releaseReservation()
 	v.response.releaseEncoder()
 	v.stallGuard.extendWriteDeadline() // covers net/http's final flush
+
 	p, elapsed := v.proxy, time.Since(v.startedAt)
 	v.clientSession.Ended(v.clientRequest, v.startedAt.Add(elapsed))
 	if v.response.status == 0 { // the handler is panicking
@@ -123,17 +132,19 @@ func (v *requestState) cleanUpAndLog() {
 	if v.upgrade != nil && v.response.status == http.StatusSwitchingProtocols {
 		elapsed = v.upgrade.handshakeDuration(v.startedAt) // count only the handshake, not the WebSocket's lifetime
 	}
+
 	if v.onClientError != nil && v.response.status/100 == 4 {
 		v.onClientError()
 	}
 	p.metrics.inFlight.Dec()
 	if v.clientRequest.ProtoMajor > 1 && v.clientRequest.Context().Err() != nil {
-		v.clientSession.Wasted(1)
+		v.clientSession.Wasted(1) // too many canceled streams close the connection
 	}
 	p.metrics.observeRequest(v.response.status, v.receipt.Start, v.runLocation, elapsed)
 	if v.cacheResult != "" {
 		p.metrics.cacheResults.WithLabelValues(v.cacheResult).Inc()
 	}
+
 	v.recordSpan(elapsed)
 	if p.cfg.Observe != nil {
 		p.cfg.Observe(v.summary(elapsed))
@@ -141,10 +152,16 @@ func (v *requestState) cleanUpAndLog() {
 	if p.accessLog != nil {
 		p.accessLog.logRequest(v, elapsed)
 	}
-	ctx := v.clientRequest.Context()
+	v.logAtDebugLevel(elapsed)
+}
+
+// logAtDebugLevel writes the finished request to the node's own log.
+func (v *requestState) logAtDebugLevel(elapsed time.Duration) {
+	p, ctx := v.proxy, v.clientRequest.Context()
 	if !p.log.Enabled(ctx, slog.LevelDebug) {
 		return
 	}
+
 	attrs := []slog.Attr{
 		slog.String("id", v.meta.id), slog.String("method", v.clientRequest.Method), slog.String("host", v.host),
 		slog.String("country", v.meta.country), slog.String("from", string(v.meta.clientRegion)),

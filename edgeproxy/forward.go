@@ -137,7 +137,10 @@ func (v *requestState) rootCause(ctx context.Context, err error) error {
 
 // timedOutOnBody reports whether limits.timeout expired while the attempt was waiting for the request body.
 func (v *requestState) timedOutOnBody(ctx context.Context, err error) bool {
-	return v.body != nil && v.isWaitingForClientBody() && (exceededLimit(err, nil) == LimitTimeout || exceededLimit(context.Cause(ctx), nil) == LimitTimeout)
+	if v.body == nil || !v.isWaitingForClientBody() {
+		return false
+	}
+	return exceededLimit(err, nil) == LimitTimeout || exceededLimit(context.Cause(ctx), nil) == LimitTimeout
 }
 
 // tryFirstCandidate sends the request to the first candidate, skipping nodes that another request is probing after
@@ -145,18 +148,21 @@ func (v *requestState) timedOutOnBody(ctx context.Context, err error) bool {
 func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []placement.Candidate, now time.Time) (perigee.NodeID, error) {
 	v.attempts++
 	v.isLastCandidate = len(candidates) == 1 || v.attempts == maxAttemptsPerRequest
+
 	for i := range candidates {
 		c := &candidates[i]
 		if c.Node == v.proxy.cfg.Self {
 			return c.Node, v.runLocal(ctx, c)
 		}
+
 		last := i == len(candidates)-1
 		tr, ok := v.proxy.peers.beginRequest(c.Node, v.revisionOn(c.Node), v.view.Observed.Nodes, now, last)
 		if !ok {
 			candidates[i+1].Reason = placement.ReasonNext
 			continue
 		}
-		if (v.needsPrimary() && !v.isSignedURL()) || (v.upgrade != nil && v.fn.Live.Manifest.HasObjects()) {
+
+		if v.mustWatchPrimary() {
 			return c.Node, v.runWatched(ctx, c, &tr)
 		}
 		return v.runRemote(ctx, c, &tr, candidates[i+1:])
@@ -164,18 +170,33 @@ func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []place
 	return "", errors.New("no candidate node for the request") // unreachable: Route returns a candidate or a refusal
 }
 
+// mustWatchPrimary reports whether a hop has to end if its node is lost and another one is the primary.
+func (v *requestState) mustWatchPrimary() bool {
+	if v.needsPrimary() && !v.isSignedURL() {
+		return true
+	}
+	return v.upgrade != nil && v.fn.Live.Manifest.HasObjects()
+}
+
 // warmUpLocally loads the function in the background if the request is forwarded only because the function is cold on
 // this node. The node must already have the bundle, since only the placement plan distributes bundles.
 func (v *requestState) warmUpLocally(candidates []placement.Candidate) {
 	self := v.view.Observed.Nodes[v.proxy.cfg.Self]
-	if v.proxy.cfg.WarmUp == nil || self == nil || candidates[0].Node == self.ID || !candidates[0].Warm || v.isSignedURL() {
+	if v.proxy.cfg.WarmUp == nil || self == nil {
+		return
+	}
+	goesToWarmPeer := candidates[0].Node != self.ID && candidates[0].Warm
+	if !goesToWarmPeer || v.isSignedURL() {
 		return
 	}
 	if self.Revisions[v.revisionOn(self.ID)] != perigee.Held {
 		return
 	}
+
 	for i := range candidates[1:] {
-		if c := &candidates[1+i]; c.Node == v.proxy.cfg.Self && !c.Warm && c.Score.Total-c.Score.Start < candidates[0].Score.Total {
+		c := &candidates[1+i]
+		wouldWinIfWarm := c.Score.Total-c.Score.Start < candidates[0].Score.Total
+		if c.Node == v.proxy.cfg.Self && !c.Warm && wouldWinIfWarm {
 			v.proxy.cfg.WarmUp(v.fn)
 		}
 	}
@@ -273,63 +294,70 @@ func (v *requestState) recordColdStart(start string, elapsed time.Duration) {
 // The last candidate is allowed a cold start, which is better than a rejection.
 func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr *peerRequest, others []placement.Candidate) (perigee.NodeID, error) {
 	v.earlyHints = &earlyHintsRelay{response: &v.response}
-	f := v.newHopAttempt(ctx, c, tr, v.isLastCandidate || !c.Warm)
+	attempt := v.newHopAttempt(ctx, c, tr, v.isLastCandidate || !c.Warm)
 	v.prepareReceipt(c)
 	v.runLocation = ranOnPeer
-	f = v.sendHedged(ctx, f, others)
-	defer f.release()
-	if f.err != nil {
-		v.timing.unanswered = time.Since(f.sentAt)
-		err := v.handleHopError(ctx, f.err, f.peerRequest)
-		if !isExplicitRejection(err) {
+
+	attempt = v.sendHedged(ctx, attempt, others)
+	defer attempt.release()
+	if attempt.err != nil {
+		v.timing.unanswered = time.Since(attempt.sentAt)
+		err := v.handleHopError(ctx, attempt.err, attempt.peerRequest)
+		if !isExplicitRejection(err) { // the function may have run and written
 			v.noteHopWrites(ctx, nil)
 		}
-		v.endChildSpan(f.span, f.targetNode.Node, err)
-		return f.targetNode.Node, err
+		v.endChildSpan(attempt.span, attempt.targetNode.Node, err)
+		return attempt.targetNode.Node, err
 	}
-	if f.targetNode != c {
-		f.targetNode.Reason = placement.ReasonHedge
-		v.prepareReceipt(f.targetNode)
+
+	if attempt.targetNode != c {
+		attempt.targetNode.Reason = placement.ReasonHedge
+		v.prepareReceipt(attempt.targetNode)
 	}
-	f.peerRequest.ensureAccepted(f.reportedLoad, time.Now())
-	v.receipt.Hop, v.timing = time.Since(f.sentAt), serverTiming{attemptStart: f.sentAt}
+	attempt.peerRequest.ensureAccepted(attempt.reportedLoad, time.Now())
+	v.receipt.Hop, v.timing = time.Since(attempt.sentAt), serverTiming{attemptStart: attempt.sentAt}
 	if v.proxy.cfg.RelayOf != nil {
-		v.receipt.Relay = v.proxy.cfg.RelayOf(f.resp)
+		v.receipt.Relay = v.proxy.cfg.RelayOf(attempt.resp)
 	}
-	v.readRunTimeHeader(f.resp.Header)
+
+	// Latencies are recorded without the network time, which a candidate's score counts separately.
+	v.readRunTimeHeader(attempt.resp.Header)
 	if !v.isSignedURL() {
-		v.functionRouting.recordLatency(v.receipt.Hop - f.targetNode.Score.Way)
+		v.functionRouting.recordLatency(v.receipt.Hop - attempt.targetNode.Score.Way)
 	}
-	if f.resp.Header.Get(headerHopStartKind) == StartCold {
-		v.recordColdStart(StartCold, v.receipt.Hop-f.targetNode.Score.Way-f.targetNode.Score.Service)
+	if attempt.resp.Header.Get(headerHopStartKind) == StartCold {
+		v.recordColdStart(StartCold, v.receipt.Hop-attempt.targetNode.Score.Way-attempt.targetNode.Score.Service)
 	}
-	v.noteHopWrites(ctx, f.resp.Header)
-	endWatch := v.watchSessionWrites(ctx, f.resp)
-	err := v.relayPeerResponse(f.targetNode.Node, f.resp, f.peerRequest)
+
+	v.noteHopWrites(ctx, attempt.resp.Header)
+	endWatch := v.watchSessionWrites(ctx, attempt.resp)
+	err := v.relayPeerResponse(attempt.targetNode.Node, attempt.resp, attempt.peerRequest)
 	endWatch()
 	if err == nil {
-		bookmark.From(ctx).AddText(bookmark.Written, f.resp.Trailer.Get(headerHopBookmarks))
-		v.timing.readParts(f.resp.Trailer)
+		bookmark.From(ctx).AddText(bookmark.Written, attempt.resp.Trailer.Get(headerHopBookmarks))
+		v.timing.readParts(attempt.resp.Trailer)
 		v.timing.relayed = true
 	} else if v.response.headerWritten() { // the trailer is lost
 		v.noteHopWrites(ctx, nil)
 	}
+
 	if v.proxy.cfg.LoadOf != nil {
-		if last, ok := v.proxy.cfg.LoadOf(f.resp); ok {
-			f.reportedLoad = last
+		if last, ok := v.proxy.cfg.LoadOf(attempt.resp); ok {
+			attempt.reportedLoad = last
 		}
 	}
-	f.peerRequest.recordLoad(f.reportedLoad, time.Now())
+	attempt.peerRequest.recordLoad(attempt.reportedLoad, time.Now())
 	v.proxy.metrics.requestsForwardedToPeers.WithLabelValues(hopOutcomeLabel(err)).Inc()
-	v.endChildSpan(f.span, f.targetNode.Node, err)
-	return f.targetNode.Node, err
+	v.endChildSpan(attempt.span, attempt.targetNode.Node, err)
+	return attempt.targetNode.Node, err
 }
 
 // newHopAttempt prepares a request to a peer.
 func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate, tr *peerRequest, cold bool) *hopAttempt {
 	cfg := &v.proxy.cfg
-	f := &hopAttempt{targetNode: c, peerRequest: tr}
-	ctx, f.cancel = context.WithCancelCause(ctx)
+	attempt := &hopAttempt{targetNode: c, peerRequest: tr}
+	ctx, attempt.cancel = context.WithCancelCause(ctx)
+
 	meta := hopMeta{
 		requestMeta:         v.meta,
 		function:            v.fn.Name,
@@ -351,6 +379,7 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	if deadline, ok := v.responseHeaderDeadline(ctx); ok {
 		meta.timeout = max(time.Millisecond, time.Until(deadline))
 	}
+
 	ctx = noDeadlineContext{ctx} // the worker gets the timeout in a header and enforces it itself
 	if cfg.WithAccepted != nil {
 		ctx = cfg.WithAccepted(ctx, func(l perigee.Load) {
@@ -361,26 +390,30 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	if v.isLastCandidate && cfg.WithPatience != nil {
 		ctx = cfg.WithPatience(ctx)
 	}
-	f.request = v.outRequest.WithContext(v.earlyHints.contextFor(ctx, f))
-	f.request.Header = v.outRequest.Header.Clone()
-	dropInternalHeaders(f.request.Header) // an earlier local attempt may have added internal headers
-	v.setAttemptBody(f.request)
-	f.request.GetBody = nil
-	if f.request.Body != http.NoBody && v.maySendBodyEarly(c.Node) {
+
+	attempt.request = v.outRequest.WithContext(v.earlyHints.contextFor(ctx, attempt))
+	attempt.request.Header = v.outRequest.Header.Clone()
+	dropInternalHeaders(attempt.request.Header) // an earlier local attempt may have added internal headers
+
+	// GetBody lets the mesh send the body before the peer has accepted the request.
+	v.setAttemptBody(attempt.request)
+	attempt.request.GetBody = nil
+	if attempt.request.Body != http.NoBody && v.maySendBodyEarly(c.Node) {
 		v.beginEarlyUpload()
-		original := f.request.Body
-		f.request.GetBody = func() (io.ReadCloser, error) {
+		original := attempt.request.Body
+		attempt.request.GetBody = func() (io.ReadCloser, error) {
 			if v.upgrade != nil {
-				f.bodyCopies = append(f.bodyCopies, v.upgrade.newEarlyReader(original))
+				attempt.bodyCopies = append(attempt.bodyCopies, v.upgrade.newEarlyReader(original))
 			} else {
-				f.bodyCopies = append(f.bodyCopies, v.body.newReader(f.request.Trailer))
+				attempt.bodyCopies = append(attempt.bodyCopies, v.body.newReader(attempt.request.Trailer))
 			}
-			return f.bodyCopies[len(f.bodyCopies)-1], nil
+			return attempt.bodyCopies[len(attempt.bodyCopies)-1], nil
 		}
 	}
-	meta.writeHeaders(f.request.Header)
-	f.span = v.startChildSpan("hop", SpanClient, f.request.Header)
-	return f
+
+	meta.writeHeaders(attempt.request.Header)
+	attempt.span = v.startChildSpan("hop", SpanClient, attempt.request.Header)
+	return attempt
 }
 
 // maySendBodyEarly reports whether the mesh may send a body before the peer accepts, which it does for requests

@@ -51,7 +51,7 @@ type http3Server struct {
 }
 
 func newHTTP3Server(p *Proxy, socket net.PacketConn) *http3Server {
-	shake := rate.NewLimiter(quicHandshakesPerSecond, quicHandshakesPerSecond)
+	handshakeRate := rate.NewLimiter(quicHandshakesPerSecond, quicHandshakesPerSecond)
 	h := &http3Server{
 		p:                p,
 		socket:           socket,
@@ -62,11 +62,12 @@ func newHTTP3Server(p *Proxy, socket net.PacketConn) *http3Server {
 		stopped:          make(chan struct{}),
 	}
 	h.conns.Add(1) // for the accept loop in run
+
 	h.transport = &quic.Transport{
 		Conn:                  socket,
 		ConnectionIDGenerator: handover.ConnIDPrefix(p.cfg.Mark),
 		StatelessResetKey:     (*quic.StatelessResetKey)(p.cfg.ResetKey),
-		VerifySourceAddress:   func(a net.Addr) bool { return h.handshakes.Crowded(conn.AddrOf(a)) || !shake.Allow() },
+		VerifySourceAddress:   func(a net.Addr) bool { return h.handshakes.Crowded(conn.AddrOf(a)) || !handshakeRate.Allow() },
 		ConnContext: func(ctx context.Context, client *quic.ClientInfo) (context.Context, error) {
 			if p.connLimiter.Full() { // the address may be spoofed, so do not count it yet
 				return nil, errors.New("too many connections")
@@ -78,6 +79,7 @@ func newHTTP3Server(p *Proxy, socket net.PacketConn) *http3Server {
 			return ctx, err
 		},
 	}
+
 	h.server = &http3.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if s, ok := w.(interface{ SetReadDeadline(time.Time) error }); ok {
@@ -211,10 +213,12 @@ func (h *http3Server) serveConn(ctx context.Context, conn *quic.Conn) {
 	if err != nil {
 		return // the connection has ended
 	}
+
 	account := h.p.uploadWindows.Open()
 	defer account.Close()
 	h.windowAccounts.Store(conn, account)
 	defer h.windowAccounts.Delete(conn)
+
 	var streams sync.WaitGroup
 	defer streams.Wait()
 	streams.Go(func() {
@@ -226,6 +230,8 @@ func (h *http3Server) serveConn(ctx context.Context, conn *quic.Conn) {
 			streams.Go(func() { raw.HandleUnidirectionalStream(s) })
 		}
 	})
+
+	// A request holds a slot until its handler returns, so a client cannot exceed the limit by resetting streams.
 	accepting, drained := context.WithCancel(conn.Context())
 	defer drained()
 	slots := make(chan struct{}, maxStreamsPerConn)
@@ -241,6 +247,7 @@ func (h *http3Server) serveConn(ctx context.Context, conn *quic.Conn) {
 			s.CancelWrite(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
 			continue
 		}
+
 		_ = s.SetReadDeadline(time.Now().Add(h.headerTimeout)) // never fails
 		streams.Go(func() {
 			defer func() { <-slots }()

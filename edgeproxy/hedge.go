@@ -84,7 +84,11 @@ func (r *routingState) allowHedge() bool {
 
 // hedgeCandidate returns the node for a hedged request, or nil if the request must not be hedged.
 func (v *requestState) hedgeCandidate(others []placement.Candidate, now time.Time) *placement.Candidate {
-	if v.upgrade != nil || v.isSignedURL() || v.measurement.region.Probe || v.routeCost.StaysAt() != "" || !mayHedge(v.clientRequest, v.body) {
+	if v.upgrade != nil || v.isSignedURL() {
+		return nil
+	}
+	boundToFirst := v.measurement.region.Probe || v.routeCost.StaysAt() != ""
+	if boundToFirst || !mayHedge(v.clientRequest, v.body) {
 		return nil
 	}
 	return v.firstIdleCandidate(others, now)
@@ -157,45 +161,53 @@ var errHedgeLost = errors.New("hedged request canceled: another node responded f
 // sent. A redirect or an error status of the hedge wins only if first fails, since its node may be refused by an origin.
 func raceWithHedge(hops Hops, first *hopAttempt, after time.Duration, second func() *hopAttempt) (winner, loser *hopAttempt) {
 	var (
-		mu    sync.Mutex // guards won, over and late until ended is closed
-		won   *hopAttempt
-		over  bool // the first attempt has finished
-		late  *hopAttempt
-		ended = make(chan struct{})
+		mu        sync.Mutex // guards won, firstDone and hedge until hedgeDone is closed
+		won       *hopAttempt
+		firstDone bool
+		hedge     *hopAttempt
+		hedgeDone = make(chan struct{})
 	)
+
 	timer := time.AfterFunc(after, func() {
-		defer close(ended)
+		defer close(hedgeDone)
 		mu.Lock()
-		if !over {
-			late = second()
+		if !firstDone {
+			hedge = second()
 		}
 		mu.Unlock()
-		if late == nil {
+		if hedge == nil {
 			return
 		}
-		late.send(hops)
+
+		hedge.send(hops)
 		mu.Lock()
 		defer mu.Unlock()
-		if won == nil && late.err == nil && replicastats.StatusOf(late.resp.StatusCode) == replicastats.Answered {
-			won = late
+		if won == nil && hedge.err == nil && replicastats.StatusOf(hedge.resp.StatusCode) == replicastats.Answered {
+			won = hedge
 			first.cancel(errHedgeLost)
 		}
 	})
+
 	first.send(hops)
 	mu.Lock()
-	over = true
+	firstDone = true
 	if won == nil && first.err == nil {
 		won = first
-		if late != nil {
-			late.cancel(errHedgeLost)
+		if hedge != nil {
+			hedge.cancel(errHedgeLost)
 		}
 	}
 	mu.Unlock()
+
 	if !timer.Stop() {
-		<-ended
+		<-hedgeDone
 	}
-	if late != nil && (won == late || (won == nil && late.err == nil)) {
-		return late, first
+	if hedge == nil {
+		return first, nil
 	}
-	return first, late
+	onlyHedgeResponded := won == nil && hedge.err == nil
+	if won == hedge || onlyHedgeResponded {
+		return hedge, first
+	}
+	return first, hedge
 }

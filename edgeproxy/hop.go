@@ -151,6 +151,8 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 		tunnels:             &p.tunnels,
 	}
 	w.mayCompress = !p.cfg.DisableCompression
+
+	// For a WebSocket, the timeout covers only the handshake. For other requests, activity extends it.
 	switch {
 	case m.upgradeProtocol != "":
 		ctx, w.stopHandshakeTimer, w.tunnel.cancel = withHandshakeTimeout(ctx, cmp.Or(m.timeout-timeoutLead(m.timeout), defaultUpgradeTimeout))
@@ -166,6 +168,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 			r.Body = activityTrackingBody{r.Body, w.idleCtx}
 		}
 	}
+
 	if m.callDepth > 0 {
 		ctx = perigee.WithCall(ctx, m.callDepth, m.callingFunction)
 	}
@@ -179,12 +182,33 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	defer w.timeline.Stop()
 	ctx = timeline.With(ctx, w.timeline)
 	ctx = gatewayvote.With(m.contextForGuest(ctx, fn, m.revision), m.vote)
+
 	r = r.WithContext(ctx)
+	m.restoreClientRequest(r, p.cfg.Region)
+	result, err := p.cfg.Local.Invoke(ctx, fn, m.revision, w, r)
+	w.Report(result)
+	if err == nil {
+		w.WriteHeader(http.StatusOK)
+		w.setTrailers(result.Fuel)
+		if err = w.headerErr; err == nil {
+			return outcomeServed
+		}
+	}
+
+	if w.wroteHeader {
+		return outcomeAborted
+	}
+	return p.writeHopFailure(ctx, w, m, err)
+}
+
+// restoreClientRequest turns a hop's request into the client's request, as a function in region should see it.
+func (m *hopMeta) restoreClientRequest(r *http.Request, region perigee.Region) {
 	dropInternalHeaders(r.Header)
 	if m.upgradeProtocol != "" {
 		r.Header["Upgrade"] = []string{m.upgradeProtocol}
 	}
-	m.addGuestHeaders(r.Header, p.cfg.Region, r.Host)
+	m.addGuestHeaders(r.Header, region, r.Host)
+
 	r.RemoteAddr = ""
 	if m.clientIP != "" {
 		r.RemoteAddr = net.JoinHostPort(m.clientIP, "0")
@@ -193,28 +217,6 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	if major, minor, ok := http.ParseHTTPVersion(m.httpVersion); ok {
 		r.Proto, r.ProtoMajor, r.ProtoMinor = m.httpVersion, major, minor
 	}
-	result, err := p.cfg.Local.Invoke(ctx, fn, m.revision, w, r)
-	w.Report(result)
-	if err == nil {
-		w.WriteHeader(http.StatusOK)
-		stripForbiddenResponseTrailers(w.Header())
-		if w.fuelNeedsTrailer && !w.hasContentLength {
-			w.Header()[http.TrailerPrefix+headerHopFuel] = []string{strconv.FormatUint(result.Fuel, 10)}
-		}
-		if w.bookmarks != nil && !w.hasContentLength {
-			w.Header()[http.TrailerPrefix+headerHopBookmarks] = []string{w.bookmarks.Format(bookmark.Written)}
-		}
-		if w.wroteBody && time.Since(w.startedAt)-w.runTime > slowBody {
-			w.Header()[http.TrailerPrefix+headerHopParts] = w.encodeParts()
-		}
-		if err = w.headerErr; err == nil {
-			return outcomeServed
-		}
-	}
-	if w.wroteHeader {
-		return outcomeAborted
-	}
-	return p.writeHopFailure(ctx, w, m, err)
 }
 
 // writeHopFailure tells the entry node why there is no response.
@@ -223,6 +225,7 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 		hop   *perigee.HopError
 		guest *GuestError
 	)
+
 	clear(w.Header())
 	w.headerErr = nil
 	respondWith := func(status int, name, value string) {
@@ -230,11 +233,12 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 		w.WriteHeader(status)
 	}
 	w.extraHeaders = http.Header{}
-	limit := func(l string) {
+	reportLimit := func(l string) {
 		if l != "" {
 			w.extraHeaders[headerHopLimit] = []string{l}
 		}
 	}
+
 	switch {
 	case errors.As(err, &hop) && !w.acceptanceSent:
 		load := w.currentLoad()
@@ -242,12 +246,13 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 		w.w.Refuse(hop.Code, load, hop.Limit)
 		return string(hop.Code)
 	case errors.As(err, &hop):
-		limit(hop.Limit)
+		// The request was already accepted, so the refusal has to travel as a response.
+		reportLimit(hop.Limit)
 		respondWith(http.StatusServiceUnavailable, headerHopRefused, string(hop.Code))
 		return string(hop.Code)
 	case errors.As(err, &guest):
 		w.faultDetail = sanitizeHeaderValue(guest.Detail)
-		limit(guest.Limit)
+		reportLimit(guest.Limit)
 		respondWith(http.StatusBadGateway, headerHopFault, string(guest.Kind))
 		return outcomeGuestFailed
 	case errors.Is(err, context.DeadlineExceeded):
@@ -256,6 +261,7 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 	case errors.Is(err, context.Canceled), ctx.Err() != nil:
 		return outcomeCanceled
 	}
+
 	p.log.Warn("cannot run function for a request forwarded by another node", "function", m.function, "peer", m.entryNode, "id", m.id, "err", err)
 	respondWith(http.StatusInternalServerError, headerHopFault, faultInternal)
 	return outcomeInternalError
@@ -313,33 +319,58 @@ func (a *hopResponseWriter) Header() http.Header { return a.w.Header() }
 // WriteHeader sends the response header. Informational responses are dropped, except for Early Hints (RFC 8297) and a
 // requested upgrade.
 func (a *hopResponseWriter) WriteHeader(status int) {
-	if status == http.StatusEarlyHints && !a.wroteHeader && a.headerErr == nil && a.earlyHintsSent < maxEarlyHints {
+	awaitsHeader := !a.wroteHeader && a.headerErr == nil
+	if status == http.StatusEarlyHints && awaitsHeader && a.earlyHintsSent < maxEarlyHints {
 		a.earlyHintsSent++
 		a.Accept()
 		dropInternalHeaders(a.w.Header())
 		a.w.WriteHeader(status)
 		return
 	}
-	if status == http.StatusSwitchingProtocols && a.stopHandshakeTimer != nil && !a.wroteHeader && a.headerErr == nil {
+	if status == http.StatusSwitchingProtocols && a.stopHandshakeTimer != nil && awaitsHeader {
 		a.switchProtocols()
 		status = http.StatusOK // hops signal an upgrade like extended CONNECT does
 	}
-	if a.wroteHeader || a.headerErr != nil || (status >= 100 && status < 200) {
+	informational := status >= 100 && status < 200
+	if a.wroteHeader || a.headerErr != nil || informational {
 		return
 	}
 	if status < 200 || status > 599 {
 		a.headerErr = errBadStatus
 		return
 	}
+
 	a.Accept()
 	a.wroteHeader = true
 	a.idleCtx.expireOnTime() // the gateway would blame this node for a response that breaks off early
+
+	// The function may set only those internal headers that are its instructions to the gateway.
 	h := a.w.Header()
 	lifetime, replay, replayRule := h[cache.TargetedField], h[headerReplay], h[headerReplayCache]
 	dropInternalHeaders(h)
 	setOrDelete(h, headerReplay, replay)
 	setOrDelete(h, headerReplayCache, replayRule)
 	setOrDelete(h, cache.TargetedField, lifetime)
+	a.addResultHeaders(h)
+
+	if a.upgraded {
+		h[headerHopUpgrade] = []string{protocolWebSocket}
+		delete(h, "Content-Length")
+	}
+	_, a.hasContentLength = h["Content-Length"]
+	if a.mayCompress && !a.upgraded {
+		compressHop(a.w, h)
+	}
+
+	a.w.WriteHeader(status)
+	if a.upgraded {
+		_ = a.flush() // if the flush fails, the next Write reports the error
+		a.tunnels.add(&a.tunnel)
+	}
+}
+
+// addResultHeaders tells the gateway how the function has run so far.
+func (a *hopResponseWriter) addResultHeaders(h http.Header) {
 	if a.result.Start != "" {
 		h[headerHopStartKind] = []string{a.result.Start}
 	}
@@ -352,12 +383,14 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 	}
 	h[headerHopParts], a.runTime = a.encodeParts(), time.Since(a.startedAt)
 	h[headerHopRunTime] = []string{strconv.FormatInt(a.runTime.Microseconds(), 10)}
+
 	if a.bookmarks != nil {
 		h[headerHopBookmarks] = []string{a.bookmarks.Format(bookmark.Written)}
 	}
 	if a.result.PublicFile {
 		h[headerHopPublicFile] = []string{"1"}
 	}
+
 	if a.result.Exception != "" {
 		h[headerHopException] = []string{url.PathEscape(a.result.Exception)}
 	}
@@ -367,18 +400,19 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 	for name, values := range a.extraHeaders {
 		h[name] = values
 	}
-	if a.upgraded {
-		h[headerHopUpgrade] = []string{protocolWebSocket}
-		delete(h, "Content-Length")
+}
+
+// setTrailers filters the function's trailers, and adds the final values of what addResultHeaders has reported.
+func (a *hopResponseWriter) setTrailers(fuel uint64) {
+	stripForbiddenResponseTrailers(a.Header())
+	if a.fuelNeedsTrailer && !a.hasContentLength {
+		a.Header()[http.TrailerPrefix+headerHopFuel] = []string{strconv.FormatUint(fuel, 10)}
 	}
-	_, a.hasContentLength = h["Content-Length"]
-	if a.mayCompress && !a.upgraded {
-		compressHop(a.w, h)
+	if a.bookmarks != nil && !a.hasContentLength {
+		a.Header()[http.TrailerPrefix+headerHopBookmarks] = []string{a.bookmarks.Format(bookmark.Written)}
 	}
-	a.w.WriteHeader(status)
-	if a.upgraded {
-		_ = a.flush() // if the flush fails, the next Write reports the error
-		a.tunnels.add(&a.tunnel)
+	if a.wroteBody && time.Since(a.startedAt)-a.runTime > slowBody {
+		a.Header()[http.TrailerPrefix+headerHopParts] = a.encodeParts()
 	}
 }
 

@@ -96,6 +96,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 		values = append(values, value)
 		h[name] = values[len(values)-1 : len(values) : len(values)]
 	}
+
 	set(headerHopFunction, m.function)
 	set(headerHopRevision, string(m.revision))
 	set(headerHopEntry, string(m.entryNode))
@@ -106,6 +107,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 		set(headerHopVersion, m.httpVersion)
 	}
 	set(headerHopID, m.id)
+
 	if m.clientIP != "" {
 		set(headerHopClient, m.clientIP)
 	}
@@ -117,6 +119,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.clientRegion != "" {
 		set(headerHopCaller, string(m.clientRegion))
 	}
+
 	delete(h, headerHopTimeout)
 	if m.timeout > 0 {
 		set(headerHopTimeout, strconv.FormatInt(max(1, m.timeout.Milliseconds()), 10))
@@ -129,6 +132,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.isLastCandidateNode {
 		set(headerHopLastCandidate, "1")
 	}
+
 	delete(h, headerHopDepth)
 	if m.callDepth > 0 {
 		set(headerHopDepth, strconv.Itoa(m.callDepth))
@@ -137,6 +141,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.callingFunction != "" {
 		set(headerHopCallingFunction, m.callingFunction)
 	}
+
 	delete(h, headerHopUpgrade)
 	if m.upgradeProtocol != "" {
 		set(headerHopUpgrade, m.upgradeProtocol)
@@ -152,6 +157,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.replayedFrom != "" {
 		set(headerHopReplayedFrom, string(m.replayedFrom))
 	}
+
 	delete(h, headerHopVote)
 	if m.vote != "" {
 		set(headerHopVote, m.vote)
@@ -160,6 +166,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.bookmarks != "" {
 		set(headerHopBookmarks, m.bookmarks)
 	}
+
 	path := make([]string, len(m.visitedNodes))
 	for i, id := range m.visitedNodes {
 		path[i] = string(id)
@@ -176,6 +183,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 	m.entryNode = perigee.NodeID(p.dnsLabelValue(headerHopEntry, true))
 	m.entryRegion = perigee.Region(p.dnsLabelValue(headerHopRegion, true))
 	m.id = p.hexValue(headerHopID, requestIDDigits)
+
 	m.clientIP = p.singleValue(headerHopClient, false)
 	if m.clientIP != "" {
 		if _, err := netip.ParseAddr(m.clientIP); err != nil {
@@ -188,6 +196,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 	if m.clientRegion = perigee.Region(p.dnsLabelValue(headerHopCaller, false)); m.clientRegion == "" {
 		m.clientRegion = m.entryRegion
 	}
+
 	if m.scheme = p.singleValue(headerHopProto, true); m.scheme != "https" && m.scheme != "http" {
 		p.fail(headerHopProto, `the scheme is neither "https" nor "http"`)
 	}
@@ -196,6 +205,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 			p.fail(headerHopVersion, "the header value is not an HTTP version")
 		}
 	}
+
 	if t := p.singleValue(headerHopTimeout, false); t != "" {
 		ms, err := strconv.ParseUint(t, 10, 40)
 		if err != nil || ms == 0 {
@@ -204,18 +214,21 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 		m.timeout = time.Duration(ms) * time.Millisecond
 	}
 	m.allowColdStart, m.isLastCandidateNode = p.boolValue(headerHopCold), p.boolValue(headerHopLastCandidate)
+
 	if d := p.singleValue(headerHopDepth, false); d != "" {
 		if m.callDepth = int(d[0] - '0'); len(d) != 1 || m.callDepth < 1 || m.callDepth > perigee.MaxDepth {
 			p.fail(headerHopDepth, "the header value is not a valid call depth")
 		}
 	}
 	m.callingFunction = p.dnsLabelValue(headerHopCallingFunction, false)
+
 	if m.upgradeProtocol = p.singleValue(headerHopUpgrade, false); m.upgradeProtocol != "" && m.upgradeProtocol != protocolWebSocket {
 		p.fail(headerHopUpgrade, `the upgrade protocol is not "websocket"`)
 	}
 	m.triggerKind = p.dnsLabelValue(headerHopTrigger, false)
 	m.authorized = p.boolValue(headerHopAuthorized)
 	m.replayedFrom = perigee.Region(p.dnsLabelValue(headerHopReplayedFrom, false))
+
 	m.vote = p.singleValue(headerHopVote, false)
 	m.bookmarks = p.singleValue(headerHopBookmarks, false)
 	m.visitedNodes = p.nodeList(headerHopPath)
@@ -223,7 +236,8 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 }
 
 func isCountryCode(s string) bool {
-	return len(s) == 2 && s[0] >= 'A' && s[0] <= 'Z' && s[1] >= 'A' && s[1] <= 'Z'
+	isUpper := func(c byte) bool { return c >= 'A' && c <= 'Z' }
+	return len(s) == 2 && isUpper(s[0]) && isUpper(s[1])
 }
 
 // hopHeaderParser parses hop headers and remembers the first error.

@@ -35,6 +35,7 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(!withTLS) // h2c with prior knowledge, as load balancers use it
+
 	server := &http.Server{
 		Handler:           p,
 		Protocols:         &protocols,
@@ -60,6 +61,7 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 		ErrorLog:                     slog.NewLogLogger(p.log.Handler(), slog.LevelDebug),
 	}
 	p.enforceFrameBudget(server)
+
 	if !withTLS {
 		server.Handler, server.ConnState = plainHTTPHandler{p}, conn.WatchReplies
 	} else {

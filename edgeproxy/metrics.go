@@ -59,6 +59,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "perigee_edgeproxy_" + name, Help: help}, labels)
 	}
+
 	m := &Metrics{
 		requests: counter("requests_total", "Completed client requests. "+
 			"Label status: 1xx (WebSocket), 2xx, 3xx, 4xx, 5xx, gone (the client disconnected). "+
@@ -95,6 +96,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Help: "Client requests in progress, including open WebSockets.",
 		}),
 	}
+
 	m.passthroughOut = counter("passed_connections_total", "TLS connections passed through to a node within the host's residency. "+
 		"Label outcome: ok, no-gateway, broken, silent (no response).", "outcome")
 	m.passthroughIn = counter("taken_connections_total", "TLS connections that other nodes passed through to this node. "+
@@ -105,6 +107,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Name: "perigee_edgeproxy_passing_connections",
 		Help: "Open TLS connections that this node is passing through.",
 	})
+
 	m.openWebSockets = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "perigee_edgeproxy_open_websockets",
 		Help: "Open WebSocket connections from clients.",
@@ -121,12 +124,14 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Name: "perigee_edgeproxy_access_log_dropped_total",
 		Help: "Access log lines dropped because the disk was slow or full.",
 	})
+
 	m.cacheResults = counter("cache_requests_total", "Requests to functions that have caching enabled. "+
 		"Label result: hit, stale, checked (revalidated), collapsed, miss, bypass, refused.", "result")
 	m.cachedBytes = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "perigee_edgeproxy_cache_bytes",
 		Help: "Approximate memory used by cached responses.",
 	})
+
 	m.ejections = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "perigee_edgeproxy_ejections_total",
 		Help: "Times that this gateway ejected a replica because it failed more often than its peers.",
@@ -140,6 +145,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}
 		return 0
 	}))
+
+	// Resolve the labels once, so that requests need not look them up.
 	for i, status := range statusClasses {
 		for j, start := range startKindLabels {
 			m.requestsByLabel[i][j] = m.requests.WithLabelValues(status, start)
@@ -148,7 +155,13 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	for i, where := range runLocationLabels {
 		m.durationByLocation[i] = m.requestDuration.WithLabelValues(where)
 	}
-	reg.MustRegister(m.requests, m.requestDuration, m.requestsForwardedToPeers, m.requestsServedForPeers, m.gatewayErrorResponses, m.retries, m.hedgedRequests, m.retryBudgetExhausted, m.certRequests, m.inFlight, m.passthroughOut, m.passthroughIn, m.openPassthroughs, m.openWebSockets, m.compressedResponses, m.refusedConns, m.connsClosedForFrameFlood, m.droppedLogLines, m.cacheResults, m.cachedBytes)
+
+	reg.MustRegister(
+		m.requests, m.requestDuration, m.requestsForwardedToPeers, m.requestsServedForPeers, m.gatewayErrorResponses,
+		m.retries, m.hedgedRequests, m.retryBudgetExhausted, m.certRequests, m.inFlight,
+		m.passthroughOut, m.passthroughIn, m.openPassthroughs, m.openWebSockets, m.compressedResponses,
+		m.refusedConns, m.connsClosedForFrameFlood, m.droppedLogLines, m.cacheResults, m.cachedBytes,
+	)
 	return m
 }
 

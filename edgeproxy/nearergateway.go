@@ -58,15 +58,17 @@ func (v *requestState) findNearerGateway(client netip.Addr, hint bool) (n Nearer
 		n.Not = "another gateway passed the TLS connection through to this one"
 		return n
 	}
+
 	if hint {
-		o, err := p.cfg.Gateways.Nearer(v.view, v.host, client, nil)
+		offer, err := p.cfg.Gateways.Nearer(v.view, v.host, client, nil)
 		if err != nil {
 			n.Not = err.Error()
 			return n
 		}
-		n.Node, n.Region, n.Here, n.There = o.ID, o.Region, perigee.Duration(o.Here), perigee.Duration(o.There)
-		n.AltSvc = p.nearerAltSvc(o)
+		n.Node, n.Region, n.Here, n.There = offer.ID, offer.Region, perigee.Duration(offer.Here), perigee.Duration(offer.There)
+		n.AltSvc = p.nearerAltSvc(offer)
 	}
+
 	if p.cfg.NearerGateway == nearerGatewayHint {
 		n.Not = `nearer_gateway = "hint"`
 		return n
@@ -78,13 +80,15 @@ func (v *requestState) findNearerGateway(client netip.Addr, hint bool) (n Nearer
 		n.Not = "the host is specific to one gateway, so the request is not redirected again"
 		return n
 	}
-	o, err := p.cfg.Gateways.Nearer(v.view, v.host, client, v.canRedirectTo)
+
+	// Unlike a hint, a redirect needs a gateway with its own domain, so the search is repeated.
+	offer, err := p.cfg.Gateways.Nearer(v.view, v.host, client, v.canRedirectTo)
 	if err != nil {
 		n.Not = "no nearer gateway serves the function at its own domain (this needs gateway_domains and a route)"
 		return n
 	}
-	n.Node, n.Region, n.Here, n.There = o.ID, o.Region, perigee.Duration(o.Here), perigee.Duration(o.There)
-	n.Location = p.redirectURL(v.host, v.clientRequest.URL.RequestURI(), o.Gateway)
+	n.Node, n.Region, n.Here, n.There = offer.ID, offer.Region, perigee.Duration(offer.Here), perigee.Duration(offer.There)
+	n.Location = p.redirectURL(v.host, v.clientRequest.URL.RequestURI(), offer.Gateway)
 	return n
 }
 

@@ -13,7 +13,8 @@ import (
 // Durable Objects. A socket passes through the node of its handshake for life, which outweighs a cold start or a download.
 // The exception is a socket that has to go to the primary anyway. It reports whether the first candidate is final.
 func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, demand placement.Demand, now time.Time) ([]placement.Candidate, bool) {
-	if v.upgrade == nil || v.attempts > 0 || demand.Steer.Mode != placement.SteerNone || !v.fn.Live.Manifest.PlacesObjects() {
+	isFirstHandshake := v.upgrade != nil && v.attempts == 0
+	if !isFirstHandshake || demand.Steer.Mode != placement.SteerNone || !v.fn.Live.Manifest.PlacesObjects() {
 		return candidates, false
 	}
 	policy := v.fn.Policy()
@@ -23,11 +24,15 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 	if candidates[0].Region == v.proxy.cfg.Region || v.socketEndsAt(candidates[0].Node) {
 		return candidates, true
 	}
+
 	demand.Steer = placement.Steer{Mode: placement.SteerForce, Place: string(v.proxy.cfg.Region)}
 	for _, c := range placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, 0).Candidates {
-		if f := v.nodeStats(c.Node, now); f.Failing || f.EjectedUntil.After(now) || c.Score.Wait > 0 || (policy.Max > 0 && !v.hasBundle(c.Node)) {
+		stats := v.nodeStats(c.Node, now)
+		unavailable := stats.Failing || stats.EjectedUntil.After(now) || c.Score.Wait > 0
+		if unavailable || (policy.Max > 0 && !v.hasBundle(c.Node)) {
 			continue
 		}
+
 		switch {
 		case !v.hasBundle(c.Node):
 			c.Reason = placement.ReasonColdFetch
@@ -38,6 +43,7 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 		default:
 			c.Reason = placement.ReasonNearestWarm
 		}
+
 		candidates[0].Reason = placement.ReasonNext
 		others := slices.DeleteFunc(candidates, func(other placement.Candidate) bool { return other.Node == c.Node })
 		return slices.Insert(others, 0, c), true
@@ -49,12 +55,14 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 // objects are there, and that a new one would start there. An object that leaves later closes its sockets.
 func (v *requestState) socketEndsAt(id perigee.NodeID) bool {
 	homes, primary := v.view.Desired.Homes[v.fn.Name], v.view.Observed.Nodes[id]
-	if len(homes) == 0 || homes[0].Node != id || len(homes[0].Cells.Ready()) > 0 || primary == nil {
+	hasAllObjects := len(homes) > 0 && homes[0].Node == id && len(homes[0].Cells.Ready()) == 0
+	if !hasAllObjects || primary == nil {
 		return false
 	}
 	if !v.routeCost.FollowsOwnObjects() || !defaults.ObjectsStartInDirectory.AppliesTo(&v.fn.Live.Manifest) {
 		return false
 	}
+
 	way := placement.Away(v.view, v.proxy.cfg.Region, primary)
 	for _, n := range v.view.Observed.Nodes {
 		if placement.Away(v.view, v.proxy.cfg.Region, n)+defaults.NearbyVoter < way && hasNearbyNode(v.view, n) {

@@ -92,23 +92,25 @@ func (p *Proxy) passThroughIfExcluded(conn net.Conn, host string, read []byte) b
 
 // passThrough tunnels a connection to the nearest gateway that accepts it. Only the ClientHello is sent before a
 // gateway has accepted.
-func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []byte) (outcome string) {
+func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, clientHello []byte) (outcome string) {
 	ctx, cancel := context.WithCancel(p.lifetimeCtx)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	x := &passthroughBody{conn: conn}
-	x.markActive()
+	body := &passthroughBody{conn: conn}
+	body.markActive()
+
 	gateways := p.keyHolders(v, host)
 	if len(gateways) == 0 { // the CA must still be able to validate the host, which then gets its own certificate
 		gateways = placement.Terminators(v, p.ownCertificateClaims(v), host, p.cfg.Hops.RTT)
 	}
 	gateways = gateways[:min(len(gateways), maxPassthroughAttempts)]
+
 	for i, id := range gateways {
 		ctx := ctx
 		if i == len(gateways)-1 && p.cfg.WithPatience != nil {
 			ctx = p.cfg.WithPatience(ctx)
 		}
-		offer := newPassthroughOffer(ctx, x, read)
+		offer := newPassthroughOffer(ctx, body, clientHello)
 		// A ClientHello is safe to repeat. An idempotent method lets the mesh give up on a silent gateway.
 		r := (&http.Request{
 			Method:        http.MethodPut,
@@ -119,9 +121,10 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 			GetBody:       offer.newCopy,
 			Header:        http.Header{headerHopPassthrough: {conn.RemoteAddr().String()}},
 		}).WithContext(ctx)
-		late := time.AfterFunc(headerTimeout, cancel) // no client waits longer for a handshake
+
+		timeout := time.AfterFunc(headerTimeout, cancel) // no client waits longer for a handshake
 		resp, _, err := p.cfg.Hops.RoundTrip(ctx, id, r)
-		late.Stop()
+		timeout.Stop()
 		if errors.As(err, new(*perigee.HopError)) {
 			p.log.Debug("another gateway rejected a TLS passthrough connection", "peer", id, "host", host, "err", err)
 			continue
@@ -129,11 +132,13 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 		if err != nil {
 			return passthroughBroken
 		}
+
 		offer.accept()
 		p.metrics.openPassthroughs.Inc()
 		defer p.metrics.openPassthroughs.Dec()
-		return p.relayPassthrough(x, resp.Body, cancel)
+		return p.relayPassthrough(body, resp.Body, cancel)
 	}
+
 	_ = conn.SetWriteDeadline(time.Now().Add(passthroughCloseWait))
 	_, _ = conn.Write(tlsAlertInternalError) // the client may have disconnected
 	return passthroughNoGateway

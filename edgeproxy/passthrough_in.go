@@ -97,10 +97,12 @@ func (p *Proxy) admitPassthrough(r *http.Request) (from perigee.NodeClaims, clie
 	if len(values) == 1 {
 		client, _ = netip.ParseAddrPort(values[0])
 	}
+
 	host := canonicalHost(r.Host)
 	_, mine := p.mayTerminateTLS(v, host)
+	fromPeer := from.ID != "" && from.ID != p.cfg.Self
 	switch {
-	case from.ID == "" || from.ID == p.cfg.Self || !client.IsValid() || !mine:
+	case !fromPeer || !client.IsValid() || !mine:
 		p.log.Warn("rejected a TLS passthrough connection that is not allowed", "peer", from.ID, "host", truncateForDisplay(host))
 		return from, client, perigee.RefusedNotAllowed
 	case p.passthroughListener == nil || !v.Desired.HasHost(host):

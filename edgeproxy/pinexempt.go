@@ -40,7 +40,11 @@ func mayKeepResponses(fn *perigee.Function, node perigee.NodeClaims, regions *pe
 		_, ok := placement.Allowed(rulesForResponses(fn.Policy(), kind), node, regions)
 		return ok
 	}
-	return (fn.Live.Manifest.Cache.Enabled && allowed(perigee.ExemptCache)) || (slices.Contains(fn.Policy().PinExempt, perigee.ExemptFiles) && allowed(perigee.ExemptFiles))
+
+	if fn.Live.Manifest.Cache.Enabled && allowed(perigee.ExemptCache) {
+		return true
+	}
+	return slices.Contains(fn.Policy().PinExempt, perigee.ExemptFiles) && allowed(perigee.ExemptFiles)
 }
 
 // mayServeHere reports whether the hard rules let this gateway answer the client with a kept response of the given kind.

@@ -43,10 +43,12 @@ func (v *requestState) needsPrimary() bool {
 func (v *requestState) tryPrimary(ctx context.Context) error {
 	v.functionRouting = v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions)
 	v.functionRouting.countRequest()
+
 	var tried perigee.NodeID
 	var triedAt time.Time
 	var lost error
 	for began := time.Now(); ; {
+		// A new primary is tried at once, but the one that has just failed only after an interval.
 		c, why := v.primaryCandidate()
 		if why == "" && (c.Node != tried || time.Since(triedAt) >= primaryRetryInterval) {
 			v.attempts, v.candidateStorage[0] = min(v.attempts, 1), c // waiting, not counting, limits the attempts
@@ -63,6 +65,7 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 			if err == nil {
 				return nil
 			}
+
 			err = v.rootCause(ctx, err)
 			hop, refused := errors.AsType[*perigee.HopError](err)
 			if refused && hop.Code == perigee.RefusedOverloaded {
@@ -72,6 +75,7 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 			if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {
 				return err
 			}
+
 			if errors.Is(err, errNodeLost) {
 				lost = err // the function may have run, so report this rather than a later refusal
 			}
@@ -80,18 +84,22 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 			v.proxy.metrics.retries.Inc()
 			tried, triedAt = c.Node, time.Now()
 		}
+
+		// A later View may name another primary. It may also delete the function or change its rules.
 		backoff.Sleep(ctx, primaryPollInterval)
 		view := v.proxy.cfg.View()
 		fn := view.Desired.Functions[v.fn.Name]
 		if ctx.Err() != nil && v.clientRequest.Context().Err() != nil {
 			return errClientGone
 		}
-		if fn == nil || !v.mayCall(&fn.Live.Manifest) || v.findExcludingResidencyRule(view) != "" || ctx.Err() != nil || time.Since(began) > primaryWait {
+		mayStillServe := fn != nil && v.mayCall(&fn.Live.Manifest) && v.findExcludingResidencyRule(view) == ""
+		if !mayStillServe || ctx.Err() != nil || time.Since(began) > primaryWait {
 			if lost != nil {
 				return lost
 			}
 			return v.noPrimary(why)
 		}
+
 		v.setLiveFunction(view, fn)
 		if !v.needsPrimary() {
 			return v.tryCandidates(ctx)
@@ -105,13 +113,16 @@ func (v *requestState) primaryCandidate() (c placement.Candidate, why string) {
 	if len(homes) == 0 {
 		return c, "it has no primary"
 	}
+
 	p := v.view.Observed.Nodes[homes[0].Node]
-	if p == nil || p.State == perigee.NodeDead || p.State == perigee.NodeLeft || v.view.Desired.Revoked[p.ID] {
+	gone := p == nil || p.State == perigee.NodeDead || p.State == perigee.NodeLeft
+	if gone || v.view.Desired.Revoked[p.ID] {
 		return c, "its primary is down, and no other node has taken over"
 	}
 	if _, ok := placement.AllowedForAllCallers(v.fn.Policy(), p.NodeClaims, v.view.Desired.Regions); !ok {
 		return c, "a hard rule excludes its primary, which has not moved yet"
 	}
+
 	return placement.Candidate{
 		Node:   p.ID,
 		Region: p.Region,

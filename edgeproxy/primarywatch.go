@@ -31,13 +31,16 @@ func (v *requestState) runWatched(ctx context.Context, c *placement.Candidate, t
 	homes := v.view.Desired.Homes[v.fn.Name]
 	ctx, done := v.proxy.primaries.watch(ctx, v.proxy.cfg.View, primaryKey{v.fn.Name, c.Node, len(homes) > 0 && homes[0].Node == c.Node})
 	defer done()
+
 	_, err := v.runRemote(ctx, c, tr, nil)
 	canceled := errors.Is(context.Cause(ctx), errNodeLost)
 	if err != nil && canceled {
 		err = errNodeLost
 	}
+
 	// A node that is only suspected may answer the cancellation by ending the stream without an error.
-	if (canceled || errors.Is(err, errNodeLost)) && v.upgrade != nil && v.upgrade.tunnel.closeForRestart() {
+	lost := canceled || errors.Is(err, errNodeLost)
+	if lost && v.upgrade != nil && v.upgrade.tunnel.closeForRestart() {
 		return nil
 	}
 	return err
@@ -87,5 +90,11 @@ func (w *primaryWatches) checkLater(view func() *perigee.View, key primaryKey) {
 // requests and closes its sockets itself. A suspicion is enough only if a failover confirms it.
 func (k primaryKey) isLost(v *perigee.View) bool {
 	homes, p := v.Desired.Homes[k.function], v.Observed.Nodes[k.node]
-	return len(homes) > 0 && homes[0].Node != k.node && (p == nil || p.State == perigee.NodeDead || (k.wasPrimary && p.State == perigee.NodeSuspect))
+	anotherIsPrimary := len(homes) > 0 && homes[0].Node != k.node
+	if !anotherIsPrimary {
+		return false
+	}
+
+	dead := p == nil || p.State == perigee.NodeDead
+	return dead || (k.wasPrimary && p.State == perigee.NodeSuspect)
 }

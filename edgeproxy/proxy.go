@@ -68,6 +68,7 @@ func New(cfg Config) (*Proxy, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
+
 	p := &Proxy{
 		cfg:             cfg,
 		log:             cfg.Logger,
@@ -79,6 +80,7 @@ func New(cfg Config) (*Proxy, error) {
 	}
 	countEjected := func() int { return len(p.Ejected()) }
 	p.metrics.countEjected.Store(&countEjected)
+
 	p.uploadWindows = flow.NewBudget(uploadWindowBudget)
 	p.earlyUploads = flow.NewBudget(earlyUploadBudget)
 	if !cfg.DisableCompression {
@@ -87,6 +89,7 @@ func New(cfg Config) (*Proxy, error) {
 	if cfg.CacheSize > 0 {
 		p.responseCache = newResponseCache(cfg.CacheSize)
 	}
+
 	p.rejectionLog = conn.NewRefusals(p.log, p.metrics.refusedConns.Inc)
 	p.lifetimeCtx, p.cancelLifetime = context.WithCancel(context.Background())
 	if cfg.HTTPS != "" || cfg.OnHTTPS != nil {
@@ -100,42 +103,50 @@ func New(cfg Config) (*Proxy, error) {
 	if cfg.AccessLog != nil {
 		p.accessLog = newAccessLog(cfg.AccessLog, p.metrics.droppedLogLines.Inc)
 	}
+
 	if cfg.OnHTTP3 != nil {
 		p.h3 = newHTTP3Server(p, cfg.OnHTTP3)
 		if _, port, err := net.SplitHostPort(cfg.OnHTTP3.LocalAddr().String()); err == nil {
 			p.altSvc = fmt.Sprintf(`h3=":%s"; ma=%d`, port, int(altSvcMaxAge.Seconds()))
 		}
 	}
-	for _, l := range []struct {
-		addr string
-		on   net.Listener
-		tls  bool
-	}{{cfg.HTTPS, cfg.OnHTTPS, true}, {cfg.HTTP, cfg.OnHTTP, false}} {
-		on := l.on
-		if on == nil && l.addr != "" {
-			var err error
-			if on, err = net.Listen("tcp", l.addr); err != nil {
-				p.closeListeners()
-				return nil, fmt.Errorf("listen on %s: %w", l.addr, err)
-			}
-		}
-		if on != nil {
-			on = &conn.Listener{
-				Listener: on,
-				Limiter:  p.connLimiter,
-				Refused:  p.rejectionLog,
-				Measure:  cfg.Measured,
-				Proxies:  cfg.ProxyProtocol,
-				Life:     p.lifetimeCtx,
-			}
-			if l.tls {
-				p.sniRouter, p.passthroughListener = newSNIRouter(on, p), newPassthroughListener(on.Addr())
-				on = p.sniRouter
-			}
-			p.listeners = append(p.listeners, listener{on, p.newServer(l.tls), l.tls})
-		}
+	if err := p.addListener(cfg.OnHTTPS, cfg.HTTPS, true); err != nil {
+		p.closeListeners()
+		return nil, err
+	}
+	if err := p.addListener(cfg.OnHTTP, cfg.HTTP, false); err != nil {
+		p.closeListeners()
+		return nil, err
 	}
 	return p, nil
+}
+
+// addListener prepares a server for l or, if l is nil, for a new socket at addr. Without either, it does nothing.
+func (p *Proxy) addListener(l net.Listener, addr string, withTLS bool) error {
+	if l == nil {
+		if addr == "" {
+			return nil
+		}
+		var err error
+		if l, err = net.Listen("tcp", addr); err != nil {
+			return fmt.Errorf("listen on %s: %w", addr, err)
+		}
+	}
+
+	l = &conn.Listener{
+		Listener: l,
+		Limiter:  p.connLimiter,
+		Refused:  p.rejectionLog,
+		Measure:  p.cfg.Measured,
+		Proxies:  p.cfg.ProxyProtocol,
+		Life:     p.lifetimeCtx,
+	}
+	if withTLS {
+		p.sniRouter, p.passthroughListener = newSNIRouter(l, p), newPassthroughListener(l.Addr())
+		l = p.sniRouter
+	}
+	p.listeners = append(p.listeners, listener{l, p.newServer(withTLS), withTLS})
+	return nil
 }
 
 // Addrs returns the listener addresses. An address is nil if that listener is disabled.
@@ -174,12 +185,14 @@ func (p *Proxy) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	group, failed := errgroup.WithContext(ctx)
+
 	if p.certs != nil {
 		p.certs.start(ctx)
 		group.Go(func() error { return p.certs.deleteExpired(failed) })
 		group.Go(func() error { return p.certs.enforceResidency(failed) })
 	}
 	group.Go(func() error { return p.enforceRouteResidency(failed) })
+
 	defer context.AfterFunc(ctx, p.cancelLifetime)()
 	for _, l := range p.listeners {
 		l.server.BaseContext = func(net.Listener) context.Context { return ctx }
@@ -188,15 +201,19 @@ func (p *Proxy) Run(ctx context.Context) error {
 			group.Go(func() error { return p.serveListener(listener{p.passthroughListener, l.server, true}) })
 		}
 	}
+
 	if p.accessLog != nil {
-		writing, written := context.WithCancel(context.Background())
-		var last sync.WaitGroup
-		last.Go(func() { _ = p.accessLog.run(writing) })
-		defer func() { written(); last.Wait() }() // flush the log after the last request
+		logCtx, stopLog := context.WithCancel(context.Background())
+		var logWriter sync.WaitGroup
+		logWriter.Go(func() { _ = p.accessLog.run(logCtx) })
+		defer func() { stopLog(); logWriter.Wait() }() // flush the log after the last request
 	}
+
 	if p.h3 != nil {
 		group.Go(func() error { return p.h3.run(failed) })
 	}
+
+	// An http.Server stops only when it is closed. Close all of them once ctx is canceled or any goroutine has failed.
 	group.Go(func() error {
 		<-failed.Done()
 		for _, l := range p.listeners {
@@ -207,6 +224,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 		}
 		return nil
 	})
+
 	err := group.Wait()
 	cancel()
 	if p.sniRouter != nil {

@@ -69,6 +69,7 @@ func (v *requestState) followReplays(ctx context.Context, mayRemember bool) erro
 		v.meta.replayedFrom, v.attempts = v.receipt.Region, 1
 		v.response.discardHeaders()
 		v.resetReceipt()
+
 		if err = v.steerReplay(target, replays); err != nil {
 			return err
 		}
@@ -76,8 +77,10 @@ func (v *requestState) followReplays(ctx context.Context, mayRemember bool) erro
 		if ruleErr != nil {
 			return ruleErr
 		}
+
 		err = v.tryCandidates(ctx)
-		if rule != nil && mayRemember && isFirstRun && err == nil && v.response.status < http.StatusInternalServerError {
+		wantsRemembering := rule != nil && mayRemember && isFirstRun
+		if wantsRemembering && err == nil && v.response.status < http.StatusInternalServerError {
 			now := time.Now()
 			v.rememberedReplays().remember(rememberedReplay{
 				key:     v.replayKeyFor(rule.pattern, rule.selector),
@@ -101,9 +104,12 @@ func (v *requestState) tryRememberedReplay(ctx context.Context, remembered *repl
 		v.meta.replayedFrom = known.from
 		err = v.tryCandidates(ctx)
 	}
-	if (err == nil && v.response.status < http.StatusInternalServerError) || errors.Is(err, errClientGone) || v.body.err() != nil {
+
+	worked := err == nil && v.response.status < http.StatusInternalServerError
+	if worked || errors.Is(err, errClientGone) || v.body.err() != nil { // a client's failure says nothing about the target
 		return err
 	}
+
 	remembered.forget(known.key)
 	if _, refused := errors.AsType[*placementRefusalError](err); !refused {
 		return err
@@ -148,12 +154,14 @@ func (v *requestState) steerReplay(target string, earlier int) error {
 			message:    fmt.Sprintf("The function %q asked for a replay, but %s.", v.fn.Name, why),
 		}}
 	}
+
 	if earlier == maxReplays {
 		return refuse(http.StatusLoopDetected, fmt.Sprintf("the request was already replayed %d times", maxReplays), "Handle a request that has the header "+headerReplayedFrom+".")
 	}
 	if v.body.state() == bodyTooLargeToReplay {
 		return refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf("more than %d KiB of the request body were already sent to it", maxReplayBufferBytes>>10), "Send a smaller body, or let the function handle large ones where they arrive.")
 	}
+
 	target, v.mayRelaxSteering = strings.ToLower(target), false
 	if place, ok := strings.CutPrefix(target, "region="); ok && perigee.CheckLabel(place) == nil {
 		v.regionSteering = placement.Steer{Mode: placement.SteerForce, Place: place}
@@ -165,6 +173,7 @@ func (v *requestState) steerReplay(target string, earlier int) error {
 	if !v.fn.Live.Manifest.KeepsState() {
 		return refuse(http.StatusBadGateway, "it has no primary", `Declare a bucket, or use "region=NAME".`)
 	}
+
 	// State is reachable from every allowed node, so the primary's region is only a preference. That keeps the function
 	// serving during a failover.
 	v.regionSteering = placement.Steer{}

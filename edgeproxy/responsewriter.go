@@ -66,23 +66,27 @@ func (a *responseWriter) Header() http.Header { return a.w.Header() }
 // WriteHeader sends the response header. Informational responses are dropped, except for Early Hints (RFC 8297) and a
 // requested upgrade.
 func (a *responseWriter) WriteHeader(status int) {
-	if a.replaying.Load() {
+	if a.replaying.Load() || a.headerWritten() || a.headerErr != nil {
 		return
 	}
-	if status == http.StatusEarlyHints && a.status == 0 && a.headerErr == nil && a.earlyHintsSent < maxEarlyHints {
+
+	if status == http.StatusEarlyHints && a.earlyHintsSent < maxEarlyHints {
 		a.earlyHintsSent++
 		stripResponseHeaders(a.w.Header())
 		a.w.WriteHeader(status)
 		return
 	}
-	if a.status != 0 || a.headerErr != nil || (status >= 100 && status < 200 && !a.isUpgrade(status)) {
+	if status >= 100 && status < 200 && !a.isUpgrade(status) {
 		return
 	}
+
+	// A response that asks for a replay never reaches the client. followReplays runs the request again.
 	h := a.w.Header()
 	if len(h[headerReplay]) > 0 {
 		a.replaying.Store(true)
 		return
 	}
+
 	a.headerAt = time.Now()
 	if a.onHeader != nil {
 		a.onHeader(status, h)
@@ -95,6 +99,7 @@ func (a *responseWriter) WriteHeader(status int) {
 	if a.headerErr = a.validateHeader(status, h); a.headerErr != nil {
 		return
 	}
+
 	if announced, ok := h["Trailer"]; ok {
 		setOrDelete(h, "Trailer", allowedTrailers(announced))
 	}
@@ -102,6 +107,16 @@ func (a *responseWriter) WriteHeader(status int) {
 		h["Content-Type"] = nil // disable content type sniffing
 	}
 	a.negotiateCompression(status, h)
+	a.addGatewayHeaders(h)
+
+	a.status = status
+	a.w.WriteHeader(status)
+	a.request.body.stopBuffering() // the request can no longer be retried
+}
+
+// addGatewayHeaders adds the gateway's own fields to a response header. It clips the function's values before appending, so
+// that it never writes to an array that they share with another response.
+func (a *responseWriter) addGatewayHeaders(h http.Header) {
 	if s := a.request.formatReceipt(); s != "" {
 		h[ReceiptHeader] = []string{s}
 	}
@@ -111,12 +126,14 @@ func (a *responseWriter) WriteHeader(status int) {
 	if a.request.isInvokedByOwner() {
 		h[HeaderTiming] = a.request.encodeParts()
 	}
+
 	if a.request.servesPreview() && !slices.Contains(h[headerRobotsTag], "noindex") { // a cached response has it already
 		h[headerRobotsTag] = append(slices.Clip(h[headerRobotsTag]), "noindex")
 	}
 	if a.request.cookieBookmarks != nil {
 		a.request.setBookmarkCookies(h)
 	}
+
 	if a.altSvc != "" {
 		h["Alt-Svc"] = []string{a.altSvc}
 	}
@@ -127,10 +144,10 @@ func (a *responseWriter) WriteHeader(status int) {
 	if a.closeConn {
 		h["Connection"] = []string{"close"}
 	}
-	a.status = status
-	a.w.WriteHeader(status)
-	a.request.body.stopBuffering()
 }
+
+// hasBodyOfUnknownLength reports whether the response may have a body, and has no Content-Length.
+func (a *responseWriter) hasBodyOfUnknownLength() bool { return a.contentLength < 0 && !a.mustOmitBody }
 
 // servesPreview reports whether a client requested the URL of a preview, which search engines should not index.
 func (v *requestState) servesPreview() bool {

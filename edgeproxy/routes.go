@@ -103,8 +103,15 @@ func (p *Proxy) Asked() iter.Seq2[string, uint64] {
 // isFresh reports whether the cached choices are still valid.
 func (p *cachedCandidates) isFresh(fn *perigee.Function, v *perigee.View, now time.Time) bool {
 	age := now.Sub(p.computedAt)
-	return p.fn == fn && p.desired == v.Desired && age < maxCandidateCacheAge &&
-		(p.observed == v.Observed || (age < minCandidateRebuildInterval && len(v.Observed.Nodes) > smallClusterSize))
+	if p.fn != fn || p.desired != v.Desired || age >= maxCandidateCacheAge {
+		return false
+	}
+	if p.observed == v.Observed {
+		return true
+	}
+
+	// Only the status of nodes has changed. A large cluster limits how often that causes a rebuild.
+	return age < minCandidateRebuildInterval && len(v.Observed.Nodes) > smallClusterSize
 }
 
 // countRequest counts a request and adds to the retry budget.
@@ -155,10 +162,14 @@ func (r *routingState) coldStartEstimate(now time.Time) time.Duration {
 // steered requests, during a rollout, or to clients from other regions if a callers rule may apply. It
 // returns the number of candidates written to out, or 0 if the caller must use placement.Route.
 func (v *requestState) pickCachedCandidates(now time.Time, random float64, out []placement.Candidate) int {
-	elsewhere := v.meta.clientRegion != "" && v.meta.clientRegion != v.proxy.cfg.Region
-	if v.regionSteering.Mode != placement.SteerNone || v.rollout != nil || (elsewhere && v.dependsOnClientRegion()) {
+	if v.regionSteering.Mode != placement.SteerNone || v.rollout != nil {
 		return 0
 	}
+	elsewhere := v.meta.clientRegion != "" && v.meta.clientRegion != v.proxy.cfg.Region
+	if elsewhere && v.dependsOnClientRegion() {
+		return 0
+	}
+
 	cached := &v.functionRouting.candidates
 	if v.onCandidate() {
 		cached = &v.functionRouting.splitCandidates
@@ -178,6 +189,7 @@ func (v *requestState) pickCachedCandidates(now time.Time, random float64, out [
 	if v.routeCost.FollowsData() && p.choices.Len() == placement.MaxCandidates {
 		return 0 // the choices are the nearest replicas, and may lack the one beside the data
 	}
+
 	var buf [placement.MaxCandidates]placement.Fact
 	facts := buf[:p.choices.Len()]
 	for i := range facts {

@@ -129,6 +129,7 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 		redirectToHTTPS: toTLS,
 		targetFunction:  target,
 	}
+
 	session := conn.SessionOf(r.Context())
 	// A call from a function inherits the context of the client's request. It does not use that connection, and may
 	// run concurrently with the request and with other calls.
@@ -136,6 +137,7 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 		v.clientSession = session
 	}
 	v.clientSession.GiveWay(r, v.startedAt)
+
 	v.meta = requestMeta{
 		id:          newRequestID(),
 		entryRegion: p.cfg.Region,
@@ -144,6 +146,8 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 	}
 	client, proto := p.clientOf(r, v.clientSession)
 	v.meta.clientIP, v.meta.scheme = client.Text, proto
+
+	// The client of a passthrough connection reached the other gateway first, so it is taken to be near that one.
 	near := p.cfg.Region
 	by, passed := session.PassedFrom()
 	if passed {
@@ -154,6 +158,7 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 	if target != nil {
 		v.meta.clientRegion = cmp.Or(target.Caller, clientregion.ForCall(r.Context(), v.view.Desired, target.Function), v.meta.clientRegion)
 	}
+
 	v.receipt = Receipt{Via: by.Region, Entry: p.cfg.Region, Reason: ReasonRefused, ID: v.meta.id}
 	v.stallGuard.init(w, r.ProtoMajor, p.cfg.StallTimeout, v.clientSession)
 	v.response = responseWriter{
@@ -165,14 +170,19 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 		requestHeader: r.Header,
 		metrics:       p.metrics,
 	}
-	if r.TLS != nil && r.ProtoMajor < 3 && p.altSvc != "" && !passed && !p.draining.Load() && v.clientSession.First() {
+
+	couldUseHTTP3 := r.TLS != nil && r.ProtoMajor < 3 && p.altSvc != ""
+	offersHTTP3 := couldUseHTTP3 && !passed && !p.draining.Load() // QUIC cannot be passed through
+	if offersHTTP3 && v.clientSession.First() {
 		v.response.altSvc = p.altSvc
 	}
 	v.response.closeConn = r.ProtoMajor == 1 && (p.draining.Load() || p.risksRequestSmuggling(r, v.clientSession))
+
 	if _, has := r.Header[headerTraceParent]; has || p.accessLog != nil || p.cfg.Spans != nil { // skip tracing if nothing uses it
 		v.trace = traceContextFromHeader(r.Header)
 		v.decideTraceSampling()
 	}
+
 	if r.Body != nil && r.Body != http.NoBody && r.ContentLength != 0 {
 		v.body = newReplayableBody(r, &v.stallGuard, p.cfg.MinBodyRate)
 		v.body.frameBudget = v.clientSession.BudgetOf(r)
@@ -193,6 +203,7 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 	p, r := v.proxy, v.clientRequest
 	v.host = canonicalHost(r.Host)
 	v.excludingResidencyRule = v.findExcludingResidencyRule(v.view)
+
 	if p.clientRequestGate.enter() {
 		defer p.clientRequestGate.leave()
 	} else if perigee.DepthFrom(r.Context()) == 0 { // a call belongs to a request that the drain is waiting for
@@ -205,6 +216,7 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 		})
 		return
 	}
+
 	if v.isTrigger() {
 		v.serveTrigger(w)
 		return
@@ -218,13 +230,15 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 	if v.serveACMEChallenge() {
 		return
 	}
+
 	if pr := v.validateAndRoute(); pr != nil {
 		if pr.isMalformedRequest() {
-			defer v.clientSession.Wasted(conn.MalformedCost)
+			defer v.clientSession.Wasted(conn.MalformedCost) // after the response, because it may close the connection
 		}
 		v.writeError(pr)
 		return
 	}
+
 	if v.serveQueueMessage() {
 		return
 	}
@@ -256,7 +270,54 @@ func (v *requestState) validateAndRoute() *errorResponse {
 	if v.excludingResidencyRule != "" {
 		return v.proxy.residencyError(r, v.host, v.excludingResidencyRule)
 	}
-	if (r.Method == http.MethodConnect && len(r.Header[pseudoHeaderProtocol]) > 0) || (r.ProtoMajor == 3 && r.Proto != "HTTP/3.0") {
+	if pr := checkMethodAndHeaders(r); pr != nil {
+		return pr
+	}
+
+	path := r.URL.Path
+	if path == "" {
+		path = "/"
+	}
+	if path[0] != '/' {
+		return &errorResponse{
+			status:     http.StatusBadRequest,
+			causeLabel: "path",
+			message:    "The path of the request does not start with a slash.",
+		}
+	}
+	v.fn = v.lookupFunction(path)
+	if v.fn == nil {
+		return v.noRouteError(path)
+	}
+
+	if v.redirectToHTTPS && v.meta.scheme == "http" {
+		return &errorResponse{
+			status:     http.StatusPermanentRedirect,
+			causeLabel: "plain",
+			location:   v.proxy.httpsURL(r, v.host),
+			message:    fmt.Sprintf("%q is served over https.", truncateForDisplay(v.host)),
+		}
+	}
+
+	v.bindFunction(v.fn)
+	if !v.mayCall(&v.fn.Live.Manifest) { // the rollout of a public revision failed, so a private one still serves
+		return v.privateError(v.fn.Name)
+	}
+	if v.meta.clientRegion == clientregion.Ambiguous {
+		return ambiguousClientError(v.fn.Name)
+	}
+	if pr := v.checkChosenRevision(); pr != nil {
+		return pr
+	}
+	return v.applyRateLimit()
+}
+
+// checkMethodAndHeaders rejects CONNECT and oversized headers. parseWebSocketUpgrade has already turned the CONNECT of a
+// WebSocket into a GET.
+func checkMethodAndHeaders(r *http.Request) *errorResponse {
+	hasHTTP2Protocol := r.Method == http.MethodConnect && len(r.Header[pseudoHeaderProtocol]) > 0
+	hasHTTP3Protocol := r.ProtoMajor == 3 && r.Proto != "HTTP/3.0" // quic-go stores :protocol in Proto
+	if hasHTTP2Protocol || hasHTTP3Protocol {
 		return &errorResponse{
 			status:     http.StatusNotImplemented,
 			causeLabel: "protocol",
@@ -273,6 +334,7 @@ func (v *requestState) validateAndRoute() *errorResponse {
 			remedy:         "Use another method.",
 		}
 	}
+
 	if message := checkHeaderLimits(r); message != "" {
 		return &errorResponse{
 			status:     http.StatusRequestHeaderFieldsTooLarge,
@@ -281,52 +343,24 @@ func (v *requestState) validateAndRoute() *errorResponse {
 			remedy:     "Send fewer or smaller headers. In a browser, delete the cookies for this site.",
 		}
 	}
-	path := r.URL.Path
-	if path == "" {
-		path = "/"
-	}
-	if path[0] != '/' {
+	return nil
+}
+
+// noRouteError explains why no function was found for the request.
+func (v *requestState) noRouteError(path string) *errorResponse {
+	if err := checkHost(v.host); err != nil {
 		return &errorResponse{
 			status:     http.StatusBadRequest,
-			causeLabel: "path",
-			message:    "The path of the request does not start with a slash.",
+			causeLabel: "host",
+			message:    "The Host header is invalid: " + err.Error() + ".",
 		}
 	}
-	v.fn = v.lookupFunction(path)
-	if v.fn == nil {
-		if err := checkHost(v.host); err != nil {
-			return &errorResponse{
-				status:     http.StatusBadRequest,
-				causeLabel: "host",
-				message:    "The Host header is invalid: " + err.Error() + ".",
-			}
-		}
-		return &errorResponse{
-			status:     http.StatusNotFound,
-			causeLabel: "unknown",
-			message:    fmt.Sprintf("No function is routed to %q.", truncateForDisplay(v.host+path)),
-			remedy:     "Check the address. If you just deployed it, check the [[route]] of its manifest: `perigee ls` shows the routes.",
-		}
+	return &errorResponse{
+		status:     http.StatusNotFound,
+		causeLabel: "unknown",
+		message:    fmt.Sprintf("No function is routed to %q.", truncateForDisplay(v.host+path)),
+		remedy:     "Check the address. If you just deployed it, check the [[route]] of its manifest: `perigee ls` shows the routes.",
 	}
-	if v.redirectToHTTPS && v.meta.scheme == "http" {
-		return &errorResponse{
-			status:     http.StatusPermanentRedirect,
-			causeLabel: "plain",
-			location:   v.proxy.httpsURL(r, v.host),
-			message:    fmt.Sprintf("%q is served over https.", truncateForDisplay(v.host)),
-		}
-	}
-	v.bindFunction(v.fn)
-	if !v.mayCall(&v.fn.Live.Manifest) { // the rollout of a public revision failed, so a private one still serves
-		return v.privateError(v.fn.Name)
-	}
-	if v.meta.clientRegion == clientregion.Ambiguous {
-		return ambiguousClientError(v.fn.Name)
-	}
-	if pr := v.checkChosenRevision(); pr != nil {
-		return pr
-	}
-	return v.applyRateLimit()
 }
 
 // bindFunction assigns the request to a function and applies the function's receipt level.
@@ -374,7 +408,8 @@ func (p *Proxy) residencyError(r *http.Request, host, rule string) *errorRespons
 // explicitly, which shows that ports are not being remapped.
 func (p *Proxy) httpsURL(r *http.Request, host string) string {
 	https, plain := p.Addrs()
-	if reported := portOf(r.Host); reported != "" && https != nil && plain != nil && reported == portOf(plain.String()) {
+	listensOnBoth := https != nil && plain != nil
+	if reported := portOf(r.Host); reported != "" && listensOnBoth && reported == portOf(plain.String()) {
 		host += ":" + portOf(https.String())
 	}
 	return "https://" + host + r.URL.RequestURI()
@@ -388,9 +423,11 @@ const acmeChallengePath = "/.well-known/acme-challenge/"
 func (v *requestState) serveACMEChallenge() bool {
 	c, host := v.proxy.certs, canonicalHost(v.clientRequest.Host)
 	token, ok := strings.CutPrefix(v.clientRequest.URL.Path, acmeChallengePath)
-	if !ok || c == nil || v.clientRequest.Method != http.MethodGet || !v.view.Desired.HasHost(host) {
+	isChallenge := ok && v.clientRequest.Method == http.MethodGet
+	if !isChallenge || c == nil || !v.view.Desired.HasHost(host) {
 		return false
 	}
+
 	for _, ch := range c.pendingChallenges(v.clientRequest.Context(), host) {
 		if ch.Type == acme.TypeHTTP && ch.Token == token {
 			v.host, v.receipt.Reason = host, ""
@@ -422,8 +459,10 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 	if limit > 0 && v.isSignedURL() { // a limit for the function's code must not end a transfer that pauses
 		limit = max(limit, v.proxy.cfg.StallTimeout)
 	}
+
 	switch {
 	case v.upgrade != nil:
+		// The limit applies to the handshake, and not to the life of the WebSocket.
 		var end context.CancelCauseFunc
 		v.upgrade.handshakeDeadline = v.startedAt.Add(cmp.Or(limit, defaultUpgradeTimeout))
 		v.upgrade.idleTimeout = v.proxy.cfg.IdleTimeout
@@ -448,6 +487,8 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 		v.writeError(pr)
 		return
 	}
+
+	// The loop repeats only if a split's candidate was unavailable, and then runs the live revision.
 	ctx = v.prepareOutRequest(ctx, w, query)
 	for again := true; again; again = v.split != nil && v.fallBackToLive() {
 		switch d := v.decide(firstStep); d.step {
@@ -462,6 +503,7 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 			v.err = v.forwardAs(ctx, &d)
 		}
 	}
+
 	if v.err == nil {
 		v.finishResponse()
 		return
@@ -563,17 +605,22 @@ func (p *Proxy) locateClient(client netip.Addr, near perigee.Region, regions *pe
 	switch {
 	case region != "":
 		return country, region
-	case country == "" && (client.IsPrivate() || client.IsLoopback() || client.IsLinkLocalUnicast()):
+	case country == "" && isLocalAddr(client):
 		return "", near
 	}
 	return country, regionUnknown
 }
 
+func isLocalAddr(a netip.Addr) bool { return a.IsPrivate() || a.IsLoopback() || a.IsLinkLocalUnicast() }
+
 // originFormURL returns u in origin form (path and query only), with the given query.
 func originFormURL(u *url.URL, query string) *url.URL {
-	if u.Scheme == "" && u.Host == "" && u.User == nil && u.Opaque == "" && query == u.RawQuery && u.Path != "" {
+	hasAuthority := u.Host != "" || u.User != nil
+	isRelative := u.Scheme == "" && !hasAuthority && u.Opaque == ""
+	if isRelative && query == u.RawQuery && u.Path != "" {
 		return u
 	}
+
 	c := *u
 	c.Scheme, c.Host, c.User, c.Opaque, c.RawQuery = "", "", nil, "", query
 	if c.Path == "" {

@@ -126,10 +126,17 @@ func (v *requestState) recordSpan(elapsed time.Duration) {
 // startHopSpan starts the worker's span and propagates it to the guest in h. It returns nil if the request is not
 // traced.
 func (p *Proxy) startHopSpan(h http.Header, function string) *Span {
-	var t traceContext
-	if lines := h[headerTraceParent]; p.cfg.Spans == nil || len(lines) != 1 || !t.parse(lines[0]) || t.flags&1 == 0 {
+	if p.cfg.Spans == nil {
 		return nil
 	}
+
+	var t traceContext
+	lines := h[headerTraceParent]
+	sampled := len(lines) == 1 && t.parse(lines[0]) && t.flags&1 != 0
+	if !sampled {
+		return nil
+	}
+
 	t.spanID, t.startedByClient = newSpanID(), true
 	t.inject(h)
 	return &Span{

@@ -32,10 +32,12 @@ func (v *requestState) applySplit(fn *perigee.Function) {
 	if !s.Running() || v.isTrigger() || v.isWebhook() {
 		return
 	}
+
 	v.split = s
 	chosen := v.chosenRevision()
 	v.choseRevision = chosen == s.Candidate || chosen == s.Live
-	if chosen == s.Candidate || (!v.choseRevision && s.Covers(v.proxy.cfg.Region, v.view.Desired.Regions) && s.Selects(v.splitClient(s.Key))) {
+	inCandidateShare := !v.choseRevision && s.Covers(v.proxy.cfg.Region, v.view.Desired.Regions) && s.Selects(v.splitClient(s.Key))
+	if chosen == s.Candidate || inCandidateShare {
 		v.fn, v.rollout = s.CandidateFunction(), nil
 	}
 }
@@ -97,9 +99,11 @@ func (v *requestState) forward(ctx context.Context) error {
 // Probes of ejected replicas do not count, because only the live revision sends them.
 func (v *requestState) forwardAs(ctx context.Context, d *routingDecision) error {
 	err := v.tryWithReplays(ctx, d)
-	if v.split == nil || v.choseRevision || v.probedEjected || v.isCandidateUnavailable(err) {
+	assignedBySplit := v.split != nil && !v.choseRevision
+	if !assignedBySplit || v.probedEjected || v.isCandidateUnavailable(err) {
 		return err
 	}
+
 	status := v.response.status
 	if err != nil {
 		status = errorResponseFor(err, v.fn).status
@@ -107,6 +111,7 @@ func (v *requestState) forwardAs(ctx context.Context, d *routingDecision) error 
 	if status == statusClientClosedRequest && v.hasHung() {
 		status = http.StatusGatewayTimeout
 	}
+
 	failed := status >= http.StatusInternalServerError || v.response.headerErr != nil
 	switch cfg := &v.proxy.cfg; {
 	case status == statusClientClosedRequest:
@@ -133,9 +138,15 @@ func (v *requestState) isCandidateUnavailable(err error) bool {
 // fallBackToLive reassigns a request to the live revision if the split's candidate was unavailable. It reports whether
 // the caller should run the request again.
 func (v *requestState) fallBackToLive() bool {
-	if body := v.body.state(); v.choseRevision || !v.isCandidateUnavailable(v.err) || v.response.headerWritten() || body == bodyTooLargeToReplay || body == bodyFailed {
+	body := v.body.state()
+	if v.choseRevision || !v.isCandidateUnavailable(v.err) {
 		return false
 	}
+	canRepeat := !v.response.headerWritten() && body != bodyTooLargeToReplay && body != bodyFailed
+	if !canRepeat {
+		return false
+	}
+
 	fn := v.view.Desired.Functions[v.fn.Name]
 	v.setLiveFunction(v.view, fn)
 	v.split, v.attempts, v.response.onHeader = nil, min(v.attempts, 1), nil

@@ -126,9 +126,11 @@ func (s *stallGuard) beforeRead(first bool, maxWait time.Duration) bool {
 	if s.readsAborted || s.readDeadliner == nil {
 		return !s.readsAborted
 	}
+
 	s.reading = true
 	now := time.Now()
-	if first && s.isHTTP1 && s.writeDeadliner != nil && !s.bodyLeftUnread {
+	mayWriteContinue := first && s.isHTTP1
+	if mayWriteContinue && s.writeDeadliner != nil && !s.bodyLeftUnread {
 		_ = s.writeDeadliner.SetWriteDeadline(now.Add(s.timeout)) // on failure, Read fails too
 	}
 	if !s.bodyLeftUnread && (now.Sub(s.readDeadlineSetAt) > s.timeout/4 || maxWait < s.timeout) {

@@ -85,6 +85,7 @@ func errorResponseFor(err error, fn *perigee.Function) errorResponse {
 		replay  *replayError
 		primary *noPrimaryError
 	)
+
 	switch {
 	case errors.As(err, &replay):
 		return replay.response
@@ -136,6 +137,7 @@ func errorResponseFor(err error, fn *perigee.Function) errorResponse {
 			remedy:     "The function may have run. Requests with an idempotent method or an Idempotency-Key header are retried on another node automatically.",
 		}
 	}
+
 	return errorResponse{
 		status:     http.StatusInternalServerError,
 		causeLabel: "internal",
@@ -188,6 +190,7 @@ func (v *requestState) rewordRefusal(pr *errorResponse) {
 	}
 }
 
+// errorResponseForGuest explains a failure of the function itself, and names the limit that it exceeded, if any.
 func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 	pr := errorResponse{status: http.StatusBadGateway, causeLabel: string(e.Kind)}
 	switch e.Kind {
@@ -240,6 +243,7 @@ func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 		pr.message = fmt.Sprintf("The function %q gave a response that is not valid HTTP.", fn.Name)
 		pr.remedy = "Check the status and the headers that the function sets."
 	}
+
 	if e.Detail != "" {
 		pr.message += " (" + e.Detail + ")"
 	}

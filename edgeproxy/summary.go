@@ -77,12 +77,14 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 	if v.excludingResidencyRule == "" {
 		s.Path = r.URL.EscapedPath()
 	}
+
 	// These strings share memory with the whole request line, which an observer would otherwise keep alive.
 	if len(r.Method)+len(r.Host)+len(r.RequestURI)+len(s.Path) > maxSummaryTextBytes {
 		for _, text := range [...]*string{&s.Method, &s.Host, &s.Path} {
 			*text = strings.Clone(truncateBytes(*text, maxSummaryTextBytes))
 		}
 	}
+
 	if v.fn != nil {
 		s.Function, s.Caller = v.fn.Name, perigee.CallerFrom(r.Context())
 	} else if fn := v.privateTarget(v.view); fn != nil && v.excludingResidencyRule == "" {
@@ -91,8 +93,9 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 	if v.err != nil || v.exception != "" {
 		s.Failure = v.failure()
 	}
+
 	switch {
-	case s.Failure != nil && s.Failure.Refused:
+	case s.Failure != nil && s.Failure.Refused: // no node is reported for a refused request
 	case v.runLocation == servedFromCache, v.cacheResult == cacheCollapsed:
 		s.Region, s.Node, s.Revision = v.proxy.cfg.Region, v.proxy.cfg.Self, v.fn.Live.ID
 		s.Placement, s.CacheHit = ReasonCached, true

@@ -86,7 +86,11 @@ func (v *requestState) serveTrigger(w http.ResponseWriter) {
 
 // acceptsRevision reports whether a revision with manifest m may and can handle the request.
 func (v *requestState) acceptsRevision(m *perigee.Manifest) bool {
-	return v.mayCall(m) && (v.targetFunction == nil || v.targetFunction.Accepts == nil || v.targetFunction.Accepts(m))
+	if !v.mayCall(m) {
+		return false
+	}
+	target := v.targetFunction
+	return target == nil || target.Accepts == nil || target.Accepts(m)
 }
 
 // nodesWithRejectedRevision returns the nodes that run a revision which the request does not accept, or nil.

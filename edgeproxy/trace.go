@@ -41,14 +41,25 @@ func traceContextFromHeader(h http.Header) (t traceContext) {
 
 // parse parses a traceparent header of version 00 or later. Later versions may have extra fields.
 func (t *traceContext) parse(s string) bool {
+	// The fields are version, trace ID, parent span ID and flags, in lower-case hexadecimal and separated by dashes.
 	const size = len("00-") + 32 + 1 + 16 + 1 + 2
-	if len(s) < size || s[2] != '-' || s[35] != '-' || s[52] != '-' || strings.ToLower(s[:size]) != s[:size] {
+	if len(s) < size {
 		return false
 	}
+	hasDashes := s[2] == '-' && s[35] == '-' && s[52] == '-'
+	if !hasDashes || strings.ToLower(s[:size]) != s[:size] {
+		return false
+	}
+
 	version, ok := parseHexByte(s[:2])
-	if !ok || version == 0xff || (version == 0 && len(s) != size) || (version > 0 && len(s) > size && s[size] != '-') {
+	if !ok || version == 0xff {
 		return false
 	}
+	hasExtraFields := len(s) > size
+	if hasExtraFields && (version == 0 || s[size] != '-') {
+		return false
+	}
+
 	var id [16]byte
 	var parent [8]byte
 	if _, err := hex.Decode(id[:], []byte(s[3:35])); err != nil || id == [16]byte{} {
@@ -61,6 +72,7 @@ func (t *traceContext) parse(s string) bool {
 	if !ok {
 		return false
 	}
+
 	t.traceID, t.parentSpanID, t.flags = id, parent, flags&1 // keep only the sampled flag
 	return true
 }

@@ -12,7 +12,11 @@ import (
 // something only about the time before it was taken.
 func (v *requestState) voteFor(ctx context.Context, node perigee.NodeID) string {
 	m, vote := &v.fn.Live.Manifest, v.proxy.cfg.Vote
-	if vote == nil || v.upgrade != nil || !m.KeepsState() || !defaults.RequestProof.AppliesTo(m) || !feature.Supports(v.view.Observed.Nodes[node], feature.Votes) {
+	if vote == nil || v.upgrade != nil {
+		return ""
+	}
+	usesVotes := m.KeepsState() && defaults.RequestProof.AppliesTo(m)
+	if !usesVotes || !feature.Supports(v.view.Observed.Nodes[node], feature.Votes) {
 		return ""
 	}
 	return vote(ctx, v.fn.Name)

@@ -8,16 +8,19 @@ func (v *requestState) wakeNearer(candidates []placement.Candidate) {
 	if v.fn.Live.Manifest.Container == nil || v.proxy.cfg.Wake == nil || v.regionSteering.Mode != placement.SteerNone {
 		return
 	}
+
 	first := &candidates[0]
 	// Durations are left out, because a stopped replica has no recent ones.
 	distance := func(c *placement.Candidate) int64 { return int64(c.Score.Way + c.Score.Target + c.Score.Wait) }
 	best := first
 	for i := range candidates {
 		c := &candidates[i]
-		if !c.Warm && distance(c) < distance(best) && v.hasBundle(c.Node) && placement.EquallyPreferred(v.fn, v.view, first.Node, c.Node) {
+		stoppedButNearer := !c.Warm && distance(c) < distance(best)
+		if stoppedButNearer && v.hasBundle(c.Node) && placement.EquallyPreferred(v.fn, v.view, first.Node, c.Node) {
 			best = c
 		}
 	}
+
 	if best != first {
 		v.proxy.cfg.Wake(best.Node, v.revisionOn(best.Node))
 	}

@@ -57,20 +57,23 @@ const effectivelyNoTimeout = 1000 * 24 * time.Hour
 // parseWebSocketUpgrade detects a WebSocket handshake and returns the normalized request. The upgrade is nil if
 // none was requested or it is unsupported, since servers may ignore Upgrade.
 func parseWebSocketUpgrade(w http.ResponseWriter, r *http.Request) (*http.Request, *webSocketUpgrade) {
-	if r.Method != http.MethodConnect && (r.Method != http.MethodGet || r.ProtoMajor != 1 || len(r.Header["Upgrade"]) == 0) {
+	asksForUpgrade := r.Method == http.MethodGet && r.ProtoMajor == 1 && len(r.Header["Upgrade"]) > 0
+	if r.Method != http.MethodConnect && !asksForUpgrade {
 		return r, nil
 	}
+
 	u := &webSocketUpgrade{opened: make(chan struct{}), done: make(chan struct{})}
 	protocol := r.Header.Get("Upgrade")
+	isHTTP11 := r.ProtoMajor == 1 && r.ProtoMinor > 0
 	switch {
 	case r.Method == http.MethodConnect && r.ProtoMajor == 2 && len(r.Header[pseudoHeaderProtocol]) == 1:
 		protocol = r.Header[pseudoHeaderProtocol][0]
 	case r.Method == http.MethodConnect && r.ProtoMajor == 3:
 		protocol = r.Proto // quic-go stores :protocol in Proto
-	case r.ProtoMajor == 1 && r.ProtoMinor > 0 && headerListContains(r.Header["Connection"], "upgrade") && r.ContentLength == 0:
-		_, ok := w.(http.Hijacker)
+	case isHTTP11 && headerListContains(r.Header["Connection"], "upgrade") && r.ContentLength == 0:
+		_, canHijack := w.(http.Hijacker)
 		u.key = r.Header.Get("Sec-Websocket-Key")
-		if raw, err := base64.StdEncoding.DecodeString(u.key); !ok || err != nil || len(raw) != 16 {
+		if raw, err := base64.StdEncoding.DecodeString(u.key); !canHijack || err != nil || len(raw) != 16 {
 			return r, nil
 		}
 	default:
@@ -79,6 +82,8 @@ func parseWebSocketUpgrade(w http.ResponseWriter, r *http.Request) (*http.Reques
 	if !strings.EqualFold(protocol, protocolWebSocket) {
 		return r, nil
 	}
+
+	// The rest of the gateway sees a GET without a body, whatever the HTTP version.
 	c := *r
 	c.Method, c.Header = http.MethodGet, maps.Clone(r.Header)
 	delete(c.Header, pseudoHeaderProtocol)
