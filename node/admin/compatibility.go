@@ -52,19 +52,24 @@ func (c *Client) compatibilityOf(ctx context.Context, fn *FunctionStatus) Compat
 			rev = fn.Kept[i]
 		}
 	}
+
 	out := Compatibility{Release: bundle.CompatibilityOf(rev), From: fn.Name}
 	if out.Release != "" {
 		return out
 	}
+
 	err := c.get(ctx, "/v1/functions/"+url.PathEscape(fn.Name)+"/compatibility?revision="+string(rev.ID), &out.Release)
 	if err == nil && out.Release != "" {
 		return out
 	}
+
 	// The deploy must go on, because it is also how a lost bundle is replaced. Commands are rarely downgraded.
 	out.Release, out.Assumed = defaults.Oldest, true
-	if slices.ContainsFunc(fn.Revisions, func(r RevisionStatus) bool {
-		return r.Created.Before(rev.Created) && (r.Placement.Near == "" || r.Commit != "" || r.Message != "")
-	}) {
+	isEarlierFromNewerCLI := func(r RevisionStatus) bool {
+		usesNewerFields := r.Placement.Near == "" || r.Commit != "" || r.Message != ""
+		return r.Created.Before(rev.Created) && usesNewerFields
+	}
+	if slices.ContainsFunc(fn.Revisions, isEarlierFromNewerCLI) {
 		out.Release = defaults.LastUnrecorded
 	}
 	return out

@@ -47,6 +47,7 @@ func (c Change) Description() string {
 	if c.TargetName != "" {
 		target = c.TargetName + " (" + c.Target + ")"
 	}
+
 	text, known := map[Action]string{
 		ActionDeploy:          "deployed " + revision,
 		ActionRollback:        "rolled back " + c.Function + " to " + string(c.Revision),
@@ -92,6 +93,7 @@ func (c Change) Description() string {
 	if !known {
 		text = string(c.Action) + " " + cmp.Or(c.Function, target)
 	}
+
 	if c.Failed {
 		text += " (rollout failed)"
 	}

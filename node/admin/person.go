@@ -109,6 +109,7 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 	if err := p.checkAccountScope(ctx, spec.Scope.Accounts); err != nil {
 		return t, fmt.Errorf("create token: %w", err)
 	}
+
 	status, err := p.Status(ctx)
 	if err != nil {
 		return t, err
@@ -117,11 +118,13 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 	if err != nil {
 		return t, err
 	}
+
 	spec.Scope.ProtectsContainers = spec.Kind == record.TokenDeploy
 	spec.Scope.ProtectsHosts = spec.Kind == record.TokenDeploy
 	if t, err = identity.NewToken(spec.Kind, p.Genesis, signer, addrs); err != nil {
 		return t, err
 	}
+
 	_, b, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Token{
 		Kind:    spec.Kind,
 		Public:  t.Key().Public().(ed25519.PublicKey),
@@ -255,6 +258,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	if err != nil {
 		return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
 	}
+
 	if opt.Split != nil {
 		if err := p.CheckSplit(ctx, live, opt.Split); err != nil {
 			return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
@@ -264,6 +268,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 			return p.ChangeSplit(ctx, m.Name, func(s *perigee.SplitSettings) { *s = *opt.Split })
 		}
 	}
+
 	unsigned := unsignedDeploy{bundle: digest, size: size, policy: policy, live: live, old: old}
 	if m.Container != nil && opt.Layer != nil {
 		// This also repairs the live revision. An upload can take hours, so the deploy itself is signed afterwards.
@@ -275,15 +280,14 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 			return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
 		}
 	}
-	same := live != nil && live.Live.Bundle == digest && len(old.Heads) == 1 && hasManifest(live.Live, m) && sameJSON(live.Placement, policy)
-	same = same && slices.ContainsFunc(live.Revisions, func(r RevisionStatus) bool { return r.ID == live.Live.ID && len(r.Nodes) > 0 }) // a lost bundle is sent again
-	same = same && !m.Environment.IsPreview()                                                                                           // every deploy extends a preview's lifetime
-	if same && !opt.Force && (live.Rollout == nil || (live.Rollout.Stage != placement.StageStopped && opt.Rollout != placement.RolloutAll)) {
+
+	if live.hasLive(m, digest, policy, old) && !live.needsRedeploy(m, opt) {
 		if live.Split != nil {
 			return p.abortSplit(ctx, live, opt)
 		}
 		return Deployed{Revision: live.Live.ID}, nil
 	}
+
 	revBytes, ptrBytes, err := p.signDeploy(ctx, opt, m, unsigned)
 	if err != nil {
 		return Deployed{}, err
@@ -293,8 +297,28 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 			return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
 		}
 	}
+
 	last, err := p.Client.Deploy(ctx, revBytes, ptrBytes, archive, progress)
 	return Deployed{Revision: last.Revision, Stored: last.Stored, Changed: true}, err
+}
+
+// hasLive reports whether a manifest, a bundle and a placement override are live without a conflict. s may be nil.
+func (s *FunctionStatus) hasLive(m *perigee.Manifest, digest perigee.Digest, policy *perigee.Policy, old Replaced) bool {
+	if s == nil || len(old.Heads) != 1 {
+		return false
+	}
+	return s.Live.Bundle == digest && hasManifest(s.Live, m) && sameJSON(s.Placement, policy)
+}
+
+// needsRedeploy reports whether a deploy has an effect even though its manifest and bundle are already live.
+func (s *FunctionStatus) needsRedeploy(m *perigee.Manifest, opt DeployOptions) bool {
+	isStored := slices.ContainsFunc(s.Revisions, func(r RevisionStatus) bool { return r.ID == s.Live.ID && len(r.Nodes) > 0 })
+
+	// A lost bundle is sent again, and every deploy extends a preview's lifetime.
+	if !isStored || m.Environment.IsPreview() || opt.Force {
+		return true
+	}
+	return s.Rollout != nil && (s.Rollout.Stage == placement.StageStopped || opt.Rollout == placement.RolloutAll)
 }
 
 // unsignedDeploy has the facts that go into the records of a deploy, besides its manifest and options.
@@ -394,6 +418,7 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 		return Deployed{}, fmt.Errorf("%s has no revision %s: `perigee show %s` lists its revisions", name, id, name)
 	}
 	rev := &fn.Revisions[at]
+
 	ptr := &record.Pointer{Function: name, Revision: rev.Record, Rollout: opt.Rollout, Past: old.Past}
 	split := fn.SplitStatus
 	if split.Running() && split.Candidate == id {
@@ -402,12 +427,16 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 	if opt.Placement != PlacementManifest {
 		ptr.Placement = placementOverrideToKeep(fn.Function, &rev.Placement)
 	}
+
+	isChange := id != fn.Live.ID || !sameJSON(fn.Placement, ptr.Placement)
+	endsConflictOrSplit := len(old.Heads) != 1 || fn.Split != nil
+	failedInSplit := split != nil && split.Candidate == id && split.State == placement.SplitRolledBack
 	switch {
 	case opt.If != "" && opt.If != fn.Live.ID:
 		return Deployed{}, fmt.Errorf("nothing was changed: revision %s is live, not %s: see `perigee show %s`", fn.Live.ID, opt.If, name)
-	case id == fn.Live.ID && len(old.Heads) == 1 && sameJSON(fn.Placement, ptr.Placement) && fn.Function.Rollout == ptr.Rollout && fn.Split == nil:
+	case !isChange && !endsConflictOrSplit && fn.Function.Rollout == ptr.Rollout:
 		return Deployed{Revision: id}, nil
-	case split != nil && split.Candidate == id && split.State == placement.SplitRolledBack && opt.Rollout == "":
+	case failedInSplit && opt.Rollout == "":
 		return Deployed{}, fmt.Errorf("nothing was changed: %s: deploy a fix, or force it with --rollout all", split.Text())
 	case len(rev.Failed) > 0 && opt.Rollout == "" && id != fn.Live.ID:
 		return Deployed{}, fmt.Errorf("nothing was changed: revision %s failed its canary trial on %s: choose another from `perigee show %s`, or force it with --rollout all", id, rev.Failed[0], name)
@@ -415,7 +444,7 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 		return Deployed{}, fmt.Errorf("no running node has the bundle of revision %s any more: deploy it again from "+
 			"its sources", id)
 	}
-	isChange := id != fn.Live.ID || !sameJSON(fn.Placement, ptr.Placement)
+
 	if m := fn.ManifestOf(id); m != nil && isChange && opt.Confirm != nil {
 		next := *m
 		next.Placement = *cmp.Or(ptr.Placement, &m.Placement)
@@ -423,6 +452,7 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 			return Deployed{}, err
 		}
 	}
+
 	ack, err := p.signAndSubmit(ctx, old.Heads, ptr)
 	return Deployed{Revision: id, Stored: ack.Stored, Changed: true}, err
 }

@@ -196,6 +196,7 @@ func summarize(problems []Problem) (summary string) {
 	for _, p := range problems {
 		regionDown[p.Subject.Region] = regionDown[p.Subject.Region] || p.Kind == ProblemRegionDown
 	}
+
 	others := len(problems)
 	for _, kind := range problemkind.All {
 		if kind.Headline.One == "" {
@@ -216,6 +217,7 @@ func summarize(problems []Problem) (summary string) {
 				names = append(names, p.Functions...)
 			}
 		}
+
 		slices.Sort(names)
 		names = slices.Compact(names)
 		if len(names) == 1 {
@@ -224,6 +226,7 @@ func summarize(problems []Problem) (summary string) {
 			summary += "; " + fmt.Sprintf(kind.Headline.Many, len(names))
 		}
 	}
+
 	count := fmt.Sprintf("; %d ", others)
 	if summary != "" {
 		count += "other "

@@ -108,8 +108,8 @@ func splitPointer(fn *FunctionStatus, candidate perigee.Digest, s perigee.SplitS
 // isCandidate reports whether a manifest and a bundle are those of the candidate in a split that can still get traffic.
 func (s *FunctionStatus) isCandidate(m *perigee.Manifest, bundle perigee.Digest) bool {
 	status := s.SplitStatus
-	return status != nil && (status.State == placement.SplitRunning || status.State == placement.SplitStarting) &&
-		s.Split.Candidate.Bundle == bundle && hasManifest(s.Split.Candidate, m)
+	isActive := status != nil && (status.State == placement.SplitRunning || status.State == placement.SplitStarting)
+	return isActive && s.Split.Candidate.Bundle == bundle && hasManifest(s.Split.Candidate, m)
 }
 
 // splitToChange returns a function that has a traffic split which has not been rolled back.
