@@ -88,14 +88,17 @@ func (b *Budgets) Run(ctx context.Context) error {
 	defer all.Wait()
 	running := map[*localBudget]context.CancelFunc{}
 	defer b.stopped.Store(true)
+
 	changed := make(chan struct{}, 1)
 	b.mu.Lock()
 	b.budgetsChanged = changed
 	b.mu.Unlock()
+
 	var nodes []perigee.NodeID
 	for ticked := true; ; {
 		now := time.Now()
 		b.Refresh(now)
+
 		before := nodes
 		nodes = aliveNodeIDs(b.Members())
 		b.mu.Lock()
@@ -104,6 +107,8 @@ func (b *Budgets) Run(ctx context.Context) error {
 			maps.DeleteFunc(b.coordinatedLedgers, func(id budgetID, _ *coordinatorLedger) bool { return budgetCoordinator(id, nodes) != b.Self })
 		}
 		b.mu.Unlock()
+
+		// Each current budget has one goroutine. Refresh replaces a budget when its terms or the month change.
 		for _, p := range pools {
 			if running[p] == nil {
 				ctx, cancel := context.WithCancel(ctx)
@@ -123,6 +128,7 @@ func (b *Budgets) Run(ctx context.Context) error {
 				delete(running, p)
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			for _, cancel := range running {

@@ -79,6 +79,7 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 		defer mu.Unlock()
 		report.Missing[p.ID] = err.Error()
 	}
+
 	members := h.Members()
 	err := control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
 		a, err := h.fetchNodeUsage(ctx, p.ID, query, from, to, byHour)
@@ -96,6 +97,8 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 	if err != nil {
 		return nil, err
 	}
+
+	// The responses also show who has copies of the hours that no node has reported as its own.
 	asked := unreportedHours(answered)
 	err = control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
 		if asked[p.ID] == nil {
@@ -112,6 +115,7 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 		}
 		return nil
 	}, failed)
+
 	report.Rows = sums.Rows()
 	return report, err
 }

@@ -20,6 +20,7 @@ func (b *Budgets) Refresh(now time.Time) {
 	defer b.refreshMu.Unlock()
 	v := b.View()
 	defer b.desired.Store(v.Desired)
+
 	from, to := monthBounds(now)
 	month, revisions := from.Format("2006-01"), b.billedRevisions(v)
 	if month == b.month && maps.Equal(revisions, b.billedRevisionsByFunction) {
@@ -41,12 +42,14 @@ func (b *Budgets) Refresh(now time.Time) {
 		pools[id] = p
 		return p
 	}
+
 	accounts, meters := accountBudgets(revisions), map[string]*Meter{}
 	for name, rev := range revisions {
 		m, meter := &rev.Manifest, &Meter{}
 		if m.Budget.Amount != "" && m.Budget.For != perigee.BudgetAccount {
 			meter.enforcedBudgets = append(meter.enforcedBudgets, poolFor("function "+name, &m.Budget))
 		}
+
 		covers := func(author perigee.KeyID) bool { return b.Covers == nil || b.Covers(author, m.Account, name) }
 		for _, a := range accounts[m.Account] {
 			if p := poolFor(a.name, a.terms); slices.ContainsFunc(a.deployerKeys, covers) {
@@ -55,10 +58,12 @@ func (b *Budgets) Refresh(now time.Time) {
 				meter.unenforcedBudgets = append(meter.unenforcedBudgets, p)
 			}
 		}
+
 		if len(meter.enforcedBudgets)+len(meter.unenforcedBudgets) > 0 {
 			meters[name] = meter
 		}
 	}
+
 	b.mu.Lock()
 	b.localBudgets = pools
 	select {

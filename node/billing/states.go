@@ -48,24 +48,18 @@ func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]State, error) {
 	books, terms := map[budgetID]budget.Book{}, map[budgetID]perigee.Budget{}
 	var mu sync.Mutex // guards books and terms
 	err := control.AskAll(ctx, b.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		ledgerCopies := b.ledgerCopies()
-		if p.ID != b.Self {
-			resp, err := control.Get(ctx, b.To(p.ID), "/budget")
-			if err != nil {
-				return err
-			}
-			defer resp.Body.Close()
-			ledgerCopies = nil
-			if err := json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&ledgerCopies); err != nil {
-				return err
-			}
+		ledgerCopies, err := b.fetchLedgerCopies(ctx, p.ID)
+		if err != nil {
+			return err
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
 		for _, ledgerCopy := range ledgerCopies {
 			if books[ledgerCopy.BudgetID] == nil {
 				books[ledgerCopy.BudgetID], terms[ledgerCopy.BudgetID] = budget.Book{}, ledgerCopy.Terms
 			}
+
 			// A node's own entry is newer than a copy with the same sequence number.
 			if own, ok := ledgerCopy.Entries[p.ID]; ok {
 				own.Seq++
@@ -77,6 +71,7 @@ func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]State, error) {
 	}, func(p *perigee.Peer, err error) {
 		b.Log.Debug("failed to fetch budget spending from a peer", "peer", p.ID, "err", err)
 	})
+
 	out := map[budgetID]State{}
 	for id, book := range books {
 		s := State{Budget: id.functionOrAccount(), Month: id.Month, Terms: terms[id]}
@@ -86,6 +81,23 @@ func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]State, error) {
 		out[id] = s
 	}
 	return out, err
+}
+
+// fetchLedgerCopies returns the ledgers of any member, local or remote.
+func (b *Budgets) fetchLedgerCopies(ctx context.Context, node perigee.NodeID) ([]ledgerCopy, error) {
+	if node == b.Self {
+		return b.ledgerCopies(), nil
+	}
+
+	resp, err := control.Get(ctx, b.To(node), "/budget")
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+
+	var copies []ledgerCopy
+	err = json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&copies)
+	return copies, err
 }
 
 // States asks all nodes how much of each budget is spent.
