@@ -15,7 +15,10 @@ var ErrRestarts = errors.New("the node is restarting: try again")
 
 // isRestartError reports whether a request failed because of an in-place upgrade.
 func isRestartError(ctx context.Context, err error) bool {
-	return err != nil && (errors.Is(err, ErrRestarts) || errors.Is(context.Cause(ctx), ErrRestarts) || gossip.RuleOf(err) == gossip.RuleRestart)
+	if err == nil {
+		return false
+	}
+	return errors.Is(err, ErrRestarts) || errors.Is(context.Cause(ctx), ErrRestarts) || gossip.RuleOf(err) == gossip.RuleRestart
 }
 
 // OrRestarts returns ErrRestarts if an in-place upgrade caused err, and otherwise err.
