@@ -118,7 +118,9 @@ func (r *Runner) nextStep(j scheduledJob, s *schedule.Schedule, last *schedule.R
 	if since.After(now) { // a clock was ahead at the deploy
 		since = now.Add(-now.Sub(started)) // the same as started, unless the clock has been corrected since
 	}
-	if added && last != nil && last.Slot.Before(since) && !holdsLease(last, now) {
+
+	predatesTrigger := added && last != nil && last.Slot.Before(since)
+	if predatesTrigger && !holdsLease(last, now) {
 		last = nil
 	}
 	return s.Step(last, since, now)
@@ -165,19 +167,23 @@ func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 		<-ctx.Done() // returning now would restart the job immediately
 		return
 	}
+
 	runnerCtx = triggerset.WithDelivery(runnerCtx, &triggerset.Delivery{Trigger: j.trigger})
 	stats, stopTracking := r.trackStats(j)
 	defer stopTracking()
+
 	started := time.Now()
 	var last *storedRun
 	var lease leaseWatch
-	for lastErr, known := "", false; ctx.Err() == nil; {
-		if !known {
+	lastErr, lastIsCurrent := "", false
+	for ctx.Err() == nil {
+		if !lastIsCurrent {
 			last, err = r.runStore.latestRun(ctx, j.function, s.ID)
 		}
-		known = false
+		lastIsCurrent = false
+
 		now := time.Now()
-		wait := now.Add(retryInterval)
+		wakeAt := now.Add(retryInterval)
 		if err == nil {
 			r.updateStats(stats, last.runOrNil(), started)
 			run := lease.localize(last, now)
@@ -190,19 +196,23 @@ func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 				if err = r.claimAndRun(runnerCtx, j.function, s, step.Slot, last); err == nil {
 					continue
 				}
-			} else if wait = step.Wait; wait.IsZero() {
-				wait = now.Add(maxSchedulerSleep)
-			} else { // after a finished run, another read would only wake the function's replicas: the claim detects a conflict
-				wait, known = wait.Add(-runClaimLeadTime), run == nil || !run.Ended.IsZero()
+			} else if step.Wait.IsZero() {
+				wakeAt = now.Add(maxSchedulerSleep)
+			} else {
+				wakeAt = step.Wait.Add(-runClaimLeadTime)
+
+				// After a finished run, another read would only wake the function's replicas: the claim detects a conflict.
+				lastIsCurrent = run == nil || !run.Ended.IsZero()
 			}
 		}
+
 		if err == nil {
 			lastErr = ""
 		} else if text := err.Error(); text != lastErr && ctx.Err() == nil {
 			lastErr = text
 			r.log.Warn("cannot start scheduled run; retrying", "function", j.function, "cron", j.trigger.Cron, "err", err)
 		}
-		trigger.Wait(ctx, nil, min(time.Until(wait), maxSchedulerSleep))
+		trigger.Wait(ctx, nil, min(time.Until(wakeAt), maxSchedulerSleep))
 	}
 }
 
@@ -219,21 +229,26 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 	} else if err != nil {
 		return err
 	}
+
+	// The request is canceled unless the lease is renewed in time, because another node may then claim the run.
 	leased, cancel := context.WithCancel(ctx)
 	defer cancel()
 	expiry := time.AfterFunc(cancelAfter-time.Since(now), cancel)
 	defer expiry.Stop()
+
 	done := make(chan int, 1)
 	trigger.Wait(leased, nil, time.Until(scheduledAt))
 	e.Began = time.Now()
 	go func() { done <- r.sendTriggerRequest(leased, function, s, scheduledAt) }() // the loop below waits for the result
+
+	// Each pass saves the record: first to renew the lease, and finally with the result.
 	heartbeat := time.NewTicker(schedule.Lease / 4)
 	defer heartbeat.Stop()
-	stopping := context.WithoutCancel(ctx)
-	for over := false; !over; {
+	uncanceled := context.WithoutCancel(ctx)
+	for finished := false; !finished; {
 		select {
 		case status := <-done:
-			over = true
+			finished = true
 			switch status {
 			case 0: // interrupted: release the lease for the next primary
 				e.Seen = (time.Time{})
@@ -248,15 +263,19 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 		case <-heartbeat.C:
 			e.Seen = time.Now()
 		}
+
 		sent := time.Now()
-		err := r.saveRun(stopping, function, s.ID, e)
+		err := r.saveRun(uncanceled, function, s.ID, e)
 		if err == nil {
 			expiry.Reset(cancelAfter - time.Since(sent))
 		}
-		for over && err != nil && !errors.Is(err, errRunRecordConflict) && ctx.Err() == nil { // an unrecorded run would be repeated
+
+		// An unrecorded run would be repeated.
+		for finished && isRetryableSave(err) && ctx.Err() == nil {
 			trigger.Wait(ctx, nil, retryInterval)
-			err = r.saveRun(stopping, function, s.ID, e)
+			err = r.saveRun(uncanceled, function, s.ID, e)
 		}
+
 		if errors.Is(err, errRunRecordConflict) {
 			cancel()
 			r.log.Warn("scheduled run lost its lease and may be repeated", "function", function, "slot", scheduledAt)
@@ -264,7 +283,13 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 			r.log.Warn("cannot record scheduled run", "function", function, "slot", scheduledAt, "err", err)
 		}
 	}
+
 	return r.runStore.prune(ctx, function, s.ID)
+}
+
+// isRetryableSave reports whether saveRun has failed for another reason than the loss of the lease.
+func isRetryableSave(err error) bool {
+	return err != nil && !errors.Is(err, errRunRecordConflict)
 }
 
 // saveRun stores the progress of a run, with a timeout so that it cannot block shutdown.
