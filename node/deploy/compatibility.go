@@ -21,9 +21,14 @@ const inspectTimeout = 15 * time.Second
 func (d *Deployer) Compatibility(ctx context.Context, function string, id perigee.RevisionID) string {
 	release := d.localCompatibility(function, id)
 	for _, p := range d.gossip.View().Observed.ByID() {
-		if release != "" || p.ID == d.self || p.State != perigee.NodeAlive || p.Revisions[id] < perigee.Held || !feature.Supports(p, feature.Compatibility) {
+		if release != "" {
+			break
+		}
+		hasBundle := p.State == perigee.NodeAlive && p.Revisions[id] >= perigee.Held
+		if p.ID == d.self || !hasBundle || !feature.Supports(p, feature.Compatibility) {
 			continue
 		}
+
 		ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 		answer, err := control.Fetch(ctx, d.controlTransport(p.ID), "/bundles/"+url.PathEscape(function)+"/"+string(id)+"/compatibility")
 		cancel()

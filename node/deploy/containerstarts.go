@@ -50,9 +50,11 @@ func (d *Deployer) StartPromoted(ctx context.Context, records ...[]byte) error {
 		if err != nil || ptr.Revision.IsZero() || ptr.Rollout == placement.RolloutAll {
 			continue
 		}
+
 		fn := v.Desired.Functions[ptr.Function]
 		rev, _, known := d.gossip.RevisionByID(ptr.Function, record.RevisionID(ptr.Revision))
-		if fn == nil || !known || rev.ID == fn.Live.ID || d.gossip.Verify(records...) != nil {
+		changesRevision := fn != nil && known && rev.ID != fn.Live.ID
+		if !changesRevision || d.gossip.Verify(records...) != nil {
 			continue
 		}
 

@@ -124,43 +124,54 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	timeout := Timeout + releaseTimeout(revision)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %v; a node that is still compiling the function continues, so deploy it again", timeout))
 	defer cancel()
+
 	select {
 	case d.deploySemaphore <- struct{}{}:
 		defer func() { <-d.deploySemaphore }()
 	case <-ctx.Done():
 		return last, context.Cause(ctx)
 	}
+
 	fn, plan, err := d.validateAndPlan(ctx, revision, pointer)
 	if err != nil {
 		return last, fmt.Errorf("deploy%s: nothing was changed: %w", functionNameSuffix(fn), control.OrRestarts(ctx, err))
 	}
+
+	// Migrations and the release command have effects that outlast a failed deploy. The deferred calls correct
+	// the later errors, which claim that nothing was changed.
 	progress, afterMigrations := reportMigrations(progress)
 	defer func() { err = afterMigrations(err) }()
 	first, err := d.deliverBundle(ctx, fn, plan, archive, progress, revision, pointer)
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
+
 	if d.needsRelease(fn) {
 		if err := d.runRelease(ctx, fn, first, progress, revision, pointer); err != nil {
 			return last, fmt.Errorf("deploy %s: the revision is not live: %w", fn.Name, err)
 		}
 		defer func() { err = afterRelease(err) }()
 	}
+
 	if !d.disposable {
 		d.copyToSecondReplica(ctx, fn, plan, first, progress, revision, pointer)
 	}
 	d.awaitReplicaState(ctx, fn, first, perigee.Warm)
+
 	if err := d.assignStatePrimary(ctx, fn, first); err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: choose a primary for its buckets: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
 	if err := d.replicator.KeepGoodRevision(ctx, fn.Name); err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: record its last good revision: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
+
+	// The records take effect here, after a replica has been prepared to serve the revision.
 	ack, err := d.commitRecords(ctx, fn, first, revision, pointer)
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
 	d.log.Info("function deployed", "function", fn.Name, "revision", fn.Live.ID, "author", fn.Live.Author, "stored", ack.Stored)
+
 	if err := d.awaitRecordsOnReplica(ctx, fn, first, plan.Holders, ack.Stored); err != nil {
 		return last, fmt.Errorf("deploy %s: %w", fn.Name, err)
 	}
@@ -175,6 +186,7 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err != nil {
 		return nil, plan, err
 	}
+
 	if err := d.checkNoConcurrentChange(fn, pointer); err != nil {
 		return fn, plan, err
 	}
@@ -184,6 +196,7 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := d.CheckQueueExemptions(revision); err != nil {
 		return fn, plan, err
 	}
+
 	view := d.gossip.View()
 	if err := checkSplit(view, fn, revision, pointer); err != nil {
 		return fn, plan, err
@@ -194,6 +207,7 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := checkKeepsGoodRevision(view, fn, revision, pointer); err != nil {
 		return fn, plan, err
 	}
+
 	plan = placement.NewPlanner(view).Plan(fn)
 	if err := checkCanServe(view, fn, plan); err != nil {
 		return fn, plan, err
@@ -207,9 +221,12 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := d.state.CheckCopiedData(ctx, fn); err != nil {
 		return fn, plan, err
 	}
+
+	// Rules that the cluster cannot satisfy at present reject only a deploy that introduces or changes them.
 	if len(plan.Unsatisfied) > 0 && !samePlacement(view.Desired.Functions[fn.Name], fn) {
 		return fn, plan, errUnsatisfied(plan)
 	}
+
 	if d.blobs != nil {
 		err = d.blobs.CheckChange(ctx, fn)
 	}
@@ -253,6 +270,7 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 	if ptr.Function != p.Manifest.Name || (ptr.Revision != record.ID(revision) && !startsSplit(ptr, revision)) {
 		return nil, errors.New("the deploy's records do not match: the revision to make live is not the submitted revision")
 	}
+
 	fn := &perigee.Function{
 		Name:      p.Manifest.Name,
 		Head:      record.ID(pointer),
@@ -271,6 +289,7 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 	if startsSplit(ptr, revision) {
 		fn.Rollout = "" // the record's mode applies to the live revision; a candidate is always probed
 	}
+
 	m := p.Manifest
 	m.Placement = *fn.Policy()
 	if err := CheckManifest(&m, d.gossip.View().Desired.Regions); err != nil {
@@ -330,8 +349,13 @@ func (d *Deployer) checkNoConcurrentChange(fn *perigee.Function, pointer []byte)
 
 // deliverBundle delivers the archive and the records to the first node in uploadOrder that accepts them, and returns its ID.
 func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), records ...[]byte) (perigee.NodeID, error) {
-	admitted := admin.DeployEvent{Step: admin.StepAdmitted, Node: d.self, Revision: fn.Live.ID}
 	var errs []error
+	noteRejection := func(node perigee.NodeID, err error) {
+		errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", node, err))
+		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: node, Revision: fn.Live.ID, Detail: err.Error()})
+	}
+
+	// The archive can be read only once, so the first node that accepts it decides the result.
 	for _, to := range d.uploadOrder(fn, plan.Holders) {
 		if to == d.self {
 			err := d.replicator.Room(fn.Live)
@@ -339,35 +363,25 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 				err = errLayersMissing
 			}
 			if err != nil {
-				errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", d.self, err))
-				progress(admin.DeployEvent{Step: admin.StepWaiting, Node: d.self, Revision: fn.Live.ID, Detail: err.Error()})
+				noteRejection(to, err)
 				continue
 			}
-			if d.store.Has(fn.Live.Bundle) {
-				if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil {
-					return "", err
-				}
-			}
-			answered, err := d.receiveBundle(ctx, fn, archive)
-			if err != nil {
+			if err := d.deliverToSelf(ctx, fn, archive, progress); err != nil {
 				return "", err
-			}
-			progress(admitted)
-			if answered != nil {
-				progress(*answered)
 			}
 			return d.self, nil
 		}
+
 		// This node does not store the bundle, so the upload is streamed directly to a replica.
 		send, err := d.offerBundle(ctx, to, records...)
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", to, err))
-			progress(admin.DeployEvent{Step: admin.StepWaiting, Node: to, Revision: fn.Live.ID, Detail: err.Error()})
+			noteRejection(to, err)
 			continue
 		}
+
 		var rest io.Reader = http.NoBody
 		if send {
 			rest = io.LimitReader(archive, int64(fn.Live.Size))
@@ -378,14 +392,34 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 		if err != nil {
 			return "", fmt.Errorf("send the bundle to %s: %w", to, err) // the upload is consumed, so no retry is possible
 		}
-		admitted.Node = to
-		progress(admitted)
+
+		progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: to, Revision: fn.Live.ID})
 		if e := (admin.DeployEvent{}); json.Unmarshal(answer, &e) == nil { // older versions send no probe result
 			progress(e)
 		}
 		return to, nil
 	}
 	return "", errors.Join(errs...)
+}
+
+// deliverToSelf receives the archive on this node, and reports the result of the revision's probe, if there is one.
+func (d *Deployer) deliverToSelf(ctx context.Context, fn *perigee.Function, archive io.Reader, progress func(admin.DeployEvent)) error {
+	if d.store.Has(fn.Live.Bundle) {
+		if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil {
+			return err
+		}
+	}
+
+	answered, err := d.receiveBundle(ctx, fn, archive)
+	if err != nil {
+		return err
+	}
+
+	progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: d.self, Revision: fn.Live.ID})
+	if answered != nil {
+		progress(*answered)
+	}
+	return nil
 }
 
 // offerBundle asks a replica to accept a bundle and reports whether it needs the archive.

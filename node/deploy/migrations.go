@@ -30,19 +30,24 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 	if _, _, recorded := d.gossip.RevisionByID(fn.Name, fn.Live.ID); recorded || len(m.SQL) == 0 {
 		return "", nil
 	}
-	if err := d.replicator.Ensure(ctx, fn.Live, perigee.Held, ""); err != nil { // a bundle that is refused must change nothing
+
+	// A bundle that is refused must change nothing.
+	if err := d.replicator.Ensure(ctx, fn.Live, perigee.Held, ""); err != nil {
 		return "", err
 	}
 	b, err := d.store.Load(fn.Live.Bundle)
 	if err != nil {
 		return "", fmt.Errorf("read the bundle: %w", err)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(m.SQL)) {
 		dir, _ := fs.Sub(b.Migrations, name) // the name is a valid path
 		all, err := sqlapi.ReadMigrations(dir, sqlapi.AllFiles)
 		if errors.Is(err, fs.ErrNotExist) || m.SQL[name].Function != "" {
 			continue
 		}
+
+		// An unreachable database is no obstacle if the live revision has already applied these migrations.
 		v := d.gossip.View()
 		if obstacle := d.stateObstacle(v, fn.Name); obstacle != nil && err == nil {
 			if hasSameMigrations(v.Desired.Functions[fn.Name], fn.Live, name) {
@@ -50,6 +55,7 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 			}
 			return report, fmt.Errorf("migrate the database %s: %w", name, obstacle)
 		}
+
 		var done sqlapi.MigrationReport
 		if err == nil {
 			err = d.assignStatePrimary(ctx, fn, d.self)
@@ -62,6 +68,7 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 		} else if err != nil {
 			return report, fmt.Errorf("migrate the database %s: %w", name, err)
 		}
+
 		for _, file := range done.Applied {
 			report += fmt.Sprintf("migrated the database %s: %s\n", name, file)
 		}
@@ -78,9 +85,11 @@ func hasSameMigrations(live *perigee.Function, next *perigee.Revision, database 
 	if live == nil || live.Live.Bundle != next.Bundle {
 		return false
 	}
+
 	was, declared := live.Live.Manifest.SQL[database]
 	is := next.Manifest.SQL[database]
-	return declared && was.Function == is.Function && was.StoredAs == is.StoredAs && was.MigrationsTable == is.MigrationsTable
+	sameDatabase := declared && was.Function == is.Function && was.StoredAs == is.StoredAs
+	return sameDatabase && was.MigrationsTable == is.MigrationsTable
 }
 
 // keepUndoPoints makes it possible to undo what a release command does to the function's databases.

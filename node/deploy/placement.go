@@ -26,6 +26,7 @@ import (
 func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out admin.Placed, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %v", Timeout))
 	defer cancel()
+
 	_, ptr, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
 		return out, fmt.Errorf("change placement: decode the signed record with the new rules: %w", err)
@@ -35,6 +36,7 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 			err = fmt.Errorf("change the placement of %s: nothing was changed: %w", ptr.Function, control.OrRestarts(ctx, err))
 		}
 	}()
+
 	live := d.gossip.View().Desired.Functions[ptr.Function]
 	if live == nil || live.Live.ID != record.RevisionID(ptr.Revision) {
 		return out, fmt.Errorf("revision %s is not the live one: see `perigee show %s`", record.RevisionID(ptr.Revision), ptr.Function)
@@ -43,10 +45,13 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 	if !ok {
 		return out, fmt.Errorf("the record of revision %s is not known here yet: try again in a moment", live.Live.ID)
 	}
+
 	fn, plan, err := d.validateAndPlan(ctx, revision, pointer)
 	if err != nil {
 		return out, err
 	}
+
+	// A replica of the new plan must have the bundle before the rules change.
 	first := d.mostReadyReplica(fn, plan)
 	if first == "" {
 		if !d.store.HasRevision(fn.Live) {
@@ -57,6 +62,7 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 		}
 		out.Brought = first
 	}
+
 	ack, err := d.commitRecords(ctx, fn, first, revision, pointer)
 	if err != nil {
 		return out, err

@@ -54,7 +54,8 @@ func (d *Deployer) CheckBundleScope(records ...[]byte) error {
 func (d *Deployer) usersOfBundle(key perigee.KeyID, bundle perigee.Digest) (inScope, outOfScope bool) {
 	has := func(rev *perigee.Revision) bool { return rev.Bundle == bundle }
 	for _, fn := range d.gossip.View().Desired.Functions {
-		if has(fn.Live) || slices.ContainsFunc(fn.Kept, has) || (fn.Split != nil && has(fn.Split.Candidate)) {
+		inSplit := fn.Split != nil && has(fn.Split.Candidate)
+		if has(fn.Live) || slices.ContainsFunc(fn.Kept, has) || inSplit {
 			allowed := d.gossip.InScope(key, fn.Name)
 			inScope, outOfScope = inScope || allowed, outOfScope || !allowed
 		}

@@ -56,16 +56,22 @@ func mayServeAllCallers(v *perigee.View, fn *perigee.Function, p *perigee.Peer) 
 // only the two latest predecessors. next is the result of proposedFunction.
 func checkKeepsGoodRevision(v *perigee.View, next *perigee.Function, revision, pointer []byte) error {
 	_, ptr, err := decodeRecord[*record.Pointer](pointer)
-	fn, old := v.Desired.Functions[next.Name], feature.Lacking(v, feature.GoodRevisions)
-	if err != nil || startsSplit(ptr, revision) || next.Rollout == placement.RolloutAll || fn == nil || len(fn.Kept) < 2 || len(old) == 0 {
+	if err != nil || startsSplit(ptr, revision) || next.Rollout == placement.RolloutAll {
 		return err
 	}
+
+	fn, olderNodes := v.Desired.Functions[next.Name], feature.Lacking(v, feature.GoodRevisions)
+	displacesPredecessor := fn != nil && len(fn.Kept) >= 2
+	if !displacesPredecessor || len(olderNodes) == 0 {
+		return nil
+	}
+
 	r := placement.NewRollouts(v).Of(fn, placement.NewPlanner(v).Plan(fn), "")
 	if r == nil || r.Before != fn.Kept[1].ID || len(r.Passed) > len(r.Failed) {
 		return nil
 	}
 	return fmt.Errorf("the earlier release that runs on %s would delete revision %s, the last good one: run `perigee rollback %s` first, or upgrade there",
-		strings.Join(old, ", "), r.Before, fn.Name)
+		strings.Join(olderNodes, ", "), r.Before, fn.Name)
 }
 
 func errUnsatisfied(plan placement.Plan) error {

@@ -57,6 +57,7 @@ func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on peri
 	if err := d.checkNoConcurrentChange(fn, pointer); err != nil {
 		return err
 	}
+
 	var head bytes.Buffer
 	if err := admin.WriteFrames(&head, revision, pointer); err != nil {
 		return err
@@ -72,6 +73,7 @@ func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on peri
 		}
 		return s, err
 	}
+
 	event := func(step, detail string, data []byte) {
 		progress(admin.DeployEvent{Step: step, Node: on, Revision: fn.Live.ID, Detail: detail, Data: data})
 	}
@@ -85,6 +87,7 @@ func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on peri
 			event(admin.StepOutput, "", fmt.Appendf(nil, "its output may not pass through %s, which is outside the residency: read it with `perigee run --attach %s %s`\n", d.self, handle, fn.Name))
 		}
 		started = true
+
 		if s.Lost > 0 {
 			event(admin.StepOutput, "", fmt.Appendf(nil, "\n[%d bytes of output were lost]\n", s.Lost))
 		}
@@ -92,6 +95,7 @@ func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on peri
 			event(admin.StepOutput, "", c.Data)
 		}
 	})
+
 	switch {
 	case !started && errors.As(err, new(command.Refusal)):
 		return err
@@ -104,6 +108,7 @@ func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on peri
 	case info.Exit != 0:
 		return fmt.Errorf("the release command exited with status %d", info.Exit)
 	}
+
 	event(admin.StepReleased, "", nil)
 	return afterRelease(d.loadAfterRelease(ctx, fn, on, progress, revision, pointer))
 }

@@ -47,8 +47,10 @@ func (d *Deployer) CheckSplitScope(records ...[]byte) error {
 		if err != nil {
 			continue
 		}
+
 		fn := d.gossip.View().Desired.Functions[ptr.Function]
-		if author, _ := d.gossip.Person(rec.Key); author.Scope.PlacementOnly && (ptr.Split != nil || (fn != nil && fn.Split != nil)) {
+		affectsSplit := ptr.Split != nil || (fn != nil && fn.Split != nil)
+		if author, _ := d.gossip.Person(rec.Key); author.Scope.PlacementOnly && affectsSplit {
 			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s may change where %s runs, and not its traffic split: ask an operator for a wider token", rec.Key, ptr.Function)}
 		}
 	}

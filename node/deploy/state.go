@@ -142,20 +142,23 @@ func nodesForNewPrimary(v *perigee.View, fn *perigee.Function, ids []perigee.Nod
 // node would never execute the code that runs there. That is the primary, unless only other cells have objects in use.
 func primaryForCanary(v *perigee.View, fn *perigee.Function) perigee.NodeID {
 	live := v.Desired.Functions[fn.Name]
-	h, err := state.Home(v, fn.Name)
-	if err != nil || !fn.Live.Manifest.RunsAtPrimary() || (live != nil && live.Live.ID == fn.Live.ID) {
+	alreadyLive := live != nil && live.Live.ID == fn.Live.ID
+	primary, err := state.Home(v, fn.Name)
+	if err != nil || !fn.Live.Manifest.RunsAtPrimary() || alreadyLive {
 		return ""
 	}
+
 	suits := func(p *perigee.Peer) bool { return p != nil && p.Routable() && mayServeAllCallers(v, fn, p) }
 	for _, c := range group.Cells(v, fn.Name) {
 		if p := v.Observed.Nodes[c.Leader]; suits(p) && p.Objects[fn.Name]&perigee.ObjectsActive != 0 && fn.Live.Manifest.Isolation != "single" {
 			return p.ID
 		}
 	}
-	if !suits(v.Observed.Nodes[h.Node]) {
+
+	if !suits(v.Observed.Nodes[primary.Node]) {
 		return ""
 	}
-	return h.Node
+	return primary.Node
 }
 
 // nodesForFirstUpload returns the nodes that may receive a new revision first and run its health check. If the function
