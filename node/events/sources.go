@@ -89,12 +89,14 @@ func (r *Runner) pollDeploys(_ context.Context, j eventSubscription, position st
 	since, added := r.triggers(j.function).DeployedSince(j.trigger)
 	for _, fn := range r.cfg.View().Desired.ByName() {
 		now[fn.Name] = fn.Head.String()
-		if err != nil || reported[fn.Name] == now[fn.Name] || (position == "" && fn.Name != j.function) {
+		skippedAtFirstCall := position == "" && fn.Name != j.function
+		if err != nil || reported[fn.Name] == now[fn.Name] || skippedAtFirstCall {
 			continue
 		}
 		if added && len(fn.Timeline) > 0 && fn.Timeline[0].At.Before(since) { // the function was deployed before the trigger existed
 			continue
 		}
+
 		var m queue.Message
 		m, err = newEventMessage(&j.trigger.Trigger, j.function, fn.Name+" "+now[fn.Name], fn.Name, time.Now(), deployEvent{fn.Name, fn.Live.ID})
 		list = append(list, m)
@@ -122,16 +124,20 @@ func (r *Runner) pollDeadNodes(_ context.Context, j eventSubscription, position 
 			now[id] = was
 		}
 	}
+
 	first := position == ""
 	if since, added := r.triggers(j.function).DeployedSince(j.trigger); added {
 		now[cursorKeyTriggerAddedAt] = strconv.FormatInt(since.UnixMilli(), 10)
 		first = reported[cursorKeyTriggerAddedAt] != now[cursorKeyTriggerAddedAt]
 	}
+
 	for _, p := range v.Observed.ByID() {
 		id, last := string(p.ID), fmt.Sprintf("%d.%d", p.Incarnation, p.Seq)
-		if err != nil || p.State != perigee.NodeDead || (reported[id] != "" && (p.Incarnation == 0 || reported[id] == last)) {
+		alreadyReported := reported[id] != "" && (p.Incarnation == 0 || reported[id] == last)
+		if err != nil || p.State != perigee.NodeDead || alreadyReported {
 			continue
 		}
+
 		now[id] = last
 		if !first { // otherwise the node died before the trigger was added
 			var m queue.Message

@@ -85,9 +85,10 @@ func revisionManifest(fn *perigee.Function, rev perigee.RevisionID) *perigee.Man
 // matchWebhookTrigger returns the webhook trigger that a request addresses, or nil if the function handles the request.
 // Read-only methods are never webhooks.
 func (g *Gate) matchWebhookTrigger(m *perigee.Manifest, r *http.Request) *perigee.Trigger {
-	if len(m.On) == 0 || r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions || r.Header.Get(edgeproxy.HeaderTrigger) != "" {
+	if len(m.On) == 0 || isReadOnlyMethod(r.Method) || r.Header.Get(edgeproxy.HeaderTrigger) != "" {
 		return nil
 	}
+
 	asked := ""
 	for i := range m.On {
 		if t := &m.On[i]; t.Webhook != "" {
@@ -100,6 +101,10 @@ func (g *Gate) matchWebhookTrigger(m *perigee.Manifest, r *http.Request) *perige
 		}
 	}
 	return nil
+}
+
+func isReadOnlyMethod(method string) bool {
+	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
 }
 
 // pathSeenByFunction returns the path of a trigger's requests as the function sees it.
@@ -150,23 +155,27 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 	if resp == nil || resp.StatusCode != http.StatusNotFound {
 		return false, err
 	}
+
 	at := e.Time
 	if at.IsZero() {
 		at = time.Now()
 	}
 	m := queue.Message{ID: e.ID, Header: cloudEventHeaders(t, function, e.Type, at, ""), Body: body}
 	for name, values := range in.Header {
-		if !strings.HasPrefix(name, "Ce-") && !strings.HasPrefix(name, "Perigee-") && !strings.HasPrefix(name, "X-Forwarded-") && name != "Content-Length" {
+		isReserved := strings.HasPrefix(name, "Ce-") || strings.HasPrefix(name, "Perigee-") || strings.HasPrefix(name, "X-Forwarded-")
+		if !isReserved && name != "Content-Length" {
 			m.Header[name] = values
 		}
 	}
 	m.Header.Set(triggerset.HeaderWebhookIdentity, triggerset.EncodeWebhookIdentity(manifest, t))
+
 	// The gateway omits the region if it cannot locate the sender. All of the function's placement.callers rules then
 	// apply.
 	m.Header.Set(triggerset.HeaderCallerRegion, cmp.Or(in.Header.Get(triggerset.HeaderCallerRegion), "unknown"))
 	if in.URL.RawQuery != "" {
 		m.Header.Set(triggerset.HeaderWebhookQuery, in.URL.RawQuery)
 	}
+
 	if err := r.cfg.Send(ctx, function, name, m); err != nil {
 		return false, err
 	}
