@@ -20,9 +20,11 @@ func (f *SeedFile) Address(socket net.PacketConn, advertise string) (netip.AddrP
 	if advertise != "" {
 		return parseAdvertise(advertise, localIP(local))
 	}
-	a, err := netip.ParseAddrPort(f.Advertise)
-	if err == nil && f.Local == local.Port() && (!f.Own || IsOwn(a.Addr())) {
-		return a, nil
+
+	observed, err := netip.ParseAddrPort(f.Advertise)
+	samePort := err == nil && f.Local == local.Port()
+	if samePort && (!f.Own || IsOwn(observed.Addr())) {
+		return observed, nil
 	}
 	return netip.AddrPortFrom(localIP(local), local.Port()), nil
 }

@@ -105,7 +105,8 @@ func (b *Backup) HasState(function string) bool { return b.functionsWithState[fu
 func (b *Backup) SameHead(h *backup.Head) (ed25519.PublicKey, error) {
 	var again Backup
 	key, err := again.verifyHeader(h)
-	if err == nil && (again.Cluster != b.Cluster || again.Node != b.Node || !again.Made.Equal(b.Made)) {
+	isSame := again.Cluster == b.Cluster && again.Node == b.Node && again.Made.Equal(b.Made)
+	if err == nil && !isSame {
 		err = errors.New("the backup file was replaced while it was being restored")
 	}
 	return key, err
@@ -117,10 +118,12 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	b := &Backup{Missing: []string{}, registries: map[string]*perigee.CellRegistry{}}
 	var records [][]byte
 	bundles, kept := map[perigee.Digest]bool{}, map[string]bool{}
+
 	err := backup.Read(r, backup.Handler{
 		Head:   b.verifyHeader,
 		Record: func(raw []byte) error { records = append(records, raw); return nil },
 		Bundle: func(d perigee.Digest, size int64, content io.Reader) error {
+			// Some entries hold metadata instead of a bundle. Each reader consumes only an entry of its own kind.
 			r := bufio.NewReader(content)
 			if journal, err := backup.ReadHistory(r); err != nil || journal != nil {
 				b.journal = journal
@@ -138,6 +141,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 				b.Fallbacks = list
 				return err
 			}
+
 			bundles[d], b.Bytes = true, b.Bytes+size
 			return nil
 		},
@@ -156,6 +160,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := b.openRecords(records); err != nil {
 		return nil, err
 	}
@@ -176,6 +181,7 @@ func (b *Backup) summarize(bundles map[perigee.Digest]bool, kept map[string]bool
 		fn := past.Functions[f.Function]
 		return fn == nil || fn.Live.ID != f.Failed // it was deployed while the backup was being written
 	})
+
 	b.bundles, b.functionsWithState = bundles, kept
 	b.Functions, b.Bundles = len(past.Functions), len(bundles)
 	for _, fn := range past.ByName() {
@@ -185,23 +191,30 @@ func (b *Backup) summarize(bundles map[perigee.Digest]bool, kept map[string]bool
 		if fn.Live.Manifest.KeepsState() && !kept[fn.Name] {
 			b.Stateless = append(b.Stateless, fn.Name)
 		}
+
 		for _, name := range slices.Sorted(maps.Keys(fn.Live.Manifest.Blobs)) {
 			if fn.Live.Manifest.Blobs[name].Store != "" {
 				b.External = append(b.External, fn.Name+"/"+name)
 				b.Services = append(b.Services, strings.TrimPrefix(fn.Live.Manifest.Blobs[name].Store, "s3:"))
 			}
 		}
+
 		allowed := b.MayHold(fn)
-		if allowed && !kept[fn.Name] && (fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0) {
+		expectsState := fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0
+		if allowed && expectsState && !kept[fn.Name] {
 			b.Unreached = append(b.Unreached, fn.Name)
 		}
 		if kept[fn.Name] {
 			b.summarizeCells(fn.Name)
 		}
-		if engine := fn.Live.Manifest.Engine; allowed && (!bundles[fn.Live.Bundle] || (!engine.IsZero() && !bundles[engine])) {
+
+		engine := fn.Live.Manifest.Engine
+		lacksCode := !bundles[fn.Live.Bundle] || (!engine.IsZero() && !bundles[engine])
+		if allowed && lacksCode {
 			b.Unfetched = append(b.Unfetched, fn.Name)
 		}
 	}
+
 	slices.Sort(b.Services)
 	b.Services = slices.Compact(b.Services)
 }

@@ -92,6 +92,7 @@ func (cfg FoundConfig) createCluster(c *clusterBootstrap, regions *perigee.Regio
 	if err := checkRegion(cfg.Region, regions); err != nil {
 		return nil, err
 	}
+
 	if err := c.generateKeysAndGenesis(cfg, now); err != nil {
 		return nil, fmt.Errorf("create cluster: %w", err)
 	}
@@ -99,6 +100,7 @@ func (cfg FoundConfig) createCluster(c *clusterBootstrap, regions *perigee.Regio
 	if err != nil {
 		return nil, fmt.Errorf("create cluster: %w", err)
 	}
+
 	if err := os.MkdirAll(string(cfg.Dir), 0o700); err != nil {
 		return nil, err
 	}
@@ -110,12 +112,14 @@ func (cfg FoundConfig) createCluster(c *clusterBootstrap, regions *perigee.Regio
 	if cfg.Dir.Member() {
 		return nil, cfg.Dir.alreadyMemberError()
 	}
+
 	if err := fill(c); err != nil {
 		return nil, err
 	}
 	if err := cfg.Dir.Fill(c.firstNode); err != nil {
 		return nil, err
 	}
+
 	return &Founded{
 		Cluster:  c.id,
 		Epoch:    c.epoch,
@@ -152,6 +156,7 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 	if c.firstNode.Signer, err = c.rootCA.NewIntermediate(now); err != nil {
 		return err
 	}
+
 	key, err := identity.NewKey()
 	if err != nil {
 		return err
@@ -170,6 +175,7 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 	if c.firstNode.Identity, err = identity.NewNode(c.id, c.rootCA.Cert(), key, chain); err != nil {
 		return err
 	}
+
 	_, c.firstNode.GenesisRecord, err = record.Sign(c.operatorKey, c.id, c.epoch, c.previousEpochEnd.Next(now), nil, &record.Genesis{
 		OperatorName:    c.operatorName,
 		Drill:           c.drill,

@@ -117,6 +117,7 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 		}
 		cfg.Advertise = fmt.Sprintf(":%d", local.Port())
 	}
+
 	for try := 1; ; try++ {
 		var name nodeIDReply
 		var reply joinReply
@@ -134,8 +135,14 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 			m, err := s.parseJoinReply(key, reply)
 			return m, reply, err
 		}
+
+		if try == maxJoinAttempts || ctx.Err() != nil {
+			return nil, reply, err
+		}
 		var serverErr *serverError
-		if try == maxJoinAttempts || ctx.Err() != nil || (errors.As(err, &serverErr) && (!serverErr.IDTaken || cfg.ID != "")) {
+		refused := errors.As(err, &serverErr)
+		canTryAnotherID := refused && serverErr.IDTaken && cfg.ID == ""
+		if refused && !canTryAnotherID {
 			return nil, reply, err
 		}
 		if serverErr == nil { // the connection is gone

@@ -75,10 +75,12 @@ func (s *joinSession) login(ctx context.Context, key ed25519.PrivateKey) (reply 
 		PublicKey:       pub,
 		RedeemSignature: ed25519.Sign(s.token.Key(), record.RedeemMessage(s.genesis.Cluster, pub, "")),
 	}
+
 	for try := 1; ; try++ {
 		err = s.postSigned(ctx, "/login", s.token.Key(), key, req, &reply)
 		var serverErr *serverError
-		if err == nil || try == maxJoinAttempts || ctx.Err() != nil || errors.As(err, &serverErr) {
+		answered := err == nil || errors.As(err, &serverErr)
+		if answered || try == maxJoinAttempts || ctx.Err() != nil {
 			return reply, err
 		}
 		if again := s.reconnect(ctx); again != nil {

@@ -38,6 +38,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 	if err := b.openRecords(c.Records); err != nil {
 		return nil, err
 	}
+
 	for _, d := range b.metadataHistory.Backups() {
 		if d.Service == c.Service {
 			b.WithSecrets = d.Secrets
@@ -46,6 +47,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 			b.Disabled = d.Since
 		}
 	}
+
 	groups, err := r.Groups(ctx)
 	if err != nil {
 		return nil, err
@@ -59,6 +61,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 		}
 		kept[name] = len(b.Desired().Homes[group.KeyNamed(name).Function]) > 0
 	}
+
 	for _, fn := range b.Desired().Functions {
 		for _, d := range FilesOf(append([]*perigee.Revision{fn.Live}, fn.Kept...)...) {
 			if r.HasFile(d) {
@@ -66,6 +69,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 			}
 		}
 	}
+
 	b.summarize(files, kept)
 	return b, nil
 }

@@ -28,6 +28,7 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ctx := r.Context()
 	t, again, err := s.checkToken(ctx, req.Token, req.PublicKey, isNodeToken)
 	if err != nil {
@@ -36,6 +37,7 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	if err := s.verifyTokenProofs(t, p, req.PublicKey, req.ID, req.RedeemSignature); err != nil {
 		return nil, err
 	}
+
 	desired := s.gossip.View().Desired
 	switch {
 	case again && (t.Redeemed.Node != req.ID || desired.Revoked[req.ID]):
@@ -46,12 +48,14 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 			return nil, err
 		}
 	}
+
 	if err := checkRegion(t.Token.Region, desired.Regions); err != nil {
 		return nil, newRequestError(http.StatusConflict, "%v", err)
 	}
 	if err := checkLevel(s.gossip.View(), s.membership.Genesis.Drill, r.Header.Get(levelHeader)); err != nil {
 		return nil, err
 	}
+
 	advertise, err := s.checkReachable(ctx, r.RemoteAddr, req.Advertise)
 	unreachable := err != nil
 	if unreachable {
@@ -63,6 +67,7 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	claims := perigee.NodeClaims{
 		ID:     req.ID,
 		Region: t.Token.Region,
@@ -75,6 +80,8 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 		return nil, err
 	}
 	reply.Unreachable = unreachable
+
+	// A repeated request by the same key gets a reply too, but its redemption is already recorded.
 	if !again {
 		err := s.recordRedemption(ctx, &record.Redeem{
 			Token:  req.Token,
@@ -89,6 +96,7 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 			return nil, err
 		}
 	}
+
 	s.log.Info("node joined", "peer", req.ID, "region", claims.Region, "addr", advertise)
 	return reply, nil
 }

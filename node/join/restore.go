@@ -168,7 +168,8 @@ func hasFallback(list []backup.Fallback, fn *perigee.Function) bool {
 // while they test the live one. A backup without a journal is from a release that did not list failed rollouts.
 func (r *Restored) repeatsFinishedRollout(fn *perigee.Function) bool {
 	finished := r.Backup.journal != nil && !hasFallback(r.NotRolledBack, fn)
-	return finished && fn.Rollout != placement.RolloutAll && len(fn.Kept) > 0 && len(fn.Conflicts) == 0 // a new record would hide a conflict
+	rollsOutInStages := fn.Rollout != placement.RolloutAll && len(fn.Kept) > 0
+	return finished && rollsOutInStages && len(fn.Conflicts) == 0 // a new record would hide a conflict
 }
 
 // amendRecords adds the first records of the new epoch.
@@ -225,18 +226,20 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 	if err := cfg.addSecrets(c, out); err != nil {
 		return err
 	}
-	now, err := out.Backup.metadataHistory.Continue(c.firstNode.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key())
+
+	desired, err := out.Backup.metadataHistory.Continue(c.firstNode.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key())
 	if err != nil {
 		return err
 	}
 	if err := vfs.Replace(vfs.OS{}, cfg.Dir.Path(history.FileName), out.Backup.journal); err != nil {
 		return err
 	}
+
 	out.firstNode = c.firstNode.Identity.Claims()
 	var functions []*perigee.Function
 	wanted, layers := map[perigee.Digest]bool{}, map[perigee.Digest]bool{}
-	for _, fn := range now.ByName() {
-		if _, ok := placement.Allowed(fn.Policy(), c.firstNode.Identity.Claims(), now.Regions); !ok {
+	for _, fn := range desired.ByName() {
+		if _, ok := placement.Allowed(fn.Policy(), out.firstNode, desired.Regions); !ok {
 			continue
 		}
 		functions = append(functions, fn)
@@ -247,6 +250,7 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 			}
 		}
 	}
+
 	store, err := bundle.OpenStore(vfs.OS{}, cfg.Dir.Path("bundles"))
 	if err != nil {
 		return err
@@ -267,22 +271,33 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 	if err != nil {
 		return err
 	}
-	for _, fn := range now.ByName() {
-		rule, allowed := placement.Allowed(fn.Policy(), c.firstNode.Identity.Claims(), now.Regions)
+
+	out.listPending(desired, store)
+	return nil
+}
+
+// listPending records the code, state and secrets that the first node has not restored.
+func (r *Restored) listPending(desired *perigee.Desired, store *bundle.Store) {
+	for _, fn := range desired.ByName() {
+		rule, allowed := placement.Allowed(fn.Policy(), r.firstNode, desired.Regions)
 		if !allowed || !store.HasRevision(fn.Live) {
-			out.Missing = append(out.Missing, fn.Name)
-			out.Pending = append(out.Pending, Pending{fn.Name, "code", fn.Live.Bundle, rule})
+			r.Missing = append(r.Missing, fn.Name)
+			r.Pending = append(r.Pending, Pending{fn.Name, "code", fn.Live.Bundle, rule})
 		}
-		if saved := out.Backup.HasState(fn.Name); (saved && !allowed) || (!saved && state.AwaitsRestore(&perigee.View{Desired: now}, fn.Name)) {
-			out.Pending = append(out.Pending, Pending{Function: fn.Name, Kind: "state", Rule: rule})
+
+		saved := r.Backup.HasState(fn.Name)
+		needsOtherNode := saved && !allowed
+		needsOtherBackup := !saved && state.AwaitsRestore(&perigee.View{Desired: desired}, fn.Name)
+		if needsOtherNode || needsOtherBackup {
+			r.Pending = append(r.Pending, Pending{Function: fn.Name, Kind: "state", Rule: rule})
 		} else {
-			out.Pending = append(out.Pending, out.Backup.pendingCells(fn.Name, out.firstNode)...)
+			r.Pending = append(r.Pending, r.Backup.pendingCells(fn.Name, r.firstNode)...)
 		}
-		for _, name := range now.Unset(&fn.Live.Manifest) {
-			out.Unset = append(out.Unset, fn.Name+"/"+name)
+
+		for _, name := range desired.Unset(&fn.Live.Manifest) {
+			r.Unset = append(r.Unset, fn.Name+"/"+name)
 		}
 	}
-	return nil
 }
 
 // unpackFile passes each bundle of the backup file to put, and writes the state of some functions.
