@@ -37,17 +37,21 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 		lastLineTime:        map[perigee.NodeID]time.Time{},
 		reportedUnavailable: map[perigee.NodeID]bool{},
 	}
+
 	nodes := l.gossip.View().Observed.ByID()
 	for _, p := range nodes { // before any stream starts, or the first node to finish would end the backlog
 		if only == "" || p.ID == only {
 			f.awaitingBacklog[p.ID] = true
 		}
 	}
+
 	ended := make(chan perigee.NodeID)
 	followed := map[perigee.NodeID]bool{} // nodes with an active stream
 	var all sync.WaitGroup
 	defer func() {
 		cancel()
+
+		// Every stream reports its end, so the channel must be drained until all of them have returned.
 		go func() {
 			all.Wait()
 			close(ended)
@@ -55,6 +59,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 		for range ended {
 		}
 	}()
+
 	connectNodes := func(nodes []*perigee.Peer) {
 		for _, p := range nodes {
 			err := control.Askable(p)
@@ -75,6 +80,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 		}
 	}
 	connectNodes(nodes)
+
 	backlogTimer := time.NewTimer(control.AskTime) // limits the wait for the slowest node's backlog
 	defer backlogTimer.Stop()
 	tick := time.NewTicker(reconnectInterval)

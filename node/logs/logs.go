@@ -99,10 +99,12 @@ func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEven
 		}
 		defer l.followingClients.Add(-1)
 	}
+
 	r := l.lines.newReader(q.Function, q.since)
 	defer r.close()
 	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
+
 	behind, omitted := true, false
 	for {
 		list, missed, wake := r.read(maxLinesPerBatch)
@@ -123,6 +125,7 @@ func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEven
 			behind = false
 			events = append(events, admin.LogEvent{Node: l.self.ID, CaughtUp: true})
 		}
+
 		if len(events) > 0 {
 			if err := emit(events); err != nil {
 				return err
@@ -131,6 +134,7 @@ func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEven
 		if len(list) > 0 {
 			continue
 		}
+
 		if !q.follow {
 			return nil
 		}
@@ -210,10 +214,12 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 		q.relay = l.self
 		return l.localLogs(ctx, q, emit)
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	idleTimer := time.AfterFunc(peerIdleTimeout, func() { cancel(fmt.Errorf("no data received for %v", peerIdleTimeout)) })
 	defer idleTimer.Stop()
+
 	resp, err := control.Get(ctx, l.controlTransport(p.ID), q.path())
 	if err != nil {
 		if ctx.Err() != nil {
@@ -222,6 +228,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 		return err
 	}
 	defer resp.Body.Close()
+
 	body := io.Reader(resp.Body)
 	if !q.follow {
 		body = io.LimitReader(body, maxPeerBacklogBytes)
@@ -233,6 +240,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 		if len(in.Bytes()) == 0 {
 			continue
 		}
+
 		var e admin.LogEvent
 		if err := json.Unmarshal(in.Bytes(), &e); err != nil {
 			return fmt.Errorf("read response: %w", err)
@@ -240,6 +248,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 		if e.Error != "" {
 			return errors.New(e.Error)
 		}
+
 		e.Node = p.ID
 		if e.Line != nil {
 			e.Line.Node, e.Line.Region, e.Line.Function = p.ID, p.Region, q.Function
@@ -250,6 +259,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 		}
 		idleTimer.Reset(peerIdleTimeout)
 	}
+
 	switch err := in.Err(); {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
