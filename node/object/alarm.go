@@ -22,6 +22,7 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", objectdb.ErrNotRun, err)
 	}
+
 	answer := make(chan mailbox.Frame, 1)
 	c := &servedCall{
 		head:      &callHead{namespace: a.Namespace, id: a.ID, name: a.Name, requestID: fmt.Sprintf("%016x", rand.Uint64())},
@@ -35,12 +36,14 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 		woken: make(chan struct{}, 1),
 		taken: make(chan struct{}, 1),
 	}
+
 	if !t.admit(c, mailbox.Frame{Kind: mailbox.FrameAlarm, Text: true, Data: a.Event()}) {
 		return objectdb.ErrNotRun
 	}
 	if c.object.mailbox.HasInstance() {
 		c.Woken()
 	}
+
 	for {
 		select {
 		case <-c.woken:
@@ -52,7 +55,7 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 			c.object.restart() // a retry must not run beside the handler
 			return context.Cause(ctx)
 		case f := <-answer:
-			if len(c.taken) > 0 {
+			if len(c.taken) > 0 { // select may choose the answer although the start was signaled first
 				s.observeAlarmStart(a)
 			}
 			return s.alarmResult(a, f)

@@ -60,6 +60,7 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	if err != nil {
 		return nil, err
 	}
+
 	r := s.routerOf(t.Function)
 	if stub.Hint != "" && !r.placesObjects(v) { // any hint has always been accepted there
 		stub.Hint = ""
@@ -67,6 +68,7 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	if err := locality.CheckHint(stub.Hint); err != nil {
 		return nil, err
 	}
+
 	if _, exists := r.birthCell(v, objectdb.ID(t.ID)); !exists {
 		_, existed := group.DormantDirectory(v, t.Function, t.ID.Jurisdiction())
 		if err := objectaccess.CheckNewJurisdiction(v, c.manifest, t); err != nil && !existed {
@@ -76,6 +78,7 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	if err := group.Allows(v, t.Function, s.cfg.Self); err != nil {
 		return nil, err
 	}
+
 	head := callHead{
 		namespace: t.Namespace,
 		id:        objectdb.ID(t.ID),
@@ -87,6 +90,7 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
 	head.callerTerm, _ = ctx.Value(termContextKey{}).(*term)
 	head.trip = trip{roundtrip.From(ctx).BeginObjectCall(), t.Function == c.manifest.Name && stub.Hint == ""}
+
 	spent := timeline.From(ctx)
 	return func(first mailbox.Frame, requestID string, from mailbox.Peer) mailbox.Peer {
 		head.requestID = requestID

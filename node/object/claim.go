@@ -60,6 +60,8 @@ func (t *term) isClaimable(ref objectdb.Ref, head *callHead) bool {
 	if head.claimant == nil || *head.claimant == t.key.Cell {
 		return false
 	}
+
 	owned, err := t.service.cfg.Store.Owns(t.group, ref)
-	return errors.Is(err, objectdb.ErrMoving) || (err == nil && !owned.Stored && !owned.Fixed)
+	isNewAndMovable := err == nil && !owned.Stored && !owned.Fixed
+	return errors.Is(err, objectdb.ErrMoving) || isNewAndMovable
 }

@@ -138,6 +138,7 @@ func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) 
 	if err != nil {
 		return nil, err
 	}
+
 	query := r.URL.Query()
 	if query.Has(paramOwns) {
 		return s.serveOwns(g, c)
@@ -145,6 +146,12 @@ func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) 
 	if id := query.Get(paramSession); id != "" {
 		return t.serveBulkStream(r, id)
 	}
+	return s.openSession(t, r, query)
+}
+
+// openSession starts a session in a term. A caller in this process exchanges frames through a pair of pipes, and any
+// other through the bodies of the request and the response.
+func (s *Service) openSession(t *term, r *http.Request, query url.Values) (*http.Response, error) {
 	local, _ := r.Context().Value(localDialKey{}).(*localDial)
 	isLocal := local != nil && local.request == r
 	session := &session{
@@ -156,6 +163,7 @@ func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) 
 	}
 	session.dial, _ = strconv.ParseUint(query.Get(paramDial), 10, 64) // 0 for an earlier release
 	t.endSessionsBefore(session)
+
 	header := http.Header{headerNode: {string(s.cfg.Self.ID)}, headerReadsClient: {"1"}, headerCells: {"1"}}
 	if isLocal {
 		session.out.to, session.out.running = local.conn, true // until connection.start
@@ -167,9 +175,11 @@ func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) 
 		session.out.splitLargeFrames()
 		header.Set(headerSession, session.id)
 	}
+
 	if !t.addSession(session) {
 		return nil, replica.ErrNotLeader
 	}
+
 	if isLocal {
 		local.done = true
 		if local.conn.out != nil {
@@ -178,6 +188,7 @@ func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) 
 		local.conn.out, local.conn.fromSession = newPipe(session), session.out
 		return group.Respond(r, http.StatusOK, header, nil), nil
 	}
+
 	go session.in.deliver()
 	go session.watch(r.Context())
 	session.out.push(heartbeat) // the response begins with its first bytes

@@ -48,7 +48,12 @@ func isPinned(g *replica.Group) bool { return g.Status().Settings.Chooser == sto
 // noticePin publishes a change of the operator's choice at once. It implements group.Kind.Upkeep.
 func (f follower) noticePin(v *perigee.View, g *replica.Group, _ time.Time) (next time.Time) {
 	fn, self := v.Desired.Functions[g.Name()], v.Observed.Nodes[f.cfg.Self.ID] // only cell 0 has the name of a function
-	if fn != nil && self != nil && fn.Live.Manifest.PlacesObjects() && isPinned(g) != (self.Objects[fn.Name]&perigee.ObjectsPinned != 0) {
+	if fn == nil || self == nil || !fn.Live.Manifest.PlacesObjects() {
+		return next
+	}
+
+	publishedAsPinned := self.Objects[fn.Name]&perigee.ObjectsPinned != 0
+	if isPinned(g) != publishedAsPinned {
 		f.locality.Republish()
 	}
 	return next

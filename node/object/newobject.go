@@ -50,13 +50,15 @@ func (r *router) firstCellLocked(v *perigee.View, head *callHead, birth uint16) 
 	if !ok {
 		return birth, nil, nil
 	}
-	cell, ok := r.cellAt(v, site, birth)
-	switch {
-	case ok && cell == birth && (!offer.Fixed || len(v.Observed.Nodes) == 1):
-		return birth, nil, nil
-	case ok:
+
+	if cell, exists := r.cellAt(v, site, birth); exists {
+		needsOffer := cell != birth || (offer.Fixed && len(v.Observed.Nodes) != 1)
+		if !needsOffer {
+			return birth, nil, nil
+		}
 		return cell, &offer, nil
 	}
+
 	request := r.requestCellLocked(v, site, newCellRetry)
 	if request.running && time.Since(request.began) < newCellWait {
 		return 0, nil, errCellPending

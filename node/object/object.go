@@ -106,9 +106,11 @@ func (o *object) closeSockets() {
 	o.life = nil
 }
 
+// run starts an instance whenever the mailbox has events, until the term retires the object.
 func (o *object) run() {
 	defer o.meter.Release()
 	defer o.restart()
+
 	t := o.term
 	var failingSince time.Time
 	for {
@@ -119,6 +121,7 @@ func (o *object) run() {
 		} else if o.life != nil {
 			lifeEnded = o.life.Done()
 		}
+
 		stopping := t.admitting.Err() != nil
 		if stopping {
 			o.mailbox.Detach(restarting)
@@ -135,14 +138,19 @@ func (o *object) run() {
 			}
 			continue
 		}
+
 		if !o.checkOwner() {
 			continue
 		}
 		cause := o.runInstance()
-		if progressed := o.mailbox.Detach(cause); progressed || cause == nil || o.pause.Load() != nil || !t.check() {
+		tookEvent := o.mailbox.Detach(cause)
+		failedToStart := !tookEvent && cause != nil
+		if !failedToStart || o.pause.Load() != nil || !t.check() {
 			failingSince = time.Time{}
 			continue
 		}
+
+		// The waiting calls are kept for startPatience if a restart may help, and are then rejected.
 		if failingSince.IsZero() {
 			failingSince = time.Now()
 		}
@@ -184,6 +192,7 @@ func (o *object) runInstance() *mailbox.Reset {
 	if err != nil {
 		return &mailbox.Reset{Code: socket.CloseRestart, Reason: err.Error()}
 	}
+
 	if o.life != nil && o.life.Err() != nil {
 		o.closeSockets()
 	}
@@ -198,6 +207,7 @@ func (o *object) runInstance() *mailbox.Reset {
 	if o.pause.Load() != nil { // it may have come too early to end this life
 		return restarting
 	}
+
 	m := &c.revision.Manifest
 	storage, err := s.cfg.Store.Open(t.group, o.ref, objectdb.Options{
 		Name:     name,
@@ -211,6 +221,7 @@ func (o *object) runInstance() *mailbox.Reset {
 	o.mailbox.SetAdmission(mailbox.Admission{MaxWait: maxCallWait(m), Pacer: pacer{t, &c.writes, storage}})
 	o.setAwake(true)
 	defer o.setAwake(false)
+
 	ctx, cancel := context.WithCancelCause(storage.Context())
 	defer cancel(nil)
 	defer context.AfterFunc(t.leading, func() { cancel(context.Cause(t.leading)) })()
@@ -220,6 +231,7 @@ func (o *object) runInstance() *mailbox.Reset {
 		return ticket
 	}, s.budgetOf(t.key.Function))
 	defer o.outputWaits.Store(false)
+
 	// A failure closes the object's sockets, so it waits out a brief shortage of memory.
 	for began := time.Now(); ; {
 		err = s.runner.RunObject(ctx, c.revision, &mailbox.Object{
@@ -244,7 +256,8 @@ func (o *object) runInstance() *mailbox.Reset {
 	wait, stopWaiting := outputWait(o.life, err)
 	defer stopWaiting()
 	delivered := gate.Drain(wait)
-	if durable := writes.Wait(wait) == nil; errors.Is(err, mailbox.ErrAsleep) && !(delivered && durable) {
+	durable := writes.Wait(wait) == nil
+	if errors.Is(err, mailbox.ErrAsleep) && !(delivered && durable) {
 		return restarting
 	}
 	return o.resetFor(err)

@@ -44,28 +44,35 @@ func (o *object) acquire() error {
 	t, store := o.term, o.term.service.cfg.Store
 	ctx, cancel := context.WithTimeout(t.admitting, ownershipWait)
 	defer cancel()
-	c := t.runningClaim(o.ref) // first, because it may succeed at any time
+
+	claim := t.runningClaim(o.ref) // first, because it may succeed at any time
 	owned, err := store.AwaitOwns(ctx, t.group, o.ref)
-	if err == nil && !owned.Stored && owned.Time == 0 && o.life == nil {
+	isUnused := err == nil && !owned.Stored && o.life == nil
+	if isUnused && owned.Time == 0 {
 		o.meter.MarkNew()
 	}
 	o.meter.NotePlacement(owned.Placement)
+
 	head := o.offer.Swap(nil)
 	elsewhere, _ := errors.AsType[*objectdb.ElsewhereError](err)
-	unknown := elsewhere != nil && !elsewhere.Known
-	newWithHint := err == nil && head != nil && head.offer.Fixed && !owned.Fixed && !owned.Stored && o.life == nil
-	if !unknown && !newWithHint {
+	ownerUnknown := elsewhere != nil && !elsewhere.Known
+	hasNewHint := head != nil && head.offer.Fixed && !owned.Fixed
+	needsClaim := ownerUnknown || (isUnused && hasNewHint)
+	if !needsClaim {
 		return err
 	}
-	if c == nil && head != nil {
-		c = t.startClaim(o.ref, *head.offer)
+
+	if claim == nil && head != nil {
+		claim = t.startClaim(o.ref, *head.offer)
 	}
-	if c == nil || (unknown && head != nil && head.claimant != nil) {
+	hasClaimant := head != nil && head.claimant != nil
+	if claim == nil || (ownerUnknown && hasClaimant) {
 		return err
 	}
-	<-c.done
-	if c.err == nil && c.cell != t.key.Cell {
-		return &objectdb.ElsewhereError{Cell: c.cell, Known: true}
+
+	<-claim.done
+	if claim.err == nil && claim.cell != t.key.Cell {
+		return &objectdb.ElsewhereError{Cell: claim.cell, Known: true}
 	}
 	_, err = store.AwaitOwns(ctx, t.group, o.ref)
 	return err

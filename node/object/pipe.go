@@ -39,6 +39,8 @@ func newPipe(to receiver) *pipe { return &pipe{to: to, changed: make(chan struct
 func (p *pipe) push(f frame) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	// The messages of a broadcast share their data, which is counted once and crosses the network once.
 	size := len(f.Data)
 	switch {
 	case f.Kind == frameHeartbeat:
@@ -51,10 +53,13 @@ func (p *pipe) push(f frame) {
 	default:
 		size = 0
 	}
+
+	// Senders never block, so a pipe whose receiver falls too far behind is closed.
 	p.closed = p.closed || p.bytes+p.payloads.bytes > maxPipeBytes
+	isLarge := size > maxInlineBytes || (size > minPayloadBytes && p.bytes > backlogBytes)
 	switch {
 	case p.closed:
-	case p.splits && (size > maxInlineBytes || (size > minPayloadBytes && p.bytes > backlogBytes)):
+	case p.splits && isLarge:
 		announcement := p.payloads.add(f)
 		f.Data = nil
 		p.frames, p.bytes = append(p.frames, announcement, f), p.bytes+2*frameOverhead

@@ -130,9 +130,12 @@ func (rt *route) advanceLocked() {
 		rt.leaveLinkLocked()
 		rt.paceLookupLocked()
 	}
-	if rt.link == nil && len(rt.queue) > 0 && !rt.sleeping && rt.search == nil {
+
+	needsLink := rt.link == nil && len(rt.queue) > 0
+	if needsLink && !rt.sleeping && rt.search == nil {
 		rt.lookUpLocked()
 	}
+
 	switch {
 	case len(rt.queue) > 0 && rt.link != nil:
 		rt.link.sendLocked(rt)

@@ -58,7 +58,8 @@ func (l *link) stall() {
 
 // isDownLocked reports whether the link is stalled, and recent attempts confirm that.
 func (l *link) isDownLocked() bool {
-	return l.stalled && (l.dialing || l.conn != nil || time.Since(l.failedAt) < lostAfter)
+	isAttempting := l.dialing || l.conn != nil
+	return l.stalled && (isAttempting || time.Since(l.failedAt) < lostAfter)
 }
 
 func (l *link) clearStallLocked() {

@@ -171,6 +171,7 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	if !t.check() {
 		return false
 	}
+
 	hold := t.group.HoldCall
 	if t.isNested(c.head) {
 		hold = t.group.HoldNestedCall
@@ -179,14 +180,17 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	if err != nil {
 		return false
 	}
+
 	ref := objectdb.Ref{Function: t.key.Function, Namespace: c.head.namespace, ID: c.head.id}
 	claimable := t.isClaimable(ref, c.head)
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.admitting.Err() != nil {
 		release()
 		return false
 	}
+
 	// An object redirects its calls under t.mu too, so a call cannot slip in behind a redirected one.
 	if redirect, ok := c.session.redirectFor(c.head.object()); ok {
 		release()
@@ -198,6 +202,7 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 		c.reply(redirectFrame(*c.head.claimant, true))
 		return true
 	}
+
 	o := t.objectLocked(ref)
 	if c.head.offer != nil {
 		o.offer.CompareAndSwap(nil, c.head)
