@@ -78,12 +78,15 @@ func newConsumer(r *Runner, j queueID, f *functionQueues) *consumer {
 func (c *consumer) run(ctx, runnerCtx context.Context) {
 	// A stale read can at worst repeat a delivery, which any failover may do.
 	ctx, stop := context.WithCancel(group.WithLoopProof(ctx))
+
+	// The deliveries end before their channel is closed, and the writer of their results ends last.
 	var sending, writing sync.WaitGroup
 	defer writing.Wait()
 	defer close(c.deliveryOutcomes)
 	defer sending.Wait()
 	defer stop()
 	defer c.clearWarnings(c.queueID)
+
 	writing.Go(func() { c.runDeliveryResultWriter(ctx, runnerCtx) })
 	c.sendAsync = func(r deliveryRequest, done func()) {
 		sending.Go(func() {
@@ -91,6 +94,7 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 			c.deliver(ctx, runnerCtx, r)
 		})
 	}
+
 	live, dead := queue.Prefix(c.queueName), queue.Prefix(queue.Dead(c.queueName))
 	from, lastErr, firstScan := uint64(1), "", true
 	var readUpTo <-chan struct{} // the write notification channel from when the log was last read to its end
@@ -110,6 +114,7 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 			trigger.Wait(ctx, nil, retryInterval)
 			continue
 		}
+
 		upgrading := c.cfg.State.News(c.function) == nil // the previous process is finishing its requests
 		c.refreshTriggers()
 		for _, e := range list {
@@ -124,8 +129,10 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 		if written != nil && !more { // every write of the previous process has been read
 			c.rescheduleMessages(c.messagesAwaitingUpgrade)
 		}
+
 		c.sendDueMessages(ctx, func() bool { return more || mayHaveChanged(written) })
 		c.flushBatch(ctx)
+
 		from, lastErr = next, ""
 		if !more {
 			firstScan, readUpTo = false, written

@@ -56,12 +56,14 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		}
 		return byName[queueName]
 	}
+
 	declared := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout).Declared()
 	for _, t := range slices.Backward(declared) {
 		if t.QueueName != "" {
 			of(t.QueueName).Path = t.Where()
 		}
 	}
+
 	observe := func(e *engine.Entry, m *queue.Message) {
 		queueName, _, _ := strings.Cut(e.Key, "/")
 		live, dead := queue.Live(queueName)
@@ -70,12 +72,19 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 				of(live).Path = t.Where()
 			}
 		}
-		if s := of(live); dead {
+
+		s := of(live)
+		if dead {
 			s.Dead++
-		} else if s.Waiting++; s.Oldest == nil || m.Sent.Before(*s.Oldest) {
+			return
+		}
+		s.Waiting++
+		if s.Oldest == nil || m.Sent.Before(*s.Oldest) {
 			s.Oldest = &m.Sent
 		}
 	}
+
+	// The scan of a large backlog ends early. The storage's own counts then replace those of the scan.
 	counts := r.messageCountsByQueue(ctx, fn.Name)
 	end, read, more := time.Now().Add(messageCountTimeout), 0, false
 	err := r.scanMessages(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
@@ -84,12 +93,17 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		more = (counts != nil && read == maxMessagesScannedForOldest) || time.Now().After(end)
 		return !more
 	})
-	for name := range counts { // a large backlog in one queue must not hide the others
+
+	// A large backlog in one queue must not hide the others.
+	for name := range counts {
 		live, dead := queue.Live(name)
-		if s := byName[live]; more && err == nil && (s == nil || (!dead && s.Oldest == nil)) {
+		s := byName[live]
+		unseen := s == nil || (!dead && s.Oldest == nil)
+		if more && err == nil && unseen {
 			err = r.scanMessages(ctx, fn.Name, queue.Prefix(name), func(e *engine.Entry, m *queue.Message) bool { observe(e, m); return false })
 		}
 	}
+
 	var out []Status
 	for name, s := range byName {
 		s.More = more && counts == nil

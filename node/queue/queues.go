@@ -83,18 +83,26 @@ func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *
 			return t, true
 		}
 	}
+
 	fn := r.cfg.View().Desired.Functions[j.function]
 	if fn == nil || !strings.Contains(j.queueName, ":") {
 		return triggerset.Trigger{}, false
 	}
+
 	manifest, owner := triggerset.LastTriggerForQueue(fn, j.queueName)
 	key := queue.DecodeAttribute(m.Header.Get("Ce-Subject"))
+	hasSameSource := func(t triggerset.Trigger) bool {
+		if manifest != nil {
+			return t.SameEventSource(owner)
+		}
+		return t.State != "" && t.Line() == j.queueName && strings.HasPrefix(key, t.Prefix)
+	}
 	for _, t := range triggers {
-		if t.UniqueQueueName() == j.queueName || (manifest != nil && t.SameEventSource(owner)) ||
-			(manifest == nil && t.State != "" && t.Line() == j.queueName && strings.HasPrefix(key, t.Prefix)) {
+		if t.UniqueQueueName() == j.queueName || hasSameSource(t) {
 			return t, true
 		}
 	}
+
 	origin := m.Header.Get(triggerset.HeaderWebhookIdentity)
 	if origin == "" && manifest != nil { // an earlier release accepted the message
 		origin = triggerset.EncodeWebhookIdentity(manifest, &owner.Trigger)

@@ -108,6 +108,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	if in.Method != http.MethodPost {
 		return textResponse(in, http.StatusMethodNotAllowed, "method not allowed: use POST to send a message")
 	}
+
 	declared := r.triggers(function).Declared()
 	if sender != nil && sender.Name == function {
 		declared = append(declared, triggerset.FromManifest(sender)...)
@@ -115,6 +116,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	if name == "" || !slices.ContainsFunc(declared, func(t triggerset.Trigger) bool { return t.Queue == name }) {
 		return textResponse(in, http.StatusNotFound, fmt.Sprintf("%s has no queue %q: add an [[on]] table with queue = %[2]q to its perigee.toml", function, name))
 	}
+
 	delay, body, err := readDelayAndBody(in)
 	var list []Message
 	if err == nil {
@@ -126,18 +128,21 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 			list[i].Header.Set(triggerset.HeaderCallerRegion, caller)
 		}
 	}
+
 	if err == nil {
 		err = r.Send(in.Context(), function, name, list...)
 	}
 	if err != nil {
 		status := httpStatusForError(err)
 		if h, _ := state.Home(r.cfg.View(), function); status == http.StatusForbidden && h != nil && h.Node != r.cfg.Self {
-			if resp, err := r.forwardToNode(in, h.Node, function, name, caller, body); err == nil { // placement rules keep this node from accessing the state itself
+			// Placement rules keep this node from accessing the state itself.
+			if resp, err := r.forwardToNode(in, h.Node, function, name, caller, body); err == nil {
 				return resp
 			}
 		}
 		return textResponse(in, status, err.Error())
 	}
+
 	resp := textResponse(in, http.StatusAccepted, "")
 	if len(list) == 1 {
 		m := queue.Message{ID: list[0].ID, Header: list[0].Header}
