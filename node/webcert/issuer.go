@@ -156,6 +156,7 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 	again := issuerCheckInterval
 	view := s.gossip.View()
 	s.followSharedSettings(view)
+
 	begin := func(name string, e *perigee.WebEntry, f func(ctx context.Context, o *certOrder) error) {
 		s.mu.Lock()
 		o := s.orders[name]
@@ -168,12 +169,15 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 		}
 		wait := s.timeUntilDueLocked(o, e, now)
 		s.mu.Unlock()
+
 		if wait > 0 {
 			again = min(again, wait)
 			return
 		}
 		s.wg.Go(func() { s.runOrderAttempt(ctx, name, o, f) })
 	}
+
+	// Work on the ACME account is tracked like an order, under the CA's URL. Issuers take turns to create a missing account.
 	names := s.namesNeedingCerts(view)
 	switch {
 	case s.accountKeyRotationDue(view):
@@ -230,8 +234,9 @@ func (s *Issuer) checkSoon() {
 func availableIssuers(view *perigee.View) (ids []perigee.NodeID) {
 	for id, p := range view.Observed.Nodes {
 		up := p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
-		right := time.Duration(p.ClockOff).Abs() <= gossip.MaxClockOff
-		if up && right && !p.Draining && p.HasRole(perigee.RoleIssuer) && !view.Desired.Revoked[id] {
+		clockIsRight := time.Duration(p.ClockOff).Abs() <= gossip.MaxClockOff
+		isAvailable := up && clockIsRight && !p.Draining
+		if isAvailable && p.HasRole(perigee.RoleIssuer) && !view.Desired.Revoked[id] {
 			ids = append(ids, id)
 		}
 	}

@@ -51,25 +51,9 @@ func (s *Issuer) Handle(mux *http.ServeMux, trackWrite func(http.Handler) http.H
 // Status returns the certificate status of every function host. certs holds this node's certificates.
 func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 	view := s.gossip.View()
-	orders, takers := map[string]certOrder{}, map[string]perigee.NodeID{}
-	merge := func(more map[string]certOrder) {
-		for name, o := range more {
-			if o.TakenOverBy != "" {
-				takers[name] = o.TakenOverBy
-			}
-			if _, known := orders[name]; !known || o.TakenOverBy == "" {
-				orders[name] = o
-			}
-		}
-	}
-	merge(s.orderSnapshot())
-	for _, b := range s.queryIssuers(ctx, "/web/orders") {
-		var theirs map[string]certOrder
-		if json.Unmarshal(b, &theirs) == nil {
-			merge(theirs)
-		}
-	}
+	orders, takers := s.ordersOfAllIssuers(ctx)
 	isPending := func(name string) bool { return orders[name].Running || orders[name].Error != "" }
+
 	byName := map[string]*admin.CertStatus{}
 	for host := range view.Desired.Hosts() {
 		c := &admin.CertStatus{Host: host, From: "cluster"}
@@ -90,17 +74,44 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 		if isPending(host) { // it uses the wildcard only until it has its own certificate
 			name, c.Host = host, host
 		}
+
 		if o, ok := orders[name]; ok {
 			c.Issuer, c.Running, c.Error, c.Next = cmp.Or(takers[name], s.responsibleIssuer(view, name)), o.Running, o.Error, o.NextAttempt
 		}
 		byName[name] = c
 	}
+
 	list := make([]admin.CertStatus, 0, len(byName))
 	for _, c := range byName {
 		list = append(list, *c)
 	}
 	slices.SortFunc(list, func(a, b admin.CertStatus) int { return cmp.Compare(a.Host, b.Host) })
 	return list
+}
+
+// ordersOfAllIssuers returns the orders by name, and the issuers that have taken some of them over. The state of an order
+// that was handed over counts only if no other issuer reports one.
+func (s *Issuer) ordersOfAllIssuers(ctx context.Context) (map[string]certOrder, map[string]perigee.NodeID) {
+	orders, takers := map[string]certOrder{}, map[string]perigee.NodeID{}
+	merge := func(more map[string]certOrder) {
+		for name, o := range more {
+			if o.TakenOverBy != "" {
+				takers[name] = o.TakenOverBy
+			}
+			if _, known := orders[name]; !known || o.TakenOverBy == "" {
+				orders[name] = o
+			}
+		}
+	}
+
+	merge(s.orderSnapshot())
+	for _, b := range s.queryIssuers(ctx, "/web/orders") {
+		var theirs map[string]certOrder
+		if json.Unmarshal(b, &theirs) == nil {
+			merge(theirs)
+		}
+	}
+	return orders, takers
 }
 
 // Renew asks the responsible issuer to order a new certificate.

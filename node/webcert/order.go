@@ -42,19 +42,22 @@ type certOrder struct {
 
 // timeUntilDueLocked returns the time until an order is due. If it returns 0, it has marked the order as running.
 func (s *Issuer) timeUntilDueLocked(o *certOrder, e *perigee.WebEntry, now time.Time) time.Duration {
+	knowsRenewalTime := e != nil && !o.renewalRequested && o.certVersion == e.Version
 	switch {
 	case o.Running:
 		return issuerCheckInterval
 	case now.Before(o.NextAttempt):
 		return o.NextAttempt.Sub(now)
-	case e != nil && !o.renewalRequested && o.certVersion == e.Version && now.Before(o.renewAt) && now.Before(o.recheckRenewalAt):
+	case knowsRenewalTime && now.Before(o.renewAt) && now.Before(o.recheckRenewalAt):
 		return min(o.renewAt.Sub(now), o.recheckRenewalAt.Sub(now))
 	}
+
 	if until := belowLimitAt(o.recentOrders, maxOrdersPerDay, orderLimitWindow); now.Before(until) {
 		o.Error = fmt.Sprintf("reached the limit of %d certificate orders in a day: waiting", maxOrdersPerDay)
 		o.NextAttempt, o.renewalRequested = until, false
 		return o.NextAttempt.Sub(now)
 	}
+
 	o.Running = true
 	return 0
 }
@@ -64,11 +67,13 @@ func (s *Issuer) runOrderAttempt(ctx context.Context, name string, o *certOrder,
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
 	err := f(ctx, o)
+
 	s.mu.Lock()
 	o.Running = false
 	if !errors.Is(err, errCAUnreachable) {
 		o.TakenOverBy = ""
 	}
+
 	postponed, isPostponed := errors.AsType[*postponedError](err)
 	switch {
 	case err == nil:
@@ -85,24 +90,31 @@ func (s *Issuer) runOrderAttempt(ctx context.Context, name string, o *certOrder,
 			o.Error = account.Error // the order cannot proceed without an ACME account
 		}
 	case ctx.Err() == nil || errors.Is(ctx.Err(), context.DeadlineExceeded):
-		o.failures++
-		o.Error, o.NextAttempt = err.Error(), time.Now().Add(backoff.After(o.failures, initialOrderBackoff, maxOrderBackoff))
-		if o.failingSince.IsZero() {
-			o.failingSince = time.Now()
-		}
-		if isFailedValidation(err) {
-			o.NextAttempt = maxTime(time.Now().Add(o.validation.nextDelay()), o.nextValidation())
-		}
-		if errors.Is(err, errCAUnreachable) {
-			o.NextAttempt = time.Now().Add(min(maxUnreachableBackoff, time.Until(o.NextAttempt)))
-		}
-		if wait := (*acme.Later)(nil); errors.As(err, &wait) {
-			o.NextAttempt, o.retryAfter = maxTime(o.NextAttempt, wait.At), wait.At
-		}
+		o.recordFailureLocked(err)
 		s.log.Warn("ACME request failed; the cluster's own CA remains the fallback", "host", name, "err", err, "dur", time.Until(o.NextAttempt).Round(time.Second))
 	}
 	s.mu.Unlock()
+
 	s.checkSoon()
+}
+
+// recordFailureLocked counts a failed attempt and schedules the next one. The caller holds the Issuer's mu.
+func (o *certOrder) recordFailureLocked(err error) {
+	o.failures++
+	o.Error, o.NextAttempt = err.Error(), time.Now().Add(backoff.After(o.failures, initialOrderBackoff, maxOrderBackoff))
+	if o.failingSince.IsZero() {
+		o.failingSince = time.Now()
+	}
+
+	if isFailedValidation(err) {
+		o.NextAttempt = maxTime(time.Now().Add(o.validation.nextDelay()), o.nextValidation())
+	}
+	if errors.Is(err, errCAUnreachable) {
+		o.NextAttempt = time.Now().Add(min(maxUnreachableBackoff, time.Until(o.NextAttempt)))
+	}
+	if wait := (*acme.Later)(nil); errors.As(err, &wait) {
+		o.NextAttempt, o.retryAfter = maxTime(o.NextAttempt, wait.At), wait.At
+	}
 }
 
 // errWaitingForIssuer means that another issuer is ordering the certificate or that the account is not ready.
@@ -122,6 +134,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 			return fmt.Errorf("the certificate shared by %s is not encrypted for this node", e.By)
 		}
 	}
+
 	if err := s.checkCA(ctx); err != nil {
 		if errors.Is(err, errCAUnreachable) {
 			s.handOver(ctx, name, o)
@@ -155,18 +168,22 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 			return nil
 		}
 	}
+
 	select {
 	case s.orderSemaphore <- struct{}{}:
 		defer func() { <-s.orderSemaphore }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
+	// The wait for the semaphore may have been long.
 	if s.otherIssuerIsOrdering(ctx, name, s.acmeDirectoryURL()) || !s.isInCharge(s.gossip.View(), name) {
 		return errWaitingForIssuer
 	}
 	if now := s.gossip.View().Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]; now != nil && (e == nil || now.Version != e.Version) {
 		return nil // another issuer was faster
 	}
+
 	account, shared, err := s.account()
 	if err != nil {
 		return err
@@ -177,6 +194,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 		return errWaitingForIssuer // the account key may be rotated at any moment
 	}
 	s.mu.Unlock()
+
 	counted, err := s.recordOrder(ctx, name, o, old != nil)
 	if err != nil {
 		return err
@@ -188,17 +206,9 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	cert, err := s.placeOrder(ctx, account, name, replaces, o)
 	if err != nil {
 		s.uncountFailedOrder(ctx, name, o, counted, asked)
-		now := s.gossip.View().Desired.Web[s.accountEntryName()]
-		if (now != nil && now.Version != shared.Version) || (account.Next != nil && acme.Refused(err)) {
-			return fmt.Errorf("%w: the account key is being rotated: %w", errWaitingForIssuer, err)
-		}
-		if errors.Is(err, acme.ErrAccountLost) {
-			s.log.Warn("ACME account lost; creating a new one", "err", err)
-			s.rejectedACMEAccountVersion.Store(shared.Version)
-			return fmt.Errorf("%w: the account is being replaced: %w", errWaitingForIssuer, err)
-		}
-		return err
+		return s.handleOrderError(err, account, shared)
 	}
+
 	parsed, err := cert.Parse(name)
 	if err != nil {
 		return err
@@ -211,6 +221,23 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	s.mu.Unlock()
 	s.log.Info("obtained a certificate from the public CA", "host", name, "dur", time.Since(began))
 	return nil
+}
+
+// handleOrderError adds errWaitingForIssuer to an error that a change of the ACME account will resolve, and marks a lost
+// account for replacement. shared is the entry from which the order's account was read.
+func (s *Issuer) handleOrderError(err error, account *acme.Account, shared *perigee.WebEntry) error {
+	current := s.gossip.View().Desired.Web[s.accountEntryName()]
+	accountChanged := current != nil && current.Version != shared.Version
+	if accountChanged || (account.Next != nil && acme.Refused(err)) {
+		return fmt.Errorf("%w: the account key is being rotated: %w", errWaitingForIssuer, err)
+	}
+
+	if errors.Is(err, acme.ErrAccountLost) {
+		s.log.Warn("ACME account lost; creating a new one", "err", err)
+		s.rejectedACMEAccountVersion.Store(shared.Version)
+		return fmt.Errorf("%w: the account is being replaced: %w", errWaitingForIssuer, err)
+	}
+	return err
 }
 
 // latestRenewal returns when a certificate is renewed at the latest, even if the CA suggests waiting longer. Every

@@ -174,7 +174,8 @@ func (s *Issuer) awaitsNewKey(view *perigee.View, e *perigee.WebEntry) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	o := s.orders[e.Name]
-	isDelayed := o != nil && !o.Running && o.Error != "" && o.TakenOverBy == ""
+	hasFailed := o != nil && !o.Running && o.Error != ""
+	isDelayed := hasFailed && o.TakenOverBy == ""
 	return isResponsible && !isDelayed
 }
 

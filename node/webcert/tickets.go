@@ -50,11 +50,15 @@ func (s *Issuer) rotateTicketKeys(ctx context.Context, view *perigee.View, now t
 			continue
 		}
 		seen[scope] = true
+
 		name := perigee.WebName{Item: perigee.WebTickets, Name: scope}
 		old := view.Desired.Web[name]
-		if (old != nil && !keyKnownToExcludedNode(view, old) && now.Before(old.Created.Add(ticketKeyRotationInterval))) || now.Before(s.lastTicketKeyRotation[scope].Add(ticketRotationRetryDelay)) {
+		isCurrent := old != nil && !keyKnownToExcludedNode(view, old) && now.Before(old.Created.Add(ticketKeyRotationInterval))
+		triedRecently := now.Before(s.lastTicketKeyRotation[scope].Add(ticketRotationRetryDelay))
+		if isCurrent || triedRecently {
 			continue
 		}
+
 		s.lastTicketKeyRotation[scope] = now // lets the View catch up, and delays the retry after a failure
 		if err := s.publishEncrypted(ctx, name, now.Add(ticketKeyLifetime), s.nextTicketKeys(view, old)); err != nil {
 			s.log.Warn("failed to share session ticket keys", "host", scope, "err", err)

@@ -199,7 +199,8 @@ func (s *Issuer) watchDNS(ctx context.Context, name string, now time.Time) {
 	defer s.mu.Unlock()
 	o := s.orders[name]
 	hasFailed := o.validation.failedType != "" || (o.Error != "" && len(o.failedValidations) > 0)
-	if !hasFailed || o.Running || o.validation.lookingUp || now.Before(o.validation.nextLookup) {
+	isBusy := o.Running || o.validation.lookingUp
+	if !hasFailed || isBusy || now.Before(o.validation.nextLookup) {
 		return
 	}
 
