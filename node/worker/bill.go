@@ -183,11 +183,14 @@ func (m *meteredWriter) beginResponse(status int) {
 	if n, err := strconv.ParseInt(m.Header().Get("Content-Length"), 10, 64); err == nil {
 		m.remainingBytes = n
 	}
+
 	u := m.readUsage()
-	bodyless := m.isHeadRequest || m.remainingBytes == 0 || status == http.StatusNoContent || status == http.StatusNotModified
+	statusForbidsBody := status == http.StatusNoContent || status == http.StatusNotModified
+	bodyless := m.isHeadRequest || m.remainingBytes == 0 || statusForbidsBody
 	if bodyless || (m.remainingBytes > 0 && u.Final) {
 		m.recordUsage(u, usage.Counts{})
 	}
+
 	if rep, ok := m.ResponseWriter.(edgeproxy.Reporter); ok {
 		r := m.result
 		r.Fuel, r.Partial, r.Exception = u.Fuel, !u.Final, u.Exception

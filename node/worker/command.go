@@ -20,12 +20,14 @@ import (
 func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, stdout, stderr io.Writer) (int, error) {
 	r, rev := l.replicator, job.Revision
 	defer r.UseRevision(rev)()
+
 	// A spent budget does not stop a release command, because raising the budget takes a deploy.
 	spending, err := l.budgets.For(rev.Manifest.Name).Begin(ctx, nil)
 	if err != nil && !job.Info.Release {
 		return 0, err
 	}
 	defer spending.End()
+
 	if err := r.Ensure(ctx, rev, perigee.Held, ""); err != nil {
 		return 0, err
 	}
@@ -39,6 +41,7 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	if err != nil {
 		return 0, fmt.Errorf("read the bundle: %w", err)
 	}
+
 	if b.Source != nil && !strings.HasSuffix(rev.Manifest.Source, ".py") {
 		program := *b
 		if program.Source, args, err = engine.SelectCommand(b.Source, args); err != nil {
@@ -46,6 +49,7 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 		}
 		b = &program
 	}
+
 	// The author's scope decides to which queues a guest may send, and a command runs the code of whoever starts it.
 	asCaller := *rev
 	asCaller.Author = job.Info.Key
@@ -56,6 +60,7 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	if err != nil {
 		return 0, err
 	}
+
 	status, used, err := r.executorOf(rev).RunCommand(sqldb.WithCommand(ctx), spec, runtime.Command{Args: args, Stdout: stdout, Stderr: stderr})
 	if used.Start != "" {
 		region := r.self().Region

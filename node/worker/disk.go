@@ -130,11 +130,14 @@ func (d *Disk) fullReason(wasFull bool) string {
 	if d.checkErr == nil && d.freeBytes < least {
 		return fmt.Sprintf("%s free in data_dir, and %s is reserved for cluster metadata (disk_reserve)", roundSize(d.freeBytes), d.reservedBytes)
 	}
-	if d.checkErr == nil && d.rejectedBundleSize > 0 && time.Since(d.rejectedAt) < diskFullDurationAfterRejectedBundle && d.freeBytes < d.reservedBytes+d.rejectedBundleSize {
+
+	rejectedRecently := d.rejectedBundleSize > 0 && time.Since(d.rejectedAt) < diskFullDurationAfterRejectedBundle
+	if d.checkErr == nil && rejectedRecently && d.freeBytes < d.reservedBytes+d.rejectedBundleSize {
 		return fmt.Sprintf("%s free in data_dir: a bundle of %s does not fit, because %s is reserved for cluster "+
 			"metadata (disk_reserve)", roundSize(d.freeBytes), roundSize(d.rejectedBundleSize), d.reservedBytes)
 	}
 	d.rejectedBundleSize = 0
+
 	if d.writeHitNoSpace.Load() {
 		if err := d.testWrite(); err != nil {
 			return fmt.Sprintf("a write in data_dir ran out of space although %s is free: %v", roundSize(d.freeBytes), err)

@@ -150,6 +150,7 @@ func (r *Replicator) Use(d perigee.Digest) (release func()) {
 // replicate does the work of Ensure after acquiring a slot in the given queue.
 func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID, queue *loadQueue) error {
 	defer r.UseRevision(rev)()
+
 	view := r.gossip.View()
 	fn := view.Desired.Functions[rev.Manifest.Name]
 	proven := func() bool {
@@ -158,6 +159,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	if err := r.canaries.register(rev.ID, proven); err != nil {
 		return err
 	}
+
 	if err := r.checkCanRun(rev); err != nil {
 		if to != perigee.Held || !r.store.HasRevision(rev) {
 			return err
@@ -165,6 +167,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 		r.holdForPeers(rev)
 		return nil
 	}
+
 	ctx, done := r.trackLoad(rev, queue == r.foregroundLoads)
 	defer done()
 	priority := 0.0 // Callers are served in order of arrival.
@@ -174,7 +177,9 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	if rev.Manifest.Container != nil {
 		queue = r.containerLoads[queue]
 	}
-	err := r.fetchLayers(ctx, rev, from) // this can take minutes, during which other functions must be able to load
+
+	// Fetching layers can take minutes, during which other functions must be able to load, so it takes no slot.
+	err := r.fetchLayers(ctx, rev, from)
 	if err == nil {
 		err = queue.acquire(ctx, priority)
 	}
@@ -185,6 +190,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	if errors.Is(err, bundle.ErrCorrupt) { // the store has removed the corrupt copy
 		err = r.fetchAndLoad(ctx, rev, to, from)
 	}
+
 	if r.lifetimeCtx.Err() != nil {
 		return errStopping
 	}
@@ -234,10 +240,12 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	name := rev.Manifest.Name
 	values := secretVersions(r.gossip.View().Desired, &rev.Manifest)
 	old := r.lookup(rev.ID)
-	again := old != nil && old.replicaState == perigee.Warm && to == perigee.Warm && old.secretVersions != values // reload a loaded revision if its secrets have changed
-	if r.replicaState(rev.ID) >= to && !again {
+	staysWarm := old != nil && old.replicaState == perigee.Warm && to == perigee.Warm
+	reloadsSecrets := staysWarm && old.secretVersions != values
+	if r.replicaState(rev.ID) >= to && !reloadsSecrets {
 		return nil // only its bundle was missing
 	}
+
 	start := time.Now()
 	b, err := r.store.Load(rev.Bundle)
 	if err == nil {
@@ -251,33 +259,39 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 	}
+
 	spec := r.newSpec(rev, b)
 	if state, _ := r.canaries.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // otherwise loading compiles it
 		if err := r.executorOf(rev).Prepare(ctx, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 	}
+
 	h := &localRevision{rev: rev, replicaState: to, secretVersions: values}
 	h.lastRequestUnixNanos.Store(start.UnixNano())
-	if old != nil && old.replicaState == perigee.Held && to == perigee.Warm && old.lastRequestUnixNanos.Load() > 0 {
-		h.lastRequestUnixNanos.Store(old.lastRequestUnixNanos.Load()) // a revision that is loaded ahead of expected traffic keeps its last request time
+	warmsUp := old != nil && old.replicaState == perigee.Held && to == perigee.Warm
+	if warmsUp && old.lastRequestUnixNanos.Load() > 0 {
+		// A revision that is loaded ahead of expected traffic keeps its last request time.
+		h.lastRequestUnixNanos.Store(old.lastRequestUnixNanos.Load())
 	}
+
 	if to == perigee.Warm {
 		if h.transports, err = r.bindings.connectGuest(ctx, rev, b, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 		spec.lazy = r.takeDormant(rev.ID)
 		load := r.loadAsCanary
-		if again {
+		if reloadsSecrets {
 			load = r.executorOf(rev).Reload
 		}
 		if err := load(ctx, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.replicaState(rev.ID) < to || again { // a concurrent call may have loaded it in the meantime
+	if r.replicaState(rev.ID) < to || reloadsSecrets { // a concurrent call may have loaded it in the meantime
 		r.revisions.set(rev.ID, h)
 		r.log.Info("revision available", "function", name, "revision", rev.ID, "warmth", to.String(), "dur", time.Since(start))
 	}
@@ -314,14 +328,17 @@ func (r *Replicator) loadAsCanary(ctx context.Context, spec *guestSpec) error {
 	fn := r.gossip.View().Desired.Functions[rev.Manifest.Name]
 	first := fn == nil || (fn.Live.ID == rev.ID && len(fn.Kept) == 0)
 	forced := fn != nil && fn.Live.ID == rev.ID && fn.Rollout == placement.RolloutAll
-	ask := rev.Manifest.Health != "" || fn == nil || (fn.Live.ID != rev.ID && !r.isSplitCandidate(rev)) // a recorded revision was probed during its deploy
-	if err := r.canaries.begin(rev.ID, first, ask, forced); err != nil {
+	isRecorded := func() bool { return fn != nil && (fn.Live.ID == rev.ID || r.isSplitCandidate(rev)) }
+	needsProbe := rev.Manifest.Health != "" || !isRecorded() // a recorded revision was probed during its deploy
+	if err := r.canaries.begin(rev.ID, first, needsProbe, forced); err != nil {
 		return err
 	}
+
 	if state, _ := r.canaries.state(rev.ID); state == perigee.Trying && !r.disposable && len(r.gossip.View().Observed.Nodes) > 1 {
 		r.publishStatus()
 		backoff.Sleep(ctx, HeadStart)
 	}
+
 	err := r.executorOf(rev).Load(ctx, spec)
 	if errors.Is(err, runtime.ErrQuarantined) {
 		r.canaries.fail(rev.ID, err.Error())
@@ -346,7 +363,8 @@ func (r *Replicator) Holders(id perigee.RevisionID) []perigee.NodeID {
 	var out []perigee.NodeID
 	self := r.self().ID
 	for node, p := range r.gossip.View().Observed.Nodes {
-		if node != self && p.Revisions[id] >= perigee.Held && (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) {
+		isUp := p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
+		if node != self && p.Revisions[id] >= perigee.Held && isUp {
 			out = append(out, node)
 		}
 	}

@@ -177,10 +177,11 @@ func (f *bundleDownload) run(ctx context.Context) error {
 // checkProgress returns an error if the download can no longer make progress.
 func (f *bundleDownload) checkProgress(now time.Time) error {
 	all, complete := f.sliceScheduler.Sources()
+	completeSourcesFailed := complete == 0 && len(f.lastErrors) > 0
 	switch idle := now.Sub(f.sliceScheduler.LastProgressAt()); {
 	case f.fatalErr != nil:
 		return f.fatalErr
-	case complete == 0 && len(f.lastErrors) > 0 && (all == 0 || idle > sliceIdleTimeout):
+	case completeSourcesFailed && (all == 0 || idle > sliceIdleTimeout):
 		return f.sourceErrors()
 	case all == 0:
 		return errors.New("no running node advertises the bundle")
@@ -210,13 +211,16 @@ func (f *bundleDownload) findSources(now time.Time) {
 	for _, id := range holders[:min(len(holders), maxSourcesWithCompleteBundle)] {
 		f.addSource(id, true, now)
 	}
+
 	fn := view.Desired.Functions[f.rev.Manifest.Name]
 	if fn == nil || fn.Live.ID != f.rev.ID || f.layer != nil { // a peer needs all of a layer to check its proof
 		return
 	}
+
 	others := slices.DeleteFunc(slices.Clone(f.replicator.plans.At(view).Plan(fn).Holders), func(id perigee.NodeID) bool {
 		p := view.Observed.Nodes[id]
-		return id == f.replicator.self().ID || slices.Contains(holders, id) || p == nil || p.State != perigee.NodeAlive
+		isAlive := p != nil && p.State == perigee.NodeAlive
+		return id == f.replicator.self().ID || slices.Contains(holders, id) || !isAlive
 	})
 	others = f.replicator.Nearest(others)
 	for _, id := range others[:min(len(others), maxSourcesWithPartialBundle)] {

@@ -29,8 +29,10 @@ func noteResponse(s *scope.Scope, resp *http.Response) {
 		return
 	}
 	s.NoteInput()
+
 	// The messages of a WebSocket are events of the mailbox.
-	if resp != nil && resp.Body != nil && resp.Body != http.NoBody && resp.StatusCode != http.StatusSwitchingProtocols {
+	hasBody := resp != nil && resp.Body != nil && resp.Body != http.NoBody
+	if hasBody && resp.StatusCode != http.StatusSwitchingProtocols {
 		resp.Body = inputBody{resp.Body, s}
 	}
 }

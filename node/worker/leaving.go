@@ -17,8 +17,9 @@ func (r *Replicator) isFinishing(view *perigee.View, h *localRevision, now time.
 	if h.replicaState != perigee.Warm || !placement.RecentlyAllowed(view, m.Name, r.self(), now) || r.placementAllows(view, h) {
 		return false
 	}
-	return r.loadOf(h.rev.ID, h).InFlight > 0 || now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load())) < admissionLag ||
-		(m.RunsAtPrimary() && r.state.Groups().HasExcludedReplica(view, m.Name))
+
+	hasRequests := r.loadOf(h.rev.ID, h).InFlight > 0 || now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load())) < admissionLag
+	return hasRequests || (m.RunsAtPrimary() && r.state.Groups().HasExcludedReplica(view, m.Name))
 }
 
 // IsLeaving reports whether this node still has code or state of a function whose hard rules exclude it.

@@ -160,17 +160,20 @@ func (r *Replicator) trackWaiter(id perigee.RevisionID) (done func()) {
 func (r *Replicator) cancelAbandonedLoads(view *perigee.View, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	var abandoned []*runningLoad
 	neededCode, slow := map[perigee.Digest]bool{}, false
 	for load, started := range r.runningLoads {
 		fn := view.Desired.Functions[load.rev.Manifest.Name]
-		if load.foreground && r.loadWaiters[load.rev.ID] == 0 && (fn == nil || fn.Live.ID != load.rev.ID) {
+		isLive := fn != nil && fn.Live.ID == load.rev.ID
+		if load.foreground && r.loadWaiters[load.rev.ID] == 0 && !isLive {
 			abandoned = append(abandoned, load)
 			continue
 		}
 		neededCode[codeOf(load.rev)] = true
 		slow = slow || now.Sub(started) >= abandonedLoadPatience
 	}
+
 	for _, load := range abandoned {
 		if slow && !neededCode[codeOf(load.rev)] {
 			load.cancel(errLoadAbandoned)

@@ -80,6 +80,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		rpcsession.Decline(w)
 		return res, nil
 	}
+
 	spent := timeline.From(ctx)
 	spent.Enter(timeline.Queue)
 	spending, err := l.budgets.For(fn.Name).Begin(ctx, func() { signalAccepted(w) })
@@ -92,11 +93,13 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 			spending.End()
 		}
 	}()
+
 	if err := l.replicator.leases.confirmOverduePrimary(ctx, h.rev); err != nil {
 		return res, l.notLoadedError(err)
 	}
 	ctx = l.withStateSession(ctx, fn, h, r, res.Start == edgeproxy.StartCold)
 	l.countSingleRequest(ctx, &h.rev.Manifest)
+
 	m := &meteredWriter{
 		ResponseWriter: w,
 		timeline:       spent,
@@ -116,6 +119,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		isHeadRequest: r.Method == http.MethodHead,
 	}
 	defer m.finishAfterPanic()
+
 	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired.Domain, r)
 	isUpgrade := r.Header.Get("Upgrade") != ""
 	residentCtx := ctx
@@ -128,6 +132,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		ctx = mailbox.WithBinding(ctx, resident)
 		defer abortUnservedSocket(resident)
 	}
+
 	if isUpgrade { // data after the headers belongs to the socket or the origin, not to the request
 		c := *asked
 		c.Body, c.ContentLength = http.NoBody, 0
@@ -135,9 +140,12 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		asked = &c
 	}
 	defer m.closeUnusedUpgrade()
+
 	if other != nil {
 		m.replaceNotFound = other.find
 	}
+
+	// The static files of a JavaScript or Python function are served without running its code.
 	began := time.Now()
 	if h.rev.Manifest.Source != "" && h.transports.staticFiles.hasFile(asked) {
 		m.result.PublicFile = l.exemptsFiles(fn, rev) && h.transports.staticFiles.hasFileForEveryClient(asked)
@@ -152,6 +160,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		l.replicator.recordRoundTrips(ctx, fn, rev, r, trace, m.status, nil)
 		return res, nil
 	}
+
 	if isSingle(&h.rev.Manifest) && callgraph.MakesCalls(&h.rev.Manifest) {
 		clients, region := l.replicator.leases.clientsOf(fn.Name), clientregion.Of(ctx)
 		clients.Enter(region)
@@ -164,6 +173,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		m.stopHangWatch = l.replicator.canaries.watchForHang(ctx, h.rev, r)
 	}
 	defer m.markAnswered()
+
 	used, err := l.replicator.executorOf(h.rev).Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	if errors.Is(err, runtime.ErrNotLoaded) { // its code was evicted from the cache, so the guest never started
 		l.replicator.markUnloaded(h)
@@ -173,26 +183,19 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		m.result, m.coldStart, began = res, true, time.Now()
 		used, err = l.replicator.executorOf(h.rev).Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	}
+
 	m.finishMetering(used, err)
 	began = began.Add(m.result.StartTook - res.StartTook) // the start of a container is no part of the request's duration
 	res = m.result
 	h.recordDuration(began, m.status, err)
 	l.replicator.recordRoundTrips(ctx, fn, rev, r, trace, m.status, err)
-	guest := (*runtime.GuestError)(nil)
-	if errors.As(err, &guest) {
-		l.onGuestError(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)
-	}
-	if err == nil || guest != nil {
-		// The errors of a split's candidate are judged by comparison with the live revision's instead.
-		if l.replicator.canaries.recordRequest(rev, (guest != nil || used.Exception != "") && !l.replicator.isSplitCandidate(h.rev)) {
-			l.replicator.requestRound()
-		}
-		l.countResponse(h, guest != nil || m.status >= http.StatusInternalServerError)
-	}
+	l.recordOutcome(fn, rev, h, r, m.status, used.Exception, err)
 	res.Fuel, res.Exception = used.Fuel, used.Exception
 	if m.endedByRefusal(err) {
 		return res, errBufferRefusal
 	}
+
+	// After a WebSocket handshake, the call lasts as long as the socket, which ends at an instance or at the origin.
 	if err == nil && resident != nil && resident.Socket != nil {
 		spending.End() // the instance's lease accounts for the socket
 		spendingEnded = true
@@ -205,6 +208,25 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		err = m.tunnelWebSocket(ctx, r.Body)
 	}
 	return res, l.translateError(rev, err)
+}
+
+// recordOutcome reports a guest's error, and counts the request for the revision's canary run and error rate. An error
+// that is not the guest's counts for neither.
+func (l *Local) recordOutcome(fn *perigee.Function, rev perigee.RevisionID, h *localRevision, r *http.Request, status int, exception string, err error) {
+	var guest *runtime.GuestError
+	if errors.As(err, &guest) {
+		l.onGuestError(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)
+	}
+	if err != nil && guest == nil {
+		return
+	}
+
+	// The errors of a split's candidate are judged by comparison with the live revision's instead.
+	failed := guest != nil || exception != ""
+	if l.replicator.canaries.recordRequest(rev, failed && !l.replicator.isSplitCandidate(h.rev)) {
+		l.replicator.requestRound()
+	}
+	l.countResponse(h, guest != nil || status >= http.StatusInternalServerError)
 }
 
 // countResponse counts a response if it may be one of the revision's first. Later ones take no lock.

@@ -39,13 +39,16 @@ func gateRequest(r *http.Request, writes bool) (*http.Request, error) {
 		}
 		return s.AwaitLeases(ctx)
 	}
+
 	if err := await(); err != nil {
 		if r.Body != nil {
 			r.Body.Close()
 		}
 		return nil, err
 	}
-	if s != nil && r.Body != nil && r.Body != http.NoBody && r.GetBody == nil {
+
+	isStreamed := r.Body != nil && r.Body != http.NoBody && r.GetBody == nil
+	if s != nil && isStreamed {
 		r = r.WithContext(ctx)
 		r.Body = gatedBody{r.Body, await}
 	}

@@ -23,10 +23,13 @@ func passedOnWarmReplicas(ro *placement.Rollout, plan placement.Plan) bool {
 func (t *Trials) adoptPass(id perigee.RevisionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	tr := t.byRev[id]
-	if t.closed || tr == nil || tr.State != perigee.Untried || tr.Crashes > 0 {
+	neverRan := tr != nil && tr.State == perigee.Untried && tr.Crashes <= 0
+	if t.closed || !neverRan {
 		return
 	}
+
 	tr.State = perigee.TrialNone
 	if err := t.put(id, tr); err != nil {
 		t.log.Warn("failed to record that a revision has passed on other nodes", "revision", id, "err", err)

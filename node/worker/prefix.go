@@ -39,6 +39,7 @@ func routePrefixToStrip(m *perigee.Manifest, domain string, r *http.Request) (pr
 	if !slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return r.StripPrefix }) {
 		return ""
 	}
+
 	host, longest := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), ".")), -1
 	isOnHost := func(route perigee.Route) bool {
 		return route.Host == host || (route.Host == "" && host == m.Name+"."+domain)
@@ -50,7 +51,8 @@ func routePrefixToStrip(m *perigee.Manifest, domain string, r *http.Request) (pr
 	for _, route := range m.Routes {
 		own := strings.TrimSuffix(route.Path, "/")
 		rest, ok := strings.CutPrefix(r.URL.Path, own)
-		if !ok || (rest != "" && rest[0] != '/') || len(own) <= longest {
+		matchesWholeSegments := ok && (rest == "" || rest[0] == '/')
+		if !matchesWholeSegments || len(own) <= longest {
 			continue
 		}
 		if isOnHost(route) {

@@ -96,15 +96,19 @@ func (r *Replicator) probeHealth(rev *perigee.Revision, h *localRevision) probeR
 	return got
 }
 
+// probeRoute requests a revision's route and judges the result. A status or an exception that the serving revision
+// also gives does not count against the new one.
 func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeResult {
 	ctx, cancel := context.WithTimeout(r.lifetimeCtx, routeProbeTimeout)
 	defer cancel()
+
 	route := probedRoute(&rev.Manifest, r.gossip.View().Desired.Domain)
 	code, err := r.requestRoute(ctx, rev, h, route, cancel)
 	at := "https://" + route.Host + route.Path
 	if code > 0 && ctx.Err() != nil {
 		err = nil // the probe itself canceled a long response
 	}
+
 	if err == nil {
 		got := probeResult{summary: fmt.Sprintf("GET %s: %d", at, code)}
 		if code < http.StatusInternalServerError || !defaults.ProbesAsClient(&rev.Manifest) {
@@ -117,6 +121,7 @@ func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeRe
 		got.neverStarted = process.IsStarting(code) && defaults.IsServerOrWorker(&rev.Manifest) && !rev.Manifest.KeepsState() // a new function has no stores yet
 		return got
 	}
+
 	var thrown uncaughtException
 	if errors.As(err, &thrown) {
 		text := fmt.Sprintf("GET %s: %v", at, err)
@@ -125,18 +130,20 @@ func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeRe
 		}
 		return probeResult{summary: text, failed: true, retryable: true}
 	}
+
 	if m := &rev.Manifest; errors.Is(ctx.Err(), context.DeadlineExceeded) && defaults.IsPatient(m) && defaults.HangsFailCanary.AppliesTo(m) {
 		return probeResult{summary: fmt.Sprintf("GET %s: no response within %v", at, routeProbeTimeout), failed: true}
 	}
+
 	var guest *runtime.GuestError
-	bad := errors.As(err, &guest) && ctx.Err() == nil // overload and probe timeouts are not the guest's fault
-	if bad {
+	guestFailed := errors.As(err, &guest) && ctx.Err() == nil // overload and probe timeouts are not the guest's fault
+	if guestFailed {
 		err = guest // omit the function name
 	}
 	return probeResult{
 		summary:   fmt.Sprintf("GET %s: %v", at, err),
-		failed:    bad,
-		retryable: ctx.Err() == nil && (!bad || guest.Kind != runtime.GuestDeadline),
+		failed:    guestFailed,
+		retryable: ctx.Err() == nil && (!guestFailed || guest.Kind != runtime.GuestDeadline),
 	}
 }
 

@@ -81,6 +81,7 @@ func liveDeployRecordDigest(view *perigee.View, name string) (head perigee.Diges
 func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for id, c := range r.pendingDeploys {
 		if _, known := targets[id]; (known && liveDeployRecordDigest(view, c.fn.Name) != c.previousDeployRecord) || now.After(c.expiresAt) {
 			delete(r.pendingDeploys, id) // the deploy was recorded or has expired
@@ -93,14 +94,15 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 			delete(r.backoffs, id)
 		}
 	}
+
 	for id, h := range r.revisions.all() {
-		a := targets[id]
-		h.rollbackOnly = a.rollbackOnly || !a.keepBundle
+		target := targets[id]
+		h.rollbackOnly = target.rollbackOnly || !target.keepBundle
 		switch {
-		case a.keepBundle && a.replicaState == perigee.Held && h.replicaState == perigee.Warm:
+		case target.keepBundle && target.replicaState == perigee.Held && h.replicaState == perigee.Warm:
 			h.unneededSince = time.Time{}
-			r.unloadIfIdleLocked(id, h, now, a.rollbackOnly || (a.relieved && now.After(h.reservedUntil)))
-		case a.keepBundle || r.pendingDeploys[id].fn != nil || ((h.keepUntil.After(now) || r.leases.isLeased(id)) && r.placementAllows(view, h)):
+			r.unloadIfIdleLocked(id, h, now, target.rollbackOnly || (target.relieved && now.After(h.reservedUntil)))
+		case target.keepBundle || r.isRetainedLocked(view, id, h, now):
 			h.unneededSince = time.Time{}
 		case r.isFinishing(view, h, now):
 		case h.unneededSince.IsZero() && r.placementAllows(view, h):
@@ -110,6 +112,15 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 			r.dropLocked(id, h)
 		}
 	}
+}
+
+// isRetainedLocked reports whether a revision stays although the plan does not ask for it. The caller holds mu.
+func (r *Replicator) isRetainedLocked(view *perigee.View, id perigee.RevisionID, h *localRevision, now time.Time) bool {
+	if r.pendingDeploys[id].fn != nil {
+		return true
+	}
+	inUse := h.keepUntil.After(now) || r.leases.isLeased(id)
+	return inUse && r.placementAllows(view, h)
 }
 
 // collectGarbage discards the state of removed revisions and deletes unused bundles.
@@ -138,7 +149,14 @@ func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision,
 	if h.rev.Manifest.Container != nil { // an instance has its own idle time, and finishes its requests after Unload
 		busy = (!rollbackOnly && r.containers.Running(id)) || r.loadWaiters[id] > 0
 	}
-	if busy || r.leases.isLeased(id) || (rollbackOnly && idle < r.unloadDelay) || (!rollbackOnly && r.idleStats.shouldStayLoaded(h, idle)) {
+	if busy || r.leases.isLeased(id) {
+		return
+	}
+
+	if rollbackOnly && idle < r.unloadDelay {
+		return
+	}
+	if !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
 		return
 	}
 	r.unloadLocked(id, h)

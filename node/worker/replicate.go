@@ -210,11 +210,13 @@ func NewReplicator(cfg Config) *Replicator {
 		needsBundleGC:         true,
 		transferLimiter:       transferLimiter{byPeer: map[perigee.NodeID]int{}},
 	}
+
 	r.containers = newContainerExecutor(cfg, r.requestRound)
 	r.containerLoads = map[*loadQueue]*loadQueue{r.foregroundLoads: newLoadQueue(minForegroundLoads), r.backgroundLoads: newLoadQueue(minForegroundLoads)}
 	r.dormant = dormantContainers(cfg.Gossip.View(), cfg.Usage, time.Now())
 	r.passes = r.canaries.earlierPasses(cfg.Gossip.View())
 	r.lifetimeCtx, r.cancelLifetime = context.WithCancel(context.Background())
+
 	r.canaries.onChange, r.canaries.unanswered = r.publishStatus, r.unansweredRequests
 	r.publishStatus()
 	return r
@@ -284,6 +286,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	serving := map[perigee.RevisionID]bool{}
 	missing := 0
 	_, full := r.disk.State()
+
 	for _, fn := range view.Desired.Functions {
 		plan := plans.Plan(fn)
 		if fn.Rollout == placement.RolloutAll {
@@ -292,37 +295,46 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		if passedOnWarmReplicas(r.rollouts.Of(view, fn), plan) {
 			r.canaries.adoptPass(fn.Live.ID)
 		}
-		mine := r.rollouts.On(view, fn, r.self().ID)
-		if mine != fn {
+
+		// During a rollout, this node may have to run an earlier revision, or none.
+		assigned := r.rollouts.On(view, fn, r.self().ID)
+		if assigned != fn {
 			r.prefetchLiveBundle(view, fn, plan, targets, now)
 		}
 		if full && Wanted(plan, r.self().ID) == perigee.Absent {
 			r.advertiseStoredBundle(view, fn, targets, now)
 		}
-		if mine == nil {
+		if assigned == nil {
 			continue
 		}
-		a := r.desiredStateOfLiveRevision(view, mine, plan)
-		a.relieved = hasStandby(fn) && runsAsPlanned(view, fn.Live.ID, plan)
-		targets[mine.Live.ID], serving[mine.Live.ID] = a, true
-		have := r.replicaState(mine.Live.ID)
-		if have < a.replicaState {
+
+		rev := assigned.Live
+		want := r.desiredStateOfLiveRevision(view, assigned, plan)
+		want.relieved = hasStandby(fn) && runsAsPlanned(view, fn.Live.ID, plan)
+		targets[rev.ID], serving[rev.ID] = want, true
+		have := r.replicaState(rev.ID)
+		if have < want.replicaState {
 			missing++
-			for _, id := range warm[mine.Name] { // gateways with a stale View still request older revisions
-				if id != mine.Live.ID {
+			for _, id := range warm[assigned.Name] { // gateways with a stale View still request older revisions
+				if id != rev.ID {
 					targets[id] = desiredRevisionState{keepBundle: true}
 				}
 			}
 		}
-		r.reloadIfSecretsChanged(view, mine.Live, now)
-		if h := r.lookup(mine.Live.ID); a.replicaState == perigee.Held && have == perigee.Held && !hasStandby(fn) && r.idleStats.expectsRequest(h, now) {
-			r.replicateInBackground(mine.Live, perigee.Warm, now)
+
+		r.reloadIfSecretsChanged(view, rev, now)
+		staysHeld := want.replicaState == perigee.Held && have == perigee.Held
+		if h := r.lookup(rev.ID); staysHeld && !hasStandby(fn) && r.idleStats.expectsRequest(h, now) {
+			r.replicateInBackground(rev, perigee.Warm, now)
 		}
-		if have < a.replicaState || (checkDisk && a.replicaState > perigee.Absent && !r.store.HasRevision(mine.Live)) {
-			r.replicateInBackground(mine.Live, a.replicaState, now)
+
+		checksBundle := checkDisk && want.replicaState > perigee.Absent
+		if have < want.replicaState || (checksBundle && !r.store.HasRevision(rev)) {
+			r.replicateInBackground(rev, want.replicaState, now)
 		}
-		here[mine] = plan
+		here[assigned] = plan
 	}
+
 	for _, fn := range view.Desired.Functions {
 		if s := r.rollouts.SplitOf(view, fn); s != nil {
 			serving[s.Candidate] = true
@@ -330,10 +342,12 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		}
 	}
 	r.splitMeter.setReports(splitReports)
+
 	r.failCrashedCanaries()
 	nextCanaryResult = r.canaries.timeCanaryRuns(serving, now)
 	r.canaries.finishDueCanaryRuns(now)
 	r.recordGoodRevisions(view, now)
+
 	r.mu.Lock()
 	idle := len(r.replicationInProgress) == 0
 	r.mu.Unlock()
@@ -341,9 +355,11 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		r.keepForRollback(view, fn, plan, targets, now)
 	}
 	r.pinContainers(here)
+
 	r.cancelAbandonedLoads(view, now)
 	r.releaseUnneededRevisions(view, targets, now)
 	r.publishStatus()
+
 	r.initialLoadsDone = r.initialLoadsDone || idle
 	if checkDisk {
 		r.canaries.saveResponses()
@@ -463,11 +479,14 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 	if !onDisk && len(r.Holders(rev.ID)) == 0 {
 		return
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.stopped || r.replicationInProgress[rev.ID] || now.Before(r.backoffs[rev.ID].retryAt) || (!onDisk && now.Sub(r.startedAt) < downloadStartupDelay) {
+	tooEarly := now.Before(r.backoffs[rev.ID].retryAt) || (!onDisk && now.Sub(r.startedAt) < downloadStartupDelay)
+	if r.stopped || r.replicationInProgress[rev.ID] || tooEarly {
 		return
 	}
+
 	r.replicationInProgress[rev.ID] = true
 	r.goroutines.Go(func() {
 		err := r.replicate(rev, to, "", r.backgroundLoads)

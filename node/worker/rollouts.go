@@ -55,7 +55,8 @@ func (r *Rollouts) refresh(v *perigee.View) {
 // otherwise return it to a stage in which the replaced revision serves.
 func (r *Rollouts) unlessFinished(ro *placement.Rollout) *placement.Rollout {
 	set := r.snapshot.Load()
-	if ro != nil && set != nil && set.finished[ro.Live] && len(ro.Failed) == 0 {
+	wasComplete := ro != nil && set != nil && set.finished[ro.Live]
+	if wasComplete && len(ro.Failed) == 0 {
 		return nil
 	}
 	return ro

@@ -22,6 +22,7 @@ const maxSignedTransfers = 512
 func (l *Local) serveSignedURL(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
 	res, began := edgeproxy.Result{Start: edgeproxy.StartWarm}, time.Now()
 	signalAccepted(w)
+
 	running := l.transfers.add(fn.Name, 1)
 	defer l.transfers.add(fn.Name, -1)
 	if running > maxSignedTransfers { // a refusal would make gateways avoid this node for the function's other requests
@@ -30,11 +31,13 @@ func (l *Local) serveSignedURL(ctx context.Context, fn *perigee.Function, rev pe
 		http.Error(w, "too many transfers are in progress: try again", http.StatusTooManyRequests)
 		return res, nil
 	}
+
 	spending, err := l.budgets.For(fn.Name).Begin(ctx, nil)
 	if err != nil {
 		return res, l.translateError(rev, err)
 	}
 	defer spending.End()
+
 	m := &meteredWriter{ResponseWriter: w, result: res, isHeadRequest: r.Method == http.MethodHead}
 	m.table, m.spending = l.usage, spending
 	m.key = usage.Key{
@@ -56,6 +59,7 @@ func (l *Local) serveSignedURL(ctx context.Context, fn *perigee.Function, rev pe
 	}
 	resp := l.replicator.bindings.blobs.ServeSigned(&fn.Live.Manifest, r)
 	defer resp.Body.Close()
+
 	out.ReadCloser = resp.Body
 	err = context.Cause(ctx)
 	if err == nil {

@@ -29,9 +29,10 @@ func (l *Local) otherRevisionFile(ctx context.Context, name string, rev perigee.
 	view := l.replicator.gossip.View()
 	other := view.Desired.Functions[name]
 	s := l.replicator.rollouts.SplitOf(view, other)
-	if !s.Running() || (r.Method != http.MethodGet && r.Method != http.MethodHead) || r.ContentLength > 0 || isHTMLPagePath(r.URL.Path) {
+	if !s.Running() || !mayRequestStaticFile(r) {
 		return nil
 	}
+
 	if rev != s.Candidate {
 		other = s.CandidateFunction()
 	}
@@ -39,6 +40,12 @@ func (l *Local) otherRevisionFile(ctx context.Context, name string, rev perigee.
 		return nil
 	}
 	return &splitFile{local: l, ctx: ctx, other: other, w: w, r: r.Clone(ctx), header: w.Header().Clone()}
+}
+
+// mayRequestStaticFile reports whether r reads something other than an HTML page.
+func mayRequestStaticFile(r *http.Request) bool {
+	reads := r.Method == http.MethodGet || r.Method == http.MethodHead
+	return reads && r.ContentLength <= 0 && !isHTMLPagePath(r.URL.Path)
 }
 
 // find reports whether the other revision has the file. It loads that revision if this node does not run it.

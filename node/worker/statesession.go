@@ -25,6 +25,7 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 	if cold { // its startup may have read something that is newer than the vote
 		vote = ""
 	}
+
 	if callgraph.UsesOthers(m) && bookmark.From(ctx) == nil {
 		ctx = bookmark.With(ctx, &bookmark.Set{})
 	}
@@ -44,19 +45,13 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 	if !m.KeepsState() {
 		return ctx
 	}
+
 	isTrigger := r.Header.Get(edgeproxy.HeaderTrigger) != ""
-	caller := placement.StateCallerOf(fn.Policy(), perigee.Region(r.Header.Get(edgeproxy.HeaderEntryRegion)), l.replicator.self().Region, isTrigger)
-	if defaults.HasOneInstance(fn) && !isTrigger { // the instance does not follow the primary
-		caller = placement.StateCaller{Region: l.replicator.self().Region, EachOperation: true}
-	}
-	if routes := l.replicator.routes; routes != nil && !isTrigger && !caller.EachOperation {
-		if anchor := routes.Anchor(fn, r.Method, r.URL.Path, routestats.ClassOf(r, caller.Region)); anchor != "" {
-			caller = placement.StateCaller{Region: anchor, EachOperation: true}
-		}
-	}
+	caller := l.stateCallerOf(fn, r, isTrigger)
 	if m.PlacesObjects() && !caller.EachOperation && l.runsBesideData(fn, r, caller.Region) {
 		ctx = locality.BesideData(ctx, fn.Name)
 	}
+
 	// A trigger, or a function that calls itself, expects to see the writes that led to the request.
 	ctx = group.WithSession(ctx, fn.Name, caller, isTrigger || perigee.CallerFrom(ctx) == fn.Name)
 	session := group.SessionOf(ctx, fn.Name)
@@ -64,6 +59,7 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 	if mayLease(ctx, m, isTrigger) {
 		session.AllowLeases()
 	}
+
 	if r.Header.Get("Upgrade") != "" { // a WebSocket keeps its Session for life
 		return ctx
 	}
@@ -76,17 +72,42 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 	return ctx
 }
 
+// stateCallerOf returns the region for which a request counts when the function's primary is placed.
+func (l *Local) stateCallerOf(fn *perigee.Function, r *http.Request, isTrigger bool) placement.StateCaller {
+	caller := placement.StateCallerOf(fn.Policy(), perigee.Region(r.Header.Get(edgeproxy.HeaderEntryRegion)), l.replicator.self().Region, isTrigger)
+	if defaults.HasOneInstance(fn) && !isTrigger { // the instance does not follow the primary
+		caller = placement.StateCaller{Region: l.replicator.self().Region, EachOperation: true}
+	}
+
+	// A route that other data holds in a region needs the state there.
+	if routes := l.replicator.routes; routes != nil && !isTrigger && !caller.EachOperation {
+		if anchor := routes.Anchor(fn, r.Method, r.URL.Path, routestats.ClassOf(r, caller.Region)); anchor != "" {
+			caller = placement.StateCaller{Region: anchor, EachOperation: true}
+		}
+	}
+	return caller
+}
+
 // mayLease reports whether a request may read under its primary's lease. The response to a trigger acknowledges a message, and a
 // calling function may store the response. A single instance serves both.
 func mayLease(ctx context.Context, m *perigee.Manifest, isTrigger bool) bool {
-	return defaults.ReadsUnderLease(m) && !isTrigger && perigee.DepthFrom(ctx) == 0 && !isSingle(m)
+	if !defaults.ReadsUnderLease(m) {
+		return false
+	}
+	isFromClient := !isTrigger && perigee.DepthFrom(ctx) == 0
+	return isFromClient && !isSingle(m)
 }
 
 // runsBesideData reports whether a request has left its entry region because its route follows its data. Objects
 // do not count as such data, or they and the route would keep each other away from their users.
 func (l *Local) runsBesideData(fn *perigee.Function, r *http.Request, entry perigee.Region) bool {
 	routes := l.replicator.routes
-	if routes == nil || entry == "" || entry == l.replicator.self().Region || r.Header.Get("Upgrade") != "" {
+	if routes == nil {
+		return false
+	}
+
+	leftEntryRegion := entry != "" && entry != l.replicator.self().Region
+	if !leftEntryRegion || r.Header.Get("Upgrade") != "" {
 		return false
 	}
 	return routes.RouteCost(fn, r.Method, r.URL.Path, routestats.ClassOf(r, entry)).FollowsMoreThanObjects()

@@ -56,6 +56,8 @@ func (l *movingAverages) hundredths() uint32 {
 func (m *trafficMeter) update(revisions iter.Seq2[perigee.RevisionID, *localRevision], requestCounts iter.Seq2[string, uint64], slots func(perigee.RevisionID) uint32, now time.Time) (out map[string]perigee.Traffic, spike bool) {
 	elapsed := now.Sub(m.lastUpdate)
 	first := m.lastUpdate.IsZero()
+
+	// The time spent in requests, divided by the elapsed time, is the average number of concurrent requests.
 	seen, busy, capacity := make(map[*localRevision]int64, len(m.lastTotalRequestNanos)), map[string]float64{}, map[string]uint32{}
 	for id, h := range revisions {
 		seen[h] = h.totalRequestNanos.Load()
@@ -67,6 +69,7 @@ func (m *trafficMeter) update(revisions iter.Seq2[perigee.RevisionID, *localRevi
 			capacity[name] = max(capacity[name], slots(id))
 		}
 	}
+
 	if first {
 		m.byFunction = map[string]*functionTraffic{}
 	}
@@ -83,6 +86,7 @@ func (m *trafficMeter) update(revisions iter.Seq2[perigee.RevisionID, *localRevi
 		m.forFunction(name)
 	}
 	m.lastUpdate, m.lastTotalRequestNanos = now, seen
+
 	out = map[string]perigee.Traffic{}
 	for name, l := range m.byFunction {
 		if !first {
@@ -100,6 +104,7 @@ func (m *trafficMeter) update(revisions iter.Seq2[perigee.RevisionID, *localRevi
 			}
 		}
 	}
+
 	keepBusiest(out, maxReportedFunctions)
 	return out, spike
 }

@@ -37,9 +37,13 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		o.originProxy.Environment = m.Environment
 		o.originProxy.AllowWait(longestWait(m))
 	}
-	if err != nil || (len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) == 0 && m.Source == "" && m.Container == nil) {
+
+	hasDestinations := len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) > 0
+	needsOutbound := hasDestinations || m.Source != "" || m.Container != nil
+	if err != nil || !needsOutbound {
 		return o, err
 	}
+
 	if o.outbound, err = e.Transport(m.Name, m.Outbound); err == nil {
 		o.outbound.Environment = m.Environment
 		o.outbound.SendsURLHost = !defaults.RequestHost.AppliesTo(m)                                                                // also covers modules with their own copy of package guest

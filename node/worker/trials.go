@@ -100,22 +100,26 @@ func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, 
 	if err != nil {
 		return nil, fmt.Errorf("open canary state: %w", err)
 	}
+
 	for _, f := range files {
 		id := perigee.RevisionID(f.Name())
 		if strings.HasPrefix(f.Name(), ".") {
 			_ = os.Remove(filepath.Join(dir, f.Name())) // left by an interrupted write
 			continue
 		}
+
 		tr := &canaryRun{}
 		b, err := os.ReadFile(filepath.Join(dir, f.Name()))
 		b, checksumOK := digest.CutChecksumLine(b)
-		if err != nil || !checksumOK || len(b) > maxCanaryFileBytes || json.Unmarshal(b, tr) != nil {
+		isIntact := err == nil && checksumOK && len(b) <= maxCanaryFileBytes
+		if !isIntact || json.Unmarshal(b, tr) != nil {
 			tr = &canaryRun{State: perigee.Untried} // repeat the trial
 		}
 		t.byRev[id] = tr
 		if tr.State != perigee.Trying {
 			continue
 		}
+
 		tr.State = perigee.Untried
 		tr.Crashes++
 		if tr.Crashes >= maxCanaryNodeCrashes {
@@ -235,11 +239,13 @@ func (t *Trials) probePending(id perigee.RevisionID) bool {
 func (t *Trials) recordProbe(id perigee.RevisionID, got probeResult) {
 	t.mu.Lock()
 	tr := t.byRev[id]
-	fails := got.failed && tr != nil && (got.neverStarted || got.usedHealthPath || !tr.isFirstRevision)
+	failsEvenFirstRevision := got.neverStarted || got.usedHealthPath
+	fails := got.failed && tr != nil && (failsEvenFirstRevision || !tr.isFirstRevision)
 	t.mu.Unlock()
 	if fails {
 		t.fail(id, got.summary)
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if got.failed && !fails {
@@ -280,11 +286,18 @@ func (t *Trials) timeCanaryRuns(serving map[perigee.RevisionID]bool, now time.Ti
 		if tr.State != perigee.Trying || tr.startedAt.IsZero() {
 			continue
 		}
+
 		if !serving[id] || !tr.serving {
 			tr.startedAt = now
 		}
 		tr.serving = serving[id]
-		if due := tr.startedAt.Add(t.duration); tr.serving && (next.IsZero() || due.Before(next)) && (due.After(now) || tr.isProbePending() || t.awaitsResponses(id, tr, now)) {
+
+		due := tr.startedAt.Add(t.duration)
+		isEarliest := next.IsZero() || due.Before(next)
+		if !tr.serving || !isEarliest {
+			continue
+		}
+		if due.After(now) || tr.isProbePending() || t.awaitsResponses(id, tr, now) {
 			next = due
 		}
 	}
@@ -295,7 +308,8 @@ func (t *Trials) timeCanaryRuns(serving map[perigee.RevisionID]bool, now time.Ti
 // revision that hangs would pass before its first request times out. The caller holds mu.
 func (t *Trials) awaitsResponses(id perigee.RevisionID, tr *canaryRun, now time.Time) bool {
 	open := t.unanswered(id) + tr.abandoned
-	return open > 0 && 2*(tr.failures+open) >= tr.requests+open && !tr.isFirstRevision && now.Sub(tr.startedAt) < t.duration+maxResponseWait
+	couldFail := open > 0 && 2*(tr.failures+open) >= tr.requests+open && !tr.isFirstRevision
+	return couldFail && now.Sub(tr.startedAt) < t.duration+maxResponseWait
 }
 
 // finishDueCanaryRuns decides the canary runs that have reached their time limit or request count.
@@ -304,10 +318,13 @@ func (t *Trials) finishDueCanaryRuns(now time.Time) {
 	failed := map[perigee.RevisionID]string{}
 	t.mu.Lock()
 	for id, tr := range t.byRev {
-		over := now.Sub(tr.startedAt) >= t.duration
-		if tr.State != perigee.Trying || tr.startedAt.IsZero() || tr.isProbePending() || (tr.requests < canaryRequestsToPass && !over) {
+		isRunning := tr.State == perigee.Trying && !tr.startedAt.IsZero()
+		isDue := tr.requests >= canaryRequestsToPass || now.Sub(tr.startedAt) >= t.duration
+		if !isRunning || tr.isProbePending() || !isDue {
 			continue
 		}
+
+		// Failed requests do not stop a first revision, because no earlier one could serve instead.
 		if tr.failures > 0 && 2*tr.failures >= tr.requests && !tr.isFirstRevision {
 			failed[id] = tr.failureSummary()
 			continue
@@ -319,6 +336,7 @@ func (t *Trials) finishDueCanaryRuns(now time.Time) {
 			failed[id] = fmt.Sprintf("the clients of %d of its first %d requests gave up waiting for a response", tr.abandoned, tr.abandoned+tr.requests)
 			continue
 		}
+
 		tr.State, tr.Crashes = perigee.TrialNone, 0
 		if err := t.put(id, tr); err != nil {
 			t.log.Warn("failed to record a successful canary run", "revision", id, "err", err)
@@ -327,6 +345,7 @@ func (t *Trials) finishDueCanaryRuns(now time.Time) {
 		t.log.Info("revision passed its canary run", "revision", id)
 	}
 	t.mu.Unlock()
+
 	for id, why := range failed {
 		t.fail(id, why)
 	}
@@ -339,10 +358,12 @@ func (t *Trials) finishDueCanaryRuns(now time.Time) {
 func (t *Trials) fail(id perigee.RevisionID, why string) {
 	t.mu.Lock()
 	tr := t.byRev[id]
-	if t.closed || tr == nil || tr.State == perigee.TrialNone || tr.State == perigee.TrialFailed {
+	isUndecided := tr != nil && tr.State != perigee.TrialNone && tr.State != perigee.TrialFailed
+	if t.closed || !isUndecided {
 		t.mu.Unlock()
 		return
 	}
+
 	tr.State, tr.Reason = perigee.TrialFailed, why
 	if err := t.put(id, tr); err != nil {
 		t.log.Warn("failed to record a failed canary run", "revision", id, "err", err)

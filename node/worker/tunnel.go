@@ -26,6 +26,7 @@ func (m *meteredWriter) tunnelWebSocket(ctx context.Context, client io.Reader) e
 	if conn == nil {
 		return nil
 	}
+
 	closing := sync.OnceFunc(func() { _ = conn.Close() }) // unread data is no longer needed
 	defer closing()
 	defer context.AfterFunc(ctx, closing)()
@@ -36,12 +37,14 @@ func (m *meteredWriter) tunnelWebSocket(ctx context.Context, client io.Reader) e
 	billing.Go(func() { t.recordUsage(&m.requestUsage, done) })
 	defer billing.Wait()
 	defer close(done)
-	var left atomic.Bool
+
+	var clientLeft atomic.Bool
 	go func() { // exits when the caller closes the client's stream
 		_, _ = io.Copy(countingWriter{conn, &t.bytesIn}, client) // the read loop below detects origin errors
-		left.Store(true)
+		clientLeft.Store(true)
 		time.AfterFunc(tunnelCloseDelay, closing)
 	}()
+
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := conn.Read(buf)
@@ -51,11 +54,12 @@ func (m *meteredWriter) tunnelWebSocket(ctx context.Context, client io.Reader) e
 				return context.Canceled // the client has disconnected
 			}
 		}
+
 		switch {
 		case err == nil:
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case err == io.EOF, left.Load():
+		case err == io.EOF, clientLeft.Load():
 			return nil
 		default:
 			return err
