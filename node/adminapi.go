@@ -16,6 +16,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 		Log:        n.log,
 		TrackWrite: n.trackPendingWrite,
 	}
+
 	n.adminAPI = &adminapi.API{
 		Member:  member,
 		Traffic: n.traffic,
@@ -79,6 +80,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 		State:    &adminapi.State{Member: member, State: n.state, Changes: n.changes, Reports: n.monitor.States},
 		Usage:    &adminapi.Usage{Member: member, Counters: n.usage, Hours: n.hourlyUsage, Budgets: n.budgets},
 	}
+
 	n.adminAPI.HandlePeers(mux)
 	n.meshAdmin = n.adminAPI.MeshHandler()
 }

@@ -119,6 +119,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.DrainTimeout < 0 {
 		return c, fmt.Errorf("node: invalid DrainTimeout %v: must not be negative", c.DrainTimeout)
 	}
+
 	if c.Listen == "" {
 		c.Listen = defaultMeshAddr
 	}
@@ -128,18 +129,21 @@ func (c Config) withDefaults() (Config, error) {
 	if c.CodeDir == "" {
 		c.CodeDir = c.Dir.Path("code")
 	}
+
 	if c.MemoryBudget == 0 {
 		c.MemoryBudget = perigee.Bytes(machine.Memory() / 2) // 0 if unknown, which selects the runtime's default
 	}
 	if c.Containers.Memory == 0 {
 		c.Containers.Memory = max(perigee.Bytes(machine.Memory()/2), perigee.DefaultContainerMemory)
 	}
+
 	if c.DiskReserve < 0 {
 		return c, fmt.Errorf("node: invalid DiskReserve %s: must not be negative", c.DiskReserve)
 	}
 	if c.DiskReserve == 0 {
 		c.DiskReserve = worker.DefaultReserve
 	}
+
 	if c.Trial < 0 {
 		return c, fmt.Errorf("node: invalid Trial (canary duration) %v: must not be negative", c.Trial)
 	}
@@ -149,6 +153,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.DrainTimeout == 0 {
 		c.DrainTimeout = defaultDrainTimeout
 	}
+
 	if c.Logger == nil {
 		c.Logger = slog.Default()
 	}

@@ -119,6 +119,7 @@ func serveUntilCanceled(ctx context.Context, l net.Listener, h http.Handler) err
 		}
 		return !ended
 	}
+
 	s := &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if !enter() {
@@ -133,6 +134,7 @@ func serveUntilCanceled(ctx context.Context, l net.Listener, h http.Handler) err
 		IdleTimeout:       time.Minute,
 		MaxHeaderBytes:    maxHeaderBytes,
 	}
+
 	stopped := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(stopped)
@@ -142,6 +144,7 @@ func serveUntilCanceled(ctx context.Context, l net.Listener, h http.Handler) err
 			s.Close() // interrupts reads and writes that are blocked on a client
 		}
 	})
+
 	err := s.Serve(l)
 	if stop() { // the listener failed
 		s.Close()
@@ -149,6 +152,8 @@ func serveUntilCanceled(ctx context.Context, l net.Listener, h http.Handler) err
 		<-stopped
 		err = nil
 	}
+
+	// Server.Close does not wait for the handlers.
 	mu.Lock()
 	ended = true
 	mu.Unlock()

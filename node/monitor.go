@@ -79,21 +79,25 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		ContainerFiles:      n.replicator.ContainerFiles(),
 		SandboxError:        n.replicator.SandboxError(),
 	}
+
 	facts.ClockVerdict, facts.ClockVerdictAge = n.gossip.ClusterTime().Verdict()
 	facts.OutboundRefusedAt, facts.OutboundCalls = n.egress.LastRefusal()
 	facts.ConnectionsFullAt, facts.ClientCrowdedAt = n.proxy.RefusedConnections()
 	facts.IssuerFailure, facts.IssuerFailingSince = n.certIssuer.CAProblem(now)
+
 	if n.HTTPSAddr() != "" && !facts.Drill { // a drill orders no certificates
 		facts.CertificateFaults, facts.BehindProxy = n.certIssuer.Check(n.webCerts, now), len(n.cfg.Trusted) > 0
 	}
 	if root, err := n.membership.WebRoot(); err == nil {
 		facts.WebCAExpires = root.NotAfter
 	}
+
 	for _, p := range v.Observed.ByID() {
 		if p.Routable() && p.ID != n.ID() && n.meshLink.TransportTo(p.ID) == "tcp" {
 			facts.OverTCP = append(facts.OverTCP, string(p.ID))
 		}
 	}
+
 	if n.cfg.DNS != "" {
 		facts.DNS = &diagnosis.DNSSettings{Zones: n.cfg.dnsZones(v.Desired.Domain), Wildcard: n.cfg.DNSWildcard}
 		facts.DNS.Servers, facts.DNS.ServerNodes = n.cfg.nameServers()

@@ -185,22 +185,26 @@ func New(cfg Config) (_ *Node, err error) {
 			n.Close()
 		}
 	}()
+
 	if n.cfg, err = cfg.withDefaults(); err != nil {
 		return nil, err
 	}
 	n.metricsRegistry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	n.log = n.cfg.Logger
+
 	if n.cfg.Predecessor != nil {
 		if err := n.prepareTakeover(n.cfg.Predecessor); err != nil {
 			return nil, err
 		}
 	}
+
 	if n.unlockDataDir, err = n.cfg.Dir.Lock(); err != nil {
 		return nil, err
 	}
 	if n.membership, n.seedFile, err = n.cfg.Dir.Load(); err != nil {
 		return nil, err
 	}
+
 	n.log = n.cfg.Logger.With("node", n.ID())
 	if n.isDrill() {
 		n.cfg = n.cfg.forDrill()
@@ -210,6 +214,7 @@ func New(cfg Config) (_ *Node, err error) {
 		n.corruptFiles.Add(1)
 		n.log.Warn("found a missing or corrupt file on disk", "file", name, "done", done)
 	}
+
 	n.disk = worker.NewDisk(vfs.OS{}, string(n.cfg.Dir), n.cfg.DiskReserve, n.log)
 	if err := n.listen(); err != nil {
 		return nil, err
@@ -219,6 +224,7 @@ func New(cfg Config) (_ *Node, err error) {
 			return nil, err
 		}
 	}
+
 	if err := n.initComponents(); err != nil {
 		return nil, err
 	}
@@ -240,6 +246,7 @@ func (n *Node) initComponents() error {
 	if err := n.openUsage(); err != nil {
 		return err
 	}
+
 	n.logBuffer = logs.NewLines()
 	n.runtime, err = runtime.New(runtime.Config{
 		Dir:          n.cfg.CodeDir,
@@ -253,26 +260,30 @@ func (n *Node) initComponents() error {
 	if err != nil {
 		return err
 	}
+
 	newUsageMetrics(n.metricsRegistry, n.usage)
 	newCAExpiryMetrics(n.metricsRegistry, n.membership.CAEnd())
 	if err := n.initEgress(); err != nil {
 		return err
 	}
 	newMetrics(n.metricsRegistry, n.membership.Identity.Expires, func() float64 { return n.webCerts.Left(time.Now()) }, n.disk.State)
+
 	mux := http.NewServeMux()
 	server := join.NewServer(n.membership, join.NewMetrics(n.metricsRegistry), n.log)
 	server.Settings = n.settingsForNewNodes
 	n.initHistory(mux)
-	trials := make(chan error, 1)
+
+	canariesOpened := make(chan error, 1)
 	go func() { // reads one file per revision, in parallel with loading the records
 		var err error
 		n.canaries, err = worker.OpenTrials(n.cfg.Dir.Path("trials"), n.cfg.Trial, n.log)
-		trials <- err
+		canariesOpened <- err
 	}()
-	if err := cmp.Or(n.initMesh(mux, server), <-trials); err != nil {
+	if err := cmp.Or(n.initMesh(mux, server), <-canariesOpened); err != nil {
 		return err
 	}
 	server.Connect(n.gossip, n.meshLink)
+
 	n.logs = logs.New(n.logBuffer, n.Claims(), n.gossip, n.meshLink.Control)
 	n.disk.Notify(func(full bool) { n.gossip.SetRow(func(r *perigee.Row) { r.Full = full }) })
 	n.plans = &worker.Plans{}
@@ -286,6 +297,7 @@ func (n *Node) initComponents() error {
 		PreviewExpired: n.gossip.PreviewExpired,
 	}
 	n.secrets = worker.NewSecrets(n.membership.Identity, n.gossip, n.meshLink.Control, n.cfg.Dir.Path("secrets"), n.log)
+
 	n.initState(mux)
 	n.initCron()
 	n.initQueue()
@@ -294,6 +306,44 @@ func (n *Node) initComponents() error {
 	n.initTraffic(mux)
 	n.metricsRegistry.MustRegister(newStateMetrics(n))
 	n.initRouteProfiles(mux)
+
+	n.initReplicator()
+	n.initCommands()
+	n.initDeployer()
+
+	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
+	web := webcert.Config{
+		Identity: n.membership.Identity,
+		Epoch:    n.membership.Epoch,
+		CA:       n.membership.Web,
+		Gossip:   n.gossip,
+		Control:  n.meshLink.Control,
+		Logger:   n.log,
+	}
+	n.webCertSigner = webcert.NewSigner(web, n.replicator.Nearest)
+	n.handlePeerRoutes(mux, server)
+
+	if err := n.initCerts(web); err != nil {
+		return err
+	}
+	n.certIssuer.Handle(mux, n.trackPendingWrite)
+	mux.Handle("GET /logs/{function}", control.MembersOnly(n.logs.ServeNodeLogs))
+
+	if err := n.initGeoRouting(); err != nil {
+		return err
+	}
+	mux.Handle("GET /distances", control.MembersOnly(n.clientLatencies.serve))
+	if err := n.initGateway(); err != nil {
+		return err
+	}
+
+	n.initBackups()
+	n.initMonitor(mux)
+	n.initAdminAPI(mux)
+	return nil
+}
+
+func (n *Node) initReplicator() {
 	n.replicator = worker.NewReplicator(worker.Config{
 		Self:             n.Claims,
 		Gossip:           n.gossip,
@@ -325,7 +375,9 @@ func (n *Node) initComponents() error {
 		Lines:            n.logBuffer.Keep,
 		Budgets:          n.budgets,
 	})
-	n.initCommands()
+}
+
+func (n *Node) initDeployer() {
 	n.deployer = deploy.New(deploy.Config{
 		Self:          n.Claims(),
 		Gossip:        n.gossip,
@@ -343,16 +395,10 @@ func (n *Node) initComponents() error {
 		Commands:      n.commands,
 		RecordCommand: n.changes.RecordCommand,
 	})
-	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
-	web := webcert.Config{
-		Identity: n.membership.Identity,
-		Epoch:    n.membership.Epoch,
-		CA:       n.membership.Web,
-		Gossip:   n.gossip,
-		Control:  n.meshLink.Control,
-		Logger:   n.log,
-	}
-	n.webCertSigner = webcert.NewSigner(web, n.replicator.Nearest)
+}
+
+// handlePeerRoutes registers the routes by which peers gossip, deploy and have certificates signed.
+func (n *Node) handlePeerRoutes(mux *http.ServeMux, server *join.Server) {
 	mux.Handle("/gossip/", n.gossip.Handler())
 	mux.Handle("/bundles", n.deployer.BundleHandler(n.trackPendingWrite))
 	mux.Handle("/bundles/", n.deployer.BundleHandler(n.trackPendingWrite))
@@ -363,22 +409,6 @@ func (n *Node) initComponents() error {
 	mux.Handle("POST /reach", server.ReachHandler())
 	mux.Handle("POST /web/sign", n.webCertSigner.Handler())
 	mux.Handle("POST /web/ca", control.MembersOnly(n.webCertSigner.ServeRoot))
-	if err := n.initCerts(web); err != nil {
-		return err
-	}
-	n.certIssuer.Handle(mux, n.trackPendingWrite)
-	mux.Handle("GET /logs/{function}", control.MembersOnly(n.logs.ServeNodeLogs))
-	if err := n.initGeoRouting(); err != nil {
-		return err
-	}
-	mux.Handle("GET /distances", control.MembersOnly(n.clientLatencies.serve))
-	if err := n.initGateway(); err != nil {
-		return err
-	}
-	n.initBackups()
-	n.initMonitor(mux)
-	n.initAdminAPI(mux)
-	return nil
 }
 
 // dialTimeout limits the handshake with a peer. A request that is forwarded to a crashed node waits this long before
@@ -415,6 +445,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 	if err != nil {
 		return err
 	}
+
 	status := perigee.Row{
 		Version:    perigee.Version,
 		Manifests:  feature.Level,
@@ -425,6 +456,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 	if err := n.describeIngress(&status); err != nil {
 		return err
 	}
+
 	n.revocationCheck = join.NewRevocationCheck(n.membership, n.peerAddrsFunc(""), n.log)
 	n.gossip, err = gossip.New(gossip.Config{
 		Identity:      n.membership.Identity,
@@ -465,6 +497,7 @@ func (n *Node) initGateway() error {
 	if err != nil {
 		return err
 	}
+
 	me := n.Claims()
 	var spans edgeproxy.Spans
 	if n.cfg.TraceEndpoint != "" {
@@ -479,9 +512,11 @@ func (n *Node) initGateway() error {
 		}
 		spans = n.traceExporter
 	}
+
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
 	local.ObjectCrashed = n.logBuffer.CrashedWithin
 	n.objects.SetRunner(local)
+
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self:               me.ID,
 		Region:             me.Region,
@@ -657,6 +692,7 @@ func (n *Node) HTTPAddr() string {
 // run. It may be called more than once.
 func (n *Node) Close() {
 	n.closeOnce.Do(func() {
+		// Any component may be nil, because New also calls Close when it fails.
 		if n.replicator != nil {
 			n.replicator.Stop()
 			n.replicator.StopContainers()
@@ -673,6 +709,7 @@ func (n *Node) Close() {
 		if n.replicator != nil {
 			n.replicator.CloseOutlets()
 		}
+
 		if n.objectStore != nil {
 			n.objectStore.Close()
 		}
@@ -687,6 +724,7 @@ func (n *Node) Close() {
 				n.log.Warn("failed to close the usage file", "err", err)
 			}
 		}
+
 		if n.adminSocket != nil {
 			n.adminSocket.Close()
 		}
@@ -703,6 +741,7 @@ func (n *Node) Close() {
 		if n.dns != nil {
 			n.dns.Close()
 		}
+
 		if n.unlockDataDir != nil {
 			n.unlockDataDir()
 		}

@@ -60,7 +60,8 @@ func (n *Node) requireMember(exemptPrefix string, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, _ := control.PeerOf(r)
 		member := func() bool { return n.gossip.Member(c.ID) }
-		if !member() && (exemptPrefix == "" || !strings.HasPrefix(r.URL.Path, exemptPrefix)) && !control.Await(r.Context(), n.gossip, deploy.AuthorWait, member) {
+		exempt := exemptPrefix != "" && strings.HasPrefix(r.URL.Path, exemptPrefix)
+		if !member() && !exempt && !control.Await(r.Context(), n.gossip, deploy.AuthorWait, member) {
 			http.Error(w, fmt.Sprintf("node %s has no membership record in this cluster: join with a token", c.ID), http.StatusForbidden)
 			return
 		}
@@ -72,7 +73,8 @@ func (n *Node) requireMember(exemptPrefix string, h http.Handler) http.Handler {
 func (n *Node) relayMembers() map[perigee.NodeID]bool {
 	v, members := n.View(), map[perigee.NodeID]bool{}
 	for id, p := range v.Observed.Nodes {
-		if id != n.ID() && feature.Supports(p, feature.Relays) && !v.Desired.Revoked[id] && n.gossip.Member(id) {
+		canRelay := id != n.ID() && feature.Supports(p, feature.Relays)
+		if canRelay && !v.Desired.Revoked[id] && n.gossip.Member(id) {
 			members[id] = control.Askable(p) == nil
 		}
 	}

@@ -77,14 +77,17 @@ func linksOfWrites(v *perigee.View, self perigee.NodeID) (links []primedLink) {
 			byPrimary[homes[0].Node] = append(byPrimary[homes[0].Node], fn)
 		}
 	}
+
 	worksWith := func(n *perigee.Peer, primary perigee.NodeID) bool {
 		return slices.ContainsFunc(byPrimary[primary], func(fn *perigee.Function) bool {
 			_, ok := placement.Allowed(fn.Policy(), n.NodeClaims, v.Desired.Regions)
 			return ok
 		})
 	}
+
 	for id, p := range v.Observed.Nodes {
-		if own == nil || p.Region == own.Region || !p.Routable() || !feature.Supports(p, feature.Priming) {
+		inOtherRegion := own != nil && p.Region != own.Region
+		if !inOtherRegion || !p.Routable() || !feature.Supports(p, feature.Priming) {
 			continue
 		}
 		if worksWith(own, id) {

@@ -44,6 +44,7 @@ func (n *Node) Run(ctx context.Context) error {
 		return errors.New("run node: Run was already called")
 	}
 	defer n.Close()
+
 	failed, fail := context.WithCancelCause(context.Background())
 	defer fail(nil)
 	start := func(name string, run func(context.Context) error) runningComponent {
@@ -57,16 +58,17 @@ func (n *Node) Run(ctx context.Context) error {
 		}()
 		return p
 	}
+
 	// Start the components in dependency order.
 	link := start("mesh", n.meshLink.Run)
 	gossip := start("gossip", n.gossip.Run)
-	follow := start("membership", n.watchView)
+	viewWatch := start("membership", n.watchView)
 	renew := start("renew", n.certRenewer.Run)
 	replicate := start("replicate", n.replicator.Run)
 	admin := start("admin", func(ctx context.Context) error {
 		return serveUntilCanceled(ctx, n.adminSocket, n.rejectAfterHandover(n.adminAPI.Handler()))
 	})
-	keep := start("usage", n.persistUsage)
+	usage := start("usage", n.persistUsage)
 	bill := start("billing", n.runBilling)
 	scrub := start("scrub", n.scrubLoop)
 	disk := start("disk", n.disk.Run)
@@ -74,10 +76,11 @@ func (n *Node) Run(ctx context.Context) error {
 	scale := start("scale", func(ctx context.Context) error {
 		return worker.ScaleWithHistory(ctx, n.ID(), n.gossip, n.plans, n.cfg.Dir.Path("demand.json"), n.log)
 	})
-	places := start("geo", n.geoLocator.Run)
+	geo := start("geo", n.geoLocator.Run)
 	traffic := start("traffic", n.traffic.Run)
 	issue := start("issuer", n.certIssuer.Run)
 	state := start("state", n.state.Run)
+
 	// Components stop in reverse order. The health endpoint stops last so that it can report why the node is not ready.
 	inner := []runningComponent{
 		start("problems", n.problems.Run),
@@ -91,8 +94,9 @@ func (n *Node) Run(ctx context.Context) error {
 		start("gateway checks", n.checkGateways),
 		start("visitor probes", n.probeAsVisitor),
 		start("membership", func(ctx context.Context) error { return n.revocationCheck.Run(ctx, n.gossip) }),
-		scale, near, disk, scrub, bill, keep, state, issue, replicate, renew, follow, gossip,
+		scale, near, disk, scrub, bill, usage, state, issue, replicate, renew, viewWatch, gossip,
 	}
+
 	var dns []runningComponent
 	if n.dns != nil { // DNS stops late so that its responses reflect the drain
 		dns = append(dns, start("dns", n.dns.Run))
@@ -100,16 +104,27 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.dns != nil || (n.cfg.NearerGateway != "" && n.cfg.NearerGateway != "off") {
 		dns = append(dns, start("distances", n.clientLatencies.run))
 	}
+
 	n.readiness.markStarted(time.Now())
 	if !n.awaitTakeover(ctx, failed) { // the previous process keeps serving
-		stopComponents(slices.Concat([]runningComponent{traffic, places, admin}, inner, []runningComponent{link}, dns))
+		stopComponents(slices.Concat([]runningComponent{traffic, geo, admin}, inner, []runningComponent{link}, dns))
 		return context.Cause(failed)
 	}
 	if n.cfg.Predecessor != nil {
 		n.assumeRecentClients()
 	}
+
+	// The outer components bring in requests and triggers, so they start last and stop first.
 	n.awaitRoutes(ctx, failed)
-	outer := []runningComponent{start("object placement", n.objects.FollowUsers), start("cron", n.cron.Run), start("queue", n.queue.Run), start("events", n.events.Run), start("edgeproxy", n.proxy.Run), traffic, places}
+	outer := []runningComponent{
+		start("object placement", n.objects.FollowUsers),
+		start("cron", n.cron.Run),
+		start("queue", n.queue.Run),
+		start("events", n.events.Run),
+		start("edgeproxy", n.proxy.Run),
+		traffic,
+		geo,
+	}
 	if n.traceExporter != nil {
 		outer = append(outer, start("traces", n.traceExporter.Run)) // stopped after the last request
 	}
@@ -147,6 +162,7 @@ func (n *Node) Run(ctx context.Context) error {
 			}
 		}
 	}
+
 	stopComponents(parts)
 	if failed.Err() != nil {
 		return context.Cause(failed)
@@ -261,13 +277,14 @@ func (n *Node) watchView(ctx context.Context) error {
 	defer tick.Stop()
 	desired, governing := n.View().Desired, n.gossip.Governing()
 	var lastTrafficReport time.Time
-	cut := time.NewTimer(0) // fires immediately, in case a node was removed before startup
-	defer cut.Stop()
+	disconnect := time.NewTimer(0) // fires immediately, in case a node was removed before startup
+	defer disconnect.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-cut.C:
+		case <-disconnect.C:
 			n.meshLink.CloseUnauthorized()
 			continue
 		case <-changed:
@@ -286,6 +303,7 @@ func (n *Node) watchView(ctx context.Context) error {
 				}
 			})
 		}
+
 		before := desired
 		if desired = n.View().Desired; desired == before {
 			continue
@@ -294,9 +312,10 @@ func (n *Node) watchView(ctx context.Context) error {
 		n.sessionTickets.Update(desired)
 		n.secrets.Leave(desired)
 		n.proxy.ObeyPurges()
+
 		if now := n.gossip.Governing(); now != governing { // a node may have been removed or a key revoked
 			governing = now
-			cut.Reset(removedNodeDisconnectDelay) // new connections are refused from now on
+			disconnect.Reset(removedNodeDisconnectDelay) // new connections are refused from now on
 		}
 		if desired.Revoked[n.ID()] {
 			return ErrRemoved

@@ -86,6 +86,7 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 	if n.handedOver.Load() { // the storage belongs to the new process
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), stateMetricsTimeout)
 	defer cancel()
 	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
@@ -114,10 +115,12 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 	exported := map[[3]string]bool{} // a bucket is listed twice while it is converted from an earlier format
 	for _, b := range sumCells(buckets) {
 		id := [3]string{b.Function, b.Bucket, b.Kind}
-		if (b.Kind == "" && strings.HasPrefix(b.Bucket, "_")) || b.Location != "" || exported[id] {
+		isInternal := b.Kind == "" && strings.HasPrefix(b.Bucket, "_")
+		if isInternal || b.Location != "" || exported[id] {
 			continue
 		}
 		exported[id] = true
+
 		size, limit := m.bucketBytes, m.bucketLimit
 		switch b.Kind {
 		case state.KindSQL:

@@ -209,8 +209,9 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		n.upgrade.setFailure(err.Error())
 		return false, nil
 	}
+
 	n.releaseDataDir(inner, s)
-	trouble := ""
+	firstFailure := ""
 	for {
 		if err = n.activateSuccessor(ctx, s); err == nil {
 			break
@@ -219,18 +220,24 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 			closeAll(siblings)
 			return n.exitWithoutSuccessor(ctx), s
 		}
+
 		s.Terminate(successorExitTimeout)
 		n.closeSharedSockets(siblings)
 		n.log.Error("the new process failed during an upgrade; the old process keeps serving requests", "pid", s.PID(), "err", err)
 		if ctx.Err() != nil {
 			return n.exitWithoutSuccessor(ctx), nil
 		}
-		if trouble == "" {
-			trouble = fmt.Sprintf("%s did not take over: %v", program, err)
+
+		if firstFailure == "" {
+			firstFailure = fmt.Sprintf("%s did not take over: %v", program, err)
 		} else {
 			backoff.Sleep(ctx, rollbackRetryDelay)
 		}
-		for s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble); err != nil; s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble) {
+		for {
+			s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), firstFailure)
+			if err == nil {
+				break
+			}
 			n.log.Error("failed to start a process of the previous version after a failed upgrade; this process keeps serving and retries", "err", err)
 			backoff.Sleep(ctx, rollbackRetryDelay)
 			if ctx.Err() != nil {
@@ -238,6 +245,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 			}
 		}
 	}
+
 	for _, c := range []net.PacketConn{n.cfg.Socket, n.cfg.OnHTTP3} {
 		if c == nil {
 			continue
@@ -252,6 +260,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		n.log.Warn("failed to notify the service manager of the new process", "err", err)
 	}
 	n.log.Info("the new process is serving", "pid", s.PID())
+
 	if ctx.Err() != nil { // the signal was meant for the node, and its sender does not know the successor
 		return true, s
 	}
@@ -282,6 +291,7 @@ func (n *Node) startSuccessor(ctx context.Context, program, failureReason string
 			n.closeSharedSockets(siblings)
 		}
 	}()
+
 	for _, l := range n.inheritableListeners() {
 		if l.listener != nil {
 			sockets[l.name] = l.listener
@@ -290,7 +300,13 @@ func (n *Node) startSuccessor(ctx context.Context, program, failureReason string
 	if !n.adminSocket.Closed() {
 		sockets[n.socketName(socketNameAdmin, n.cfg.AdminSocket)] = n.adminSocket
 	}
-	for name, c := range map[string]net.PacketConn{n.socketName(socketNameMeshUDP, n.cfg.Listen): n.cfg.Socket, n.socketName(socketNameHTTP3, n.cfg.HTTPS): n.cfg.OnHTTP3} {
+
+	// The successor gets its own socket on each UDP port, and packets are steered by the prefix of their connection ID.
+	udpSockets := map[string]net.PacketConn{
+		n.socketName(socketNameMeshUDP, n.cfg.Listen): n.cfg.Socket,
+		n.socketName(socketNameHTTP3, n.cfg.HTTPS):    n.cfg.OnHTTP3,
+	}
+	for name, c := range udpSockets {
 		if c == nil {
 			continue
 		}
@@ -300,6 +316,7 @@ func (n *Node) startSuccessor(ctx context.Context, program, failureReason string
 		}
 		siblings, sockets[name] = append(siblings, sibling), sibling
 	}
+
 	s, err := handover.Start(program, n.cfg.Command[1:], offer, sockets)
 	if err != nil {
 		return nil, siblings, err
