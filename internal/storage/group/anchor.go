@@ -18,11 +18,15 @@ import (
 func CellAt(v *perigee.View, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (found Key, ok bool) {
 	directory, hasDirectory := Directory(v, function, j)
 	for _, c := range Cells(v, function) {
-		suits := c.Jurisdiction == j || (c.Cell == 0 && hasDirectory && directory == 0)
+		servesAsDirectory := c.Cell == 0 && hasDirectory && directory == 0
+		if c.Jurisdiction != j && !servesAsDirectory {
+			continue
+		}
+
 		switch {
-		case suits && c.Anchor == anchor:
+		case c.Anchor == anchor:
 			return c.Key, true
-		case suits && !ok && c.Leader == anchor && c.hasLostAnchor(v):
+		case !ok && c.Leader == anchor && c.hasLostAnchor(v):
 			found, ok = c.Key, true
 		}
 	}
@@ -139,7 +143,8 @@ func (s *Service) preferredAfterFork(key Key, settings store.Settings, wasAside 
 	v := s.cfg.View()
 	anchor, region, ok := anchorOf(v, key, settings)
 	isLost := ok && !isAvailable(v, v.Observed.Nodes[anchor])
-	if isLost && key.Cell == 0 && !wasAside && region != s.cfg.Self.Region && settings.Chooser == store.ChosenAutomatically {
+	standsIn := isLost && key.Cell == 0 && !wasAside
+	if standsIn && region != s.cfg.Self.Region && settings.Chooser == store.ChosenAutomatically {
 		return string(anchor), region
 	}
 	return string(s.cfg.Self.ID), s.cfg.Self.Region
@@ -152,12 +157,15 @@ func (p memberPlanner) nearAnchor(candidates []replicaCandidate) (replicaCandida
 	if p.anchor == "" || (p.status.Settings.Chooser == store.ChosenByOperator && slices.ContainsFunc(candidates, isChosen)) {
 		return replicaCandidate{}, false
 	}
+
 	near := slices.DeleteFunc(slices.Clone(candidates), func(c replicaCandidate) bool {
-		return c.unreachableOrDiskFull || c.avoided || (c.ID != p.anchor && c.Region != p.anchorRegion)
+		isFar := c.ID != p.anchor && c.Region != p.anchorRegion
+		return c.unreachableOrDiskFull || c.avoided || isFar
 	})
 	if len(near) == 0 {
 		return replicaCandidate{}, false
 	}
+
 	return slices.MinFunc(near, func(a, b replicaCandidate) int {
 		return cmp.Or(
 			compareBool(a.ID != p.anchor, b.ID != p.anchor),
@@ -177,9 +185,13 @@ func (p memberPlanner) isCloserToAnchor(c, preferred replicaCandidate) bool {
 // otherwise "". An election ignores distances, so it may have chosen the farthest voter.
 func (p memberPlanner) nearerStandIn(chosen []replicaCandidate, isReady func(replicaCandidate) bool) (nearest perigee.NodeID) {
 	const minGain = 20 * time.Millisecond // less is not worth another handover
-	if p.key.Cell != 0 || p.anchor == "" || (chosen[0].canLead && chosen[0].Region == p.anchorRegion) {
+	if p.key.Cell != 0 || p.anchor == "" {
 		return ""
 	}
+	if preferred := chosen[0]; preferred.canLead && preferred.Region == p.anchorRegion {
+		return ""
+	}
+
 	shortest := estimateRTT(p.view, p.anchorRegion, p.self.Region) - minGain
 	for _, c := range chosen {
 		if rtt := estimateRTT(p.view, p.anchorRegion, c.Region); rtt < shortest && isReady(c) && !c.avoided {

@@ -34,9 +34,13 @@ func unusedCopies(st *Storage, function string, damaged bool) []replica.Stored {
 	if st == nil {
 		return nil
 	}
+
 	unused, _ := st.Replicas.Unused() // Run logs this error
 	return slices.DeleteFunc(unused, func(s replica.Stored) bool {
-		return s.Damaged != damaged || (function != "" && s.Name != function) || (damaged && s.Note().Replaced)
+		if s.Damaged != damaged || (function != "" && s.Name != function) {
+			return true
+		}
+		return damaged && s.Note().Replaced
 	})
 }
 
@@ -166,7 +170,12 @@ func (s *Service) reinstate(ctx context.Context, st *Storage, key Key, stored re
 // meetsLiveCells reports whether a copy from an era would be reinstated beside cells that have carried on without it. Its
 // version of any object that they serve is then deleted, so the original must stay for an export.
 func (key Key) meetsLiveCells(v *perigee.View, era int64) bool {
-	return hasHadCells(v, key.Function) && (era == sinceOf(registryOf(v, key.Function)) || (key.Cell != 0 && !key.AwaitsRestore(v)))
+	if !hasHadCells(v, key.Function) {
+		return false
+	}
+
+	isPresentEra := era == sinceOf(registryOf(v, key.Function))
+	return isPresentEra || (key.Cell != 0 && !key.AwaitsRestore(v))
 }
 
 func (s *Service) serveDiscard(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {

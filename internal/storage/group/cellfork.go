@@ -91,9 +91,14 @@ func deletedBelow(r *perigee.CellRegistry) uint64 {
 // lacks may be newer than this node's View.
 func (key Key) isFenced(v *perigee.View, group uint64) bool {
 	h := LatestHome(v, key.Function)
-	if h == nil || (h.Standby == "" && group < IDOf(h) && generationOf(group) == generationOf(IDOf(h))) { // see supersedeLoneRival
+	if h == nil {
 		return false
 	}
+	outrankedByLoneRival := h.Standby == "" && group < IDOf(h) && generationOf(group) == generationOf(IDOf(h))
+	if outrankedByLoneRival { // see supersedeLoneRival
+		return false
+	}
+
 	if entry, ok := key.entry(v); ok {
 		return group < entry.Group || (isRetired(entry) && group < IDOf(h))
 	}

@@ -60,8 +60,10 @@ func (s *CellService) sweepCell(g *replica.Group, now time.Time) (next time.Time
 	if now.Before(next) {
 		return next
 	}
+
 	s.groups.jobs.start("sweep", g.Name(), func(ctx context.Context) {
-		for ; !due.IsZero() && due.Before(now) && due.Before(time.Now()) && s.cfg.Clock.Trusted(); due = nextSweep(g) {
+		hasPassed := func(t time.Time) bool { return !t.IsZero() && t.Before(now) && t.Before(time.Now()) }
+		for ; hasPassed(due) && s.cfg.Clock.Trusted(); due = nextSweep(g) {
 			if err := Propose(ctx, g, store.Op{Kind: store.OpSweep}); err != nil {
 				return // the replica reports its own faults, and the next pass tries again
 			}

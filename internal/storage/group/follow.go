@@ -104,11 +104,14 @@ func (s *Service) reconsiderPrimary(ctx context.Context, function string, m *tra
 	m.mu.Lock()
 	traffic := m.traffic.Clone() // calls must not wait for the decision
 	m.mu.Unlock()
+
 	g, err := s.leadingReplica(function)
-	if err != nil || !traffic.IsRecent(now) || s.shuttingDown.Load() || !FollowsTraffic(v) {
+	leadsWithTraffic := err == nil && traffic.IsRecent(now)
+	if !leadsWithTraffic || s.shuttingDown.Load() || !FollowsTraffic(v) {
 		m.advise("")
 		return nil
 	}
+
 	status := g.Status()
 	in := s.primaryInput(v, function, status, now)
 	in.Traffic = traffic
@@ -117,10 +120,12 @@ func (s *Service) reconsiderPrimary(ctx context.Context, function string, m *tra
 	}
 	move, ok := placement.ChoosePrimary(in)
 	m.advise(move.Reason)
+
 	healthy := status.Settled && status.Fault == nil && !slices.ContainsFunc(status.Members, func(m replica.Member) bool { return !m.Current })
 	if !ok || !healthy || status.Settings.Chooser != store.ChosenAutomatically {
 		return nil
 	}
+
 	s.log.Info("moving the primary towards its traffic", "function", function, "peer", move.To, "reason", move.Reason)
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout+time.Duration(in.Bytes/slowestCopyRate)*time.Second)
 	defer cancel()
@@ -159,6 +164,7 @@ func (s *Service) primaryInput(v *perigee.View, function string, status replica.
 		Series:   status.Settings.Moved.Series,
 		Sockets:  s.sockets.count(function),
 	}
+
 	planner := memberPlanner{
 		view:             v,
 		key:              Main(function),
@@ -168,8 +174,11 @@ func (s *Service) primaryInput(v *perigee.View, function string, status replica.
 		asyncReplication: s.replicatesAsync(v, Main(function), status),
 	}
 	nodes := slices.DeleteFunc(planner.candidates(&replica.Target{}), func(c replicaCandidate) bool {
-		return !c.canLead || c.unreachableOrDiskFull || c.avoided || c.clockDiffers
+		lastResort := c.avoided || c.clockDiffers
+		return !c.canLead || c.unreachableOrDiskFull || lastResort
 	})
+
+	// Each region's best node sorts first, and CompactFunc keeps only that one.
 	slices.SortFunc(nodes, func(a, b replicaCandidate) int {
 		return cmp.Or(cmp.Compare(a.Region, b.Region), compareBool(!a.isMember, !b.isMember), planner.compareDistance(s.cfg.Self, a, b))
 	})
@@ -216,9 +225,12 @@ func (s *Service) QuorumPeer(function string) (nearest perigee.NodeID) {
 	if g == nil || primary == nil {
 		return h.Standby
 	}
+
 	var shortest time.Duration
 	for _, m := range g.Status().Members {
-		if p := v.Observed.Nodes[m.Node]; m.Voter && p != nil && p != primary && p.State == perigee.NodeAlive {
+		p := v.Observed.Nodes[m.Node]
+		isLiveFollower := p != nil && p != primary && p.State == perigee.NodeAlive
+		if m.Voter && isLiveFollower {
 			if rtt := estimateRTT(v, primary.Region, p.Region); nearest == "" || rtt < shortest {
 				nearest, shortest = m.Node, rtt
 			}
@@ -230,7 +242,8 @@ func (s *Service) QuorumPeer(function string) (nearest perigee.NodeID) {
 // nodeWithoutFollowing returns a node whose release neither reports its traffic nor records who chose a primary, or "".
 func nodeWithoutFollowing(v *perigee.View) (id perigee.NodeID) {
 	for _, p := range v.Observed.Nodes {
-		if !v.Desired.Revoked[p.ID] && !supports(p, feature.FollowingPrimary) && (id == "" || p.ID < id) {
+		needsUpgrade := !v.Desired.Revoked[p.ID] && !supports(p, feature.FollowingPrimary)
+		if needsUpgrade && (id == "" || p.ID < id) {
 			id = p.ID
 		}
 	}

@@ -24,18 +24,24 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 	if err := c.awaitLeases(); err != nil {
 		return nil, err
 	}
+
 	v, key, r := s.cfg.View(), c.Key(), c.Request
 	timeout, primary, election := forwardTimeout, s.primaryOf(v, key), s.latestElection(v, key)
 	if p := v.Observed.Nodes[node]; hasAlternative || p == nil || p.State != perigee.NodeAlive {
 		timeout = primaryDownWait
 	}
+
+	// If the response is slow, a watcher cancels the request after an election or the timeout. It ignores elections
+	// for the state of an earlier release (election is 0), which cannot tell a repeated write from a new one.
 	ctx, cancel := context.WithCancelCause(r.Context())
 	answered := make(chan struct{})
 	var decided sync.Once // either the response or the cancellation comes first
 	watch := time.AfterFunc(maxRetryPause, func() {
 		for deadline := time.Now().Add(timeout - maxRetryPause); time.Now().Before(deadline); {
 			v := s.cfg.View()
-			if now := s.primaryOf(v, key); election != 0 && ((now != primary && now != node) || s.latestElection(v, key) > election) {
+			current := s.primaryOf(v, key)
+			movedElsewhere := current != primary && current != node
+			if election != 0 && (movedElsewhere || s.latestElection(v, key) > election) {
 				if c.RepeatIfRefused && (!c.Repeatable || !c.ReadOnly) { // the node probably still answers, and nothing else has the result
 					select {
 					case <-answered:
@@ -45,6 +51,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 				decided.Do(func() { cancel(errNewElection) })
 				return
 			}
+
 			select {
 			case <-answered:
 				return
@@ -53,10 +60,12 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		}
 		decided.Do(func() { cancel(errors.New("the node did not respond in time")) })
 	})
+
 	c.started = true
 	resp, err := s.cfg.Control(node).RoundTrip(forwardedRequest(ctx, c.Kind.PeerPath+"/"+key.String()+"/"+c.Name, c))
 	decided.Do(func() { close(answered) })
 	watch.Stop()
+
 	if cause := context.Cause(ctx); cause != nil || err != nil {
 		if err == nil { // the body of a canceled request cannot be read
 			resp.Body.Close()
@@ -72,6 +81,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 			unanswered:  true,
 		}
 	}
+
 	resp.Request, resp.Body = r, &cancelingBody{resp.Body, cancel}
 	return checkRedirect(resp)
 }

@@ -138,6 +138,7 @@ func (s *Service) Fallback(v *perigee.View, fn *perigee.Function) *perigee.Manif
 // Found creates the state of a function on this node, unless it has a primary already. If it fails, it leaves no empty
 // group behind, which could later supersede one that has data.
 func (s *Service) Found(ctx context.Context, function string) error {
+	// Concurrent calls for one function take turns.
 	for {
 		if _, busy := s.founding.LoadOrStore(function, true); !busy {
 			break
@@ -147,6 +148,7 @@ func (s *Service) Found(ctx context.Context, function string) error {
 		}
 	}
 	defer s.founding.Delete(function)
+
 	if len(s.cfg.View().Desired.Homes[function]) > 0 {
 		return nil
 	}
@@ -157,6 +159,7 @@ func (s *Service) Found(ctx context.Context, function string) error {
 	if st.Replicas.Group(function) != nil {
 		return s.announceOnceLeader(ctx, Main(function))
 	}
+
 	db, err := st.Replicas.Stage()
 	if err != nil {
 		return err
@@ -171,6 +174,7 @@ func (s *Service) Found(ctx context.Context, function string) error {
 	if err := s.CreateGroup(st, Main(function), 1, db); err != nil {
 		return err
 	}
+
 	// A canceled Claim might still take effect.
 	if err = s.announceOnceLeader(context.WithoutCancel(ctx), Main(function)); err != nil {
 		if g := st.Replicas.Group(function); g != nil && LatestHome(s.cfg.View(), function) == nil {

@@ -49,7 +49,10 @@ func (key Key) Allows(v *perigee.View, node perigee.NodeClaims) error {
 	if rule, ok := key.MayHandle(v, node); !ok {
 		return Errorf(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through %s", node.ID, key, rule, alternative)
 	}
-	if h != nil && v.Desired.Functions[key.Function] == nil && node.ID != h.Node && node.ID != h.Standby { // the function was removed, or this node has not received its deploy yet
+
+	// The function was removed, or this node has not received its deploy yet.
+	rulesUnknown := h != nil && v.Desired.Functions[key.Function] == nil
+	if rulesUnknown && node.ID != h.Node && node.ID != h.Standby {
 		return Errorf(http.StatusMisdirectedRequest, "there is no function %s: to reach its remaining state, send the request through %s", key, alternative)
 	}
 	return nil
@@ -170,9 +173,15 @@ func (s *Service) isSuperseded(v *perigee.View, key Key, status replica.Status) 
 	if key.Cell != 0 {
 		return key.isFenced(v, status.Group) || (h != nil && IDOf(h) > status.Group)
 	}
-	if h == nil || IDOf(h) != status.Group {
-		return h != nil && IDOf(h) > status.Group && (h.Standby != "" || !outweighs(status, IDOf(h), s.cfg.Self.ID))
+
+	switch {
+	case h == nil || IDOf(h) < status.Group:
+		return false
+	case IDOf(h) > status.Group:
+		rivalIsAlone := h.Standby == ""
+		return !rivalIsAlone || !outweighs(status, IDOf(h), s.cfg.Self.ID)
 	}
+
 	claims := key.claims(v)
 	return len(claims) > 1 && h.Number == claims[1].Number+1 && RunsEarlierRelease(v, h.Node)
 }
@@ -181,8 +190,12 @@ func (s *Service) isSuperseded(v *perigee.View, key Key, status replica.Status) 
 // before it records the revision, so this only happens in a cluster that was restored from a backup.
 func AwaitsRestore(v *perigee.View, function string) bool {
 	fn := v.Desired.Functions[function]
+	if fn == nil || len(v.Desired.Homes[function]) > 0 {
+		return false
+	}
+
 	keeps := func(r *perigee.Revision) bool { return r.Manifest.KeepsState() }
-	return fn != nil && len(v.Desired.Homes[function]) == 0 && (keeps(fn.Live) || slices.ContainsFunc(fn.Kept, keeps))
+	return keeps(fn.Live) || slices.ContainsFunc(fn.Kept, keeps)
 }
 
 // Lost reports whether both the primary and the standby of a function's state were removed from the cluster.

@@ -20,9 +20,13 @@ func (s *Session) AllowLeases() { s.allowsLeases = true }
 // leasesOf returns the leased reads of the guest that runs with ctx, or nil if it may make none. The Session may be nil.
 func (s *Session) leasesOf(ctx context.Context) *scope.Leases {
 	guest := scope.From(ctx)
-	if s == nil || guest == nil || !s.allowsLeases || s.depth != perigee.DepthFrom(ctx) { // a callee without state inherits the Session
+	if s == nil || guest == nil || !s.allowsLeases {
 		return nil
 	}
+	if s.depth != perigee.DepthFrom(ctx) { // a callee without state inherits the Session
+		return nil
+	}
+
 	s.guest.Store(guest)
 	return guest.Leases
 }

@@ -45,14 +45,26 @@ func (s *Service) isOnHold(v *perigee.View, key Key) bool {
 	return g != nil && s.OnHold(v, g)
 }
 
+// ledGroup returns the ID of a group if this node serves it as the primary.
 func (s *Service) ledGroup(v *perigee.View, key Key) (id uint64, ok bool) {
 	self, st := s.cfg.Self, s.storage.Load()
 	if g := s.CellReplica(v, key); g != nil && key.isReady(v) {
-		if _, allowed := key.mayKeep(v, self); allowed && g.Reads() && s.primaryOf(v, key) == self.ID && !v.Desired.Revoked[self.ID] {
-			return g.Status().Group, true
+		_, allowed := key.mayKeep(v, self)
+		isPrimary := allowed && g.Reads() && s.primaryOf(v, key) == self.ID
+		if !isPrimary || v.Desired.Revoked[self.ID] {
+			return 0, false
 		}
-	} else if h, err := key.Home(v); err == nil && h.Node == self.ID && (IsLegacyHome(h) || (st == nil && (s.Upgrading() || s.dirReleased.Load()))) {
-		return IDOf(h), true // the data is not converted yet, or the other process of an upgrade has it
+		return g.Status().Group, true
+	}
+
+	// Without a replica, the cluster's record counts if the data is not converted yet, or the other process of an upgrade has it.
+	h, err := key.Home(v)
+	if err != nil || h.Node != self.ID {
+		return 0, false
+	}
+	inOtherProcess := st == nil && (s.Upgrading() || s.dirReleased.Load())
+	if IsLegacyHome(h) || inOtherProcess {
+		return IDOf(h), true
 	}
 	return 0, false
 }

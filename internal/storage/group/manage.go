@@ -48,15 +48,21 @@ func (s *Service) mayStop(g *replica.Group) bool {
 		leader := s.planMembers(KeyOf(g), status).Leader
 		return leader == "" || leader == self
 	}
+
 	h, me := KeyOf(g).LatestHome(v), status.Member(self)
 	switch {
-	case h == nil || me == nil || status.Fault != nil || s.CellReplica(v, KeyOf(g)) != g:
+	case h == nil || me == nil:
+		return true
+	case status.Fault != nil || s.CellReplica(v, KeyOf(g)) != g:
 		return true
 	case status.Leader == "":
 		return h.Node != self || time.Since(status.Leaderless) > primaryDownWait
 	}
+
 	// A standby that is taking over needs this node's vote to complete the change.
-	return (h.Node != self && !(me.Voter && status.Voters() == 2)) || !isAvailable(v, v.Observed.Nodes[status.Leader])
+	voteIsNeeded := me.Voter && status.Voters() == 2
+	isNeeded := h.Node == self || voteIsNeeded
+	return !isNeeded || !isAvailable(v, v.Observed.Nodes[status.Leader])
 }
 
 // Promote makes this node's copy of a function's state the primary without the consent of the other replicas. It is for
@@ -81,6 +87,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	if rule, ok := key.MayStore(s.cfg.View(), s.cfg.Self); !ok && h.Node != self && s.CellReplica(s.cfg.View(), key) == nil {
 		return fmt.Errorf("node %s may not store this state: %s", self, rule)
 	}
+
 	st, err := s.AwaitStorage(ctx)
 	if err != nil {
 		return err
@@ -90,11 +97,13 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	if g == nil && h.Node == self {
 		abandoned = unusedCopies(st, key.String(), true)
 	}
+
 	switch {
 	case len(abandoned) == 0 && (g == nil || !g.Status().HasData):
 		if key.Cell != 0 {
 			return fmt.Errorf("%s has no copy of this cell: choose a node that `perigee state ls %s` lists for it", self, key.Function)
 		}
+		// The only copy that this node can still have is in the format of an earlier release.
 		return s.legacy.Promote(ctx, st, key.Function, h, force)
 	case len(abandoned) > 0 || errors.Is(g.Status().Fault, store.ErrDamaged):
 		if !force {
@@ -107,6 +116,8 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	case s.hasWorkingPrimary(ctx, g, force):
 		return nil
 	}
+
+	// The copy becomes a new group, whose higher generation supersedes the old one.
 	generation, lostKeys := s.nextGeneration(st, key), 0
 	if g == nil {
 		lostKeys, err = st.Replicas.Reinstate(abandoned[len(abandoned)-1], newGroupID(generation), generation, false, store.Restore{})
@@ -116,6 +127,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	if err != nil {
 		return err
 	}
+
 	s.log.Warn("this node was promoted to the primary of a function's state", "function", key.String(), "before", h.Node, "unreadable_keys", lostKeys)
 	s.AnnounceNewGroup(ctx, key)
 	return nil

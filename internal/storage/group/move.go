@@ -56,6 +56,7 @@ func (s *Service) Move(ctx context.Context, key Key, to perigee.NodeID) error {
 		if err == nil {
 			return nil
 		}
+
 		refusal, answered := errors.AsType[*StatusError](err)
 		_, deposed := errors.AsType[*retryError](err)
 		unreachable := !answered && primary != s.cfg.Self.ID
@@ -65,7 +66,9 @@ func (s *Service) Move(ctx context.Context, key Key, to perigee.NodeID) error {
 		} else if time.Since(began) > failoverWait { // it was copying until now
 			failingSince = time.Now()
 		}
-		repeat := deposed || unreachable || (answered && refusal.Status == http.StatusMisdirectedRequest)
+
+		misdirected := answered && refusal.Status == http.StatusMisdirectedRequest
+		repeat := deposed || unreachable || misdirected
 		if !repeat || time.Since(failingSince) > s.retryTimeLimit(key, &retryError{unreachable: unreachable}) || !backoff.Sleep(ctx, maxRetryPause) {
 			if silence != nil && !unreachable {
 				return fmt.Errorf("%w; before that, %w", err, silence)
@@ -128,27 +131,39 @@ func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (
 		if g == nil || !g.Status().IsLeader {
 			return choice{}, RetryLater("%s is not the primary of this state: see `perigee status`", s.cfg.Self.ID)
 		}
+
 		status := g.Status()
-		if latest, ok := s.moves.Load(key); (ok && *latest.(*perigee.NodeID) != to) || (!ok && status.Settings.Primary != string(to)) {
+		destination := perigee.NodeID(status.Settings.Primary)
+		if latest, ok := s.moves.Load(key); ok {
+			destination = *latest.(*perigee.NodeID)
+		}
+		if destination != to {
 			return choice{}, errors.New("another move has replaced this one")
 		}
+
 		future := s.planAfterMove(key, status, to)
 		lacksCopy := func(node perigee.NodeID) bool {
 			m := status.Member(node)
 			return m == nil || (!m.Current && (node == to || !m.Voter))
 		}
-		if to == s.cfg.Self.ID || (future.Leader == to && !lacksCode(v, key.Function, s.cfg.Self.ID, to) && !slices.ContainsFunc(future.Voters, lacksCopy)) {
+		isReady := func() bool {
+			return future.Leader == to && !lacksCode(v, key.Function, s.cfg.Self.ID, to) && !slices.ContainsFunc(future.Voters, lacksCopy)
+		}
+		if to == s.cfg.Self.ID || isReady() {
 			return choice{
 				Node:    perigee.NodeID(status.Settings.Primary),
 				Chooser: status.Settings.Chooser,
 				Moved:   status.Settings.Moved,
 			}, nil
 		}
+
+		// codeWait counts only the time in which the destination has the data but not the code.
 		if lacksCopy(to) || !lacksCode(v, key.Function, s.cfg.Self.ID, to) {
 			copyingAt = time.Now()
 		} else if time.Since(copyingAt) > codeWait {
 			return choice{}, fmt.Errorf("%s has not loaded the function within %v: see `perigee show %s`; the move was canceled", to, codeWait, key)
 		}
+
 		err := s.checkDestination(v, key, to)
 		if m := status.Member(to); err == nil && m != nil && !m.SilentSince.IsZero() {
 			err = fmt.Errorf("%s does not respond to the primary %s: check the network between them", to, s.cfg.Self.ID)
@@ -158,6 +173,7 @@ func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (
 		} else if time.Since(unavailableSince) > failoverWait {
 			return choice{}, fmt.Errorf("%w; the move was canceled", err)
 		}
+
 		if !backoff.Sleep(ctx, leaderPollInterval) {
 			return choice{}, fmt.Errorf("%w; the move was canceled", context.Cause(ctx))
 		}

@@ -132,8 +132,13 @@ func (s *CellService) startCell(g *replica.Group, r cellRequest) {
 		defer s.failures.Delete(r)
 		isDue := func() bool {
 			v := s.cfg.View()
-			return ctx.Err() == nil && g.Status().IsLeader && s.groups.ReplicaOf(v, r.function) == g && v.Desired.Functions[r.function] != nil
+			if ctx.Err() != nil {
+				return false
+			}
+			stillLeads := g.Status().IsLeader && s.groups.ReplicaOf(v, r.function) == g
+			return stillLeads && v.Desired.Functions[r.function] != nil
 		}
+
 		for delay := minCellRetryDelay; isDue(); delay = min(2*delay, maxCellRetryDelay) {
 			err := s.createCell(ctx, g, r)
 			if err == nil || !isDue() {
@@ -316,8 +321,11 @@ func (s *CellService) awaitMembers(ctx context.Context, key Key, group uint64) e
 		if g == nil || g.Status().Group != group {
 			return fmt.Errorf("%s no longer has the cell", s.cfg.Self.ID)
 		}
+
 		status := g.Status()
-		if (status.Settled && len(status.Target.Voters) > 0) || (status.Leader != "" && status.Leader != s.cfg.Self.ID) {
+		allJoined := status.Settled && len(status.Target.Voters) > 0
+		handedOver := status.Leader != "" && status.Leader != s.cfg.Self.ID
+		if allJoined || handedOver {
 			return s.groups.announcePrimary(ctx, g) // with its standby
 		}
 		if !backoff.Sleep(ctx, leaderPollInterval) {

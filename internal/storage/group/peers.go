@@ -40,7 +40,8 @@ func (s *Service) IsCall(r *http.Request) bool {
 	return false
 }
 
-func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (perigee.NodeClaims, bool)) {
+// peerRoutes returns the handlers for other nodes' requests, by pattern.
+func (s *Service) peerRoutes() map[string]PeerHandler {
 	routes := map[string]PeerHandler{
 		"POST /state/found/{function}":            s.FromAllowedNode(s.serveCreateState),
 		"POST /state/fence/{function}/{revision}": s.serveFence,
@@ -57,6 +58,7 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 		"GET /state/replication/{function}":       s.serveReplication,
 		"POST /state/raft/{kind}/{function...}":   s.serveReplica,
 	}
+
 	maps.Copy(routes, s.cells.routes())
 	for _, k := range s.kinds {
 		maps.Copy(routes, k.Routes)
@@ -67,14 +69,18 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 			return s.receiveWithLease(r, peer.ID, k.FromPeer)
 		}
 	}
-	for pattern, serve := range routes {
+	return routes
+}
+
+func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (perigee.NodeClaims, bool)) {
+	for pattern, serve := range s.peerRoutes() {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			peer, ok := identify(r)
 			writeResponseOf(w, r, func() (*http.Response, error) {
 				if !ok {
 					return nil, Errorf(http.StatusForbidden, "only cluster nodes may request function state")
 				}
-				if s.dirReleased.Load() {
+				if s.dirReleased.Load() { // the next process of an upgrade has the state
 					return s.relayToSuccessor(r, peer)
 				}
 				return serve(r, peer)
@@ -153,9 +159,12 @@ func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind repli
 	if err := checkReplicaCall(s.cfg.View(), kind, KeyNamed(name), s.cfg.Self.ID, to); err != nil {
 		return nil, err
 	}
-	if p := s.cfg.View().Observed.Nodes[to]; kind == replica.CallCompare && p != nil && p.Version != "" && !feature.Supports(p, feature.Forks) {
+	peer := s.cfg.View().Observed.Nodes[to]
+	releaseIsKnown := peer != nil && peer.Version != ""
+	if kind == replica.CallCompare && releaseIsKnown && !feature.Supports(peer, feature.Forks) {
 		return nil, replica.ErrCannotCompare
 	}
+
 	link := s.cfg.Control
 	if kind == replica.CallSnapshot {
 		link = s.cfg.Bulk

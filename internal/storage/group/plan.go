@@ -116,7 +116,12 @@ func (p memberPlanner) targetMembership() replica.Target {
 
 // isAvailable reports whether a node can take on a replica or a leadership now.
 func isAvailable(v *perigee.View, p *perigee.Peer) bool {
-	return p != nil && p.State == perigee.NodeAlive && !p.Draining && !p.Full && p.Twin == "" && !v.Desired.Revoked[p.ID] && !RunsEarlierRelease(v, p.ID)
+	if p == nil || p.State != perigee.NodeAlive {
+		return false
+	}
+
+	acceptsData := !p.Draining && !p.Full && p.Twin == ""
+	return acceptsData && !v.Desired.Revoked[p.ID] && !RunsEarlierRelease(v, p.ID)
 }
 
 // candidates returns the allowed members and the other available nodes. It notes forbidden and full members in t.
@@ -126,22 +131,13 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 		if p.status.Member(m.Node) != m {
 			continue // a lost replica whose replacement is on the same node
 		}
+
 		peer := p.view.Observed.Nodes[m.Node]
-		c := replicaCandidate{
-			NodeClaims:            perigee.NodeClaims{ID: m.Node},
-			isMember:              true,
-			unreachableOrDiskFull: !m.SilentSince.IsZero() && p.now.Sub(m.SilentSince) > unreachableMemberTimeout,
+		c := p.memberCandidate(m, peer)
+		if peer != nil && peer.Full {
+			t.Full = append(t.Full, m.Node)
 		}
-		if peer != nil {
-			c.NodeClaims, c.unreachableOrDiskFull = peer.NodeClaims, c.unreachableOrDiskFull || peer.Full
-			c.canLead = isAvailable(p.view, peer) && m.SilentSince.IsZero() && !m.Leaving
-			if peer.Full {
-				t.Full = append(t.Full, m.Node)
-			}
-		}
-		if m.Node == p.self.ID {
-			c.NodeClaims, c.canLead = p.self, !p.leaderIsStopping && (peer == nil || (!peer.Full && !peer.Draining))
-		}
+
 		if _, ok := mayStoreOn(p.view, p.key, m.Node); !ok || p.view.Desired.Revoked[m.Node] {
 			t.Forbidden = append(t.Forbidden, m.Node)
 		} else if _, stays := p.key.MayStore(p.view, c.NodeClaims); !stays && peer != nil {
@@ -150,6 +146,7 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 			list = append(list, c)
 		}
 	}
+
 	for _, peer := range p.view.Observed.Nodes {
 		if p.status.Member(peer.ID) != nil || !isAvailable(p.view, peer) || unsupportedExtension(peer, p.status.Settings.Uses) != "" {
 			continue
@@ -158,11 +155,33 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 			list = append(list, replicaCandidate{NodeClaims: peer.NodeClaims, canLead: true})
 		}
 	}
+
 	for i := range list {
 		list[i].clockDiffers = clockDiffers(p.view.Observed.Nodes[list[i].ID])
 	}
 	p.markAvoided(list)
 	return list
+}
+
+// memberCandidate describes a present member. peer is nil if gossip has not reported its node.
+func (p memberPlanner) memberCandidate(m *replica.Member, peer *perigee.Peer) replicaCandidate {
+	c := replicaCandidate{
+		NodeClaims:            perigee.NodeClaims{ID: m.Node},
+		isMember:              true,
+		unreachableOrDiskFull: !m.SilentSince.IsZero() && p.now.Sub(m.SilentSince) > unreachableMemberTimeout,
+	}
+	if peer != nil {
+		c.NodeClaims = peer.NodeClaims
+		c.unreachableOrDiskFull = c.unreachableOrDiskFull || peer.Full
+		c.canLead = isAvailable(p.view, peer) && m.SilentSince.IsZero() && !m.Leaving
+	}
+
+	if m.Node == p.self.ID {
+		fullOrDraining := peer != nil && (peer.Full || peer.Draining)
+		c.NodeClaims = p.self
+		c.canLead = !p.leaderIsStopping && !fullOrDraining
+	}
+	return c
 }
 
 // markAvoided sets replicaCandidate.avoided. An operator's choice stands. So does the present primary while a leader of an
@@ -209,18 +228,23 @@ func (p memberPlanner) preferredPrimary(candidates []replicaCandidate) replicaCa
 func (p memberPlanner) nearestUnchosen(candidates, chosen []replicaCandidate, survive string) replicaCandidate {
 	sharing := func(c replicaCandidate, domain string) (n int) {
 		for _, other := range chosen {
-			if other.Region == c.Region && (domain == perigee.SurviveRegion || (domain == perigee.SurviveZone && other.Zone == c.Zone)) {
+			if other.Region != c.Region {
+				continue
+			}
+			if domain == perigee.SurviveRegion || (domain == perigee.SurviveZone && other.Zone == c.Zone) {
 				n++
 			}
 		}
 		return n
 	}
+
 	if p.asyncReplication {
 		survive = perigee.SurviveRegion
 	}
 	rest := slices.DeleteFunc(slices.Clone(candidates), func(c replicaCandidate) bool {
 		return slices.ContainsFunc(chosen, func(other replicaCandidate) bool { return other.ID == c.ID })
 	})
+
 	anchor := chosen[0].NodeClaims
 	return slices.MinFunc(rest, func(a, b replicaCandidate) int {
 		return cmp.Or(
@@ -250,16 +274,19 @@ func (p memberPlanner) compareDistance(from perigee.NodeClaims, a, b replicaCand
 func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 	isSelf := func(c replicaCandidate) bool { return c.ID == p.self.ID }
 	isReady := func(c replicaCandidate) bool { return c.canLead && !lacksCode(p.view, p.key.Function, p.self.ID, c.ID) }
+	canStay := func(c replicaCandidate) bool { return c.canLead && isSelf(c) }
 	chosen = p.withoutWrongClocks(chosen)
 	standIn := p.nearerStandIn(chosen, isReady)
+
+	// The first rule that any candidate meets decides. chosen[0] is the preferred primary.
 	for _, suitable := range []func(replicaCandidate) bool{
-		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && p.leaderStays && !c.avoided },
+		func(c replicaCandidate) bool { return canStay(c) && p.leaderStays && !c.avoided },
 		func(c replicaCandidate) bool { return c.ID == standIn },
 		func(c replicaCandidate) bool { return isReady(c) && c.ID == chosen[0].ID },
 		func(c replicaCandidate) bool { return isReady(c) && !c.avoided && p.isCloserToAnchor(c, chosen[0]) },
-		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && !c.avoided },
+		func(c replicaCandidate) bool { return canStay(c) && !c.avoided },
 		func(c replicaCandidate) bool { return isReady(c) && !c.avoided },
-		func(c replicaCandidate) bool { return c.canLead && isSelf(c) },
+		canStay,
 		isReady,
 		func(c replicaCandidate) bool { return c.canLead },
 		isSelf,
@@ -276,10 +303,15 @@ func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 func (p memberPlanner) withoutWrongClocks(chosen []replicaCandidate) []replicaCandidate {
 	rest := slices.Clone(chosen)
 	for i, c := range rest {
-		if (p.clockDisputed && c.ID != p.self.ID && !p.moving) || (!p.clockDisputed && c.clockDiffers) {
+		excluded := c.clockDiffers
+		if p.clockDisputed {
+			excluded = c.ID != p.self.ID && !p.moving
+		}
+		if excluded {
 			rest[i].canLead = false
 		}
 	}
+
 	if slices.ContainsFunc(rest, func(c replicaCandidate) bool { return c.canLead }) {
 		return rest
 	}

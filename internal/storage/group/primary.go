@@ -50,20 +50,13 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	} else if err != nil {
 		return nil, err
 	}
+
 	s.awaitClock(r.Context())
 	v := s.cfg.View()
-	if !c.Kind.isIn(key) {
-		return nil, Errorf(http.StatusBadRequest, "the cell %s holds only Durable Objects", key)
+	if err := s.checkMayServe(v, key, c.Kind); err != nil {
+		return nil, err
 	}
-	if !key.isReady(v) {
-		return nil, RetryLater("%s does not know the cell %s yet", s.cfg.Self.ID, key)
-	}
-	if rule, ok := key.mayKeep(v, s.cfg.Self); !ok {
-		return nil, RetryLater("the state of %s is leaving %s, which its placement no longer allows (%s)", key, s.cfg.Self.ID, rule)
-	}
-	if p := v.Observed.Nodes[s.cfg.Self.ID]; p != nil && p.Twin != "" {
-		return nil, RetryLater("%s serves no state, because the machine at %s runs a copy of its data directory: stop one of them", s.cfg.Self.ID, p.Twin)
-	}
+
 	g := s.CellReplica(v, key)
 	if g == nil {
 		return s.serveWithoutReplica(v, c)
@@ -74,6 +67,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	if err := s.checkRestore(v, g, c); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), failoverWait)
 	defer cancel()
 	c.started = true
@@ -85,11 +79,30 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 		}
 		return resp, err
 	}
+
+	// Any error other than a StatusError is a failure to answer, so the attempt confirms no leadership.
 	c.confirmation = replica.Confirmation{}
 	if r.Context().Err() != nil {
 		return nil, context.Cause(r.Context())
 	}
 	return nil, s.StorageError(g.Name(), g, err)
+}
+
+// checkMayServe returns an error if the View forbids this node to serve a kind of call for a group.
+func (s *Service) checkMayServe(v *perigee.View, key Key, kind *Kind) error {
+	if !kind.isIn(key) {
+		return Errorf(http.StatusBadRequest, "the cell %s holds only Durable Objects", key)
+	}
+	if !key.isReady(v) {
+		return RetryLater("%s does not know the cell %s yet", s.cfg.Self.ID, key)
+	}
+	if rule, ok := key.mayKeep(v, s.cfg.Self); !ok {
+		return RetryLater("the state of %s is leaving %s, which its placement no longer allows (%s)", key, s.cfg.Self.ID, rule)
+	}
+	if p := v.Observed.Nodes[s.cfg.Self.ID]; p != nil && p.Twin != "" {
+		return RetryLater("%s serves no state, because the machine at %s runs a copy of its data directory: stop one of them", s.cfg.Self.ID, p.Twin)
+	}
+	return nil
 }
 
 // PositionOf returns the position of a copy. On the primary, it includes every write that has been answered.

@@ -130,12 +130,14 @@ func (s *Service) BeginProof(ctx context.Context, function string, needed bool) 
 		u.use = u.proofs.Begin(function, scope.From(ctx).Inputs())
 		u.Proof = u.use.Proof
 	}
-	if needed && u.Proof == (replica.Proof{}) && u.session != nil && u.session.sharesProofs {
+	if !needed {
+		return u
+	}
+
+	if u.Proof == (replica.Proof{}) && u.session != nil && u.session.sharesProofs {
 		u.Proof.Vote = s.vote(ctx, function)
 	}
-	if needed {
-		u.Proof.Leases = u.session.leasesOf(ctx)
-	}
+	u.Proof.Leases = u.session.leasesOf(ctx)
 	return u
 }
 

@@ -16,13 +16,17 @@ func (s *Service) Replace(ctx context.Context, st *Storage, key Key, db *store.D
 	if err := key.checkConfined(s.cfg.View(), db); err != nil {
 		return "", err
 	}
+
 	origin := key.replacedOrigin(s.cfg.View(), keep)
-	if g := s.CellReplica(s.cfg.View(), key); g != nil && keep && g.Status().Origin.Restored && s.OnHold(s.cfg.View(), g) {
+	g := s.CellReplica(s.cfg.View(), key)
+	repeatsRestore := func() bool { return g != nil && g.Status().Origin.Restored && s.OnHold(s.cfg.View(), g) }
+	if keep && repeatsRestore() {
 		origin = g.Status().Origin // the undo of a repeated restore returns to the data from before its first attempt
 	}
 	if err := s.Reserve(ctx, key, db); err != nil {
 		return "", err
 	}
+
 	generation := s.nextGeneration(st, key)
 	if err := db.View(func(tx *store.Tx) error {
 		generation = max(generation, tx.Settings().Number%GenerationLimit)
@@ -30,10 +34,12 @@ func (s *Service) Replace(ctx context.Context, st *Storage, key Key, db *store.D
 	}); err != nil {
 		return "", err
 	}
+
 	if err := s.createGroup(st, key, generation, db, origin); err != nil {
 		return "", err
 	}
 	s.AnnounceNewGroup(context.WithoutCancel(ctx), key)
+
 	for _, stored := range unusedCopies(st, key.String(), false) {
 		if origin.Restored && stored.Note().Group == origin.Group {
 			aside = AsideID(stored)

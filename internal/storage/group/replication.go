@@ -135,6 +135,7 @@ func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error
 	if g == nil || !g.Status().IsLeader {
 		return Replication{}, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, key)
 	}
+
 	status, self := g.Status(), s.cfg.Self
 	target := s.planWithMove(key, status)
 	r := Replication{
@@ -146,16 +147,22 @@ func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error
 	if fn := v.Desired.Functions[key.Function]; fn != nil && cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
 		r.Revision = fn.Live.ID
 	}
+
 	for _, m := range status.Members {
 		if m.Node == self.ID {
 			continue
 		}
 		r.Replicas = append(r.Replicas, Replica{Node: m.Node, Voter: m.Voter, Current: m.Current})
-		r.Changing = r.Changing || (!m.Current && m.SilentSince.IsZero() && !slices.Contains(target.Full, m.Node))
-		if rtt := s.rtt(v, m.Node); m.Current && (m.Voter || status.Voters() == 1) && (r.WriteLatency == 0 || rtt < r.WriteLatency) {
+		catchingUp := !m.Current && m.SilentSince.IsZero() && !slices.Contains(target.Full, m.Node)
+		r.Changing = r.Changing || catchingUp
+
+		// A write waits only for the nearest member that can acknowledge it.
+		acknowledges := m.Current && (m.Voter || status.Voters() == 1)
+		if rtt := s.rtt(v, m.Node); acknowledges && (r.WriteLatency == 0 || rtt < r.WriteLatency) {
 			r.WriteLatency = rtt
 		}
 	}
+
 	switch {
 	case status.Voters() > 1:
 		r.Guarantee = GuaranteeMajority
@@ -164,6 +171,7 @@ func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error
 	case len(r.Replicas) > 1:
 		r.Guarantee, r.WriteLatency = GuaranteeAsync, 0
 	}
+
 	r.Warning = replicationWarning(v, key, status, target)
 	r.Chooser, r.Advice = cmp.Or(status.Settings.Chooser, ChosenByEarlierRelease), s.adviceFor(key.String())
 	return r, nil
@@ -218,12 +226,19 @@ func replicationWarning(v *perigee.View, key Key, status replica.Status, target 
 // survivalWarning returns a warning if placement.survive requires tolerating the loss of a zone or region, but a
 // majority of the voters is in a single one.
 func survivalWarning(v *perigee.View, key Key, fn *perigee.Function, status replica.Status) string {
-	survive, voters := fn.Policy().Survive, map[string]int{}
+	survive := fn.Policy().Survive
+	mustSpread := survive == perigee.SurviveRegion || survive == perigee.SurviveZone
+	if !mustSpread || !status.Settled || status.Voters() < 3 {
+		return ""
+	}
+
+	voters := map[string]int{} // by failure domain
 	for _, m := range status.Members {
 		p := v.Observed.Nodes[m.Node]
-		if p == nil || !m.Voter || !status.Settled || status.Voters() < 3 || (survive != perigee.SurviveRegion && survive != perigee.SurviveZone) {
+		if p == nil || !m.Voter {
 			continue
 		}
+
 		domain := string(p.Region)
 		if survive == perigee.SurviveZone && p.Zone != "" {
 			domain += "/" + p.Zone
@@ -255,6 +270,7 @@ func (s *Service) Warnings() (warnings []string) {
 }
 
 func (s *Service) replicaWarning(v *perigee.View, key Key, status replica.Status) string {
+	electionOverdue := status.Leader == "" && time.Since(status.Leaderless) > electionWait
 	switch me := status.Member(s.cfg.Self.ID); {
 	case errors.Is(status.Fault, store.ErrDamaged):
 		return damagedCopyText(key, s.cfg.Self.ID)
@@ -262,9 +278,9 @@ func (s *Service) replicaWarning(v *perigee.View, key Key, status replica.Status
 		return fmt.Sprintf("%s cannot write its replica of the state of %s: %v: check its disk", s.cfg.Self.ID, key, status.Fault)
 	case status.IsLeader:
 		return replicationWarning(v, key, status, status.Target)
-	case status.Abstains && status.Leader == "" && time.Since(status.Leaderless) > electionWait:
+	case status.Abstains && electionOverdue:
 		return fmt.Sprintf("the replica of the state of %s on %s is from an old copy of its disk, and does not vote until it has caught up with a primary: start or reconnect the other replicas", key, s.cfg.Self.ID)
-	case status.Leader == "" && me != nil && me.Voter && time.Since(status.Leaderless) > electionWait:
+	case electionOverdue && me != nil && me.Voter:
 		return fmt.Sprintf("the state of %s is unavailable because %s reaches no majority of its replicas: start their nodes or, if they are lost, run `perigee state promote %[1]s --at %[2]s`", key, s.cfg.Self.ID)
 	}
 	return ""

@@ -106,7 +106,10 @@ func (s *Service) claimWarnings(v *perigee.View, function string) (warnings []st
 	for entry, err := range s.claimErrors.Range {
 		key := entry.(Key)
 		g := s.CellReplica(v, key)
-		if g != nil && key.isSelectedBy(function) && g.Status().IsLeader && homeRecordIsOutdated(key.LatestHome(v), g.Status(), s.cfg.Self.ID) {
+		if g == nil || !key.isSelectedBy(function) {
+			continue
+		}
+		if g.Status().IsLeader && homeRecordIsOutdated(key.LatestHome(v), g.Status(), s.cfg.Self.ID) {
 			warnings = append(warnings, fmt.Sprintf("%s cannot announce that it is the primary of the state of %s, so requests and triggers may fail until it can: %v", s.cfg.Self.ID, key, err))
 		}
 	}
@@ -118,6 +121,7 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 	self, h, g := s.cfg.Self.ID, key.LatestHome(v), s.CellReplica(v, key)
 	conversionWarning := s.legacy.Warning(key.String())
 	r.Lost = s.LostHere(key)
+
 	switch {
 	case h == nil:
 		return r
@@ -130,47 +134,59 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 	case r.Lost && s.hasDamagedCopy(key):
 		r.Warning = damagedCopyText(key, self)
 	case h.Node == self && !IsLegacyHome(h) && opened:
-		r.Warning, r.Damaged = s.missingPrimaryCopyText(v, key, h), s.standbyMayBeBehind(v, key, h) && s.hasDamagedCopy(key)
+		r.Warning = s.missingPrimaryCopyText(v, key, h)
+		r.Damaged = s.standbyMayBeBehind(v, key, h) && s.hasDamagedCopy(key)
 	case h.Standby == self && IsLegacyHome(h):
 		r.Warning = legacyReplication(v, key.Function, h).Warning
 	}
 	if g == nil {
 		return r
 	}
+
 	status := g.Status()
 	r.Faulty, r.Damaged = status.Fault != nil, errors.Is(status.Fault, store.ErrDamaged)
 	if !status.HasData && !r.Damaged {
 		return r
 	}
-	r.Group, r.Term, r.Applied, r.Confirmed, r.Leader = status.Group, status.Term, status.Applied, g.Confirmed(), status.Leader
-	r.Async, r.Origin, r.Abstains = s.replicatesAsync(v, key, status), status.Origin, status.Abstains
+
+	r.Group, r.Term, r.Applied = status.Group, status.Term, status.Applied
+	r.Confirmed, r.Leader = g.Confirmed(), status.Leader
+	r.Async = s.replicatesAsync(v, key, status)
+	r.Origin, r.Abstains = status.Origin, status.Abstains
 	r.Restore = status.Settings.Restore
 	r.Restore.Pending = s.OnHold(v, g)
 	r.Leaderless = status.Leader == "" && time.Since(status.Leaderless) > electionWait
 	for _, m := range status.Members {
 		r.Members = append(r.Members, Replica{Node: m.Node, Voter: m.Voter})
 	}
+
 	if r.Outdated {
 		r.Confirmed, r.Leader = time.Time{}, ""
+	} else if status.IsLeader {
+		s.addPrimaryDetails(v, key, g, &r)
 	}
-	if !status.IsLeader || r.Outdated {
-		return r
-	}
+	return r
+}
+
+// addPrimaryDetails fills in the fields of r that only the primary reports.
+func (s *Service) addPrimaryDetails(v *perigee.View, key Key, g *replica.Group, r *LocalReplica) {
 	if replication, err := s.localReplication(v, key); err == nil {
 		r.Replication = &replication
 	}
-	if contents, err := g.Summary(); err == nil { // the replica reports its own faults
-		r.Losses = contents.Losses
-		for _, k := range s.kinds {
-			if k.Removed != nil && k.isIn(key) {
-				r.Removed = append(r.Removed, k.Removed(v, g, contents)...)
-			}
-			if k.Full != nil && k.isIn(key) {
-				r.Full = append(r.Full, k.Full(v, g, contents)...)
-			}
+
+	contents, err := g.Summary()
+	if err != nil {
+		return // the replica reports its own faults
+	}
+	r.Losses = contents.Losses
+	for _, k := range s.kinds {
+		if k.Removed != nil && k.isIn(key) {
+			r.Removed = append(r.Removed, k.Removed(v, g, contents)...)
+		}
+		if k.Full != nil && k.isIn(key) {
+			r.Full = append(r.Full, k.Full(v, g, contents)...)
 		}
 	}
-	return r
 }
 
 func (s *Service) reportOf(ctx context.Context, node perigee.NodeID, function string) (r Report, err error) {
@@ -201,14 +217,21 @@ func LegacyReplication(v *perigee.View, function string) *Replication {
 func (s *Service) LostHere(key Key) bool {
 	v := s.cfg.View()
 	h := key.LatestHome(v)
-	if h == nil || h.Node != s.cfg.Self.ID || IsLegacyHome(h) || (h.Standby != "" && !v.Desired.Revoked[h.Standby]) {
+	if h == nil || h.Node != s.cfg.Self.ID || IsLegacyHome(h) {
 		return false
 	}
+	if hasStandby := h.Standby != "" && !v.Desired.Revoked[h.Standby]; hasStandby {
+		return false
+	}
+
 	if _, err := s.OpenExisting(); err != nil {
 		return false
 	}
 	g := s.CellReplica(v, key)
-	return (g == nil && !s.legacy.Pending()) || (g != nil && errors.Is(g.Status().Fault, store.ErrDamaged))
+	if g == nil {
+		return !s.legacy.Pending()
+	}
+	return errors.Is(g.Status().Fault, store.ErrDamaged)
 }
 
 // hasDamagedCopy reports whether this node has given up a damaged replica, which may be partly readable.
@@ -246,6 +269,9 @@ func (s *Service) repairs(v *perigee.View, st *Storage, function string) []repli
 	return slices.DeleteFunc(st.Replicas.Repairs(), func(r replica.Repair) bool {
 		key := KeyNamed(r.Name)
 		h := key.LatestHome(v)
-		return !key.isSelectedBy(function) || h == nil || (h.Node == s.cfg.Self.ID && s.CellReplica(v, key) == nil)
+		if !key.isSelectedBy(function) || h == nil {
+			return true
+		}
+		return h.Node == s.cfg.Self.ID && s.CellReplica(v, key) == nil
 	})
 }

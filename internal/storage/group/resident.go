@@ -143,20 +143,29 @@ func (s *Service) leaderStays(key Key, status replica.Status) bool {
 // lacksCode reports whether a node would have to load code that runs at the primary, and that the leader has loaded.
 func lacksCode(v *perigee.View, function string, leader, node perigee.NodeID) bool {
 	fn := v.Desired.Functions[function]
+	if fn == nil || !fn.Live.Manifest.RunsAtPrimary() {
+		return false
+	}
+
 	isLoadedOn := func(id perigee.NodeID) bool {
 		p := v.Observed.Nodes[id]
 		return p != nil && p.Revisions[fn.Live.ID] == perigee.Warm
 	}
-	return fn != nil && fn.Live.Manifest.RunsAtPrimary() && isLoadedOn(leader) && !isLoadedOn(node)
+	return isLoadedOn(leader) && !isLoadedOn(node)
 }
 
 // MayLeadCell reports whether this node is a member of a group. The Home record answers for a process that
 // has not opened its replicas yet.
 func (s *Service) MayLeadCell(v *perigee.View, key Key) bool {
 	h, self := key.LatestHome(v), s.cfg.Self
-	if h == nil || (h.Node != self.ID && h.Standby != self.ID && s.CellReplica(v, key) == nil) {
+	if h == nil {
 		return false
 	}
+	isMember := h.Node == self.ID || h.Standby == self.ID || s.CellReplica(v, key) != nil
+	if !isMember {
+		return false
+	}
+
 	_, allowed := key.MayStore(v, self)
 	return allowed
 }

@@ -55,8 +55,11 @@ func (s *Service) Reserve(ctx context.Context, key Key, db *store.DB) error {
 	if id == "" {
 		return nil
 	}
+
 	return db.Update(false, func(tx *store.Tx) error {
-		if saved := tx.Settings().Restore; saved.Pending && saved.Revision != "" && saved.Revision != id && id != AnyRevision {
+		saved := tx.Settings().Restore
+		heldForAnother := saved.Pending && saved.Revision != "" && saved.Revision != id
+		if heldForAnother && id != AnyRevision {
 			return fmt.Errorf("the backup is from an unfinished restore of %s, so its data belongs with revision %s instead of %s: choose another time, or add --data-only", key.Function, saved.Revision, id)
 		}
 		tx.SetRestore(s.newRestore(ctx, key))
@@ -114,8 +117,12 @@ func (s *Service) checkRestore(v *perigee.View, g *replica.Group, c *Call) error
 
 // isFenced reports whether a restore has replaced a revision that has not been put back into service. fn may be nil.
 func isFenced(fn *perigee.Function, r store.Restore, id perigee.RevisionID) bool {
-	return id != r.Revision && fn != nil && OriginalID(fn.Live) == r.Revision && fn.Rollout == placement.RolloutAll &&
-		!isCurrent(fn, id) && slices.Contains(strings.Fields(r.Fenced), string(id))
+	if id == r.Revision || fn == nil {
+		return false
+	}
+
+	restoredIsLive := OriginalID(fn.Live) == r.Revision && fn.Rollout == placement.RolloutAll
+	return restoredIsLive && !isCurrent(fn, id) && slices.Contains(strings.Fields(r.Fenced), string(id))
 }
 
 func isCurrent(fn *perigee.Function, id perigee.RevisionID) bool {

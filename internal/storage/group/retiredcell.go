@@ -74,9 +74,13 @@ func (s *CellService) RetireAfter(key Key) (time.Duration, bool) {
 	v := s.cfg.View()
 	fn := v.Desired.Functions[key.Function]
 	c, ok := FindCell(v, key)
-	if !ok || fn == nil || !s.groups.LeadsCell(key) || len(feature.Lacking(v, feature.RetiredCells)) > 0 {
+	if !ok || fn == nil {
 		return 0, false
 	}
+	if !s.groups.LeadsCell(key) || len(feature.Lacking(v, feature.RetiredCells)) > 0 {
+		return 0, false
+	}
+
 	if c.hasLostAnchor(v) {
 		c.Anchor = c.Leader
 	}
@@ -149,9 +153,14 @@ func (key Key) hasRetired(v *perigee.View, group uint64) bool {
 func isVacantPredecessor(v *perigee.View, stored replica.Stored) (vacant bool) {
 	key := KeyNamed(stored.Name)
 	entry, ok := key.entry(v)
-	if !ok || stored.Damaged || stored.Note().Group >= entry.Group || stored.Note().Era != sinceOf(registryOf(v, key.Function)) {
+	if !ok || stored.Damaged {
 		return false
 	}
+	isPredecessor := stored.Note().Group < entry.Group && stored.Note().Era == sinceOf(registryOf(v, key.Function))
+	if !isPredecessor {
+		return false
+	}
+
 	db := store.Open(stored.Dir)
 	defer db.Close()
 	err := db.View(func(tx *store.Tx) error { vacant = tx.IsVacant(); return nil })

@@ -25,7 +25,8 @@ func leadershipTerm(status replica.Status) uint64 {
 // mayBeReplaced reports whether a replica leads although the Home record h names a later leader of its group. Such a leader
 // serves nothing until checkRivals has cleared it.
 func mayBeReplaced(h *perigee.Home, g *replica.Group, self perigee.NodeID) bool {
-	return h != nil && h.Node != self && g.Reads() && namesLaterLeader(h, g.Status())
+	namesAnotherNode := h != nil && h.Node != self
+	return namesAnotherNode && g.Reads() && namesLaterLeader(h, g.Status())
 }
 
 func namesLaterLeader(h *perigee.Home, status replica.Status) bool {
@@ -85,7 +86,8 @@ func generationOf(group uint64) uint64 { return group >> groupIDRandomBits }
 // higher and the replica's group has several nodes. Its leader then moves to the next generation if the rival is alone.
 func outweighs(status replica.Status, rival uint64, self perigee.NodeID) bool {
 	accompanied := slices.ContainsFunc(status.Members, func(m replica.Member) bool { return m.Node != self && (m.Current || m.Node == status.Leader) })
-	return generationOf(rival) == generationOf(status.Group) && status.HasData && (status.Voters() > 1 || accompanied)
+	hasSeveralNodes := status.Voters() > 1 || accompanied
+	return generationOf(rival) == generationOf(status.Group) && status.HasData && hasSeveralNodes
 }
 
 // resistsInvitation implements replica.Config.Resists.

@@ -35,22 +35,24 @@ const (
 // routeToPrimary is Route without local reads and sessions.
 func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 	key, r := c.Key(), c.Request
-	var hint perigee.NodeID
+	var hint perigee.NodeID  // the primary according to the last refusal
 	var answeredAt time.Time // when a node last turned the call away
 	for began, delay := time.Now(), minRetryPause; ; delay = backoff.Next(delay, minRetryPause, maxRetryPause) {
 		v := s.cfg.View()
 		h, homeErr := key.Home(v)
-		if h == nil && key.Cell != 0 && time.Since(began) < newCellWait && backoff.Sleep(r.Context(), delay) {
+		if h == nil && key.awaitNewCell(r.Context(), began, delay) {
 			continue
 		}
 		if h == nil {
 			return nil, Errorf(http.StatusServiceUnavailable, "%v", homeErr)
 		}
+
 		if c.AllowStale {
 			if resp := s.serveStale(v, c); resp != nil {
 				return resp, nil
 			}
 		}
+
 		primary := cmp.Or(hint, s.primaryOf(v, key))
 		var resp *http.Response
 		var err error
@@ -68,17 +70,21 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 		if !ok {
 			return resp, err
 		}
+
+		// A refusal shows that such a call has had no effect. Without an answer, its outcome is unknown.
 		if c.RepeatIfRefused && !c.Repeatable && !retry.unanswered {
 			c.started = false
 		}
 		if c.started && !c.Repeatable {
 			return nil, UnavailableError(c, s.explainLostMajority(key, retry))
 		}
+
 		if c.AllowStale && h.Standby != "" && h.Standby != s.cfg.Self.ID {
 			if resp, err := s.forward(h.Standby, c, true); err == nil {
 				return resp, nil
 			}
 		}
+
 		limit, waited := s.retryTimeLimit(key, retry), time.Since(began)
 		if !retry.unreachable {
 			answeredAt = time.Now()
@@ -88,11 +94,17 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 		if waited >= limit {
 			return nil, UnavailableError(c, s.explainLostMajority(key, retry))
 		}
+
 		hint = retry.primary
 		if !backoff.Sleep(r.Context(), delay) {
 			return nil, context.Cause(r.Context())
 		}
 	}
+}
+
+// awaitNewCell pauses for the records of a cell that this node does not know yet, and reports whether to look again.
+func (key Key) awaitNewCell(ctx context.Context, began time.Time, pause time.Duration) bool {
+	return key.Cell != 0 && time.Since(began) < newCellWait && backoff.Sleep(ctx, pause)
 }
 
 // primaryOf returns the node that most likely leads a function's group. A member learns of an election before gossip
@@ -127,30 +139,39 @@ func (s *Service) mayHaveMissedSuccessor(key Key, h *perigee.Home) bool {
 	if h.Node != s.cfg.Self.ID || h.Standby == "" || IsLegacyHome(h) {
 		return false
 	}
+
 	st := s.storage.Load()
-	return st != nil && !s.dirReleased.Load() && st.Replicas.Group(key.String()) == nil && s.cfg.Full() != nil
+	ownsDirectory := st != nil && !s.dirReleased.Load()
+	return ownsDirectory && st.Replicas.Group(key.String()) == nil && s.cfg.Full() != nil
 }
 
 // retryTimeLimit returns how long a request is worth repeating after a failure.
 func (s *Service) retryTimeLimit(key Key, failure *retryError) time.Duration {
 	v := s.cfg.View()
 	h := key.LatestHome(v)
-	if h == nil || primaryAndStandbyRemoved(v, h) || (IsLegacyHome(h) && failure.unreachable) { // an earlier release would apply a repeated write twice
+	if h == nil || primaryAndStandbyRemoved(v, h) {
+		return 0
+	}
+	if IsLegacyHome(h) && failure.unreachable { // an earlier release would apply a repeated write twice
 		return 0
 	}
 	if _, ok := mayStoreOn(v, key, h.Node); !ok && len(availableNodes(v, key)) == 0 {
 		return 0
 	}
+
 	var status replica.Status
 	if g := s.CellReplica(v, key); g != nil {
 		status = g.Status()
 	}
-	switch p := v.Observed.Nodes[h.Node]; {
+	primary := v.Observed.Nodes[h.Node]
+	primaryIsGone := primary == nil || primary.State == perigee.NodeDead || primary.State == perigee.NodeLeft
+
+	switch {
 	case status.Voters() > 1 && status.Leader == "" && time.Since(status.Leaderless) > failoverWait:
 		return primaryDownWait // no majority is reachable
 	case !failure.unreachable || status.Voters() > 1 || s.Upgrading(): // a new process has not heard from its peers yet
 		return failoverWait
-	case status.HasData || h.Standby == "" || p == nil || p.State == perigee.NodeDead || p.State == perigee.NodeLeft:
+	case status.HasData || h.Standby == "" || primaryIsGone:
 		return primaryDownWait
 	}
 	return failoverWait
@@ -184,14 +205,22 @@ func UnavailableError(c *Call, cause error) error {
 // is recent enough.
 func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
 	g := s.CellReplica(v, c.Key())
-	if _, allowed := c.Key().MayStore(v, s.cfg.Self); g == nil || !allowed || s.checkRestore(v, g, c) != nil || mayBeReplaced(c.Key().LatestHome(v), g, s.cfg.Self.ID) {
+	if _, allowed := c.Key().MayStore(v, s.cfg.Self); g == nil || !allowed {
 		return nil
 	}
+	if s.checkRestore(v, g, c) != nil || mayBeReplaced(c.Key().LatestHome(v), g, s.cfg.Self.ID) {
+		return nil
+	}
+
 	status, confirmed := g.Status(), g.Confirmed()
 	age := time.Since(confirmed)
-	if !status.HasData || confirmed.IsZero() || age > c.MaxAge || (status.Voters() == 1 && g.Reads()) { // a sole voter can serve a current read without a round trip anyway
+	if !status.HasData || confirmed.IsZero() || age > c.MaxAge {
 		return nil
 	}
+	if status.Voters() == 1 && g.Reads() { // a sole voter can serve a current read without a round trip anyway
+		return nil
+	}
+
 	resp, err := c.Kind.ServeStale(g, c)
 	if p, ok := errors.AsType[*StatusError](err); ok {
 		resp = ErrorResponse(c.Request, p)
@@ -236,13 +265,14 @@ func (s *Service) LinkToCell(key Key) (link http.RoundTripper, isCurrent func() 
 	return s.cfg.Control(primary), isCurrent
 }
 
+// askPrimary calls local if this node is the primary, and otherwise remote. It repeats the call during a failover.
 func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T, error), remote func(http.RoundTripper) (T, error)) (body T, err error) {
 	for began := time.Now(); ; {
 		v := s.cfg.View()
 		h, homeErr := key.Home(v)
 		primary := s.primaryOf(v, key)
 		switch {
-		case h == nil && key.Cell != 0 && time.Since(began) < newCellWait && backoff.Sleep(ctx, maxRetryPause):
+		case h == nil && key.awaitNewCell(ctx, began, maxRetryPause):
 			continue
 		case h == nil || (homeErr != nil && primary == h.Node):
 			return body, homeErr
@@ -251,11 +281,13 @@ func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T
 		default:
 			body, err = remote(s.cfg.Bulk(primary))
 		}
-		p, answered := errors.AsType[*StatusError](err)
-		if err == nil || (answered && p.Status != http.StatusMisdirectedRequest) {
+
+		refusal, answered := errors.AsType[*StatusError](err)
+		if err == nil || (answered && refusal.Status != http.StatusMisdirectedRequest) {
 			return body, err
 		}
-		if time.Since(began) > s.retryTimeLimit(key, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !backoff.Sleep(ctx, maxRetryPause) {
+		failure := &retryError{unreachable: !answered && primary != s.cfg.Self.ID}
+		if time.Since(began) > s.retryTimeLimit(key, failure) || !backoff.Sleep(ctx, maxRetryPause) {
 			return body, err
 		}
 	}

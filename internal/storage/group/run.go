@@ -75,25 +75,30 @@ type reconciler struct {
 	replicaMissingSince map[Key]time.Time   // since when this node has been the primary without a replica
 }
 
+// reconcile makes one pass over this node's replicas. ticked is set if the timer has caused the pass.
 func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	if ticked {
 		r.admission.expire(now)
 	}
+
 	if now.Before(r.nextOpenAttemptAt) {
 		return
 	}
 	st, err := r.OpenExisting()
-	if r.dirLockedByOldProcess = errors.Is(err, ErrLocked); r.dirLockedByOldProcess || r.jobs.ctx.Err() != nil {
+	r.dirLockedByOldProcess = errors.Is(err, ErrLocked)
+	if r.dirLockedByOldProcess || r.jobs.ctx.Err() != nil {
 		return
-	} else if err != nil {
+	}
+	if err != nil {
 		r.nextOpenAttemptAt = now.Add(reopenDelay)
 		r.log.Error("cannot open the state directory; retrying", "err", err)
 		return
 	}
+
 	v, changed := r.cfg.View(), r.changedFunctions.take()
 	nodes := r.fingerprintNodes(v)
-	all := v.Desired != r.desired || nodes != r.nodesFingerprint || now.After(r.fullCheckAt)
-	if all {
+	fullCheck := v.Desired != r.desired || nodes != r.nodesFingerprint || now.After(r.fullCheckAt)
+	if fullCheck {
 		r.desired, r.nodesFingerprint, r.fullCheckAt = v.Desired, nodes, now.Add(fullCheckInterval)
 		r.recheckReaders()
 		for _, k := range r.kinds {
@@ -102,25 +107,31 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 			}
 		}
 	}
-	if all || (ticked && r.legacy.Pending()) || len(changed) > 0 || (len(r.replicaMissingSince) > 0 && ticked) {
+
+	awaitsReplicas := func() bool { return r.legacy.Pending() || len(r.replicaMissingSince) > 0 }
+	mayHaveChanged := fullCheck || len(changed) > 0
+	if mayHaveChanged || (ticked && awaitsReplicas()) {
 		r.findMissingReplicas(v, st, now)
 	}
 	if st == nil {
 		return
 	}
-	if all {
+
+	if fullCheck {
 		st.Replicas.Replan()
 		r.jobs.start("cleanup", "", func(ctx context.Context) { r.cleanUp(ctx, st) })
 	}
-	if r.legacy.Pending() && (all || ticked) {
+	if r.legacy.Pending() && (fullCheck || ticked) {
 		r.legacy.Convert("")
 	}
 	if ticked {
 		r.followTraffic(v, now)
 	}
+
 	for _, g := range st.Replicas.Groups() {
-		if all || changed[g.Name()] || ticked {
-			r.checkGroup(v, g, now, all || changed[g.Name()])
+		groupChanged := fullCheck || changed[g.Name()]
+		if groupChanged || ticked {
+			r.checkGroup(v, g, now, groupChanged)
 		}
 	}
 }
@@ -141,9 +152,12 @@ func (r *reconciler) fingerprintNodes(v *perigee.View) (sum uint64) {
 	return sum + uint64(verdict)
 }
 
+// checkGroup compares a replica with the cluster's records, and starts the job that brings them into agreement.
 func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time, changed bool) {
 	key, status := KeyOf(g), g.Status()
 	h := key.LatestHome(v)
+	isRecordedPrimary := h != nil && h.Node == r.cfg.Self.ID
+
 	switch {
 	case key.isDeleted(v, status.Group), key.hasRetired(v, status.Group):
 		delete(r.upkeep, key)
@@ -152,12 +166,14 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 		r.jobs.start("set aside", key.String(), func(context.Context) { g.SetAside() })
 	case !key.admits(v, status.Group): // the registry in this View is out of date
 	case status.IsLeader && h != nil && IDOf(h) > status.Group:
+		// The other group has the higher ID, yet has not superseded this one; see outweighs.
 		r.jobs.start("supersede", key.String(), func(ctx context.Context) {
 			if err := r.supersedeLoneRival(ctx, g); err != nil && ctx.Err() == nil {
 				r.log.Warn("cannot supersede state that a lone node has founded; retrying", "function", key.String(), "err", err)
 			}
 		})
 	case status.Orphaned && h != nil && namesOnlyMembers(h, status):
+		// This learner's sole voter has turned out to be an old copy, so only a promotion revives the group.
 		r.jobs.start("take over", key.String(), func(ctx context.Context) {
 			if err := r.Promote(ctx, key, false); err != nil && ctx.Err() == nil {
 				r.log.Warn("cannot take over from an outdated primary; retrying", "function", key.String(), "err", err)
@@ -165,20 +181,16 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 		})
 	case status.IsLeader:
 		r.reportMove(key.String(), status)
-		if homeRecordIsOutdated(h, status, r.cfg.Self.ID) && (h != nil || key.Cell != 0 || v.Desired.Functions[key.Function] != nil) {
-			r.jobs.start("announce", key.String(), func(ctx context.Context) {
-				if _, busy := r.founding.Load(key.String()); busy {
-					return
-				}
-				if err := r.announcePrimary(ctx, g); err != nil && ctx.Err() == nil {
-					r.log.Warn("cannot announce this node as the primary; retrying", "function", key.String(), "err", err)
-				}
-			})
+		functionExists := v.Desired.Functions[key.Function] != nil
+		needsRecord := h != nil || key.Cell != 0 || functionExists
+		if homeRecordIsOutdated(h, status, r.cfg.Self.ID) && needsRecord {
+			r.startAnnouncement(key, g)
 		}
-		if last := r.upkeep[key]; changed || last.rollingOut || last.appliedLogIndex != status.Applied || (!last.nextCheckAt.IsZero() && now.After(last.nextCheckAt)) {
+		if last := r.upkeep[key]; changed || last.isDue(status.Applied, now) {
 			r.upkeep[key] = r.startUpkeep(v, g, now, last)
 		}
-	case errors.Is(status.Fault, store.ErrDamaged) && h != nil && h.Node == r.cfg.Self.ID && h.Standby != "": // the primary's copy is too damaged for a normal leadership transfer
+	case errors.Is(status.Fault, store.ErrDamaged) && isRecordedPrimary && h.Standby != "":
+		// The primary's copy is too damaged for a normal leadership transfer.
 		r.askStandbyToTakeOver(key, h.Standby, status.Applied)
 	case status.Leader == "" && h != nil && changed:
 		g.Ask(h.Node)
@@ -186,6 +198,18 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 	default:
 		delete(r.upkeep, key)
 	}
+}
+
+// startAnnouncement records this node as the primary in the background, unless the group is still being founded.
+func (r *reconciler) startAnnouncement(key Key, g *replica.Group) {
+	r.jobs.start("announce", key.String(), func(ctx context.Context) {
+		if _, busy := r.founding.Load(key.String()); busy {
+			return
+		}
+		if err := r.announcePrimary(ctx, g); err != nil && ctx.Err() == nil {
+			r.log.Warn("cannot announce this node as the primary; retrying", "function", key.String(), "err", err)
+		}
+	})
 }
 
 // standbyOf returns the member to name as the standby in the Home record. It keeps the current standby if possible.
@@ -312,16 +336,25 @@ func (r *reconciler) findMissingReplicas(v *perigee.View, st *Storage, now time.
 	missing := map[Key]time.Time{}
 	for _, key := range Keys(v) {
 		h := key.LatestHome(v)
-		if h == nil || h.Node != r.cfg.Self.ID || (st != nil && st.Replicas.Group(key.String()) != nil) {
+		if h == nil || h.Node != r.cfg.Self.ID {
 			continue
 		}
-		if missing[key] = r.replicaMissingSince[key]; missing[key].IsZero() {
+		if st != nil && st.Replicas.Group(key.String()) != nil {
+			continue
+		}
+
+		missing[key] = r.replicaMissingSince[key]
+		if missing[key].IsZero() {
 			missing[key] = now
 		}
+
+		overdue := now.Sub(missing[key]) > missingReplicaDelay
 		switch {
-		case IsLegacyHome(h) && !r.Upgrading(): // the previous process may still create buckets
-			r.legacy.Convert(key.Function)
-		case !IsLegacyHome(h) && h.Standby != "" && now.Sub(missing[key]) > missingReplicaDelay && !r.standbyMayBeBehind(v, key, h):
+		case IsLegacyHome(h):
+			if !r.Upgrading() { // the previous process may still create buckets
+				r.legacy.Convert(key.Function)
+			}
+		case h.Standby != "" && overdue && !r.standbyMayBeBehind(v, key, h):
 			r.askStandbyToTakeOver(key, h.Standby, 0)
 		}
 	}

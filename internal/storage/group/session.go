@@ -159,6 +159,7 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 		takeConfirmation(resp)
 		return resp, err
 	}
+
 	session := SessionOf(c.Request.Context(), c.Function)
 	if session == nil {
 		countForInstance(c)
@@ -168,6 +169,7 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 		}
 		return resp, err
 	}
+
 	required := session.position()
 	if c.LocalRead {
 		if r := s.readerFor(c.Function); r != nil {
@@ -178,6 +180,11 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 			defer r.noteWait(time.Now())
 		}
 	}
+	return s.routeInSession(c, session)
+}
+
+// routeInSession sends a call to the primary, and notes how recent a copy must be for the session's later local reads.
+func (s *Service) routeInSession(c *Call, session *Session) (*http.Response, error) {
 	session.mu.Lock()
 	requirements := session.requirements
 	c.operation = &placement.StateOperation{Region: session.caller.Region, Trip: session.caller.EachOperation || !session.reachedPrimary}
@@ -189,9 +196,11 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 	if !c.ReadOnly {
 		shareWrite(c.Request.Context(), c.Function, b)
 	}
+
 	if b != bookmark.Unknown {
 		session.mu.Lock()
 		session.seen = bookmark.Later(session.seen, b)
+		// The primary's answer supersedes only what was required before the call began.
 		if session.requirements == requirements {
 			session.required = bookmark.Position{}
 		}

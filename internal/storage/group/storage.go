@@ -56,6 +56,7 @@ func (s *Service) Open() (*Storage, error) {
 	if st := s.storage.Load(); st != nil {
 		return st, nil
 	}
+
 	s.openMu.Lock()
 	defer s.openMu.Unlock()
 	switch st := s.storage.Load(); {
@@ -66,44 +67,55 @@ func (s *Service) Open() (*Storage, error) {
 	case s.closed:
 		return nil, Errorf(http.StatusServiceUnavailable, "%s is stopping", s.cfg.Self.ID)
 	}
+
 	lock, err := LockDir(s.cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
+
 	st := &Storage{lock: lock}
 	if err = s.legacy.Open(); err == nil {
-		st.Replicas, err = replica.Open(replica.Config{
-			Dir:     s.cfg.Dir,
-			Self:    s.cfg.Self.ID,
-			Call:    s.callReplica,
-			Changed: s.changedFunctions.add,
-			Full:    s.cfg.Full,
-			Logger:  s.log,
-			Plan:    func(name string, status replica.Status) replica.Target { return s.planWithMove(KeyNamed(name), status) },
-			Allows: func(name string, node perigee.NodeID) bool {
-				_, ok := mayStoreOn(s.cfg.View(), KeyNamed(name), node)
-				return ok
-			},
-			Up: func(node perigee.NodeID) bool {
-				p := s.cfg.View().Observed.Nodes[node]
-				return p != nil && p.State == perigee.NodeAlive
-			},
-			Leases:  s.usesLeases,
-			HasTwin: s.hasTwin,
-			Forking: s.prepareReplicaFork,
-			Resists: s.resistsInvitation,
-			Clock:   s.cfg.Clock,
-			Leaving: func() bool {
-				return s.shuttingDown.Load() || s.handingToNextProcess.Load() || s.Upgrading() || s.clockIsUnsettled()
-			},
-		})
+		st.Replicas, err = replica.Open(s.replicaConfig())
 	}
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
+
 	st.upgradeSocketServer = s.listenForOtherProcess()
 	s.storage.Store(st)
 	return st, nil
+}
+
+func (s *Service) replicaConfig() replica.Config {
+	return replica.Config{
+		Dir:     s.cfg.Dir,
+		Self:    s.cfg.Self.ID,
+		Call:    s.callReplica,
+		Changed: s.changedFunctions.add,
+		Full:    s.cfg.Full,
+		Logger:  s.log,
+		Plan:    func(name string, status replica.Status) replica.Target { return s.planWithMove(KeyNamed(name), status) },
+		Allows: func(name string, node perigee.NodeID) bool {
+			_, ok := mayStoreOn(s.cfg.View(), KeyNamed(name), node)
+			return ok
+		},
+		Up: func(node perigee.NodeID) bool {
+			p := s.cfg.View().Observed.Nodes[node]
+			return p != nil && p.State == perigee.NodeAlive
+		},
+		Leases:  s.usesLeases,
+		HasTwin: s.hasTwin,
+		Forking: s.prepareReplicaFork,
+		Resists: s.resistsInvitation,
+		Clock:   s.cfg.Clock,
+		Leaving: s.shouldNotLead,
+	}
+}
+
+// shouldNotLead implements replica.Config.Leaving.
+func (s *Service) shouldNotLead() bool {
+	stopping := s.shuttingDown.Load() || s.handingToNextProcess.Load()
+	return stopping || s.Upgrading() || s.clockIsUnsettled()
 }
 
 // LockDir creates a state directory if necessary, and locks it until the file is closed.
@@ -128,7 +140,8 @@ func LockDir(dir string) (*os.File, error) {
 func (s *Service) AwaitStorage(ctx context.Context) (*Storage, error) {
 	for began := time.Now(); ; {
 		st, err := s.Open()
-		if !errors.Is(err, ErrLocked) || s.dirReleased.Load() || time.Since(began) > lockWaitTime || !backoff.Sleep(ctx, lockPollInterval) {
+		heldByPredecessor := errors.Is(err, ErrLocked) && !s.dirReleased.Load()
+		if !heldByPredecessor || time.Since(began) > lockWaitTime || !backoff.Sleep(ctx, lockPollInterval) {
 			return st, err
 		}
 	}

@@ -78,9 +78,12 @@ func (s *Service) noteSuccessor(ctx context.Context, g *replica.Group) {
 // frozen, and this process's gateway needs it to route requests until the next process takes over.
 func (s *Service) awaitSuccessor(ctx context.Context, g *replica.Group) {
 	fn := s.cfg.View().Desired.Functions[KeyOf(g).Function]
-	if status := g.Status(); fn == nil || KeyOf(g).Cell != 0 || fn.Live.Manifest.Isolation != "single" || status.IsLeader || status.Voters() < 2 {
+	status := g.Status()
+	runsSingleInstance := fn != nil && KeyOf(g).Cell == 0 && fn.Live.Manifest.Isolation == "single"
+	if !runsSingleInstance || status.IsLeader || status.Voters() < 2 {
 		return
 	}
+
 	s.resigned.Store(KeyOf(g), true)
 	isSelf := func(h *perigee.Home) bool { return h != nil && h.Node == s.cfg.Self.ID }
 	for isSelf(KeyOf(g).LatestHome(s.cfg.View())) && backoff.Sleep(ctx, leaderPollInterval) {
@@ -150,21 +153,26 @@ func (s *Service) otherProcess() http.RoundTripper {
 func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 	r := c.Request
 	h, toPredecessor := c.Key().LatestHome(s.cfg.View()), !s.dirReleased.Load()
-	if h == nil || (toPredecessor && (c.Kind.NewFeatures(r) != "" || !IsLegacyHome(h))) {
+	needsThisRelease := func() bool { return c.Kind.NewFeatures(r) != "" || !IsLegacyHome(h) }
+	if h == nil || (toPredecessor && needsThisRelease()) {
 		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
 	}
 	if err := c.awaitLeases(); err != nil {
 		return nil, err
 	}
+
 	c.started = true
 	resp, err := s.otherProcess().RoundTrip(forwardedRequest(r.Context(), fmt.Sprintf("%s/%d/%s/%s", c.Kind.ProcessPath, h.Number, c.Key(), c.Name), c))
 	if err == nil {
 		resp.Request = r
 		return checkRedirect(resp)
 	}
+
+	// A write that may have arrived cannot be retried if it has no request ID, or if an earlier release ignores that ID.
 	failure := RetryLater("%s is being upgraded, and the process that has the state did not answer: %v", s.cfg.Self.ID, err)
-	if dial, ok := errors.AsType[*net.OpError](err); (toPredecessor || (c.RepeatIfRefused && !c.Repeatable)) && !c.ReadOnly && !(ok && dial.Op == "dial") {
-		return nil, UnavailableError(c, failure) // the write cannot be retried, because it has no request ID or an earlier release ignores that
+	mayApplyTwice := toPredecessor || (c.RepeatIfRefused && !c.Repeatable)
+	if mayApplyTwice && !c.ReadOnly && !isDialError(err) {
+		return nil, UnavailableError(c, failure)
 	}
 	return nil, failure
 }
@@ -178,11 +186,21 @@ func (s *Service) relayToSuccessor(r *http.Request, peer perigee.NodeClaims) (*h
 	out := r.Clone(r.Context())
 	out.RequestURI, out.URL.Scheme, out.URL.Host, out.Host = "", "http", "perigee", "perigee"
 	out.Header.Set(headerPeer, string(claims))
+
 	resp, err := s.otherProcess().RoundTrip(out)
-	if dial, ok := errors.AsType[*net.OpError](err); err != nil && ((ok && dial.Op == "dial") || r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get(HeaderRequestID) != "") {
-		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
-	} else if err != nil {
-		return nil, Errorf(http.StatusServiceUnavailable, "%s is being upgraded, and its new process did not answer: %v", s.cfg.Self.ID, err)
+	if err == nil {
+		return resp, nil
 	}
-	return resp, nil
+
+	repeatable := r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get(HeaderRequestID) != ""
+	if isDialError(err) || repeatable {
+		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
+	}
+	return nil, Errorf(http.StatusServiceUnavailable, "%s is being upgraded, and its new process did not answer: %v", s.cfg.Self.ID, err)
+}
+
+// isDialError reports whether a request failed before any of it was sent.
+func isDialError(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "dial"
 }

@@ -20,6 +20,12 @@ type upkeepState struct {
 	rollingOut      bool
 }
 
+// isDue reports whether the data needs attention now that the log is applied up to an index.
+func (u upkeepState) isDue(applied uint64, now time.Time) bool {
+	timerExpired := !u.nextCheckAt.IsZero() && now.After(u.nextCheckAt)
+	return u.rollingOut || u.appliedLogIndex != applied || timerExpired
+}
+
 // startUpkeep lets each Kind maintain its part of a function's data. It runs on the primary.
 func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Time, last upkeepState) upkeepState {
 	next := upkeepState{appliedLogIndex: g.Status().Applied, rollingOut: r.cfg.Fallback(v, v.Desired.Functions[KeyOf(g).Function]) != nil}
@@ -28,6 +34,7 @@ func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Tim
 			st.Replicas.Replan()
 		}
 	}
+
 	if g.Status().Settings.Restore.Pending {
 		if !r.OnHold(v, g) {
 			r.finishRestore(g)
@@ -35,10 +42,15 @@ func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Tim
 		next.nextCheckAt = now
 		return next
 	}
+
 	var ending bool
 	next.nextCheckAt, ending = r.cells.maintainCells(v, g, now)
+	if ending {
+		return next
+	}
+
 	for _, k := range r.kinds {
-		if k.Upkeep == nil || ending || !k.isIn(KeyOf(g)) || !KeyOf(g).isReady(v) {
+		if k.Upkeep == nil || !k.isIn(KeyOf(g)) || !KeyOf(g).isReady(v) {
 			continue
 		}
 		if at := k.Upkeep(v, g, now); !at.IsZero() && (next.nextCheckAt.IsZero() || at.Before(next.nextCheckAt)) {
@@ -53,22 +65,33 @@ func (s *Service) cleanUp(ctx context.Context, st *Storage) {
 	unused, err := st.Replicas.Unused()
 	v := s.cfg.View()
 	for _, stored := range unused {
-		h := KeyNamed(stored.Name).LatestHome(v)
-		_, allowed := KeyNamed(stored.Name).MayStore(v, s.cfg.Self)
-		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || (s.cfg.Clock.Trusted() && time.Since(stored.Since) > damagedCopyRetention)) {
-			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
-		} else if s.isRedundant(v, stored) || isAbandonedAttempt(stored) || isVacantPredecessor(v, stored) {
+		if s.isExpiredDamagedCopy(v, stored) || s.isRedundant(v, stored) ||
+			isAbandonedAttempt(stored) || isVacantPredecessor(v, stored) {
 			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
 		}
 	}
+
 	for _, k := range s.kinds {
 		if k.CleanUp != nil {
 			err = errors.Join(err, k.CleanUp(ctx, st))
 		}
 	}
+
 	if err != nil && ctx.Err() == nil {
 		s.log.Warn("maintenance of the state directory failed; retrying", "err", err)
 	}
+}
+
+// isExpiredDamagedCopy reports whether a copy is damaged and may be deleted. The primary keeps its own, because promote can
+// still salvage it.
+func (s *Service) isExpiredDamagedCopy(v *perigee.View, stored replica.Stored) bool {
+	key := KeyNamed(stored.Name)
+	if h := key.LatestHome(v); !stored.Damaged || h == nil || h.Node == s.cfg.Self.ID {
+		return false
+	}
+
+	_, allowed := key.MayStore(v, s.cfg.Self)
+	return !allowed || (s.cfg.Clock.Trusted() && time.Since(stored.Since) > damagedCopyRetention)
 }
 
 // scrubPeriodically finds damage in pages that no request reads, while other replicas can still repair it.
