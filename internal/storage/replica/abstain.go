@@ -56,11 +56,13 @@ func (g *Group) withholds(m *pb.Message) bool {
 // ignores reports whether a received message must be dropped. After a start, that lasts at least until the sender's first ping.
 func (g *Group) ignores(from perigee.NodeID, e envelope, m *pb.Message) bool {
 	a := &g.abstention
-	if a.active.Load() && a.until == 0 && m.GetType() == pb.MsgHeartbeat && time.Since(a.askedAt) > heartbeatTicks*tickInterval {
+	awaitsLeader := a.active.Load() && a.until == 0
+	if awaitsLeader && m.GetType() == pb.MsgHeartbeat && time.Since(a.askedAt) > heartbeatTicks*tickInterval {
 		a.askedAt = time.Now()
 		own := g.history().encode()
 		g.host.spawn(func() { g.checkLeader(from, own, e.applied) })
 	}
+
 	return g.withholds(m) || (!a.pointless.Load() && !g.host.witness.hasChecked(from))
 }
 

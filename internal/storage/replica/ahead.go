@@ -42,9 +42,14 @@ func (g *Group) removeAhead() {
 // noteAhead is called before the writes up to an index are acknowledged without waiting for a learner.
 func (g *Group) noteAhead(index uint64) {
 	config := g.state.Config
-	if !config.isSoleVoter(g.id) || len(config.Learners) == 0 || (!g.learnerDropped && slices.ContainsFunc(config.Learners, g.receivesEntries)) {
+	if !config.isSoleVoter(g.id) || len(config.Learners) == 0 {
 		return
 	}
+	learnerFollows := !g.learnerDropped && slices.ContainsFunc(config.Learners, g.receivesEntries)
+	if learnerFollows {
+		return
+	}
+
 	if g.aheadUpTo == 0 {
 		if err := g.writeAhead(); err != nil {
 			g.log.Warn("cannot record that the standby is behind", "err", err)
@@ -55,7 +60,11 @@ func (g *Group) noteAhead(index uint64) {
 
 // clearAhead removes the file once another member has the writes. Only a leader calls it.
 func (g *Group) clearAhead() {
-	if g.aheadUpTo == 0 || g.learnerDropped || (g.state.Config.isSoleVoter(g.id) && g.learnerMatch() < g.aheadUpTo) {
+	if g.aheadUpTo == 0 || g.learnerDropped {
+		return
+	}
+	stillAhead := g.state.Config.isSoleVoter(g.id) && g.learnerMatch() < g.aheadUpTo
+	if stillAhead {
 		return
 	}
 	g.removeAhead()

@@ -29,7 +29,8 @@ type Note struct {
 
 // HasOwnWrites reports whether the replica is known to have writes that a group with the given origin lacks.
 func (n Note) HasOwnWrites(o Origin) bool {
-	return n.LastWrite > 0 && (n.Forked || n.Group != o.Group || n.LastWrite > o.Index)
+	missingFromOrigin := n.Forked || n.Group != o.Group || n.LastWrite > o.Index
+	return n.LastWrite > 0 && missingFromOrigin
 }
 
 // writeNote is called just before the replica is set aside.
@@ -99,12 +100,14 @@ func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore stor
 		if old := h.Group(s.Name); old != nil && old.group >= group {
 			return fmt.Errorf("the state of %s was replaced in the meantime", s.Name)
 		}
+
 		db, state := store.Open(s.Dir), h.foundingState(group)
 		defer db.Close()
 		if s.Damaged {
 			lostKeys, err = h.salvage(s.Name, db, state, number)
 			return err
 		}
+
 		// A copy is made so that a failure leaves the original as it was.
 		staged, err := h.Stage()
 		if err != nil {
@@ -114,6 +117,8 @@ func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore stor
 		if err := store.Copy(db, staged); err != nil {
 			return err
 		}
+
+		// As in Promote, any entry in the log may have been acknowledged.
 		if err := db.View(func(original *store.Tx) error {
 			return staged.Update(false, func(tx *store.Tx) error {
 				var old persistentState
@@ -127,6 +132,7 @@ func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore stor
 		}); err != nil {
 			return err
 		}
+
 		if err := h.create(s.Name, staged, state); err != nil || keep {
 			return err
 		}

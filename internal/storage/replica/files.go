@@ -77,27 +77,35 @@ func (h *Host) load() error {
 	if err := errors.Join(atomicfile.SyncDir(h.cfg.Dir), atomicfile.SyncDir(filepath.Dir(h.cfg.Dir))); err != nil {
 		return err
 	}
+
 	stored, err := h.list(dirGroups)
 	if err != nil {
 		return err
 	}
+
+	// Only the newest database of each name starts.
 	newest := map[string]uint64{} // group IDs
 	for _, s := range slices.Backward(stored) {
 		db := store.Open(s.Dir)
 		state, err := readState(db)
-		if group, replaced := newest[s.Name]; err == nil && !replaced {
+		group, replaced := newest[s.Name]
+		if err == nil && !replaced {
 			db.Release()
 			newest[s.Name] = state.Group
 			h.start(s.Name, db, state)
 			continue
-		} else if db.Close(); errors.Is(err, store.ErrDamaged) {
+		}
+
+		db.Close()
+		switch {
+		case errors.Is(err, store.ErrDamaged):
 			h.log.Error("cannot open a damaged replica", "function", s.Name, "err", err)
 			h.noteRepair(s.Name, err)
 			newest[s.Name] = group // an older copy must not take its place
 			_, err = h.move(s.Dir, dirDamaged, s.Name)
-		} else if err == nil && group == state.Group { // a crash interrupted the installation of a snapshot
+		case err == nil && group == state.Group: // a crash interrupted the installation of a snapshot
 			err = h.Delete(s.Dir)
-		} else if err == nil {
+		case err == nil:
 			_, err = h.move(s.Dir, dirAside, s.Name)
 		}
 		if err != nil {

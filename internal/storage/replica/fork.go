@@ -114,7 +114,15 @@ func (g *Group) isForeign(p position, term uint64) bool {
 // isForkOf reports whether this replica and another one have different histories. other may be nil.
 func (g *Group) isForkOf(other *history) bool {
 	own := g.history()
-	return other != nil && own.Applied > 0 && (g.isForeign(other.tip(), other.Term) || (!own.has(other.tip()) && !other.has(own.tip())))
+	if other == nil || own.Applied == 0 {
+		return false
+	}
+	if g.isForeign(other.tip(), other.Term) {
+		return true
+	}
+
+	// Without a fork, one history is a prefix of the other.
+	return !own.has(other.tip()) && !other.has(own.tip())
 }
 
 // resolveFork acts on a comparison of two copies. It returns ErrForked unless they agree or the other one gives way.

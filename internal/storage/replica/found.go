@@ -103,17 +103,20 @@ func (h *Host) Renumber(ctx context.Context, g *Group, group, number uint64) err
 	return err
 }
 
+// promote implements Promote and Renumber. complete says that the replica is known to have every acknowledged write.
 func (h *Host) promote(name string, group, number uint64, complete bool) (lostKeys int, err error) {
 	err = h.replacing(func() error {
 		g := h.Group(name)
 		if g == nil || !g.Status().HasData || g.group >= group {
 			return fmt.Errorf("%s has no current copy of the state of %s", h.cfg.Self, name)
 		}
+
 		g.end(keepFiles)
 		if g.disposition != keepFiles {
 			return ErrClosed
 		}
-		g.outlastPromise()
+		g.outlastPromise() // the old leader may still read under a lease that this replica has granted
+
 		db, state := store.Open(g.db.Load().Dir()), h.foundingState(group)
 		err := g.fault
 		if !errors.Is(err, store.ErrDamaged) {
@@ -130,6 +133,7 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 			h.start(name, db, state)
 			return nil
 		}
+
 		if errors.Is(err, store.ErrDamaged) {
 			if lostKeys, err = h.salvage(name, db, state, number); err == nil {
 				db.Close()
@@ -140,6 +144,8 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 				return nil
 			}
 		}
+
+		// The promotion has failed, so the replica returns to its old group.
 		h.start(name, db, g.state)
 		return err
 	})
@@ -197,6 +203,8 @@ type joinRequest struct {
 	History json.RawMessage `json:"history,omitempty"` // the leader's; earlier releases send none
 }
 
+// serveJoin answers a leader's invitation with the member ID of this node's replica. It creates an empty replica unless
+// the present one can stay.
 func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (response []byte, err error) {
 	var r joinRequest
 	if err := json.NewDecoder(io.LimitReader(body, 1<<16)).Decode(&r); err != nil {
@@ -205,6 +213,7 @@ func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (re
 	if filepath.Base(name) != name {
 		return nil, fmt.Errorf("invalid database name %.80q", name)
 	}
+
 	var id uint64
 	err = h.replacing(func() error {
 		if old := h.Group(name); old != nil && old.group == r.Group {
@@ -218,6 +227,7 @@ func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (re
 				return fmt.Errorf("the replica of %s on %s cannot follow %s: %w", name, h.cfg.Self, leader, err)
 			}
 		}
+
 		switch old := h.Group(name); {
 		case old == nil:
 		case old.group < r.Group && h.cfg.Resists != nil && h.cfg.Resists(name, old.Status(), r.Group):
@@ -237,6 +247,7 @@ func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (re
 		default: // it was removed while it was away
 			old.end(deleteFiles)
 		}
+
 		db, err := h.Stage()
 		if err != nil {
 			return err

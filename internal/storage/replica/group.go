@@ -263,9 +263,13 @@ func (g *Group) fail(err error) {
 
 // isDispensable reports whether the other voters form a majority without this replica.
 func (g *Group) isDispensable() bool {
-	other := func(id uint64) bool { return id != g.id }
 	config := g.state.Config
-	return !config.isVoter(g.id) || (hasMajority(config.Voters, other) && (!config.isJoint() || hasMajority(config.Outgoing, other)))
+	if !config.isVoter(g.id) {
+		return true
+	}
+
+	other := func(id uint64) bool { return id != g.id }
+	return hasMajority(config.Voters, other) && (!config.isJoint() || hasMajority(config.Outgoing, other))
 }
 
 // restart builds the Raft node from the disk.
@@ -281,12 +285,38 @@ func (g *Group) restart() error {
 	}); err != nil {
 		return err
 	}
+
 	if g.state.Config.isSoleVoter(g.id) && len(g.state.Config.Learners) > 0 {
 		// A sole voter that was restored from an old copy would reuse a term. Its learner could not tell the new entries
 		// from the ones that it already has.
 		g.state.Term, g.state.Vote = g.state.Term+1+rand.Uint64N(maxTermJump), raft.None
 	}
-	node, err := raft.NewRawNode(&raft.Config{
+
+	node, err := raft.NewRawNode(g.raftConfig())
+	if err != nil {
+		return err
+	}
+	g.node = node
+
+	if IsAhead(g.host.cfg.Dir, g.name, g.group) {
+		// The standby was behind before the restart, so assume that it lacks even the last entry.
+		g.aheadUpTo = g.raftLog.last
+	}
+	g.scheduleErasure()
+	g.applied.Store(g.state.Applied)
+
+	if g.state.Config.isSoleVoter(g.id) {
+		if g.state.Applied == g.raftLog.last { // reads work even if the disk is too full for an election
+			g.soleVoter.Store(true)
+		}
+		err = node.Campaign()
+	}
+	g.publish()
+	return err
+}
+
+func (g *Group) raftConfig() *raft.Config {
+	return &raft.Config{
 		ID:                        g.id,
 		ElectionTick:              electionTicks,
 		HeartbeatTick:             heartbeatTicks,
@@ -302,24 +332,7 @@ func (g *Group) restart() error {
 		DisableProposalForwarding: true,
 		StepDownOnRemoval:         true,
 		Logger:                    raftLogger{g.log},
-	})
-	if err != nil {
-		return err
 	}
-	g.node = node
-	if IsAhead(g.host.cfg.Dir, g.name, g.group) {
-		g.aheadUpTo = g.raftLog.last
-	}
-	g.scheduleErasure()
-	g.applied.Store(g.state.Applied)
-	if g.state.Config.isSoleVoter(g.id) {
-		if g.state.Applied == g.raftLog.last { // reads work even if the disk is too full for an election
-			g.soleVoter.Store(true)
-		}
-		err = node.Campaign()
-	}
-	g.publish()
-	return err
 }
 
 func (g *Group) tick() error {

@@ -183,7 +183,12 @@ func (g *Group) responsive(id uint64) bool {
 // isCurrent reports whether a member follows the log closely.
 func (g *Group) isCurrent(id uint64) bool {
 	p := g.progress(id)
-	return id == g.id || (g.receivesEntries(id) && !g.reports[id].damaged && p.State == tracker.StateReplicate && p.Match >= g.recentCommit)
+	if id == g.id {
+		return true
+	}
+
+	keepsUp := p.State == tracker.StateReplicate && p.Match >= g.recentCommit
+	return g.receivesEntries(id) && !g.reports[id].damaged && keepsUp
 }
 
 func (g *Group) receivesEntries(id uint64) bool { return g.responsive(id) && !g.isPaused(id) }
@@ -196,7 +201,15 @@ func (g *Group) isForbidden(id uint64) bool {
 func (g *Group) isPaused(id uint64) bool {
 	config := g.state.Config
 	full := func(id uint64) bool { return id != g.id && slices.Contains(g.target.Full, config.Nodes[id]) }
-	return full(id) && (!config.isVoter(id) || (!config.isJoint() && hasMajority(config.Voters, func(id uint64) bool { return !full(id) && g.responsive(id) })))
+	if !full(id) {
+		return false
+	}
+	if !config.isVoter(id) {
+		return true
+	}
+
+	canStore := func(id uint64) bool { return !full(id) && g.responsive(id) }
+	return !config.isJoint() && hasMajority(config.Voters, canStore)
 }
 
 func hasMajority(voters []uint64, ok func(uint64) bool) bool {

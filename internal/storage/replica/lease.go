@@ -72,11 +72,16 @@ func (g *Group) receiveLease(e envelope) {
 // mayLease reports whether this replica leads several voters, and is changing neither the leader nor the members.
 func (g *Group) mayLease() bool {
 	config, enabled := g.state.Config, g.host.cfg.Leases
-	if !g.isLeader() || g.disposition != running || len(config.Voters) < 2 || g.changing || config.isJoint() {
+	if !g.isLeader() || g.disposition != running {
 		return false
 	}
+	if len(config.Voters) < 2 || g.changing || config.isJoint() {
+		return false
+	}
+
 	s := g.node.BasicStatus()
-	return s.RaftState == raft.StateLeader && s.LeadTransferee == raft.None && enabled != nil && enabled(g.name)
+	staysLeader := s.RaftState == raft.StateLeader && s.LeadTransferee == raft.None
+	return staysLeader && enabled != nil && enabled(g.name)
 }
 
 // requestLease asks the voters whose grant is missing or void, once they know the membership.
@@ -84,19 +89,29 @@ func (g *Group) requestLease() {
 	if !g.mayLease() || g.host.leasesEnded.Load() {
 		return
 	}
+
 	for _, id := range g.state.Config.Voters {
 		if id == g.id || !g.responsive(id) || g.reports[id].applied < g.configuredAt {
 			continue
 		}
+
 		epoch, generation := g.host.peer(g.nodeOf(id)).lease.peerState()
-		r := g.leaseRequests[id]
-		if epoch == 0 || (r != nil && r.generation == generation && (r.granted || time.Since(r.sentAt) < leaseRetryDelay)) {
+		if epoch == 0 || g.leaseRequests[id].stands(generation) {
 			continue
 		}
+
 		g.leaseNumber++
 		g.leaseRequests[id] = &leaseRequest{number: g.leaseNumber, generation: generation, sentAt: time.Now()}
 		g.sendLease(kindLeaseRequest, id, leaseMessage{g.leaderTerm, g.leaseNumber, epoch})
 	}
+}
+
+// stands reports whether a request need not be repeated, because it was granted or may still be. r may be nil.
+func (r *leaseRequest) stands(generation uint64) bool {
+	if r == nil || r.generation != generation {
+		return false
+	}
+	return r.granted || time.Since(r.sentAt) < leaseRetryDelay
 }
 
 // dropLease gives up all grants, including those that are still on their way.
@@ -109,8 +124,12 @@ func (g *Group) dropLease() {
 
 func (g *Group) holdsLease() bool {
 	return g.mayLease() && hasMajority(g.state.Config.Voters, func(id uint64) bool {
+		if id == g.id {
+			return true
+		}
 		r := g.leaseRequests[id]
-		return id == g.id || (r != nil && r.granted && !g.lost[id] && g.host.peer(g.nodeOf(id)).lease.isRenewed(r.generation))
+		granted := r != nil && r.granted && !g.lost[id]
+		return granted && g.host.peer(g.nodeOf(id)).lease.isRenewed(r.generation)
 	})
 }
 

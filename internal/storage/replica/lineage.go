@@ -136,7 +136,8 @@ func (l *lineage) has(p position, applied uint64) bool {
 	own := l.at(p.Index)
 	sameStart := own.Start == p.Start || min(own.Start, p.Start) == 0
 	sameMark := own.Mark == p.Mark || min(own.Mark, p.Mark) <= markUnknown
-	return p.Index <= applied && (own.Term == 0 || (own.Term == p.Term && sameStart && sameMark))
+	sameEntry := own.Term == p.Term && sameStart && sameMark
+	return p.Index <= applied && (own.Term == 0 || sameEntry)
 }
 
 // lastChange returns the last change of the voters, or the zero value if none is known.

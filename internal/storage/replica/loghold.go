@@ -54,8 +54,10 @@ func (h *LogHold) change(apply func(*Group)) {
 	g.enqueue(func() {
 		before := g.heldAfter()
 		apply(g)
+
 		freed := before < g.state.Applied && before < g.heldAfter()
-		if freed && g.ticker == nil && g.node != nil && g.isLeader() {
+		asleep := g.ticker == nil && g.node != nil
+		if freed && asleep && g.isLeader() {
 			g.wake() // all members delete the entries when they go to sleep again
 		}
 	})

@@ -49,6 +49,7 @@ func (g *Group) reconfigure() {
 	if g.changing || g.node.BasicStatus().LeadTransferee != raft.None {
 		return
 	}
+
 	if config.isJoint() {
 		if slices.Contains(config.Voters, g.id) {
 			g.proposeChange(&pb.ConfChangeV2{}) // leaves the joint configuration
@@ -60,6 +61,7 @@ func (g *Group) reconfigure() {
 	if g.isSettled() {
 		return
 	}
+
 	wanted := slices.Concat(g.target.Voters, g.target.Learners)
 	complete := len(wanted) > 0 // every wanted node has a current replica
 	for _, node := range wanted {
@@ -67,15 +69,21 @@ func (g *Group) reconfigure() {
 		if id == raft.None {
 			g.invite(node)
 		}
-		complete = complete && id != raft.None && (g.isCurrent(id) || config.isVoter(id))
+		complete = complete && g.hasCompleteReplica(id)
 	}
+
 	for _, id := range config.Learners {
-		if g.lost[id] || (g.isForbidden(id) && !(g.wantsLearner() && g.awaitsReplacements())) || (!slices.Contains(wanted, config.Nodes[id]) && complete) {
-			g.reduced = g.reduced || (g.target.Overlap && g.isForbidden(id) && config.isSoleVoter(g.id) && g.isCopying())
+		replaced := complete && !slices.Contains(wanted, config.Nodes[id])
+		if g.lost[id] || g.mustEvictLearner(id) || replaced {
+			cutsOverlapShort := g.target.Overlap && g.isForbidden(id)
+			if cutsOverlapShort && config.isSoleVoter(g.id) && g.isCopying() {
+				g.reduced = true
+			}
 			g.proposeChange(&pb.ConfChangeV2{Changes: []*pb.ConfChangeSingle{change(pb.ConfChangeRemoveNode, id)}})
 			return
 		}
 	}
+
 	if voters := g.nextVoters(); voters != nil {
 		g.proposeVoters(voters)
 	} else if id := g.memberOn(g.target.Leader); config.isVoter(id) {
@@ -83,15 +91,32 @@ func (g *Group) reconfigure() {
 	}
 }
 
+// hasCompleteReplica reports whether a member votes already or has caught up. id may be raft.None.
+func (g *Group) hasCompleteReplica(id uint64) bool {
+	return id != raft.None && (g.state.Config.isVoter(id) || g.isCurrent(id))
+}
+
+// mustEvictLearner reports whether a learner is on a forbidden node, and may not stay until it has been replaced.
+func (g *Group) mustEvictLearner(id uint64) bool {
+	return g.isForbidden(id) && !(g.wantsLearner() && g.awaitsReplacements())
+}
+
 // isSettled reports whether the group has reached its target.
 func (g *Group) isSettled() bool {
 	config, t := g.state.Config, g.target
-	if len(t.Voters) == 0 {
-		return !config.isJoint() && !slices.ContainsFunc(config.members(), func(id uint64) bool { return id != g.id && g.isForbidden(id) })
+	if config.isJoint() {
+		return false
 	}
-	return !config.isJoint() && t.Leader == g.host.cfg.Self && len(config.Nodes) == len(t.Voters)+len(t.Learners) &&
-		!slices.ContainsFunc(t.Voters, func(node perigee.NodeID) bool { return !config.isVoter(g.memberOn(node)) }) &&
-		!slices.ContainsFunc(t.Learners, func(node perigee.NodeID) bool { return !slices.Contains(config.Learners, g.memberOn(node)) })
+	if len(t.Voters) == 0 {
+		return !slices.ContainsFunc(config.members(), func(id uint64) bool { return id != g.id && g.isForbidden(id) })
+	}
+	if t.Leader != g.host.cfg.Self || len(config.Nodes) != len(t.Voters)+len(t.Learners) {
+		return false
+	}
+
+	lacksVoter := func(node perigee.NodeID) bool { return !config.isVoter(g.memberOn(node)) }
+	lacksLearner := func(node perigee.NodeID) bool { return !slices.Contains(config.Learners, g.memberOn(node)) }
+	return !slices.ContainsFunc(t.Voters, lacksVoter) && !slices.ContainsFunc(t.Learners, lacksLearner)
 }
 
 // votersKnowMembership reports whether every voter that receives entries has applied the present membership. A voter that
@@ -120,8 +145,10 @@ func (g *Group) nextVoters() []uint64 {
 	ready := len(g.target.Voters) > 0
 	for _, node := range g.target.Voters {
 		id := g.memberOn(node)
-		voters, ready = append(voters, id), ready && id != raft.None && (config.isVoter(id) || g.isCurrent(id))
+		voters = append(voters, id)
+		ready = ready && g.hasCompleteReplica(id)
 	}
+
 	if !ready || !hasMajority(voters, g.isCurrent) {
 		if g.isForbidden(g.id) || !slices.ContainsFunc(config.Voters, g.isForbidden) || g.awaitsReplacements() {
 			return nil
@@ -130,6 +157,7 @@ func (g *Group) nextVoters() []uint64 {
 		g.reduced = g.target.Overlap && g.isCopying()
 		voters = slices.DeleteFunc(slices.Clone(config.Voters), func(id uint64) bool { return g.isForbidden(id) || !g.isCurrent(id) })
 	}
+
 	slices.Sort(voters)
 	if slices.Equal(voters, slices.Sorted(slices.Values(config.Voters))) {
 		return nil
@@ -141,7 +169,10 @@ func (g *Group) nextVoters() []uint64 {
 func (g *Group) isCopying() bool {
 	return slices.ContainsFunc(slices.Concat(g.target.Voters, g.target.Learners), func(node perigee.NodeID) bool {
 		id := g.memberOn(node)
-		return id == raft.None || (!g.state.Config.isVoter(id) && g.responsive(id) && !g.isCurrent(id))
+		if id == raft.None {
+			return true
+		}
+		return !g.state.Config.isVoter(id) && g.responsive(id) && !g.isCurrent(id)
 	})
 }
 
@@ -185,9 +216,11 @@ func (g *Group) transferToAny(voters []uint64) bool {
 		candidates = append(candidates, g.memberOn(node))
 	}
 	candidates = append(candidates, voters...)
+
 	for _, evenIfLeaving := range []bool{false, true} {
 		for _, id := range candidates {
-			if slices.Contains(voters, id) && (evenIfLeaving || !g.isLeaving(id)) && g.transferTo(id) {
+			eligible := slices.Contains(voters, id) && (evenIfLeaving || !g.isLeaving(id))
+			if eligible && g.transferTo(id) {
 				return true
 			}
 		}
@@ -203,9 +236,16 @@ func (g *Group) isLeaving(id uint64) bool {
 // transferTo starts a transfer of leadership if the voter is suitable, and reports whether it did.
 func (g *Group) transferTo(id uint64) bool {
 	// Raft ignores the offer until the member has applied the last change of membership.
-	if id == g.id || !g.isCurrent(id) || g.reports[id].applied < g.configuredAt || time.Now().Before(g.transfers[id]) || !g.holds.drain() {
+	if id == g.id || !g.isCurrent(id) || g.reports[id].applied < g.configuredAt {
 		return false
 	}
+
+	// drain starts to refuse new calls and transactions, so it comes after all other checks.
+	triedRecently := time.Now().Before(g.transfers[id])
+	if triedRecently || !g.holds.drain() {
+		return false
+	}
+
 	g.transfers[id] = time.Now().Add(transferRetryDelay)
 	g.wake()
 	g.host.peer(g.state.Config.Nodes[id]).ping(0) // if this node is leaving, the new leader must not hand the group back

@@ -26,26 +26,35 @@ func (g *Group) send(node perigee.NodeID, e envelope) {
 
 func (g *Group) sendRaft(m *pb.Message) {
 	node := g.nodeOf(m.GetTo())
-	withheld := node == "" || g.lost[m.GetTo()] || ((m.GetType() == pb.MsgApp || m.GetType() == pb.MsgSnap) && g.isPaused(m.GetTo()))
+	carriesData := m.GetType() == pb.MsgApp || m.GetType() == pb.MsgSnap
+	noReceiver := node == "" || g.lost[m.GetTo()]
+	withheld := noReceiver || (carriesData && g.isPaused(m.GetTo()))
 	if m.GetType() == pb.MsgSnap {
 		g.sendSnapshot(m, node, withheld || g.isForbidden(m.GetTo()))
 		return
 	}
-	if payload, err := proto.Marshal(m); err == nil && !withheld && !g.withholds(m) && !g.holdsVote(m) {
-		if isElection(m) { // the receiver must first learn whether its disk is an old copy
-			g.host.peer(node).ping(0)
-		}
-		// An append without entries announces a commit. If it arrives together with the next entry, the member applies one
-		// entry and stores the other in a single transaction.
-		isAppend := m.GetType() == pb.MsgApp
-		g.send(node, envelope{
-			kind:    kindRaft,
-			to:      m.GetTo(),
-			payload: payload,
-			bulk:    isAppend,
-			mayWait: isAppend && len(m.Entries) == 0 && g.busy,
-		})
+
+	payload, err := proto.Marshal(m)
+	if err != nil || withheld {
+		return
 	}
+	if g.withholds(m) || g.holdsVote(m) { // this replica abstains, or is bound by a lease
+		return
+	}
+	if isElection(m) { // the receiver must first learn whether its disk is an old copy
+		g.host.peer(node).ping(0)
+	}
+
+	// An append without entries announces a commit. If it arrives together with the next entry, the member applies one
+	// entry and stores the other in a single transaction.
+	isAppend := m.GetType() == pb.MsgApp
+	g.send(node, envelope{
+		kind:    kindRaft,
+		to:      m.GetTo(),
+		payload: payload,
+		bulk:    isAppend,
+		mayWait: isAppend && len(m.Entries) == 0 && g.busy,
+	})
 }
 
 // busyInterval is the time between writes below which another write is likely within batchDelay of a commit.
@@ -86,17 +95,25 @@ func (g *Group) nodeOf(id uint64) perigee.NodeID {
 
 // deliver passes an envelope to its replica, or tells the sender that there is none.
 func (h *Host) deliver(from perigee.NodeID, e envelope) {
-	if g := h.Group(e.name); g != nil && g.group == e.group && (e.to == g.id || e.kind == kindHello) {
+	g := h.Group(e.name)
+	sameGroup := g != nil && g.group == e.group
+	if sameGroup && (e.to == g.id || e.kind == kindHello) {
 		if g.status.Load().Asleep {
+			// Confirmed ignores the peers' pings while a message is undelivered, so save its result first.
 			g.confirm(g.Confirmed())
 		}
 		g.undelivered.Add(1)
 		g.enqueue(func() { defer g.undelivered.Add(-1); g.receive(from, e) })
-	} else if e.kind == kindRaft && (g == nil || g.group <= e.group) && h.ctx.Err() == nil {
+		return
+	}
+
+	senderIsSuperseded := g != nil && g.group > e.group
+	if e.kind == kindRaft && !senderIsSuperseded && h.ctx.Err() == nil {
 		h.peer(from).send(envelope{kind: kindLost, name: e.name, group: e.group, from: e.to, to: e.from})
 	}
 }
 
+// receive handles an envelope in the group's goroutine.
 func (g *Group) receive(from perigee.NodeID, e envelope) {
 	if g.node == nil || g.disposition != running {
 		return
@@ -105,6 +122,7 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	if member && node != from {
 		return
 	}
+
 	if e.kind != kindOutdated && e.kind != kindLost && g.isForeign(e.position(), e.term) {
 		g.suspectFork(from, g.isLeader() && member && e.term == g.leaderTerm)
 		return
@@ -112,12 +130,13 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	if g.isLeader() && member {
 		g.noteReport(e.from, report{e.applied, e.flags&flagDamaged != 0})
 	}
+
 	switch e.kind {
 	case kindRaft:
-		if allows := g.host.cfg.Allows; !member && g.state.Applied > 0 && allows != nil && !allows(g.name, from) {
-			return
-		}
 		if !member {
+			if g.refusesNonMember(from) {
+				return
+			}
 			g.routes[e.from] = from
 		}
 		g.receiveRaft(from, e)
@@ -148,6 +167,12 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 			g.replan()
 		}
 	}
+}
+
+// refusesNonMember reports whether this replica has data, and a node outside its configuration may not hold a replica.
+func (g *Group) refusesNonMember(node perigee.NodeID) bool {
+	allows := g.host.cfg.Allows
+	return g.state.Applied > 0 && allows != nil && !allows(g.name, node)
 }
 
 func (g *Group) receiveRaft(from perigee.NodeID, e envelope) {

@@ -35,9 +35,13 @@ func (p *promise) noteLeader(node perigee.NodeID, term uint64) {
 
 func (g *Group) grantLease(leader uint64, m leaseMessage) {
 	follows := g.currentVote().For == Leadership{g.group, m.Term} && g.node.BasicStatus().Lead == leader
-	if twin := g.host.cfg.HasTwin; !follows || !g.state.Config.isVoter(leader) || (twin != nil && twin()) {
+	if !follows || !g.state.Config.isVoter(leader) {
 		return
 	}
+	if twin := g.host.cfg.HasTwin; twin != nil && twin() { // this Host cannot promise how its copy on another machine votes
+		return
+	}
+
 	g.promise.noteLeader(g.nodeOf(leader), m.Term)
 	if m.Number > g.promise.granted.Number && g.host.peer(g.promise.leader).lease.isCurrent(m.Epoch) && !g.host.leasesEnded.Load() {
 		g.promise.granted = m

@@ -81,9 +81,13 @@ func (g *Group) Vote(ctx context.Context) Vote {
 
 func (g *Group) currentVote() Vote {
 	config := g.state.Config
-	if g.node == nil || g.disposition != running || g.abstention.active.Load() || config.isJoint() || !config.isVoter(g.id) {
+	if g.node == nil || g.disposition != running || g.abstention.active.Load() {
 		return Vote{}
 	}
+	if config.isJoint() || !config.isVoter(g.id) {
+		return Vote{}
+	}
+
 	// A replica that has had no leader since its start may come from an old copy of its disk.
 	s := g.node.BasicStatus()
 	if s.RaftState != raft.StateFollower || s.Lead == raft.None {
@@ -138,12 +142,14 @@ func (g *Group) countVote(ctx context.Context, v Vote) error {
 		config := g.state.Config
 		agrees := func(id uint64) bool { return id == g.id || id == v.Voter }
 		settled := !g.changing && !config.isJoint() && v.Voters == hashVoters(config.Voters)
-		if g.leaderTerm != v.For.Term || !settled || g.lost[v.Voter] || !hasMajority(config.Voters, agrees) {
+		valid := g.leaderTerm == v.For.Term && settled && !g.lost[v.Voter]
+		if !valid || !hasMajority(config.Voters, agrees) {
 			answer <- reply{err: ErrNotLeader}
 			return
 		}
 		g.answerOnceApplied(answer)
 	})
+
 	_, err := g.await(ctx, answer)
 	return err
 }
@@ -157,7 +163,8 @@ func (g *Group) answerOnceApplied(answer chan<- reply) {
 // Leadership from before the proposal.
 func (g *Group) Committed(leader Leadership) Confirmation {
 	s := g.status.Load()
-	c := Confirmation{Waited: s.Voters() > 1 || (s.Target.WaitForLearner && len(s.Members) > 1 && !s.LearnerDropped)}
+	waitsForLearner := s.Target.WaitForLearner && len(s.Members) > 1 && !s.LearnerDropped
+	c := Confirmation{Waited: s.Voters() > 1 || waitsForLearner}
 	if g.Leadership() == leader {
 		c.Leader, c.Proved = leader, true
 	}

@@ -52,6 +52,7 @@ func (p *ProofCache) Begin(name string, inputs uint64) ProofUse {
 func (p *ProofCache) End(u ProofUse, c Confirmation) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	current := u.switches == p.switches
 	if c.Leader != p.leader || u.name != p.name || c.Leader == (Leadership{}) {
 		current = u.answers == p.answers // an answer that arrived meanwhile came from another source
@@ -59,7 +60,10 @@ func (p *ProofCache) End(u ProofUse, c Confirmation) {
 		p.switches++
 	}
 	p.answers++
-	if current && c.Proved && c.Leader != (Leadership{}) && (u.inputs >= p.basis.inputs || p.proof == Proof{}) {
+
+	proved := c.Proved && c.Leader != (Leadership{})
+	replacesCached := u.inputs >= p.basis.inputs || p.proof == Proof{}
+	if current && proved && replacesCached {
 		p.proof, p.basis = Proof{Confirmed: c.Leader}, u
 		if c.Leased {
 			p.proof = Proof{Leased: c.Leader}

@@ -48,30 +48,30 @@ type appliedCommand struct {
 	ops    []store.Op
 }
 
+// handleReady stores, applies and sends one batch of Raft's output.
 func (g *Group) handleReady(rd raft.Ready) error {
 	next := g.state
 	if !raft.IsEmptyHardState(rd.HardState) {
 		next.Term, next.Vote, next.Commit = rd.GetTerm(), rd.GetVote(), rd.GetCommit()
 	}
-	// A leader sends entries while it writes them. Every other message promises that something is on the disk.
-	early := func(m *pb.Message) bool {
-		return (m.GetType() == pb.MsgApp || m.GetType() == pb.MsgHeartbeat) && m.GetTerm() == g.state.Term
-	}
+
 	g.trimProbes(rd.Messages)
 	var late []*pb.Message
 	for _, m := range rd.Messages {
-		if early(m) {
+		if g.maySendBeforeWrite(m) {
 			g.sendRaft(m)
 		} else {
 			late = append(late, m)
 		}
 	}
-	var out outcome
-	if out.reconfigured = !raft.IsEmptySnap(rd.Snapshot); out.reconfigured {
+
+	out := outcome{reconfigured: !raft.IsEmptySnap(rd.Snapshot)}
+	if out.reconfigured {
 		if err := g.installSnapshot(&next); err != nil {
 			return err
 		}
 	}
+
 	settings := g.settings
 	out.lineage = g.lineage
 	if len(rd.Entries) > 0 || len(rd.CommittedEntries) > 0 || rd.MustSync {
@@ -83,6 +83,7 @@ func (g *Group) handleReady(rd raft.Ready) error {
 			if tx.DeletedData() {
 				next.Erase = next.Applied
 			}
+
 			if g.appended > compactEvery {
 				g.compact(tx, &next)
 			}
@@ -97,7 +98,10 @@ func (g *Group) handleReady(rd raft.Ready) error {
 			g.fault, out.reconfigured = nil, true
 		}
 	}
-	changed := rd.SoftState != nil || out.reconfigured || settings != g.settings || next.AppliedTerm != g.state.AppliedTerm
+
+	// The transaction has succeeded, so the state in memory may follow it.
+	leadershipChanged := rd.SoftState != nil || next.AppliedTerm != g.state.AppliedTerm
+	changed := leadershipChanged || out.reconfigured || settings != g.settings
 	previous := g.state.Config
 	g.state, g.settings, g.lineage = next, settings, out.lineage
 	g.applied.Store(next.Applied)
@@ -105,10 +109,12 @@ func (g *Group) handleReady(rd raft.Ready) error {
 	for _, e := range rd.Entries {
 		g.appended += len(e.Data) + entryCost
 	}
+
 	for _, m := range late {
 		g.sendRaft(m)
 	}
 	g.node.Advance(rd)
+
 	g.scheduleErasure()
 	g.recordOutcome(out.results, rd.ReadStates)
 	if len(rd.CommittedEntries) > 0 {
@@ -121,6 +127,12 @@ func (g *Group) handleReady(rd raft.Ready) error {
 		g.afterChange(out.reconfigured)
 	}
 	return nil
+}
+
+// maySendBeforeWrite reports whether a message need not wait for the disk. A leader sends entries while it writes them.
+// Every other message promises that something is on the disk.
+func (g *Group) maySendBeforeWrite(m *pb.Message) bool {
+	return (m.GetType() == pb.MsgApp || m.GetType() == pb.MsgHeartbeat) && m.GetTerm() == g.state.Term
 }
 
 func (g *Group) apply(tx *store.Tx, entries []*pb.Entry, next *persistentState, out *outcome) error {
@@ -192,15 +204,19 @@ func (g *Group) compact(tx *store.Tx, next *persistentState) {
 			}
 		})
 	}
+
 	cost := 0
 	tx.ScanLogBackward(func(index, term uint64, size int) bool {
 		cost += size + entryCost
-		if index > next.Applied || cost <= retainedLog || (index > needed && cost <= maxLog) || g.isHeld(index, cost) {
+		recent := index > next.Applied || cost <= retainedLog
+		awaitedByMember := index > needed && cost <= maxLog
+		if recent || awaitedByMember || g.isHeld(index, cost) {
 			return true
 		}
 		next.Compacted, next.CompactedTerm = index, term
 		return false
 	})
+
 	tx.DeleteLog(0, next.Compacted)
 	tx.Shrink(4 * retainedLog)
 }

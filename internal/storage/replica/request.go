@@ -70,6 +70,7 @@ func (g *Group) Now() time.Time { return g.host.cfg.Clock.Now() }
 func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, error) {
 	c.SetTime(g.Now(), g.host.cfg.Clock.Trusted())
 	id, term, data, answer := c.ID, c.Term, c.Encode(), make(chan reply, 1)
+
 	// An entry that cannot be sent or applied would stop the group for good.
 	if err := c.Validate(); err != nil {
 		return store.Result{}, fmt.Errorf("%w: %w", ErrInvalidCommand, err)
@@ -77,17 +78,23 @@ func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, er
 	if len(data) > store.MaxCommandBytes {
 		return store.Result{}, fmt.Errorf("%w: it has %d bytes, but the limit is %d", ErrInvalidCommand, len(data), store.MaxCommandBytes)
 	}
+
 	g.enqueue(func() {
-		if !g.isLeader() || g.holdsWrites || g.isUnverified() || (term != 0 && term != g.leaderTerm) {
+		refusesWrites := !g.isLeader() || g.holdsWrites || g.isUnverified()
+		wrongTerm := term != 0 && term != g.leaderTerm
+		if refusesWrites || wrongTerm {
 			answer <- reply{err: ErrNotProposed}
 			return
 		}
+
 		if g.writers == nil {
 			g.writers = map[store.RequestID][]chan<- reply{}
 		}
 		g.wake()
-		g.proposals, g.writers[id] = append(g.proposals, &pb.Entry{Data: data}), append(g.writers[id], answer)
+		g.proposals = append(g.proposals, &pb.Entry{Data: data})
+		g.writers[id] = append(g.writers[id], answer)
 	})
+
 	if queued, ok := ctx.Value(queuedKey{}).(func()); ok {
 		queued()
 	}

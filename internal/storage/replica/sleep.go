@@ -29,12 +29,17 @@ func (g *Group) wake() {
 // sleepIfIdle puts the group to sleep if it has had no requests for a while, and all reachable members are up to date.
 func (g *Group) sleepIfIdle() {
 	g.idleTicks++
-	if g.idleTicks < sleepAfterTicks || g.pending() || g.changing || g.state.Applied != g.raftLog.last {
+	if g.idleTicks < sleepAfterTicks {
+		return
+	}
+	if g.pending() || g.changing || g.state.Applied != g.raftLog.last {
 		return
 	}
 	if g.node.HasReady() { // a heartbeat that follows the sleep message would wake the members again
 		return
 	}
+
+	// The log is no longer needed up to the last entry that every member has and no LogHold keeps.
 	common := min(g.state.Applied, g.heldAfter())
 	for id := range g.state.Config.Nodes {
 		match := g.progress(id).Match
@@ -43,10 +48,12 @@ func (g *Group) sleepIfIdle() {
 			return
 		}
 	}
+
 	g.replan()
 	if g.idleTicks == 0 { // a member may have caught up since the last plan
 		return
 	}
+
 	for id, node := range g.state.Config.Nodes {
 		if id != g.id {
 			g.send(node, envelope{kind: kindSleep, to: id, payload: binary.AppendUvarint(nil, common)})
@@ -147,14 +154,20 @@ func (g *Group) peerChanged(node perigee.NodeID, silent bool) {
 		g.replan()
 		return
 	}
-	if leader := g.node.BasicStatus().Lead; leader == raft.None || g.nodeOf(leader) != node || (!silent && g.ticker != nil) {
+
+	if leader := g.node.BasicStatus().Lead; leader == raft.None || g.nodeOf(leader) != node {
 		return
 	}
+	if awake := g.ticker != nil; awake && !silent {
+		return
+	}
+
 	g.wake()
 	if !silent {
 		g.send(node, envelope{kind: kindHello}) // wakes the leader, if it still is one
 		return
 	}
+
 	_ = g.node.ForgetLeader() // never fails for a follower
 	// The silence has already lasted an election timeout. Make up for the part of it that this replica slept through.
 	for range electionTicks - 2 - (g.ticks - g.leaderHeardAt) {

@@ -99,6 +99,7 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
+// receiveSnapshot stages the database that a leader sends, and offers it to the replica's Raft node.
 func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name string, body io.Reader) error {
 	in := bufio.NewReaderSize(body, 64<<10)
 	var header snapshotHeader
@@ -106,20 +107,26 @@ func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name st
 	if err := errors.Join(err, json.Unmarshal(line, &header)); err != nil {
 		return fmt.Errorf("invalid snapshot header: %w", err)
 	}
+
 	g := h.Group(name)
-	if g == nil || g.group != header.Group || g.id != header.To || h.ctx.Err() != nil {
+	isAddressee := g != nil && g.group == header.Group && g.id == header.To
+	if !isAddressee || h.ctx.Err() != nil {
 		return fmt.Errorf("%s does not have that replica of %s", h.cfg.Self, name)
 	}
+
 	db, err := h.Stage()
 	if err != nil {
 		return err
 	}
+
+	// The task below may run after ctx has ended this call, so whichever comes first takes the database.
 	var taken atomic.Bool // by the group's goroutine, or for deletion
 	defer func() {
 		if !taken.Swap(true) {
 			h.Discard(db)
 		}
 	}()
+
 	if err := db.ReadSnapshot(in); err != nil {
 		return err
 	}
@@ -131,6 +138,7 @@ func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name st
 		return fmt.Errorf("the snapshot of %s is from term %d, but was sent in term %d", name, state.Term, header.Term)
 	}
 	db.Release()
+
 	stepped := make(chan reply, 1)
 	g.enqueue(func() {
 		if g.node == nil || g.incoming != nil || taken.Swap(true) {
@@ -138,6 +146,7 @@ func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name st
 			return
 		}
 		defer func() { stepped <- reply{} }()
+
 		g.wake()
 		g.incoming, g.routes[header.From] = &stagedSnapshot{db, state}, from
 		_ = g.node.Step(&pb.Message{

@@ -131,13 +131,19 @@ func (g *Group) Confirmed() time.Time {
 	if g.soleVoter.Load() {
 		return time.Now()
 	}
+
 	nanos := g.confirmed.Load()
 	if nanos == 0 {
 		return time.Time{}
 	}
 	at := time.Unix(0, nanos)
+	sleepsUpToDate := s.Asleep && !s.behind
 	for _, m := range s.Members { // a write would have woken this replica
-		if s.Asleep && !s.behind && g.undelivered.Load() == 0 && m.Node != g.host.cfg.Self && (m.Node == s.Leader || (s.IsLeader && m.Voter)) {
+		wouldKnowOfWrites := m.Node == s.Leader || (s.IsLeader && m.Voter)
+		if m.Node == g.host.cfg.Self || !wouldKnowOfWrites {
+			continue
+		}
+		if sleepsUpToDate && g.undelivered.Load() == 0 {
 			if sent := g.host.peer(m.Node).receivedUpTo(); sent.After(at) {
 				at = sent
 			}
@@ -174,6 +180,7 @@ func (g *Group) currentStatus() Status {
 			s.Leader = g.nodeOf(leader)
 		}
 	}
+
 	for _, id := range g.state.Config.members() {
 		m := Member{Node: g.state.Config.Nodes[id], Voter: g.state.Config.isVoter(id)}
 		if s.IsLeader && id == g.id {
@@ -188,8 +195,11 @@ func (g *Group) currentStatus() Status {
 		}
 		s.Members = append(s.Members, m)
 	}
+
 	if s.IsLeader {
-		s.Target, s.Settled, s.LearnerDropped = g.target, g.isSettled() && g.votersKnowMembership(), g.learnerDropped
+		s.Target = g.target
+		s.Settled = g.isSettled() && g.votersKnowMembership()
+		s.LearnerDropped = g.learnerDropped
 		s.Reduced = g.reduced
 	}
 	return s
@@ -205,7 +215,9 @@ func (g *Group) publish() {
 		g.leaderless = time.Now()
 	}
 	s.Leaderless = g.leaderless
+
 	if old != nil && old.Asleep && !s.Asleep {
+		// Confirmed counts the peers' pings only during sleep, so save its result before the status changes.
 		g.confirm(g.Confirmed())
 	}
 	g.applied.Store(s.Applied)
@@ -213,6 +225,7 @@ func (g *Group) publish() {
 	if old == nil {
 		return
 	}
+
 	newLeader := s.Leader != old.Leader || s.IsLeader != old.IsLeader
 	if newLeader {
 		g.mu.Lock()
@@ -223,7 +236,9 @@ func (g *Group) publish() {
 	if s.IsLeader && !old.IsLeader && len(s.Members) > 1 {
 		g.log.Info("this node is now the primary of the function's state", "term", s.Term)
 	}
-	if newLeader || s.Term != old.Term || s.Orphaned != old.Orphaned || s.Settings != old.Settings || !slices.Equal(s.Members, old.Members) {
+
+	leadershipChanged := newLeader || s.Term != old.Term || s.Orphaned != old.Orphaned
+	if leadershipChanged || s.Settings != old.Settings || !slices.Equal(s.Members, old.Members) {
 		g.host.cfg.Changed(g.name)
 	}
 }
