@@ -161,12 +161,16 @@ func parseBatch(body []byte) ([]batchOperation, error) {
 // batchOpToStoreOp validates one operation of a batch request and converts it to a store.Op. If the operation sends a
 // queue message and o.ID is empty, it generates a random ID.
 func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket string, o *batchOperation) (op store.Op, err error) {
-	if (o.Op == "put" || o.Op == "send") && (o.Value == nil) == (o.Base64 == nil) {
+	needsValue := o.Op == "put" || o.Op == "send"
+	hasOneValue := (o.Value == nil) != (o.Base64 == nil)
+	if needsValue && !hasOneValue {
 		return op, badRequest("a %s operation needs either value or base64", o.Op)
 	}
-	if len(o.Type) > maxAttributeBytes || len(o.ID) > maxAttributeBytes || strings.ContainsFunc(o.Type, func(c rune) bool { return (c < ' ' && c != '\t') || c == 0x7f }) {
+	isControl := func(c rune) bool { return (c < ' ' && c != '\t') || c == 0x7f }
+	if len(o.Type) > maxAttributeBytes || len(o.ID) > maxAttributeBytes || strings.ContainsFunc(o.Type, isControl) {
 		return op, badRequest("the fields type and id may have up to %d bytes each, and type must not contain control characters", maxAttributeBytes)
 	}
+
 	op.Value = o.Base64
 	if o.Value != nil {
 		op.Value = []byte(*o.Value)
@@ -174,13 +178,17 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 	if o.Op == "send" {
 		return s.sendOpToStoreOp(r, function, o, op.Value)
 	}
-	op.Bucket, op.Key, op.Type, op.Quiet = strings.ToLower(cmp.Or(o.Bucket, defaultBucket)), o.Key, o.Type, r.Header.Get(HeaderQuiet) != ""
+
+	op.Key, op.Type = o.Key, o.Type
+	op.Quiet = r.Header.Get(HeaderQuiet) != ""
+	op.Bucket = strings.ToLower(cmp.Or(o.Bucket, defaultBucket))
 	if o.Bucket != "" {
 		if err := s.checkOwner(r.Context(), function, op.Bucket); err != nil {
 			return op, err
 		}
 		op.Bucket = s.storedName(r.Context(), function, op.Bucket)
 	}
+
 	if o.Key == "" {
 		return op, badRequest("the %s operation needs a key", o.Op)
 	}
@@ -195,6 +203,7 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 			return op, err
 		}
 	}
+
 	switch o.Op {
 	case "put":
 		op.Kind = store.OpPut
@@ -214,10 +223,13 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 			return op, badRequest(`a check operation needs the field etag: the key's ETag, "*" if the key must exist, or null if it must not`)
 		}
 		op.Kind = store.OpCheck
-		if tag == nil {
+		switch {
+		case tag == nil:
 			op.IfNoneMatch = []string{"*"}
-		} else if op.IfMatch = []string{*tag}; *tag != "*" {
-			op.IfMatch[0] = `"` + strings.Trim(strings.TrimPrefix(*tag, "W/"), `"`) + `"`
+		case *tag == "*":
+			op.IfMatch = []string{"*"}
+		default: // the tag may be weak, or lack its quotes
+			op.IfMatch = []string{`"` + strings.Trim(strings.TrimPrefix(*tag, "W/"), `"`) + `"`}
 		}
 	}
 	return op, nil

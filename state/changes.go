@@ -62,9 +62,11 @@ func (b bucketReader) serveChanges(r *http.Request) (*http.Response, error) {
 			return nil, badRequest("invalid since=%.20s: use Unix milliseconds", s)
 		}
 	}
+
 	if at.bucketLabel != b.label() { // the cursor is from another copy of the bucket: start over, and skip already reported writes by version
 		at.logPosition, at.bucketLabel = 1, b.label()
 	}
+
 	out := Changes{Keys: []Change{}, More: true}
 	for known := at.lastVersion; out.More && len(out.Keys) < maxKeysPerPage; {
 		page, next, err := b.scan(store.Range{
@@ -76,12 +78,15 @@ func (b bucketReader) serveChanges(r *http.Request) (*http.Response, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if len(page) > 0 {
 			at.logPosition = page[len(page)-1].Position + 1
 		}
-		if out.More = next > 0; out.More {
+		out.More = next > 0
+		if out.More {
 			at.logPosition = next
 		}
+
 		for _, e := range page {
 			if at.lastVersion.Before(e.Version) {
 				at.lastVersion = e.Version
@@ -91,6 +96,7 @@ func (b bucketReader) serveChanges(r *http.Request) (*http.Response, error) {
 			}
 		}
 	}
+
 	out.Mark = at.String()
 	return group.RespondJSON(r, out)
 }

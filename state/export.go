@@ -48,30 +48,13 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		}
 		return export(natsKeyspace{stream: b, clock: s.cfg.Clock}, w, map[string]bool{})
 	}
+
 	st, err := s.groups.OpenExisting()
 	if err != nil {
 		return err
 	}
-	found := false
-	label, aside, _ := strings.Cut(id, asideIDSeparator)
 	if st != nil {
-		if g := st.Replicas.Group(function); g != nil && aside == "" {
-			ctx, cancel := context.WithTimeout(context.Background(), exportBarrierWait)
-			_ = g.Barrier(ctx) // ignore errors, because an export must also work on a follower and without a majority
-			cancel()
-			if found, err := exportFrom(s.cfg.Clock, g, label, w); err != nil || found {
-				return err
-			}
-		}
-		unused, err := st.Replicas.Unused()
-		for _, stored := range unused {
-			if stored.Name == function && !stored.Damaged && (aside == "" || aside == group.AsideID(stored)) && err == nil && !found {
-				db := store.Open(stored.Dir)
-				found, err = exportFrom(s.cfg.Clock, db, label, w)
-				db.Close()
-			}
-		}
-		if err != nil || found {
+		if found, err := s.exportFromCopies(st, function, id, w); err != nil || found {
 			return err
 		}
 		if found, err := s.exportUnconverted(function, id, w); err != nil || found {
@@ -79,6 +62,41 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		}
 	}
 	return newHTTPError(http.StatusNotFound, "%s has no bucket %q of %s: `perigee state ls` lists them", s.cfg.Self.ID, id, function)
+}
+
+// exportFromCopies exports a store from the function's replica, or else from the first intact set-aside copy that has it.
+// If id names a set-aside copy, only that one is searched.
+func (s *Service) exportFromCopies(st *group.Storage, function, id string, w io.Writer) (bool, error) {
+	label, aside, _ := strings.Cut(id, asideIDSeparator)
+	if g := st.Replicas.Group(function); g != nil && aside == "" {
+		ctx, cancel := context.WithTimeout(context.Background(), exportBarrierWait)
+		_ = g.Barrier(ctx) // ignore errors, because an export must also work on a follower and without a majority
+		cancel()
+		if found, err := exportFrom(s.cfg.Clock, g, label, w); err != nil || found {
+			return found, err
+		}
+	}
+
+	unused, err := st.Replicas.Unused()
+	if err != nil {
+		return false, err
+	}
+	for _, stored := range unused {
+		if stored.Name != function || stored.Damaged {
+			continue
+		}
+		if aside != "" && aside != group.AsideID(stored) {
+			continue
+		}
+
+		db := store.Open(stored.Dir)
+		found, err := exportFrom(s.cfg.Clock, db, label, w)
+		db.Close()
+		if err != nil || found {
+			return found, err
+		}
+	}
+	return false, nil
 }
 
 // export writes a bucket's values. If the bucket can change meanwhile, written records the keys to avoid duplicates.

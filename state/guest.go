@@ -45,6 +45,8 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		closeBody(r)
 		return respond(r, http.StatusNoContent, http.Header{"Allow": {"GET, HEAD, PUT, DELETE, POST"}}, nil), nil
 	}
+
+	// A shared bucket has the manifest and the settings of the function that owns it.
 	m, ctx := g.manifest, r.Context()
 	if declared.Function != "" {
 		var err error
@@ -57,15 +59,11 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if isBookmarkRequest(r) {
 		return serveBookmark(m.Name, r), nil
 	}
+
 	r = r.WithContext(context.WithValue(withBucketSettings(ctx, declared), manifestKey{}, m))
 	r.Method = cmp.Or(r.Method, http.MethodGet)
-	h := http.Header{}
-	maps.Copy(h, r.Header)
-	delete(h, HeaderQuiet)
-	if perigee.TriggerFrom(r.Context()) == perigee.TriggerState { // otherwise the function would trigger itself forever
-		h[HeaderQuiet] = []string{"1"}
-	}
-	r.Header = h
+	r.Header = guestHeader(r)
+
 	began := time.Now()
 	resp, err := g.service.Do(m.Name, bucket, r)
 	if err != nil && r.Context().Err() != nil {
@@ -76,10 +74,22 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		cause := fmt.Errorf("%s may not handle the state of %s, whose placement is changing", g.service.cfg.Self.ID, m.Name)
 		resp = errorResponse(r, group.UnavailableError(&group.Call{Kind: &group.Kind{}, ReadOnly: isRead(r)}, cause)) // an earlier attempt may have been applied
 	}
+
 	if observe := g.service.cfg.Observe; observe != nil {
 		observe(!isRead(r), resp.StatusCode, time.Since(began))
 	}
 	return resp, nil
+}
+
+// guestHeader returns a copy of a guest's header in which only the host decides about HeaderQuiet.
+func guestHeader(r *http.Request) http.Header {
+	h := http.Header{}
+	maps.Copy(h, r.Header)
+	delete(h, HeaderQuiet)
+	if perigee.TriggerFrom(r.Context()) == perigee.TriggerState { // otherwise the function would trigger itself forever
+		h[HeaderQuiet] = []string{"1"}
+	}
+	return h
 }
 
 // manifestKey is the context key for the manifest of the revision that sent a request.

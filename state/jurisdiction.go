@@ -23,13 +23,16 @@ func (s *Service) CheckKeepsJurisdictions(ctx context.Context, next *perigee.Fun
 	v := s.cfg.View()
 	h, live := group.LatestHome(v, next.Name), v.Desired.Functions[next.Name]
 	_, ended := v.Desired.EndedPreviews[next.Name]
-	if h == nil || (ended && live == nil) || Lost(v, next.Name) {
+	isEndedPreview := ended && live == nil
+	if h == nil || isEndedPreview || Lost(v, next.Name) {
 		return nil
 	}
+
 	for _, j := range group.UnconfinedJurisdictions(v, next.Policy()) {
 		if !mayHaveResidedIn(v, live, h, j) {
 			continue
 		}
+
 		path := "/state/has-objects/" + next.Name + "?jurisdiction=" + j.String()
 		answer, err := s.groups.Fetch(ctx, next.Name, path, nil, func() ([]byte, error) { return s.hasObjectsIn(ctx, next.Name, j) })
 		switch {

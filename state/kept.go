@@ -75,6 +75,7 @@ func (s *Service) KeptOfAllKinds(function string) (list []Kept, err error) {
 	return s.withUnconverted(function, func() ([]Kept, error) { return s.listDatabaseBuckets(st, function) })
 }
 
+// listDatabaseBuckets lists the stores in this node's replicas, read replicas and intact set-aside copies.
 func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list []Kept, err error) {
 	for _, g := range st.Replicas.Groups() {
 		if !selects(function, g.Name()) {
@@ -86,6 +87,7 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 		} else if err != nil {
 			return nil, err
 		}
+
 		for _, k := range s.describe(g.Name(), summary, g.Status().Settings) {
 			switch {
 			case !g.Reads():
@@ -96,6 +98,7 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 			list = append(list, k)
 		}
 	}
+
 	for name, r := range s.groups.ReadReplicas(function) {
 		_ = r.Copy.View(func(tx *store.Tx) error { // fails if it has no usable data, which Report shows
 			for _, k := range s.describeTx(name, tx) {
@@ -105,11 +108,13 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 			return nil
 		})
 	}
+
 	unused, err := st.Replicas.Unused()
 	for _, stored := range unused {
 		if !stored.Damaged && selects(function, stored.Name) {
 			for _, k := range s.setAsideBuckets(stored) {
-				if k.Kind != "" || stored.Note().Forked || slices.ContainsFunc(list, func(other Kept) bool { return other.Function == k.Function && other.ID == k.ID }) {
+				hasSameID := func(other Kept) bool { return other.Function == k.Function && other.ID == k.ID }
+				if k.Kind != "" || stored.Note().Forked || slices.ContainsFunc(list, hasSameID) {
 					k.ID += asideIDSeparator + k.Copy
 				}
 				list = append(list, k)

@@ -20,6 +20,7 @@ func checkParameters(r *http.Request) (*http.Request, error) {
 	if r.URL.RawQuery == "" {
 		return r, nil
 	}
+
 	u := *r.URL
 	u.RawQuery = strings.ReplaceAll(u.RawQuery, ";", "%3B")
 	r = r.WithContext(r.Context())
@@ -28,8 +29,10 @@ func checkParameters(r *http.Request) (*http.Request, error) {
 	if err != nil {
 		return nil, badRequest("invalid query: %v: percent-encode the parameters", err)
 	}
+
 	supported := supportedParameters(r, q)
 	for _, name := range slices.Sorted(maps.Keys(q)) {
+		isFlag := name == "history" || name == "changes" || name == "batch"
 		switch {
 		case !slices.Contains(supported, name):
 			return nil, badRequest("unsupported parameter %.40q: %s", name, parameterHint(r.Method, name, supported))
@@ -37,7 +40,7 @@ func checkParameters(r *http.Request) (*http.Request, error) {
 			return nil, badRequest("parameter %q is repeated: give it once", name)
 		case name == "version" && q.Get(name) == "":
 			return nil, badRequest("version is empty: use an ETag from ?history")
-		case (name == "history" || name == "changes" || name == "batch") && !slices.Contains([]string{"", "1", "true"}, q.Get(name)):
+		case isFlag && !slices.Contains([]string{"", "1", "true"}, q.Get(name)):
 			return nil, badRequest("parameter %q takes no value", name)
 		}
 	}

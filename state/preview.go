@@ -66,15 +66,19 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 	if _, err := s.checkCopy(source, m); err != nil {
 		return copied, err
 	}
+
 	staged := &stagedCells{service: s, storage: st}
 	defer staged.discard()
 	if copied.LeftOut, err = staged.load(ctx, source); err != nil {
 		return copied, err
 	}
+
+	// The View may have changed while the data was loaded.
 	rules, err := s.checkCopy(source, m)
 	if err != nil {
 		return copied, err
 	}
+
 	now := time.Now()
 	for _, cell := range slices.Backward(staged.cells) { // cell 0 needs the stores of all others
 		err := cell.db.Update(false, func(tx *store.Tx) error {
@@ -97,6 +101,7 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 			return copied, err
 		}
 	}
+
 	if len(copied.Stores) == 0 {
 		return copied, fmt.Errorf("the preview declares none of the stores that %s has on the nodes: use the names in `perigee state ls %[1]s`", source)
 	}
@@ -106,6 +111,7 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 		}
 	}
 	slices.Sort(copied.Empty)
+
 	return copied, staged.install(ctx, m.Name)
 }
 

@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -14,10 +15,13 @@ func (s *Service) removedStores(v *perigee.View, g *replica.Group, c *replica.Su
 	if v.Desired.Functions[g.Name()] == nil {
 		return nil
 	}
+
 	for _, k := range s.describe(g.Name(), c, g.Status().Settings) {
-		if k.Until.IsZero() || !k.HasData() || (k.Kind == "" && (k.Bucket == Schedules || k.Bucket == Events || k.Bucket == Webhooks)) {
+		isInternal := k.Kind == "" && slices.Contains([]string{Schedules, Events, Webhooks}, k.Bucket)
+		if k.Until.IsZero() || !k.HasData() || isInternal {
 			continue
 		}
+
 		fate := fmt.Sprintf("will be deleted on %s: to keep it, declare it again or roll back", k.Until.Format(time.DateOnly))
 		if k.Location != "" {
 			fate = "its objects stay there until you delete them"
@@ -29,7 +33,8 @@ func (s *Service) removedStores(v *perigee.View, g *replica.Group, c *replica.Su
 
 // HasData reports whether the store has any contents. One in an S3 service is assumed to have some.
 func (k Kept) HasData() bool {
-	return k.Keys > 0 || (k.Kind == KindSQL && k.Bytes > 0) || k.Location != ""
+	hasPages := k.Kind == KindSQL && k.Bytes > 0
+	return k.Keys > 0 || hasPages || k.Location != ""
 }
 
 // Describe names the store with its size, as in "database main of shop (12.0 KiB)".

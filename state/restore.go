@@ -116,8 +116,14 @@ func (s *Service) checkRestorable(function string) error {
 	if rule, ok := key.MayStore(v, s.cfg.Self); !ok {
 		return fmt.Errorf("%s may not store the state of %s (%s)", s.cfg.Self.ID, function, rule)
 	}
-	h := key.LatestHome(v)
-	if (h != nil && !Lost(v, function) && !s.LostHere(function)) || (h == nil && (s.groups.CellReplica(v, key) != nil || pathExists(restoredPath(s.cfg.Dir, function)))) {
+
+	var hasState bool
+	if key.LatestHome(v) != nil {
+		hasState = !Lost(v, function) && !s.LostHere(function)
+	} else {
+		hasState = s.groups.CellReplica(v, key) != nil || pathExists(restoredPath(s.cfg.Dir, function))
+	}
+	if hasState {
 		return fmt.Errorf("the state of %s still has a primary or a standby and was not replaced: see `perigee state ls %s`", function, function)
 	}
 	return nil

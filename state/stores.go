@@ -48,9 +48,11 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 		}
 		list = append(list, k)
 	}
+
 	for _, b := range c.Buckets {
 		add(s.describeBucket(function, b, settings), b.Removed)
 	}
+
 	for _, d := range c.Databases {
 		add(Kept{
 			Kind:         KindSQL,
@@ -63,6 +65,7 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 			HistorySince: d.OldestTime,
 		}, d.Removed)
 	}
+
 	for _, b := range c.BlobStores {
 		add(Kept{
 			Kind:     KindBlob,
@@ -74,6 +77,7 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 			Limits:   engine.Limits{Size: blobLimit(s.cfg.View(), function, b)},
 		}, b.Removed)
 	}
+
 	for _, n := range c.Namespaces {
 		add(Kept{
 			Kind:         KindObjects,

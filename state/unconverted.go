@@ -61,11 +61,13 @@ func (s *Service) withUnconverted(function string, listCurrent func() ([]Kept, e
 	if err != nil {
 		return nil, err
 	}
+
 	for _, b := range old {
 		size, err := b.Size()
 		if err != nil || slices.ContainsFunc(list, func(k Kept) bool { return k.ID == b.ID() }) {
 			continue // the bucket has just been converted to the new format
 		}
+
 		info := b.Info()
 		k := Kept{
 			Function: info.Function,
@@ -79,6 +81,7 @@ func (s *Service) withUnconverted(function string, listCurrent func() ([]Kept, e
 			Number:   info.Number,
 			Limits:   info.Limits,
 		}
+
 		switch {
 		case info.Role == legacy.RoleSetAside:
 			k.Role = KeptAside

@@ -50,13 +50,16 @@ func (s *Service) applyUpkeep(ctx context.Context, g *replica.Group, now time.Ti
 		if err != nil {
 			return err
 		}
+
 		ops := s.bucketChanges(s.cfg.View(), g.Name(), summary.Buckets, now)
-		if !summary.NextSweep.IsZero() && summary.NextSweep.Before(now) && summary.NextSweep.Before(time.Now()) && s.cfg.Clock.Trusted() {
+		sweepIsDue := !summary.NextSweep.IsZero() && summary.NextSweep.Before(now) && summary.NextSweep.Before(time.Now())
+		if sweepIsDue && s.cfg.Clock.Trusted() {
 			ops = append(ops, store.Op{Kind: store.OpSweep})
 		}
 		if len(ops) == 0 {
 			return nil
 		}
+
 		if err := group.Propose(ctx, g, ops...); err != nil {
 			return err
 		}

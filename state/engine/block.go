@@ -105,7 +105,8 @@ func parseRecord(data, prefix []byte, sum hash.Hash64) (r record, ok bool) {
 // is needed because the checksum does not cover the subject's length.
 func (r record) hasValidSubject(prefix []byte) bool {
 	control := func(c byte) bool { return c&^flagSkipChangeFeed < ' ' } // true for every format byte, and for no byte of a subject
-	return bytes.HasPrefix(r.subject, prefix) && !slices.ContainsFunc(r.subject, control) && len(r.message) > 0 && control(r.message[0])
+	entryFollows := len(r.message) > 0 && control(r.message[0])
+	return bytes.HasPrefix(r.subject, prefix) && !slices.ContainsFunc(r.subject, control) && entryFollows
 }
 
 // newChecksum returns the keyed hash that the server uses for the named file.
