@@ -114,43 +114,26 @@ func parseEvent(event map[string]json.RawMessage) (*Message, error) {
 	if event == nil {
 		return nil, errors.New("expected a JSON object, got null")
 	}
+
 	m := &Message{Header: http.Header{}}
 	for name, raw := range event {
-		if !utf8.Valid(raw) {
-			return nil, fmt.Errorf("%.40q is not valid UTF-8", name)
-		}
-		value := string(raw) // numbers and booleans keep their JSON spelling
-		if raw[0] == '"' {
-			if err := json.Unmarshal(raw, &value); err != nil {
-				return nil, err
-			}
-		}
-		switch {
-		case string(raw) == "null", name == "data", name == "data_base64", name == "specversion":
-		case name == "id":
-			m.ID = value
-		case (name == "datacontenttype" || name == encodingAttribute) && strings.ContainsFunc(value, unicode.IsControl):
-			return nil, fmt.Errorf("%s contains a control character", name)
-		case name == encodingAttribute:
-			m.Header.Set("Content-Encoding", value)
-		case name == "datacontenttype":
-			m.Header.Set("Content-Type", value)
-		case strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789") != "" || name == "" || raw[0] == '{' || raw[0] == '[':
-			return nil, fmt.Errorf("invalid attribute %.40q: the name may contain only a-z and 0-9, and the value must be a string, number or boolean", name)
-		default:
-			m.Header.Set("Ce-"+name, encodeAttribute(value))
+		if err := m.setAttribute(name, raw); err != nil {
+			return nil, err
 		}
 	}
+
 	data, encoded := event["data"], event["data_base64"]
 	if string(encoded) == "null" {
 		encoded = nil
 	}
+
+	isString := data != nil && data[0] == '"'
 	switch kind := m.Header.Get("Content-Type"); {
 	case data != nil && string(data) != "null" && encoded != nil:
 		return nil, errors.New("data and data_base64 are both set: use only one")
 	case encoded != nil:
 		return m, json.Unmarshal(encoded, &m.Body)
-	case data != nil && data[0] == '"' && kind != "" && !isJSON(kind):
+	case isString && kind != "" && !isJSON(kind):
 		var text string
 		err := json.Unmarshal(data, &text)
 		m.Body = []byte(text)
@@ -164,11 +147,44 @@ func parseEvent(event map[string]json.RawMessage) (*Message, error) {
 	return m, nil
 }
 
+// setAttribute stores one member of a JSON event as the message's ID or as a header. It skips the event's data.
+func (m *Message) setAttribute(name string, raw json.RawMessage) error {
+	if !utf8.Valid(raw) {
+		return fmt.Errorf("%.40q is not valid UTF-8", name)
+	}
+	value := string(raw) // numbers and booleans keep their JSON spelling
+	if raw[0] == '"' {
+		if err := json.Unmarshal(raw, &value); err != nil {
+			return err
+		}
+	}
+
+	validName := name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
+	isScalar := raw[0] != '{' && raw[0] != '['
+	switch {
+	case string(raw) == "null", name == "data", name == "data_base64", name == "specversion":
+	case name == "id":
+		m.ID = value
+	case (name == "datacontenttype" || name == encodingAttribute) && strings.ContainsFunc(value, unicode.IsControl):
+		return fmt.Errorf("%s contains a control character", name)
+	case name == encodingAttribute:
+		m.Header.Set("Content-Encoding", value)
+	case name == "datacontenttype":
+		m.Header.Set("Content-Type", value)
+	case !validName || !isScalar:
+		return fmt.Errorf("invalid attribute %.40q: the name may contain only a-z and 0-9, and the value must be a string, number or boolean", name)
+	default:
+		m.Header.Set("Ce-"+name, encodeAttribute(value))
+	}
+	return nil
+}
+
 // encodeAttribute percent-encodes an attribute for a header (HTTP binding, section 3.1.3.2).
 func encodeAttribute(s string) string {
 	var b strings.Builder
 	for _, c := range []byte(s) {
-		if c <= ' ' || c >= 0x7f || c == '"' || c == '%' {
+		visible := ' ' < c && c < 0x7f
+		if !visible || c == '"' || c == '%' {
 			fmt.Fprintf(&b, "%%%02X", c)
 		} else {
 			b.WriteByte(c)

@@ -122,14 +122,20 @@ func (m *Message) After(status int, after time.Duration, retry int, now time.Tim
 	if status/100 == 2 {
 		return Done
 	}
+
 	pause, age := Pause(m.Tries+1), now.Sub(m.Sent)
 	if busy := status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable; busy && age < maxAgeForUncountedRetries {
 		pause = max(min(max(pause, age/2), maxBackoffAfter429Or503), min(after, MaxDelay))
-	} else if m.Tries++; m.Tries > retry {
-		return Died
-	} else if after > 0 {
-		pause = min(after, MaxDelay)
+	} else {
+		m.Tries++
+		if m.Tries > retry {
+			return Died
+		}
+		if after > 0 {
+			pause = min(after, MaxDelay)
+		}
 	}
+
 	m.Due = now.Add(pause)
 	return Again
 }
