@@ -106,7 +106,10 @@ func (c *Conn) reset() *reply {
 func (c *Conn) hasSession() bool {
 	c.turn.RLock()
 	defer c.turn.RUnlock()
-	return (c.token != "" || c.lost) && (c.admin || time.Since(c.usedAt) < guestTimeout)
+	if c.token == "" && !c.lost {
+		return false
+	}
+	return c.admin || time.Since(c.usedAt) < guestTimeout
 }
 
 // release has the primary end the session. It does not wait, because the primary also ends an idle session by itself.
@@ -129,11 +132,15 @@ func (c *Conn) run(ctx context.Context, request *sqlapi.Request, traits sqlapi.T
 	if request.Describe && feature.AnyPredates(c.service.cfg.View(), feature.DescribeSQL) { // such a primary would run the statements
 		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "a node runs a release that cannot describe statements: upgrade all nodes"))
 	}
-	if !traits.Writes && !traits.Controls && !traits.Pragma && request.Pragmas == nil && !request.Transaction {
+
+	setsPragmas := traits.Pragma || request.Pragmas != nil
+	usesTransaction := traits.Controls || request.Transaction
+	if !traits.Writes && !setsPragmas && !usesTransaction {
 		if r := c.runShared(ctx, request, body); r != nil {
 			return r
 		}
 	}
+
 	c.turn.Lock()
 	defer c.turn.Unlock()
 	defer func() { c.usedAt = time.Now() }()
@@ -166,24 +173,29 @@ func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqla
 	if request.Pragmas != nil && !c.inTransaction {
 		c.state.Pragmas = maps.Clone(request.Pragmas)
 	}
+
 	head := callHead{State: c.state, Write: traits.Writes || c.inTransaction, Token: c.token, Resume: c.token != ""}
 	for {
 		if head.Write && head.Token == "" {
 			head.Token = rand.Text()
 		}
-		head.MayCommit = traits.Commits || (head.Write && !traits.OnlyBegins() && (!c.inTransaction || (traits.Controls && traits.Count > 1)))
+
+		head.MayCommit = c.mayCommit(traits, head.Write)
 		if head.MayCommit {
 			if r := c.awaitOtherReadings(ctx, traits); r != nil {
 				return r
 			}
 		}
+
 		c.keepAlive(head.Token)
 		send := c.send
-		if head.MayCommit && head.Write && len(body) <= maxRepeatedBytes && (!head.Resume || (c.inTransaction && endsTransaction(traits))) {
+		if len(body) <= maxRepeatedBytes && c.needsReceipt(&head, traits) {
 			send = c.sendWithReceipt
 		}
+
 		r, answered := send(ctx, head, request, body)
 		if !answered {
+			// The primary may hold a session under this token, in an unknown state.
 			c.token = head.Token
 			if c.inTransaction {
 				c.lost = !endsTransaction(traits)
@@ -191,20 +203,48 @@ func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqla
 			c.release()
 			return r
 		}
-		c.token, c.inTransaction, c.lost = "", r.Transaction, r.RolledBack && c.inTransaction && !endsTransaction(traits)
+
+		c.lost = r.RolledBack && c.inTransaction && !endsTransaction(traits)
+		c.token, c.inTransaction = "", r.Transaction
 		if r.Held {
 			c.token = head.Token
 		}
+
+		// The traits are only a guess from keywords. If SQLite needs the write lock after all, nothing has run yet.
 		if r.NeedsWrite && !head.Write {
 			head.Write, head.Resume = true, r.Held
 			continue
 		}
+
 		c.state = r.State
 		if r.RolledBack && isRollback(traits) {
 			return c.emptyReply()
 		}
 		return r
 	}
+}
+
+// mayCommit reports whether a call could make a write durable. write says that it may take the write lock.
+func (c *Conn) mayCommit(traits sqlapi.Traits, write bool) bool {
+	if traits.Commits {
+		return true
+	}
+	if !write || traits.OnlyBegins() {
+		return false
+	}
+
+	// Outside a transaction, each statement commits by itself.
+	mayContinueAfterRollback := traits.Controls && traits.Count > 1
+	return !c.inTransaction || mayContinueAfterRollback
+}
+
+// needsReceipt reports whether a call is a write without a session, or the COMMIT of an open transaction. With a receipt,
+// these can be sent again if their outcome is unknown.
+func (c *Conn) needsReceipt(head *callHead, traits sqlapi.Traits) bool {
+	if !head.MayCommit || !head.Write {
+		return false
+	}
+	return !head.Resume || (c.inTransaction && endsTransaction(traits))
 }
 
 // runShared runs a read that changes nothing about the connection. It returns nil if the call is not of that kind after all.
@@ -241,7 +281,8 @@ func (c *Conn) checkTransaction(request *sqlapi.Request, traits sqlapi.Traits) *
 func isRollback(t sqlapi.Traits) bool { return t.Count == 1 && t.Verb == "ROLLBACK" && !t.Partial }
 
 func endsTransaction(t sqlapi.Traits) bool {
-	return isRollback(t) || (t.Count == 1 && (t.Verb == "COMMIT" || t.Verb == "END"))
+	isCommit := t.Count == 1 && (t.Verb == "COMMIT" || t.Verb == "END")
+	return isCommit || isRollback(t)
 }
 
 // emptyReply is the reply to a ROLLBACK that has nothing left to do.
@@ -292,9 +333,11 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 	if err := group.Allows(s.cfg.View(), c.key.Function, s.cfg.Self); err != nil {
 		return nil, err
 	}
+
 	// Small writes wait for the write lock at the primary. Large ones would pile up on their way there. A call within a
 	// transaction must not wait behind those that need its lock.
-	if len(body) > group.LargeWriteBytes && message.Write && !message.Resume && !message.Repeated {
+	isNewWrite := message.Write && !message.Resume && !message.Repeated
+	if isNewWrite && len(body) > group.LargeWriteBytes {
 		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{
 			Function: c.key.Function,
 			Stores:   "SQL databases",
@@ -305,27 +348,36 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 		}
 		defer done()
 	}
+
 	// A primary that stops in the middle of a response must not be waited for until its connection times out.
 	ctx, cancel := context.WithTimeout(ctx, 2*message.timeLimit())
 	defer cancel()
-	gc := s.newGroupCall(ctx, c.key, message, append(encodeHead(message.callHead), body...))
-	resp, err := s.cfg.Groups.Route(gc)
-	if err != nil && !gc.Started() {
+	groupCall := s.newGroupCall(ctx, c.key, message, append(encodeHead(message.callHead), body...))
+	resp, err := s.cfg.Groups.Route(groupCall)
+	if err != nil && !groupCall.Started() {
 		return nil, err
 	} else if err != nil {
 		return nil, unansweredError{err}
 	}
 	defer resp.Body.Close()
+
 	if local, ok := resp.Body.(localBody); ok {
 		local.reply.status = http.StatusOK
 		return local.reply, nil
 	}
+
 	if message.MayCommit && resp.ContentLength < 0 { // the response to a slow call gets its bookmark before the commit
 		defer group.NoteWrite(ctx, c.key.Function, bookmark.Unknown)
 	}
 	if message.MayCommit { // a refusal would lose the outcome
 		buffers.From(ctx).MarkUrgent()
 	}
+
+	return c.decodeReply(ctx, resp)
+}
+
+// decodeReply converts the response of another node or process. It returns an unansweredError if the call may have run.
+func (c *Conn) decodeReply(ctx context.Context, resp *http.Response) (*reply, error) {
 	answer, err := readReply(ctx, resp)
 	r := &reply{status: http.StatusOK}
 	switch {

@@ -85,12 +85,14 @@ func (t *Transport) serve(r *http.Request) *reply {
 	if r.Method != http.MethodPost || r.URL.Path != "/run" || r.Body == nil {
 		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "send statements with POST /run"))
 	}
+
 	name := databaseName(r)
 	owner, e := resolve(s.cfg.View(), t.manifest, name, s.cfg.Self)
 	if e != nil {
 		return failure(e)
 	}
 
+	// The calls that hold the buffer memory may be waiting for this guest's lock.
 	if hasWriteLock(ctx) {
 		buffers.From(ctx).MarkUrgent()
 	}
@@ -101,6 +103,7 @@ func (t *Transport) serve(r *http.Request) *reply {
 	if len(body) > maxRequestBytes {
 		return failure(errRequestTooLarge())
 	}
+
 	var request guestRequest
 	if err == nil {
 		err = decodeRequest(body, &request)
@@ -108,17 +111,20 @@ func (t *Transport) serve(r *http.Request) *reply {
 	if err != nil {
 		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "invalid request: %v", err))
 	}
+
 	conn := t.connection(ctx, owner, request.Connection)
 	if conn == nil {
 		return failure(sqlapi.Errorf(sqlapi.CodeCantOpen, sqlapi.Invalid, "the request has ended, or is using %d connections at once", maxGuestConnections))
 	}
 	defer conn.leave()
+
 	if request.Close {
 		if len(request.Statements) > 0 {
 			return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "a request with close cannot have statements"))
 		}
 		return conn.reset()
 	}
+
 	traits := request.Traits()
 	request.Request.Replica = t.mayReadLocally(ctx, name, &request, traits)
 	return t.runObserved(ctx, conn.Conn, &request.Request, traits, body, began)
@@ -135,18 +141,24 @@ func errRequestTooLarge() *sqlapi.Error {
 // runObserved runs a call, and reports it to the trace and the metrics.
 func (t *Transport) runObserved(ctx context.Context, conn *Conn, request *sqlapi.Request, traits sqlapi.Traits, body []byte, began time.Time) *reply {
 	s, owner := t.service, conn.key
+
 	// A read that may be local never counts, or the route would move to the primary before this node gets a replica.
-	if t.Trace != nil && (!request.Replica || traits.Writes || owner.Function != t.manifest.Name) {
+	needsPrimary := !request.Replica || traits.Writes || owner.Function != t.manifest.Name
+	if t.Trace != nil && needsPrimary {
 		defer t.Trace(ctx, owner.Function)()
 	}
+
 	answer := conn.run(ctx, request, traits, body)
 	if answer.Transaction && !answer.Failed && conn.guest.scope.OneCall {
 		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "the transaction is rolled back, because a container must end it in the same request: add COMMIT, or use a libSQL client"))
 	}
-	conn.guest.noteWriteLock(conn, answer.Transaction && !answer.Snapshot)
-	if t.Locked != nil && answer.Transaction && !answer.Snapshot {
+
+	holdsWriteLock := answer.Transaction && !answer.Snapshot
+	conn.guest.noteWriteLock(conn, holdsWriteLock)
+	if t.Locked != nil && holdsWriteLock {
 		t.Locked(ctx, owner.Function)
 	}
+
 	if s.cfg.Observe != nil {
 		outcome := "ok"
 		if answer.Failed {

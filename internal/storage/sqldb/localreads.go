@@ -20,7 +20,7 @@ func (t *Transport) mayReadLocally(ctx context.Context, name string, request *gu
 	switch {
 	case declared.Reads == "primary":
 		return false
-	case request.Replica != nil && (*request.Replica || t.manifest.Source != "" || defaults.LocalD1Reads.AppliesTo(t.manifest)):
+	case request.Replica != nil && (*request.Replica || t.mayDemandPrimary()):
 		return *request.Replica
 	case t.manifest.Source != "" && declared.Reads == "" && !defaults.LocalD1Reads.AppliesTo(t.manifest):
 		return false
@@ -29,5 +29,12 @@ func (t *Transport) mayReadLocally(ctx context.Context, name string, request *gu
 	case !group.SessionOf(ctx, t.manifest.Name).IsSafe():
 		return false
 	}
-	return !request.Transaction && !traits.Writes && !traits.Controls && defaults.ReadsLocally(t.manifest, declared.Reads)
+
+	isPlainRead := !request.Transaction && !traits.Writes && !traits.Controls
+	return isPlainRead && defaults.ReadsLocally(t.manifest, declared.Reads)
+}
+
+// mayDemandPrimary reports whether "replica": false in a request overrides the manifest.
+func (t *Transport) mayDemandPrimary() bool {
+	return t.manifest.Source != "" || defaults.LocalD1Reads.AppliesTo(t.manifest)
 }

@@ -64,6 +64,7 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 	if pending, err := m.pending(all); err != nil || len(pending) == 0 { // most deploys need no lock
 		return report, err
 	}
+
 	start := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: "BEGIN; SELECT 1"}}})
 	if start.Error != nil {
 		return report, start.Error
@@ -72,6 +73,7 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 	if err != nil || len(pending) == 0 {
 		return report, err
 	}
+
 	// The table is that of Wrangler.
 	if _, err := m.query(`CREATE TABLE IF NOT EXISTS ` + sqlapi.QuoteName(m.table) + `(
 		id         INTEGER PRIMARY KEY AUTOINCREMENT,
@@ -80,6 +82,7 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 )`); err != nil {
 		return report, err
 	}
+
 	var names []string
 	for _, migration := range pending {
 		if err := m.apply(migration); err != nil {
@@ -87,6 +90,8 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 		}
 		names = append(names, migration.Name)
 	}
+
+	// Foreign keys are not enforced during a migration; see Migrate.
 	if err := m.checkForeignKeys(pending); err != nil {
 		return report, fmt.Errorf("after %s: %w", strings.Join(names, ", "), err)
 	}
@@ -96,6 +101,7 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 		}
 		return report, err
 	}
+
 	report.Applied = names
 	if start.Size > 0 && m.conn.undo != pagedb.UndoNever {
 		report.Before = start.Bookmark

@@ -139,17 +139,21 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	case c.Verify != nil:
 		return s.verify(ctx, g, key, c)
 	}
+
 	term, err := c.fence(ctx, g)
 	if err != nil {
 		return nil, err
 	}
+
 	ses := s.takeHeld(key, c.Token)
-	if ses != nil && (c.Close || !c.Resume || ses.file.Group() != g || ses.file.TimedOut()) {
+	if ses != nil && !ses.isResumedBy(c, g) {
 		ses.close()
 		ses = nil
 	}
+
+	expectsSession := c.Close || c.Resume
 	switch {
-	case ses == nil && (c.Close || c.Resume) && !g.Reads():
+	case ses == nil && expectsSession && !g.Reads():
 		return nil, replica.ErrNotLeader // a node that has just started may wrongly take itself for the primary
 	case c.Close:
 		return &reply{}, nil
@@ -163,35 +167,63 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	case ses == nil && c.Resume:
 		return s.transactionLost(c), nil
 	case ses == nil:
-		file := s.cfg.Files.Open(g, key.Database, fileOptions(c))
-		ses = &session{Session: s.pool.NewSession(key, file), key: key, file: file}
-		if c.Snapshots && c.Write && c.request.Traits().Defers {
-			if err := ses.delayHandover(); err != nil {
-				return nil, err
-			}
+		if ses, err = s.openSession(g, key, c); err != nil {
+			return nil, err
 		}
-		s.watch(c, ses)
 	default:
 		ses.noteCall()
 	}
+
 	ses.file.SetReceipt(c.Receipt)
 	options := fileOptions(c)
 	options.Term = term
 	ses.file.SetOptions(options)
+
+	return s.runInSession(ctx, g, ses, c)
+}
+
+// isResumedBy reports whether a call continues a held session that is still usable.
+func (s *session) isResumedBy(c *call, g *replica.Group) bool {
+	if c.Close || !c.Resume {
+		return false
+	}
+	return s.file.Group() == g && !s.file.TimedOut()
+}
+
+func (s *Service) openSession(g *replica.Group, key sqlrun.Key, c *call) (*session, error) {
+	file := s.cfg.Files.Open(g, key.Database, fileOptions(c))
+	ses := &session{Session: s.pool.NewSession(key, file), key: key, file: file}
+	if c.Snapshots && c.Write && c.request.Traits().Defers {
+		if err := ses.delayHandover(); err != nil {
+			return nil, err
+		}
+	}
+
+	s.watch(c, ses)
+	return ses, nil
+}
+
+// runInSession runs the statements of a call and confirms their outcome. It then holds the session for the next call, or closes
+// it. It returns an error only if the call had no effect and can go to another primary.
+func (s *Service) runInSession(ctx context.Context, g *replica.Group, ses *session, c *call) (*reply, error) {
 	wasOpen, leading := ses.InTransaction(), g.Leadership()
 	out := runWithTimeout(ctx, ses.Session, c)
 	head := replyHead{NeedsWrite: out.NeedsWrite, RolledBack: wasOpen && out.Discarded && !out.Committed}
+
+	// The caller may reuse the confirmation as a proof, so it names a leadership only if that has lasted for the whole call.
 	head.Confirmation.Leader = leading
-	err = ses.confirm(ctx, c, out, &head)
+	err := ses.confirm(ctx, c, out, &head)
 	if err != nil || head.Confirmation.Leader != leading || g.Leadership() != leading {
 		head.Confirmation.Leader = replica.Leadership{}
 	} else if head.Confirmation.Proved && !head.Confirmation.Leased {
 		head.Confirmed = leading
 	}
 	c.confirmation = head.Confirmation
+
 	if !ses.InTransaction() {
 		ses.allowHandover()
 	}
+
 	if err != nil {
 		ses.close()
 		e := sqlrun.FileError(err)
@@ -200,7 +232,7 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 			e = errUnknownOutcome(err)
 		case wasOpen && e.Reason == sqlapi.Unavailable:
 			e = sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back: %v", err)
-		case !c.Resume && (errors.Is(err, replica.ErrNotLeader) || errors.Is(err, store.ErrClosed) || errors.Is(err, store.ErrDamaged)):
+		case !c.Resume && needsOtherPrimary(err):
 			return nil, err
 		case e.Reason == sqlapi.UnknownOutcome: // that of another client's write, which this call has seen
 			e.Reason = sqlapi.Unavailable
@@ -212,10 +244,23 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	} else if out.Committed && out.Error != nil && out.Error.Reason == sqlapi.Unavailable {
 		out.Error.Reason = "" // the earlier statements have had their effect
 	}
+
 	bookmark := ""
 	if err == nil {
 		bookmark = ses.file.Bookmark().String()
 	}
+
+	s.holdOrClose(ctx, c, ses, &head)
+	return s.replyOf(head, out, bookmark, true), nil
+}
+
+func needsOtherPrimary(err error) bool {
+	return errors.Is(err, replica.ErrNotLeader) || errors.Is(err, store.ErrClosed) || errors.Is(err, store.ErrDamaged)
+}
+
+// holdOrClose keeps a session that has a transaction or temporary tables, if its caller can come back for it. It records the
+// decision in head.
+func (s *Service) holdOrClose(ctx context.Context, c *call, ses *session, head *replyHead) {
 	if ses.HoldsConnection() && c.Token != "" && ctx.Err() == nil {
 		head.Held, head.Transaction = true, ses.InTransaction()
 		head.Snapshot = head.Transaction && !ses.Locked()
@@ -227,7 +272,6 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 		head.RolledBack = head.RolledBack || ses.InTransaction()
 		ses.close()
 	}
-	return s.replyOf(head, out, bookmark, true), nil
 }
 
 // fence returns the only term in which a call may commit, or 0 for any.
@@ -250,19 +294,23 @@ func (s *session) proofFor(c *call) replica.Proof {
 // confirm waits until the outcome of a call may leave, or tells a caller with an output gate to ask later.
 // head.Confirmation has the leadership from before the call.
 func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, head *replyHead) (err error) {
-	if out.Began || out.Committed || (s.leased && (s.Locked() || c.request.Traits().Writes)) {
+	// A confirmation covers one transaction, and one from a lease covers only reads.
+	if out.Began || out.Committed || s.outgrowsLease(c) {
 		s.confirmed, s.leased = false, false
 	}
 	head.Restarted = out.Began
+
+	aborted := out.Cause != nil || (out.Discarded && out.Error != nil)
 	switch {
 	case out.NeedsWrite:
 		return nil
-	case !out.Committed && (out.Cause != nil || (out.Discarded && out.Error != nil)):
+	case aborted && !out.Committed:
 		out.Results = nil
 		return out.Cause
 	case out.Error == nil && s.InTransaction() && c.request.Traits().OnlyBegins(): // the answer reveals nothing
 		return nil
 	}
+
 	g := s.file.Group()
 	proved := s.confirmed && g.Reads()
 	if !proved && !out.Committed { // a commit is a newer proof
@@ -270,13 +318,16 @@ func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, hea
 			head.Confirmation, proved = accepted, true
 		}
 	}
+
+	// Waiting under the write lock would allow only one transaction per round trip. See unconfirmed.go.
 	if s.Locked() && !out.Committed {
 		head.Reading = s.file.Reading()
-		if c.Gated && (head.Reading.Pending || (!proved && !g.LeadsAlone())) {
+		if c.Gated && confirmationWouldWait(g, head.Reading, proved) {
 			head.Unconfirmed = true
 			return nil
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.timeLimit())
 	defer cancel()
 	if proved {
@@ -286,9 +337,20 @@ func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, hea
 		confirmation, err = s.file.Prove(ctx, s.proofFor(c))
 		head.Confirmation = cmp.Or(confirmation, head.Confirmation)
 	}
+
 	s.confirmed, head.Settled = err == nil, err == nil
 	s.leased = s.leased || head.Confirmation.Leased
 	return err
+}
+
+// outgrowsLease reports whether a transaction that only a lease has confirmed is now a writer.
+func (s *session) outgrowsLease(c *call) bool {
+	return s.leased && (s.Locked() || c.request.Traits().Writes)
+}
+
+// confirmationWouldWait reports whether a reading depends on a commit in flight, or on a proof that other voters must give.
+func confirmationWouldWait(g *replica.Group, reading pagedb.Reading, proved bool) bool {
+	return reading.Pending || (!proved && !g.LeadsAlone())
 }
 
 // transactionLost is the reply to a call whose session no longer exists.

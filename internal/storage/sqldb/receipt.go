@@ -31,9 +31,16 @@ func (c *Conn) sendWithReceipt(ctx context.Context, head callHead, request *sqla
 	if r, answered = c.send(ctx, head, request, body); r.Reason != sqlapi.UnknownOutcome || ctx.Err() != nil {
 		return r, answered
 	}
+
 	head.Repeated = true
+	again, ok := c.send(ctx, head, request, body)
+	if !ok {
+		return r, false
+	}
+
 	// Most failures say nothing about the first attempt.
-	if again, ok := c.send(ctx, head, request, body); ok && (!again.Failed || (head.Resume && again.Reason == sqlapi.TransactionLost)) {
+	knownRolledBack := head.Resume && again.Reason == sqlapi.TransactionLost
+	if !again.Failed || knownRolledBack {
 		return again, true
 	}
 	return r, false

@@ -26,7 +26,9 @@ type isolatedTransaction struct {
 // The D1 binding of release 0.4 uses no other. A transaction can begin only while one event is running, and further events
 // wait until the client has ended it.
 func (c *Conn) runUnattributed(ctx context.Context, request *sqlapi.Request, traits sqlapi.Traits, body []byte) *reply {
-	if mayBegin := traits.Controls && traits.Writes; mayBegin && !c.inTransaction && (!c.lost || traits.Verb == "BEGIN") {
+	mayBegin := traits.Controls && traits.Writes
+	continuesTransaction := c.inTransaction || (c.lost && traits.Verb != "BEGIN")
+	if mayBegin && !continuesTransaction {
 		isolation := c.isolate()
 		if isolation != nil {
 			c.beginIsolation(isolation)
@@ -34,6 +36,7 @@ func (c *Conn) runUnattributed(ctx context.Context, request *sqlapi.Request, tra
 			return failure(errSeveralEvents())
 		}
 	}
+
 	r := c.runAlone(ctx, request, traits, body)
 	switch {
 	case c.inTransaction && c.isolated == nil:

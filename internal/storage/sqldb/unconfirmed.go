@@ -110,10 +110,13 @@ func (c *Conn) noteReading(r *reply, traits sqlapi.Traits) {
 	if c.guest == nil {
 		return
 	}
+
 	gate := &c.guest.gate
 	if u := c.unconfirmed; u != nil {
 		toldLost := (r.Reason == sqlapi.TransactionLost || r.Reason == sqlapi.UnknownOutcome) && !isRollback(traits)
-		if (r.Settled && !r.Restarted) || (toldLost && !u.Pending) {
+		confirmed := r.Settled && !r.Restarted
+		lostHarmlessly := toldLost && !u.Pending // the guest has read only durable data
+		if confirmed || lostHarmlessly {
 			u.timer.Stop()
 			gate.decide(u, nil)
 		}
@@ -121,6 +124,7 @@ func (c *Conn) noteReading(r *reply, traits sqlapi.Traits) {
 			c.unconfirmed = nil // the gate keeps it if it is still open
 		}
 	}
+
 	if r.Unconfirmed && c.unconfirmed == nil {
 		c.unconfirmed = gate.add(c, r.Reading)
 	}

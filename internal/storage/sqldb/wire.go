@@ -136,15 +136,18 @@ func (s *Service) newGroupCall(ctx context.Context, key sqlrun.Key, c *call, bod
 		ContentLength: int64(len(body)),
 		GetBody:       func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil },
 	}
+
+	leavesNoEffect := !c.MayCommit && !c.Resume
+	isPlainRead := !c.Write && !c.Resume
 	return &group.Call{
 		Kind:            s.kind,
 		Function:        key.Function,
 		Name:            key.Database,
 		Request:         r.WithContext(context.WithValue(ctx, callKey{}, c)),
-		Repeatable:      c.Close || c.Repeated || (!c.MayCommit && !c.Resume),
+		Repeatable:      c.Close || c.Repeated || leavesNoEffect,
 		RepeatIfRefused: true,
 		ReadOnly:        !c.MayCommit,
-		LocalRead:       c.request.Replica && !c.Write && !c.Resume && !c.forwarded,
+		LocalRead:       c.request.Replica && isPlainRead && !c.forwarded,
 	}
 }
 
