@@ -119,6 +119,7 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	if mayCache && len(script) <= maxCachedStatementBytes && c.cache[script] != nil {
 		return c.cache[script], nil
 	}
+
 	text := script[:sqlapi.StatementEnd(script)] // the library copies all of its argument
 	p := &prepared{length: len(text)}
 	if len(text) > maxStatementBytes {
@@ -127,11 +128,14 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	if cached := c.cache[text]; mayCache && cached != nil {
 		return cached, nil
 	}
+
 	text = strings.Clone(text) // the statement keeps it, and must not keep a large script alive
 	c.denial, c.substitute = "", ""
 	c.run.out.Fuel += int64(len(text)) * fuelPerSQLByte
 	c.run.stepping = true
 	stmt, tail, err := c.sqlite.Prepare(text)
+
+	// The library is built without the grammar for UPDATE and DELETE with a LIMIT, which D1 accepts.
 	if errors.Is(err, sqlite3.ERROR) {
 		if change := sqlapi.ParseLimitedChange(text); change != nil {
 			return p, c.prepareLimited(p, change)
@@ -140,6 +144,7 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	if err != nil || stmt == nil {
 		return p, err
 	}
+
 	var traits sqlapi.Traits
 	p.length -= len(tail)
 	traits.Add(text[:p.length])
@@ -149,6 +154,7 @@ func (c *conn) prepare(script string) (*prepared, error) {
 			return p, err
 		}
 	}
+
 	p.stmt, p.verb, p.needsLock = stmt, traits.Verb, traits.Writes || !stmt.ReadOnly()
 	p.defers = traits.Defers
 	switch p.verb {
@@ -160,7 +166,9 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	case "PRAGMA", "EXPLAIN": // they do their work while they are prepared
 		return p, nil
 	}
-	if p.cached = mayCache && tail == "" && len(text) <= maxCachedStatementBytes; p.cached {
+
+	p.cached = mayCache && tail == "" && len(text) <= maxCachedStatementBytes
+	if p.cached {
 		c.makeRoomInCache()
 		c.cache[text] = p
 	}

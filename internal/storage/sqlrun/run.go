@@ -37,6 +37,8 @@ func (r *run) guarded() (inTransaction bool) {
 	c := r.conn
 	c.run = r
 	r.startMeter()
+
+	// A hard stop makes SQLite's memory inaccessible. The resulting fault must be a panic, so that it can be recovered.
 	disarm := func() bool { return false }
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -44,31 +46,25 @@ func (r *run) guarded() (inTransaction bool) {
 		stopped := disarm()
 		r.stopMeter()
 		c.run = nil
-		switch {
-		case r.out.Error != nil && r.out.Discarded:
-		case trap == nil && stopped: // just after the last statement
-			r.out.Discarded = true
-			if inTransaction {
-				r.out.Error = r.interruption()
-			}
-		case stopped:
-			r.abort(r.interruption())
-		case trap != nil:
-			r.abort(r.trapError(trap))
-		}
+		r.noteAbnormalEnd(trap, stopped, inTransaction)
 	}()
+
 	if c.sqlite == nil {
 		if err := c.open(); err != nil {
 			r.abort(sqlapi.Errorf(sqlapi.CodeCantOpen, sqlapi.Unavailable, "open the database: %v", err))
 			return false
 		}
 	}
+
 	r.pool.grantMemory(c)
 	disarm = c.memory.armHardStop(r.ctx)
+
+	// The connection serves many clients in turn, so each call brings its own state.
 	r.totalAtStart = c.sqlite.TotalChanges()
 	c.sqlite.SetLastInsertRowID(r.call.State.LastRowID)
 	r.adopt()
 	r.applySettings(r.call.State.Pragmas)
+
 	if r.call.Direct == nil {
 		r.statements()
 	} else if r.ok() {
@@ -78,12 +74,14 @@ func (r *run) guarded() (inTransaction bool) {
 	if r.out.Discarded {
 		return false
 	}
+
 	inTransaction = !c.sqlite.GetAutocommit()
 	r.unstarted = inTransaction && !r.locked && !c.hasRead()
 	if c.defersForeignKeys && !inTransaction { // SQLite keeps it for the next transaction, which may be another client's
 		r.internal("PRAGMA defer_foreign_keys = 0")
 		c.defersForeignKeys = false
 	}
+
 	r.out.State = State{
 		Pragmas:      c.settings,
 		LastRowID:    c.sqlite.LastInsertRowID(),
@@ -92,6 +90,22 @@ func (r *run) guarded() (inTransaction bool) {
 	}
 	r.out.Size = int64(r.file.Pages()) * pagedb.PageSize
 	return inTransaction
+}
+
+// noteAbnormalEnd has the connection discarded after a trap or a hard stop. It keeps the error of an earlier abort.
+func (r *run) noteAbnormalEnd(trap any, stopped, inTransaction bool) {
+	switch {
+	case r.out.Error != nil && r.out.Discarded:
+	case trap == nil && stopped: // just after the last statement
+		r.out.Discarded = true
+		if inTransaction {
+			r.out.Error = r.interruption()
+		}
+	case stopped:
+		r.abort(r.interruption())
+	case trap != nil:
+		r.abort(r.trapError(trap))
+	}
 }
 
 // abort fails the call, and has the connection discarded.
@@ -126,8 +140,11 @@ func (r *run) statements() {
 	if r.call.Atomic {
 		traits = r.call.Traits()
 	}
+
 	// Reads share a snapshot anyway. D1 runs pragmas in a transaction, where some have no effect.
-	wrap := r.call.Atomic && !traits.Controls && traits.Verb != "VACUUM" && (r.locked || nested || traits.Pragma)
+	needsTransaction := r.locked || nested || traits.Pragma
+	allowsTransaction := !traits.Controls && traits.Verb != "VACUUM"
+	wrap := r.call.Atomic && allowsTransaction && needsTransaction
 	switch {
 	case traits.Controls && !r.call.D1:
 		r.out.Error = sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "an atomic call cannot begin or end a transaction")
@@ -137,6 +154,7 @@ func (r *run) statements() {
 	case wrap:
 		r.internal("BEGIN")
 	}
+
 	if r.call.Describe {
 		r.internal("SELECT 1 FROM sqlite_schema LIMIT 1") // loads the current schema
 	}
@@ -146,6 +164,7 @@ func (r *run) statements() {
 			r.out.Error.Statement = i
 		}
 	}
+
 	if wrap && r.ok() {
 		if nested {
 			r.internal("RELEASE perigee_atomic")
@@ -153,6 +172,8 @@ func (r *run) statements() {
 			r.internal("COMMIT")
 		}
 	}
+
+	// A failed atomic call undoes its own statements, but not those of a transaction that was open before it.
 	switch {
 	case r.out.Discarded:
 		return
@@ -253,11 +274,15 @@ func (r *run) statement(p *prepared, params []json.RawMessage, named map[string]
 	}
 	if r.call.Describe {
 		r.describe(p.stmt)
-	} else if rest = r.bind(p.stmt, params, named, last); r.ok() && (!r.needsLock(p) || r.lock()) {
-		inSnapshot := !r.locked && !c.sqlite.GetAutocommit()
-		r.step(p)
-		r.snapshotEnded = inSnapshot && !r.out.Discarded && c.sqlite.GetAutocommit()
+	} else {
+		rest = r.bind(p.stmt, params, named, last)
+		if r.ok() && (!r.needsLock(p) || r.lock()) {
+			inSnapshot := !r.locked && !c.sqlite.GetAutocommit()
+			r.step(p)
+			r.snapshotEnded = inSnapshot && !r.out.Discarded && c.sqlite.GetAutocommit()
+		}
 	}
+
 	if r.out.Discarded {
 		return nil
 	}

@@ -28,7 +28,9 @@ func (r *run) needsLock(p *prepared) bool {
 	if !p.needsLock || !r.call.Snapshots {
 		return p.needsLock
 	}
-	nests := (p.verb == "SAVEPOINT" || p.verb == "BEGIN") && p.stmt.ReadOnly() && !r.conn.sqlite.GetAutocommit()
+
+	begins := p.verb == "SAVEPOINT" || p.verb == "BEGIN"
+	nests := begins && p.stmt.ReadOnly() && !r.conn.sqlite.GetAutocommit()
 	return !p.defers && !nests
 }
 

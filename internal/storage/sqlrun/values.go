@@ -97,7 +97,7 @@ func (r *run) describe(stmt *sqlite3.Stmt) {
 func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 	more := r.next(stmt) // the first step prepares the statement again if the schema has changed
 	result.Columns = make([]string, stmt.ColumnCount())
-	var keys [][]byte
+	var keys [][]byte // `"name":` for each column, if rows are encoded as objects
 	for i := range result.Columns {
 		result.Columns[i] = stmt.ColumnName(i)
 		if r.call.Types {
@@ -107,11 +107,13 @@ func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 			keys = append(keys, append(sqlapi.AppendText(nil, validUTF8([]byte(result.Columns[i]))), ':'))
 		}
 	}
+
 	opening, closing := byte('['), byte(']')
 	if r.call.Objects {
 		opening, closing = '{', '}'
 	}
 
+	// A large result is collected in parts, because one growing slice would leave four times its size as garbage.
 	var parts [][]byte
 	defer func() { r.partsBytes = 0 }()
 	b, room := []byte{'['}, maxResultBytes-r.resultBytes

@@ -155,14 +155,21 @@ func (s *scratchFile) grow(size int64) error {
 	if more <= 0 {
 		return nil
 	}
+
 	limit := int64(maxScratchBytes)
 	if c.run.call.Admin {
 		limit = maxAdminScratchBytes
 	}
-	const checkEvery = 16 << 20
-	if c.scratchBytes+more > limit || (size/checkEvery > s.size/checkEvery && c.pool.cfg.Full != nil && c.pool.cfg.Full() != nil) {
+	if c.scratchBytes+more > limit {
 		return errScratchFull
 	}
+
+	const checkEvery = 16 << 20
+	diskCheckDue := size/checkEvery > s.size/checkEvery
+	if diskCheckDue && c.pool.cfg.Full != nil && c.pool.cfg.Full() != nil {
+		return errScratchFull
+	}
+
 	switch {
 	case s.disk != nil:
 	case size <= maxScratchInMemory:
