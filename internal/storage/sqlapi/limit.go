@@ -23,9 +23,13 @@ type LimitedChange struct {
 // ParseLimitedChange returns nil for any other statement.
 func ParseLimitedChange(statement string) *LimitedChange {
 	c := splitLimitedChange(statement)
-	if c == nil || !c.Rewritable || !hasParameter(c.returning) || !hasParameter(c.limit) {
+	if c == nil || !c.Rewritable {
 		return c
 	}
+	if !hasParameter(c.returning) || !hasParameter(c.limit) {
+		return c
+	}
+
 	// RETURNING moves behind the subquery, so the parameters need explicit numbers.
 	numbered, ok := numberParameters(statement)
 	if !ok {
@@ -76,26 +80,32 @@ func splitLimitedChange(statement string) *LimitedChange {
 	if len(words) < 3 {
 		return nil
 	}
+
 	c := &LimitedChange{Table: Unquote(words[0].text)}
 	if words[1].text == "." {
 		c.Schema, c.Table = c.Table, Unquote(words[2].text)
 	}
+
 	starts := map[string]int{} // offsets of the clauses; none is 0
 	for i, w := range words[1:] {
-		keyword := strings.ToUpper(w.text)
-		switch previous := words[i]; {
-		case starts[keyword] != 0, previous.text == ":", previous.text == "@", keyword == "FROM" && previous.is("DISTINCT"):
-		default:
+		keyword, previous := strings.ToUpper(w.text), words[i]
+		isParameterName := previous.text == ":" || previous.text == "@"
+		isDistinctFrom := keyword == "FROM" && previous.is("DISTINCT")
+		if starts[keyword] == 0 && !isParameterName && !isDistinctFrom {
 			starts[keyword] = w.offset
 		}
 	}
+
+	// A missing clause is empty: it starts where the next one does.
 	limit := cmp.Or(starts["ORDER"], starts["LIMIT"])
 	returning := cmp.Or(starts["RETURNING"], limit)
 	where := cmp.Or(starts["WHERE"], returning)
 	set := cmp.Or(starts["SET"], where)
-	if starts["LIMIT"] == 0 || set > where || where > returning || returning > limit {
+	inOrder := set <= where && where <= returning && returning <= limit
+	if starts["LIMIT"] == 0 || !inOrder {
 		return nil
 	}
+
 	c.head, c.target = statement[:where], statement[words[0].offset:set]
 	c.where, c.returning, c.limit = statement[where:returning], statement[returning:limit], statement[limit:end]
 	c.Rewritable = starts["FROM"] == 0

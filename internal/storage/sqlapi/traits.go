@@ -39,11 +39,13 @@ func (t Traits) OnlyBegins() bool {
 func (t *Traits) Add(script string) {
 	var verb, previous, beforePrevious string
 	position, inTrigger, lockedBefore := 0, false, false
+
 	for token := range tokens(script) {
 		is := func(keyword string) bool { return strings.EqualFold(token, keyword) }
-		switch position++; {
+		position++
+		switch {
 		case token == ";":
-			if !inTrigger || (beforePrevious == ";" && strings.EqualFold(previous, "END")) {
+			if !inTrigger || endsTrigger(beforePrevious, previous) {
 				position, inTrigger = 0, false
 			}
 		case position == 1:
@@ -55,13 +57,29 @@ func (t *Traits) Add(script string) {
 			t.Defers, t.Locks = true, lockedBefore
 		case verb == "ROLLBACK" && is("TO"):
 			t.Partial = true
-		case verb == "WITH" && (is("INSERT") || is("UPDATE") || is("DELETE") || is("INTO")),
-			verb == "PRAGMA" && (is("optimize") || is("incremental_vacuum")),
-			verb == "PRAGMA" && (token == "=" || token == "(") && (strings.EqualFold(previous, "user_version") || strings.EqualFold(previous, "application_id")):
+		case verb == "WITH" && isKeyword(token, "INSERT", "UPDATE", "DELETE", "INTO"),
+			verb == "PRAGMA" && pragmaWrites(previous, token):
 			t.Writes, t.Locks = true, true
 		}
 		previous, beforePrevious = token, previous
 	}
+}
+
+// pragmaWrites reports whether two consecutive tokens of a PRAGMA show that it changes the database.
+func pragmaWrites(previous, token string) bool {
+	if token == "=" || token == "(" {
+		return isKeyword(previous, "user_version", "application_id")
+	}
+	return isKeyword(token, "optimize", "incremental_vacuum")
+}
+
+func isKeyword(token string, keywords ...string) bool {
+	for _, keyword := range keywords {
+		if strings.EqualFold(token, keyword) {
+			return true
+		}
+	}
+	return false
 }
 
 func (t *Traits) addVerb(verb string) {
@@ -102,7 +120,7 @@ func StatementEnd(script string) int {
 		case token != ";":
 			position++
 			inTrigger = inTrigger || startsTrigger(previous, token)
-		case position > 0 && (!inTrigger || (beforePrevious == ";" && strings.EqualFold(previous, "END"))):
+		case position > 0 && (!inTrigger || endsTrigger(beforePrevious, previous)):
 			return offset + 1
 		}
 		previous, beforePrevious = token, previous
@@ -111,7 +129,13 @@ func StatementEnd(script string) int {
 }
 
 func startsTrigger(previous, token string) bool {
-	return strings.EqualFold(token, "TRIGGER") && (strings.EqualFold(previous, "CREATE") || strings.EqualFold(previous, "TEMP") || strings.EqualFold(previous, "TEMPORARY"))
+	return strings.EqualFold(token, "TRIGGER") && isKeyword(previous, "CREATE", "TEMP", "TEMPORARY")
+}
+
+// endsTrigger reports whether the two tokens before a semicolon close the body of a trigger, which has semicolons of its own.
+// The END of a CASE expression never follows a semicolon.
+func endsTrigger(beforePrevious, previous string) bool {
+	return beforePrevious == ";" && strings.EqualFold(previous, "END")
 }
 
 // tokens yields the words, quoted texts and other characters of SQL with their offsets. It skips spaces and comments.
@@ -119,6 +143,8 @@ func tokens(sql string) iter.Seq2[string, int] {
 	return func(yield func(string, int) bool) {
 		for i := 0; i < len(sql); {
 			start, c := i, sql[i]
+
+			// skipTo moves past the next occurrence of end. An unterminated comment or quotation takes the rest of the text.
 			skipTo := func(from int, end string) {
 				i = len(sql)
 				if from < len(sql) {
@@ -127,6 +153,7 @@ func tokens(sql string) iter.Seq2[string, int] {
 					}
 				}
 			}
+
 			switch {
 			case c <= ' ':
 				i++
@@ -151,6 +178,7 @@ func tokens(sql string) iter.Seq2[string, int] {
 			default:
 				i++
 			}
+
 			if !yield(sql[start:i], start) {
 				return
 			}
@@ -159,5 +187,8 @@ func tokens(sql string) iter.Seq2[string, int] {
 }
 
 func isWordByte(c byte) bool {
-	return c >= 0x80 || c == '_' || c == '$' || (c >= '0' && c <= '9') || (c|0x20 >= 'a' && c|0x20 <= 'z')
+	isLetter := c >= 0x80 || (c|0x20 >= 'a' && c|0x20 <= 'z') // SQLite takes every byte outside ASCII for a letter
+	isDigit := c >= '0' && c <= '9'
+	isSymbol := c == '_' || c == '$'
+	return isLetter || isDigit || isSymbol
 }
