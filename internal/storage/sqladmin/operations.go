@@ -31,6 +31,8 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 	if g == nil {
 		return nil, explain(c, replica.ErrNotLeader)
 	}
+
+	// A declared database may not be stored yet, and an undeclared one may still be.
 	summary, err := g.Summary()
 	if err != nil {
 		return nil, explain(c, err)
@@ -39,18 +41,13 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 	if i < 0 && !c.Declared {
 		return nil, errNoDatabase(c)
 	}
-	options := pagedb.Options{Undo: pagedb.UndoAssured}
-	if c.NoUndo {
-		options.Undo = pagedb.UndoNever
-	}
-	if fn := v.Desired.Functions[c.Function]; fn != nil {
-		options.MaxSize = int64(storename.Index(fn.Live.Manifest.SQL)[c.Database].Size)
-	}
-	f := s.cfg.Pages.Open(g, c.Database, options)
+
+	f := s.cfg.Pages.Open(g, c.Database, fileOptions(v, c))
 	point, err := parsePoint(c)
 	if err != nil {
 		return nil, err
 	}
+
 	var result any = struct{}{}
 	switch c.Operation {
 	case Export:
@@ -83,8 +80,20 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, explain(c, err)
 	}
+
 	text, err := json.Marshal(result)
 	return io.NopCloser(bytes.NewReader(append(text, '\n'))), err
+}
+
+func fileOptions(v *perigee.View, c Command) pagedb.Options {
+	options := pagedb.Options{Undo: pagedb.UndoAssured}
+	if c.NoUndo {
+		options.Undo = pagedb.UndoNever
+	}
+	if fn := v.Desired.Functions[c.Function]; fn != nil {
+		options.MaxSize = int64(storename.Index(fn.Live.Manifest.SQL)[c.Database].Size)
+	}
+	return options
 }
 
 func parsePoint(c Command) (p pagedb.Point, err error) {
