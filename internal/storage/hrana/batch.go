@@ -64,11 +64,17 @@ func (st *stream) extend(ctx context.Context, first *prepared, steps []step, at 
 	if !begins && (!st.inTransaction || first.Controls) {
 		return call
 	}
+
 	for i := at + 1; i < len(steps) && len(call) < maxCallSteps && steps[i].Condition.onlyRequires(i-1); i++ {
 		p, e := st.prepare(ctx, steps[i].Stmt, st.readOnly || first.readOnly)
-		if e != nil || size+p.size > maxCallBytes || (p.Controls && !(begins && p.endsTransaction())) {
+		if e != nil || size+p.size > maxCallBytes {
 			break
 		}
+		endsOwnTransaction := begins && p.endsTransaction()
+		if p.Controls && !endsOwnTransaction {
+			break
+		}
+
 		call, size = append(call, p), size+p.size
 		if p.Controls {
 			break
@@ -84,15 +90,20 @@ func (st *stream) send(ctx context.Context, call []*prepared, results []*result,
 		req.Statements = append(req.Statements, p.Statement)
 	}
 	resp := st.conn.Run(ctx, req)
+
 	succeeded, lost := len(resp.Results), false
 	if resp.Error != nil {
 		succeeded = min(succeeded, len(call)-1)
 		failures[succeeded] = errorOf(resp.Error)
-		lost = resp.Error.Reason != "" && (st.inTransaction || succeeded > 0) && !call[succeeded].endsTransaction()
+		// For the client, a transaction that the service has ended stays open until the client ends it too.
+		wasInTransaction := st.inTransaction || succeeded > 0
+		lost = resp.Error.Reason != "" && wasInTransaction && !call[succeeded].endsTransaction()
 	}
+
 	for i := range succeeded {
 		results[i], failures[i] = st.convert(call[i], &resp.Results[i])
 	}
+
 	if succeeded > 0 && call[0].Verb == "BEGIN" {
 		st.readOnly = call[0].readOnly
 	}

@@ -27,6 +27,7 @@ func (s *Server) Serve(r *http.Request, database string) (status int, body []byt
 	if IsVersionProbe(r) {
 		return http.StatusOK, []byte("{}\n")
 	}
+
 	var answer func(context.Context, *stream, *message) (lines []any, _ *Error)
 	switch routeOf(r) {
 	case "GET /health":
@@ -41,6 +42,7 @@ func (s *Server) Serve(r *http.Request, database string) (status int, body []byt
 		return errorf("UNSUPPORTED", "%s %.80s is not supported: use an http:// URL and Hrana with JSON, without an embedded replica", r.Method, r.URL.Path).
 			withStatus(http.StatusNotFound).Response()
 	}
+
 	in, e := readMessage(r)
 	if e != nil {
 		return e.Response()
@@ -49,12 +51,16 @@ func (s *Server) Serve(r *http.Request, database string) (status int, body []byt
 	if e != nil {
 		return e.Response()
 	}
+
+	// Each call is translated to the SQL API and back, so its data is in memory twice.
 	buffers.From(r.Context()).CountTwice()
 	st.responseRoom = maxResponseBytes
 	lines, e := answer(r.Context(), st, in)
 	if e != nil {
 		st.close()
 	}
+
+	// The baton lets the client's next request continue this stream.
 	baton := s.release(r.Context(), st)
 	if e != nil {
 		return e.Response()

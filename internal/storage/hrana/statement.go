@@ -23,7 +23,10 @@ type prepared struct {
 var beginReadOnly = regexp.MustCompile(`(?i)^BEGIN\s+(TRANSACTION\s+)?READONLY\b`)
 
 func (p *prepared) endsTransaction() bool {
-	return p.Verb == "COMMIT" || p.Verb == "END" || (p.Verb == "ROLLBACK" && !p.Partial)
+	if p.Verb == "ROLLBACK" {
+		return !p.Partial
+	}
+	return p.Verb == "COMMIT" || p.Verb == "END"
 }
 
 // prepare checks and translates a statement. readOnly says that it would run in a read-only transaction.
