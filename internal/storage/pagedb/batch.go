@@ -136,35 +136,54 @@ func (d *database) flush(b *batch) {
 
 // propose commits a batch, in several parts if it is large.
 func (d *database) propose(b *batch) error {
-	p, earlier := parts{database: d, batch: b}, staging{database: d, window: initialWindow}
+	p := parts{database: d, batch: b}
+	earlier := staging{database: d, window: initialWindow}
 	defer earlier.drain()
+
+	// All parts but the last are staged, where no reader sees them. The last one commits them all.
 	for staged := 0; ; staged++ {
 		diff, stored, err := p.next()
 		if err != nil {
 			return aborted(err)
 		}
+
 		d.set.overwrites.add(d.group, len(diff))
-		op, large := p.operation(diff, staged), len(p.remaining) > 0
-		for err == nil && staged == 0 && (stored.IsStaging() || (large && stored.IsMerging())) {
-			if err = d.send(store.Op{Kind: store.OpTidyDatabase}, false); err == nil {
-				err = d.group.View(func(tx *store.Tx) error { stored = databaseIn(tx, d.name); return nil })
-			}
+		op, hasMore := p.operation(diff, staged), len(p.remaining) > 0
+		if staged == 0 {
+			stored, err = d.tidyBeforeBatch(stored, hasMore)
 		}
-		if err == nil && large {
+		if err == nil && hasMore {
 			err = earlier.add(op, b.pages > stored.Pages)
 		}
-		if err == nil && (!large || op.Pages.Reset) { // the later parts are compared with the database that Reset creates
+		if err == nil && (!hasMore || op.Pages.Reset) { // the later parts are compared with the database that Reset creates
 			err = earlier.finish()
 		}
 		if err != nil {
 			return aborted(err)
 		}
-		if !large && staged > 0 {
+
+		if hasMore {
+			continue
+		}
+		if staged > 0 {
 			return commitError(d.send(op, false))
-		} else if !large {
-			return commitError(d.sendWith(d.notingQueued(b), op, false))
+		}
+		return commitError(d.sendWith(d.notingQueued(b), op, false))
+	}
+}
+
+// tidyBeforeBatch deletes the parts that an unfinished transaction has staged. For a large batch, it also merges the overlay
+// of the previous one, because staging needs that space. It returns the database as it is afterwards.
+func (d *database) tidyBeforeBatch(stored *store.Database, large bool) (_ *store.Database, err error) {
+	for stored.IsStaging() || (large && stored.IsMerging()) {
+		if err = d.send(store.Op{Kind: store.OpTidyDatabase}, false); err == nil {
+			err = d.group.View(func(tx *store.Tx) error { stored = databaseIn(tx, d.name); return nil })
+		}
+		if err != nil {
+			break
 		}
 	}
+	return stored, err
 }
 
 // commitError turns the error of a batch's last operation into that of the batch.
@@ -231,13 +250,14 @@ type parts struct {
 func (p *parts) next() (diff store.Diff, stored *store.Database, err error) {
 	err = p.group.View(func(tx *store.Tx) error {
 		stored = databaseIn(tx, p.name)
-		// The parts of a large transaction cannot replace stored pages atomically.
-		if ls := p.batch.layers; !p.started && store.IsObject(p.name) && ls.hideStored() && (stored.Pages == 0 || len(ls.touched(0)) <= store.MaxDiffPages) {
+		if !p.started && p.replacesObject(stored) {
 			p.reset, stored = true, &store.Database{Version: p.batch.base}
 		}
+
 		if stored.Version != p.batch.base {
 			return replica.ErrNotLeader
 		}
+
 		if !p.started {
 			p.started, p.remaining = true, p.batch.layers.touched(stored.Pages)
 		}
@@ -245,6 +265,16 @@ func (p *parts) next() (diff store.Diff, stored *store.Database, err error) {
 		return err
 	})
 	return diff, stored, err
+}
+
+// replacesObject reports whether the batch can start from an empty database, because it keeps none of an object's pages.
+func (p *parts) replacesObject(stored *store.Database) bool {
+	if !store.IsObject(p.name) || !p.batch.layers.hideStored() {
+		return false
+	}
+
+	// The parts of a large transaction cannot replace stored pages atomically.
+	return stored.Pages == 0 || len(p.batch.layers.touched(0)) <= store.MaxDiffPages
 }
 
 // compare returns the diff of as many remaining pages as fit into one operation.

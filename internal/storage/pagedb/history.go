@@ -26,7 +26,8 @@ func ParseBookmark(text string) (Bookmark, error) {
 	first, second, _ := strings.Cut(text, "-")
 	number, errNumber := strconv.ParseUint(first, 16, 64)
 	version, errVersion := strconv.ParseUint(second, 16, 64)
-	if errNumber != nil || errVersion != nil || len(first) != 16 || len(second) != 16 {
+	hasAllDigits := len(first) == 16 && len(second) == 16
+	if errNumber != nil || errVersion != nil || !hasAllDigits {
 		return Bookmark{}, fmt.Errorf("invalid bookmark %.40q: expected two groups of 16 hexadecimal digits", text)
 	}
 	return Bookmark{number, version}, nil
@@ -183,6 +184,7 @@ func (f *File) DeltaSince(history, version uint64) (Delta, error) {
 	if err := f.use(); err != nil {
 		return Delta{}, err
 	}
+
 	d := f.stored
 	delta := Delta{
 		History:     f.history,
@@ -194,13 +196,24 @@ func (f *File) DeltaSince(history, version uint64) (Delta, error) {
 	if delta.Reset || version == d.Version {
 		return delta, nil
 	}
-	listed, end, changes := map[uint32]bool{}, d.Pages, 0
+
+	delta.Changed, delta.Reset = f.pagesChangedSince(version)
+	return delta, f.view.Err()
+}
+
+// pagesChangedSince lists the pages that the commits after a version have written, most recent first. It gives up beyond
+// maxDeltaChanges or maxDeltaPages.
+func (f *File) pagesChangedSince(version uint64) (changed []uint32, tooMany bool) {
+	listed := map[uint32]bool{}
 	add := func(number uint32) {
 		if !listed[number] {
-			listed[number], delta.Changed = true, append(delta.Changed, number)
+			listed[number] = true
+			changed = append(changed, number)
 		}
 	}
-	for c := range f.view.Changes(d, true) {
+
+	end, changes := f.stored.Pages, 0
+	for c := range f.view.Changes(f.stored, true) {
 		if c.Version <= version {
 			break
 		}
@@ -210,11 +223,11 @@ func (f *File) DeltaSince(history, version uint64) (Delta, error) {
 		for ; end > c.PagesBefore && len(listed) <= maxDeltaPages; end-- { // the diff omits added pages
 			add(end - 1)
 		}
+
 		changes++
 		if changes > maxDeltaChanges || len(listed) > maxDeltaPages {
-			delta.Changed, delta.Reset = nil, true
-			break
+			return nil, true
 		}
 	}
-	return delta, f.view.Err()
+	return changed, false
 }

@@ -174,10 +174,17 @@ const (
 // Expire forgets the databases that are idle, or whose primary has changed.
 func (s *Set) Expire(now time.Time) {
 	s.overwrites.expire()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, d := range s.databases {
-		if d.users.Load() == 0 && (now.Sub(d.usedAt) > idleLifetime || !d.isCurrent() || (store.IsObject(key.name) && now.Sub(d.usedAt) > idleObjectLifetime)) {
+		if d.users.Load() != 0 {
+			continue
+		}
+
+		idle := now.Sub(d.usedAt)
+		isIdleObject := store.IsObject(key.name) && idle > idleObjectLifetime
+		if idle > idleLifetime || !d.isCurrent() || isIdleObject {
 			delete(s.databases, key)
 		}
 	}

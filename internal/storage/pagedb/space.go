@@ -19,7 +19,13 @@ var errDiskFull = fmt.Errorf("%w: the disk of its primary is full", ErrFull)
 func (f *File) checkSpace() error {
 	shortage := f.set.cfg.CheckSpace(f.db.group.Status())
 	spent := f.set.overwrites.spent(f.db.group, shortage != nil)
-	if shortage == nil || (f.pages <= f.lockedPages && (spent+len(f.dirty.pages)*PageSize <= maxOverwriteBytes || f.freesPages())) {
+	if shortage == nil {
+		return nil
+	}
+
+	grows := f.pages > f.lockedPages
+	withinAllowance := spent+len(f.dirty.pages)*PageSize <= maxOverwriteBytes
+	if !grows && (withinAllowance || f.freesPages()) {
 		return nil
 	}
 	return fmt.Errorf("%w: %v", ErrFull, shortage)

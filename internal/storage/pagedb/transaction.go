@@ -30,12 +30,14 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 	if active {
 		return fmt.Errorf("%w: a transaction is already running", ErrInvalid)
 	}
+
 	defer func() { err = unlessWritten(written, err) }()
 	t := transaction{active: true}
-	if f.set != nil {
+	if f.set != nil { // a read-only copy has neither locks nor batches
 		if t.db, err = f.set.acquire(f.key); err != nil {
 			return err
 		}
+
 		// A reader must see the file's own commits, and a batch of another term would hide their failure from Wait.
 		if term := f.options.Term; (term != 0 || f.options.Unelected) && term != t.db.term {
 			err = replica.ErrNotLeader
@@ -50,18 +52,26 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 			return err
 		}
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	t.began = time.Now()
 	f.transaction, f.last, f.usedAt = t, t.db, t.began
+
 	repeated := f.hasReceipt() && f.db.isCommitting(f.receipt) // before the view, so that no batch is missing from both
-	if err = f.takeSnapshot(); err == nil && (repeated || (f.hasReceipt() && f.view.HasReceipt(f.receipt))) {
-		err = ErrRepeated
+	err = f.takeSnapshot()
+	if err == nil {
+		repeated = repeated || (f.hasReceipt() && f.view.HasReceipt(f.receipt))
+		if repeated {
+			err = ErrRepeated
+		}
 	}
 	if err != nil {
 		f.end()
 		return err
 	}
+
+	// SQLite validates its caches by counters in the header, which can repeat in another history. The shift makes them differ.
 	f.history = historyOf(f.db, f.bookmark.Number, f.stored)
 	if f.pages > 0 {
 		f.shift = uint32(f.history)
@@ -174,11 +184,15 @@ func (d *database) tryLock() bool {
 
 // holdLeadership requires the write lock, and releases it if it fails.
 func (d *database) holdLeadership() (hold func(), err error) {
-	if d.term != 0 {
+	switch {
+	case d.term != 0:
 		hold, err = d.group.Hold()
-	} else if err = replica.ErrNotLeader; errors.Is(d.group.Status().Fault, store.ErrDiskFull) {
+	case errors.Is(d.group.Status().Fault, store.ErrDiskFull):
 		err = errDiskFull
+	default:
+		err = replica.ErrNotLeader
 	}
+
 	if err != nil {
 		<-d.lock
 	}
@@ -207,6 +221,7 @@ func (f *File) takeSnapshot() error {
 		}
 		d.mu.Unlock()
 	}
+
 	if err := f.openView(); err != nil {
 		return err
 	}
@@ -215,11 +230,16 @@ func (f *File) takeSnapshot() error {
 	if f.stored.Created.IsZero() && store.IsObject(f.key.name) { // the bookmarks of a deleted object must not name new versions
 		f.bookmark.Version = uint64(time.Now().UnixMicro())
 	}
+
 	if top != nil {
 		f.bookmark.Version = top.base + 1
-	} else if f.pages = f.stored.Pages; f.db != nil {
-		top, _ = f.db.batchOf(f.bookmark.Version) // a stored version may still be waiting for a standby
+	} else {
+		f.pages = f.stored.Pages
+		if f.db != nil {
+			top, _ = f.db.batchOf(f.bookmark.Version) // a stored version may still be waiting for a standby
+		}
 	}
+
 	if f.db != nil && !f.db.isCurrent() { // the view may have the writes of another leader
 		return replica.ErrNotLeader
 	}
@@ -256,14 +276,18 @@ func (f *File) Reserve() error {
 	if err := f.use(); err != nil || f.hold != nil {
 		return err
 	}
+
 	d := f.db
 	if d == nil {
 		return ErrReadOnly
 	}
+
+	// wantsLock stays set after ErrBusy and ErrOutdated, so that the next Begin waits for the lock.
 	f.wantsLock = true
 	if !d.tryLock() {
 		return ErrBusy
 	}
+
 	d.mu.Lock()
 	latest := d.commits == f.commits && d.isCurrent()
 	d.mu.Unlock()
@@ -271,6 +295,7 @@ func (f *File) Reserve() error {
 		<-d.lock
 		return ErrOutdated
 	}
+
 	hold, err := d.holdLeadership()
 	if errors.Is(err, replica.ErrNotLeader) {
 		return ErrBusy
@@ -279,16 +304,19 @@ func (f *File) Reserve() error {
 	if err != nil {
 		return err
 	}
+
 	if len(f.layers) > 0 { // a reader that commits again and again would collect them
 		if err := f.takeSnapshot(); err != nil {
 			f.fail(err)
 			return err
 		}
 	}
+
 	if f.hasReceipt() && (d.isCommitting(f.receipt) || f.view.HasReceipt(f.receipt)) {
 		f.fail(ErrRepeated)
 		return ErrRepeated
 	}
+
 	f.lockedPages = f.pages
 	f.checkDeadlines()
 	return nil
