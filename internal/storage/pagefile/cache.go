@@ -75,8 +75,13 @@ func (c *pageCache) advance(t target, from position, r *reply) {
 func (c *pageCache) get(t target, at position, number uint32) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if d := c.databases[t]; d != nil && d.history == at.history && at.version <= d.version && d.pages[number].since <= at.version {
-		return d.pages[number].data
+
+	d := c.databases[t]
+	if d == nil || d.history != at.history {
+		return nil
+	}
+	if page := d.pages[number]; page.since <= at.version && at.version <= d.version {
+		return page.data
 	}
 	return nil
 }

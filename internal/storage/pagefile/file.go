@@ -87,21 +87,31 @@ func (f *File) Begin(write bool) (pages uint32, err error) {
 func (f *File) beginAtPrimary(write bool) (pages uint32, err error) {
 	s := f.session
 	s.atPrimary = s.atPrimary || write
-	if write || f.changes != s.changes || f.observed != group.Observations(s.ctx) || !time.Now().Before(f.leaseEnds) {
+
+	if write || !f.mayReuseSnapshot() {
 		f.leaseEnds = time.Time{}
 		before := group.Observations(s.ctx)
 		if err := f.withProof(true, func(p replica.Proof) error { return f.begin(write, p) }); err != nil {
 			return 0, err
 		}
+
 		f.observed = min(before+1, group.Observations(s.ctx)) // anything but this answer ends the lease
 		if _, remote := f.link.(*remoteFile); remote && !write {
 			f.leaseEnds = time.Now().Add(snapshotLease)
 		}
 	}
+
 	f.active, f.locked, f.unsettled, f.changes = true, write, write, s.changes
 	f.counter, f.written, f.wrote = 0, 0, false
 	pages, _ = f.link.state()
 	return pages, nil
+}
+
+// mayReuseSnapshot reports whether the lease of the previous snapshot still runs, and the guest cannot have learned of a later
+// write.
+func (f *File) mayReuseSnapshot() bool {
+	s := f.session
+	return f.changes == s.changes && f.observed == group.Observations(s.ctx) && time.Now().Before(f.leaseEnds)
 }
 
 func (f *File) begin(write bool, proof replica.Proof) (err error) {

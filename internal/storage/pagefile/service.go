@@ -123,18 +123,24 @@ func (s *Service) serve(ctx context.Context, g *replica.Group, c *group.Call) (*
 	var o opening
 	if local != nil && local.request == r {
 		o = local.opening
-	} else if local = nil; json.Unmarshal([]byte(r.URL.Query().Get(openingParameter)), &o) != nil {
-		return nil, group.Errorf(http.StatusBadRequest, "invalid parameter %s", openingParameter)
+	} else {
+		local = nil
+		if json.Unmarshal([]byte(r.URL.Query().Get(openingParameter)), &o) != nil {
+			return nil, group.Errorf(http.StatusBadRequest, "invalid parameter %s", openingParameter)
+		}
 	}
+
 	f := &primaryFile{file: s.set.Open(g, c.Name, o.Options)}
 	err := f.begin(ctx, o.Begin)
 	if needsOtherPrimary(err) {
 		return nil, err
 	}
+
 	c.Confirmed(f.confirmed)
 	if o.Begin.Write {
 		c.WillCommit()
 	}
+
 	if local != nil {
 		local.file, local.err = f, err
 		return group.Respond(r, http.StatusNoContent, http.Header{}, nil), nil
@@ -144,5 +150,6 @@ func (s *Service) serve(ctx context.Context, g *replica.Group, c *group.Call) (*
 
 // needsOtherPrimary reports whether a transaction that could not begin should be routed again.
 func needsOtherPrimary(err error) bool {
-	return errors.Is(err, replica.ErrNotLeader) || errors.Is(err, store.ErrClosed) || errors.Is(err, store.ErrDamaged) || errors.Is(err, context.DeadlineExceeded)
+	storeUnusable := errors.Is(err, store.ErrClosed) || errors.Is(err, store.ErrDamaged)
+	return errors.Is(err, replica.ErrNotLeader) || storeUnusable || errors.Is(err, context.DeadlineExceeded)
 }

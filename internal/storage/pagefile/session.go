@@ -112,11 +112,14 @@ func (s *Session) connect(f *File, b beginning) error {
 	b.History, b.Version = from.history, from.version
 	// The default limit frees the lock of a dead node soon enough.
 	b.Watched = f.options.IdleTimeout < 0 || f.options.IdleTimeout > pagedb.DefaultIdleTimeout
+
 	local := &localOpening{opening: opening{f.options, b}}
 	// A longer wait would outlast the routing of the call, so File.Begin repeats it.
 	if t := f.options.LockTimeout; t < 0 || t > pagedb.DefaultLockTimeout {
 		local.Options.LockTimeout = pagedb.DefaultLockTimeout
 	}
+
+	// A primary in this process finds the opening in the context. Any other one reads it from the URL.
 	parameter, _ := json.Marshal(local.opening) // only numbers
 	ctx, cancel := context.WithCancelCause(context.WithValue(s.ctx, localOpeningKey{}, local))
 	local.request = (&http.Request{
@@ -124,6 +127,7 @@ func (s *Session) connect(f *File, b beginning) error {
 		Header: http.Header{},
 		URL:    &url.URL{Path: "/", RawQuery: url.Values{openingParameter: {string(parameter)}}.Encode()},
 	}).WithContext(ctx)
+
 	remote := &remoteFile{target: f.target, cache: &s.service.cache, cancel: cancel}
 	call := s.service.newCall(f.target.function, f.target.name, local.request)
 	call.Stream = func() io.ReadCloser {
@@ -131,6 +135,8 @@ func (s *Session) connect(f *File, b beginning) error {
 		remote.out = newRequestBody()
 		return remote.out
 	}
+
+	// Only a primary in another process answers 200, with a stream that outlives this call. A local one sets local.file.
 	resp, err := s.service.cfg.Groups.Route(call)
 	if err == nil && resp.StatusCode == http.StatusOK {
 		s.attach(f, remote)
@@ -139,12 +145,14 @@ func (s *Session) connect(f *File, b beginning) error {
 		}
 		return remote.start(resp.Body, from)
 	}
+
 	defer cancel(nil)
 	remote.out.abandon()
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	if local.file != nil {
 		s.attach(f, local.file)
 		return local.err
