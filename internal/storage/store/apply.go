@@ -105,26 +105,37 @@ func (tx *Tx) applyToKey(b *Bucket, op *Op, now time.Time) (OpResult, Failure) {
 	if latest.HasValue(b.Limits, now) {
 		current = latest
 	}
+
 	switch {
-	case op.Kind == OpInsert && (current != nil || (latest != nil && latest.Removed && latest.Type == "" && now.Sub(latest.Time) < b.Limits.tombstoneAge())):
+	case op.Kind == OpInsert && (current != nil || b.remembersDeletion(latest, now)):
 		return OpResult{}, Succeeded
 	case op.Kind == OpAdd && current != nil:
 		current.Value = tx.Value(b, current.Position)
 	}
+
 	e, result, failure := op.Evaluate(current)
 	if e == nil {
 		return result, failure
 	}
+
+	// Reclaiming space may delete entries of this key too, so its history is read again.
 	for !b.fits(e, history) {
 		if tx.reclaim(b, now) == 0 {
 			return OpResult{Number: b.Limits.Size}, BucketFull
 		}
 		history = tx.History(b, op.Key)
 	}
+
 	e.Version, e.Time, e.Position = Version{Number: tx.Settings().Number, Seq: b.Next}, now, b.Next
 	tx.write(b, e, history)
 	result.Version = e.Version
 	return result, Succeeded
+}
+
+// remembersDeletion reports whether a key's latest entry, which may be nil, is a tombstone that still blocks OpInsert.
+func (b *Bucket) remembersDeletion(latest *Entry, now time.Time) bool {
+	isPlainTombstone := latest != nil && latest.Removed && latest.Type == ""
+	return isPlainTombstone && now.Sub(latest.Time) < b.Limits.tombstoneAge()
 }
 
 // evicted returns the part of a key's history that the next write removes.
@@ -170,9 +181,12 @@ func (tx *Tx) write(b *Bucket, e *Entry, history []*Entry) {
 	}
 	if e.Removed {
 		flags, expires = flagRemoved, e.Time.Add(b.Limits.tombstoneAge()).UnixMilli()
-	} else if keys++; e.Type != "" {
-		if at, ok := Expiry(e.Type); ok {
-			expires = at.UnixMilli()
+	} else {
+		keys++
+		if e.Type != "" {
+			if at, ok := Expiry(e.Type); ok {
+				expires = at.UnixMilli()
+			}
 		}
 	}
 	if e.Quiet {

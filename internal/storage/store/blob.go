@@ -194,16 +194,20 @@ func (tx *Tx) ReadBlob(token string, offset, length int64) []byte {
 	if !tx.uses(Blobs) {
 		return nil
 	}
+
 	b := tx.findBlob("WHERE token = ?", token)
-	if b == nil || (b.state != blobPublished && b.state != blobGarbage) || b.ETag == "" || offset < 0 || length <= 0 || length > b.Size-offset {
+	if b == nil || !b.isReadable() || !b.hasRange(offset, length) {
 		return nil
 	}
+
 	data := make([]byte, 0, length)
 	for end := offset + length; offset < end; {
+		// The chunks of a multipart upload belong to its parts.
 		source, at, n := b, offset, 0
 		if part := tx.findBlob("INDEXED BY blobs_by_parent WHERE parent != 0 AND parent = ? AND start <= ? ORDER BY start DESC, part DESC LIMIT 1", b.id, offset); part != nil {
 			source, at = part, offset-part.start
 		}
+
 		for row := range tx.query("SELECT data FROM blob_chunks WHERE id = ?", source.chunkID(at/BlobChunkBytes)) {
 			chunk := row.ColumnRawBlob(0)
 			chunk = chunk[min(int(at%BlobChunkBytes), len(chunk)):]
@@ -216,6 +220,15 @@ func (tx *Tx) ReadBlob(token string, offset, length int64) []byte {
 		offset += int64(n)
 	}
 	return data
+}
+
+// isReadable reports whether a blob is complete, and either published or waiting to be swept.
+func (b *Blob) isReadable() bool {
+	return (b.state == blobPublished || b.state == blobGarbage) && b.ETag != ""
+}
+
+func (b *Blob) hasRange(offset, length int64) bool {
+	return offset >= 0 && length > 0 && length <= b.Size-offset
 }
 
 func (b *Blob) chunkID(index int64) int64 { return b.id<<chunkBits | index }
@@ -233,9 +246,13 @@ func (c *BlobConditions) Hold(current *Blob) bool {
 	if current == nil {
 		return len(c.Match) == 0 && c.After == nil
 	}
+
 	matches := func(tags []string) bool { return slices.Contains(tags, "*") || slices.Contains(tags, current.ETag) }
+	oldEnough := c.Before == nil || current.Uploaded < *c.Before
+	newEnough := c.After == nil || current.Uploaded > *c.After
+
 	// As in HTTP, a condition on the entity tag takes precedence over the corresponding one on the time.
-	unchanged := matches(c.Match) || (len(c.Match) == 0 && (c.Before == nil || current.Uploaded < *c.Before))
-	changed := !matches(c.NotMatch) && (len(c.NotMatch) > 0 || c.After == nil || current.Uploaded > *c.After)
+	unchanged := matches(c.Match) || (len(c.Match) == 0 && oldEnough)
+	changed := !matches(c.NotMatch) && (len(c.NotMatch) > 0 || newEnough)
 	return unchanged && changed
 }

@@ -44,10 +44,14 @@ func (blobExtension) validate(op *Op) error {
 		return errors.New("a blob operation names no store")
 	case b.Step > EndMove:
 		return fmt.Errorf("unknown step %d of a blob operation", b.Step)
-	case len(op.Value) > BlobChunkBytes || b.Offset < 0 || b.Offset%BlobChunkBytes != 0 || b.Offset/BlobChunkBytes >= 1<<chunkBits:
+	case len(op.Value) > BlobChunkBytes || !isChunkOffset(b.Offset):
 		return fmt.Errorf("invalid chunk of %d bytes at offset %d", len(op.Value), b.Offset)
 	}
 	return nil
+}
+
+func isChunkOffset(offset int64) bool {
+	return offset >= 0 && offset%BlobChunkBytes == 0 && offset/BlobChunkBytes < 1<<chunkBits
 }
 
 func (blobExtension) grows(op *Op) bool {
@@ -55,7 +59,10 @@ func (blobExtension) grows(op *Op) bool {
 }
 
 func (blobExtension) isUserWrite(op *Op) bool {
-	return (op.Kind >= OpBlobPut && op.Kind <= OpBlobComplete) || (op.Kind == OpBlobMove && op.Blob.Step == SwitchOver)
+	if op.Kind == OpBlobMove {
+		return op.Blob.Step == SwitchOver
+	}
+	return op.Kind >= OpBlobPut && op.Kind <= OpBlobComplete
 }
 
 func (blobExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {

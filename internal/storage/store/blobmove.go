@@ -55,6 +55,7 @@ func (tx *Tx) noteChange(s *BlobStore, key string) {
 	}
 }
 
+// applyBlobMove performs one step of a move. Any node may report changes, and begin, take over, cancel or end a move.
 func (tx *Tx) applyBlobMove(s *BlobStore, args *BlobOp, now time.Time) Failure {
 	m := &s.Move
 	switch args.Step {
@@ -66,12 +67,15 @@ func (tx *Tx) applyBlobMove(s *BlobStore, args *BlobOp, now time.Time) Failure {
 			tx.noteChange(s, key)
 		}
 		return Succeeded
+
 	case BeginMove:
-		if args.Epoch != s.Epoch || args.Location == s.Location || m.Phase == Cleaning || (m.Phase == Copying && m.Other != args.Location) {
+		otherMoveUnfinished := m.Phase == Cleaning || (m.Phase == Copying && m.Other != args.Location)
+		if args.Epoch != s.Epoch || args.Location == s.Location || otherMoveUnfinished {
 			return BlobMoveConflict
 		}
 		*m = BlobMove{Phase: Copying, Other: args.Location, Mover: args.Mover}
 		return Succeeded
+
 	case CancelMove:
 		if m.Phase != Copying {
 			return BlobMoveConflict
@@ -79,16 +83,26 @@ func (tx *Tx) applyBlobMove(s *BlobStore, args *BlobOp, now time.Time) Failure {
 		tx.exec("DELETE FROM blob_changes WHERE store = ?", s.id)
 		tx.leaveLocation(s, m.Other, now)
 		return Succeeded
+
 	case EndMove:
 		if m.Phase != Cleaning || args.Epoch != s.Epoch {
 			return BlobMoveConflict
 		}
 		*m = BlobMove{}
 		return Succeeded
+
+	default:
+		return tx.applyMoverStep(s, args, now)
 	}
+}
+
+// applyMoverStep performs a step that only the current mover may take.
+func (tx *Tx) applyMoverStep(s *BlobStore, args *BlobOp, now time.Time) Failure {
+	m := &s.Move
 	if m.Phase != Copying || m.Mover != args.Mover {
 		return BlobMoveConflict
 	}
+
 	switch args.Step {
 	case ClearChanges:
 		for _, id := range args.Changes {

@@ -85,14 +85,17 @@ func (tx *Tx) applyBlobOp(op *Op, now time.Time) Failure {
 		tx.sweepBlobs(op.Bucket, now)
 		return Succeeded
 	}
+
 	s := tx.BlobStore(op.Bucket)
 	if s == nil {
-		if op.Kind == OpBlobMove || op.Kind == OpBlobAbort || (op.Kind == OpBlobLifecycle && op.Blob.Step != DeclareBlobStore) {
+		retiresOrDrops := op.Kind == OpBlobLifecycle && op.Blob.Step != DeclareBlobStore
+		if op.Kind == OpBlobMove || op.Kind == OpBlobAbort || retiresOrDrops {
 			return NoSuchBlobStore
 		}
 		s = &BlobStore{Name: op.Bucket, Created: now, Location: op.Blob.Location}
 		tx.insertBlobStore(s)
 	}
+
 	failure := Succeeded
 	switch op.Kind {
 	case OpBlobLifecycle:
@@ -104,6 +107,7 @@ func (tx *Tx) applyBlobOp(op *Op, now time.Time) Failure {
 			failure = tx.applyBlobWrite(s, op, now)
 		}
 	}
+
 	if failure == Succeeded {
 		tx.saveBlobStore(s)
 	}
@@ -124,9 +128,10 @@ func (tx *Tx) applyBlobLifecycle(s *BlobStore, step BlobStep, now time.Time) {
 
 // admits checks a write against the store's location and a move in progress.
 func (s *BlobStore) admits(op *Op, now time.Time) Failure {
+	movingHere := s.Move.Phase == Copying && s.Move.Other == ""
 	switch mover := op.Blob.Mover; {
 	case op.Kind == OpBlobAbort:
-	case mover != "" && (s.Move.Phase != Copying || s.Move.Mover != mover || s.Move.Other != ""):
+	case mover != "" && (!movingHere || s.Move.Mover != mover):
 		return BlobMoveConflict
 	case mover != "":
 	case s.Location != "":
@@ -174,16 +179,22 @@ func (tx *Tx) applyBlobWrite(s *BlobStore, op *Op, now time.Time) Failure {
 // writeChunk applies OpBlobChunk and OpBlobPut. The chunks of an upload may arrive in any order.
 func (tx *Tx) writeChunk(s *BlobStore, op *Op, now time.Time) Failure {
 	args, added := op.Blob, int64(len(op.Value))
+
+	// The upload replaces the key's object, or else the part with the same number.
 	var multipart, replaced *Blob
 	if args.Multipart == "" {
 		if replaced = tx.Blob(s, op.Key); !args.Conditions.Hold(replaced) {
 			return ConditionFailed
 		}
-	} else if multipart = tx.MultipartUpload(s, op.Key, args.Multipart); multipart == nil {
-		return NoSuchMultipart
 	} else {
+		multipart = tx.MultipartUpload(s, op.Key, args.Multipart)
+		if multipart == nil {
+			return NoSuchMultipart
+		}
 		replaced = tx.findBlob("INDEXED BY blobs_by_parent WHERE parent != 0 AND parent = ? AND start = 0 AND part = ?", multipart.id, args.Part)
 	}
+
+	// Only the first chunk creates an upload.
 	b := tx.findBlob("WHERE token = ?", args.Upload)
 	if b == nil && args.Offset == 0 {
 		b = &Blob{Token: args.Upload, Key: op.Key, store: s.id, state: blobUploading}
@@ -191,6 +202,8 @@ func (tx *Tx) writeChunk(s *BlobStore, op *Op, now time.Time) Failure {
 	if b == nil || b.state != blobUploading || b.store != s.id {
 		return BlobUploadMissing
 	}
+
+	// A repeated chunk must not count twice, because the size shows whether all chunks have arrived.
 	if b.id != 0 && tx.queryInt("SELECT 1 FROM blob_chunks WHERE id = ?", b.chunkID(args.Offset/BlobChunkBytes)) == 1 {
 		added = 0
 	}
@@ -208,18 +221,21 @@ func (tx *Tx) writeChunk(s *BlobStore, op *Op, now time.Time) Failure {
 		tx.exec("INSERT INTO blob_chunks VALUES (?, ?)", b.chunkID(args.Offset/BlobChunkBytes), op.Value)
 	}
 	b.Size, s.Pending = b.Size+added, s.Pending+added
-	switch b.ETag = args.ETag; {
+
+	b.ETag = args.ETag
+	switch {
 	case op.Kind == OpBlobChunk:
 		tx.saveBlob(b, now.Add(uploadLifetime))
 	case multipart == nil:
 		b.Metadata = args.Metadata
 		tx.publish(s, b, args.Uploaded, now)
-	default:
+	default: // the last chunk of a part
 		if replaced != nil {
 			multipart.Size -= replaced.Size
 			tx.discardBlob(s, replaced, now)
 		}
-		b.state, b.parent, b.Part, multipart.Size = blobPart, multipart.id, args.Part, multipart.Size+b.Size
+		b.state, b.parent, b.Part = blobPart, multipart.id, args.Part
+		multipart.Size += b.Size
 		tx.saveBlob(b, time.Time{})
 		tx.saveBlob(multipart, now.Add(multipartLifetime))
 	}

@@ -121,10 +121,12 @@ var decoder, _ = cbor.DecOptions{
 // expired yet. A large transaction cannot do without OpTidyDatabase, which would also delete old history and undo points.
 func (c *Command) SetTime(now time.Time, trusted bool) {
 	c.Time = now.UnixMilli()
-	if !trusted && len(c.Ops) == 1 && (c.Ops[0].Kind == OpTidyDatabase || c.Ops[0].Kind == OpSweep || c.Ops[0].Kind == OpBlobSweep) {
+	if !trusted && len(c.Ops) == 1 && c.Ops[0].Kind.onlyFreesSpace() {
 		c.Time = beforeAnyExpiry
 	}
 }
+
+func (k OpKind) onlyFreesSpace() bool { return k == OpTidyDatabase || k == OpSweep || k == OpBlobSweep }
 
 // beforeAnyExpiry is not 0, because a stored time of 0 means none.
 const beforeAnyExpiry = 1
@@ -173,7 +175,8 @@ func (c *Command) Validate() error {
 func (c *Command) Grows() bool {
 	return slices.ContainsFunc(c.Ops, func(op Op) bool {
 		e := extensionOf(op.Kind)
-		return op.Kind == OpPut || op.Kind == OpAdd || op.Kind == OpInsert || (e != nil && e.grows(&op))
+		writesValue := op.Kind == OpPut || op.Kind == OpAdd || op.Kind == OpInsert
+		return writesValue || (e != nil && e.grows(&op))
 	})
 }
 
@@ -185,7 +188,10 @@ func (op *Op) IsUserWrite() bool {
 
 // Matches reports whether a list of entity tags selects a value, which may be nil (RFC 9110, section 13.1).
 func Matches(tags []string, current *Entry) bool {
-	return current != nil && len(tags) > 0 && (slices.Contains(tags, "*") || slices.Contains(tags, current.Version.ETag()))
+	if current == nil || len(tags) == 0 {
+		return false
+	}
+	return slices.Contains(tags, "*") || slices.Contains(tags, current.Version.ETag())
 }
 
 // Evaluate returns the entry that a put, delete, add or check writes, given the key's current value or nil. The entry is

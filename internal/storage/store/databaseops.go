@@ -66,15 +66,28 @@ func (databaseExtension) layout() *layout { return &databaseLayout }
 func (databaseExtension) validate(op *Op) error {
 	c := op.Pages
 	_, _, object := ParseObjectDatabase(op.Bucket)
+	validForObject := object && op.Kind <= OpTidyDatabase
+
 	switch {
-	case op.Bucket == "" || (IsObject(op.Bucket) && (!object || op.Kind > OpTidyDatabase)):
+	case op.Bucket == "" || (IsObject(op.Bucket) && !validForObject):
 		return errors.New("an operation names no database")
 	case op.Kind != OpStagePages && op.Kind != OpCommitPages:
 		return nil
-	case c == nil || c.Staged < 0 || c.Pages > MaxPages || (c.Reset && c.Staged > 0) || (!object && (c.Reset || c.Alarm != nil)):
+	case c == nil || !c.isValid(object):
 		return errors.New("invalid change of pages")
 	}
 	return c.Diff.validate()
+}
+
+// isValid leaves the Diff to its own validate.
+func (c *PageChange) isValid(forObject bool) bool {
+	if c.Staged < 0 || c.Pages > MaxPages {
+		return false
+	}
+	if !forObject {
+		return !c.Reset && c.Alarm == nil
+	}
+	return !c.Reset || c.Staged == 0
 }
 
 func (databaseExtension) grows(op *Op) bool {
@@ -89,24 +102,29 @@ func (databaseExtension) size(tx *Tx) int64 {
 }
 
 func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
-	if e.grows(op) && !tx.MayCommit(op.Bucket, op.Pages.Epoch) {
+	writesPages := e.grows(op)
+	if writesPages && !tx.MayCommit(op.Bucket, op.Pages.Epoch) {
 		return OpResult{}, NotOwner
 	}
+
 	d := tx.Database(op.Bucket)
-	if e.grows(op) && op.Pages.Reset {
+	isMissingObject := d == nil && IsObject(op.Bucket) // only Reset creates an object
+	if writesPages && op.Pages.Reset {
 		var failure Failure
 		if d, failure = tx.resetObject(d, op, now); failure != Succeeded {
 			return OpResult{}, failure
 		}
-	} else if e.grows(op) && (!op.Pages.follows(d, op.Kind) || (d == nil && IsObject(op.Bucket))) {
+	} else if writesPages && (!op.Pages.follows(d, op.Kind) || isMissingObject) {
 		return OpResult{}, VersionChanged
 	}
+
 	if d == nil {
-		if !e.grows(op) && op.Kind != OpConfigureDatabase {
+		if !writesPages && op.Kind != OpConfigureDatabase {
 			return OpResult{}, Succeeded
 		}
 		d = tx.CreateDatabase(Database{Name: op.Bucket, Created: now, Modified: now})
 	}
+
 	switch op.Kind {
 	case OpStagePages:
 		tx.changePages(d, op.Pages, true, now)
@@ -118,7 +136,7 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 		if d.staged > 0 {
 			d.staged = discarding
 		}
-		tx.tidy(d, now, tidyBytes)
+		tx.tidy(d, now, tidyBytes) // it also saves d
 		return OpResult{}, Succeeded
 	case OpConfigureDatabase:
 		d.MaxSize, d.Removed = op.Limits.Size, time.Time{}
@@ -132,6 +150,7 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 		tx.forgetHistory(d, now)
 		d.erasing = true
 	}
+
 	tx.saveDatabase(d)
 	if d.object != nil && op.Kind == OpCommitPages {
 		tx.commitObject(d, op, now)

@@ -151,9 +151,14 @@ func (tx *Tx) trimHistory(d *Database, now time.Time, budget int) int {
 	limits := tx.HistoryLimits(d)
 	for budget > 0 {
 		first, ok := tx.endOfHistory(d, "ASC")
-		if !ok || first.version > d.Version || (first.version > d.Oldest && !tx.historyExceeds(d, limits.Size) && now.Sub(first.time) <= limits.Age) {
+		if !ok || first.version > d.Version { // a later version is a staged transaction
 			break
 		}
+		isNeeded := first.version > d.Oldest
+		if isNeeded && !tx.historyExceeds(d, limits.Size) && now.Sub(first.time) <= limits.Age {
+			break
+		}
+
 		d.Oldest = max(d.Oldest, first.version)
 		if first.time.After(d.OldestTime) {
 			d.OldestTime = first.time

@@ -69,15 +69,18 @@ func scanRuns(data, page []byte) (length int) {
 		if data[length] == 0 {
 			return length + 1
 		}
+
 		words, n := binary.Uvarint(data[length:])
 		if n <= 0 {
 			return 0
 		}
 		from, m := binary.Uvarint(data[length+n:])
 		length += n + m
-		if m <= 0 || words > pageWords || from > pageWords-words || int(words)*wordBytes > len(data)-length {
+		withinPage := words <= pageWords && from <= pageWords-words
+		if m <= 0 || !withinPage || int(words)*wordBytes > len(data)-length {
 			return 0
 		}
+
 		if page != nil {
 			target := page[from*wordBytes:][:words*wordBytes]
 			subtle.XORBytes(target, target, data[length:])

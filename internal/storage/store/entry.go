@@ -51,9 +51,13 @@ func Expiry(mediaType string) (at time.Time, ok bool) {
 
 // HasValue reports whether e is a value that has not expired. e may be nil.
 func (e *Entry) HasValue(l Limits, now time.Time) bool {
-	if e == nil || e.Removed || (l.Age > 0 && now.Sub(e.Time) > l.Age) {
+	if e == nil || e.Removed {
 		return false
 	}
+	if l.Age > 0 && now.Sub(e.Time) > l.Age {
+		return false
+	}
+
 	at, expires := Expiry(e.Type)
 	return !expires || now.Before(at)
 }

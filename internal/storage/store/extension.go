@@ -90,7 +90,12 @@ func (tx *Tx) use(e Extension) {
 func (tx *Tx) createTables(set Extension) {
 	for _, e := range extensions {
 		l := e.layout()
-		if set&l.bit != 0 && (len(l.tables) == 0 || tx.queryInt("SELECT 1 FROM sqlite_schema WHERE name = ?", l.tables[0].name) == 0) && tx.err == nil {
+		if set&l.bit == 0 {
+			continue
+		}
+
+		exists := len(l.tables) > 0 && tx.queryInt("SELECT 1 FROM sqlite_schema WHERE name = ?", l.tables[0].name) != 0
+		if !exists && tx.err == nil {
 			version := max(extendedFormatVersion, tx.queryInt("PRAGMA user_version"))
 			if l.bit >= Undo {
 				version = undoFormatVersion

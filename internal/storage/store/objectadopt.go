@@ -33,11 +33,16 @@ func (tx *Tx) AdoptCopy(from *Tx, o Owner, cell uint16, now time.Time) {
 	tx.use(Databases | Objects | Owners)
 	key, h := tx.createObjectKey(o.Object, now), from.CopyHeader(o.Object)
 	row := tx.ownerAt(key, o.Object)
-	if h == nil || row.Epoch > o.Epoch || (row.State == Unlisted && tx.objectAt(key) != nil) {
+	if h == nil || row.Epoch > o.Epoch {
 		return
 	}
+	if row.State == Unlisted && tx.objectAt(key) != nil { // the object was born in this cell, which still owns it
+		return
+	}
+
 	c := &ownerChange{tx: tx, self: cell, now: now, state: tx.Ownership()}
 	c.deleteCopy(key, row)
+
 	hidden := arrivalKey(key, 0) // as in a move, the namespace counts only the complete copy
 	tx.CreateDatabase(Database{object: hidden, Created: now})
 	d := tx.objectAt(hidden)
@@ -49,6 +54,7 @@ func (tx *Tx) AdoptCopy(from *Tx, o Owner, cell uint16, now time.Time) {
 	}
 	tx.completeCopy(d, h)
 	tx.saveDatabase(d)
+
 	tx.renameObject(tx.objectAt(hidden), key)
 	c.own(key, Owner{Epoch: o.Epoch, Birth: o.Birth, numberOffset: h.Number - tx.Settings().Number})
 }

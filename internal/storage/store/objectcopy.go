@@ -40,6 +40,7 @@ func (tx *Tx) CopyHeader(object string) *CopyHeader {
 	if d == nil {
 		return nil
 	}
+
 	details := tx.ObjectDetails(d)
 	h := &CopyHeader{
 		Number:       tx.BookmarkNumber(object),
@@ -56,6 +57,8 @@ func (tx *Tx) CopyHeader(object string) *CopyHeader {
 		Retries:      details.Retries,
 		Due:          storedTime(details.Due),
 	}
+
+	// The history ends with the last published version.
 	for row := range tx.query("SELECT position, version FROM changes WHERE position >= ? AND position < ? ORDER BY position DESC", d.changeRow(0), d.changeRow(d.nextChange)) {
 		if uint64(row.ColumnInt64(1)) <= d.Version {
 			break
@@ -66,20 +69,28 @@ func (tx *Tx) CopyHeader(object string) *CopyHeader {
 	if first, ok := tx.endOfHistory(d, "ASC"); ok {
 		h.FirstChange = first.position - d.changeRow(0)
 	}
+
 	if tx.uses(Undo) {
-		for row := range tx.query("SELECT "+undoPointNames+" FROM undo_points WHERE db = ? AND expires != 0 ORDER BY version", d.id) {
-			var point [undoPointColumns]int64
-			for i := range point {
-				point[i] = row.ColumnInt64(i)
-			}
-			h.UndoPoints = append(h.UndoPoints, point)
-		}
+		h.UndoPoints = tx.undoPointRows(d)
 	}
 	return h
 }
 
+// undoPointRows returns the columns undoPointNames of the undo points that are still in force.
+func (tx *Tx) undoPointRows(d *Database) (points [][undoPointColumns]int64) {
+	for row := range tx.query("SELECT "+undoPointNames+" FROM undo_points WHERE db = ? AND expires != 0 ORDER BY version", d.id) {
+		var point [undoPointColumns]int64
+		for i := range point {
+			point[i] = row.ColumnInt64(i)
+		}
+		points = append(points, point)
+	}
+	return points
+}
+
 func (h *CopyHeader) isValid() bool {
-	return h.Pages <= MaxPages && 0 <= h.FirstChange && h.FirstChange <= h.NextChange && h.NextChange < 1<<changeBits && h.Retries >= 0
+	validHistory := 0 <= h.FirstChange && h.FirstChange <= h.NextChange && h.NextChange < 1<<changeBits
+	return h.Pages <= MaxPages && validHistory && h.Retries >= 0
 }
 
 // Size returns the bytes of the object with its history.
@@ -91,12 +102,20 @@ func (h *CopyHeader) HasVersionOf(other *CopyHeader) bool {
 	if h == nil || other == nil {
 		return h == other
 	}
-	return h.Version == other.Version && h.Created == other.Created && h.Alarm == other.Alarm && h.Retries == other.Retries
+
+	samePages := h.Version == other.Version && h.Created == other.Created
+	sameAlarm := h.Alarm == other.Alarm && h.Retries == other.Retries
+	return samePages && sameAlarm
 }
 
 // Continues reports whether the history says what has changed since an earlier header, which may be nil.
 func (h *CopyHeader) Continues(earlier *CopyHeader) bool {
-	return earlier != nil && h.Created == earlier.Created && h.Oldest <= earlier.Version && earlier.Version <= h.Version && earlier.Pages > 0
+	if earlier == nil || h.Created != earlier.Created {
+		return false
+	}
+
+	inHistory := h.Oldest <= earlier.Version && earlier.Version <= h.Version
+	return inHistory && earlier.Pages > 0
 }
 
 // CopyPart is a part of a round.
@@ -143,13 +162,21 @@ func (tx *Tx) CopyParts(object string, h, earlier *CopyHeader) iter.Seq[*CopyPar
 		if d == nil { // the transaction has failed
 			return
 		}
+
 		w := partWriter{tx: tx, d: d, part: &CopyPart{}, yield: yield}
 		firstChange, folded := h.FirstChange, true
 		if earlier != nil {
 			firstChange, folded = earlier.NextChange, earlier.FirstChange != h.FirstChange
 		}
-		complete := w.addPages(earlier) && w.addChanges(firstChange, h.NextChange) && (!folded || w.addUndoPages())
-		if complete && w.size > 0 {
+
+		if !w.addPages(earlier) || !w.addChanges(firstChange, h.NextChange) {
+			return
+		}
+		// Trimming the history folds its oldest changes into the undo pages, which must then be sent again.
+		if folded && !w.addUndoPages() {
+			return
+		}
+		if w.size > 0 {
 			yield(w.part)
 		}
 	}

@@ -116,7 +116,8 @@ func (tx *Tx) commitObject(d *Database, op *Op, now time.Time) {
 
 // deleteIfEmpty deletes an object that has neither pages nor an alarm.
 func (tx *Tx) deleteIfEmpty(d *Database, now time.Time) {
-	if d.object != nil && d.Pages == 0 && d.staged == 0 && tx.ObjectDetails(d).Due.IsZero() {
+	hasPages := d.Pages != 0 || d.staged != 0
+	if d.object != nil && !hasPages && tx.ObjectDetails(d).Due.IsZero() {
 		tx.setEmptySince(d.object, now)
 		tx.deleteObject(d, now, tidyBytes)
 	}

@@ -276,7 +276,8 @@ func (tx *Tx) IsVacant() bool {
 	has := func(e Extension, rows string) bool {
 		return tx.uses(e) && tx.queryInt("SELECT EXISTS (SELECT 1 FROM "+rows+")") != 0
 	}
-	return !has(Databases, "databases WHERE name IS NOT NULL") && !has(Owners, "owners") && !has(Owners, "arrivals") && tx.Err() == nil
+	inUse := has(Databases, "databases WHERE name IS NOT NULL") || has(Owners, "owners") || has(Owners, "arrivals")
+	return !inUse && tx.Err() == nil
 }
 
 // AllowsMoves reports whether the cell takes part in moves now.

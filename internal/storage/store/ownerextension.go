@@ -74,8 +74,12 @@ func (ownerExtension) isUserWrite(op *Op) bool { return op.Kind == OpSeal || op.
 // grows includes the Seal of new objects, which adds rows to their directory. All later steps of a move must work on a full disk.
 func (ownerExtension) grows(op *Op) bool {
 	m := op.Owners
-	places := op.Kind == OpSeal && m != nil && m.Header == nil && len(m.Objects) > 0 && m.Objects[0].Birth != m.Peer
-	return op.Kind <= OpReserve || places
+	if op.Kind != OpSeal || m == nil {
+		return op.Kind <= OpReserve
+	}
+
+	sealsEmptyObjects := m.Header == nil && len(m.Objects) > 0
+	return sealsEmptyObjects && m.Objects[0].Birth != m.Peer
 }
 
 func (ownerExtension) size(tx *Tx) int64 {
@@ -90,12 +94,21 @@ func (ownerExtension) nextSweep(*Tx) time.Time { return time.Time{} }
 func (ownerExtension) validate(op *Op) error {
 	invalid := errors.New("invalid operation on the ownership of objects")
 	m := op.Owners
-	if m == nil || len(m.Objects) > MaxOwnerBatch || (op.Kind == OpCopyPart && m.Part == nil) {
+	if m == nil || len(m.Objects) > MaxOwnerBatch {
 		return invalid
 	}
-	if ((op.Kind < OpReserve || m.Header != nil) && len(m.Objects) != 1) || (m.Header != nil && !m.Header.isValid()) {
+	if op.Kind == OpCopyPart && m.Part == nil {
 		return invalid
 	}
+
+	concernsOneCopy := op.Kind < OpReserve || m.Header != nil
+	if concernsOneCopy && len(m.Objects) != 1 {
+		return invalid
+	}
+	if m.Header != nil && !m.Header.isValid() {
+		return invalid
+	}
+
 	for _, o := range m.Objects {
 		if _, _, ok := ParseObjectDatabase(o.Object); !ok || o.State > Away {
 			return invalid
@@ -175,10 +188,11 @@ func (c *ownerChange) hold(op *Op) Failure {
 	return Succeeded
 }
 
+// reconcile applies OpJoin, OpFreeze, OpCorrect and OpThaw.
 func (c *ownerChange) reconcile(kind OpKind) Failure {
 	s := &c.state
 	switch {
-	case kind == OpJoin && s.Generation == 0 && !s.Forked && c.tx.queryInt("SELECT 1 FROM owners") == 0:
+	case kind == OpJoin && c.isNewCell():
 		s.Generation, s.Clock = c.Generation, max(s.Clock, c.Generation)
 	case kind == OpFreeze && c.Generation > max(s.Generation, s.Clock):
 		s.Generation, s.Frozen, s.Dropped, s.Holds = c.Generation, true, false, nil
@@ -194,6 +208,10 @@ func (c *ownerChange) reconcile(kind OpKind) Failure {
 		}
 	}
 	return Succeeded
+}
+
+func (c *ownerChange) isNewCell() bool {
+	return c.state.Generation == 0 && !c.state.Forked && c.tx.queryInt("SELECT 1 FROM owners") == 0
 }
 
 // noteDroppedNamespace asks for a reconciliation, because each cell drops a namespace at another moment.

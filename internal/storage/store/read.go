@@ -90,11 +90,14 @@ func (tx *Tx) Scan(b *Bucket, r Range) (list []*Entry, next uint64) {
 		excluded |= flagSuperseded
 	}
 	low, high := prefixBounds(r.Prefix)
+
+	// visit adds a row if the range selects it. Once the page is full, it sets next to that row and returns false.
 	visit := func(row *sqlite3.Stmt, examined int) bool {
 		if len(list) == r.Limit || size > maxPageBytes || examined == maxScannedRows {
 			next = uint64(row.ColumnInt64(0)) & (1<<positionBits - 1)
 			return false
 		}
+
 		if key := row.ColumnRawBlob(1); row.ColumnInt(2)&excluded == 0 && string(key) >= r.Prefix && string(key) < string(high) {
 			e := scanEntry(row)
 			if r.Values && e.Size > 0 {
@@ -104,6 +107,7 @@ func (tx *Tx) Scan(b *Bucket, r Range) (list []*Entry, next uint64) {
 		}
 		return true
 	}
+
 	if rowIDs, ok := tx.indexedRows(b, r, low, high); ok {
 		for _, id := range rowIDs {
 			for row := range tx.query("SELECT "+entryColumns+" FROM entries WHERE position = ?", id) {
@@ -114,6 +118,7 @@ func (tx *Tx) Scan(b *Bucket, r Range) (list []*Entry, next uint64) {
 		}
 		return list, 0
 	}
+
 	examined := 0
 	for row := range tx.query("SELECT "+entryColumns+" FROM entries WHERE position >= ? AND position < ?", b.rowID(r.From), b.rowID(b.Next)) {
 		if !visit(row, examined) {

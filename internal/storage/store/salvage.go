@@ -13,6 +13,7 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 	from.Release()
 	from.commits.acceptLoss.Store(true)
 	defer func() { from.commits.acceptLoss.Store(false); from.Release() }()
+
 	var buckets []*Bucket
 	var settings Settings
 	if err := from.View(func(tx *Tx) error { buckets, settings = tx.Buckets(), tx.Settings(); return nil }); err != nil {
@@ -21,43 +22,9 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 	if err := to.Update(false, func(tx *Tx) error { tx.SetSettings(settings); return nil }); err != nil {
 		return 0, err
 	}
+
 	for _, source := range buckets {
-		var target *Bucket
-		position, limit, gap := uint64(1), 1000, uint64(1)
-		err := to.Load(func(tx *Tx) (size int, err error) {
-			if target = tx.Bucket(source.Name); target == nil {
-				target = tx.CreateBucket(Bucket{
-					Name:    source.Name,
-					Limits:  source.Limits,
-					Created: source.Created,
-					Removed: source.Removed,
-				})
-			}
-			if position == 0 || position >= source.Next {
-				tx.deleteOrphanedHistory(target)
-				return 0, io.EOF
-			}
-			var page []salvagedEntry
-			switch err := from.View(func(tx *Tx) error { page = tx.entriesFrom(source, position, limit); return nil }); {
-			case errors.Is(err, ErrDamaged) && limit > 1:
-				limit = 1 // approach the damaged page one entry at a time
-				return 0, nil
-			case errors.Is(err, ErrDamaged):
-				position, gap = position+1+gap/64, gap+1 // positions may be sparse, so the steps grow
-				return 0, nil
-			case err != nil:
-				return 0, err
-			}
-			position, limit, gap = 0, min(2*limit, 1000), 1
-			for _, e := range page {
-				tx.Import(target, *e.Entry)
-				if e.superseded {
-					tx.exec("UPDATE entries SET flags = flags | ? WHERE position = ?", flagSuperseded, target.rowID(e.Position))
-				}
-				position, size = e.Position+1, size+e.Size+entryOverhead
-			}
-			return size, nil
-		})
+		target, err := salvageBucket(from, to, source)
 		if err != nil {
 			return 0, err
 		}
@@ -66,6 +33,7 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 			return 0, err
 		}
 	}
+
 	for _, e := range extensions {
 		if settings.Uses&e.layout().bit != 0 {
 			lost, err := e.salvage(from, to)
@@ -76,6 +44,52 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 		}
 	}
 	return lostKeys, nil
+}
+
+// salvageBucket copies the readable entries of a bucket, and returns the new bucket.
+func salvageBucket(from, to *DB, source *Bucket) (target *Bucket, err error) {
+	const maxEntriesPerRead = 1000
+	position := uint64(1) // of the next entry; 0 after a read that found none
+	limit := maxEntriesPerRead
+	gap := uint64(1) // grows with each unreadable position in a row
+
+	err = to.Load(func(tx *Tx) (size int, err error) {
+		if target = tx.Bucket(source.Name); target == nil {
+			target = tx.CreateBucket(Bucket{
+				Name:    source.Name,
+				Limits:  source.Limits,
+				Created: source.Created,
+				Removed: source.Removed,
+			})
+		}
+		if position == 0 || position >= source.Next {
+			tx.deleteOrphanedHistory(target)
+			return 0, io.EOF
+		}
+
+		var page []salvagedEntry
+		switch err := from.View(func(tx *Tx) error { page = tx.entriesFrom(source, position, limit); return nil }); {
+		case errors.Is(err, ErrDamaged) && limit > 1:
+			limit = 1 // approach the damaged page one entry at a time
+			return 0, nil
+		case errors.Is(err, ErrDamaged):
+			position, gap = position+1+gap/64, gap+1 // positions may be sparse, so the steps grow
+			return 0, nil
+		case err != nil:
+			return 0, err
+		}
+
+		position, limit, gap = 0, min(2*limit, maxEntriesPerRead), 1
+		for _, e := range page {
+			tx.Import(target, *e.Entry)
+			if e.superseded {
+				tx.exec("UPDATE entries SET flags = flags | ? WHERE position = ?", flagSuperseded, target.rowID(e.Position))
+			}
+			position, size = e.Position+1, size+e.Size+entryOverhead
+		}
+		return size, nil
+	})
+	return target, err
 }
 
 type salvagedEntry struct {
