@@ -67,6 +67,7 @@ func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regio
 	if fn := v.Desired.Functions[next.Name]; fn != nil {
 		live, newRules = s.storesOf(&fn.Live.Manifest), !reflect.DeepEqual(fn.Policy(), next.Policy())
 	}
+
 	isNew := func(name string) bool {
 		before, ok := live[name]
 		return !ok || before.Store != stores[name].Store
@@ -76,6 +77,7 @@ func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regio
 	if !anyNew && (!newRules || len(names) == 0) { // an outage of the storage must not prevent a fix of the code
 		return nil
 	}
+
 	var places map[string]*place
 	if group.LatestHome(v, next.Name) != nil {
 		var err error
@@ -83,11 +85,13 @@ func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regio
 			return fmt.Errorf("find out where its blob stores are: %w", err)
 		}
 	}
+
 	for _, name := range names {
 		wanted, p := stores[name].Store, places[name]
 		if p == nil {
 			p = &place{Location: wanted}
 		}
+
 		var err error
 		switch {
 		case !regionsOnly && isNew(name) && p.Location != wanted:
@@ -98,6 +102,8 @@ func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regio
 		case p.Location != "":
 			err = s.checkRegion(p.Location, next.Policy())
 		}
+
+		// During a move, the objects are in both locations.
 		if err == nil && p.Other != "" {
 			err = s.checkRegion(p.Other, next.Policy())
 		}

@@ -100,10 +100,18 @@ func (e embedded) look(ctx context.Context, req *request) (*reply, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case e.mover == "" && ((out.Place == nil && e.declaration.Store != "") || (out.Place != nil && out.Place.Location != "")):
+	case e.mover == "" && e.isInService(out.Place):
 		return nil, &movedError{}
 	}
 	return out, nil
+}
+
+// isInService reports whether the store's objects belong in an S3 service. p is nil if the store does not exist yet.
+func (e embedded) isInService(p *place) bool {
+	if p == nil {
+		return e.declaration.Store != ""
+	}
+	return p.Location != ""
 }
 
 func objectOf(b *store.Blob) (*Object, error) {

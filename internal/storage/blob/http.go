@@ -104,6 +104,7 @@ func (l *located) serve(r *http.Request, m *perigee.Manifest, name string) (*htt
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, q, key := r.Context(), in.query, in.key
 	var result any
 	switch in.action {
@@ -145,6 +146,7 @@ func (l *located) serve(r *http.Request, m *perigee.Manifest, name string) (*htt
 	if err != nil {
 		return nil, err
 	}
+
 	if result == nil {
 		return group.Respond(r, http.StatusNoContent, http.Header{}, nil), nil
 	}

@@ -15,7 +15,11 @@ import (
 func MayReadLocally(m *perigee.Manifest, declared perigee.BlobStore, r *http.Request) bool {
 	isRead := r.Method == "" || r.Method == http.MethodGet || r.Method == http.MethodHead
 	isSafe := group.SessionOf(r.Context(), m.Name).IsSafe()
-	return isRead && isSafe && declared.Store == "" && declared.Function == "" && defaults.ReadsLocally(m, declared.Reads)
+	isOwnEmbeddedStore := declared.Store == "" && declared.Function == ""
+	if !isRead || !isSafe || !isOwnEmbeddedStore {
+		return false
+	}
+	return defaults.ReadsLocally(m, declared.Reads)
 }
 
 // localReadKey marks the context of a request for which MayReadLocally holds.

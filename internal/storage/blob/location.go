@@ -120,38 +120,49 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 	if err := group.Allows(l.cfg.View(), l.function, l.cfg.Self); err != nil {
 		return err
 	}
+
+	isWrite := written != nil
 	for p, began := l.knownPlace(), time.Now(); time.Since(began) < maxPauseWait; p = nil {
 		if p == nil {
 			if p, err = l.locate(ctx); err != nil {
 				return err
 			}
 		}
-		if p.Location != "" && p.Paused && written != nil {
+
+		// A service knows nothing of a move, so this node must hold its writes back itself.
+		inService := p.Location != ""
+		if inService && isWrite && p.Paused {
 			if !backoff.Sleep(ctx, pausePollInterval) {
 				return context.Cause(ctx)
 			}
 			continue
 		}
+
 		s, err := l.at(p)
 		if err != nil {
 			return err
 		}
-		if p.Location != "" && written != nil {
+		if inService && isWrite { // the write may depend on reads that only a leader's lease has confirmed
 			if err := scope.From(ctx).AwaitLeases(ctx); err != nil {
 				return unavailable("blob store %s: %v", l.name, err)
 			}
 		}
+
 		err = attempt(s)
-		if sc := scope.From(ctx); sc != nil && p.Location != "" { // another service has answered
+		if sc := scope.From(ctx); sc != nil && inService { // another service has answered
 			sc.NoteInput()
 		}
 		if _, moved := errors.AsType[*movedError](err); moved {
 			continue
 		}
-		if p.Location == "" || p.leased() || (written != nil && err != nil) {
+
+		failedWrite := isWrite && err != nil
+		if !inService || p.leased() || failedWrite {
 			return err
 		}
-		if written != nil {
+
+		// The attempt has ended without a lease, so the store may have moved meanwhile. If it has, a read is repeated.
+		if isWrite {
 			return l.confirmWrite(ctx, p, s, written)
 		}
 		if now, errLocate := l.locate(ctx); errLocate != nil || now.Epoch == p.Epoch {
@@ -167,14 +178,18 @@ func (l *located) confirmWrite(ctx context.Context, p *place, s Store, keys []st
 	if err == nil && now.Epoch == p.Epoch && now.Phase != store.Copying {
 		return nil
 	}
+
 	if err == nil {
 		err = l.step(ctx, store.OpBlobMove, store.BlobOp{Step: store.NoteChanges, Epoch: p.Epoch, Keys: keys})
 	}
 	if _, moved := errors.AsType[*movedError](err); moved {
-		if now, errLocate := l.locate(ctx); errLocate == nil && now.Location != p.Location && now.Phase != store.Copying && len(keys) > 0 {
+		now, errLocate := l.locate(ctx)
+		hasLeftService := errLocate == nil && now.Location != p.Location && now.Phase != store.Copying
+		if hasLeftService && len(keys) > 0 {
 			_ = s.Delete(ctx, keys...) // it would only take up space
 		}
 	}
+
 	if err != nil {
 		return unavailable("%v; the write may or may not have been applied", err)
 	}

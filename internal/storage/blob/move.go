@@ -130,28 +130,19 @@ func (m *mover) reach(location string) (Store, error) {
 	return service.open(m.storeID), nil
 }
 
+// moveTo begins or resumes a move, copies the objects, and switches the store's location.
 func (m *mover) moveTo(ctx context.Context, to string) (err error) {
 	resumed := m.from.Phase == store.Copying
 	if m.source, err = m.reach(m.from.Location); err != nil {
 		return err
 	}
-	m.dest = (embedded{m.located, m.id})
-	if to != "" {
-		if err := m.checkService(ctx, to, m.policy); err != nil {
-			return err
-		}
-		m.dest = m.services[to].open(m.storeID)
-	}
-	if to != "" && !resumed {
-		if err := eachPage(ctx, m.dest, func([]string) error {
-			return fmt.Errorf("%s already has objects below %s: delete or move them first", to, m.services[to].open(m.storeID).prefix)
-		}); err != nil {
-			return err
-		}
+	if err := m.openDestination(ctx, to, resumed); err != nil {
+		return err
 	}
 	if err := m.checkUploads(ctx); err != nil {
 		return err
 	}
+
 	if err := m.step(ctx, store.OpBlobMove, store.BlobOp{
 		Step:     store.BeginMove,
 		Location: to,
@@ -160,9 +151,12 @@ func (m *mover) moveTo(ctx context.Context, to string) (err error) {
 	}); err != nil {
 		return err
 	}
+
+	// Until their leases end, nodes write to a service without reporting the keys.
 	if m.from.Location != "" && !backoff.Sleep(ctx, m.cfg.Lease+m.cfg.Lease/10) {
 		return context.Cause(ctx)
 	}
+
 	copyKeys := func(keys []string) error { return m.copyKeys(ctx, keys, resumed) }
 	if err = eachPage(ctx, m.source, copyKeys); err == nil && resumed { // the changes are missing after a salvage
 		err = eachPage(ctx, m.dest, copyKeys)
@@ -170,6 +164,7 @@ func (m *mover) moveTo(ctx context.Context, to string) (err error) {
 	if err == nil {
 		err = m.catchUp(ctx)
 	}
+
 	if isInvalid(err) {
 		err = fmt.Errorf("%w; replace or delete that object", err)
 	}
@@ -177,6 +172,26 @@ func (m *mover) moveTo(ctx context.Context, to string) (err error) {
 		return fmt.Errorf("%w; repeat the command to continue, or cancel the move with --to %s", err, LocationName(m.from.Location))
 	}
 	return nil
+}
+
+// openDestination sets m.dest. A service must have no objects of this store, unless the move is resumed.
+func (m *mover) openDestination(ctx context.Context, to string, resumed bool) error {
+	m.dest = embedded{m.located, m.id}
+	if to == "" {
+		return nil
+	}
+
+	if err := m.checkService(ctx, to, m.policy); err != nil {
+		return err
+	}
+	m.dest = m.services[to].open(m.storeID)
+	if resumed {
+		return nil
+	}
+
+	return eachPage(ctx, m.dest, func([]string) error {
+		return fmt.Errorf("%s already has objects below %s: delete or move them first", to, m.services[to].open(m.storeID).prefix)
+	})
 }
 
 // isInvalid reports whether a store refuses a key or an object, so that another attempt would fail too.
@@ -253,6 +268,7 @@ func (m *mover) catchUp(ctx context.Context) error {
 	step := func(s store.BlobStep, changes ...int64) error {
 		return m.step(ctx, store.OpBlobMove, store.BlobOp{Step: s, Mover: m.id, Changes: changes})
 	}
+
 	for round, pausedAt := 0, (time.Time{}); ; round++ {
 		out, err := m.call(ctx, m.storeID, &request{Read: readChanges, Limit: maxKeys})
 		if err != nil {
@@ -263,10 +279,13 @@ func (m *mover) catchUp(ctx context.Context) error {
 		for _, c := range out.Changes {
 			keys, ids = append(keys, c.Key), append(ids, c.ID)
 		}
-		paused := time.Since(pausedAt) < 3*time.Second // the primary ends a pause after five
+
+		paused := time.Since(pausedAt) < 3*time.Second                  // the primary ends a pause after five
+		outOfRounds := round >= maxCatchUpRounds && len(keys) < maxKeys // a full page may not be all changes
 		switch {
-		case !paused && (len(keys) <= fewChanges || (round >= maxCatchUpRounds && len(keys) < maxKeys)):
-			if pausedAt, err = time.Now(), step(store.PauseWrites); err == nil && m.from.Location != "" {
+		case !paused && (len(keys) <= fewChanges || outOfRounds):
+			pausedAt = time.Now()
+			if err = step(store.PauseWrites); err == nil && m.from.Location != "" {
 				backoff.Sleep(ctx, time.Second) // for the writes that the service is working on
 			}
 		case len(keys) > 0:
@@ -330,6 +349,7 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool, maxSize
 		}
 		return err
 	}
+
 	o, body, err := m.source.Get(ctx, key, GetOptions{})
 	if errors.Is(err, ErrNotFound) {
 		if err := stillMoving(); err != nil {
@@ -343,14 +363,17 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool, maxSize
 		return err
 	}
 	defer body.Close()
+
 	if skipEqual {
-		if c, err := headOrNil(ctx, m.dest, key); err != nil || (c != nil && c.ETag == o.ETag && c.HTTP == o.HTTP && maps.Equal(c.Custom, o.Custom)) {
+		if copied, err := headOrNil(ctx, m.dest, key); err != nil || copied.equals(o.ETag, o.Metadata) {
 			return err
 		}
 	}
 	if o.Size > maxSize {
 		return errLargeObject
 	}
+
+	// The upload may take long, so the mover checks just before its end that it has not been replaced.
 	verified, err := verify(body, o.Size, o.Checksums)
 	if err != nil {
 		return err
@@ -359,6 +382,7 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool, maxSize
 	if _, err := m.dest.Put(ctx, key, verified, o.Size, PutOptions{Metadata: o.Metadata, original: o}); err != nil {
 		return err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.objects, m.bytes = m.objects+1, m.bytes+o.Size
@@ -366,6 +390,14 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool, maxSize
 		m.Progress(m.objects, m.bytes)
 	}
 	return nil
+}
+
+// equals reports whether o, which may be nil, has an entity tag and the same HTTP and custom metadata.
+func (o *Object) equals(etag string, m Metadata) bool {
+	if o == nil {
+		return false
+	}
+	return o.ETag == etag && o.HTTP == m.HTTP && maps.Equal(o.Custom, m.Custom)
 }
 
 // finishCleaning empties the service that a move has left, if there is one, and returns the store's place.

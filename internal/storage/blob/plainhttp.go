@@ -35,14 +35,18 @@ func BodyOf(r *http.Request) (io.Reader, int64) {
 func ServeDownload(r *http.Request, s Store, key string) (*http.Response, *Object, error) {
 	options := GetOptions{Range: ParseRange(r.Header.Get("Range")), OnlyIf: ConditionsOf(r.Header)}
 	o, body, err := read(r, s, key, options)
+
 	// A date is no strong validator, because an object can change twice in a second.
-	if version := r.Header.Get("If-Range"); version != "" && options.Range != nil && o != nil && version != `"`+o.ETag+`"` {
+	version := r.Header.Get("If-Range")
+	isConditionalRange := version != "" && options.Range != nil
+	if isConditionalRange && o != nil && version != `"`+o.ETag+`"` {
 		if err == nil {
 			body.Close()
 		}
 		options.Range = nil
 		o, body, err = read(r, s, key, options)
 	}
+
 	var resp *http.Response
 	switch {
 	case isNotModified(err, options.OnlyIf, o):
@@ -62,6 +66,7 @@ func ServeDownload(r *http.Request, s Store, key string) (*http.Response, *Objec
 			resp.Header.Set("Expires", time.UnixMilli(o.HTTP.CacheExpiry).UTC().Format(http.TimeFormat))
 		}
 	}
+
 	setValidators(resp.Header, o)
 	return resp, o, nil
 }

@@ -28,16 +28,19 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 		c.Committed(g)
 		return respondCBOR(c.Request, reply{Failure: result.Failure})
 	}
+
 	if req.Read != readData { // chunks never change, and the read that found the object has passed a barrier
 		if err := c.Prove(ctx, g); err != nil {
 			return nil, err
 		}
 	}
+
 	if req.Stream && req.Range != nil { // a stream holds a part until its reader takes it
 		if err := buffers.From(ctx).Grow(ctx, int(min(req.Range.Length, maxReadBytes))); err != nil {
 			return nil, group.BufferError(err)
 		}
 	}
+
 	if err := g.View(func(tx *store.Tx) error { return out.fill(tx, c.Name, req) }); err != nil {
 		return nil, err
 	}
@@ -49,11 +52,14 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 			return nil, err
 		}
 	} else if req.Read != readData {
+		// What was read must not vanish if the standby is promoted.
 		if err := g.AwaitLearner(ctx, c.Name, ""); err != nil {
 			return nil, err
 		}
 	}
-	if req.Stream && req.Read == readData && req.Range != nil && req.Range.Length > maxReadBytes {
+
+	exceedsOneRead := req.Read == readData && req.Range != nil && req.Range.Length > maxReadBytes
+	if req.Stream && exceedsOneRead {
 		return s.streamData(g, c, req, out), nil
 	}
 	return respondCBOR(c.Request, out)
@@ -95,10 +101,13 @@ func (s *Service) propose(ctx context.Context, g *replica.Group, c *group.Call, 
 	op := *req.Op
 	op.Bucket = c.Name
 	command := &store.Command{Ops: splitIntoChunks(op)}
+
 	id, err := hex.DecodeString(c.Request.Header.Get(group.HeaderRequestID))
-	if err != nil || copy(command.ID[:], id) != len(command.ID) || (!req.Op.Kind.IsBlobOp() && !req.Op.Kind.IsSigningKeyOp()) {
+	isAllowedKind := op.Kind.IsBlobOp() || op.Kind.IsSigningKeyOp()
+	if err != nil || copy(command.ID[:], id) != len(command.ID) || !isAllowedKind {
 		return store.Result{}, group.Errorf(http.StatusBadRequest, "invalid blob request")
 	}
+
 	if req.isBulky() {
 		var release func(error)
 		if release, err = s.proposing.acquire(ctx, c.Function, req.chunks()); err != nil {

@@ -86,9 +86,13 @@ func parseRequest(r *http.Request) (in *parsedRequest, err error) {
 
 func actionOf(method string, hasKey bool, query url.Values) (action, error) {
 	for _, a := range actions {
-		if a.method != method || a.hasKey != hasKey || (!a.optional && !query.Has(a.parameters[0])) {
+		if a.method != method || a.hasKey != hasKey {
 			continue
 		}
+		if !a.optional && !query.Has(a.parameters[0]) {
+			continue
+		}
+
 		for name := range query {
 			if !slices.Contains(a.parameters, name) {
 				return 0, invalid("unknown parameter %.40q: percent-encode a ? in a key", name)

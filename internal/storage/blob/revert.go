@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -139,12 +138,14 @@ func (r *Reverter) putUnlessEqual(b *store.Blob, content io.Reader) error {
 	if err := json.Unmarshal([]byte(metadata), &saved); err != nil {
 		return err
 	}
+
 	present, body, err := r.get(http.MethodHead, b.Key)
 	if err != nil {
 		return err
 	}
 	body.Close()
-	if present != nil && present.ETag == b.ETag && present.HTTP == saved.HTTP && maps.Equal(present.Custom, saved.Custom) {
+
+	if present.equals(b.ETag, saved) {
 		return nil
 	}
 	return r.change(b.Key, uploadRequest(b.Key, metadata, b.Size, content))

@@ -55,17 +55,21 @@ func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (_ *Object, 
 	if err != nil {
 		return nil, nil, err
 	}
+
+	// After a success, the download owns the context.
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		if err != nil {
 			cancel()
 		}
 	}()
+
 	if isConditional(o.OnlyIf) { // S3's own conditions have other rules, and their failures do not describe the object
 		if object, err := s.Head(ctx, key); err != nil || !holds(o.OnlyIf, object) {
 			return object, nil, cmp.Or[error](err, ErrPrecondition)
 		}
 	}
+
 	var options minio.GetObjectOptions
 	if o.Range != nil {
 		options.Set("Range", o.Range.header())
@@ -81,10 +85,14 @@ func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (_ *Object, 
 		body.Close()
 		return nil, nil, ErrNotFound
 	}
+
+	// info.Size is the length of this response. For a range, the size of the object is in Content-Range.
 	object := describe(key, info)
 	if _, total, ok := strings.Cut(h.Get("Content-Range"), "/"); ok {
 		object.Size, _ = strconv.ParseInt(total, 10, 64) // checked below
 	}
+
+	// The conditions are checked again, because the object may have been replaced since Head.
 	wanted, ok := rangeOrAll(o.Range).within(object.Size)
 	switch {
 	case !holds(o.OnlyIf, object):
@@ -100,6 +108,7 @@ func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (_ *Object, 
 		body.Close()
 		return object, nil, err
 	}
+
 	return object, &s3Download{
 		store:  s,
 		ctx:    ctx,
@@ -180,6 +189,7 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 	case o.Delimiter != "" && o.Delimiter != "/":
 		return nil, invalid("a store in S3 supports only the delimiter /")
 	}
+
 	prefix, after := s.prefix+escapePrefix(o.Prefix), ""
 	if len(prefix) > maxS3NameBytes {
 		return &Page{}, nil
@@ -188,6 +198,7 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 		after = s.prefix + escapePrefix(o.StartAfter)
 		after = strings.ToValidUTF8(after[:min(len(after), maxS3NameBytes)], "")
 	}
+
 	var listed minio.ListBucketV2Result
 	done := make(chan error, 1)
 	go func() { // this method of the library takes no context
@@ -204,10 +215,25 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 	case <-ctx.Done():
 		return nil, s.result(ctx, ctx.Err())
 	}
+
+	page := s.pageOf(&listed, o)
+
+	switch {
+	case o.HTTP || o.Custom:
+		return page, completePage(ctx, page, func(ctx context.Context, o *Object) (*Object, error) { return headOrNil(ctx, s, o.Key) })
+	case s.moved:
+		return page, completePage(ctx, page, s.withOriginal)
+	}
+	return page, nil
+}
+
+// pageOf converts a listing. It filters the keys again, because an escaped prefix or a shortened StartAfter can match others.
+func (s s3Store) pageOf(listed *minio.ListBucketV2Result, o ListOptions) *Page {
 	page := &Page{}
 	if listed.IsTruncated {
 		page.Cursor = s3Cursor + listed.NextContinuationToken
 	}
+
 	for _, info := range listed.Contents {
 		if key, ok := s.keyOf(info.Key); ok && strings.HasPrefix(key, o.Prefix) && key > o.StartAfter {
 			page.Objects = append(page.Objects, describe(key, info))
@@ -218,13 +244,7 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 			page.Prefixes = append(page.Prefixes, folder+"/")
 		}
 	}
-	switch {
-	case o.HTTP || o.Custom:
-		return page, completePage(ctx, page, func(ctx context.Context, o *Object) (*Object, error) { return headOrNil(ctx, s, o.Key) })
-	case s.moved:
-		return page, completePage(ctx, page, s.withOriginal)
-	}
-	return page, nil
+	return page
 }
 
 func (s s3Store) keyOf(name string) (string, bool) {

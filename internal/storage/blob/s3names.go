@@ -59,10 +59,15 @@ func escapePrefix(prefix string) string {
 
 // checkS3Text refuses backslashes, which some services turn into slashes, and characters that XML cannot carry.
 func checkS3Text(text string) error {
-	if strings.ContainsFunc(text, func(c rune) bool { return c == '\\' || unicode.IsControl(c) || c == 0xfffe || c == 0xffff }) {
+	if strings.ContainsFunc(text, isUnsafeInS3) {
 		return &Error{http.StatusBadRequest, codeInvalidKey, fmt.Sprintf("invalid key %.80q: a key in S3 cannot have a backslash or a control character", text)}
 	}
 	return nil
+}
+
+func isUnsafeInS3(c rune) bool {
+	isNoncharacter := c == 0xfffe || c == 0xffff
+	return c == '\\' || unicode.IsControl(c) || isNoncharacter
 }
 
 // S3's user metadata has lower-case names and ASCII values. Everything else is in the header extrasHeader, as an extras in

@@ -60,7 +60,10 @@ func isTransient(err error) bool {
 func repeat(ctx context.Context, repeatable func(error) bool, attempt func() error) error {
 	for n := 1; ; n++ {
 		err := attempt()
-		if err == nil || n == s3Attempts || !repeatable(err) || !backoff.Sleep(ctx, backoff.After(n, s3FirstDelay, time.Second)) {
+		if err == nil || n == s3Attempts || !repeatable(err) {
+			return err
+		}
+		if !backoff.Sleep(ctx, backoff.After(n, s3FirstDelay, time.Second)) {
 			return err
 		}
 	}

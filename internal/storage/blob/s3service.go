@@ -98,6 +98,8 @@ func (s *s3Service) result(ctx context.Context, err error) error {
 		s.inDoubt = true
 		return context.Cause(ctx)
 	}
+
+	// failure stays nil if the service works, even if it refuses this request.
 	var failure error
 	switch e := minio.ToErrorResponse(err); {
 	case err == nil:
@@ -125,6 +127,8 @@ func (s *s3Service) result(ctx context.Context, err error) error {
 	default:
 		failure, err = err, unavailable("the S3 service %s failed: %v", s.name, err)
 	}
+
+	// A successful request does not clear the failure of a service that has yet to pass its check.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if failure != nil || s.verified.Load() {
@@ -193,5 +197,6 @@ func (s *s3Service) tryConditionalWrites(ctx context.Context) error {
 func (s *s3Service) health(now time.Time) (due bool, failure error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return (s.failure != nil || s.inDoubt || !s.verified.Load()) && now.Sub(s.checkedAt) > recheckInterval, s.failure
+	needsCheck := s.failure != nil || s.inDoubt || !s.verified.Load()
+	return needsCheck && now.Sub(s.checkedAt) > recheckInterval, s.failure
 }

@@ -73,16 +73,20 @@ func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64
 	if err != nil {
 		return nil, err
 	}
+
 	conditional := isConditional(o.OnlyIf)
 	repeatable := isTransient
 	if conditional { // a repetition would fail because of the first attempt
 		repeatable = isThrottled
 	}
+
+	// Some services ignore conditions, and would let every client win a race for a key.
 	if conditional && !s.verified.Load() {
 		if err := s.check(ctx); err != nil {
 			return nil, err
 		}
 	}
+
 	b, whole, err := s.newBody(ctx, body, size)
 	defer b.release()
 	switch {
@@ -93,57 +97,72 @@ func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64
 	case !whole:
 		return s.putInParts(ctx, key, b.data, body, o)
 	}
+
+	// If the conditions are not exact, a refusal only means that the object has changed since they were evaluated. They may
+	// hold for the new object too.
+	const maxAttempts = 5
 	for attempt := 1; ; attempt++ {
 		options := putOptionsOf(o)
 		exact, err := s.setConditions(ctx, key, o.OnlyIf, &options)
 		if err != nil {
 			return nil, err
 		}
+
 		var info minio.UploadInfo
 		err = s.send(ctx, b, repeatable, func(body io.Reader, size int64, md5 string) (err error) {
 			info, err = s.client.PutObject(ctx, s.cfg.Bucket, name, body, size, md5, "", options)
 			return err
 		})
+
 		switch refused := errors.Is(err, ErrPrecondition) || errors.Is(err, ErrNotFound); {
 		case refused && exact:
 			return nil, ErrPrecondition
-		case refused && ((b.rest != nil && !b.rest.canRepeat()) || attempt == 5):
+		case refused && (!b.canRepeat() || attempt == maxAttempts):
 			return nil, unavailable("nothing was written, because %.80q changed during the upload: upload it again", key)
 		case refused:
 			continue
 		case err != nil:
 			return nil, err
 		}
-		object := &Object{
-			Key:      key,
-			Size:     b.size + int64(len(b.data)),
-			ETag:     info.ETag,
-			Version:  info.ETag,
-			Uploaded: time.Now().Truncate(time.Second).UnixMilli(),
-			Metadata: o.Metadata,
-		}
-		if md5ETag.MatchString(info.ETag) {
-			object.Checksums = map[string]string{"md5": info.ETag}
-			maps.Copy(object.Checksums, o.Checksums)
-		}
-		return object, nil
+		return uploadedObject(key, b, info, o), nil
 	}
+}
+
+func (b *s3Body) canRepeat() bool { return b.rest == nil || b.rest.canRepeat() }
+
+// uploadedObject describes the result of a Put without another request to the service.
+func uploadedObject(key string, b *s3Body, info minio.UploadInfo, o PutOptions) *Object {
+	object := &Object{
+		Key:      key,
+		Size:     b.size + int64(len(b.data)),
+		ETag:     info.ETag,
+		Version:  info.ETag,
+		Uploaded: time.Now().Truncate(time.Second).UnixMilli(),
+		Metadata: o.Metadata,
+	}
+	if md5ETag.MatchString(info.ETag) {
+		object.Checksums = map[string]string{"md5": info.ETag}
+		maps.Copy(object.Checksums, o.Checksums)
+	}
+	return object
 }
 
 // setConditions expresses conditions in the two forms that S3 has for writes. Unless they are exact, it evaluates them for
 // the current object, and requires that this one is still current.
 func (s s3Store) setConditions(ctx context.Context, key string, c Conditions, o *minio.PutObjectOptions) (exact bool, err error) {
 	single := len(c.Match)+len(c.NotMatch) == 1 && c.Before == nil && c.After == nil
+	singleMatch := single && len(c.Match) == 1
 	switch {
 	case !isConditional(c):
 		return false, nil
 	case single && slices.Contains(c.NotMatch, "*"):
 		o.SetMatchETagExcept("*")
 		return true, nil
-	case single && len(c.Match) == 1 && md5ETag.MatchString(c.Match[0]) && !s.moved:
+	case singleMatch && md5ETag.MatchString(c.Match[0]) && !s.moved: // a moved object keeps a tag that the service does not know
 		o.SetMatchETag(c.Match[0])
 		return true, nil
 	}
+
 	current, err := headOrNil(ctx, s, key)
 	switch {
 	case err != nil:

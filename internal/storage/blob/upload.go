@@ -122,6 +122,7 @@ func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, 
 			e.abandon(ctx, key, args.Upload)
 		}
 	}()
+
 	for args.Size = max(size, 0); chunksCtx.Err() == nil; args.Offset += store.BlobChunkBytes {
 		expected := size - args.Offset
 		if size < 0 && args.Offset > 0 {
@@ -132,6 +133,8 @@ func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, 
 			return err
 		}
 		sum.Write(data)
+
+		// The chunks in the middle are sent concurrently. The last one waits for them, because it publishes the body.
 		op := store.Op{Kind: store.OpBlobChunk, Key: key, Value: data, Blob: new(args)}
 		if end {
 			if chunks.Wait() != nil {
@@ -147,6 +150,8 @@ func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, 
 			chunks.Go(e.startChunk(chunksCtx, e.newWrite(op), flight, stream))
 			continue
 		}
+
+		// Only the first and the last chunk get here. If the store has moved, the caller can start over only after the first.
 		began := time.Now()
 		err = e.write(ctx, op)
 		flight.observe(time.Since(began), false)
@@ -159,6 +164,8 @@ func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, 
 			return err
 		}
 	}
+
+	// A concurrent chunk has failed, or the context has ended.
 	err = cmp.Or(chunks.Wait(), context.Cause(ctx))
 	if _, moved := errors.AsType[*movedError](err); moved {
 		return errMovedDuringUpload
