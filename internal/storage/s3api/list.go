@@ -65,6 +65,7 @@ func (c *call) listBuckets() (*http.Response, error) {
 	return c.respondXML("ListAllMyBucketsResult", out)
 }
 
+// listObjects serves both versions of ListObjects. The parameter list-type selects version 2.
 func (c *call) listObjects() (*http.Response, error) {
 	q := c.query
 	limit, err := c.number("max-keys", maxKeys)
@@ -76,6 +77,7 @@ func (c *call) listObjects() (*http.Response, error) {
 	case q.Has("encoding-type") && q.Get("encoding-type") != "url":
 		return nil, invalid("encoding-type must be url")
 	}
+
 	o := blob.ListOptions{
 		Prefix:     q.Get("prefix"),
 		Delimiter:  q.Get("delimiter"),
@@ -87,6 +89,13 @@ func (c *call) listObjects() (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	return c.respondListing(o, page)
+}
+
+func (c *call) respondListing(o blob.ListOptions, page *blob.Page) (*http.Response, error) {
+	q := c.query
+	var err error // set by encode
 	encode := func(key string) string {
 		if q.Has("encoding-type") {
 			return strings.ReplaceAll(escape(key), "%2F", "/")
@@ -96,6 +105,7 @@ func (c *call) listObjects() (*http.Response, error) {
 		}
 		return key
 	}
+
 	out := listing{
 		Name:         c.bucket,
 		Prefix:       encode(o.Prefix),
@@ -104,14 +114,18 @@ func (c *call) listObjects() (*http.Response, error) {
 		MaxKeys:      o.Limit,
 		IsTruncated:  page.Cursor != "",
 	}
+
 	last := ""
 	for _, object := range page.Objects {
 		out.Contents = append(out.Contents, listedObject{encode(object.Key), formatTime(object.Uploaded), quote(object.ETag), object.Size, "STANDARD"})
 		last = max(last, object.Key)
 	}
 	for _, prefix := range page.Prefixes {
-		out.CommonPrefixes, last = append(out.CommonPrefixes, listedPrefix{encode(prefix)}), max(last, prefix)
+		out.CommonPrefixes = append(out.CommonPrefixes, listedPrefix{encode(prefix)})
+		last = max(last, prefix)
 	}
+
+	// Version 2 continues with a token, and version 1 after the last key or prefix.
 	if q.Has("list-type") {
 		out.KeyCount, out.StartAfter = new(len(page.Objects)+len(page.Prefixes)), encode(o.StartAfter)
 		out.ContinuationToken, out.NextContinuationToken = o.Cursor, page.Cursor
@@ -121,6 +135,7 @@ func (c *call) listObjects() (*http.Response, error) {
 			out.NextMarker = encode(last)
 		}
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -149,5 +164,8 @@ func (c *call) fillPage(o blob.ListOptions) (*blob.Page, error) {
 func escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
 
 func isOutsideXML(c rune) bool {
-	return (c < ' ' && c != '\t' && c != '\n' && c != '\r') || c == 0xfffe || c == 0xffff
+	if c < ' ' {
+		return c != '\t' && c != '\n' && c != '\r'
+	}
+	return c == 0xfffe || c == 0xffff
 }

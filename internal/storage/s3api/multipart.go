@@ -178,7 +178,8 @@ func (c *call) completeUpload() (*http.Response, error) {
 // whose response was lost.
 func (c *call) completedEarlier(parts []blob.Part) (*blob.Object, error) {
 	o, err := c.store.Head(c.Context(), c.key)
-	if errors.Is(err, blob.ErrNotFound) || (err == nil && (o.Version != c.uploadID() || o.ETag != blob.MultipartETag(parts))) {
+	isOtherObject := err == nil && (o.Version != c.uploadID() || o.ETag != blob.MultipartETag(parts))
+	if errors.Is(err, blob.ErrNotFound) || isOtherObject {
 		return nil, blob.ErrNoSuchUpload
 	}
 	return o, err

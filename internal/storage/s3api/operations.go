@@ -101,11 +101,16 @@ func (c *call) checkHeaders(op *operation) error {
 				return notImplemented("the header %s with this value: leave it out", name)
 			}
 		}
-		if (name == "If-Match" || name == "If-None-Match") && op.method != "GET" && op.method != "HEAD" && (op.method != "PUT" || op.selector != "") {
+		if (name == "If-Match" || name == "If-None-Match") && !op.acceptsConditions() {
 			return notImplemented("%s on this operation: only PutObject and CopyObject write conditionally", name)
 		}
 	}
 	return nil
+}
+
+func (op *operation) acceptsConditions() bool {
+	isPlainPut := op.method == "PUT" && op.selector == ""
+	return op.method == "GET" || op.method == "HEAD" || isPlainPut
 }
 
 // emptyDocument answers for a setting that has S3's default.
