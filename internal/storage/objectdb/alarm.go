@@ -167,22 +167,28 @@ func (a *alarmTimer) take(now time.Time) (due bool, later <-chan time.Time) {
 func (t *term) attempt(a Alarm) (settled bool) {
 	ctx, cancel := context.WithTimeout(t.ctx, alarmTimeout)
 	defer cancel()
+
 	noSpace := t.noSpace.Load()
 	failure := t.service.runAlarm(ctx, a)
 	if failure != nil && t.noSpace.Load() != noSpace { // the retries would be used up long before an operator frees space
 		backoff.Sleep(t.ctx, noSpacePause)
 		return false
 	}
+
 	_, elsewhere := errors.AsType[*ElsewhereError](failure)
-	if elsewhere || errors.Is(failure, ErrMoving) || errors.Is(failure, ErrNotRun) || errors.Is(failure, replica.ErrNotLeader) {
+	notOwner := elsewhere || errors.Is(failure, ErrMoving) || errors.Is(failure, replica.ErrNotLeader)
+	if notOwner || errors.Is(failure, ErrNotRun) { // not the object's fault, so it costs no retry
 		backoff.Sleep(t.ctx, alarmPause)
 		return false
 	}
+
+	// A handler that succeeds deletes or replaces its alarm, so an unchanged token means a failed attempt.
 	var stored store.Alarm
 	err := t.group.View(func(tx *store.Tx) error { stored = tx.ObjectDetails(tx.Database(a.database())).Alarm; return nil })
 	if (err == nil && stored.Token != a.Token) || t.check() != nil {
 		return true
 	}
+
 	if err := t.propose(t.ctx, store.Op{Kind: store.OpRetryAlarm, Bucket: a.database(), Delta: a.Token}); err != nil {
 		backoff.Sleep(t.ctx, alarmPause)
 	} else if a.Retries == store.MaxAlarmRetries {

@@ -45,15 +45,20 @@ func (t *term) run() {
 		ended:    make(chan *alarmAttempt, maxStartingAlarms),
 	}
 	defer s.handlers.Wait()
+
+	// An earlier primary may have left alarms, so the term starts with a scan.
 	t.alarms.expect(longAgo)
 	for {
 		leaderChanged := t.group.LeaderChanged()
 		if t.check() != nil {
 			return
 		}
+
 		for ; len(s.queue) > 0 && s.starting < maxStartingAlarms; s.queue = s.queue[1:] {
 			s.start(s.queue[0])
 		}
+
+		// If there is room to start more alarms, the queue is empty by now.
 		var later <-chan time.Time
 		if s.starting < maxStartingAlarms && t.service.runAlarm != nil && !t.isReadOnly() {
 			now, due := t.service.cfg.Now(), false
@@ -62,6 +67,7 @@ func (t *term) run() {
 				continue
 			}
 		}
+
 		select {
 		case a := <-s.started:
 			s.noteStart(a)

@@ -86,6 +86,7 @@ func AtOwner[T any](ctx context.Context, s *Service, ref Ref, run func(Owner) (T
 	}
 }
 
+// askForOwner asks the directory and all cells of the object's jurisdiction at once, and returns the first that owns it.
 func (s *Service) askForOwner(ctx context.Context, ref Ref) (Owner, error) {
 	v, j := s.view(), ref.Jurisdiction()
 	directory, hasDirectory := group.Directory(v, ref.Function, j)
@@ -100,6 +101,7 @@ func (s *Service) askForOwner(ctx context.Context, ref Ref) (Owner, error) {
 	case len(cells) == 0: // the command explains why the function has no state
 		return Owner{Key: group.Main(ref.Function)}, nil
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type answer struct {
@@ -113,6 +115,7 @@ func (s *Service) askForOwner(ctx context.Context, ref Ref) (Owner, error) {
 			answers <- answer{Owner{c.Key, placement}, err}
 		}()
 	}
+
 	var failure error
 	for range cells {
 		a := <-answers

@@ -23,12 +23,15 @@ func (st *Storage) Exec(ctx context.Context, script sqlapi.Statement) (*sqlapi.R
 	if err := st.begin(); err != nil {
 		return nil, err
 	}
+
 	// A pragma that precedes the first write runs outside the transaction, where foreign_keys has an effect.
-	if (traits.Writes && traits.Verb != "PRAGMA") || (traits.Pragma && strings.Contains(strings.ToLower(script.SQL), "defer_foreign_keys")) {
+	if needsTransaction(traits, script.SQL) {
 		if err := st.beginWrite(ctx); err != nil {
 			return nil, err
 		}
 	}
+
+	// The traits are only a guess from keywords. If SQLite needs to write after all, the script runs again.
 	out, err := st.call(ctx, &sqlrun.Call{Request: request})
 	if err == nil && out.NeedsWrite {
 		traits.Writes = true
@@ -36,6 +39,7 @@ func (st *Storage) Exec(ctx context.Context, script sqlapi.Statement) (*sqlapi.R
 			out, err = st.call(ctx, &sqlrun.Call{Request: request})
 		}
 	}
+
 	if traits.Writes && st.session.InTransaction() { // the statements before an error keep their effect
 		st.noteWrite()
 	}
@@ -43,6 +47,13 @@ func (st *Storage) Exec(ctx context.Context, script sqlapi.Statement) (*sqlapi.R
 		return nil, err
 	}
 	return &out.Results[0], nil
+}
+
+func needsTransaction(traits sqlapi.Traits, sql string) bool {
+	if traits.Writes && traits.Verb != "PRAGMA" {
+		return true
+	}
+	return traits.Pragma && strings.Contains(strings.ToLower(sql), "defer_foreign_keys")
 }
 
 // Size returns the bytes of the database, without its free pages.
@@ -124,22 +135,32 @@ func (st *Storage) start() error {
 	if st.isEmpty() {
 		return nil
 	}
+
 	var text string
-	if err := st.direct(st.ctx, func(d sqlrun.Direct) {
+	err := st.direct(st.ctx, func(d sqlrun.Direct) {
 		if hasTable(d, restoreTable) {
 			d.Exec("SELECT bookmark FROM "+restoreTable, func(row sqlrun.Row) bool { text = string(row.Bytes(0)); return false })
 		}
-	}); err != nil || text == "" {
+	})
+	if err != nil || text == "" {
 		st.started = err == nil
 		if err != nil {
 			st.rollBack() // so that the next access starts again
 		}
 		return err
 	}
+
+	return st.restoreTo(text)
+}
+
+// restoreTo performs a pending restore and deletes the request for it. An invalid or expired bookmark cancels the restore with
+// an error, but leaves the storage usable.
+func (st *Storage) restoreTo(text string) error {
 	target, failure := pagedb.ParseBookmark(text)
-	if failure == nil && target.Version == 0 {
+	if failure == nil && target.Version == 0 { // the bookmark of an empty database
 		return st.DeleteAll(st.ctx, true)
 	}
+
 	if failure == nil {
 		st.endTransaction()
 		st.guest.Await(func() {
@@ -153,6 +174,7 @@ func (st *Storage) start() error {
 		}
 		st.renewSession()
 	}
+
 	// The table remains after a failure, and in a state from between an earlier request and its restore.
 	if err := st.beginWrite(st.ctx); err != nil {
 		return st.broken(err)
@@ -161,6 +183,7 @@ func (st *Storage) start() error {
 	if err := st.exec(st.ctx, "DROP TABLE IF EXISTS "+restoreTable); err != nil {
 		return st.broken(err)
 	}
+
 	if failure != nil {
 		return fmt.Errorf("the restore to bookmark %s was canceled: %w", text, failure)
 	}

@@ -111,9 +111,11 @@ func (st *Storage) Context() context.Context { return st.ctx }
 // broken fails the storage, and returns the first cause of that.
 func (st *Storage) broken(err error) error {
 	refusal, _ := errors.AsType[*group.StatusError](err)
-	if errors.Is(err, pagedb.ErrFull) || errors.Is(err, store.ErrDiskFull) || (refusal != nil && refusal.Status == http.StatusInsufficientStorage) {
+	refusedForSpace := refusal != nil && refusal.Status == http.StatusInsufficientStorage
+	if errors.Is(err, pagedb.ErrFull) || errors.Is(err, store.ErrDiskFull) || refusedForSpace {
 		st.term.noSpace.Add(1)
 	}
+
 	switch {
 	case errors.Is(err, pagedb.ErrUnknown), errors.Is(err, replica.ErrNotLeader), errors.Is(err, store.ErrClosed):
 		st.fail(endCause(err))
