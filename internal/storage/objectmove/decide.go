@@ -10,12 +10,14 @@ import (
 // decide chooses the owner of an object from its rows and the states of all cells. It returns the arguments of OpCorrect by
 // cell. If only some of them are applied, the next decision chooses the same owner.
 func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, generation uint64) map[uint16]store.Owner {
+	// All rows name the same object and birth cell. As a correction, unlisted deletes a cell's row.
 	var unlisted store.Owner
 	for _, o := range rows {
 		unlisted = store.Owner{Object: o.Object, Birth: o.Birth}
 	}
 	birth, corrections := unlisted.Birth, map[uint16]store.Owner{}
 	winner, epoch := chooseOwner(birth, rows, states)
+
 	// An earlier copy may be the only one in the backups. So it is sealed as by the move that its cell has lost, and released as
 	// usual. The lowest epoch that such a move can have had ranks it below all later copies.
 	sealedAfter := func(previous uint64) store.Owner {
@@ -28,6 +30,8 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 			LocationEpoch: epoch,
 		}
 	}
+
+	// No other cell may keep a row that competes with the winner's.
 	for cell, o := range rows {
 		switch {
 		case cell == winner:
@@ -37,10 +41,11 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 			corrections[cell] = unlisted
 		}
 	}
+
 	switch row := rows[winner]; row.State {
 	case store.Away: // no copy is left
 		corrections[birth] = unlisted
-	case store.Sealed:
+	case store.Sealed: // the latest copy was given away, so its cell takes it back
 		epoch = generation
 		row.State, row.Epoch = store.Owned, epoch
 		corrections[winner] = row
@@ -48,6 +53,8 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 	if winner == birth {
 		return corrections
 	}
+
+	// The birth cell is the object's directory, and must point to the winner.
 	entry := unlisted
 	entry.State, entry.Location, entry.LocationEpoch = store.Away, winner, epoch
 	present := rows[birth]
@@ -107,8 +114,10 @@ func isSetBack(rows map[uint16]store.Owner, states map[uint16]store.Ownership, b
 		if states[winner].Forked { // both are from a backup, which may have been taken during the move
 			continue
 		}
+
 		takenBack := cell == winner && o.State == store.Sealed && states[o.Peer].Forked
-		overtaken := cell != winner && o.State == store.Owned && before[winner] != nil && before[cell].State.Generation < before[winner].State.Generation
+		losesObject := cell != winner && o.State == store.Owned
+		overtaken := losesObject && before[winner] != nil && before[cell].State.Generation < before[winner].State.Generation
 		if takenBack || overtaken {
 			return true
 		}

@@ -160,17 +160,21 @@ func (m *move) copyRound(ctx context.Context, keepLast bool) (parts int, last *s
 		return 0, nil, err
 	}
 	defer end()
+
 	earlier := m.header
 	m.header = tx.CopyHeader(m.object.Object)
 	if m.header == nil {
 		return 0, nil, tx.Err()
 	}
+
+	// The copy starts from nothing in the first round, and whenever the history does not reach back to the previous one.
 	if !m.header.Continues(earlier) {
 		earlier = nil
 		if err := m.beginCopy(ctx, tx); err != nil {
 			return 0, nil, err
 		}
 	}
+
 	m.round++
 	senders, sending := errgroup.WithContext(ctx)
 	senders.SetLimit(partsInFlight)
@@ -182,6 +186,8 @@ func (m *move) copyRound(ctx context.Context, keepLast bool) (parts int, last *s
 			})
 		}
 	}
+
+	// Each part is held back until the next one exists, because only then is it known not to be the last.
 	for part := range tx.CopyParts(m.object.Object, m.header, earlier) {
 		sendLast()
 		if sending.Err() != nil {

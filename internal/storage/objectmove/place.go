@@ -134,16 +134,20 @@ func (c *Cell) serveClaim(op store.OwnerOp) ([]store.Owner, error) {
 		if !state.AllowsMoves() || state.Generation != op.Generation {
 			return errOtherGeneration
 		}
+
 		for _, o := range claimed {
 			row := tx.Owner(o.Object)
 			birth, err := c.cfg.Rules.Birth(o.Object) // the sender may not know of a directory yet
-			if err == nil && birth == c.number && !row.HasLeft() && !row.Placement.Fixed && tx.Database(o.Object) == nil {
+			bornHere := err == nil && birth == c.number
+			mayLeave := !row.HasLeft() && !row.Placement.Fixed
+			if bornHere && mayLeave && tx.Database(o.Object) == nil {
 				op.Objects = append(op.Objects, o)
 				c.checkTicket(state, op.Peer, o.Ticket)
 			}
 		}
 		return nil
 	})
+
 	if err == nil && !c.backlogged.Load() {
 		err = c.commitIfIdle(store.OpSeal, op)
 	}

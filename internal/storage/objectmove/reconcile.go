@@ -81,11 +81,13 @@ type reconciliation struct {
 	examples   []string                   // the first of those
 }
 
+// reconcile makes one attempt at a reconciliation, if any cell needs it. This cell is members[0].
 func (c *Cell) reconcile(members []uint16) error {
 	cells, err := c.askAll(members, &Request{Verb: Describe}) // nothing is frozen while a cell is unreachable
 	if err != nil {
 		return err
 	}
+
 	// The time keeps a restore of all cells from repeating a generation.
 	r := &reconciliation{
 		Cell:       c,
@@ -94,6 +96,8 @@ func (c *Cell) reconcile(members []uint16) error {
 		generation: uint64(time.Now().UnixMicro()),
 		states:     map[uint16]store.Ownership{},
 	}
+
+	// The new generation must exceed every generation, epoch and ticket that a cell has issued.
 	needed := hasStaleRefusals(cells)
 	for _, resp := range cells {
 		needed = needed || needsReconciliation(resp.State) || resp.State.Generation != cells[c.number].State.Generation
@@ -102,6 +106,7 @@ func (c *Cell) reconcile(members []uint16) error {
 	if !needed {
 		return nil
 	}
+
 	namespaces, err := r.freeze()
 	if err != nil {
 		return err
@@ -115,6 +120,8 @@ func (c *Cell) reconcile(members []uint16) error {
 		c.cfg.Logger.Warn("objects that had moved to a restored, promoted or reinstated cell continue empty or from an earlier copy",
 			"function", c.cfg.Group.Name(), "objects", r.lost, "examples", r.examples)
 	}
+
+	// Only the cell that leads the reconciliation records how many objects were set back.
 	if _, err := c.commit(store.OpThaw, store.OwnerOp{Generation: r.generation, SetBack: r.lost}); err != nil {
 		return err
 	}
