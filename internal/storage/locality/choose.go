@@ -77,18 +77,22 @@ func (l *layout) choose(ref objectdb.Ref, from perigee.Region, hint string) (_ C
 	if len(l.sites) == 0 {
 		return Choice{}, site{}, false
 	}
+
 	if point, hinted := hints[hint]; hinted {
 		s := l.fastest(func(to perigee.Region) time.Duration { return l.rttFromPoint(point, to) })
 		return Choice{Anchor: s.anchorFor(ref.ID), Reason: "its locationHint is " + hint, Fixed: true}, s, true
 	}
+
 	reason := "its first call came from " + string(cmp.Or(from, l.primary))
 	if l.pinned || l.startsAtPrimary(ref.Namespace) {
 		directory, exists := group.Directory(l.view, l.function, l.jurisdiction)
-		if l.jurisdiction == objectid.Anywhere || (exists && (l.pinned || directory == 0)) {
+		staysInDirectory := exists && (l.pinned || directory == 0)
+		if l.jurisdiction == objectid.Anywhere || staysInDirectory {
 			return Choice{}, site{}, false
 		}
 		from, reason = "", "this is the nearest place to the primary in its jurisdiction"
 	}
+
 	s := l.fastestFrom(from)
 	return Choice{Anchor: s.anchorFor(ref.ID), Reason: reason, slowClaim: l.startsInDirectory(s)}, s, true
 }

@@ -49,25 +49,37 @@ func (l *layout) judge(t *traffic, now time.Time) (best verdict, ok bool) {
 	if len(l.sites) == 0 || t.newer.trips() == 0 || t.open.trips() == 0 {
 		return best, false
 	}
+
 	total := t.total()
 	least := l.wait(l.here, &total)
 	for _, s := range l.sites {
-		if s.region == l.here.region || s.crowded || !l.improves(s, &t.older) || !l.improves(s, &t.newer) || l.gain(s, &t.open) <= 0 {
+		if s.region == l.here.region || s.crowded || !l.improvesSteadily(s, t) {
 			continue
 		}
 		if wait := l.wait(s, &total); wait < least && l.isSignificant(s, &total) {
 			best.site, least, ok = s, wait, true
 		}
 	}
+
+	// An object that its own calls slow down returns to the primary without the evidence of the older window.
 	basis := &total
-	if home := l.fastestFrom(""); (!ok || best.region == home.region) && l.isHeldBackByData(home, &t.newer) && l.gain(home, &t.open) > 0 {
-		best.site, best.returns, basis, ok = home, true, &t.newer, true
+	nearPrimary := l.fastestFrom("")
+	betterElsewhere := ok && best.region != nearPrimary.region
+	if !betterElsewhere && l.isHeldBackByData(nearPrimary, &t.newer) && l.gain(nearPrimary, &t.open) > 0 {
+		best.site, best.returns = nearPrimary, true
+		basis, ok = &t.newer, true
 	}
+
 	if ok {
 		best.reason = l.explain(best, basis)
 		best.savings = time.Duration(min(l.gain(best.site, basis)/now.Sub(basis.start).Seconds(), 1000) * float64(repayTime))
 	}
 	return best, ok
+}
+
+// improvesSteadily reports whether a site is clearly better in both finished windows, and still better in the open one.
+func (l *layout) improvesSteadily(s site, t *traffic) bool {
+	return l.improves(s, &t.older) && l.improves(s, &t.newer) && l.gain(s, &t.open) > 0
 }
 
 // isHeldBackByData reports whether an object's own calls make it slower here than beside the primary. The margin is small,

@@ -51,6 +51,7 @@ func (s *Service) followUsers(now time.Time) {
 func (m *Meter) read(now time.Time) (recent counts, due bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for s := range m.sockets {
 		m.countMessagesLocked(s)
 	}
@@ -58,10 +59,14 @@ func (m *Meter) read(now time.Time) (recent counts, due bool) {
 	if recent.trips() > 0 {
 		m.usedAt = now
 	}
+
 	m.events.nextRound(now)
 	m.traffic.advance(now)
 	m.settled = m.settled || (m.isNewLocked() && now.Sub(m.bornAt) > settleTime)
-	return recent, !m.moving && !now.Before(m.retryAt) && (now.Sub(m.usedAt) < windowLength || m.isNewLocked() || m.wanted != "")
+
+	mayMove := !m.moving && !now.Before(m.retryAt)
+	hasReason := now.Sub(m.usedAt) < windowLength || m.isNewLocked() || m.wanted != ""
+	return recent, mayMove && hasReason
 }
 
 func (m *Meter) isNewLocked() bool { return !m.bornAt.IsZero() && !m.settled }
@@ -72,7 +77,9 @@ func (s *Service) forget(m *Meter, after time.Time) {
 	defer s.mu.Unlock()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.users == 0 && !m.moving && !m.usedAt.After(after) && s.meters[m.meterKey] == m {
+
+	idle := m.users == 0 && !m.moving && !m.usedAt.After(after)
+	if idle && s.meters[m.meterKey] == m {
 		delete(s.meters, m.meterKey)
 	}
 }
@@ -85,6 +92,7 @@ func (s *Service) review(m *Meter, now time.Time) (keep bool) {
 	if l == nil || !l.manifest.PlacesObjects() {
 		return false
 	}
+
 	next, ok := m.settleLocked(l, now)
 	isLocal := l.isLocal(&m.traffic.newer) && l.isLocal(&m.traffic.open)
 	switch {
@@ -95,6 +103,7 @@ func (s *Service) review(m *Meter, now time.Time) (keep bool) {
 	case !ok:
 		next, ok = m.followLocked(l, now)
 	}
+
 	if ok && !m.isBusyLocked(next, now) {
 		select {
 		case s.moves <- next:
@@ -102,7 +111,10 @@ func (s *Service) review(m *Meter, now time.Time) (keep bool) {
 		default: // a later round has room
 		}
 	}
-	return m.isNewLocked() || m.displaced != nil || m.failures > 0 || (!isLocal && !l.pinned)
+
+	hasUnfinishedMove := m.isNewLocked() || m.displaced != nil || m.failures > 0
+	mayFollowUsers := !isLocal && !l.pinned
+	return hasUnfinishedMove || mayFollowUsers
 }
 
 // isBusyLocked reports whether a move must wait for the object's events.

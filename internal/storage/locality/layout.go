@@ -44,17 +44,23 @@ type site struct {
 func (s *Service) layoutFor(ref objectdb.Ref) *layout {
 	// A large cluster's status changes all the time. This keeps the work for one layout below 1% of a core.
 	const reuseFactor = 100
+
 	v, key, now := s.cfg.View(), layoutKey{ref.Function, objectid.ID(ref.ID).Jurisdiction()}, time.Now()
 	cached, _ := s.layouts.Load(key)
-	if l, ok := cached.(*layout); ok && l.view.Desired == v.Desired && (l.view.Observed == v.Observed || now.Before(l.validUntil)) {
+	if l, ok := cached.(*layout); ok && l.isValidFor(v, now) {
 		return l
 	}
+
 	l := newLayout(v, key, s.cfg.Self)
 	if l != nil {
 		l.validUntil = now.Add(reuseFactor * time.Since(now))
 		s.layouts.Store(key, l)
 	}
 	return l
+}
+
+func (l *layout) isValidFor(v *perigee.View, now time.Time) bool {
+	return l.view.Desired == v.Desired && (l.view.Observed == v.Observed || now.Before(l.validUntil))
 }
 
 func newLayout(v *perigee.View, key layoutKey, self perigee.NodeClaims) *layout {
@@ -89,17 +95,26 @@ func newLayout(v *perigee.View, key layoutKey, self perigee.NodeClaims) *layout 
 func anchorsFor(v *perigee.View, fn *perigee.Function, j objectid.Jurisdiction) (nodes []*perigee.Peer) {
 	var ids []perigee.NodeID
 	for _, p := range v.Observed.ByID() {
-		if p.State != perigee.NodeAlive || p.Draining || p.Full || p.Twin != "" || v.Desired.Revoked[p.ID] {
+		healthy := p.State == perigee.NodeAlive && !p.Draining && !p.Full
+		if !healthy || p.Twin != "" || v.Desired.Revoked[p.ID] {
 			continue
 		}
-		c, exists := group.CellAt(v, fn.Name, p.ID, j)
-		if (exists && isServing(v, c, p)) || (!exists && group.CheckNewCell(v, fn.Name, p.ID, j) == nil) {
+		if canHostCell(v, fn.Name, p, j) {
 			nodes, ids = append(nodes, p), append(ids, p.ID)
 		}
 	}
+
 	avoided := placement.AvoidedForCallees(fn, v, ids, "")
 	nodes = withoutUnlessAll(nodes, func(p *perigee.Peer) bool { return avoided[p.ID] != "" })
 	return withoutUnlessAll(nodes, func(p *perigee.Peer) bool { return p.Objects[fn.Name]&perigee.ObjectsOverloaded != 0 })
+}
+
+// canHostCell reports whether a node's cell for a jurisdiction is serving, or could be created.
+func canHostCell(v *perigee.View, function string, p *perigee.Peer, j objectid.Jurisdiction) bool {
+	if cell, exists := group.CellAt(v, function, p.ID, j); exists {
+		return isServing(v, cell, p)
+	}
+	return group.CheckNewCell(v, function, p.ID, j) == nil
 }
 
 // isServing reports whether a cell may stay at its anchor, and has a leader in that region.
@@ -107,7 +122,8 @@ func isServing(v *perigee.View, cell group.Key, anchor *perigee.Peer) bool {
 	c, _ := group.FindCell(v, cell)
 	_, allowed := cell.MayStore(v, anchor.NodeClaims)
 	leader := v.Observed.Nodes[c.Leader]
-	return allowed && leader != nil && leader.Routable() && leader.Region == anchor.Region
+	ledInRegion := leader != nil && leader.Routable() && leader.Region == anchor.Region
+	return allowed && ledInRegion
 }
 
 func withoutUnlessAll(nodes []*perigee.Peer, unwanted func(*perigee.Peer) bool) []*perigee.Peer {

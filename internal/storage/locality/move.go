@@ -43,7 +43,8 @@ func (s *Service) runMoves(ctx context.Context) {
 		case next := <-s.moves:
 			began := time.Now()
 			err := s.carryOut(ctx, next)
-			if err != nil && !errors.Is(err, errPutOff) && !errors.Is(err, ErrBusy) && ctx.Err() == nil {
+			postponed := errors.Is(err, errPutOff) || errors.Is(err, ErrBusy)
+			if err != nil && !postponed && ctx.Err() == nil {
 				s.warn(next.meter.cell, err)
 			}
 			next.meter.endMove(err, time.Since(began))
@@ -106,10 +107,15 @@ func (s *Service) prepare(ctx context.Context, ref objectdb.Ref, anchor perigee.
 	return cell, err
 }
 
+// isReady reports whether a cell is led from its anchor's region, and the anchor has loaded the function.
 func isReady(v *perigee.View, cell group.Key, anchor perigee.NodeID) bool {
 	fn, p := v.Desired.Functions[cell.Function], v.Observed.Nodes[anchor]
+	if fn == nil || p == nil || RegionOf(v, cell) != p.Region {
+		return false
+	}
+
 	isLoaded := func(rev *perigee.Revision) bool { return p.Revisions[rev.ID] == perigee.Warm }
-	return fn != nil && p != nil && RegionOf(v, cell) == p.Region && (isLoaded(fn.Live) || slices.ContainsFunc(fn.Kept, isLoaded))
+	return isLoaded(fn.Live) || slices.ContainsFunc(fn.Kept, isLoaded)
 }
 
 func (s *Service) move(ctx context.Context, from meterKey, bytes int64, to uint16, p objectdb.Placement, ifBusy IfBusy) error {
