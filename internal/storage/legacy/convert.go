@@ -32,6 +32,7 @@ func (s *Reader) ConvertNow(ctx context.Context, function string) error {
 	if err != nil {
 		return err
 	}
+
 	current := slices.DeleteFunc(slices.Clone(buckets), func(b *engine.Bucket) bool { return b.Info().Role == RoleSetAside })
 	v := s.cfg.View()
 	h := group.LatestHome(v, function)
@@ -39,12 +40,14 @@ func (s *Reader) ConvertNow(ctx context.Context, function string) error {
 	wasPrimary := slices.ContainsFunc(current, func(b *engine.Bucket) bool {
 		return b.Info().Role == RolePrimary && (h == nil || b.Info().Number == h.Number)
 	})
+	isNamedPrimary := h != nil && h.Node == s.cfg.Self.ID
+
 	switch {
-	case s.groups.ReplicaOf(v, function) != nil:
+	case s.groups.ReplicaOf(v, function) != nil: // a group has already replaced the buckets
 	case h == nil && wasPrimary && v.Desired.Functions[function] != nil: // an earlier release restored a backup
 		generation = current[0].Info().Number + 1
 		fallthrough
-	case h != nil && h.Node == s.cfg.Self.ID && (group.IsLegacyHome(h) || wasPrimary):
+	case isNamedPrimary && (group.IsLegacyHome(h) || wasPrimary):
 		s.recordConversion(function, false, nil)
 		if h != nil {
 			if err := s.confirmPrimary(ctx, v, function, h); err != nil {
@@ -55,6 +58,7 @@ func (s *Reader) ConvertNow(ctx context.Context, function string) error {
 			return err
 		}
 	}
+
 	return s.retireBuckets(ctx, st, function)
 }
 
@@ -82,23 +86,35 @@ func (s *Reader) convertToGroup(ctx context.Context, st *group.Storage, function
 func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function string) error {
 	s.convertMu.Lock()
 	defer s.convertMu.Unlock()
+
 	buckets, err := s.Buckets(function)
 	v := s.cfg.View()
 	h, g := group.LatestHome(v, function), s.groups.ReplicaOf(v, function)
-	if err != nil || len(buckets) == 0 || h == nil || (g != nil && g.Status().Group > group.IDOf(h)) { // the new group is not announced yet
+	if err != nil || len(buckets) == 0 || h == nil {
 		return err
 	}
+	if g != nil && g.Status().Group > group.IDOf(h) { // the new group is not announced yet
+		return nil
+	}
+
 	converted, err := s.cfg.Converted(st, function)
 	if err != nil {
 		return err
 	}
+
 	_, allowed := group.MayStore(v, function, s.cfg.Self)
-	waiting := (g == nil && h.Node == s.cfg.Self.ID) || (group.IsLegacyHome(h) && h.Standby == s.cfg.Self.ID)
-	copyOutdated := !waiting && ((g != nil && g.Status().HasData) || !allowed || (s.groups.Clock().Trusted() && time.Since(h.Since) > copyRetention))
+	awaitsConversion := g == nil && h.Node == s.cfg.Self.ID
+	isLegacyStandby := group.IsLegacyHome(h) && h.Standby == s.cfg.Self.ID
+	copyOutdated := false
+	if !awaitsConversion && !isLegacyStandby {
+		replaced := g != nil && g.Status().HasData
+		copyOutdated = replaced || !allowed || s.retentionHasEnded(h.Since)
+	}
+
 	for _, b := range buckets {
 		switch role := b.Info().Role; {
 		case slices.Contains(converted, b.ID()):
-		case role == RoleSetAside || (role == RolePrimary && (g != nil || h.Node != s.cfg.Self.ID)):
+		case role == RoleSetAside || (role == RolePrimary && !awaitsConversion):
 			db, err := s.convertBuckets(ctx, st, []*engine.Bucket{b})
 			if err != nil {
 				return err
@@ -111,11 +127,16 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 		case !copyOutdated:
 			continue
 		}
+
 		if err := b.Delete(); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (s *Reader) retentionHasEnded(since time.Time) bool {
+	return s.groups.Clock().Trusted() && time.Since(since) > copyRetention
 }
 
 // convertBuckets returns a staged database with verified copies of old buckets.
@@ -151,6 +172,8 @@ const MaxLowDiskBytes = 16 << 20
 func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.DB) (*entryDigest, error) {
 	info, digest, position, total := from.Info(), newEntryDigest(), uint64(1), 0
 	limits := wire.DecodeLimits(info.Name, info.Limits)
+
+	// Load calls this function for one page after another, until it returns io.EOF.
 	return digest, to.Load(func(tx *store.Tx) (size int, err error) {
 		b := tx.Bucket(info.Name)
 		if b == nil {
@@ -160,12 +183,13 @@ func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.
 				Limits:  limits,
 				Created: time.Unix(info.Since, 0),
 			})
-			b.Limits.History = 1 << 10
-			if info.Removed > 0 { // raise the history limit so that no entry is evicted during the copy
+			b.Limits.History = 1 << 10 // raised, so that no entry is evicted during the copy
+			if info.Removed > 0 {
 				b.Removed = time.Unix(info.Removed, 0)
 			}
 		}
-		if position == 0 {
+
+		if position == 0 { // the previous page was the last
 			size, err := from.Size()
 			if err != nil {
 				return 0, err
@@ -177,6 +201,7 @@ func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.
 			b.AdvanceTo(size.Last + 1)
 			return 0, io.EOF
 		}
+
 		var page []*engine.Entry
 		if page, position, err = from.Log("", position, entriesPerPage); err != nil {
 			return 0, err
@@ -186,6 +211,7 @@ func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.
 			digest.add(e)
 			size += len(e.Key) + e.Size + 64
 		}
+
 		total += size
 		if total > MaxLowDiskBytes {
 			err = s.cfg.Full()

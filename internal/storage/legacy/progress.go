@@ -133,6 +133,7 @@ func (s *Reader) confirmPrimary(ctx context.Context, v *perigee.View, function s
 	if h.Standby == "" || v.Desired.Revoked[h.Standby] {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, standbyTimeout)
 	defer cancel()
 	type keptBucket struct { // the relevant fields of state.Kept
@@ -144,10 +145,13 @@ func (s *Reader) confirmPrimary(ctx context.Context, v *perigee.View, function s
 	if err == nil {
 		err = json.Unmarshal(body, &kept)
 	}
+
 	standby := v.Observed.Nodes[h.Standby]
 	down := standby != nil && (standby.State == perigee.NodeDead || standby.State == perigee.NodeLeft)
 	tookOver := slices.ContainsFunc(kept, func(k keptBucket) bool { return k.Role != "set aside" && k.Number > h.Number })
-	if waited := time.Since(s.openedAt) > unreachableStandbyWait; !waited && (tookOver || (err != nil && !down)) {
+	upButSilent := err != nil && !down
+	waited := time.Since(s.openedAt) > unreachableStandbyWait
+	if !waited && (tookOver || upButSilent) {
 		return ErrStandbyMayBePromoted
 	}
 	return nil
