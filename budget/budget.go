@@ -1,6 +1,6 @@
 // Package budget enforces a monthly spending limit across nodes without a network round trip for each request.
 //
-// One node, the budget's coordinator (also called its home), grants allowances to the others. A node requests more
+// One node, the budget's coordinator, grants allowances to the others. A node requests more
 // before it runs out, doubles its requests while it spends quickly, and returns any surplus. The whole budget can
 // therefore be spent wherever traffic arrives. Spending exceeds the limit only through requests that are in flight
 // when it runs out.

@@ -138,8 +138,8 @@ func TestExplainFollowsAComparisonAndTheEjectionOfOneRoute(t *testing.T) {
 				equal(t, "notes", len(e.Notes), 2)
 			}
 			sendAsExplained(t, p, request("GET", fmt.Sprint("/invoice/", i), nil))
-			_, home := sendAsExplained(t, p, request("GET", "/", nil))
-			equal(t, "node of the home page", home.Node, "fra-1")
+			_, primary := sendAsExplained(t, p, request("GET", "/", nil))
+			equal(t, "node of the home page", primary.Node, "fra-1")
 			time.Sleep(100 * time.Millisecond)
 		}
 		equal(t, "ejected replicas", len(p.Ejected()), 1)

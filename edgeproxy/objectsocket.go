@@ -54,8 +54,8 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 // socketEndsAt reports whether a node is the primary, and will have the object of the handshake. That requires that all
 // objects are there, and that a new one would start there. An object that leaves later closes its sockets.
 func (v *requestState) socketEndsAt(id perigee.NodeID) bool {
-	homes, primary := v.view.Desired.Homes[v.fn.Name], v.view.Observed.Nodes[id]
-	hasAllObjects := len(homes) > 0 && homes[0].Node == id && len(homes[0].Cells.Ready()) == 0
+	claims, primary := v.view.Desired.Homes[v.fn.Name], v.view.Observed.Nodes[id]
+	hasAllObjects := len(claims) > 0 && claims[0].Node == id && len(claims[0].Cells.Ready()) == 0
 	if !hasAllObjects || primary == nil {
 		return false
 	}

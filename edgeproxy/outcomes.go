@@ -20,7 +20,7 @@ import (
 const maxTimedBodyBytes = 64 << 10
 
 // revisionStats is what this gateway has learned about the replicas of one revision. A new revision starts without
-// results, so that its canary trial gets traffic even on a node where the previous revision failed.
+// results, so that its canary run gets traffic even on a node where the previous revision failed.
 type revisionStats struct {
 	revision perigee.RevisionID
 	seed     maphash.Seed

@@ -29,10 +29,10 @@ func (e *noPrimaryError) Error() string { return e.response.message }
 // needsPrimary reports whether the function has isolation = "single", so that only its primary may serve the request.
 // During a rollout, the revision on the primary decides.
 func (v *requestState) needsPrimary() bool {
-	homes := v.view.Desired.Homes[v.fn.Name]
+	claims := v.view.Desired.Homes[v.fn.Name]
 	fn := v.fn
-	if v.rollout != nil && len(homes) > 0 && v.view.Observed.Nodes[homes[0].Node] != nil {
-		if there := v.rollout.On(fn, v.view.Observed.Nodes[homes[0].Node]); there != nil && fn.Live.Manifest.Isolation != "single" {
+	if v.rollout != nil && len(claims) > 0 && v.view.Observed.Nodes[claims[0].Node] != nil {
+		if there := v.rollout.On(fn, v.view.Observed.Nodes[claims[0].Node]); there != nil && fn.Live.Manifest.Isolation != "single" {
 			fn = there
 		}
 	}
@@ -109,12 +109,12 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 
 // primaryCandidate returns the primary, or why it cannot take the request.
 func (v *requestState) primaryCandidate() (c placement.Candidate, why string) {
-	homes := v.view.Desired.Homes[v.fn.Name]
-	if len(homes) == 0 {
+	claims := v.view.Desired.Homes[v.fn.Name]
+	if len(claims) == 0 {
 		return c, "it has no primary"
 	}
 
-	p := v.view.Observed.Nodes[homes[0].Node]
+	p := v.view.Observed.Nodes[claims[0].Node]
 	gone := p == nil || p.State == perigee.NodeDead || p.State == perigee.NodeLeft
 	if gone || v.view.Desired.Revoked[p.ID] {
 		return c, "its primary is down, and no other node has taken over"

@@ -28,8 +28,8 @@ type primaryKey struct {
 
 // runWatched is like runRemote, but gives up as soon as the node is lost. It then closes an open WebSocket with the code 1012.
 func (v *requestState) runWatched(ctx context.Context, c *placement.Candidate, tr *peerRequest) error {
-	homes := v.view.Desired.Homes[v.fn.Name]
-	ctx, done := v.proxy.primaries.watch(ctx, v.proxy.cfg.View, primaryKey{v.fn.Name, c.Node, len(homes) > 0 && homes[0].Node == c.Node})
+	claims := v.view.Desired.Homes[v.fn.Name]
+	ctx, done := v.proxy.primaries.watch(ctx, v.proxy.cfg.View, primaryKey{v.fn.Name, c.Node, len(claims) > 0 && claims[0].Node == c.Node})
 	defer done()
 
 	_, err := v.runRemote(ctx, c, tr, nil)
@@ -89,8 +89,8 @@ func (w *primaryWatches) checkLater(view func() *perigee.View, key primaryKey) {
 // isLost reports whether another node is the primary, and this one does not respond. After a planned move, a node finishes its
 // requests and closes its sockets itself. A suspicion is enough only if a failover confirms it.
 func (k primaryKey) isLost(v *perigee.View) bool {
-	homes, p := v.Desired.Homes[k.function], v.Observed.Nodes[k.node]
-	anotherIsPrimary := len(homes) > 0 && homes[0].Node != k.node
+	claims, p := v.Desired.Homes[k.function], v.Observed.Nodes[k.node]
+	anotherIsPrimary := len(claims) > 0 && claims[0].Node != k.node
 	if !anotherIsPrimary {
 		return false
 	}

@@ -114,9 +114,9 @@ func TestPrivateRevisionStaysPrivateDuringRollout(t *testing.T) {
 			return placement.NewRollouts(v).Of(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1", "wdc-1"}}, "")
 		}
 	})
-	for trial, status := range map[perigee.Trial]int{perigee.Trying: http.StatusOK, perigee.TrialFailed: http.StatusForbidden} {
+	for canary, status := range map[perigee.Trial]int{perigee.Trying: http.StatusOK, perigee.TrialFailed: http.StatusForbidden} {
 		w.changeNode("wdc-1", func(p *perigee.Peer) {
-			p.Revisions, p.Trials = map[perigee.RevisionID]perigee.Warmth{candidateRev: perigee.Warm}, map[perigee.RevisionID]perigee.Trial{candidateRev: trial}
+			p.Revisions, p.Trials = map[perigee.RevisionID]perigee.Warmth{candidateRev: perigee.Warm}, map[perigee.RevisionID]perigee.Trial{candidateRev: canary}
 		})
 		rec, _ := send(p, request("GET", "/", nil))
 		equal(t, "status", rec.Code, status)

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// home creates the record in which a node claims to be the primary of a function's state.
-func (w *world) home(node perigee.NodeID, function string, number uint64) []byte {
+// claimPrimary creates the record in which a node claims to be the primary of a function's state.
+func (w *world) claimPrimary(node perigee.NodeID, function string, number uint64) []byte {
 	w.t.Helper()
 	return w.sign(string(node), nil, &record.Home{Function: function, Number: number, Chain: w.chain(perigee.NodeClaims{ID: node, Region: "fra"})})
 }
@@ -18,9 +18,9 @@ func (w *world) home(node perigee.NodeID, function string, number uint64) []byte
 // are garbage-collected.
 func TestNodeWithHighestNumberedHomeRecordIsStoragePrimary(t *testing.T) {
 	w := newWorld(t)
-	old, tie, later, again := w.home("fra-1", "cart", 1), w.home("ams-1", "cart", 1), w.home("mad-1", "cart", 2), w.home("fra-1", "cart", 1)
+	old, tie, later, again := w.claimPrimary("fra-1", "cart", 1), w.claimPrimary("ams-1", "cart", 1), w.claimPrimary("mad-1", "cart", 2), w.claimPrimary("fra-1", "cart", 1)
 	revoked := w.sign("operator", nil, &record.Revoke{Node: "wdc-1"})
-	raws := [][]byte{old, tie, later, w.home("ams-1", "other", 9), revoked, w.home("wdc-1", "cart", 7)}
+	raws := [][]byte{old, tie, later, w.claimPrimary("ams-1", "other", 9), revoked, w.claimPrimary("wdc-1", "cart", 7)}
 	for range 2 {
 		_, f := w.fold(raws...)
 		var got []perigee.NodeID
@@ -48,7 +48,7 @@ func TestNodeWithHighestNumberedHomeRecordIsStoragePrimary(t *testing.T) {
 			t.Errorf("%+v was taken", bad)
 		}
 	}
-	if _, err := w.parser().parse(w.home("fra-1", "a", 1)); err != nil {
+	if _, err := w.parser().parse(w.claimPrimary("fra-1", "a", 1)); err != nil {
 		t.Error(err)
 	}
 }
@@ -63,8 +63,8 @@ func TestClaimsOfCellsLastUntilTheCellsAreDeleted(t *testing.T) {
 	one := perigee.Cell{Number: 1, Anchor: "fra-1"}
 	raws := [][]byte{claim(record.Home{Number: 1, Cells: list(one)}), claim(record.Home{Number: 5, Cell: 1}), claim(record.Home{Number: 9, Cell: 2})}
 	_, f := w.fold(raws...)
-	if homes := f.desired.Homes["chat"]; len(f.obsoleteRecords) > 0 || len(homes) != 1 || homes[0].Cells.Cells[0] != one || len(f.desired.CellHomes) != 2 {
-		t.Errorf("homes %v, cells %v, %d obsolete records", homes, f.desired.CellHomes, len(f.obsoleteRecords))
+	if claims := f.desired.Homes["chat"]; len(f.obsoleteRecords) > 0 || len(claims) != 1 || claims[0].Cells.Cells[0] != one || len(f.desired.CellHomes) != 2 {
+		t.Errorf("homes %v, cells %v, %d obsolete records", claims, f.desired.CellHomes, len(f.obsoleteRecords))
 	}
 	_, f = w.fold(append(raws, claim(record.Home{Number: 1, Cells: &perigee.CellRegistry{DeletedBelow: 9}}))...)
 	if cells := f.desired.CellHomes; len(f.obsoleteRecords) != 2 || len(cells) != 1 || cells[perigee.CellKey{Function: "chat", Cell: 2}] == nil {

@@ -72,9 +72,9 @@ func primeLinks(ctx context.Context, self perigee.NodeID, view func() *perigee.V
 // linksOfWrites returns this node's links between a function's primary and the nodes of other regions that may run it.
 func linksOfWrites(v *perigee.View, self perigee.NodeID) (links []primedLink) {
 	byPrimary, own := map[perigee.NodeID][]*perigee.Function{}, v.Observed.Nodes[self]
-	for name, homes := range v.Desired.Homes {
-		if fn := v.Desired.Functions[name]; fn != nil && len(homes) > 0 {
-			byPrimary[homes[0].Node] = append(byPrimary[homes[0].Node], fn)
+	for name, claims := range v.Desired.Homes {
+		if fn := v.Desired.Functions[name]; fn != nil && len(claims) > 0 {
+			byPrimary[claims[0].Node] = append(byPrimary[claims[0].Node], fn)
 		}
 	}
 

@@ -14,7 +14,7 @@ import (
 // status, so nodes with the same View agree without a leader. Nodes that the rollout has not reached run the previous
 // revision.
 //
-// A node that receives a new revision runs a canary trial (perigee.Trial) and publishes the result. The revision
+// A node that receives a new revision runs a canary run (perigee.Trial) and publishes the result. The revision
 // advances through three stages:
 //
 //  1. One canary node: the first that is testing or has the revision, otherwise the first replica.
@@ -22,7 +22,7 @@ import (
 //  3. All nodes, once it has passed on every replica of one region, or in two regions.
 //
 // The rollout stops if the revision has failed on at least one node, and on at least as many as it has passed on. The
-// latest revision that passed then serves everywhere. If a node becomes unresponsive during its trial, the
+// latest revision that passed then serves everywhere. If a node becomes unresponsive during its canary run, the
 // rollout waits for it rather than choosing another canary.
 type Rollout struct {
 	Stage  Stage              `json:"stage"`

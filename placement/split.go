@@ -15,7 +15,7 @@ import (
 // Split is the state of a traffic split. Like a Rollout, it is computed from the nodes' status, so nodes with the same
 // View agree without a leader.
 //
-// The candidate first passes the canary trial of a staged rollout on one node, without client traffic. Gateways then
+// The candidate first passes the canary run of a staged rollout on one node, without client traffic. Gateways then
 // send it their share of clients, and publish how many requests of each revision failed. Any node that finds the
 // candidate's error rate too high marks the candidate as failed, and every other node then does the same.
 type Split struct {
@@ -58,7 +58,7 @@ type SplitState string
 
 // Split states.
 const (
-	SplitStarting   SplitState = "starting" // the candidate has not yet passed its canary trial
+	SplitStarting   SplitState = "starting" // the candidate has not yet passed its canary run
 	SplitRunning    SplitState = "running"
 	SplitPaused     SplitState = "paused"      // a node is too old for splits, or no running node has the candidate
 	SplitRolledBack SplitState = "rolled-back" // the candidate failed; this state is final

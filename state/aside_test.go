@@ -182,7 +182,7 @@ func TestNodeWithDuplicateIdentityStopsLeadingAndReplicating(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
 		w.settled(GuaranteeMajority)
 		w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Twin = "192.0.2.1:7443" })
-		w.until("another primary", func() bool { return w.home().Node != "fra-1" })
+		w.until("another primary", func() bool { return w.primaryClaim().Node != "fra-1" })
 		w.want("ams-1", "PUT", key, "two", 204, "")
 		if time.Sleep(5 * time.Second); strings.Contains(w.export("fra-1", KeptCopy), "two") {
 			w.t.Error("the duplicate still replicates")

@@ -108,7 +108,7 @@ func TestConcurrentBatchesAreAtomic(t *testing.T) {
 	all.Wait()
 	w.want("fra-1", "GET", "small.state.internal/n", "", 200, "-150")
 	again.run()
-	again.until("a primary", func() bool { return again.home() != nil })
+	again.until("a primary", func() bool { return again.primaryClaim() != nil })
 	_, n, _ := again.ask("mad-1", "GET", cartURL+"n", "")
 	if _, other, _ := again.ask("mad-1", "GET", "small.state.internal/n", ""); other != fmt.Sprint("-", n) {
 		t.Errorf("the dump has %s and %s", n, other)

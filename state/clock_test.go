@@ -27,7 +27,7 @@ func (w *world) judgeClock(id perigee.NodeID, verdict clustertime.Verdict, off t
 func (w *world) expectLastingPrimary(id perigee.NodeID, leads bool) {
 	w.t.Helper()
 	time.Sleep(20 * time.Second)
-	if got := w.home().Node; (got == id) != leads {
+	if got := w.primaryClaim().Node; (got == id) != leads {
 		w.t.Fatalf("the primary is %s; want %s to lead: %t", got, id, leads)
 	}
 }

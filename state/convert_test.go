@@ -138,7 +138,7 @@ func TestLegacyBucketsStayReadableOnFullDisk(t *testing.T) {
 			t.Errorf("the dump has %d parts, want several", parts)
 		}
 		restored.run()
-		restored.until("a primary", func() bool { return restored.home() != nil })
+		restored.until("a primary", func() bool { return restored.primaryClaim() != nil })
 		for _, entry := range entries {
 			name, value, _ := strings.Cut(entry, "=")
 			if _, got, _ := restored.ask("mad-1", "GET", cartURL+name, ""); got != value {

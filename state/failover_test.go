@@ -51,7 +51,7 @@ func (w *world) count(from ...perigee.NodeID) (finish func()) {
 
 func (w *world) awaitPrimary(id perigee.NodeID) {
 	w.t.Helper()
-	w.until("primary "+string(id), func() bool { return w.home().Node == id })
+	w.until("primary "+string(id), func() bool { return w.primaryClaim().Node == id })
 }
 
 // restart closes a node, lets change alter its directory, and starts it again.
@@ -74,13 +74,13 @@ func TestRequestsSucceedThroughoutFailover(t *testing.T) {
 	}
 	finish := w.count("ams-1", "mad-1")
 	w.cutOff("fra-1", true)
-	w.until("another primary", func() bool { return w.home().Node != "fra-1" })
+	w.until("another primary", func() bool { return w.primaryClaim().Node != "fra-1" })
 	w.want("mad-1", "PUT", key, "two", 204, "")
 	w.want("fra-1", "GET", key, "", 503, "")
 	if h := w.want("fra-1", "GET", key, "", 200, "one", "Cache-Control", "max-stale"); h.Get("Age") == "" {
 		t.Error("a stale response has no Age")
 	}
-	w.warns(w.home().Node, "on fra-1 is unreachable")
+	w.warns(w.primaryClaim().Node, "on fra-1 is unreachable")
 	w.cutOff("fra-1", false)
 	w.awaitPrimary("fra-1")
 	finish()
@@ -168,8 +168,8 @@ func TestManualFailoverKeepsSeparateCopyOfWritesThatOnlyOldPrimaryHad(t *testing
 func TestPromotingSurvivorRestoresServiceAfterMajorityIsLost(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.copied("par-1", "one")
-	id := group.IDOf(w.home())
-	if w.must(w.node["par-1"].Promote(t.Context(), function, false)); group.IDOf(w.home()) != id {
+	id := group.IDOf(w.primaryClaim())
+	if w.must(w.node["par-1"].Promote(t.Context(), function, false)); group.IDOf(w.primaryClaim()) != id {
 		t.Fatal("a working group was replaced without force")
 	}
 	w.cutOff("fra-1", true)
@@ -190,7 +190,7 @@ func TestPrimaryMovesWithoutLosingWrites(t *testing.T) {
 			finish := w.count("fra-1", "ams-1", "mad-1")
 			for _, to := range []perigee.NodeID{"ams-1", "mad-1", "fra-1"} {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-				w.must(w.service(w.home().Node).Move(ctx, function, to))
+				w.must(w.service(w.primaryClaim().Node).Move(ctx, function, to))
 				cancel()
 				w.settled(guarantee)
 				w.awaitPrimary(to)
@@ -244,7 +244,7 @@ func TestBucketsOfRemovedNodeGetNewReplicaOnAnotherNode(t *testing.T) {
 	finish := w.count("ams-1")
 	w.cutOff("fra-1", true)
 	w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["fra-1"] = true })
-	w.until("another primary", func() bool { return w.home().Node != "fra-1" })
+	w.until("another primary", func() bool { return w.primaryClaim().Node != "fra-1" })
 	w.copied("mad-1", "one")
 	if nodes := w.settled(GuaranteeMajority); !slices.Equal(nodes, []perigee.NodeID{"ams-1", "mad-1", "par-1"}) {
 		t.Errorf("replicas on %v", nodes)
@@ -413,10 +413,10 @@ func TestBucketCreatedOnBothSidesOfPartitionConvergesOnOneCopy(t *testing.T) {
 		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Homes, function) })
 		w.must(w.node[id].Found(t.Context(), function))
 		w.want(id, "PUT", key, "from "+string(id), 204, "")
-		claims = append(claims, w.home())
+		claims = append(claims, w.primaryClaim())
 	}
 	w.Claim(function, claims[0])
-	winner, loser := w.home().Node, w.View().Desired.Homes[function][1].Node
+	winner, loser := w.primaryClaim().Node, w.View().Desired.Homes[function][1].Node
 	w.cutOff("fra-1", false)
 	w.run()
 	w.want(loser, "GET", key, "", 200, "from "+string(winner))

@@ -25,8 +25,8 @@ func simulateTwoContinents(t *testing.T, policy perigee.Policy, test func(*world
 
 // sendFromSydney runs a request on fra-1 for a client in Sydney every 10 seconds, until the primary moves or the time is up.
 func (w *world) sendFromSydney(length time.Duration) (moved bool) {
-	for began, primary := time.Now(), w.home().Node; time.Since(began) < length; time.Sleep(10 * time.Second) {
-		if w.home().Node != primary {
+	for began, primary := time.Now(), w.primaryClaim().Node; time.Since(began) < length; time.Sleep(10 * time.Second) {
+		if w.primaryClaim().Node != primary {
 			return true
 		}
 		w.visit("fra-1", "syd").send("GET", key, "")
@@ -53,7 +53,7 @@ func TestPrimaryFollowsItsClientsWithoutLosingAWrite(t *testing.T) {
 						w.t.Errorf("add on %s: %d %s", node, status, text)
 					}
 					acknowledged.Add(1)
-					if w.home().Node != "fra-1" {
+					if w.primaryClaim().Node != "fra-1" {
 						sinceMove++
 					}
 					// Write rarely until the first copy is made, and then throughout the move.
@@ -142,7 +142,7 @@ func TestObjectsStayIfTheirVotersWouldBeAsFarAwayAsTheirClients(t *testing.T) {
 		for ; time.Since(began) < 4*time.Minute; time.Sleep(10 * time.Second) {
 			groups.CountObjectCall(function, "syd")
 		}
-		if r := w.replication(); w.home().Node != "fra-1" || r.Advice != "" {
+		if r := w.replication(); w.primaryClaim().Node != "fra-1" || r.Advice != "" {
 			w.t.Errorf("%#v", r)
 		}
 	})
@@ -151,7 +151,7 @@ func TestObjectsStayIfTheirVotersWouldBeAsFarAwayAsTheirClients(t *testing.T) {
 // chatFrom keeps a socket open on the primary, for a client that sends a message every second.
 func (w *world) chatFrom(region perigee.Region) (closed func()) {
 	began := time.Now()
-	return w.service(w.home().Node).groups.TrackSocket(function, region, func() (all, held int64) { return int64(time.Since(began) / time.Second), 0 })
+	return w.service(w.primaryClaim().Node).groups.TrackSocket(function, region, func() (all, held int64) { return int64(time.Since(began) / time.Second), 0 })
 }
 
 func TestPrimaryFollowsMessagesOnceTheDestinationHasLoadedTheCode(t *testing.T) {
@@ -170,11 +170,11 @@ func TestPrimaryFollowsMessagesOnceTheDestinationHasLoadedTheCode(t *testing.T) 
 				w.t.Fatal("no move has begun")
 			}
 		}
-		if time.Sleep(20 * time.Second); w.home().Node != "fra-1" {
-			w.t.Fatalf("%s has taken over without the code", w.home().Node)
+		if time.Sleep(20 * time.Second); w.primaryClaim().Node != "fra-1" {
+			w.t.Fatalf("%s has taken over without the code", w.primaryClaim().Node)
 		}
 		load("syd-1", "syd-2", "syd-3")
-		w.until("the move", func() bool { return strings.HasPrefix(string(w.home().Node), "syd") })
+		w.until("the move", func() bool { return strings.HasPrefix(string(w.primaryClaim().Node), "syd") })
 	})
 }
 
@@ -183,11 +183,11 @@ func TestLeadershipReturnsAfterAFailoverOnlyWhenNoSocketIsOpen(t *testing.T) {
 		w.settled(GuaranteeMajority)
 		w.cutOff("fra-1", true)
 		w.want("fra-2", "PUT", key, "1", 204, "")
-		w.until("the failover", func() bool { return w.home().Node != "fra-1" })
+		w.until("the failover", func() bool { return w.primaryClaim().Node != "fra-1" })
 		time.Sleep(5 * time.Second) // the winner of the election may hand over to a member that ranks higher
 		closed := w.chatFrom("fra")
 		w.cutOff("fra-1", false)
-		if time.Sleep(40 * time.Second); w.home().Node == "fra-1" {
+		if time.Sleep(40 * time.Second); w.primaryClaim().Node == "fra-1" {
 			w.t.Error("the leadership has returned although a socket is open")
 		}
 		closed()
@@ -200,8 +200,8 @@ func TestReleasedProcessKnowsTheNewPrimaryOfASingleInstance(t *testing.T) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Isolation = "single" })
 		w.settled(GuaranteeMajority)
 		old := w.service("fra-1")
-		if old.Release(); w.home().Node == "fra-1" || old.groups.Leads(function) {
-			w.t.Errorf("the View names %s", w.home().Node)
+		if old.Release(); w.primaryClaim().Node == "fra-1" || old.groups.Leads(function) {
+			w.t.Errorf("the View names %s", w.primaryClaim().Node)
 		}
 	})
 }

@@ -56,8 +56,8 @@ var errCellsChanged = errors.New("its cells have changed meanwhile: try again")
 // cellHold.check before it has any effect, and release each cell whose snapshot it uses.
 func (s *Service) whileHeld(ctx context.Context, function string, admit func(group.Key) error, read func(*cellHold) error) (err error) {
 	cells := []group.Key{group.Main(function)}
-	if home := group.LatestHome(s.cfg.View(), function); home != nil {
-		cells = cellKeys(function, home.Cells)
+	if claim := group.LatestHome(s.cfg.View(), function); claim != nil {
+		cells = cellKeys(function, claim.Cells)
 	}
 	for range cellListAttempts {
 		h := &cellHold{

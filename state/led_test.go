@@ -30,8 +30,8 @@ func TestTriggersMoveToNewPrimaryWithoutWaitingForGossip(t *testing.T) {
 		}
 	}
 	w.until("the old primary to stop its triggers", func() bool { return !leads("fra-1") })
-	if w.home().Node != "fra-1" {
-		t.Errorf("the record names %s, so the test proves nothing", w.home().Node)
+	if w.primaryClaim().Node != "fra-1" {
+		t.Errorf("the record names %s, so the test proves nothing", w.primaryClaim().Node)
 	}
 }
 

@@ -67,7 +67,7 @@ func TestListReturnsEachKeyOnceDuringChanges(t *testing.T) {
 		check("updating all keys", prefix, func([]string) { update(all) })
 	}
 	w.run()
-	check("moving the bucket", "", func([]string) { w.must(w.node[w.home().Node].Move(t.Context(), function, "ams-1")) })
+	check("moving the bucket", "", func([]string) { w.must(w.node[w.primaryClaim().Node].Move(t.Context(), function, "ams-1")) })
 }
 
 func TestRestartedStandbyDoesNotReapplyWrites(t *testing.T) {

@@ -329,7 +329,7 @@ func TestReadReplicaErasesADeletedBucket(t *testing.T) {
 func TestReadReplicaFollowsAFailoverAndAMove(t *testing.T) {
 	simulateLocalReads(t, func(w *world) {
 		w.cutOff("fra-1", true)
-		w.until("a failover", func() bool { return w.home().Node != "fra-1" })
+		w.until("a failover", func() bool { return w.primaryClaim().Node != "fra-1" })
 		w.want("ams-1", "PUT", key, "two", 204, "")
 		w.awaitLocal("mad-1", "two")
 		w.cutOff("fra-1", false)
@@ -348,8 +348,8 @@ func TestReadReplicaIsNeverTheStandby(t *testing.T) {
 		})
 		time.Sleep(10 * time.Second)
 		w.awaitLocal("fra-2", "one")
-		if members := w.settled(GuaranteeAsync); !slices.Equal(members, []perigee.NodeID{"fra-1", "mad-1"}) || w.home().Standby != "mad-1" {
-			w.t.Fatalf("the members are %v, and the standby is %s", members, w.home().Standby)
+		if members := w.settled(GuaranteeAsync); !slices.Equal(members, []perigee.NodeID{"fra-1", "mad-1"}) || w.primaryClaim().Standby != "mad-1" {
+			w.t.Fatalf("the members are %v, and the standby is %s", members, w.primaryClaim().Standby)
 		}
 		if r := w.service("fra-2").Report(""); len(r.Functions) > 0 || !r.ReadReplicas[function].Current {
 			w.t.Errorf("fra-2 reports copies of %v and the read replicas %+v", slices.Collect(maps.Keys(r.Functions)), r.ReadReplicas)

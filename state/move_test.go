@@ -36,8 +36,8 @@ func TestFailedStateMoveDoesNotTakeEffectLater(t *testing.T) {
 					w.cutOff(to, false)
 					w.ChangePeer(to, func(p *perigee.Peer) { p.State = perigee.NodeAlive })
 					time.Sleep(30 * time.Second)
-					if now := w.settled(GuaranteeMajority); w.home().Node != "fra-1" || !slices.Equal(now, members) {
-						w.t.Errorf("after the command failed, the state has moved to %s and %v", w.home().Node, now)
+					if now := w.settled(GuaranteeMajority); w.primaryClaim().Node != "fra-1" || !slices.Equal(now, members) {
+						w.t.Errorf("after the command failed, the state has moved to %s and %v", w.primaryClaim().Node, now)
 					}
 				})
 			})
@@ -56,7 +56,7 @@ func TestStateMoveThatIsInterruptedDuringHandoverIsUndone(t *testing.T) {
 			w.t.Fatal("the move was not interrupted")
 		}
 		w.refuseClaims.Store(false)
-		if time.Sleep(30 * time.Second); w.home().Node != "fra-1" {
+		if time.Sleep(30 * time.Second); w.primaryClaim().Node != "fra-1" {
 			w.t.Error("the state has moved after the command failed")
 		}
 	})
@@ -68,14 +68,14 @@ func TestStateMoveFollowsChangeOfPrimary(t *testing.T) {
 		simulate(t, smallestClusters[GuaranteeMajority], func(w *world) {
 			w.settled(GuaranteeMajority)
 			w.restart("fra-1", func(string) {
-				w.until("another primary", func() bool { return w.home().Node != "fra-1" })
+				w.until("another primary", func() bool { return w.primaryClaim().Node != "fra-1" })
 				w.refuseClaims.Store(true)
 			})
 			w.warns("fra-1", "cannot announce")
 			time.AfterFunc(time.Second, func() { w.refuseClaims.Store(false) })
-			w.must(w.service(w.home().Node).Move(w.t.Context(), function, to))
-			if time.Sleep(15 * time.Second); w.home().Node != to {
-				w.t.Errorf("the primary is %s, want %s", w.home().Node, to)
+			w.must(w.service(w.primaryClaim().Node).Move(w.t.Context(), function, to))
+			if time.Sleep(15 * time.Second); w.primaryClaim().Node != to {
+				w.t.Errorf("the primary is %s, want %s", w.primaryClaim().Node, to)
 			}
 		})
 	}

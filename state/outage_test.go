@@ -71,7 +71,7 @@ func TestReplicaThatStaysUnreachableIsReplaced(t *testing.T) {
 				w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
 			}
 			before := w.settled(guarantee)
-			lost := w.home().Standby
+			lost := w.primaryClaim().Standby
 			w.cutOff(lost, true)
 			w.ChangePeer(lost, func(p *perigee.Peer) { p.State = perigee.NodeDead })
 			time.Sleep(50 * time.Second)
@@ -80,7 +80,7 @@ func TestReplicaThatStaysUnreachableIsReplaced(t *testing.T) {
 			if after := w.settled(guarantee); len(after) != len(before) || slices.Contains(after, lost) {
 				w.t.Errorf("the replicas have changed from %v to %v, without %s", before, after, lost)
 			}
-			w.copied(w.home().Standby, "one")
+			w.copied(w.primaryClaim().Standby, "one")
 		})
 	}
 }

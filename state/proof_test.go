@@ -13,7 +13,7 @@ import (
 func TestOneProofServesARequestUntilItsNextInput(t *testing.T) {
 	simulateLocalReads(t, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Reads = "" })
-		primary, voter, other := w.home().Node, w.home().Standby, perigee.NodeID("mad-1")
+		primary, voter, other := w.primaryClaim().Node, w.primaryClaim().Standby, perigee.NodeID("mad-1")
 		w.ChangePeer(primary, func(p *perigee.Peer) { p.Manifests = feature.Level })
 		vote := w.service(voter).Groups().Vote(w.t.Context(), function)
 		for _, c := range []struct {
@@ -69,7 +69,7 @@ func TestOneProofServesARequestUntilItsNextInput(t *testing.T) {
 
 func TestLoopReadsWithoutAQuorumForOnlyASecond(t *testing.T) {
 	simulateLocalReads(t, func(w *world) {
-		primary := w.home().Node
+		primary := w.primaryClaim().Node
 		loop := visit{w, group.WithLoopProof(w.t.Context()), primary}
 		loop.reads("one", false)
 		w.want(primary, "PUT", key, "two", 204, "")

@@ -44,10 +44,10 @@ func (w *world) join(nodes ...perigee.NodeID) {
 }
 
 // isolate cuts a node off, and gives it a View of its own that has some Home records.
-func (w *world) isolate(id perigee.NodeID, homes []*perigee.Home) {
+func (w *world) isolate(id perigee.NodeID, claims []*perigee.Home) {
 	w.cutOff(id, true)
 	d := *w.View().Desired
-	d.Homes = map[string][]*perigee.Home{function: homes}
+	d.Homes = map[string][]*perigee.Home{function: claims}
 	alone := &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{id: w.View().Observed.Nodes[id]}}
 	w.ownViews.Store(id, &perigee.View{Desired: &d, Observed: alone})
 }
@@ -65,7 +65,7 @@ func (w *world) shareRecords(id perigee.NodeID, since time.Time) {
 
 // ownWrites returns the set-aside copies on a node that make the status critical.
 func (w *world) ownWrites(id perigee.NodeID) []group.AsideCopy {
-	origin := w.service(w.home().Node).Report(function).Functions[function].Origin
+	origin := w.service(w.primaryClaim().Node).Report(function).Functions[function].Origin
 	return slices.DeleteFunc(w.service(id).Report(function).SetAside, func(c group.AsideCopy) bool { return !c.Note.HasOwnWrites(origin) })
 }
 
@@ -108,7 +108,7 @@ func (r revertTrial) run(t *testing.T, sum *revertCounts) {
 			w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
 		}
 		w.settled(r.guarantee(r.before))
-		image, homes := w.t.TempDir(), w.View().Desired.Homes[function]
+		image, claims := w.t.TempDir(), w.View().Desired.Homes[function]
 		snapshot := func(dir string) { synctest.Wait(); w.must(os.CopyFS(image, os.DirFS(dir))) }
 		if r.cold {
 			w.restart(old, snapshot)
@@ -128,7 +128,7 @@ func (r revertTrial) run(t *testing.T, sum *revertCounts) {
 		time.Sleep(time.Second) // for an asynchronous standby
 		reverted := time.Now()
 		w.restart(old, func(dir string) {
-			w.isolate(old, homes)
+			w.isolate(old, claims)
 			w.must(os.RemoveAll(dir))
 			w.must(os.CopyFS(dir, os.DirFS(image)))
 		})
@@ -214,8 +214,8 @@ func TestReplacedPrimaryStopsServing(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		w.want("fra-1", "GET", key, "", 503, "", "Cache-Control", "max-stale")
 		w.want("fra-1", "PUT", key, "forked", 503, "")
-		if err := w.service("fra-1").Promote(w.t.Context(), function, false); err == nil || w.home().Node != "ams-1" {
-			w.t.Errorf("the old copy has taken over without force: %v, %+v", err, w.home())
+		if err := w.service("fra-1").Promote(w.t.Context(), function, false); err == nil || w.primaryClaim().Node != "ams-1" {
+			w.t.Errorf("the old copy has taken over without force: %v, %+v", err, w.primaryClaim())
 		}
 		w.must(w.service("fra-1").Promote(w.t.Context(), function, true))
 		w.want("fra-1", "GET", key, "", 200, "one")
@@ -233,7 +233,7 @@ func TestBucketCreatedByIsolatedNodeDoesNotReplaceDataOfMajority(t *testing.T) {
 			w.isolate("mad-1", nil)
 			lone := w.start("mad-1")
 			st := must(lone.groups.Open())
-			w.must(st.Replicas.Found(function, group.IDOf(w.home())+1, must(st.Replicas.Stage()))) // the lone node is lucky
+			w.must(st.Replicas.Found(function, group.IDOf(w.primaryClaim())+1, must(st.Replicas.Stage()))) // the lone node is lucky
 			w.runNode(lone)
 			time.Sleep(time.Second)
 			w.want("mad-1", "PUT", key, "alone", 204, "")

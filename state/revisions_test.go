@@ -18,9 +18,9 @@ import (
 func TestBucketSettingsOfNewRevisionApplyOnlyAfterRolloutSucceeds(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 3}, "unused": {}}, "fra-1", "ams-1")
-	home, old := w.node["fra-1"], w.View().Desired.Functions[function].Live
+	primary, old := w.node["fra-1"], w.View().Desired.Functions[function].Live
 	old.ID, old.Manifest.On = "old", []perigee.Trigger{{Cron: "* * * * *"}}
-	w.must(home.Found(t.Context(), function))
+	w.must(primary.Found(t.Context(), function))
 	w.run()
 	for range 3 {
 		w.ask("fra-1", "PUT", key, "x")
@@ -28,7 +28,7 @@ func TestBucketSettingsOfNewRevisionApplyOnlyAfterRolloutSucceeds(t *testing.T) 
 	put := func(url string) *http.Request { return httptest.NewRequest("PUT", url, strings.NewReader("x")) }
 	has := func(bucket, role string, history int) func() bool {
 		return func() bool {
-			return slices.ContainsFunc(must(home.Kept(function)), func(k Kept) bool {
+			return slices.ContainsFunc(must(primary.Kept(function)), func(k Kept) bool {
 				return k.Bucket == bucket && k.Role == role && k.Limits.History == history
 			})
 		}
@@ -45,7 +45,7 @@ func TestBucketSettingsOfNewRevisionApplyOnlyAfterRolloutSucceeds(t *testing.T) 
 	})
 	w.until("the home has seen the new manifest", has("added", KeptHome, 2))
 	for _, bucket := range []string{"unused", Schedules} {
-		if _, err := home.Do(function, bucket, put("/a")); err != nil || !has(bucket, KeptHome, 0)() {
+		if _, err := primary.Do(function, bucket, put("/a")); err != nil || !has(bucket, KeptHome, 0)() {
 			t.Errorf("the serving revision has lost bucket %s: %v", bucket, err)
 		}
 	}

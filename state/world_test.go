@@ -156,7 +156,7 @@ func (w *world) must(err error) {
 	}
 }
 
-func (w *world) home() *perigee.Home { return group.LatestHome(w.View(), function) }
+func (w *world) primaryClaim() *perigee.Home { return group.LatestHome(w.View(), function) }
 
 func (w *world) cutOff(id perigee.NodeID, cut bool) {
 	w.mu.Lock()
@@ -198,7 +198,7 @@ func newCluster(t *testing.T, guarantee Guarantee, nodes ...perigee.NodeID) *wor
 func (w *world) settled(guarantee Guarantee) (nodes []perigee.NodeID) {
 	w.t.Helper()
 	poll.NoError(w.t, time.Minute, "the replicas to settle", func() error {
-		h := w.home()
+		h := w.primaryClaim()
 		r, err := w.service(h.Node).Replication(w.t.Context(), function)
 		if err != nil || r.Changing || r.Guarantee != guarantee || r.Primary != h.Node || r.Warning != "" || (len(r.Replicas) > 1 && h.Standby == "") {
 			return fmt.Errorf("%#v, %v", r, err)

@@ -44,13 +44,13 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			var home *admin.StateHome
-			var homeErr error // the placement is worth printing without it
+			var primary *admin.StateHome
+			var primaryErr error // the placement is worth printing without it
 			if s.Live.Manifest.KeepsState() {
 				var all admin.State
-				all, homeErr = p.State(cmd.Context(), s.Name)
+				all, primaryErr = p.State(cmd.Context(), s.Name)
 				if h, ok := all.Homes[s.Name]; ok {
-					home = &h
+					primary = &h
 				}
 			}
 			routes, hints := measuredRoutes(cmd.Context(), p, s), shapeHints(cmd.Context(), p, s.Name)
@@ -60,7 +60,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 					State   *admin.StateHome `json:"state,omitempty"`
 					Routing *admin.Routes    `json:"routing,omitempty"`
 					Hints   []admin.Problem  `json:"hints,omitempty"`
-				}{s, home, routes, hints})
+				}{s, primary, routes, hints})
 			}
 			if err := explainPlacement(cmd, s, routes); err != nil {
 				return err
@@ -70,15 +70,15 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 					fmt.Fprintf(cmd.OutOrStdout(), "\nBucket %s is in the operator's NATS cluster, where these rules do not apply.\n", name)
 				}
 			}
-			if s.Live.Manifest.KeepsState() && homeErr == nil {
-				explainState(cmd.OutOrStdout(), s.Name, home)
+			if s.Live.Manifest.KeepsState() && primaryErr == nil {
+				explainState(cmd.OutOrStdout(), s.Name, primary)
 			}
 			printHints(cmd.OutOrStdout(), hints)
-			if homeErr != nil && p.Key != nil && checkKeyScope(cmd.Context(), p, &perigee.Manifest{Name: s.Name}) != nil {
-				fmt.Fprintf(cmd.OutOrStdout(), "\nThe state is not shown: %v\n", homeErr)
+			if primaryErr != nil && p.Key != nil && checkKeyScope(cmd.Context(), p, &perigee.Manifest{Name: s.Name}) != nil {
+				fmt.Fprintf(cmd.OutOrStdout(), "\nThe state is not shown: %v\n", primaryErr)
 				return nil
 			}
-			return homeErr
+			return primaryErr
 		},
 	}
 }

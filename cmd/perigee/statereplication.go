@@ -91,13 +91,13 @@ func printReplication(w io.Writer, function string, r *state.Replication) {
 }
 
 // replicationTable lists the replicas and the guarantee of each function. It returns nil if none are known.
-func replicationTable(homes map[string]admin.StateHome) (out *display.Table) {
+func replicationTable(primaries map[string]admin.StateHome) (out *display.Table) {
 	columns := []string{"FUNCTION", "PRIMARY", "REPLICAS", "GUARANTEE", "WRITE LATENCY", "FAILOVER", "READ REPLICAS"}
-	if !slices.ContainsFunc(slices.Collect(maps.Values(homes)), func(h admin.StateHome) bool { return len(h.ReadReplicas) > 0 }) {
+	if !slices.ContainsFunc(slices.Collect(maps.Values(primaries)), func(h admin.StateHome) bool { return len(h.ReadReplicas) > 0 }) {
 		columns = columns[:len(columns)-1]
 	}
-	for _, name := range slices.Sorted(maps.Keys(homes)) {
-		r := homes[name].Replication
+	for _, name := range slices.Sorted(maps.Keys(primaries)) {
+		r := primaries[name].Replication
 		if r == nil {
 			continue
 		}
@@ -131,7 +131,7 @@ func replicationTable(homes map[string]admin.StateHome) (out *display.Table) {
 		case state.GuaranteeSingle:
 			failover = "none"
 		}
-		row := []string{name, cmp.Or(string(r.Primary), "-"), cmp.Or(display.List(others), "-"), guarantee, latency, failover, cmp.Or(listReadReplicas(homes[name]), "-")}
+		row := []string{name, cmp.Or(string(r.Primary), "-"), cmp.Or(display.List(others), "-"), guarantee, latency, failover, cmp.Or(listReadReplicas(primaries[name]), "-")}
 		out.AddRow(row[:len(columns)]...)
 	}
 	return out

@@ -152,7 +152,7 @@ type RevisionStatus struct {
 	Placement  perigee.Policy     `json:"placement"`
 	State      string             `json:"state"` // one of the constants below
 	Nodes      []perigee.NodeID   `json:"nodes"` // nodes that have the bundle
-	// Failed lists the nodes on which the revision failed its canary trial, if that would stop its rollout.
+	// Failed lists the nodes on which the revision failed its canary run, if that would stop its rollout.
 	Failed []perigee.NodeID `json:"failed,omitempty"`
 	// Manifest is set for a revision that can still be promoted although it is no longer kept.
 	Manifest *perigee.Manifest `json:"manifest,omitempty"`

@@ -160,11 +160,11 @@ func TestBudgetIsNotExceededWhileCoordinatorIsUnresponsive(t *testing.T) {
 		nodes := c.spenders(fuelBudget("f", "300"))
 		stop := c.run(nodes)
 		time.Sleep(time.Second)
-		home := budgetCoordinator(budgetID{"function f", time.Now().Format("2006-01")}, aliveNodeIDs(c.members()))
-		c.silent.Store(home)
+		coordinator := budgetCoordinator(budgetID{"function f", time.Now().Format("2006-01")}, aliveNodeIDs(c.members()))
+		c.silent.Store(coordinator)
 		sum, first := uint64(0), uint64(0)
 		for id, b := range nodes {
-			if id != home {
+			if id != coordinator {
 				if first = c.load(b, "f", 10*time.Millisecond, 300); first < 80_000 {
 					t.Errorf("%s spent %d of its part of 100 without the home", id, first/1000)
 				}

@@ -17,7 +17,7 @@ import (
 )
 
 // coordinatorLedger tracks a budget's spending on the coordinator, the one node that divides the budget among all
-// nodes. Package budget calls that node the budget's home.
+// nodes.
 type coordinatorLedger struct {
 	lock                   chan struct{}    // lock for the fields below; held during requests to peers
 	membersAtLastSync      []perigee.NodeID // live members when the entries were last gathered

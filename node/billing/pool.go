@@ -97,14 +97,14 @@ func (b *Budgets) requestAllowance(ctx context.Context, p *localBudget) error {
 	if p.fallbackAllowance == 0 {
 		p.updateFallbackAllowance(b.Self, limit, len(nodes))
 	}
-	home := budgetCoordinator(p.id, nodes)
+	coordinator := budgetCoordinator(p.id, nodes)
 	var entries budget.Book
-	if home == b.Self {
+	if coordinator == b.Self {
 		entries = b.grantAllowance(ctx, b.Self, &q)
 	} else {
 		ctx, cancel := context.WithTimeout(ctx, coordinatorTimeout)
 		defer cancel()
-		if err := postJSON(ctx, b.To(home), "/budget/ask", &q, &entries); err != nil {
+		if err := postJSON(ctx, b.To(coordinator), "/budget/ask", &q, &entries); err != nil {
 			return err
 		}
 	}

@@ -47,20 +47,20 @@ type kept struct {
 	tag   string
 }
 
-func newWorld(home perigee.NodeID, on ...perigee.Trigger) *world {
+func newWorld(primary perigee.NodeID, on ...perigee.Trigger) *world {
 	fn := &perigee.Function{Name: "digest", Live: &perigee.Revision{Created: time.Now(), Manifest: perigee.Manifest{Name: "digest", On: on}}}
 	w := &world{keys: map[string]kept{}, runs: map[string]int{}, now: map[string]int{}, takes: func() time.Duration { return 0 }, answer: 200}
 	w.view = &perigee.View{
 		Desired: &perigee.Desired{
 			Functions: map[string]*perigee.Function{"digest": fn}, Regions: perigee.BuiltinRegions(),
-			Homes: map[string][]*perigee.Home{"digest": {{Node: home}}},
+			Homes: map[string][]*perigee.Home{"digest": {{Node: primary}}},
 		},
 		Observed: &perigee.Observed{},
 	}
 	return w
 }
 
-func (w *world) home(id perigee.NodeID) {
+func (w *world) claimPrimary(id perigee.NodeID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	d := *w.view.Desired
@@ -190,7 +190,7 @@ func TestEachScheduledRunHappensOnceDespiteFailovers(t *testing.T) {
 			id := nodes[chance.IntN(len(nodes))]
 			switch what := chance.IntN(3); what {
 			case 0:
-				w.home(id)
+				w.claimPrimary(id)
 			default:
 				stop[id](what == 1)
 				kills += what % 2

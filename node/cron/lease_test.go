@@ -39,7 +39,7 @@ func TestRunOnPartitionedNodeIsCanceledBeforeNewPrimaryRepeatsIt(t *testing.T) {
 		defer w.start(t, "b")(false)
 		time.Sleep(time.Hour + time.Second)
 		w.cutOff.Store(perigee.NodeID("a"))
-		w.home("b")
+		w.claimPrimary("b")
 		time.Sleep(5 * time.Minute)
 		w.expect(t, 2, 1)
 	})

@@ -37,7 +37,7 @@ func TestStatsCountSuccessesAndFailures(t *testing.T) {
 			t.Errorf("a stopped runner reports %+v", list)
 		}
 
-		w.home("b")
+		w.claimPrimary("b")
 		defer w.start(t, "b")(false)
 		expect(0, 0, true) // the new primary knows the last result, but does not count it again
 	})

@@ -28,15 +28,15 @@ func TestMain(m *testing.M) {
 	dir := os.Getenv("PERIGEE_QUEUE_DIR")
 	switch os.Getenv("PERIGEE_QUEUE_CHILD") {
 	case "home":
-		beHome(dir)
+		becomePrimary(dir)
 	case "worker":
 		listen(dir, "worker", func(w http.ResponseWriter, r *http.Request) { forward(dir, "ledger", w, r) })
 	}
 	os.Exit(m.Run())
 }
 
-// beHome stores messages in dir and delivers them to the worker.
-func beHome(dir string) {
+// becomePrimary stores messages in dir and delivers them to the worker.
+func becomePrimary(dir string) {
 	w := &world{t: quiet{}, dir: dir, view: viewOf(perigee.Trigger{Queue: "mail"})}
 	w.serve = func(out http.ResponseWriter, r *http.Request) { forward(dir, "worker", out, r) }
 	w.open()
@@ -156,8 +156,8 @@ func TestAcknowledgedMessagesSurviveKills(t *testing.T) {
 	}
 	go func() { _ = ledger.Serve(l) }()
 	t.Cleanup(func() { _ = ledger.Close() })
-	home, worker := &child{t: t, dir: dir, name: "home"}, &child{t: t, dir: dir, name: "worker"}
-	for _, c := range []*child{home, worker} {
+	primary, worker := &child{t: t, dir: dir, name: "home"}, &child{t: t, dir: dir, name: "worker"}
+	for _, c := range []*child{primary, worker} {
 		c.start()
 		t.Cleanup(c.kill)
 	}
@@ -175,7 +175,7 @@ func TestAcknowledgedMessagesSurviveKills(t *testing.T) {
 	for i := range kills {
 		until(t, "messages arrive", func() bool { return arrived.Load() >= int64(messages*i/kills) })
 		time.Sleep(time.Duration(rand.IntN(40)) * time.Millisecond)
-		c := home
+		c := primary
 		if i%2 == 1 {
 			c = worker
 		}

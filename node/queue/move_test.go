@@ -108,8 +108,8 @@ func (c *cluster) claim(function string, h *perigee.Home) {
 	}
 }
 
-// home returns the primary of the function's state.
-func (c *cluster) home() *perigee.Home { return c.View().Desired.Homes["digest"][0] }
+// primaryClaim returns the primary of the function's state.
+func (c *cluster) primaryClaim() *perigee.Home { return c.View().Desired.Homes["digest"][0] }
 
 type linkKey struct{}
 
@@ -166,7 +166,7 @@ func TestMessagesSurvivePrimaryMoves(t *testing.T) {
 	send("a", Message{ID: "much later", Delay: time.Hour})
 	for i, to := range []perigee.NodeID{"b", "c"} {
 		until(t, "messages arrive", func() bool { return next.Load() > int64(messages*i/2) })
-		if err := c.nodes[c.home().Node].state.Move(t.Context(), "digest", to); err != nil {
+		if err := c.nodes[c.primaryClaim().Node].state.Move(t.Context(), "digest", to); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -174,16 +174,16 @@ func TestMessagesSurvivePrimaryMoves(t *testing.T) {
 	fn := c.View().Desired.Functions["digest"]
 	left := func(waiting int) func() bool {
 		return func() bool {
-			list := c.nodes[c.home().Node].List(t.Context(), fn)
+			list := c.nodes[c.primaryClaim().Node].List(t.Context(), fn)
 			return len(list) == 1 && list[0].Waiting == waiting && list[0].Dead == messages/bad && list[0].Trouble == ""
 		}
 	}
 	until(t, "all have come but one", left(1))
 
 	send("a", Message{ID: "later", Delay: 4 * time.Second}) // must not be due before the promotion, even on a busy machine
-	old, written := c.home(), time.Now()
+	old, written := c.primaryClaim(), time.Now()
 	until(t, "a whole copy", func() bool {
-		standby := c.nodes[c.home().Standby]
+		standby := c.nodes[c.primaryClaim().Standby]
 		if standby == nil {
 			return false
 		}
@@ -191,12 +191,12 @@ func TestMessagesSurvivePrimaryMoves(t *testing.T) {
 		return err == nil && slices.ContainsFunc(list, func(k state.Kept) bool { return k.Bucket == state.Messages && k.Whole.After(written) })
 	})
 	c.nodes[old.Node].silent.Store(true)
-	if err := c.nodes[c.home().Standby].state.Promote(t.Context(), "digest", false); err != nil {
+	if err := c.nodes[c.primaryClaim().Standby].state.Promote(t.Context(), "digest", false); err != nil {
 		t.Fatal(err)
 	}
-	send(c.home().Node, Message{ID: "new"})
+	send(c.primaryClaim().Node, Message{ID: "new"})
 	until(t, "the later one has come, too", left(1))
-	list, err := c.nodes[c.home().Node].Peek(t.Context(), "digest", queue.Dead("mail"), messages)
+	list, err := c.nodes[c.primaryClaim().Node].Peek(t.Context(), "digest", queue.Dead("mail"), messages)
 	if err != nil || len(list) != messages/bad {
 		t.Errorf("dead are %+v, %v", list, err)
 	}

@@ -35,7 +35,7 @@ func TestHangingRevisionFailsItsCanary(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				rev := &perigee.Revision{ID: "r", Manifest: perigee.Manifest{Compatibility: cmp.Or(tt.release, "0.6")}}
 				rev.Manifest.Limits.Timeout, rev.Manifest.Limits.ExplicitTimeout = perigee.DefaultTimeout, tt.explicitTimeout
-				tr := trialsIn(t, t.TempDir())
+				tr := canariesIn(t, t.TempDir())
 				tr.mustBegin(t, rev.ID)
 				for range tt.good {
 					tr.recordRequest(rev.ID, false)

@@ -540,9 +540,9 @@ func (r *Replicator) publishStatus() {
 	for _, id := range r.rollbackRevisionsLocked(r.unadvertisedRevisionCount) {
 		delete(warmth, id)
 	}
-	trials, splits := r.passes.addTo(r.canaries.publishedStates()), r.splitMeter.reports()
+	canaries, splits := r.passes.addTo(r.canaries.publishedStates()), r.splitMeter.reports()
 	r.gossip.SetRow(func(row *perigee.Row) {
-		row.Revisions, row.Trials, row.Splits, row.Stopped = warmth, trials, splits, stopped
+		row.Revisions, row.Trials, row.Splits, row.Stopped = warmth, canaries, splits, stopped
 	})
 }
 

@@ -40,9 +40,9 @@ func TestNewPrimaryRunsMissedScheduleOnce(t *testing.T) {
 	if _, err := f.Operator().Bucket(t.Context(), "hello", state.Schedules, r); err != nil {
 		t.Fatal(err)
 	}
-	home, other := f.Members()[0].ID(), f.Members()[1].ID()
+	primary, other := f.Members()[0].ID(), f.Members()[1].ID()
 	if s, err := f.Operator().State(t.Context(), "hello"); err != nil || s.Homes["hello"].Node == other {
-		home, other = other, home
+		primary, other = other, primary
 	}
 	if err := f.Operator().MoveState(t.Context(), "hello", other); err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func TestNewPrimaryRunsMissedScheduleOnce(t *testing.T) {
 			return err
 		}
 		runs := list[0].Runs
-		if len(runs) < 2 || runs[0].Ended.IsZero() || runs[0].Status != http.StatusOK || (runs[0].Node != other && runs[0].Node != home) {
+		if len(runs) < 2 || runs[0].Ended.IsZero() || runs[0].Status != http.StatusOK || (runs[0].Node != other && runs[0].Node != primary) {
 			return fmt.Errorf("runs: %+v", runs)
 		}
 		return nil

@@ -26,7 +26,7 @@ func TestBucketDataIsReplicatedOnlyWithinResidency(t *testing.T) {
 	m.State = map[string]perigee.Bucket{"cart": {}}
 	deploy(t, f, m, archive)
 	const secret = "what-nobody-in-Washington-may-have"
-	home, other, far := f.Members()[0], f.Members()[1], f.Members()[2]
+	primary, other, far := f.Members()[0], f.Members()[1], f.Members()[2]
 	ask := func(through *devcluster.Member, method, value string) (string, error) {
 		r, err := http.NewRequest(method, "http://bucket/anna", strings.NewReader(value))
 		if err != nil {
@@ -43,7 +43,7 @@ func TestBucketDataIsReplicatedOnlyWithinResidency(t *testing.T) {
 	if _, err := ask(other, "PUT", secret); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := ask(home, "GET", ""); got != secret {
+	if got, err := ask(primary, "GET", ""); got != secret {
 		t.Fatalf("read %q, %v", got, err)
 	}
 	if _, err := ask(far, "GET", ""); err == nil || !strings.Contains(err.Error(), "may not handle the state") {
@@ -72,21 +72,21 @@ func TestBucketDataIsReplicatedOnlyWithinResidency(t *testing.T) {
 	}
 	backup.Close()
 	await(t, "a copy in Amsterdam", kept(state.KeptCopy, other))
-	if err := home.Stop(); err != nil {
+	if err := primary.Stop(); err != nil {
 		t.Fatal(err)
 	}
 	await(t, "the other one is home", kept(state.KeptHome, other))
 	if got, err := ask(other, "GET", ""); got != secret {
 		t.Errorf("after the home stopped: %q, %v", got, err)
 	}
-	if err := f.Restart(t.Context(), home); err != nil {
+	if err := f.Restart(t.Context(), primary); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "home again", kept(state.KeptHome, home))
+	await(t, "home again", kept(state.KeptHome, primary))
 	if got, err := ask(other, "GET", ""); got != secret {
 		t.Errorf("home again: %q, %v", got, err)
 	}
-	for dir, want := range map[node.Dir]bool{home.Dir: true, other.Dir: true, far.Dir: false} {
+	for dir, want := range map[node.Dir]bool{primary.Dir: true, other.Dir: true, far.Dir: false} {
 		if has := onDisk(t, dir, secret); has != want {
 			t.Errorf("%s has the value: %v", dir, has)
 		}

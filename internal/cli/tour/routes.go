@@ -76,8 +76,8 @@ func Routes(ctx context.Context, f *devcluster.Cluster, out io.Writer) error {
 }
 
 func counterPrimary(f *devcluster.Cluster) *devcluster.Member {
-	if homes := f.Members()[0].View().Desired.Homes[CounterFunction]; len(homes) > 0 {
-		return f.Member(homes[0].Node)
+	if claims := f.Members()[0].View().Desired.Homes[CounterFunction]; len(claims) > 0 {
+		return f.Member(claims[0].Node)
 	}
 	return nil
 }

@@ -12,7 +12,7 @@ import (
 // to its peers. A bad request fails on either side, and no client can foresee the assignment.
 
 const (
-	failuresToSuspect = 3 // among a replica's last 16 requests; a canary trial needs as many to fail
+	failuresToSuspect = 3 // among a replica's last 16 requests; a canary run needs as many to fail
 	failureMaxAge     = time.Minute
 
 	// The suspect's share of the requests is small while it fails, which spares the clients, and large while it

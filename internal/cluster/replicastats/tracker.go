@@ -105,7 +105,7 @@ type Result struct {
 	Cause    string        // why it failed, for operators
 	Duration time.Duration // time on the node until the response header; 0 if it says nothing about the node
 	Diverted bool          // the node was not the first candidate, as after a hedge
-	Canary   bool          // the revision is in its canary trial on the node, which must see the failures itself
+	Canary   bool          // the revision is in its canary run on the node, which must see the failures itself
 }
 
 // Change is what a result did to the state of its replica.

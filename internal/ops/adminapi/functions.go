@@ -114,12 +114,12 @@ func revisionState(fn *perigee.Function, rev *perigee.Revision) string {
 
 // withCellLeaders marks the verdicts of the nodes that lead a function's further cells.
 func withCellLeaders(v *perigee.View, function string, plan placement.Plan) placement.Plan {
-	homes := v.Desired.Homes[function]
-	if len(homes) == 0 || homes[0].Cells == nil {
+	primaryClaims := v.Desired.Homes[function]
+	if len(primaryClaims) == 0 || primaryClaims[0].Cells == nil {
 		return plan
 	}
 	leaders := map[perigee.NodeID]bool{}
-	for _, cell := range homes[0].Cells.Ready() {
+	for _, cell := range primaryClaims[0].Cells.Ready() {
 		if claims := v.Desired.CellHomes[perigee.CellKey{Function: function, Cell: cell.Number}]; len(claims) > 0 {
 			leaders[claims[0].Node] = true
 		}

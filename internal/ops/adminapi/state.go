@@ -164,7 +164,7 @@ func (api *State) serveBucket(w http.ResponseWriter, r *http.Request) {
 // serveStateMove asks the primary of a function's state to move it to another node.
 func (api *State) serveStateMove(r *http.Request) (any, error) {
 	function, to := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))
-	h, err := api.stateHome(function)
+	h, err := api.statePrimary(function)
 	if h == nil {
 		return nil, err
 	}
@@ -179,8 +179,8 @@ func (api *State) serveStateMove(r *http.Request) (any, error) {
 	return struct{}{}, nil
 }
 
-// stateHome is like state.Home, but its error distinguishes an unknown function from a function without state.
-func (api *State) stateHome(function string) (*perigee.Home, error) {
+// statePrimary is like state.Home, but its error distinguishes an unknown function from a function without state.
+func (api *State) statePrimary(function string) (*perigee.Home, error) {
 	v := api.View()
 	h, err := state.Home(v, function)
 	if h == nil && v.Desired.Functions[group.KeyNamed(function).Function] == nil && !state.AwaitsRestore(v, function) {
@@ -211,7 +211,7 @@ func (api *State) relayStateCommand(ctx context.Context, role string, id perigee
 // serveStateAuto lets the primary of a function's state follow its traffic.
 func (api *State) serveStateAuto(r *http.Request) (any, error) {
 	function := r.PathValue("function")
-	if h, err := api.stateHome(function); h == nil {
+	if h, err := api.statePrimary(function); h == nil {
 		return nil, err
 	}
 	if err := api.State.MoveAutomatically(r.Context(), function); err != nil {
@@ -224,7 +224,7 @@ func (api *State) serveStateAuto(r *http.Request) (any, error) {
 // serveStateDrop deletes a store that is no longer declared.
 func (api *State) serveStateDrop(r *http.Request) (any, error) {
 	function, query := r.PathValue("function"), r.URL.Query()
-	if h, err := api.stateHome(function); h == nil {
+	if h, err := api.statePrimary(function); h == nil {
 		return nil, err
 	}
 	dropped, err := api.State.Drop(r.Context(), function, query.Get("kind"), query.Get("name"))

@@ -21,7 +21,7 @@ func (api *State) serveStateDiscard(r *http.Request) (any, error) {
 // serveStateReinstate puts a set-aside copy of a function's state back into service.
 func (api *State) serveStateReinstate(r *http.Request) (any, error) {
 	function := r.PathValue("function")
-	before, err := api.stateHome(function)
+	before, err := api.statePrimary(function)
 	if before == nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ const primaryRecordWait = 2 * time.Second
 // only describes the promotion.
 func (api *State) serveStatePromote(r *http.Request) (any, error) {
 	function := r.PathValue("function")
-	if h, err := api.stateHome(function); h == nil {
+	if h, err := api.statePrimary(function); h == nil {
 		return nil, err
 	}
 	return api.promoteState(r.Context(), function, perigee.NodeID(r.URL.Query().Get("at")), r.URL.Query().Get("force") != "", r.Method != http.MethodPost)
@@ -29,8 +29,8 @@ func (api *State) serveStatePromote(r *http.Request) (any, error) {
 
 func (api *State) promoteState(ctx context.Context, function string, at perigee.NodeID, force, dryRun bool) (admin.Promotion, error) {
 	survey := api.Reports.Survey(ctx, function)
-	home := survey.Home(function)
-	at, needed, err := survey.ChoosePromotion(function, home, at, force)
+	primary := survey.Home(function)
+	at, needed, err := survey.ChoosePromotion(function, primary, at, force)
 	if err != nil {
 		return admin.Promotion{}, fmt.Errorf("promote the state of %s: %w", function, err)
 	}
@@ -63,7 +63,7 @@ func (api *State) promoteState(ctx context.Context, function string, at perigee.
 	case errReport == nil && before.HasCopy() && after.Group == before.Group: // the replicas elected a primary meanwhile
 		return admin.Promotion{Outcome: admin.PromotionUnnecessary, Primary: after.Leader}, nil
 	}
-	api.awaitNewPrimary(ctx, function, &home.Home)
+	api.awaitNewPrimary(ctx, function, &primary.Home)
 	if result.Outcome == admin.PromotionSalvaged {
 		result.Lost = strings.Join(describeLosses(function, report.Replica(function).Losses), "\n")
 	}

@@ -189,8 +189,8 @@ func (s *Service) takeReport(v *perigee.View, f *function) report {
 }
 
 func primaryOf(v *perigee.View, function string) perigee.NodeID {
-	if homes := v.Desired.Homes[function]; len(homes) > 0 {
-		return homes[0].Node
+	if claims := v.Desired.Homes[function]; len(claims) > 0 {
+		return claims[0].Node
 	}
 	return ""
 }

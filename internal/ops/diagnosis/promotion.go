@@ -22,12 +22,12 @@ func (s *StateSurvey) ChoosePromotion(function string, h admin.StateHome, at per
 	if slow := s.slowVoter(&h.Home, h.Replication); primary == "" && slow != "" && !force && s.View.Observed.Nodes[slow].State == perigee.NodeAlive && !s.canElect(h.Replication, function) {
 		return "", false, fmt.Errorf("%s did not respond, but may still be running: try again in a few seconds, or use --force to fail over anyway", slow)
 	}
-	_, homeErr := state.Home(s.View, function) // set if the placement forbids the primary
+	_, primaryErr := state.Home(s.View, function) // set if the placement forbids the primary
 	switch {
 	case primary == "" || (force && (at != primary || s.RivalPrimaries(function) != nil)):
 	case at == primary || (at == "" && h.Replication.Guarantee == state.GuaranteeMajority):
 		return primary, false, nil
-	case homeErr == nil:
+	case primaryErr == nil:
 		return "", false, fmt.Errorf("its primary %s is up: use `perigee state move %s NODE`, which loses no writes, or --force to fail over anyway", primary, function)
 	}
 	if at != "" {

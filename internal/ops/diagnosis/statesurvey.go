@@ -163,15 +163,15 @@ func (s *StateSurvey) countVoters(r *state.Replication, function string) (up, al
 
 // Home describes a function that has state, with its problems and their remedies.
 func (s *StateSurvey) Home(function string) admin.StateHome {
-	h, homeErr := state.Home(s.View, function)
+	h, primaryErr := state.Home(s.View, function)
 	if h == nil { // a cell awaits its restore
-		return admin.StateHome{Trouble: homeErr.Error()}
+		return admin.StateHome{Trouble: primaryErr.Error()}
 	}
 	out := admin.StateHome{Home: *h, Replication: s.replication(function), ReadReplicas: s.readReplicas(function)}
 	r := out.Replication
 	switch {
-	case homeErr != nil && !s.View.Desired.Revoked[h.Node] && s.isUp(h.Node): // the placement no longer allows the primary
-		out.Trouble = homeErr.Error()
+	case primaryErr != nil && !s.View.Desired.Revoked[h.Node] && s.isUp(h.Node): // the placement no longer allows the primary
+		out.Trouble = primaryErr.Error()
 	case r == nil || r.Primary == "":
 		out.Trouble = s.outage(function, h, r)
 	}

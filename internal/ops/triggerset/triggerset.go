@@ -78,7 +78,7 @@ func ForFunction(v *perigee.View, fn *perigee.Function, rollout func(*perigee.Vi
 		return s
 	}
 	s.ServingRevision = fn.Kept[i]
-	// A rollout waits indefinitely for a canary node that died during its trial, but triggers must not stay paused.
+	// A rollout waits indefinitely for a canary node that died during its canary run, but triggers must not stay paused.
 	p := v.Observed.Nodes[r.Canary]
 	if stalled := p != nil && p.State == perigee.NodeDead && p.Trials[r.Live] == perigee.Trying; r.Stage == placement.StageOne && !stalled {
 		s.canaryRevision = fn.Live
@@ -87,7 +87,7 @@ func ForFunction(v *perigee.View, fn *perigee.Function, rollout func(*perigee.Vi
 }
 
 // Active returns the triggers that fire now. A trigger that the canary adds, changes or removes is paused
-// until the trial is decided, because the canary may be the only running instance.
+// until the canary run is decided, because the canary may be the only running instance.
 func (s FunctionTriggers) Active() []Trigger {
 	if s.ServingRevision == nil {
 		return nil

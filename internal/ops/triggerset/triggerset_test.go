@@ -13,8 +13,8 @@ func revision(id perigee.RevisionID, on ...perigee.Trigger) *perigee.Revision {
 	return &perigee.Revision{ID: id, Manifest: perigee.Manifest{On: on}}
 }
 
-func viewWith(state perigee.NodeState, id perigee.RevisionID, trial perigee.Trial) *perigee.View {
-	p := &perigee.Peer{State: state, Row: perigee.Row{Trials: map[perigee.RevisionID]perigee.Trial{id: trial}}}
+func viewWith(state perigee.NodeState, id perigee.RevisionID, canary perigee.Trial) *perigee.View {
+	p := &perigee.Peer{State: state, Row: perigee.Row{Trials: map[perigee.RevisionID]perigee.Trial{id: canary}}}
 	return &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"a": p}}}
 }
 

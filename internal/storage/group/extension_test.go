@@ -13,7 +13,7 @@ import (
 
 // The new process of an upgrade knows neither the extensions that its replica uses nor the releases of its peers.
 func TestOnlyTheLeaderRefusesAWriteBecauseOfAMembersRelease(t *testing.T) {
-	s := New(Config{Self: claims("fra-1"), View: viewWithHome(&perigee.Home{Node: "fra-1"}), Legacy: func(*Service) Legacy { return nil }})
+	s := New(Config{Self: claims("fra-1"), View: viewWithPrimary(&perigee.Home{Node: "fra-1"}), Legacy: func(*Service) Legacy { return nil }})
 	defer s.Close()
 	status := replica.Status{Members: []replica.Member{{Node: "fra-1"}, {Node: "ams-1"}}}
 	if err := s.checkExtensions(Main(function), status, store.Blobs); !errors.Is(err, replica.ErrNotProposed) {

@@ -136,7 +136,7 @@ func (s *Service) latestElection(v *perigee.View, key Key) uint64 {
 	}
 	if g := s.CellReplica(v, key); g != nil {
 		status := g.Status()
-		return max(h.Number, homeNumber(nil, status.Group, status.Term))
+		return max(h.Number, claimNumber(nil, status.Group, status.Term))
 	}
 	return h.Number
 }

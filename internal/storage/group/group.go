@@ -3,7 +3,7 @@
 // registers a Kind whose handlers run on the primary.
 //
 // A function has one database (package store), which one Raft group (package replica) replicates among the nodes that
-// the function's placement allows. The leader is called the primary or the home. It announces itself in a Home record,
+// the function's placement allows. The leader is called the primary. It announces itself in a Home record,
 // which is only a routing hint: a node that is not the primary answers 421 and names the primary in Perigee-Primary.
 //
 // That group is cell 0. Durable Objects can also live in further cells, each a group of its own around an anchor node
@@ -16,7 +16,7 @@
 // Writes beyond the capacity of a group wait or are refused before they are sent (admission.go).
 //
 // Nodes talk HTTP to each other (peers.go), and so do the two processes of an upgrade, over a Unix socket (upgrade.go).
-// The paths, the headers and the layout of Home.Number (home.go) are shared with released versions. Data in the format
+// The paths, the headers and the layout of Home.Number (claim.go) are shared with released versions. Data in the format
 // of an earlier release is reached only through the Legacy interface.
 //
 // New starts nothing. The replicas start with the first call or with Run. Close ends them and all background jobs.

@@ -109,7 +109,7 @@ func (s *Service) claimWarnings(v *perigee.View, function string) (warnings []st
 		if g == nil || !key.isSelectedBy(function) {
 			continue
 		}
-		if g.Status().IsLeader && homeRecordIsOutdated(key.LatestHome(v), g.Status(), s.cfg.Self.ID) {
+		if g.Status().IsLeader && claimIsOutdated(key.LatestHome(v), g.Status(), s.cfg.Self.ID) {
 			warnings = append(warnings, fmt.Sprintf("%s cannot announce that it is the primary of the state of %s, so requests and triggers may fail until it can: %v", s.cfg.Self.ID, key, err))
 		}
 	}

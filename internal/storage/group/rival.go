@@ -31,10 +31,10 @@ func mayBeReplaced(h *perigee.Home, g *replica.Group, self perigee.NodeID) bool 
 
 func namesLaterLeader(h *perigee.Home, status replica.Status) bool {
 	term := leadershipTerm(status)
-	if term >= maxHomeTerm && status.Voters() > 1 { // the number says nothing, but a majority confirms each request
+	if term >= maxClaimTerm && status.Voters() > 1 { // the number says nothing, but a majority confirms each request
 		return false
 	}
-	return IDOf(h) == status.Group && h.Number >= status.Group<<raftTermBits|min(term, maxHomeTerm)
+	return IDOf(h) == status.Group && h.Number >= status.Group<<raftTermBits|min(term, maxClaimTerm)
 }
 
 // checkRivals returns nil if the nodes that a Home record names have no copy that is more current than g. If one has, g is

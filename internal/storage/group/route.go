@@ -39,12 +39,12 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 	var answeredAt time.Time // when a node last turned the call away
 	for began, delay := time.Now(), minRetryPause; ; delay = backoff.Next(delay, minRetryPause, maxRetryPause) {
 		v := s.cfg.View()
-		h, homeErr := key.Home(v)
+		h, primaryErr := key.Home(v)
 		if h == nil && key.awaitNewCell(r.Context(), began, delay) {
 			continue
 		}
 		if h == nil {
-			return nil, Errorf(http.StatusServiceUnavailable, "%v", homeErr)
+			return nil, Errorf(http.StatusServiceUnavailable, "%v", primaryErr)
 		}
 
 		if c.AllowStale {
@@ -57,8 +57,8 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 		var resp *http.Response
 		var err error
 		switch {
-		case homeErr != nil && primary == h.Node:
-			err = &retryError{text: homeErr.Error(), unreachable: v.Desired.Revoked[h.Node]}
+		case primaryErr != nil && primary == h.Node:
+			err = &retryError{text: primaryErr.Error(), unreachable: v.Desired.Revoked[h.Node]}
 		case primary == s.cfg.Self.ID:
 			resp, err = s.serveLocal(c)
 		case RunsEarlierRelease(v, primary) && c.Kind.NewFeatures(r) != "":
@@ -269,13 +269,13 @@ func (s *Service) LinkToCell(key Key) (link http.RoundTripper, isCurrent func() 
 func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T, error), remote func(http.RoundTripper) (T, error)) (body T, err error) {
 	for began := time.Now(); ; {
 		v := s.cfg.View()
-		h, homeErr := key.Home(v)
+		h, primaryErr := key.Home(v)
 		primary := s.primaryOf(v, key)
 		switch {
 		case h == nil && key.awaitNewCell(ctx, began, maxRetryPause):
 			continue
-		case h == nil || (homeErr != nil && primary == h.Node):
-			return body, homeErr
+		case h == nil || (primaryErr != nil && primary == h.Node):
+			return body, primaryErr
 		case primary == s.cfg.Self.ID:
 			body, err = local()
 		default:

@@ -183,7 +183,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 		r.reportMove(key.String(), status)
 		functionExists := v.Desired.Functions[key.Function] != nil
 		needsRecord := h != nil || key.Cell != 0 || functionExists
-		if homeRecordIsOutdated(h, status, r.cfg.Self.ID) && needsRecord {
+		if claimIsOutdated(h, status, r.cfg.Self.ID) && needsRecord {
 			r.startAnnouncement(key, g)
 		}
 		if last := r.upkeep[key]; changed || last.isDue(status.Applied, now) {
@@ -235,7 +235,7 @@ func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (sta
 	return standby
 }
 
-func homeRecordIsOutdated(h *perigee.Home, status replica.Status, self perigee.NodeID) bool {
+func claimIsOutdated(h *perigee.Home, status replica.Status, self perigee.NodeID) bool {
 	if h == nil || h.Node != self || IDOf(h) != status.Group {
 		return h == nil || IDOf(h) <= status.Group
 	}
@@ -246,10 +246,10 @@ func homeRecordIsOutdated(h *perigee.Home, status replica.Status, self perigee.N
 // does not show that yet. Report shows a failure.
 func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) (err error) {
 	status, h, self := g.Status(), KeyOf(g).LatestHome(s.cfg.View()), s.cfg.Self.ID
-	if s.cfg.Claim == nil || !status.IsLeader || !homeRecordIsOutdated(h, status, self) {
+	if s.cfg.Claim == nil || !status.IsLeader || !claimIsOutdated(h, status, self) {
 		return nil
 	}
-	number := homeNumber(h, status.Group, leadershipTerm(status))
+	number := claimNumber(h, status.Group, leadershipTerm(status))
 	contested := h != nil && h.Node != self && namesLaterLeader(h, status)
 	if contested {
 		if err := s.checkRivals(ctx, g, h); err != nil {
@@ -262,7 +262,7 @@ func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) (err er
 			number = h.Number
 		}
 	}
-	if contested || status.Term >= maxHomeTerm { // the number does not keep a deposed leader from winning
+	if contested || status.Term >= maxClaimTerm { // the number does not keep a deposed leader from winning
 		probe, cancel := context.WithTimeout(ctx, failoverWait)
 		defer cancel()
 		if err := g.Barrier(probe); err != nil {

@@ -84,8 +84,8 @@ func (l *layout) improvesSteadily(s site, t *traffic) bool {
 
 // isHeldBackByData reports whether an object's own calls make it slower here than beside the primary. The margin is small,
 // because improves has the hysteresis for the way out.
-func (l *layout) isHeldBackByData(home site, w *window) bool {
-	return home.region != l.here.region && w.toData >= minGainShare*w.trips() && l.gain(home, w) > time.Millisecond.Seconds()*w.trips()
+func (l *layout) isHeldBackByData(preferred site, w *window) bool {
+	return preferred.region != l.here.region && w.toData >= minGainShare*w.trips() && l.gain(preferred, w) > time.Millisecond.Seconds()*w.trips()
 }
 
 // wait returns the seconds that a window's traffic waits for the network if the object is at a site.

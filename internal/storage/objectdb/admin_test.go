@@ -72,8 +72,8 @@ func (c *cluster) deploy(cart perigee.ObjectClass) {
 }
 
 func (c *cluster) hasStandby() bool {
-	homes := c.View().Desired.Homes["shop"]
-	return len(homes) > 0 && homes[0].Standby != ""
+	claims := c.View().Desired.Homes["shop"]
+	return len(claims) > 0 && claims[0].Standby != ""
 }
 
 func (c *cluster) must(err error) {

@@ -142,8 +142,8 @@ func (r *run) runRemedy(command string) error {
 
 func (r *run) checkReplicas() error {
 	want := min(3, len(r.fleet.members()))
-	for name, home := range r.state().Groups() {
-		g := home.Replication
+	for name, primary := range r.state().Groups() {
+		g := primary.Replication
 		if g == nil || g.Changing || len(filter(g.Replicas, func(c state.Replica) bool { return c.Current })) < want {
 			return fmt.Errorf("%s does not have %d current replicas: %v", name, want, g)
 		}

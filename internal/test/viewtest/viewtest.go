@@ -113,10 +113,10 @@ func (s *Shared) AddCell(function string, c perigee.Cell) {
 }
 
 // WithClaim returns the latest claim of each node, with the highest number first.
-func WithClaim(homes []*perigee.Home, h *perigee.Home) []*perigee.Home {
-	homes = append(slices.DeleteFunc(slices.Clone(homes), func(o *perigee.Home) bool { return o.Node == h.Node }), h)
-	slices.SortStableFunc(homes, func(a, b *perigee.Home) int {
+func WithClaim(claims []*perigee.Home, h *perigee.Home) []*perigee.Home {
+	claims = append(slices.DeleteFunc(slices.Clone(claims), func(o *perigee.Home) bool { return o.Node == h.Node }), h)
+	slices.SortStableFunc(claims, func(a, b *perigee.Home) int {
 		return cmp.Or(cmp.Compare(b.Number, a.Number), cmp.Compare(a.Node, b.Node))
 	})
-	return homes
+	return claims
 }

@@ -20,17 +20,17 @@ import (
 )
 
 const (
-	// A revision's first run on a node is a canary run, called a trial. It passes after canaryRequestsToPass
-	// requests or after the configured trial duration.
+	// A revision's first run on a node is a canary run. It passes after canaryRequestsToPass
+	// requests or after the configured canary run duration.
 	canaryRequestsToPass = 20
-	// A trial fails after maxCanaryFailures failed requests, or if at least half of its requests have failed when
+	// A canary run fails after maxCanaryFailures failed requests, or if at least half of its requests have failed when
 	// the time is up.
 	maxCanaryFailures = 3
-	// A trial fails after the node has crashed maxCanaryNodeCrashes times during it. A single crash may be a
+	// A canary run fails after the node has crashed maxCanaryNodeCrashes times during it. A single crash may be a
 	// coincidence.
 	maxCanaryNodeCrashes = 2
 
-	// maxResponseWait limits how long a trial waits for unanswered requests. It exceeds the default of limits.timeout.
+	// maxResponseWait limits how long a canary run waits for unanswered requests. It exceeds the default of limits.timeout.
 	maxResponseWait = 35 * time.Second
 
 	DefaultTrial       = 2 * time.Second
@@ -38,7 +38,7 @@ const (
 )
 
 // Trials tracks the canary runs of revisions on this node. Each revision has a small state file that is written before
-// its code runs, so that a node can count a crash during a trial when it restarts.
+// its code runs, so that a node can count a crash during a canary run when it restarts.
 type Trials struct {
 	dir      string
 	duration time.Duration
@@ -64,7 +64,7 @@ type canaryRun struct {
 
 	unsaved            bool // Responses has changed since the last save
 	serving            bool // the node ran the revision for clients in the last round
-	isFirstRevision    bool // there is no earlier revision, so failed requests do not fail the trial
+	isFirstRevision    bool // there is no earlier revision, so failed requests do not fail the canary run
 	startedAt          time.Time
 	requests, failures int
 	hung               int // the failures that had no response after hangTime
@@ -89,7 +89,7 @@ func (tr *canaryRun) failureSummary() string {
 	return fmt.Sprintf("%d of its first %d requests failed", tr.failures, tr.requests)
 }
 
-// OpenTrials loads the canary state from disk and counts a crash for each trial that was still running.
+// OpenTrials loads the canary state from disk and counts a crash for each canary run that was still running.
 func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, error) {
 	t := &Trials{dir: dir, duration: duration, log: log, onChange: func() {}, byRev: map[perigee.RevisionID]*canaryRun{}}
 	t.unanswered = func(perigee.RevisionID) int { return 0 }
@@ -113,7 +113,7 @@ func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, 
 		b, checksumOK := digest.CutChecksumLine(b)
 		isIntact := err == nil && checksumOK && len(b) <= maxCanaryFileBytes
 		if !isIntact || json.Unmarshal(b, tr) != nil {
-			tr = &canaryRun{State: perigee.Untried} // repeat the trial
+			tr = &canaryRun{State: perigee.Untried} // repeat the canary run
 		}
 		t.byRev[id] = tr
 		if tr.State != perigee.Trying {
@@ -126,7 +126,7 @@ func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, 
 			tr.State, tr.Reason = perigee.TrialFailed, fmt.Sprintf("the node crashed %d times during the revision's canary run", tr.Crashes)
 			log.Error("revision quarantined", "revision", id, "err", tr.Reason)
 		}
-		if err := t.save(id, tr); err != nil { // not fatal: begin refuses to run a trial that it cannot save
+		if err := t.save(id, tr); err != nil { // not fatal: begin refuses to run a canary run that it cannot save
 			log.Warn("failed to record a crash during a canary run", "revision", id, "err", err)
 		}
 	}
@@ -147,7 +147,7 @@ func (t *Trials) register(id perigee.RevisionID, passed func() bool) error {
 	return t.put(id, tr)
 }
 
-// begin records that a trial is starting. It returns an error if the revision has already failed, unless forced is set.
+// begin records that a canary run is starting. It returns an error if the revision has already failed, unless forced is set.
 // It also fails if the state cannot be saved, because a crash would then go uncounted.
 func (t *Trials) begin(id perigee.RevisionID, isFirstRevision, probe, forced bool) error {
 	t.mu.Lock()
@@ -373,7 +373,7 @@ func (t *Trials) fail(id perigee.RevisionID, why string) {
 	t.onChange()
 }
 
-// Rest prepares for a clean exit. It resets running trials so that the next process repeats them without counting a
+// Rest prepares for a clean exit. It resets running canary runs so that the next process repeats them without counting a
 // crash, and disables further writes.
 func (t *Trials) Rest() {
 	t.saveResponses()

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-func trialsIn(t *testing.T, dir string) *Trials {
+func canariesIn(t *testing.T, dir string) *Trials {
 	t.Helper()
 	tr, err := OpenTrials(dir, time.Second, slog.New(slog.NewTextHandler(t.Output(), nil)))
 	if err != nil {
@@ -54,7 +54,7 @@ func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 		{"one of three bad", 2, 1, 2 * time.Second, perigee.TrialNone},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			tr := trialsIn(t, t.TempDir())
+			tr := canariesIn(t, t.TempDir())
 			tr.mustBegin(t, "r")
 			for range tt.good {
 				tr.recordRequest("r", false)
@@ -67,7 +67,7 @@ func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 		})
 	}
 	t.Run("no earlier revision", func(t *testing.T) {
-		tr := trialsIn(t, t.TempDir())
+		tr := canariesIn(t, t.TempDir())
 		if err := tr.begin("r", true, false, false); err != nil {
 			t.Fatal(err)
 		}
@@ -79,7 +79,7 @@ func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 		wantState(t, tr, "r", perigee.TrialNone)
 	})
 	t.Run("first route", func(t *testing.T) {
-		tr := trialsIn(t, t.TempDir())
+		tr := canariesIn(t, t.TempDir())
 		for id, lenient := range map[perigee.RevisionID]bool{"first": true, "second": false} {
 			if err := tr.begin(id, lenient, true, false); err != nil {
 				t.Fatal(err)
@@ -95,7 +95,7 @@ func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 		wantState(t, tr, "second", perigee.TrialFailed)
 	})
 	t.Run("health path", func(t *testing.T) {
-		tr := trialsIn(t, t.TempDir())
+		tr := canariesIn(t, t.TempDir())
 		for id, bad := range map[perigee.RevisionID]bool{"good": false, "bad": true} {
 			if err := tr.begin(id, false, true, false); err != nil {
 				t.Fatal(err)
@@ -117,25 +117,25 @@ func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 // The process dies twice during the revision's canary run.
 func TestRevisionIsQuarantinedIfNodeCrashesTwiceDuringItsCanary(t *testing.T) {
 	dir := t.TempDir()
-	tr := trialsIn(t, dir)
+	tr := canariesIn(t, dir)
 	tr.mustBegin(t, "bad")
 	tr.mustBegin(t, "good")
 	tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
 	wantState(t, tr, "good", perigee.TrialNone)
-	tr = trialsIn(t, dir)
+	tr = canariesIn(t, dir)
 	wantState(t, tr, "bad", perigee.TrialNone) // it had also passed
 
 	dir = t.TempDir()
-	tr = trialsIn(t, dir)
+	tr = canariesIn(t, dir)
 	tr.mustBegin(t, "bad")
-	tr = trialsIn(t, dir)
+	tr = canariesIn(t, dir)
 	wantState(t, tr, "bad", perigee.Untried)
 	tr.mustBegin(t, "bad")
 	tr.Rest() // a clean shutdown is not a crash
-	tr = trialsIn(t, dir)
+	tr = canariesIn(t, dir)
 	wantState(t, tr, "bad", perigee.Untried)
 	tr.mustBegin(t, "bad")
-	tr = trialsIn(t, dir)
+	tr = canariesIn(t, dir)
 	wantState(t, tr, "bad", perigee.TrialFailed)
 	if err := tr.begin("bad", false, false, false); !errors.Is(err, errCanaryFailed) || !strings.Contains(err.Error(), "crashed 2 times") {
 		t.Errorf("begin: %v", err)
@@ -153,7 +153,7 @@ func TestInvalidAndObsoleteCanaryFilesAreRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	tr := trialsIn(t, dir)
+	tr := canariesIn(t, dir)
 	wantState(t, tr, "0123456789ab", perigee.Untried)
 	wantState(t, tr, "ba9876543210", perigee.TrialFailed)
 	tr.dropUnknownRevisions(func(perigee.RevisionID) bool { return false })
@@ -169,7 +169,7 @@ func TestInvalidAndObsoleteCanaryFilesAreRemoved(t *testing.T) {
 
 func TestCanaryStateIsNotWrittenAfterHandover(t *testing.T) {
 	dir := t.TempDir()
-	tr := trialsIn(t, dir)
+	tr := canariesIn(t, dir)
 	tr.mustBegin(t, "a")
 	tr.Rest()
 	was, err := os.ReadFile(filepath.Join(dir, "a"))
@@ -206,7 +206,7 @@ func TestCanaryWaitsForUnansweredRequestsThatCouldFailIt(t *testing.T) {
 		{"they never time out", 0, 1, 2 * maxResponseWait, perigee.TrialNone},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			tr := trialsIn(t, t.TempDir())
+			tr := canariesIn(t, t.TempDir())
 			tr.unanswered = func(perigee.RevisionID) int { return tt.open }
 			tr.mustBegin(t, "r")
 			for range tt.good {

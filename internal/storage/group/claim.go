@@ -123,14 +123,14 @@ func newGroupID(generation uint64) uint64 {
 	return generation<<groupIDRandomBits | rand.Uint64N(1<<groupIDRandomBits)
 }
 
-// maxHomeTerm is the highest term that a number represents. A sole voter skips many terms at each start, so a group can
+// maxClaimTerm is the highest term that a number represents. A sole voter skips many terms at each start, so a group can
 // pass it after a few hundred restarts. The numbers above it count the announcements instead.
-const maxHomeTerm = 1 << (raftTermBits - 1)
+const maxClaimTerm = 1 << (raftTermBits - 1)
 
-// homeNumber returns the number with which the leader of a term announces itself. latest may be nil.
-func homeNumber(latest *perigee.Home, group, term uint64) uint64 {
-	number := group<<raftTermBits | min(term, maxHomeTerm)
-	if term >= maxHomeTerm && latest != nil && IDOf(latest) == group {
+// claimNumber returns the number with which the leader of a term announces itself. latest may be nil.
+func claimNumber(latest *perigee.Home, group, term uint64) uint64 {
+	number := group<<raftTermBits | min(term, maxClaimTerm)
+	if term >= maxClaimTerm && latest != nil && IDOf(latest) == group {
 		return max(number, numberAfter(latest))
 	}
 	return number

@@ -19,13 +19,13 @@ func claims(id perigee.NodeID) perigee.NodeClaims {
 func TestNewLeaderAnnouncesItselfEvenWithVeryLargeRaftTerm(t *testing.T) {
 	group, nodes := newGroupID(1), []perigee.NodeID{"ams-1", "fra-1"}
 	var h *perigee.Home
-	for i, term := range []uint64{2, maxHomeTerm - 1, maxHomeTerm, maxHomeTerm + 1, 1 << raftTermBits, 1<<raftTermBits + 1, 1 << 40} {
+	for i, term := range []uint64{2, maxClaimTerm - 1, maxClaimTerm, maxClaimTerm + 1, 1 << raftTermBits, 1<<raftTermBits + 1, 1 << 40} {
 		leader, status := nodes[i%2], replica.Status{Group: group, Term: term}
-		next := &perigee.Home{Node: leader, Number: homeNumber(h, group, term)}
-		if !homeRecordIsOutdated(h, status, leader) || (h != nil && next.Number <= h.Number) || IDOf(next) != group {
+		next := &perigee.Home{Node: leader, Number: claimNumber(h, group, term)}
+		if !claimIsOutdated(h, status, leader) || (h != nil && next.Number <= h.Number) || IDOf(next) != group {
 			t.Fatalf("term %d: %+v does not supersede %+v", term, next, h)
 		}
-		if h = next; homeRecordIsOutdated(h, status, leader) {
+		if h = next; claimIsOutdated(h, status, leader) {
 			t.Errorf("term %d: the leader announces itself again", term)
 		}
 		if !namesLaterLeader(h, replica.Status{Group: group, Term: 1}) {
