@@ -20,12 +20,12 @@ type Tariff struct {
 	Name     string  `toml:"name"`     // name of the provider
 	Source   string  `toml:"source"`   // origin of the prices; informational
 	Currency string  `toml:"currency"` // ISO 4217 currency code, such as "EUR"
-	Least    Least   `toml:"least"`
+	Least    Minimum `toml:"least"`
 	Prices   []Price `toml:"price"`
 }
 
-// Least is the minimum memory and duration billed for a request.
-type Least struct {
+// Minimum is the minimum memory and duration billed for a request.
+type Minimum struct {
 	Memory perigee.Bytes    `toml:"memory"` // 0 means no minimum
 	Time   perigee.Duration `toml:"time"`   // 0 means no minimum
 }

@@ -19,12 +19,12 @@ const (
 	roundingTolerance      = 1e-12           // fraction of the budget that counts as a floating-point rounding error
 )
 
-// Purse holds one node's allowance from a budget. It is safe for concurrent use.
+// Allowance holds one node's allowance from a budget. It is safe for concurrent use.
 //
 // Each in-flight request reserves the estimated cost of a request. Reservations only delay other requests: a request is
 // rejected when the money has been spent, never because it is reserved.
-type Purse struct {
-	requestAllowance func() // schedules a Question to the coordinator; must not block
+type Allowance struct {
+	requestAllowance func() // schedules a SpendingReport to the coordinator; must not block
 
 	mu           sync.Mutex // guards the fields below
 	reportOnly   bool       // count costs, but never delay or reject a request
@@ -39,21 +39,21 @@ type Purse struct {
 	waitingRequests     int     // requests blocked in Take
 	changed             chan struct{}
 
-	lastIncreaseRequested float64   // increase requested in the last Question
+	lastIncreaseRequested float64   // increase requested in the last SpendingReport
 	increaseRequestedAt   time.Time // when that increase was requested
 	lastIncreaseDenied    bool      // the coordinator granted no allowance in reply to the last request
-	budgetExhausted       bool      // the coordinator granted nothing although this purse was empty
+	budgetExhausted       bool      // the coordinator granted nothing although this allowance was used up
 
-	// These fields record activity since the last periodic check (Purse.Look).
+	// These fields record activity since the last periodic check (Allowance.Look).
 	rejectedSinceCheck bool
 	admittedSinceCheck bool
 	spentAtLastCheck   float64
 }
 
-// NewPurse returns the purse of a node that has already spent the given amount this month. The purse calls ask when it
-// runs low. A soft purse admits every request and only reports costs to the coordinator.
-func NewPurse(spent float64, soft bool, ask func()) *Purse {
-	return &Purse{
+// NewAllowance returns the allowance of a node that has already spent the given amount this month. The allowance calls ask when it
+// runs low. A soft allowance admits every request and only reports costs to the coordinator.
+func NewAllowance(spent float64, soft bool, ask func()) *Allowance {
+	return &Allowance{
 		requestAllowance: ask,
 		reportOnly:       soft,
 		entry:            Entry{Spent: spent, Allowed: spent},
@@ -63,21 +63,21 @@ func NewPurse(spent float64, soft bool, ask func()) *Purse {
 }
 
 // Set sets the cluster-wide limit and the number of nodes that share it.
-func (p *Purse) Set(limit float64, nodes int) {
+func (p *Allowance) Set(limit float64, nodes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.monthlyLimit, p.nodeCount = limit, max(1, nodes)
 }
 
 // SetMinCost sets the fixed price that every request costs, whatever resources it uses.
-func (p *Purse) SetMinCost(cost float64) {
+func (p *Allowance) SetMinCost(cost float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.minRequestCost = cost
 }
 
-// Soften switches the purse to report-only mode: it still counts costs, but admits every request.
-func (p *Purse) Soften() {
+// Soften switches the allowance to report-only mode: it still counts costs, but admits every request.
+func (p *Allowance) Soften() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.reportOnly = true
@@ -86,7 +86,7 @@ func (p *Purse) Soften() {
 
 // Take admits a request or returns ErrSpent. If it has to wait, it first calls waits, which may be nil. The caller must
 // pass the returned reservation to Give when the request ends.
-func (p *Purse) Take(ctx context.Context, waits func()) (reserved float64, err error) {
+func (p *Allowance) Take(ctx context.Context, waits func()) (reserved float64, err error) {
 	var timeout *time.Ticker
 	timedOut := false
 	for waited := 0; ; waited = 1 {
@@ -135,14 +135,14 @@ func (p *Purse) Take(ctx context.Context, waits func()) (reserved float64, err e
 }
 
 // Spend adds a cost to this node's spending for the month.
-func (p *Purse) Spend(cost float64) {
+func (p *Allowance) Spend(cost float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.entry.Spent += cost
 }
 
 // Give releases a reservation made by Take and updates the estimate with the request's total cost.
-func (p *Purse) Give(reserved, cost float64) {
+func (p *Allowance) Give(reserved, cost float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if reserved > 0 {
@@ -154,16 +154,16 @@ func (p *Purse) Give(reserved, cost float64) {
 	}
 }
 
-// Question returns the next message for the budget coordinator. It requests a larger allowance only if the balance
+// SpendingReport returns the next message for the budget coordinator. It requests a larger allowance only if the balance
 // is low.
-func (p *Purse) Question(now time.Time) Question {
+func (p *Allowance) Question(now time.Time) SpendingReport {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.entry.Seq = max(p.entry.Seq+1, now.UnixNano()) // using the clock keeps sequence numbers increasing across restarts
 	if p.isEmpty() {
 		p.entry.Allowed = p.entry.Spent // give back a remaining allowance that is too small for one request
 	}
-	q := Question{Entry: p.entry, Least: p.minBalance() + p.roundingMargin()}
+	q := SpendingReport{Entry: p.entry, Least: p.minBalance() + p.roundingMargin()}
 	if !p.needsLargerAllowance() {
 		return q
 	}
@@ -177,7 +177,7 @@ func (p *Purse) Question(now time.Time) Question {
 }
 
 // Answer applies the entry that the budget coordinator returned for q.
-func (p *Purse) Answer(q *Question, e Entry) {
+func (p *Allowance) Answer(q *SpendingReport, e Entry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
@@ -185,14 +185,14 @@ func (p *Purse) Answer(q *Question, e Entry) {
 		p.entry.Allowed = e.Allowed
 		p.lastIncreaseDenied = q.Want > 0 && e.Allowed <= q.spentOrGranted()
 		p.budgetExhausted = p.lastIncreaseDenied && q.Allowed <= q.Spent
-	case e.Seq > p.entry.Seq: // the clock was set back; make sure that the coordinator accepts the next Question
+	case e.Seq > p.entry.Seq: // the clock was set back; make sure that the coordinator accepts the next SpendingReport
 		p.entry.Seq = e.Seq
 	}
 	p.wakeWaiters()
 }
 
 // Allow raises the allowance to upTo without a grant. It is used while the coordinator is unreachable.
-func (p *Purse) Allow(upTo float64) {
+func (p *Allowance) Allow(upTo float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if upTo > p.entry.Allowed {
@@ -203,7 +203,7 @@ func (p *Purse) Allow(upTo float64) {
 
 // Release gives up unused allowance because another node has run out. Call Entry afterwards to get the reduced
 // allowance for the coordinator.
-func (p *Purse) Release(now time.Time) {
+func (p *Allowance) Release(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.isEmpty() && p.waitingRequests > 0 {
@@ -216,9 +216,9 @@ func (p *Purse) Release(now time.Time) {
 	p.entry.Seq = max(p.entry.Seq+1, now.UnixNano())
 }
 
-// Look must be called every second. It gives up surplus allowance and reports whether to send a Question to the
+// Look must be called every second. It gives up surplus allowance and reports whether to send a SpendingReport to the
 // coordinator.
-func (p *Purse) Look() bool {
+func (p *Allowance) Look() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	idle := p.entry.Spent == p.spentAtLastCheck && p.requestsInFlight == 0
@@ -243,7 +243,7 @@ func (p *Purse) Look() bool {
 }
 
 // Entry returns this node's spending and allowance.
-func (p *Purse) Entry() Entry {
+func (p *Allowance) Entry() Entry {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.entry
@@ -251,44 +251,44 @@ func (p *Purse) Entry() Entry {
 
 // The remaining methods require the caller to hold mu.
 
-// wakeWaiters makes blocked requests check the purse again.
-func (p *Purse) wakeWaiters() {
+// wakeWaiters makes blocked requests check the allowance again.
+func (p *Allowance) wakeWaiters() {
 	close(p.changed)
 	p.changed = make(chan struct{})
 }
 
-func (p *Purse) canAdmit() bool {
+func (p *Allowance) canAdmit() bool {
 	reserved := max(float64(p.requestsInFlight-p.ignoredReservations)*p.expectedCost(), float64(p.requestsInFlight)*p.minRequestCost)
 	return p.balance()-reserved >= p.minBalance()
 }
 
 // needsLargerAllowance reports whether to request a larger allowance. It becomes true before requests have to wait.
-func (p *Purse) needsLargerAllowance() bool {
+func (p *Allowance) needsLargerAllowance() bool {
 	return p.balance() < (float64(p.requestsInFlight)+1.5)*p.expectedCost()
 }
 
-func (p *Purse) isEmpty() bool { return p.balance() < p.minBalance() }
+func (p *Allowance) isEmpty() bool { return p.balance() < p.minBalance() }
 
 // balance is the unspent allowance, including reservations.
-func (p *Purse) balance() float64 { return p.entry.Allowed - p.entry.Spent }
+func (p *Allowance) balance() float64 { return p.entry.Allowed - p.entry.Spent }
 
 // minBalance is the smallest balance that admits a request.
-func (p *Purse) minBalance() float64 {
+func (p *Allowance) minBalance() float64 {
 	return max(p.minRequestCost-2*p.roundingMargin(), p.roundingMargin())
 }
 
 // idleBalance is the balance that a node keeps while it has little traffic.
-func (p *Purse) idleBalance() float64 {
+func (p *Allowance) idleBalance() float64 {
 	return max(p.monthlyLimit*idleBudgetFraction/float64(max(1, p.nodeCount)), 2*p.expectedCost())
 }
 
-func (p *Purse) expectedCost() float64 {
+func (p *Allowance) expectedCost() float64 {
 	if p.costEstimate == 0 {
 		return max(p.monthlyLimit*initialReserveFraction, p.minRequestCost, p.roundingMargin())
 	}
 	return max(p.costEstimate, p.minRequestCost, p.roundingMargin())
 }
 
-func (p *Purse) roundingMargin() float64 {
+func (p *Allowance) roundingMargin() float64 {
 	return max(p.monthlyLimit*roundingTolerance, math.SmallestNonzeroFloat64)
 }

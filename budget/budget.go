@@ -5,7 +5,7 @@
 // therefore be spent wherever traffic arrives. Spending exceeds the limit only through requests that are in flight
 // when it runs out.
 //
-// The package does no I/O, and only Purse.Take blocks. Package node/billing carries the messages between nodes.
+// The package does no I/O, and only Allowance.Take blocks. Package node/billing carries the messages between nodes.
 package budget
 
 import (
@@ -24,11 +24,11 @@ type Entry struct {
 // spentOrGranted returns the amount that is unavailable to other nodes.
 func (e Entry) spentOrGranted() float64 { return max(e.Spent, e.Allowed) }
 
-// Book is the ledger of a budget for one month, by node.
-type Book map[perigee.NodeID]Entry
+// Ledger is the ledger of a budget for one month, by node.
+type Ledger map[perigee.NodeID]Entry
 
 // Merge copies each node's entry from o if it has a higher sequence number than the entry in this ledger.
-func (b Book) Merge(o Book) {
+func (b Ledger) Merge(o Ledger) {
 	for id, e := range o {
 		if has, ok := b[id]; !ok || e.Seq > has.Seq {
 			b[id] = e
@@ -37,7 +37,7 @@ func (b Book) Merge(o Book) {
 }
 
 // Taken returns the total that has been spent or granted.
-func (b Book) Taken() (sum float64) {
+func (b Ledger) Taken() (sum float64) {
 	for _, e := range b {
 		sum += e.spentOrGranted()
 	}
@@ -45,10 +45,10 @@ func (b Book) Taken() (sum float64) {
 }
 
 // Clone returns a copy of the ledger.
-func (b Book) Clone() Book { return maps.Clone(b) }
+func (b Ledger) Clone() Ledger { return maps.Clone(b) }
 
-// Question is a message that reports a node's spending to the budget coordinator and may request a larger allowance.
-type Question struct {
+// SpendingReport is a message that reports a node's spending to the budget coordinator and may request a larger allowance.
+type SpendingReport struct {
 	Entry
 	Want  float64 `json:"want"`  // requested increase of Allowed
 	Least float64 `json:"least"` // smallest increase of the allowance that would let the node admit a request
@@ -56,7 +56,7 @@ type Question struct {
 
 // Grant raises a node's allowance within limit and returns its entry. To leave some for other nodes, it grants at
 // most half of the remainder, unless that is less than q.Least.
-func (b Book) Grant(node perigee.NodeID, q *Question, limit float64) Entry {
+func (b Ledger) Grant(node perigee.NodeID, q *SpendingReport, limit float64) Entry {
 	if has := b[node]; q.Seq < has.Seq {
 		return has // the message was delayed and is out of date
 	}

@@ -87,7 +87,7 @@ func TestAbandonedRequestsUndoAMove(t *testing.T) {
 			send(p, request("GET", "/", nil).WithContext(ctx))
 			timer.Stop()
 		}
-		report, _ := p.ExplainHTTP(w.view.Load().Desired.Functions["hello"], "", Wish{}, request("GET", "/", nil))
+		report, _ := p.ExplainHTTP(w.view.Load().Desired.Functions["hello"], "", SteeringOptions{}, request("GET", "/", nil))
 		equal(t, "first candidate", report.Candidates[0].Node, "syd-1")
 		equal(t, "measured time", report.Result.Median, time.Second)
 	})

@@ -184,7 +184,7 @@ const (
 // Local runs functions on this node.
 type Local interface {
 	// Invoke runs revision rev of fn, loading it first if necessary. The deadline of ctx includes the function's
-	// timeout. The response is written to w, which may implement [Reporter], [Accepter] and [Lone]. The possible errors
+	// timeout. The response is written to w, which may implement [Reporter], [Accepter] and [LastCandidate]. The possible errors
 	// are:
 	//
 	//  1. nil: w has the whole response.
@@ -243,9 +243,9 @@ type Reporter interface{ Report(Result) }
 // returned after Accept still reaches the sender, but later. Accept may be called more than once.
 type Accepter interface{ Accept() }
 
-// Lone is implemented by the response writers passed to Local.Invoke. Alone reports whether this node is the last
+// LastCandidate is implemented by the response writers passed to Local.Invoke. Alone reports whether this node is the last
 // candidate for the request, in which case the request may be queued for longer than a retry elsewhere would take.
-type Lone interface{ Alone() bool }
+type LastCandidate interface{ Alone() bool }
 
 // validate checks the fields whose validity does not depend on a default.
 func (cfg *Config) validate() error {

@@ -15,23 +15,23 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Wish holds a client's steering options. Each is a region, a region group, or empty.
-type Wish struct{ Prefer, Force string }
+// SteeringOptions holds a client's steering options. Each is a region, a region group, or empty.
+type SteeringOptions struct{ Prefer, Force string }
 
 // Explain reports how this node would route a request for fn right now, using the same logic and data as a real
 // request. caller is the client's region and defaults to this node's. If the steering options would be rejected, the
 // error has the message that the client would get.
-func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks Wish) (placement.RouteReport, error) {
+func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks SteeringOptions) (placement.RouteReport, error) {
 	return p.ExplainRequest(fn, caller, asks, http.MethodGet, "/")
 }
 
 // ExplainRequest is like Explain for a request with the given method and path.
-func (p *Proxy) ExplainRequest(fn *perigee.Function, caller perigee.Region, asks Wish, method, path string) (placement.RouteReport, error) {
+func (p *Proxy) ExplainRequest(fn *perigee.Function, caller perigee.Region, asks SteeringOptions, method, path string) (placement.RouteReport, error) {
 	return p.ExplainHTTP(fn, caller, asks, &http.Request{Method: method, URL: &url.URL{Path: path}})
 }
 
 // ExplainHTTP is like Explain for a request with the method, URL, headers and RemoteAddr of r. The last may be empty.
-func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks Wish, r *http.Request) (placement.RouteReport, error) {
+func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks SteeringOptions, r *http.Request) (placement.RouteReport, error) {
 	v, pr := p.requestToExplain(fn, caller, asks, r)
 	if pr != nil {
 		return placement.RouteReport{}, steeringError{pr}
@@ -47,7 +47,7 @@ func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks Wi
 }
 
 // requestToExplain returns the state that r would have before its first routing step.
-func (p *Proxy) requestToExplain(fn *perigee.Function, caller perigee.Region, asks Wish, r *http.Request) (v *requestState, pr *errorResponse) {
+func (p *Proxy) requestToExplain(fn *perigee.Function, caller perigee.Region, asks SteeringOptions, r *http.Request) (v *requestState, pr *errorResponse) {
 	view := p.cfg.View()
 	v = &requestState{proxy: p, clientRequest: r, host: canonicalHost(r.Host)}
 	v.meta = requestMeta{

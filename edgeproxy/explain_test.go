@@ -47,7 +47,7 @@ func TestReceiptNamesNodeAndReasonThatExplainPredicts(t *testing.T) {
 		p := newProxy(t, w, entry+"-1", failing(nil), h)
 		for range 5 {
 			fn := w.view.Load().Desired.Functions["hello"]
-			wish, target := Wish{}, "/"
+			wish, target := SteeringOptions{}, "/"
 			if rng.IntN(4) == 0 {
 				wish.Prefer = regions[rng.IntN(len(regions))]
 				target = "/?perigee-prefer=" + wish.Prefer
@@ -86,11 +86,11 @@ func TestExplainPredictsNodeAndDelayOfHedgedRequest(t *testing.T) {
 		fresh := newProxy(t, near(), "wdc-1", failing(nil), newHops())
 		w := near()
 		fn := w.view.Load().Desired.Functions["hello"]
-		if e, err := fresh.Explain(fn, "", Wish{}); err != nil || e.Hedge != nil {
+		if e, err := fresh.Explain(fn, "", SteeringOptions{}); err != nil || e.Hedge != nil {
 			t.Errorf("before anything is usual: %+v, %v", e.Hedge, err)
 		}
 		p, _, _ := hedged(t, w)
-		e, err := p.Explain(fn, "", Wish{})
+		e, err := p.Explain(fn, "", SteeringOptions{})
 		if err != nil || e.Hedge == nil {
 			t.Fatalf("no hedge: %v", err)
 		}
@@ -106,7 +106,7 @@ func TestExplainPredictsNodeAndDelayOfHedgedRequest(t *testing.T) {
 // sendAsExplained explains a request and then sends it. Unless it becomes a probe, the two must agree.
 func sendAsExplained(t *testing.T, p *Proxy, r *http.Request) (placement.RouteReport, Receipt) {
 	t.Helper()
-	e, err := p.ExplainHTTP(p.cfg.View().Desired.Functions["hello"], "", Wish{}, r)
+	e, err := p.ExplainHTTP(p.cfg.View().Desired.Functions["hello"], "", SteeringOptions{}, r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +132,7 @@ func TestExplainFollowsAComparisonAndTheEjectionOfOneRoute(t *testing.T) {
 		p := newProxy(t, w, "fra-1", local, newHops().on("wdc-1", answers("wdc")), withoutLog)
 		for i := range 400 {
 			if i == 3 {
-				e, _ := p.ExplainRequest(w.view.Load().Desired.Functions["hello"], "", Wish{}, "GET", "/invoice/0")
+				e, _ := p.ExplainRequest(w.view.Load().Desired.Functions["hello"], "", SteeringOptions{}, "GET", "/invoice/0")
 				equal(t, "likeliest node in the comparison", e.Candidates[0].Node, "wdc-1")
 				equal(t, "its share", e.Candidates[0].Score.Chance, 7.0/8)
 				equal(t, "notes", len(e.Notes), 2)

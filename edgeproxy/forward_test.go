@@ -209,7 +209,7 @@ func TestReturns503WhenAllCandidatesRefuse(t *testing.T) {
 func TestOnlyLastCandidateNodeIsToldThereIsNoFallback(t *testing.T) {
 	var said []string
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
-		said = append(said, fmt.Sprint("wdc-1 ", w.(Lone).Alone()))
+		said = append(said, fmt.Sprint("wdc-1 ", w.(LastCandidate).Alone()))
 	})
 	send(newProxy(t, newWorld("wdc-1"), "wdc-1", local, newHops()), request("GET", "/", nil))
 	equal(t, "a single holder", fmt.Sprint(said), "[wdc-1 true]")
@@ -224,7 +224,7 @@ func TestOnlyLastCandidateNodeIsToldThereIsNoFallback(t *testing.T) {
 		})
 	}
 	local.handler = func(_ context.Context, w http.ResponseWriter, _ *http.Request) (Result, error) {
-		said = append(said, fmt.Sprint("wdc-1 ", w.(Lone).Alone()))
+		said = append(said, fmt.Sprint("wdc-1 ", w.(LastCandidate).Alone()))
 		return Result{}, &perigee.HopError{Code: perigee.RefusedOverloaded}
 	}
 	send(newProxy(t, newWorld("wdc-1", "lhr-1", "fra-1"), "wdc-1", local, h), request("GET", "/", nil))

@@ -305,7 +305,7 @@ func isPast(t time.Time) bool { return !t.IsZero() && !t.After(time.Now()) }
 // Report implements Reporter.
 func (a *responseWriter) Report(r Result) { a.request.recordResult(r) }
 
-// Alone implements Lone.
+// Alone implements LastCandidate.
 func (a *responseWriter) Alone() bool { return a.request.mustQueue() }
 
 // headerWritten reports whether the response header has been written.

@@ -42,7 +42,7 @@ func TestRouteWithWriteTransactionsStaysAtThePrimary(t *testing.T) {
 				if got := sendFor(p, 3*time.Minute, nil); len(got) != 1 || got[tt.want] == 0 {
 					t.Errorf("statuses = %v, want only %d", got, tt.want)
 				}
-				report, _ := p.ExplainHTTP(w.view.Load().Desired.Functions["hello"], "", Wish{}, request("GET", "/", nil))
+				report, _ := p.ExplainHTTP(w.view.Load().Desired.Functions["hello"], "", SteeringOptions{}, request("GET", "/", nil))
 				equal(t, "explain names the primary", report.Candidates[0].Node == "fra-1", tt.forbid == nil)
 				if tt.want == 200 {
 					results := p.RouteResults("hello")
@@ -55,7 +55,7 @@ func TestRouteWithWriteTransactionsStaysAtThePrimary(t *testing.T) {
 
 func TestWriteQueuesAtBusyPrimaryButPassesDeadOne(t *testing.T) {
 	var queuesLocally bool
-	local := newLocal(func(w http.ResponseWriter, _ *http.Request) { queuesLocally = w.(Lone).Alone() })
+	local := newLocal(func(w http.ResponseWriter, _ *http.Request) { queuesLocally = w.(LastCandidate).Alone() })
 	w := newWorld("syd-1", "fra-1", "lhr-1")
 
 	send(newProxy(t, w, "fra-1", local, newHops(), withTransactions(w)), request("POST", "/", nil))

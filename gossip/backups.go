@@ -32,7 +32,7 @@ type Backup struct {
 func (g *Gossip) Backups() []Backup { return g.currentState.Load().backups }
 
 // Backups is Gossip.Backups at the time of the backup.
-func (p *Past) Backups() []Backup { return p.core.state.backups }
+func (p *BackupMetadata) Backups() []Backup { return p.core.state.backups }
 
 func reduceBackups(list []*recordEntry, auth *authState) (all []Backup) {
 	latest := map[string]Backup{}

@@ -37,7 +37,7 @@ type Core struct {
 	records         *recordSet
 	state           *reducedState
 	deferredRecords *pendingRecords
-	quarantined     map[perigee.Digest]Aside
+	quarantined     map[perigee.Digest]QuarantinedRecord
 	obsoleteIDs     map[perigee.Digest]bool          // cache of garbage-collected record IDs; see gc.go
 	gcTotals        Collected                        // records garbage-collected since startup
 	onApplied       func([]Applied)                  // see Config.Applied; nil in the simulator
@@ -107,7 +107,7 @@ func NewCore(conf CoreConfig) (*Core, error) {
 		genesisRecords:      geneses,
 		records:             newRecordSet(),
 		deferredRecords:     newPendingRecords(),
-		quarantined:         map[perigee.Digest]Aside{},
+		quarantined:         map[perigee.Digest]QuarantinedRecord{},
 		obsoleteIDs:         map[perigee.Digest]bool{},
 		dryRunConsumer:      conf.Read,
 		clock:               &hybridClock{},
@@ -226,11 +226,11 @@ type Effects struct {
 	Replies  []Reply
 	Store    []Batch
 	Outcomes []Outcome
-	Desired  bool        // the desired state changed and must be published
-	Observed bool        // the status of some node changed
-	Outrun   perigee.Row // a status in this node's name, sent by an earlier process or a cloned node
-	Wake     time.Time   // when the next Tick is due; zero if none is
-	Aside    []Aside     // newly quarantined records
+	Desired  bool                // the desired state changed and must be published
+	Observed bool                // the status of some node changed
+	Outrun   perigee.Row         // a status in this node's name, sent by an earlier process or a cloned node
+	Wake     time.Time           // when the next Tick is due; zero if none is
+	Aside    []QuarantinedRecord // newly quarantined records
 	Counts   Counts
 	Refused  []error // rejected status updates and sync errors, for logging
 }
@@ -434,7 +434,7 @@ func (c *Core) Rows() map[perigee.NodeID]perigee.Row {
 }
 
 // Rights returns all authorized user keys and their permissions, sorted by key.
-func (c *Core) Rights() (all []Person) {
+func (c *Core) Rights() (all []User) {
 	keys := slices.AppendSeq(c.state.auth.archivedLogins.keyIDs(true), maps.Keys(c.state.auth.grants))
 	slices.Sort(keys)
 	for _, id := range slices.Compact(keys) {

@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// Person is a user's key and its permissions.
-type Person struct {
+// User is a user's key and its permissions.
+type User struct {
 	Key    perigee.KeyID     `json:"key"`
 	Public ed25519.PublicKey `json:"public"`
 	Role   record.TokenKind  `json:"role"`  // operator or deploy
@@ -21,22 +21,22 @@ type Person struct {
 
 // Person returns the permissions of a user key, or false if it has none. For a key that redeemed several tokens, it
 // returns the highest role and, for a deploy key, the latest scope. All of the key's grants still apply.
-func (g *Gossip) Person(id perigee.KeyID) (Person, bool) {
+func (g *Gossip) Person(id perigee.KeyID) (User, bool) {
 	return g.currentState.Load().auth.userPermissions(id)
 }
 
-func (auth *authState) userPermissions(id perigee.KeyID) (Person, bool) {
+func (auth *authState) userPermissions(id perigee.KeyID) (User, bool) {
 	if _, ended := auth.keyRevokedAt[id]; ended {
-		return Person{}, false
+		return User{}, false
 	}
-	var p Person
+	var p User
 	for _, gr := range auth.grantsOf(id) {
 		switch {
 		case !gr.inEffect:
 		case gr.role == roleOperator:
-			return Person{Key: id, Public: gr.publicKey, Role: record.TokenOperator}, true
+			return User{Key: id, Public: gr.publicKey, Role: record.TokenOperator}, true
 		default:
-			p = Person{Key: id, Public: gr.publicKey, Role: record.TokenDeploy, Scope: gr.scope}
+			p = User{Key: id, Public: gr.publicKey, Role: record.TokenDeploy, Scope: gr.scope}
 		}
 	}
 	return p, p.Key != ""

@@ -20,8 +20,8 @@ import (
 // Unlike revisions, records need no staged rollout, because they fail immediately and in the same way on all nodes of a
 // release.
 
-// Aside describes a quarantined record, which is stored but not processed.
-type Aside struct {
+// QuarantinedRecord describes a quarantined record, which is stored but not processed.
+type QuarantinedRecord struct {
 	Record perigee.Digest `json:"record"`
 	Why    string         `json:"why"`
 
@@ -68,7 +68,7 @@ func (c *Core) quarantine(id perigee.Digest, raw []byte, why string) {
 	if len(c.quarantined) >= maxCachedRecordIDs {
 		return // the record will be fetched and tried again
 	}
-	a := Aside{id, why, raw}
+	a := QuarantinedRecord{id, why, raw}
 	c.quarantined[id] = a
 	c.effects.Aside = append(c.effects.Aside, a)
 }
@@ -116,10 +116,10 @@ func (s *recordSet) without(bad []*recordEntry) *recordSet {
 }
 
 // Asides returns the quarantined records, sorted by ID.
-func (g *Gossip) Asides() []Aside {
+func (g *Gossip) Asides() []QuarantinedRecord {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return slices.SortedFunc(maps.Values(g.core.quarantined), func(a, b Aside) int { return compareDigests(a.Record, b.Record) })
+	return slices.SortedFunc(maps.Values(g.core.quarantined), func(a, b QuarantinedRecord) int { return compareDigests(a.Record, b.Record) })
 }
 
 const (
@@ -248,7 +248,7 @@ func (g *Gossip) loadCrashSuspects(raws [][]byte) {
 }
 
 // saveQuarantined logs a quarantined record and writes it to a file for inspection.
-func (g *Gossip) saveQuarantined(a Aside) {
+func (g *Gossip) saveQuarantined(a QuarantinedRecord) {
 	g.metrics.Aside.Inc()
 	dir := filepath.Join(g.conf.Dir, quarantineDir)
 	name := filepath.Join(dir, hex.EncodeToString(a.Record[:])+".rec")

@@ -52,8 +52,8 @@ func StoreRecords(genesis []byte, records [][]byte, fsys vfs.FS, dir string, key
 	return l.compact(nil)
 }
 
-// Past is the cluster metadata loaded from a backup. It is not safe for concurrent use.
-type Past struct {
+// BackupMetadata is the cluster metadata loaded from a backup. It is not safe for concurrent use.
+type BackupMetadata struct {
 	core            *Core
 	checkManifest   func(*perigee.Manifest) error
 	records         [][]byte
@@ -62,12 +62,12 @@ type Past struct {
 
 // OpenPast verifies the records of a backup, as returned by Records, against the genesis record of their epoch. It
 // returns an error naming any record that a node would not have stored. check is the same as Config.CheckManifest.
-func OpenPast(genesis []byte, records [][]byte, check func(*perigee.Manifest) error) (*Past, error) {
+func OpenPast(genesis []byte, records [][]byte, check func(*perigee.Manifest) error) (*BackupMetadata, error) {
 	core, _, err := coreFromRecords(genesis, records, check)
 	if err != nil {
 		return nil, err
 	}
-	p := &Past{core: core, checkManifest: check, records: records}
+	p := &BackupMetadata{core: core, checkManifest: check, records: records}
 	for _, raw := range records {
 		if !core.Holds(record.ID(raw)) {
 			return nil, fmt.Errorf("record %s is not valid for this cluster: it was forged, or written by a later release", record.ID(raw))
@@ -114,24 +114,26 @@ func coreOfEpoch(genesis []byte, check func(*perigee.Manifest) error) (*Core, er
 }
 
 // Desired returns the desired state at the time of the backup.
-func (p *Past) Desired() *perigee.Desired { return p.core.state.desired }
+func (p *BackupMetadata) Desired() *perigee.Desired { return p.core.state.desired }
 
 // Person returns a user key's permissions at the time of the backup.
-func (p *Past) Person(id perigee.KeyID) (Person, bool) { return p.core.state.auth.userPermissions(id) }
+func (p *BackupMetadata) Person(id perigee.KeyID) (User, bool) {
+	return p.core.state.auth.userPermissions(id)
+}
 
 // Until returns the timestamp of the newest record that a restore keeps. Records more than a week in the future are
 // excluded, because other nodes would not accept them.
-func (p *Past) Until() record.HLC { return p.latestTimestamp }
+func (p *BackupMetadata) Until() record.HLC { return p.latestTimestamp }
 
 // RollBack makes an earlier revision of a function live in the new epoch started by genesis, and keeps the function's
 // current placement. It skips the stages of a rollout, in which the replaced revision would serve. It takes effect in Continue.
-func (p *Past) RollBack(genesis []byte, operator ed25519.PrivateKey, function string, to perigee.RevisionID) error {
+func (p *BackupMetadata) RollBack(genesis []byte, operator ed25519.PrivateKey, function string, to perigee.RevisionID) error {
 	return p.Redeploy(genesis, operator, function, to, rolloutAllAtOnce, nil)
 }
 
 // Redeploy is RollBack with a choice of rollout, and with a placement override unless that is nil. Two calls for one
 // function conflict. It is internal to Perigee.
-func (p *Past) Redeploy(genesis []byte, operator ed25519.PrivateKey, function string, to perigee.RevisionID, rollout string, override *perigee.Policy) error {
+func (p *BackupMetadata) Redeploy(genesis []byte, operator ed25519.PrivateKey, function string, to perigee.RevisionID, rollout string, override *perigee.Policy) error {
 	first, err := record.Decode(genesis)
 	if err != nil {
 		return err
@@ -159,14 +161,14 @@ func (p *Past) Redeploy(genesis []byte, operator ed25519.PrivateKey, function st
 }
 
 // Revoked reports whether a key or a token had been revoked at the time of the backup.
-func (p *Past) Revoked(id perigee.KeyID) bool {
+func (p *BackupMetadata) Revoked(id perigee.KeyID) bool {
 	_, revoked := p.core.state.auth.keyRevokedAt[id]
 	return revoked
 }
 
 // KeepRevocations revokes the users' keys that are valid in this backup and revoked in a later one, except for the operator's
 // own. It signs the revocations again for the new epoch started by genesis. They take effect in Continue.
-func (p *Past) KeepRevocations(genesis []byte, operator ed25519.PrivateKey, later []*Past) (revoked []perigee.KeyID, err error) {
+func (p *BackupMetadata) KeepRevocations(genesis []byte, operator ed25519.PrivateKey, later []*BackupMetadata) (revoked []perigee.KeyID, err error) {
 	first, err := record.Decode(genesis)
 	if err != nil {
 		return nil, err
@@ -191,7 +193,7 @@ func (p *Past) KeepRevocations(genesis []byte, operator ed25519.PrivateKey, late
 }
 
 // Add signs a record for the new epoch started by genesis. payload gets its timestamp. The record takes effect in Continue.
-func (p *Past) Add(genesis []byte, author ed25519.PrivateKey, payload func(record.HLC) (record.Payload, error)) error {
+func (p *BackupMetadata) Add(genesis []byte, author ed25519.PrivateKey, payload func(record.HLC) (record.Payload, error)) error {
 	first, err := record.Decode(genesis)
 	if err != nil {
 		return err
@@ -209,7 +211,7 @@ func (p *Past) Add(genesis []byte, author ed25519.PrivateKey, payload func(recor
 
 // Continue writes the records that remain valid in the new epoch started by genesis to dir, and returns the resulting
 // desired state. dir and key must belong to a node that has never run.
-func (p *Past) Continue(genesis []byte, fsys vfs.FS, dir string, key ed25519.PrivateKey) (*perigee.Desired, error) {
+func (p *BackupMetadata) Continue(genesis []byte, fsys vfs.FS, dir string, key ed25519.PrivateKey) (*perigee.Desired, error) {
 	core, _, err := coreFromRecords(genesis, p.records, p.checkManifest)
 	if err != nil {
 		return nil, err

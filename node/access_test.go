@@ -49,7 +49,7 @@ var adminRoutes = []struct {
 	route    string // the registered pattern
 	request  string // method and target; the default is the pattern
 	trigger  string // value of the Perigee-Trigger header
-	body     func(*testing.T, *admin.Person) []byte
+	body     func(*testing.T, *admin.UserClient) []byte
 	needs    privilege
 	status   int  // for a permitted caller; the default is 200
 	filtered bool // other keys get a list without shop instead of an error
@@ -231,7 +231,7 @@ func TestAdminRoutesEnforcePermissionsAndResidency(t *testing.T) {
 		send := func(c adminCaller) (int, string) {
 			var body []byte
 			if row.body != nil {
-				body = row.body(t, c.Person)
+				body = row.body(t, c.UserClient)
 			}
 			return c.send(t, request, row.trigger, body)
 		}
@@ -255,7 +255,7 @@ func TestAdminRoutesEnforcePermissionsAndResidency(t *testing.T) {
 }
 
 // commandCall returns a call for a command that was never started.
-func commandCall(t *testing.T, p *admin.Person) []byte {
+func commandCall(t *testing.T, p *admin.UserClient) []byte {
 	signed, err := p.SignCommand(t.Context(), command.Request{Node: "fra-1", ID: "none", Function: "shop", Args: []string{"migrate"}, Timeout: time.Minute})
 	noError(t, err)
 	body, err := json.Marshal(command.Call{Signed: signed})
@@ -304,12 +304,12 @@ store = "s3:unused" # a development cluster keeps it on the nodes
 
 // adminCaller is a key with a connection to one node's mesh port.
 type adminCaller struct {
-	*admin.Person
+	*admin.UserClient
 	transport http.RoundTripper
 }
 
 func dialAdmin(t *testing.T, f *devcluster.Cluster, id perigee.NodeID, key []byte) adminCaller {
-	p, err := admin.NewPerson(nil, key, f.Genesis())
+	p, err := admin.NewUserClient(nil, key, f.Genesis())
 	noError(t, err)
 	config, err := identity.AdminClientTLS(peerlink.ALPNAdmin, key, p.Root, p.Cluster)
 	noError(t, err)
@@ -350,29 +350,29 @@ func (c adminCaller) send(t *testing.T, request, trigger string, body []byte) (i
 	return resp.StatusCode, string(text)
 }
 
-func literalBody(text string) func(*testing.T, *admin.Person) []byte {
-	return func(*testing.T, *admin.Person) []byte { return []byte(text) }
+func literalBody(text string) func(*testing.T, *admin.UserClient) []byte {
+	return func(*testing.T, *admin.UserClient) []byte { return []byte(text) }
 }
 
-func recordBody(payload record.Payload) func(*testing.T, *admin.Person) []byte {
-	return func(t *testing.T, p *admin.Person) []byte { return framed(t, signAs(t, p, nil, payload)) }
+func recordBody(payload record.Payload) func(*testing.T, *admin.UserClient) []byte {
+	return func(t *testing.T, p *admin.UserClient) []byte { return framed(t, signAs(t, p, nil, payload)) }
 }
 
 // staleDeploy passes authorization but changes nothing, because its pointer does not replace the live one.
-func staleDeploy(t *testing.T, p *admin.Person) []byte {
+func staleDeploy(t *testing.T, p *admin.UserClient) []byte {
 	fn, _, err := p.Function(t.Context(), "shop")
 	noError(t, err)
 	revision := signAs(t, p, nil, &record.Revision{Manifest: fn.Live.Manifest, Bundle: fn.Live.Bundle, Size: fn.Live.Size})
 	return framed(t, revision, signAs(t, p, nil, &record.Pointer{Function: "shop", Revision: record.ID(revision)}))
 }
 
-func placementChange(t *testing.T, p *admin.Person) []byte {
+func placementChange(t *testing.T, p *admin.UserClient) []byte {
 	fn, old, err := p.Function(t.Context(), "shop")
 	noError(t, err)
 	return signAs(t, p, old.Heads, &record.Pointer{Function: "shop", Revision: fn.Revisions[0].Record, Placement: fn.Policy()})
 }
 
-func signAs(t *testing.T, p *admin.Person, parents []perigee.Digest, payload record.Payload) []byte {
+func signAs(t *testing.T, p *admin.UserClient, parents []perigee.Digest, payload record.Payload) []byte {
 	status, err := p.Status(t.Context())
 	noError(t, err)
 	_, raw, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, parents, payload)

@@ -14,8 +14,8 @@ import (
 func TestScopedKeyCannotControlOtherAccounts(t *testing.T) {
 	t.Parallel()
 	f, ctx := cluster(t, "fra"), t.Context()
-	blogKey := loginWith(t, f, record.Scope{Functions: []string{"blog"}}).Person
-	salesKey := loginWith(t, f, record.Scope{Functions: []string{"blog"}, Accounts: []string{"sales"}}).Person
+	blogKey := loginWith(t, f, record.Scope{Functions: []string{"blog"}}).UserClient
+	salesKey := loginWith(t, f, record.Scope{Functions: []string{"blog"}, Accounts: []string{"sales"}}).UserClient
 	var none perigee.Budget
 	spent := perigee.Budget{Amount: "1", For: perigee.BudgetAccount, Price: perigee.Prices{Requests: "2"}}
 	deployIn := func(p *node.Person, name, account string, budget perigee.Budget) error {

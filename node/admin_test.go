@@ -218,7 +218,7 @@ func TestAdminAPIOverMeshRequiresAuthorizedKey(t *testing.T) {
 	s.run()
 	ctx := t.Context()
 	addrs := []string{s.cfg.Socket.LocalAddr().String()}
-	dial := func(key []byte) *admin.Person {
+	dial := func(key []byte) *admin.UserClient {
 		t.Helper()
 		p, done, err := admin.Dial(ctx, addrs, key, s.membership.GenesisRecord)
 		if err != nil {

@@ -32,8 +32,8 @@ type (
 	LogLine          = admin.LogLine
 	LogsQuery        = admin.LogsQuery
 	NodeStatus       = admin.NodeStatus
-	Passing          = admin.Passing
-	Person           = admin.Person
+	Passing          = admin.Passthrough
+	Person           = admin.UserClient
 	Placed           = admin.Placed
 	Replaced         = admin.Replaced
 	RevisionStatus   = admin.RevisionStatus
@@ -121,9 +121,9 @@ func Dial(ctx context.Context, addrs []string, key ed25519.PrivateKey, genesis [
 // NewClient calls [admin.NewClient].
 func NewClient(rt http.RoundTripper, name string) *Client { return admin.NewClient(rt, name) }
 
-// NewPerson calls [admin.NewPerson].
+// NewPerson calls [admin.NewUserClient].
 func NewPerson(c *Client, key ed25519.PrivateKey, genesis []byte) (*Person, error) {
-	return admin.NewPerson(c, key, genesis)
+	return admin.NewUserClient(c, key, genesis)
 }
 
 // NewSocketClient calls [admin.NewSocketClient].

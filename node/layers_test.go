@@ -95,7 +95,7 @@ func (c *imageCluster) packImage(name, text, rule string) member.PackedFunction 
 type layerOpener = func(perigee.Digest) (io.ReadSeekCloser, error)
 
 // send deploys a function, and also returns the report of its upload.
-func (c *imageCluster) send(by *admin.Person, p member.PackedFunction, open layerOpener) (uploaded admin.DeployEvent, err error) {
+func (c *imageCluster) send(by *admin.UserClient, p member.PackedFunction, open layerOpener) (uploaded admin.DeployEvent, err error) {
 	opt := admin.DeployOptions{Layer: open, Rollout: placement.RolloutAll}
 	_, err = by.DeployWith(c.t.Context(), opt, p.Manifest, p.Archive.Digest, perigee.Bytes(p.Archive.Size), p.Archive.Open(), func(e admin.DeployEvent) {
 		if e.Step == admin.StepUploaded {

@@ -159,8 +159,8 @@ type Node struct {
 	connIDPrefix    handover.ConnIDPrefix // marks this process's QUIC connections
 	upgradeRequests chan string           // paths of programs to upgrade to; read by Run
 	upgrade         upgradeState
-	pendingWrites   *control.Errands // in-flight write requests; an upgrade cancels them
-	handedOver      atomic.Bool      // the data directory has been handed over to a new process
+	pendingWrites   *control.PendingWrites // in-flight write requests; an upgrade cancels them
+	handedOver      atomic.Bool            // the data directory has been handed over to a new process
 
 	drainRequests chan struct{} // capacity 1; read by Run
 	drained       atomic.Bool   // finishWork has returned
@@ -177,7 +177,7 @@ func New(cfg Config) (_ *Node, err error) {
 		metricsRegistry: prometheus.NewRegistry(),
 		connIDPrefix:    handover.NewConnIDPrefix(),
 		upgradeRequests: make(chan string),
-		pendingWrites:   control.NewErrands(),
+		pendingWrites:   control.NewPendingWrites(),
 	}
 	n.drainRequests = make(chan struct{}, 1)
 	defer func() {

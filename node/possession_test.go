@@ -11,7 +11,7 @@ import (
 func TestScopedKeyCannotDeployAnotherFunctionsBundleByItsDigest(t *testing.T) {
 	t.Parallel()
 	f, ctx := cluster(t, "fra", "wdc"), t.Context()
-	key := loginWith(t, f, record.Scope{Functions: []string{"blog-*"}}).Person
+	key := loginWith(t, f, record.Scope{Functions: []string{"blog-*"}}).UserClient
 	for _, region := range []string{"fra", "wdc"} { // The replica is the key's node, and then another.
 		shop := pack(t, "shop-"+region, nil, perigee.Policy{Pin: []string{region}})
 		deploy(t, f, shop)

@@ -25,7 +25,7 @@ func TestProblemReachesStatusMetricsAndReceivers(t *testing.T) {
 	for name, scope := range map[string][]string{"pager": {"pager", "shop"}, "stranger": {"stranger"}} {
 		fn := pack(t, name, trapAtRoot(), perigee.Policy{})
 		fn.Health, fn.On = "/ok", []perigee.Trigger{{Event: "problem", Path: "/", Retry: perigee.NoRetry}}
-		_, _, err := deployAs(t.Context(), loginWith(t, f, record.Scope{Functions: scope}).Person, fn)
+		_, _, err := deployAs(t.Context(), loginWith(t, f, record.Scope{Functions: scope}).UserClient, fn)
 		noError(t, err)
 	}
 	noError(t, f.Deploy(t.Context(), "name = 'shop'\nwasm = 'f.wasm'\nstate.carts.size = '1MiB'\nplacement.pin = ['fra']", string(wasmtest.Answer("hi"))))

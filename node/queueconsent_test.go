@@ -22,8 +22,8 @@ func TestOtherTeamsNeedConsentToSendToQueue(t *testing.T) {
 	t.Parallel()
 	f, ctx := cluster(t, "fra"), t.Context()
 	n, operator := f.Members()[0].Node(), f.Operator()
-	teamA := loginWith(t, f, record.Scope{Functions: []string{"shop", "blog"}}).Person
-	teamB := loginWith(t, f, record.Scope{Functions: []string{"billing", "ledger"}}).Person
+	teamA := loginWith(t, f, record.Scope{Functions: []string{"shop", "blog"}}).UserClient
+	teamB := loginWith(t, f, record.Scope{Functions: []string{"billing", "ledger"}}).UserClient
 	sender := func(name string) function {
 		fn := pack(t, name, nil, perigee.Policy{})
 		fn.Outbound = []string{"fn:billing"}

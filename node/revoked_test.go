@@ -21,7 +21,7 @@ import (
 )
 
 // loggedIn returns a user who has just logged in with a token and is connected over the mesh.
-func (s *single) loggedIn(spec admin.TokenSpec) *admin.Person {
+func (s *single) loggedIn(spec admin.TokenSpec) *admin.UserClient {
 	s.t.Helper()
 	in, err := join.Login(s.t.Context(), s.token(spec))
 	if err != nil {
@@ -43,7 +43,7 @@ func TestRevokedKeyLosesOpenConnections(t *testing.T) {
 	p := s.pack("a", guest("1"), perigee.Policy{})
 	s.deploy(p)
 	key, other := s.loggedIn(admin.TokenSpec{Kind: record.TokenDeploy}), s.loggedIn(admin.TokenSpec{Kind: record.TokenDeploy})
-	follow := func(p *admin.Person) chan error {
+	follow := func(p *admin.UserClient) chan error {
 		ended, caughtUp := make(chan error, 1), make(chan bool, 1)
 		go func() {
 			ended <- p.Logs(t.Context(), "a", admin.LogsQuery{Follow: true}, func(e admin.LogEvent) error {

@@ -81,9 +81,9 @@ func runNode(t *testing.T, n *Node) (stop func() error) {
 }
 
 // person returns the operator, acting through the node.
-func (s *single) person() *admin.Person {
+func (s *single) person() *admin.UserClient {
 	s.t.Helper()
-	p, err := admin.NewPerson(s.Client(), s.operator, s.membership.GenesisRecord)
+	p, err := admin.NewUserClient(s.Client(), s.operator, s.membership.GenesisRecord)
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -48,7 +48,7 @@ type FunctionOutcome struct {
 	Gains       map[perigee.NodeID]uint32 `json:"gains,omitempty"` // latency saved by each on-demand replica, in ms per second of traffic
 	Unsatisfied []string                  `json:"unsatisfied,omitempty"`
 	Relaxed     []string                  `json:"relaxed,omitempty"`
-	Ways        []Way                     `json:"ways"` // latency by client region
+	Ways        []LatencyChange           `json:"ways"` // latency by client region
 
 	// RoutesNow and Routes have the same routes and entry regions, before and after the change. They are empty unless the
 	// function has a Profile.
@@ -56,9 +56,9 @@ type FunctionOutcome struct {
 	Routes    []RoutePlacement `json:"routes,omitempty"`
 }
 
-// Way compares the latency for clients in one region before and after a Change. It is estimated from distance and
+// LatencyChange compares the latency for clients in one region before and after a Change. It is estimated from distance and
 // includes the hop to the nearest gateway.
-type Way struct {
+type LatencyChange struct {
 	From    perigee.Region `json:"from"`
 	Now     time.Duration  `json:"now"` // 0 if no node can serve the request
 	RunsNow perigee.Region `json:"runs_now,omitempty"`
@@ -127,7 +127,7 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 		}
 
 		for _, region := range regions {
-			rtt := Way{From: region}
+			rtt := LatencyChange{From: region}
 			if old != nil {
 				rtt.Now, rtt.RunsNow, _ = simulateRequest(old, settledNow, region)
 			}

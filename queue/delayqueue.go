@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Later is a priority queue of message keys, ordered by due time. The zero value is empty.
-type Later struct{ items dueTimeHeap }
+// DueQueue is a priority queue of message keys, ordered by due time. The zero value is empty.
+type DueQueue struct{ items dueTimeHeap }
 
 type scheduledKey struct {
 	due int64 // Unix milliseconds, which take less memory than a time.Time
@@ -14,12 +14,12 @@ type scheduledKey struct {
 }
 
 // Add schedules a key.
-func (l *Later) Add(key string, due time.Time) {
+func (l *DueQueue) Add(key string, due time.Time) {
 	heap.Push(&l.items, scheduledKey{due.UnixMilli(), key})
 }
 
 // Next returns the earliest due time, or the zero time if the queue is empty.
-func (l *Later) Next() time.Time {
+func (l *DueQueue) Next() time.Time {
 	if len(l.items) == 0 {
 		return time.Time{}
 	}
@@ -27,7 +27,7 @@ func (l *Later) Next() time.Time {
 }
 
 // Take removes and returns the earliest key if it is due.
-func (l *Later) Take(now time.Time) (key string, ok bool) {
+func (l *DueQueue) Take(now time.Time) (key string, ok bool) {
 	if len(l.items) == 0 || l.items[0].due > now.UnixMilli() {
 		return "", false
 	}

@@ -102,14 +102,14 @@ func Pause(tries int) time.Duration {
 	return min(d, maxBackoff)
 }
 
-// Fate is the outcome of a delivery attempt.
-type Fate int
+// Outcome is the outcome of a delivery attempt.
+type Outcome int
 
 // Outcomes of a delivery attempt.
 const (
-	Done  Fate = iota // acknowledged
-	Again             // to be retried at Message.Due
-	Died              // dead-lettered
+	Done  Outcome = iota // acknowledged
+	Again                // to be retried at Message.Due
+	Died                 // dead-lettered
 )
 
 // After records the response to an attempt and returns the outcome. status is 0 if there was no response, after
@@ -117,7 +117,7 @@ const (
 //
 // The statuses 429 and 503 mean that the function was busy or unavailable. They do not count as attempts until
 // the message is a week old.
-func (m *Message) After(status int, after time.Duration, retry int, now time.Time) Fate {
+func (m *Message) After(status int, after time.Duration, retry int, now time.Time) Outcome {
 	m.Status = status
 	if status/100 == 2 {
 		return Done

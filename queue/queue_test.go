@@ -48,7 +48,7 @@ func TestRetriesBackOffUntilDeadLettered(t *testing.T) {
 }
 
 func TestDelayedMessagesAreReleasedInOrderOfDueTime(t *testing.T) {
-	var l Later
+	var l DueQueue
 	at := time.Unix(1000, 0)
 	for _, s := range []int{3, 1, 2} {
 		l.Add(string(rune('a'+s)), at.Add(time.Duration(s)*time.Second))

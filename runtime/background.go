@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// Lingering is implemented by response writers that account for background work done after Invoke returns.
-type Lingering interface {
+// BackgroundAccounter is implemented by response writers that account for background work done after Invoke returns.
+type BackgroundAccounter interface {
 	// Rest is called from a runtime goroutine when the guest finishes, with its total usage and its error.
 	Rest(Usage, error)
 }
@@ -91,7 +91,7 @@ func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usag
 			if res.err != nil {
 				q.rev.logger.Warn("background work of a function failed after the response was sent", "err", res.err)
 			}
-			if w, ok := q.writer.(Lingering); ok {
+			if w, ok := q.writer.(BackgroundAccounter); ok {
 				w.Rest(res.usage, res.err)
 			}
 		}()

@@ -86,7 +86,7 @@ var errDeadline = errors.New("limits.timeout")
 // Usage.Sent reports.
 //
 // Outcomes:
-//  1. nil: the response is complete. A guest that asked for it may still run: see Lingering.
+//  1. nil: the response is complete. A guest that asked for it may still run: see BackgroundAccounter.
 //  2. ErrNotLoaded or ErrOverloaded: the guest was not started, nothing was written; another node may
 //     be tried.
 //  3. a *GuestError: the guest failed. The caller must send an error response or, if Usage.Sent is true,

@@ -157,14 +157,14 @@ type Accepter interface {
 	Accept()
 }
 
-// Lone is implemented by response writers that know whether a request can fail over to another node.
-type Lone interface {
+// LastCandidate is implemented by response writers that know whether a request can fail over to another node.
+type LastCandidate interface {
 	// Alone reports whether only this node can serve the request, in which case it may be queued for longer.
 	Alone() bool
 }
 
 func isAlone(w http.ResponseWriter) bool {
-	lone, ok := w.(Lone)
+	lone, ok := w.(LastCandidate)
 	return ok && lone.Alone()
 }
 

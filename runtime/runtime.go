@@ -29,7 +29,7 @@
 //
 // Compiled code is trusted, so it is never accepted from another machine and is always verified against the digest
 // recorded at compilation. New starts no goroutines. Admit waits for its child process and goroutines before it
-// returns. So does Invoke, unless the guest continues in the background (see Lingering) or is a resident instance, which
+// returns. So does Invoke, unless the guest continues in the background (see BackgroundAccounter) or is a resident instance, which
 // outlives its requests (see resident.go).
 package runtime
 

@@ -172,7 +172,7 @@ func newBackupStatus(t *clusterTarget) *cobra.Command {
 }
 
 // awaitBackup reports whether all destinations have received the changes from before the call within a time.
-func awaitBackup(ctx context.Context, p *admin.Person, limit time.Duration) (s admin.BackupStatus, saved bool, err error) {
+func awaitBackup(ctx context.Context, p *admin.UserClient, limit time.Duration) (s admin.BackupStatus, saved bool, err error) {
 	if limit <= 0 {
 		s, err = p.BackupStatus(ctx)
 		return s, false, err
@@ -188,7 +188,7 @@ func awaitBackup(ctx context.Context, p *admin.Person, limit time.Duration) (s a
 }
 
 // saveRecentWrites precedes the removal or replacement of a function's state. A failing backup must not prevent either.
-func saveRecentWrites(cmd *cobra.Command, p *admin.Person, function string) {
+func saveRecentWrites(cmd *cobra.Command, p *admin.UserClient, function string) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
 	defer cancel()
 	if err := upload.SaveRecent(ctx, p, function); err != nil {

@@ -46,7 +46,7 @@ func blobRequest(method string, query url.Values, body io.Reader) *http.Request 
 }
 
 // blobJSON sends a request to the store that args names, and decodes the response.
-func blobJSON(ctx context.Context, p *admin.Person, args []string, r *http.Request, out any) error {
+func blobJSON(ctx context.Context, p *admin.UserClient, args []string, r *http.Request, out any) error {
 	resp, err := p.Blob(ctx, args[0], args[1], r)
 	if err != nil {
 		return err

@@ -31,7 +31,7 @@ const (
 func usesCredential() bool { return os.Getenv(credentialEnvVar) != "" }
 
 // createCredential registers a new key and prints it as a CI credential. addrs may be empty.
-func createCredential(t *clusterTarget, cmd *cobra.Command, p *admin.Person, spec admin.TokenSpec, addrs []string) error {
+func createCredential(t *clusterTarget, cmd *cobra.Command, p *admin.UserClient, spec admin.TokenSpec, addrs []string) error {
 	nodes, err := p.Nodes(cmd.Context())
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func credentialAddrs(given []string, nodes []admin.NodeStatus) []string {
 }
 
 // connectViaCredential connects to a cluster's mesh port with the credential in the environment. It writes no files.
-func (t *clusterTarget) connectViaCredential(ctx context.Context) (*admin.Person, func(), error) {
+func (t *clusterTarget) connectViaCredential(ctx context.Context) (*admin.UserClient, func(), error) {
 	if os.Getenv(contextEnvVar) != "" {
 		return nil, nil, fmt.Errorf("%s and %s both name a cluster: unset one of them", credentialEnvVar, contextEnvVar)
 	}
@@ -101,7 +101,7 @@ func (t *clusterTarget) connectViaCredential(ctx context.Context) (*admin.Person
 			return nil, nil, err
 		}
 	}
-	p, done, err := dialFirst(ctx, c.Addrs, func(ctx context.Context, addr string) (*admin.Person, func(), error) {
+	p, done, err := dialFirst(ctx, c.Addrs, func(ctx context.Context, addr string) (*admin.UserClient, func(), error) {
 		p, done, err := admin.Dial(ctx, []string{addr}, c.Key, c.Genesis)
 		if !errors.Is(err, identity.ErrUnknownCA) {
 			return p, done, err
@@ -120,9 +120,9 @@ func (t *clusterTarget) connectViaCredential(ctx context.Context) (*admin.Person
 
 // dialFirst returns the first connection that succeeds. It starts the next attempt when one fails or after
 // nextAddrDelay.
-func dialFirst(ctx context.Context, addrs []string, dial func(context.Context, string) (*admin.Person, func(), error)) (*admin.Person, func(), error) {
+func dialFirst(ctx context.Context, addrs []string, dial func(context.Context, string) (*admin.UserClient, func(), error)) (*admin.UserClient, func(), error) {
 	type attempt struct {
-		person *admin.Person
+		person *admin.UserClient
 		close  func()
 		err    error
 	}

@@ -186,7 +186,7 @@ func (d *deployCommand) parse(cmd *cobra.Command, args []string) (err error) {
 }
 
 // checkBeforeBuild reports problems before the build, which can take minutes. It returns the manifest that it checked.
-func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.Person, stderr io.Writer) (*perigee.Manifest, error) {
+func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.UserClient, stderr io.Writer) (*perigee.Manifest, error) {
 	m, live, plan, err := planDeploy(ctx, p, d.opt, d.dir, d.project, stderr)
 	if err != nil {
 		return nil, err
@@ -222,7 +222,7 @@ func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.Person, s
 }
 
 // build builds the bundle of the function that was checked under this name.
-func (d *deployCommand) build(ctx context.Context, p *admin.Person, name string, stderr io.Writer) (*perigee.Manifest, *bundle.Archive, error) {
+func (d *deployCommand) build(ctx context.Context, p *admin.UserClient, name string, stderr io.Writer) (*perigee.Manifest, *bundle.Archive, error) {
 	options := d.project
 	if options.Environment.Name == "" {
 		options.Name = name // a build may generate a configuration with another name
@@ -259,7 +259,7 @@ func (d *deployCommand) build(ctx context.Context, p *admin.Person, name string,
 }
 
 // awaitState waits for the replicas of the function's state. It returns nil if there are none to wait for.
-func (d *deployCommand) awaitState(ctx context.Context, p *admin.Person, s *admin.FunctionStatus, stderr io.Writer) *state.Replication {
+func (d *deployCommand) awaitState(ctx context.Context, p *admin.UserClient, s *admin.FunctionStatus, stderr io.Writer) *state.Replication {
 	if !s.Live.Manifest.KeepsState() || remote.RolloutStopped(s, s.Live.ID) {
 		return nil
 	}

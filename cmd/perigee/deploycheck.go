@@ -18,7 +18,7 @@ import (
 
 // checkKeyScope fails if the signing key may not deploy a function. The nodes enforce the scope, but only when they
 // receive a revision. That happens after the build, and not at all if the function is unchanged.
-func checkKeyScope(ctx context.Context, p *admin.Person, m *perigee.Manifest) error {
+func checkKeyScope(ctx context.Context, p *admin.UserClient, m *perigee.Manifest) error {
 	keys, err := p.Tokens(ctx)
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func checkKeyScope(ctx context.Context, p *admin.Person, m *perigee.Manifest) er
 }
 
 // containerNodes describes the nodes that a plan does not exclude, which decide the architectures of an image.
-func containerNodes(ctx context.Context, p *admin.Person, verdicts []placement.Verdict) (list []perigee.ContainerSupport, err error) {
+func containerNodes(ctx context.Context, p *admin.UserClient, verdicts []placement.Verdict) (list []perigee.ContainerSupport, err error) {
 	nodes, err := p.Nodes(ctx)
 	for _, n := range nodes {
 		excluded := slices.ContainsFunc(verdicts, func(v placement.Verdict) bool {
@@ -55,7 +55,7 @@ func containerNodes(ctx context.Context, p *admin.Person, verdicts []placement.V
 
 // moveRoutesToDefaultHost prepares a copy that is deployed with --name. If another function already serves one of the copy's routes,
 // all routes move to the copy's default host, so that a staging copy receives no production traffic.
-func moveRoutesToDefaultHost(ctx context.Context, p *admin.Person, m *perigee.Manifest, path string, stderr io.Writer) error {
+func moveRoutesToDefaultHost(ctx context.Context, p *admin.UserClient, m *perigee.Manifest, path string, stderr io.Writer) error {
 	if original, err := loadProject(path, project.Options{}); len(m.Routes) == 0 || (err == nil && original.Name == m.Name) {
 		return nil
 	}

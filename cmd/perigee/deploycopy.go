@@ -30,7 +30,7 @@ func (d *deployCommand) checkCopyFlag() error {
 
 // copyDataToPreview runs before the deploy, so that its migrations apply to the copy. It returns the connection to use for the
 // deploy, whose node already knows the preview's primary.
-func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.Person, m *perigee.Manifest, stderr io.Writer) (*admin.Person, error) {
+func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.UserClient, m *perigee.Manifest, stderr io.Writer) (*admin.UserClient, error) {
 	functions, err := p.Functions(ctx)
 	if err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.Person, 
 
 // nodeForCopy connects to the node that makes a copy of a function's data. If possible, that node is in the jurisdiction of the
 // function's objects, because it leaves them out otherwise.
-func (t *clusterTarget) nodeForCopy(ctx context.Context, p *admin.Person, source string, m *perigee.Manifest) (*admin.Person, error) {
+func (t *clusterTarget) nodeForCopy(ctx context.Context, p *admin.UserClient, source string, m *perigee.Manifest) (*admin.UserClient, error) {
 	s, _ := p.State(ctx, source) // the copy fails for the same reason, or names what it leaves out
 	for _, j := range remote.CellJurisdictions(s, source) {
 		if within, err := t.futurePrimary(ctx, p, m, j); err == nil {
@@ -84,7 +84,7 @@ func (t *clusterTarget) nodeForCopy(ctx context.Context, p *admin.Person, source
 }
 
 // futurePrimary connects to the node that restore.FuturePrimary chooses.
-func (t *clusterTarget) futurePrimary(ctx context.Context, p *admin.Person, m *perigee.Manifest, j objectid.Jurisdiction) (*admin.Person, error) {
+func (t *clusterTarget) futurePrimary(ctx context.Context, p *admin.UserClient, m *perigee.Manifest, j objectid.Jurisdiction) (*admin.UserClient, error) {
 	id, err := restore.FuturePrimary(ctx, p, m, j)
 	if err != nil {
 		return nil, err

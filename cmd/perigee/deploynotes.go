@@ -25,7 +25,7 @@ type manifestChange struct {
 }
 
 // printDeployNotes prints the notes for a deploy of next. live may be nil.
-func printDeployNotes(ctx context.Context, w io.Writer, p *admin.Person, live *admin.FunctionStatus, next *perigee.Manifest, verdicts []placement.Verdict) {
+func printDeployNotes(ctx context.Context, w io.Writer, p *admin.UserClient, live *admin.FunctionStatus, next *perigee.Manifest, verdicts []placement.Verdict) {
 	c := manifestChange{live: &perigee.Manifest{}, next: next, verdicts: verdicts}
 	if live != nil {
 		c.live = &live.Live.Manifest
@@ -119,7 +119,7 @@ func (c manifestChange) uncountedLoop(from callStep, seen map[callStep]bool) []s
 
 // printSharedHosts names the other functions on the hosts that a deploy adds. A restricted key can claim a path on a host
 // that nobody serves yet, and that route keeps serving.
-func printSharedHosts(ctx context.Context, w io.Writer, p *admin.Person, next *perigee.Manifest) {
+func printSharedHosts(ctx context.Context, w io.Writer, p *admin.UserClient, next *perigee.Manifest) {
 	functions, errFunctions := p.BriefFunctions(ctx)
 	status, errStatus := p.Status(ctx)
 	if err := cmp.Or(errFunctions, errStatus); err != nil {

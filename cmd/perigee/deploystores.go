@@ -18,7 +18,7 @@ import (
 )
 
 // storeWarnings describes the data that a function loses when a manifest goes live.
-func storeWarnings(cmd *cobra.Command, p *admin.Person, fn *admin.FunctionStatus, next *perigee.Manifest) []string {
+func storeWarnings(cmd *cobra.Command, p *admin.UserClient, fn *admin.FunctionStatus, next *perigee.Manifest) []string {
 	warnings := storechange.Warnings(cmd.Context(), p, &fn.Live.Manifest, next, time.Now())
 	warnings = append(warnings, storechange.LostAccess(cmd.Context(), p, &fn.Live.Manifest, next)...)
 	for _, earlier := range fn.Kept {
@@ -31,14 +31,14 @@ func storeWarnings(cmd *cobra.Command, p *admin.Person, fn *admin.FunctionStatus
 }
 
 // warnAboutStoreUsers names the functions that use a store of one that is about to be removed.
-func warnAboutStoreUsers(cmd *cobra.Command, p *admin.Person, live *perigee.Manifest) {
+func warnAboutStoreUsers(cmd *cobra.Command, p *admin.UserClient, live *perigee.Manifest) {
 	for _, warning := range storechange.LostAccess(cmd.Context(), p, live, &perigee.Manifest{}) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", warning)
 	}
 }
 
 // checkWranglerStores compares a Worker's R2 buckets and KV namespaces with those of the deployed functions.
-func checkWranglerStores(ctx context.Context, stderr io.Writer, p *admin.Person, built *project.Project) error {
+func checkWranglerStores(ctx context.Context, stderr io.Writer, p *admin.UserClient, built *project.Project) error {
 	isNamespace := func(s storekind.Store) bool { return s.Kind == storekind.Bucket && s.ID != "" }
 	if len(built.R2Stores()) == 0 && !storekind.Any(built.Manifest, isNamespace) {
 		return nil

@@ -25,7 +25,7 @@ const dnsLookupTimeout = 3 * time.Second
 
 // printMissingDNSRecords prints the DNS records needed for hosts that do not resolve to the cluster. It skips private host names
 // and clusters without public addresses.
-func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.Person, fn *admin.FunctionStatus) {
+func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.UserClient, fn *admin.FunctionStatus) {
 	nodes, err := p.Nodes(ctx)
 	if err != nil {
 		return // the advice is optional

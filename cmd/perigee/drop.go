@@ -52,7 +52,7 @@ func newDrop(t *clusterTarget, kind, operand string) *cobra.Command {
 	}
 }
 
-func checkCanDrop(ctx context.Context, p *admin.Person) error {
+func checkCanDrop(ctx context.Context, p *admin.UserClient) error {
 	nodes, err := p.Nodes(ctx)
 	for _, n := range nodes {
 		if feature.Predates(&n.Peer, feature.DropStores) {
@@ -75,7 +75,7 @@ func printExternalData(w io.Writer, stores []state.Kept) {
 }
 
 // removeWithData is `perigee rm --data`. The function may have been removed before.
-func (t *clusterTarget) removeWithData(cmd *cobra.Command, p *admin.Person, function string) error {
+func (t *clusterTarget) removeWithData(cmd *cobra.Command, p *admin.UserClient, function string) error {
 	ctx := cmd.Context()
 	s, err := p.State(ctx, function)
 	if err := errors.Join(err, checkCanDrop(ctx, p)); err != nil {
@@ -116,8 +116,8 @@ func (t *clusterTarget) removeWithData(cmd *cobra.Command, p *admin.Person, func
 const dropTimeout = time.Minute
 
 // dropAllStores returns once no running replica lists a store of a removed function.
-func (t *clusterTarget) dropAllStores(ctx context.Context, p *admin.Person, function string) error {
-	var primary *admin.Person
+func (t *clusterTarget) dropAllStores(ctx context.Context, p *admin.UserClient, function string) error {
+	var primary *admin.UserClient
 	for deadline := time.Now().Add(dropTimeout); backoff.Sleep(ctx, 200*time.Millisecond); {
 		s, err := p.State(ctx, function)
 		if err != nil {

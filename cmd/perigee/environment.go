@@ -174,7 +174,7 @@ func (t *clusterTarget) environmentFunction(function, dir string) (string, error
 
 // checkSelectedFunction fails if --env or --preview led to a function that only happens to have the environment's name.
 // The function need not be deployed, because its secrets are set first and its buckets outlast it.
-func (t *clusterTarget) checkSelectedFunction(ctx context.Context, p *admin.Person) error {
+func (t *clusterTarget) checkSelectedFunction(ctx context.Context, p *admin.UserClient) error {
 	if t.selected == nil {
 		return nil
 	}
@@ -236,7 +236,7 @@ func printNotInherited(stderr io.Writer, path, name string, m *perigee.Manifest)
 }
 
 // printProductionOverride warns if production has hard rules from `perigee placement set` that an environment lacks.
-func printProductionOverride(ctx context.Context, stderr io.Writer, p *admin.Person, m *perigee.Manifest) {
+func printProductionOverride(ctx context.Context, stderr io.Writer, p *admin.UserClient, m *perigee.Manifest) {
 	if m.Environment.Name == "" {
 		return
 	}

@@ -19,7 +19,7 @@ import (
 
 // printProductionReach names the production functions that an environment reaches. Its own stores are separate, which makes it
 // look isolated.
-func printProductionReach(ctx context.Context, w io.Writer, p *admin.Person, m *perigee.Manifest) {
+func printProductionReach(ctx context.Context, w io.Writer, p *admin.UserClient, m *perigee.Manifest) {
 	if m.Environment.Name == "" {
 		return
 	}

@@ -224,7 +224,7 @@ func newExplainRoute(t *clusterTarget) *cobra.Command {
 }
 
 // routeURL returns the first route of the function with this name. Any other argument is returned as it is.
-func routeURL(ctx context.Context, p *admin.Person, arg string) (string, error) {
+func routeURL(ctx context.Context, p *admin.UserClient, arg string) (string, error) {
 	if perigee.CheckLabel(arg) != nil {
 		return arg, nil
 	}

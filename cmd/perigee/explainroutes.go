@@ -15,7 +15,7 @@ import (
 
 // measuredRoutes returns the routes of a function, or nil if there are none to show. If they cannot be read, as with a
 // key of another team, Hidden says why, because the rest of the placement is still worth printing.
-func measuredRoutes(ctx context.Context, p *admin.Person, s *admin.FunctionStatus) *admin.Routes {
+func measuredRoutes(ctx context.Context, p *admin.UserClient, s *admin.FunctionStatus) *admin.Routes {
 	if !affinity.Measures(s.Function) {
 		return nil
 	}

@@ -11,13 +11,13 @@ import (
 )
 
 // shapeHints returns the ways in which the cluster's shape slows a function down.
-func shapeHints(ctx context.Context, p *admin.Person, function string) []admin.Problem {
+func shapeHints(ctx context.Context, p *admin.UserClient, function string) []admin.Problem {
 	hints, _ := p.Hints(ctx, function) // there are none from an earlier release, or for a key of another team
 	return hints
 }
 
 // fileWarnings returns the hints about the files of a function's containers.
-func fileWarnings(ctx context.Context, p *admin.Person, function string) []admin.Problem {
+func fileWarnings(ctx context.Context, p *admin.UserClient, function string) []admin.Problem {
 	return slices.DeleteFunc(shapeHints(ctx, p, function), func(h admin.Problem) bool { return h.Kind != admin.ProblemContainerFiles })
 }
 

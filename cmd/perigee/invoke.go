@@ -67,7 +67,7 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 }
 
 // addressCandidate makes r go to the candidate of a function's traffic split.
-func addressCandidate(p *admin.Person, s *admin.FunctionStatus, r *http.Request) error {
+func addressCandidate(p *admin.UserClient, s *admin.FunctionStatus, r *http.Request) error {
 	if s.SplitStatus == nil {
 		return fmt.Errorf("%s has no traffic split: `perigee deploy --split 0%s` adds a candidate that gets no clients", s.Name, suggest.EnvironmentFlag(s.Live.Manifest.Environment))
 	}
@@ -126,7 +126,7 @@ type invokeResult struct {
 }
 
 // invoke sends a request to a function and prints the response.
-func (t *clusterTarget) invoke(cmd *cobra.Command, p *admin.Person, function string, r *http.Request) error {
+func (t *clusterTarget) invoke(cmd *cobra.Command, p *admin.UserClient, function string, r *http.Request) error {
 	resp, err := p.Invoke(cmd.Context(), function, r)
 	if err != nil {
 		return err

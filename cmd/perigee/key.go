@@ -134,7 +134,7 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 }
 
 // listTokensAndKeys returns all tokens, followed by the keys that have no token.
-func listTokensAndKeys(ctx context.Context, p *admin.Person) ([]admin.TokenStatus, error) {
+func listTokensAndKeys(ctx context.Context, p *admin.UserClient) ([]admin.TokenStatus, error) {
 	tokens, err := p.Tokens(ctx)
 	if err != nil {
 		return nil, err

@@ -14,7 +14,7 @@ import (
 
 // warnIfLastAllowedNode names the functions that become unavailable when the chosen node leaves service. Errors are ignored,
 // because they must not prevent a drain or a removal.
-func warnIfLastAllowedNode(cmd *cobra.Command, p *admin.Person, chosen func(admin.NodeStatus) bool) {
+func warnIfLastAllowedNode(cmd *cobra.Command, p *admin.UserClient, chosen func(admin.NodeStatus) bool) {
 	nodes, _ := p.Nodes(cmd.Context())
 	functions, _ := p.Functions(cmd.Context())
 	regions, _ := p.Regions(cmd.Context())

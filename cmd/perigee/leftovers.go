@@ -16,7 +16,7 @@ import (
 
 // warnOfLeftovers names the data that stays on the nodes which a plan's hard rules exclude. Nodes delete their replicas, but
 // never a set-aside copy, which may have the only copy of some writes.
-func warnOfLeftovers(ctx context.Context, w io.Writer, p *admin.Person, function string, verdicts []placement.Verdict) {
+func warnOfLeftovers(ctx context.Context, w io.Writer, p *admin.UserClient, function string, verdicts []placement.Verdict) {
 	excluded := excludedNodes(verdicts)
 	if len(excluded) == 0 {
 		return
@@ -44,7 +44,7 @@ func warnOfLeftovers(ctx context.Context, w io.Writer, p *admin.Person, function
 }
 
 // previewsWithDataOn lists the previews of a function's project that have state on any of the nodes.
-func previewsWithDataOn(ctx context.Context, p *admin.Person, function string, nodes []perigee.NodeID) (names []string, err error) {
+func previewsWithDataOn(ctx context.Context, p *admin.UserClient, function string, nodes []perigee.NodeID) (names []string, err error) {
 	functions, err := p.BriefFunctions(ctx)
 	if err != nil {
 		return nil, err

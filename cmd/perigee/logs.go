@@ -59,7 +59,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 
 // clientForLogs is like clientInsideResidency, but prefers a node in the jurisdiction of the function's Durable Objects.
 // Through another node, a notice takes the place of their output.
-func (t *clusterTarget) clientForLogs(ctx context.Context, function string) (*admin.Person, error) {
+func (t *clusterTarget) clientForLogs(ctx context.Context, function string) (*admin.UserClient, error) {
 	p, err := t.clientInsideResidency(ctx, function)
 	if err != nil || !p.Remote() {
 		return p, err

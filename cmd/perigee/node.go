@@ -219,7 +219,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 
 // drainForRemoval lets a running node finish its work. It calls keepLock repeatedly while the node waits for DNS
 // caches. It fails only if that fails or ctx is canceled, so the node cannot prevent its removal.
-func drainForRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, nodes []admin.NodeStatus, stderr io.Writer, keepLock func() error) error {
+func drainForRemoval(ctx context.Context, p *admin.UserClient, id perigee.NodeID, nodes []admin.NodeStatus, stderr io.Writer, keepLock func() error) error {
 	gone := nodes[slices.IndexFunc(nodes, func(n admin.NodeStatus) bool { return n.ID == id })]
 	if gone.Version == "" || (gone.State != perigee.NodeAlive && gone.State != perigee.NodeSuspect) {
 		return nil
@@ -267,13 +267,13 @@ func drainForRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, no
 	}
 }
 
-func isLeavingDNS(ctx context.Context, p *admin.Person, id perigee.NodeID) bool {
+func isLeavingDNS(ctx context.Context, p *admin.UserClient, id perigee.NodeID) bool {
 	nodes, _ := p.Nodes(ctx) // the caller asks again
 	return slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return n.ID == id && n.Gateway.Leaving })
 }
 
 // checkHandedOver returns an error if some state still depends on a node after its drain.
-func checkHandedOver(ctx context.Context, p *admin.Person, id perigee.NodeID, silent []perigee.NodeID) error {
+func checkHandedOver(ctx context.Context, p *admin.UserClient, id perigee.NodeID, silent []perigee.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, removalStepTimeout/2)
 	defer cancel()
 	if _, err := checkStateSurvives(ctx, p, id, silent, false); err != nil {
@@ -283,7 +283,7 @@ func checkHandedOver(ctx context.Context, p *admin.Person, id perigee.NodeID, si
 }
 
 // confirmStateLoss calls confirmOutage with the functions and cells whose state depends on a node.
-func confirmStateLoss(cmd *cobra.Command, p *admin.Person, id perigee.NodeID) error {
+func confirmStateLoss(cmd *cobra.Command, p *admin.UserClient, id perigee.NodeID) error {
 	s, _ := p.State(cmd.Context(), "") // --lose-state must work while the state cannot be listed
 	var affected []string
 	for name, h := range s.Groups() {
@@ -301,7 +301,7 @@ func confirmStateLoss(cmd *cobra.Command, p *admin.Person, id perigee.NodeID) er
 
 // lockRemoval waits until no other node is being removed. Removals that are each safe can together cost a function's
 // state its majority.
-func lockRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, token string, now bool, show *display.Progress) (admin.RemovalLock, error) {
+func lockRemoval(ctx context.Context, p *admin.UserClient, id perigee.NodeID, token string, now bool, show *display.Progress) (admin.RemovalLock, error) {
 	defer show.ClearPending()
 	for began := time.Now(); ; {
 		attempt := p.LockRemoval

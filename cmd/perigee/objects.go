@@ -30,7 +30,7 @@ func newObjects(t *clusterTarget) *cobra.Command {
 }
 
 // objectsJSON sends a request to a route below /v1/objects, and decodes the response.
-func objectsJSON(ctx context.Context, p *admin.Person, method string, segments []string, query url.Values, body io.Reader, out any) error {
+func objectsJSON(ctx context.Context, p *admin.UserClient, method string, segments []string, query url.Values, body io.Reader, out any) error {
 	response, err := p.Objects(ctx, method, segments, query, body)
 	if err != nil {
 		return err
@@ -155,7 +155,7 @@ func (t *clusterTarget) listAllNamespaces(cmd *cobra.Command) error {
 	return t.printTable(cmd, list, out)
 }
 
-func (t *clusterTarget) listClasses(cmd *cobra.Command, p *admin.Person, function string) error {
+func (t *clusterTarget) listClasses(cmd *cobra.Command, p *admin.UserClient, function string) error {
 	var classes []objectapi.Class
 	if err := objectsJSON(cmd.Context(), p, http.MethodGet, []string{function}, nil, nil, &classes); err != nil {
 		return err

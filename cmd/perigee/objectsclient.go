@@ -17,7 +17,7 @@ import (
 
 // withinJurisdiction returns a client of a node through which the objects of a jurisdiction may pass. p is from stateClient. As
 // there, a command on a node's own machine stays with that node, which refuses if it is outside.
-func (t *clusterTarget) withinJurisdiction(ctx context.Context, p *admin.Person, function string, j objectid.Jurisdiction) (*admin.Person, error) {
+func (t *clusterTarget) withinJurisdiction(ctx context.Context, p *admin.UserClient, function string, j objectid.Jurisdiction) (*admin.UserClient, error) {
 	if j == objectid.Anywhere || !p.Remote() {
 		return p, nil
 	}
@@ -29,7 +29,7 @@ func (t *clusterTarget) withinJurisdiction(ctx context.Context, p *admin.Person,
 }
 
 // listingClient returns a client of a node in the named jurisdiction, or else if possible in one that the function uses.
-func (t *clusterTarget) listingClient(ctx context.Context, p *admin.Person, function, jurisdiction string) (*admin.Person, error) {
+func (t *clusterTarget) listingClient(ctx context.Context, p *admin.UserClient, function, jurisdiction string) (*admin.UserClient, error) {
 	if jurisdiction != "" {
 		j, err := parseJurisdictionFlag(jurisdiction)
 		if err != nil {
@@ -55,7 +55,7 @@ func parseJurisdictionFlag(name string) (objectid.Jurisdiction, error) {
 	return j, nil
 }
 
-func objectCells(ctx context.Context, p *admin.Person, function string) (cells []objectapi.Cell, err error) {
+func objectCells(ctx context.Context, p *admin.UserClient, function string) (cells []objectapi.Cell, err error) {
 	err = objectsJSON(ctx, p, http.MethodGet, []string{function, "-", "cells"}, nil, nil, &cells)
 	return cells, err
 }

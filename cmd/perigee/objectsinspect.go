@@ -26,7 +26,7 @@ import (
 // selectedObject is the object that a command's first three arguments name.
 type selectedObject struct {
 	cmd             *cobra.Command
-	client          *admin.Person
+	client          *admin.UserClient
 	function, class string
 	query           url.Values
 }

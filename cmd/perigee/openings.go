@@ -20,7 +20,7 @@ const openingsHelp = "If the revision allows callers, users of its stores, route
 	"command names them. On a terminal, it asks for confirmation.\n\n"
 
 // confirmDeploy asks before a deploy that drops data, loosens a hard rule or makes a function public.
-func confirmDeploy(cmd *cobra.Command, p *admin.Person, opt admin.DeployOptions, m *perigee.Manifest) error {
+func confirmDeploy(cmd *cobra.Command, p *admin.UserClient, opt admin.DeployOptions, m *perigee.Manifest) error {
 	ctx := cmd.Context()
 	live, _, err := p.Function(ctx, m.Name)
 	if err != nil && !errors.Is(err, admin.ErrNotFound) {
@@ -44,7 +44,7 @@ func confirmDeploy(cmd *cobra.Command, p *admin.Person, opt admin.DeployOptions,
 }
 
 // confirmSwitch asks before a rollback or a promotion that drops data or lifts any restriction.
-func confirmSwitch(cmd *cobra.Command, p *admin.Person, next *perigee.Manifest) error {
+func confirmSwitch(cmd *cobra.Command, p *admin.UserClient, next *perigee.Manifest) error {
 	live, _, err := p.Function(cmd.Context(), next.Name)
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func confirmSwitch(cmd *cobra.Command, p *admin.Person, next *perigee.Manifest) 
 }
 
 // warnOfOpenings is for a command that asks anyway, and makes a revision live under the current placement. id may be empty.
-func warnOfOpenings(cmd *cobra.Command, p *admin.Person, function string, id perigee.RevisionID) error {
+func warnOfOpenings(cmd *cobra.Command, p *admin.UserClient, function string, id perigee.RevisionID) error {
 	if id == "" {
 		return nil
 	}
@@ -75,7 +75,7 @@ func warnOfOpenings(cmd *cobra.Command, p *admin.Person, function string, id per
 	return err
 }
 
-func listOpenings(ctx context.Context, p *admin.Person, before *perigee.Function, next *perigee.Manifest, kinds func(opening.Kind) bool) ([]string, error) {
+func listOpenings(ctx context.Context, p *admin.UserClient, before *perigee.Function, next *perigee.Manifest, kinds func(opening.Kind) bool) ([]string, error) {
 	regions, err := p.Regions(ctx)
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func confirmWarnings(cmd *cobra.Command, warnings []string) error {
 }
 
 // fateOfOverride continues the warning of rm.
-func fateOfOverride(ctx context.Context, p *admin.Person, fn *perigee.Function) string {
+func fateOfOverride(ctx context.Context, p *admin.UserClient, fn *perigee.Function) string {
 	if fn.Placement == nil || len(formatPolicy(fn.Placement)) == 0 {
 		return ""
 	}

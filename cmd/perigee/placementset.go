@@ -233,7 +233,7 @@ func readPlacement(cmd *cobra.Command, file string) (name string, b []byte, err 
 }
 
 // run applies the change, or prints it for a dry run.
-func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Person, name string, wait remote.WaitCondition) error {
+func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.UserClient, name string, wait remote.WaitCondition) error {
 	ctx := cmd.Context()
 	live, _, err := p.Function(ctx, name)
 	if err != nil {
@@ -307,7 +307,7 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Pe
 
 // awaitPlacement waits until a placement change has taken effect: the function's latest record differs from before, its
 // replicas are ready, and excluded nodes have dropped it. On timeout it returns the current status.
-func awaitPlacement(ctx context.Context, p *admin.Person, name string, before perigee.Digest, wait remote.WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
+func awaitPlacement(ctx context.Context, p *admin.UserClient, name string, before perigee.Digest, wait remote.WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
 	defer show.ClearPending()
 	for start := time.Now(); ; {
 		s, _, err := p.Function(ctx, name)

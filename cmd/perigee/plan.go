@@ -89,7 +89,7 @@ func pathArgOrDot(args []string) string {
 
 // loadCheckedManifest validates the manifest in dir against the cluster's regions, so that errors include line numbers. It
 // writes placement warnings to stderr.
-func loadCheckedManifest(ctx context.Context, p *admin.Person, dir string, o project.Options, stderr io.Writer) (*perigee.Manifest, error) {
+func loadCheckedManifest(ctx context.Context, p *admin.UserClient, dir string, o project.Options, stderr io.Writer) (*perigee.Manifest, error) {
 	infos, err := p.Regions(ctx)
 	if err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func loadCheckedManifest(ctx context.Context, p *admin.Person, dir string, o pro
 
 // planDeploy returns the manifest in dir, the deployed function (nil if there is none) and the plan that a deploy with
 // these options would produce.
-func planDeploy(ctx context.Context, p *admin.Person, opt admin.DeployOptions, dir string, o project.Options, stderr io.Writer) (m *perigee.Manifest, live *admin.FunctionStatus, plan *placement.Plan, err error) {
+func planDeploy(ctx context.Context, p *admin.UserClient, opt admin.DeployOptions, dir string, o project.Options, stderr io.Writer) (m *perigee.Manifest, live *admin.FunctionStatus, plan *placement.Plan, err error) {
 	if m, err = loadCheckedManifest(ctx, p, dir, o, stderr); err != nil {
 		return nil, nil, nil, err
 	}

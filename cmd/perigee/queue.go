@@ -153,7 +153,7 @@ func (t *clusterTarget) changeQueue(cmd *cobra.Command, action, function, name s
 }
 
 // purgeWarning says what a purge deletes. name may be that of a queue's dead letters.
-func purgeWarning(cmd *cobra.Command, p *admin.Person, function, name string, ids []string) string {
+func purgeWarning(cmd *cobra.Command, p *admin.UserClient, function, name string, ids []string) string {
 	what := "all messages"
 	list, _ := p.Queues(cmd.Context(), function) // the purge explains a failure
 	for _, s := range list {

@@ -136,7 +136,7 @@ func completeRegion(next, old perigee.RegionInfo, hasGroups bool) perigee.Region
 }
 
 // confirmRegionChange asks before a replaced region changes the nodes that a function's hard rules allow.
-func confirmRegionChange(cmd *cobra.Command, p *admin.Person, regions *perigee.Regions, next perigee.RegionInfo) error {
+func confirmRegionChange(cmd *cobra.Command, p *admin.UserClient, regions *perigee.Regions, next perigee.RegionInfo) error {
 	nodes, errNodes := p.Nodes(cmd.Context())
 	functions, errFunctions := p.BriefFunctions(cmd.Context())
 	if err := cmp.Or(errNodes, errFunctions); err != nil {

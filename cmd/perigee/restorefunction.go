@@ -28,13 +28,13 @@ type restoreTarget struct {
 	show *display.Progress
 }
 
-func (t *clusterTarget) forRestore(cmd *cobra.Command, p *admin.Person) restoreTarget {
+func (t *clusterTarget) forRestore(cmd *cobra.Command, p *admin.UserClient) restoreTarget {
 	show := display.NewProgress(cmd.ErrOrStderr())
 	return restoreTarget{show: show, Cluster: &restore.Cluster{
 		Admin:          p,
-		Via:            func(ctx context.Context, id perigee.NodeID) (*admin.Person, error) { return t.via(ctx, p, id) },
+		Via:            func(ctx context.Context, id perigee.NodeID) (*admin.UserClient, error) { return t.via(ctx, p, id) },
 		MissingSecrets: remote.MissingSecrets,
-		AwaitServing: func(p *admin.Person, function string, id perigee.RevisionID) error {
+		AwaitServing: func(p *admin.UserClient, function string, id perigee.RevisionID) error {
 			show.ClearPending()
 			return awaitServing(cmd, p, function, id, time.Minute)
 		},

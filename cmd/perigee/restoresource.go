@@ -235,7 +235,7 @@ func (t *clusterTarget) nodeConfigPath() string {
 }
 
 // openForCluster is open for backups of a running cluster. On a node's machine, that node's place counts for the hard rules.
-func (b *backupFlags) openForCluster(cmd *cobra.Command, t *clusterTarget, p *admin.Person, args []string) ([]*restore.Source, error) {
+func (b *backupFlags) openForCluster(cmd *cobra.Command, t *clusterTarget, p *admin.UserClient, args []string) ([]*restore.Source, error) {
 	status, err := p.Status(cmd.Context())
 	if err != nil {
 		return nil, err
@@ -257,7 +257,7 @@ func (b *backupFlags) openForCluster(cmd *cobra.Command, t *clusterTarget, p *ad
 	return sources, err
 }
 
-func describeMachine(ctx context.Context, p *admin.Person, stated perigee.NodeClaims) (restore.Machine, error) {
+func describeMachine(ctx context.Context, p *admin.UserClient, stated perigee.NodeClaims) (restore.Machine, error) {
 	functions, errFunctions := p.Functions(ctx)
 	nodes, errNodes := p.Nodes(ctx)
 	regions, errRegions := p.Regions(ctx)

@@ -26,7 +26,7 @@ func newPromote(t *clusterTarget) *cobra.Command {
 			"Without REVISION, promote finishes a traffic split by making its candidate live.",
 		Example: "  perigee promote shop 3f9a1b2c4d5e\n  perigee promote shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return switchRevision(t, cmd, args[0], &opt, func(p *admin.Person) (admin.Deployed, error) {
+			return switchRevision(t, cmd, args[0], &opt, func(p *admin.UserClient) (admin.Deployed, error) {
 				if len(args) == 1 {
 					return p.FinishSplit(cmd.Context(), args[0], opt)
 				}
@@ -51,7 +51,7 @@ func newRollback(t *clusterTarget) *cobra.Command {
 			"--placement manifest to restore the rules that the revision was deployed with.",
 		Example: "  perigee rollback shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return switchRevision(t, cmd, args[0], &opt, func(p *admin.Person) (admin.Deployed, error) {
+			return switchRevision(t, cmd, args[0], &opt, func(p *admin.UserClient) (admin.Deployed, error) {
 				return p.Rollback(cmd.Context(), args[0], opt)
 			})
 		},
@@ -99,7 +99,7 @@ func checkDeployOptions(opt *admin.DeployOptions) error {
 }
 
 // switchRevision makes another revision live, waits until it serves, and prints the result.
-func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admin.DeployOptions, change func(p *admin.Person) (admin.Deployed, error)) error {
+func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admin.DeployOptions, change func(p *admin.UserClient) (admin.Deployed, error)) error {
 	if err := checkDeployOptions(opt); err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 }
 
 // awaitServing waits until a revision that was made live serves on one replica, and returns the result of checkServing.
-func awaitServing(cmd *cobra.Command, p *admin.Person, name string, id perigee.RevisionID, timeout time.Duration) error {
+func awaitServing(cmd *cobra.Command, p *admin.UserClient, name string, id perigee.RevisionID, timeout time.Duration) error {
 	wait := remote.WaitCondition{MinReplicas: 1, Timeout: timeout} // an unreachable replica must not hold up a rollback
 	s, err := remote.AwaitRevision(cmd.Context(), p, name, id, wait, display.NewProgress(cmd.ErrOrStderr()))
 	if err != nil {

@@ -39,10 +39,10 @@ type runCommand struct {
 	interactive                  bool
 
 	request command.Request
-	client  *admin.Person // nil after a failed call
+	client  *admin.UserClient // nil after a failed call
 	signed  command.Signed
 
-	connected atomic.Pointer[admin.Person] // the latest client, for the goroutine that sends the input
+	connected atomic.Pointer[admin.UserClient] // the latest client, for the goroutine that sends the input
 }
 
 func newRunCommand(t *clusterTarget) *cobra.Command {
@@ -216,7 +216,7 @@ func (r *runCommand) execute(cmd *cobra.Command) (info command.Info, err error) 
 func (r *runCommand) call(ctx context.Context, at command.Cursor) (s command.Status, err error) {
 	if r.client == nil {
 		r.target.close()
-		var p *admin.Person
+		var p *admin.UserClient
 		if p, r.target.closeConn, err = r.target.connect(ctx); err == nil {
 			r.client, err = r.connect(ctx, p)
 		}
@@ -250,7 +250,7 @@ func (r *runCommand) sendInput(ctx context.Context, in command.Input) (command.S
 
 // connect returns a connection to the command's node, which is inside the function's residency. If that node cannot be
 // reached directly, another one forwards the calls.
-func (r *runCommand) connect(ctx context.Context, p *admin.Person) (*admin.Person, error) {
+func (r *runCommand) connect(ctx context.Context, p *admin.UserClient) (*admin.UserClient, error) {
 	if !p.Remote() {
 		return p, nil
 	}
@@ -261,7 +261,7 @@ func (r *runCommand) connect(ctx context.Context, p *admin.Person) (*admin.Perso
 }
 
 // chooseReplica selects the revision and the node.
-func (r *runCommand) chooseReplica(ctx context.Context, p *admin.Person) error {
+func (r *runCommand) chooseReplica(ctx context.Context, p *admin.UserClient) error {
 	name := r.request.Function
 	fn, _, err := p.Function(ctx, name)
 	if err != nil {
@@ -313,7 +313,7 @@ func (r *runCommand) chooseReplica(ctx context.Context, p *admin.Person) error {
 
 // viaResidency returns a connection to a node that is inside both the given residency and the function's current one. It
 // returns p if p is such a connection, or if there is none.
-func (t *clusterTarget) viaResidency(ctx context.Context, p *admin.Person, function string, residency []string) (*admin.Person, error) {
+func (t *clusterTarget) viaResidency(ctx context.Context, p *admin.UserClient, function string, residency []string) (*admin.UserClient, error) {
 	if !p.Remote() {
 		return p, nil
 	}

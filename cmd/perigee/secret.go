@@ -76,7 +76,7 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 }
 
 // warnOfUnusedSecret says if a deployed function does not receive a secret. It would run without it silently.
-func (t *clusterTarget) warnOfUnusedSecret(cmd *cobra.Command, p *admin.Person, function, name, dir string) {
+func (t *clusterTarget) warnOfUnusedSecret(cmd *cobra.Command, p *admin.UserClient, function, name, dir string) {
 	fn, _, err := p.Function(cmd.Context(), function)
 	if err != nil || slices.Contains(fn.Live.Manifest.SecretNames(), name) {
 		return
@@ -99,7 +99,7 @@ func (t *clusterTarget) warnOfUnusedSecret(cmd *cobra.Command, p *admin.Person, 
 
 // placementPolicyForSecrets returns the placement rules that decide which nodes may decrypt a function's secrets, and
 // the manifest that they come from.
-func (t *clusterTarget) placementPolicyForSecrets(cmd *cobra.Command, p *admin.Person, function string, secrets []string, dir string) (*perigee.Policy, *perigee.Manifest, error) {
+func (t *clusterTarget) placementPolicyForSecrets(cmd *cobra.Command, p *admin.UserClient, function string, secrets []string, dir string) (*perigee.Policy, *perigee.Manifest, error) {
 	if isForAllPreviews(cmd) {
 		return placementPolicyForPreviews(cmd.Context(), p, function, dir)
 	}
@@ -242,7 +242,7 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 }
 
 // secretRemovalWarning names a revision that gets requests and needs the secret, or else the loss of its value.
-func secretRemovalWarning(cmd *cobra.Command, p *admin.Person, function, name string) (string, error) {
+func secretRemovalWarning(cmd *cobra.Command, p *admin.UserClient, function, name string) (string, error) {
 	loss := fmt.Sprintf("deleting the secret %s of %s cannot be undone", name, function)
 	fn, _, err := p.Function(cmd.Context(), function)
 	if errors.Is(err, admin.ErrNotFound) {

@@ -36,7 +36,7 @@ func addSecretChangeFlags(c *cobra.Command) {
 }
 
 // changeSecrets tries new values, stores them under owner, and waits until the replicas use them.
-func (t *clusterTarget) changeSecrets(cmd *cobra.Command, p *admin.Person, owner string, values map[string][]byte, policy *perigee.Policy) (change secretChange, err error) {
+func (t *clusterTarget) changeSecrets(cmd *cobra.Command, p *admin.UserClient, owner string, values map[string][]byte, policy *perigee.Policy) (change secretChange, err error) {
 	ctx, names := cmd.Context(), slices.Sorted(maps.Keys(values))
 	user, err := findSecretUser(cmd, p, owner, names)
 	if err != nil {
@@ -70,7 +70,7 @@ func (t *clusterTarget) changeSecrets(cmd *cobra.Command, p *admin.Person, owner
 
 // findSecretUser returns the manifest of a serving revision that gets one of the secrets as a variable, or nil. Among previews,
 // it prefers the newest.
-func findSecretUser(cmd *cobra.Command, p *admin.Person, owner string, names []string) (*perigee.Manifest, error) {
+func findSecretUser(cmd *cobra.Command, p *admin.UserClient, owner string, names []string) (*perigee.Manifest, error) {
 	var revisions []*perigee.Revision
 	if isForAllPreviews(cmd) {
 		functions, err := p.BriefFunctions(cmd.Context())
@@ -115,7 +115,7 @@ func servingRevisions(fn *admin.FunctionStatus) []*perigee.Revision {
 }
 
 // trySecrets starts an instance of user with new values. It returns an error if they must not be stored.
-func (t *clusterTarget) trySecrets(cmd *cobra.Command, p *admin.Person, owner string, user *perigee.Manifest, values map[string][]byte, policy *perigee.Policy) error {
+func (t *clusterTarget) trySecrets(cmd *cobra.Command, p *admin.UserClient, owner string, user *perigee.Manifest, values map[string][]byte, policy *perigee.Policy) error {
 	ctx, stderr := cmd.Context(), cmd.ErrOrStderr()
 	unset, err := remote.MissingSecrets(ctx, p, user)
 	if err != nil {
@@ -176,7 +176,7 @@ func hideValues(err error, values map[string][]byte) error {
 
 // awaitSecrets waits until the replicas use the values that were set after a time, and names those that do not. The values are
 // stored either way, so the command does not fail.
-func awaitSecrets(cmd *cobra.Command, p *admin.Person, owner string, names []string, since record.HLC) (late []admin.LateReplica) {
+func awaitSecrets(cmd *cobra.Command, p *admin.UserClient, owner string, names []string, since record.HLC) (late []admin.LateReplica) {
 	timeout, _ := cmd.Flags().GetDuration("timeout")
 	if timeout <= 0 {
 		return nil

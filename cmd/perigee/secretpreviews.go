@@ -38,7 +38,7 @@ func isForAllPreviews(cmd *cobra.Command) bool {
 }
 
 // placementPolicyForPreviews is placementPolicyForSecrets for the set of all previews, which is stored under owner.
-func placementPolicyForPreviews(ctx context.Context, p *admin.Person, owner, dir string) (*perigee.Policy, *perigee.Manifest, error) {
+func placementPolicyForPreviews(ctx context.Context, p *admin.UserClient, owner, dir string) (*perigee.Policy, *perigee.Manifest, error) {
 	anyBranch := perigee.Environment{Name: perigee.PreviewEnvironment, Branch: "main"}
 	m, err := loadProject(cmp.Or(dir, "."), project.Options{Environment: anyBranch})
 	if err != nil {

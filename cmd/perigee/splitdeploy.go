@@ -120,7 +120,7 @@ func (f *splitFlags) setDeployOptions(cmd *cobra.Command, opt *admin.DeployOptio
 }
 
 // checkSplitDeploy reports, before the build, why a deploy cannot start the split that opt asks for.
-func checkSplitDeploy(ctx context.Context, p *admin.Person, opt admin.DeployOptions, name string, live *admin.FunctionStatus) error {
+func checkSplitDeploy(ctx context.Context, p *admin.UserClient, opt admin.DeployOptions, name string, live *admin.FunctionStatus) error {
 	if opt.Split == nil {
 		return nil
 	}

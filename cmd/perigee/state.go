@@ -153,7 +153,7 @@ func formatStoreSize(k state.Kept) string {
 }
 
 // printStoreSizes prints a line for each store of a function. It prints no sizes if the key may not see them.
-func printStoreSizes(ctx context.Context, w io.Writer, p *admin.Person, m *perigee.Manifest) {
+func printStoreSizes(ctx context.Context, w io.Writer, p *admin.UserClient, m *perigee.Manifest) {
 	stores := storekind.All(m)
 	if len(stores) == 0 {
 		return
@@ -251,7 +251,7 @@ func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
 }
 
 // checkBucketAccess checks that the connected node may handle the bucket, before any value is sent to it.
-func checkBucketAccess(ctx context.Context, p *admin.Person, function, bucket string) error {
+func checkBucketAccess(ctx context.Context, p *admin.UserClient, function, bucket string) error {
 	resp, err := p.Bucket(ctx, function, bucket, remote.KeyRequest(http.MethodGet, "", "limit=1", nil))
 	if err != nil {
 		return err
@@ -399,7 +399,7 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 }
 
 // moveState moves a function's buckets and shows the progress.
-func moveState(ctx context.Context, p *admin.Person, function string, to perigee.NodeID, show *display.Progress) error {
+func moveState(ctx context.Context, p *admin.UserClient, function string, to perigee.NodeID, show *display.Progress) error {
 	defer show.ClearPending()
 	done := make(chan error, 1)
 	go func() { done <- p.MoveState(ctx, function, to) }()

@@ -62,7 +62,7 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 }
 
 // warnOfShorterTTLs names the buckets of a set-aside copy whose values expire sooner with a revision, or else the live one.
-func warnOfShorterTTLs(cmd *cobra.Command, p *admin.Person, function, copyID string, revision perigee.RevisionID) {
+func warnOfShorterTTLs(cmd *cobra.Command, p *admin.UserClient, function, copyID string, revision perigee.RevisionID) {
 	fn, _, errFunction := p.Function(cmd.Context(), function)
 	s, err := p.State(cmd.Context(), function)
 	if err != nil || errFunction != nil { // the node keeps such a copy in any case

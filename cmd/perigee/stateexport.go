@@ -99,7 +99,7 @@ func namesNamespace(s admin.State, name string) bool {
 	return slices.ContainsFunc(s.Objects, named) && !slices.ContainsFunc(slices.Concat(s.Buckets, s.Databases, s.Blobs), inUse)
 }
 
-func (t *clusterTarget) exportObjects(cmd *cobra.Command, p *admin.Person, e remote.ObjectExport, jurisdiction string) error {
+func (t *clusterTarget) exportObjects(cmd *cobra.Command, p *admin.UserClient, e remote.ObjectExport, jurisdiction string) error {
 	if err := rejectEmptyFlags(cmd, "jurisdiction"); err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (t *clusterTarget) exportObjects(cmd *cobra.Command, p *admin.Person, e rem
 		}
 		e.Only = &j
 	}
-	e.Connect = func(j objectid.Jurisdiction) (*admin.Person, error) {
+	e.Connect = func(j objectid.Jurisdiction) (*admin.UserClient, error) {
 		return t.withinJurisdiction(cmd.Context(), p, e.Function, j)
 	}
 	if err := e.Write(cmd.Context(), cmd.OutOrStdout()); err != nil {
@@ -122,7 +122,7 @@ func (t *clusterTarget) exportObjects(cmd *cobra.Command, p *admin.Person, e rem
 }
 
 // findBucket returns the bucket to export. Like a function's request, it waits for a failover that is in progress.
-func findBucket(ctx context.Context, p *admin.Person, key group.Key, bucket, id string) (state.Kept, error) {
+func findBucket(ctx context.Context, p *admin.UserClient, key group.Key, bucket, id string) (state.Kept, error) {
 	function := key.Function
 	for deadline := time.Now().Add(2 * settleTimeout); ; time.Sleep(settlePoll) {
 		s, err := p.State(ctx, function)

@@ -38,7 +38,7 @@ type stateImport struct {
 	keepExpired, internal bool
 	undoPath              string
 
-	admin          *admin.Person
+	admin          *admin.UserClient
 	function, name string
 	live           perigee.Manifest // live is empty if the function was removed.
 	kind, stored   string           // see findStore
@@ -211,7 +211,7 @@ func (i *stateImport) importArchive(cmd *cobra.Command) (err error) {
 // objects passes each object through a node in its jurisdiction.
 func (i *stateImport) objects(ctx context.Context) storeimport.Objects {
 	class, _ := objectaccess.Class(&i.live, i.stored)
-	connect := func(j objectid.Jurisdiction) (*admin.Person, error) {
+	connect := func(j objectid.Jurisdiction) (*admin.UserClient, error) {
 		return i.target.withinJurisdiction(ctx, i.admin, i.function, j)
 	}
 	return storeimport.Objects{

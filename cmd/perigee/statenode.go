@@ -11,7 +11,7 @@ import (
 
 // stateClient connects to a node through which a function's data may pass. On a node's own machine it stays with that
 // node, which refuses the request if the machine is outside the function's residency.
-func (t *clusterTarget) stateClient(ctx context.Context, function string) (*admin.Person, error) {
+func (t *clusterTarget) stateClient(ctx context.Context, function string) (*admin.UserClient, error) {
 	p, err := t.adminClient(ctx)
 	if err != nil || !p.Remote() {
 		return p, err
@@ -20,7 +20,7 @@ func (t *clusterTarget) stateClient(ctx context.Context, function string) (*admi
 }
 
 // stateManager is like stateClient for commands that transfer no data, which may therefore run on any machine.
-func (t *clusterTarget) stateManager(ctx context.Context, function string) (*admin.Person, error) {
+func (t *clusterTarget) stateManager(ctx context.Context, function string) (*admin.UserClient, error) {
 	p, err := t.adminClient(ctx)
 	if err != nil || p.Key == nil {
 		return p, err
@@ -44,7 +44,7 @@ func (t *clusterTarget) loadState(ctx context.Context, function string) (admin.S
 // maxRedials limits how long a command searches for a node when a firewall blocks all of them.
 const maxRedials = 3
 
-func (t *clusterTarget) allowedNode(ctx context.Context, p *admin.Person, function string) (*admin.Person, error) {
+func (t *clusterTarget) allowedNode(ctx context.Context, p *admin.UserClient, function string) (*admin.UserClient, error) {
 	nodes, err := p.StateNodes(ctx, function)
 	if err != nil || len(nodes) == 0 {
 		return p, err // if no allowed node is up, the node's refusal names the rule
@@ -53,7 +53,7 @@ func (t *clusterTarget) allowedNode(ctx context.Context, p *admin.Person, functi
 }
 
 // viaAny connects to the first of a function's nodes that is reachable.
-func (t *clusterTarget) viaAny(ctx context.Context, p *admin.Person, function string, nodes []perigee.NodeID) (*admin.Person, error) {
+func (t *clusterTarget) viaAny(ctx context.Context, p *admin.UserClient, function string, nodes []perigee.NodeID) (*admin.UserClient, error) {
 	errs := []error{fmt.Errorf("cannot reach a node that may handle the state of %s", function)}
 	for _, id := range nodes[:min(len(nodes), maxRedials)] {
 		via, err := t.via(ctx, p, id)
@@ -66,7 +66,7 @@ func (t *clusterTarget) viaAny(ctx context.Context, p *admin.Person, function st
 }
 
 // via connects to a specific node until the command ends.
-func (t *clusterTarget) via(ctx context.Context, p *admin.Person, id perigee.NodeID) (*admin.Person, error) {
+func (t *clusterTarget) via(ctx context.Context, p *admin.UserClient, id perigee.NodeID) (*admin.UserClient, error) {
 	via, hangUp, err := p.Via(ctx, id)
 	if err != nil {
 		return nil, err

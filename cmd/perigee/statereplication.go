@@ -26,7 +26,7 @@ const (
 
 // awaitReplication returns the replication of a function's state once it reflects the live revision, or when the time
 // is up, in which case Changing is set. It returns nil if the node runs a release that does not report replication.
-func awaitReplication(ctx context.Context, p *admin.Person, live *perigee.Revision, wait time.Duration, show *display.Progress) (r *state.Replication, err error) {
+func awaitReplication(ctx context.Context, p *admin.UserClient, live *perigee.Revision, wait time.Duration, show *display.Progress) (r *state.Replication, err error) {
 	defer show.ClearPending()
 	ctx, cancel := context.WithTimeout(ctx, wait+2*time.Second) // the primary may be unreachable
 	defer cancel()
@@ -48,7 +48,7 @@ func awaitReplication(ctx context.Context, p *admin.Person, live *perigee.Revisi
 
 // reportReplication prints the guarantee of a function's state after a command that may have changed it. revision is the
 // revision that the command made live, if any. The command has already succeeded, so a failure is only a warning.
-func (t *clusterTarget) reportReplication(cmd *cobra.Command, p *admin.Person, function string, revision perigee.RevisionID, wait time.Duration) {
+func (t *clusterTarget) reportReplication(cmd *cobra.Command, p *admin.UserClient, function string, revision perigee.RevisionID, wait time.Duration) {
 	if t.jsonOutput {
 		return
 	}
@@ -207,7 +207,7 @@ func hasMajority(r *state.Replication) bool {
 // checkStateSurvives returns an error if the removal of a node would lose a function's state or make it unavailable. It
 // waits briefly for replicas that are being rearranged, as they are after the removal of another node. It does not count
 // on the replicas on silent nodes. If willDrain is set, it accepts a primary that can hand over, and reports that it did.
-func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID, silent []perigee.NodeID, willDrain bool) (needsHandover bool, _ error) {
+func checkStateSurvives(ctx context.Context, p *admin.UserClient, id perigee.NodeID, silent []perigee.NodeID, willDrain bool) (needsHandover bool, _ error) {
 	for deadline := time.Now().Add(2 * settleTimeout); ; {
 		s, err := p.State(ctx, "")
 		if err != nil {

@@ -28,7 +28,7 @@ const concurrentLookups = 16
 
 // checkDNSRecords looks the cluster's hosts up from this machine, as a client would. Before the first deploy, it checks the
 // domain's wildcard record.
-func checkDNSRecords(ctx context.Context, p *admin.Person, domain string) []admin.Problem {
+func checkDNSRecords(ctx context.Context, p *admin.UserClient, domain string) []admin.Problem {
 	ctx, cancel := context.WithTimeout(ctx, dnsLookupTimeout+outageCheckTimeout)
 	defer cancel()
 	nodes, err := p.Nodes(ctx)

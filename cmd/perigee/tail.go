@@ -71,7 +71,7 @@ func newTail(t *clusterTarget) *cobra.Command {
 }
 
 // clientForRequests connects to a node that may relay the requests of a function, or to any node if function is "".
-func clientForRequests(cmd *cobra.Command, t *clusterTarget, function string) (*admin.Person, error) {
+func clientForRequests(cmd *cobra.Command, t *clusterTarget, function string) (*admin.UserClient, error) {
 	if function == "" {
 		return t.adminClient(cmd.Context())
 	}

@@ -48,7 +48,7 @@ type clusterTarget struct {
 }
 
 // adminClient connects to the cluster for the duration of the command. The client's key is nil if it can only read.
-func (t *clusterTarget) adminClient(ctx context.Context) (p *admin.Person, err error) {
+func (t *clusterTarget) adminClient(ctx context.Context) (p *admin.UserClient, err error) {
 	s, err := t.selectCluster()
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (t *clusterTarget) adminClient(ctx context.Context) (p *admin.Person, err e
 }
 
 // signingClient is like adminClient, but requires a key for signing changes.
-func (t *clusterTarget) signingClient(ctx context.Context) (*admin.Person, error) {
+func (t *clusterTarget) signingClient(ctx context.Context) (*admin.UserClient, error) {
 	p, err := t.adminClient(ctx)
 	if err == nil && p.Key == nil {
 		return nil, fmt.Errorf("this command changes the cluster and must be signed, but there is no %s beside the node's "+
@@ -74,7 +74,7 @@ func (t *clusterTarget) signingClient(ctx context.Context) (*admin.Person, error
 
 // clientInsideResidency is like adminClient, but reconnects if the node is outside the function's residency. On a node's own
 // machine it keeps the local connection, and the node refuses the request.
-func (t *clusterTarget) clientInsideResidency(ctx context.Context, function string) (*admin.Person, error) {
+func (t *clusterTarget) clientInsideResidency(ctx context.Context, function string) (*admin.UserClient, error) {
 	p, err := t.adminClient(ctx)
 	if err != nil || !p.Remote() {
 		return p, err
@@ -103,7 +103,7 @@ func (t *clusterTarget) close() {
 	}
 }
 
-func (t *clusterTarget) connect(ctx context.Context) (*admin.Person, func(), error) {
+func (t *clusterTarget) connect(ctx context.Context) (*admin.UserClient, func(), error) {
 	s, err := t.selectCluster()
 	if err != nil {
 		return nil, nil, err
@@ -112,7 +112,7 @@ func (t *clusterTarget) connect(ctx context.Context) (*admin.Person, func(), err
 }
 
 // connectTo connects to a cluster, unless --cluster names another one.
-func (t *clusterTarget) connectTo(ctx context.Context, s clusterSelection) (*admin.Person, func(), error) {
+func (t *clusterTarget) connectTo(ctx context.Context, s clusterSelection) (*admin.UserClient, func(), error) {
 	p, done, err := s.connect(ctx, s.name)
 	if err != nil || t.expectedCluster == "" || t.expectedCluster == string(p.Cluster) {
 		return p, done, err
@@ -126,7 +126,7 @@ func (t *clusterTarget) connectTo(ctx context.Context, s clusterSelection) (*adm
 // clusterSelection is the context, file or credential that selects a command's cluster.
 type clusterSelection struct {
 	kind, name string
-	connect    func(ctx context.Context, name string) (*admin.Person, func(), error)
+	connect    func(ctx context.Context, name string) (*admin.UserClient, func(), error)
 }
 
 // The kinds of clusterSelection, as messages put them before the name.
@@ -160,7 +160,9 @@ func (t *clusterTarget) selectCluster() (clusterSelection, error) {
 	case errVariables != nil:
 		return clusterSelection{}, errVariables
 	case usesCredential():
-		connect := func(ctx context.Context, _ string) (*admin.Person, func(), error) { return t.connectViaCredential(ctx) }
+		connect := func(ctx context.Context, _ string) (*admin.UserClient, func(), error) {
+			return t.connectViaCredential(ctx)
+		}
 		return clusterSelection{selectedByCredential, credentialEnvVar, connect}, nil
 	case env != "":
 		return clusterSelection{selectedByContext, env, t.connectViaContext}, nil
@@ -183,7 +185,7 @@ func (t *clusterTarget) selectCluster() (clusterSelection, error) {
 }
 
 // connectViaSocket talks to the node of this machine over its admin socket.
-func (t *clusterTarget) connectViaSocket(ctx context.Context, path string) (*admin.Person, func(), error) {
+func (t *clusterTarget) connectViaSocket(ctx context.Context, path string) (*admin.UserClient, func(), error) {
 	cfg, err := configs.Load(path)
 	if err != nil {
 		return nil, nil, err
@@ -197,7 +199,7 @@ func (t *clusterTarget) connectViaSocket(ctx context.Context, path string) (*adm
 	if err != nil {
 		return nil, nil, err
 	}
-	p, err := admin.NewPerson(client, key, s.Record)
+	p, err := admin.NewUserClient(client, key, s.Record)
 	return p, func() {}, err
 }
 
@@ -210,7 +212,7 @@ func (t *clusterTarget) loadLocalKey(config string) (ed25519.PrivateKey, error) 
 }
 
 // connectLocally is like connectViaSocket, but connects to one of the node's last known peers if the node is not running.
-func (t *clusterTarget) connectLocally(ctx context.Context, path string) (*admin.Person, func(), error) {
+func (t *clusterTarget) connectLocally(ctx context.Context, path string) (*admin.UserClient, func(), error) {
 	p, done, errLocal := t.connectViaSocket(ctx, path)
 	if t.noFailover || (!errors.Is(errLocal, fs.ErrNotExist) && !errors.Is(errLocal, syscall.ECONNREFUSED)) {
 		return p, done, errLocal
@@ -244,7 +246,7 @@ func adminSocketErrorHint(err error, dir join.Dir) string {
 }
 
 // connectViaContext connects to a cluster's mesh port with a saved login.
-func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*admin.Person, func(), error) {
+func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*admin.UserClient, func(), error) {
 	c, err := loadContext(name)
 	if err != nil {
 		return nil, nil, err
@@ -283,7 +285,7 @@ func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*ad
 }
 
 // refreshAddrs saves the current node addresses, so that the context keeps working after its original nodes are gone.
-func (c clusterContext) refreshAddrs(ctx context.Context, p *admin.Person) error {
+func (c clusterContext) refreshAddrs(ctx context.Context, p *admin.UserClient) error {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return err

@@ -117,7 +117,7 @@ func checkTokenFlags(f *pflag.FlagSet, role, signer string, ttl time.Duration) e
 }
 
 // completeNodeTokenSpec checks the region and decides whether the node becomes a signer.
-func completeNodeTokenSpec(cmd *cobra.Command, p *admin.Person, spec *admin.TokenSpec, signer string) error {
+func completeNodeTokenSpec(cmd *cobra.Command, p *admin.UserClient, spec *admin.TokenSpec, signer string) error {
 	regions, err := p.Regions(cmd.Context())
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func completeNodeTokenSpec(cmd *cobra.Command, p *admin.Person, spec *admin.Toke
 }
 
 // resolveAutoSignerFlag returns "yes" if the cluster needs another signer. It counts unused signer tokens as signers.
-func resolveAutoSignerFlag(ctx context.Context, p *admin.Person) (string, error) {
+func resolveAutoSignerFlag(ctx context.Context, p *admin.UserClient) (string, error) {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return "", err

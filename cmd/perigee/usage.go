@@ -56,7 +56,7 @@ func newUsage(t *clusterTarget) *cobra.Command {
 }
 
 // printPeriodUsage prints the usage of a month or of each recent hour.
-func printPeriodUsage(t *clusterTarget, cmd *cobra.Command, p *admin.Person, function, month string, hours int) error {
+func printPeriodUsage(t *clusterTarget, cmd *cobra.Command, p *admin.UserClient, function, month string, hours int) error {
 	if (month != "" && hours != 0) || hours < 0 || hours > 744 {
 		return usageErrorf("use --month, or --hours with 1 to 744")
 	}

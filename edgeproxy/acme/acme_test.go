@@ -116,7 +116,7 @@ func TestRenewalSucceedsWhenCARejectsReferenceToOldCertificate(t *testing.T) {
 	}
 
 	rejection, retryAfter = nil, "7200"
-	var later *acme.Later
+	var later *acme.RetryAfterError
 	if _, err := c.Order(t.Context(), a, name, old.Leaf); !errors.As(err, &later) || rateLimited != 1 {
 		t.Errorf("renewal under a rate limit: %v after %d attempts, want a retry time after 1", err, rateLimited)
 	}
@@ -146,7 +146,7 @@ func TestRetryAfterFromCAIsClampedToMinimumAndMaximum(t *testing.T) {
 		time.Now().Add(3 * time.Hour).UTC().Format(http.TimeFormat): 3 * time.Hour,
 	} {
 		says = said
-		var later *acme.Later
+		var later *acme.RetryAfterError
 		if _, err := c.Order(t.Context(), a, "a.shop.example", nil); !errors.As(err, &later) || time.Until(later.At).Round(time.Minute) != want {
 			t.Errorf("Retry-After %s: %v, want %v", said, err, want)
 		}

@@ -14,17 +14,17 @@ const (
 	maxRetryAfter = 24 * time.Hour
 )
 
-// Later is an error from a CA that includes a retry time, typically because of a rate limit.
-type Later struct {
+// RetryAfterError is an error from a CA that includes a retry time, typically because of a rate limit.
+type RetryAfterError struct {
 	At  time.Time // when to retry; at most a day ahead
 	Err error
 }
 
-func (e *Later) Error() string {
+func (e *RetryAfterError) Error() string {
 	return fmt.Sprintf("%v (the CA asks not to retry before %s)", e.Err, e.At.UTC().Format(time.DateTime+" MST"))
 }
 
-func (e *Later) Unwrap() error { return e.Err }
+func (e *RetryAfterError) Unwrap() error { return e.Err }
 
 // clampRetryTime clamps a retry time to between minRetryAfter and maxRetryAfter from now.
 func clampRetryTime(at, now time.Time) time.Time {
@@ -46,7 +46,7 @@ func (p *retryAfterRecorder) wrap(err error) error {
 	if err == nil || p.retryAt.IsZero() {
 		return err
 	}
-	return &Later{p.retryAt, err}
+	return &RetryAfterError{p.retryAt, err}
 }
 
 // retryAfterTransport captures the Retry-After header of error responses, which the ACME library discards.

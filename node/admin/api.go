@@ -1,4 +1,4 @@
-// Package admin defines a node's admin API: its JSON types, a Client, a Person that signs changes with a user's key,
+// Package admin defines a node's admin API: its JSON types, a Client, a UserClient that signs changes with a user's key,
 // and the admin socket. The handlers are in internal/ops/adminapi.
 //
 // The API is served on the admin socket and on the mesh port (ALPN perigee-admin/1). On the mesh, reads require a key
@@ -208,14 +208,14 @@ type RouteExplanation struct {
 	From   string            `json:"from"`   // the location as given in the query
 	Client perigee.Region    `json:"client"` // the region the client is in
 	Away   perigee.Duration  `json:"away"`   // estimated latency from the client to the node that it connects to
-	Passed *Passing          `json:"passed,omitempty"`
+	Passed *Passthrough      `json:"passed,omitempty"`
 	Nearer *edgeproxy.Nearer `json:"nearer,omitempty"` // nearer gateway offered to the client; nil if its address is unknown
 	placement.RouteReport
 }
 
-// Passing describes TLS passthrough: the node that the client connects to forwards the encrypted connection to the
+// Passthrough describes TLS passthrough: the node that the client connects to forwards the encrypted connection to the
 // entry node.
-type Passing struct {
+type Passthrough struct {
 	Node   perigee.NodeID `json:"node"` // the node that the client reaches
 	Region perigee.Region `json:"region"`
 	Rule   string         `json:"rule"` // the rule that keeps this node from seeing the host's plaintext

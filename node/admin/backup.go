@@ -130,12 +130,12 @@ func (c *Client) CheckedBackupStatus(ctx context.Context, waited time.Duration) 
 
 // EnableBackup checks an S3 service of the node, and starts to back up the cluster to it with new full copies. After a change
 // to a shorter retention period, nothing expires for a day.
-func (p *Person) EnableBackup(ctx context.Context, service string, retention time.Duration) (Ack, error) {
+func (p *UserClient) EnableBackup(ctx context.Context, service string, retention time.Duration) (Ack, error) {
 	return p.ConfigureBackup(ctx, service, BackupOptions{Retention: retention})
 }
 
 // ConfigureBackup is EnableBackup with all settings.
-func (p *Person) ConfigureBackup(ctx context.Context, service string, o BackupOptions) (Ack, error) {
+func (p *UserClient) ConfigureBackup(ctx context.Context, service string, o BackupOptions) (Ack, error) {
 	if o.Interval < 0 || o.Interval > record.MaxBackupInterval || o.Interval%time.Second != 0 {
 		return Ack{}, fmt.Errorf("invalid interval %v: use whole seconds from 1s to 1m", o.Interval)
 	}
@@ -143,7 +143,7 @@ func (p *Person) ConfigureBackup(ctx context.Context, service string, o BackupOp
 }
 
 // ResolveBackup chooses the data of this cluster over the Forks of a destination, and starts new full copies.
-func (p *Person) ResolveBackup(ctx context.Context, d BackupDestination) (Ack, error) {
+func (p *UserClient) ResolveBackup(ctx context.Context, d BackupDestination) (Ack, error) {
 	highest := 1
 	for _, f := range d.Forks {
 		highest = max(highest, f.History)
@@ -151,7 +151,7 @@ func (p *Person) ResolveBackup(ctx context.Context, d BackupDestination) (Ack, e
 	return p.enableBackup(ctx, d.Service, BackupOptions{Retention: time.Duration(d.Retention)}, highest)
 }
 
-func (p *Person) enableBackup(ctx context.Context, service string, o BackupOptions, resolves int) (Ack, error) {
+func (p *UserClient) enableBackup(ctx context.Context, service string, o BackupOptions, resolves int) (Ack, error) {
 	var checked BackupService
 	if err := p.post(ctx, "/v1/backup/check/"+url.PathEscape(service), nil, &checked); err != nil {
 		return Ack{}, err
@@ -194,7 +194,7 @@ func (s BackupStatus) includesSecrets(service string, choice *bool) (bool, error
 }
 
 // DisableBackup stops the uploads to an S3 service, and the deletions there. It records the present retention period.
-func (p *Person) DisableBackup(ctx context.Context, service string, retention time.Duration) (Ack, error) {
+func (p *UserClient) DisableBackup(ctx context.Context, service string, retention time.Duration) (Ack, error) {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return Ack{}, err

@@ -11,7 +11,7 @@ import (
 )
 
 // SignCommand completes a request with the cluster's ID and time, and signs it.
-func (p *Person) SignCommand(ctx context.Context, r command.Request) (command.Signed, error) {
+func (p *UserClient) SignCommand(ctx context.Context, r command.Request) (command.Signed, error) {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return command.Signed{}, err

@@ -10,7 +10,7 @@ import (
 )
 
 // RenameKey gives a key a new name, which then also appears in its earlier changes. It requires an operator key.
-func (p *Person) RenameKey(ctx context.Context, key perigee.KeyID, name string) (Ack, error) {
+func (p *UserClient) RenameKey(ctx context.Context, key perigee.KeyID, name string) (Ack, error) {
 	if err := record.CheckKeyName(name); err != nil {
 		return Ack{}, err
 	}

@@ -12,7 +12,7 @@ import (
 
 // SetPlacement sets a placement override, which also applies to later deploys. A nil policy restores the live
 // manifest's placement. The code is unchanged. If expect is set, that revision must be live.
-func (p *Person) SetPlacement(ctx context.Context, name string, policy *perigee.Policy, expect perigee.RevisionID) (Placed, error) {
+func (p *UserClient) SetPlacement(ctx context.Context, name string, policy *perigee.Policy, expect perigee.RevisionID) (Placed, error) {
 	fn, old, err := p.Function(ctx, name)
 	if err != nil {
 		return Placed{}, err

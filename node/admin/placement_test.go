@@ -34,7 +34,7 @@ func TestRollbackDoesNotRestoreAnExemptionFromThePin(t *testing.T) {
 }
 
 func TestPlacementWithANewKeyIsNotSentThroughAnOldNode(t *testing.T) {
-	p := &Person{Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), Client: NewClient(answers{
+	p := &UserClient{Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), Client: NewClient(answers{
 		"/v1/functions/f": FunctionStatus{Function: &perigee.Function{Name: "f", Live: &perigee.Revision{}}, Revisions: []RevisionStatus{{}}},
 		"/v1/status":      Status{Node: "fra-1", Manifests: 7},
 	}, "test")}

@@ -10,7 +10,7 @@ import (
 
 // withQueueExemptions returns a copy of m with the queue exemptions that it takes over from the live revision. live is
 // nil for a new function.
-func (p *Person) withQueueExemptions(ctx context.Context, m *perigee.Manifest, live *FunctionStatus) (*perigee.Manifest, error) {
+func (p *UserClient) withQueueExemptions(ctx context.Context, m *perigee.Manifest, live *FunctionStatus) (*perigee.Manifest, error) {
 	var was *perigee.Manifest
 	if live != nil {
 		was = &live.Live.Manifest

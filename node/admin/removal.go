@@ -72,7 +72,7 @@ func (o DrainOrder) IsFor(cluster perigee.ClusterID, id perigee.NodeID, incarnat
 
 // DrainForRemoval makes another node hand over its work and finish its requests, and reports whether it is done. It may be
 // repeated. The node serves nothing more until it restarts.
-func (p *Person) DrainForRemoval(ctx context.Context, id perigee.NodeID, incarnation uint64) (drained bool, err error) {
+func (p *UserClient) DrainForRemoval(ctx context.Context, id perigee.NodeID, incarnation uint64) (drained bool, err error) {
 	signature := ed25519.Sign(p.Key, drainMessage(p.Cluster, id, incarnation))
 	b, _ := json.Marshal(DrainOrder{id, p.Key.Public().(ed25519.PublicKey), signature}) // only strings and bytes
 	err = p.post(ctx, "/v1/removal-drain", bytes.NewReader(b), &drained)

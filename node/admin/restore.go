@@ -91,7 +91,7 @@ func (c *Client) Remote() bool {
 }
 
 // Via returns a connection to a specific node, which is p itself if p is already connected to that node.
-func (p *Person) Via(ctx context.Context, id perigee.NodeID) (via *Person, close func(), err error) {
+func (p *UserClient) Via(ctx context.Context, id perigee.NodeID) (via *UserClient, close func(), err error) {
 	status, err := p.Status(ctx)
 	if err != nil || status.Node == id {
 		return p, func() {}, err

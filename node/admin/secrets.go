@@ -19,17 +19,17 @@ import (
 
 // SetSecret encrypts a secret for the nodes that the policy allows and stores it. Node locations and keys come from
 // each node's signed status, which is verified against the cluster's CA.
-func (p *Person) SetSecret(ctx context.Context, function, name string, value []byte, policy *perigee.Policy) (Ack, []perigee.NodeID, error) {
+func (p *UserClient) SetSecret(ctx context.Context, function, name string, value []byte, policy *perigee.Policy) (Ack, []perigee.NodeID, error) {
 	return p.SetSecrets(ctx, function, map[string][]byte{name: value}, policy)
 }
 
 // SetSecrets is like SetSecret for several secrets. It submits them together, so a node accepts all of them or none.
-func (p *Person) SetSecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy) (Ack, []perigee.NodeID, error) {
+func (p *UserClient) SetSecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy) (Ack, []perigee.NodeID, error) {
 	return p.sendSecrets(ctx, function, values, policy, p.Submit)
 }
 
 // TrySecrets returns an error unless the function starts and passes its probe with these values. It changes nothing.
-func (p *Person) TrySecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy) error {
+func (p *UserClient) TrySecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy) error {
 	_, _, err := p.sendSecrets(ctx, function, values, policy, func(ctx context.Context, records ...[]byte) (Ack, error) {
 		var body bytes.Buffer
 		if err := WriteFrames(&body, records...); err != nil {
@@ -55,7 +55,7 @@ func (c *Client) LateReplicas(ctx context.Context, function string, names []stri
 	return late, err
 }
 
-func (p *Person) sendSecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy, send func(context.Context, ...[]byte) (Ack, error)) (Ack, []perigee.NodeID, error) {
+func (p *UserClient) sendSecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy, send func(context.Context, ...[]byte) (Ack, error)) (Ack, []perigee.NodeID, error) {
 	regions, err := p.Regions(ctx)
 	if err != nil {
 		return Ack{}, nil, err
@@ -90,7 +90,7 @@ func (p *Person) sendSecrets(ctx context.Context, function string, values map[st
 
 // rowsIncluding returns the nodes' signed statuses. A node that has just started answers before it has signed its own, so
 // this waits up to five seconds for that one.
-func (p *Person) rowsIncluding(ctx context.Context, node perigee.NodeID) ([][]byte, error) {
+func (p *UserClient) rowsIncluding(ctx context.Context, node perigee.NodeID) ([][]byte, error) {
 	isOwn := func(raw []byte) bool {
 		_, row, err := record.DecodeRow(raw)
 		return err == nil && row.Node == node
@@ -102,7 +102,7 @@ func (p *Person) rowsIncluding(ctx context.Context, node perigee.NodeID) ([][]by
 	}
 }
 
-func (p *Person) signSecret(function, name string, value []byte, to []identity.Recipient, hlc record.HLC) ([]byte, error) {
+func (p *UserClient) signSecret(function, name string, value []byte, to []identity.Recipient, hlc record.HLC) ([]byte, error) {
 	env, err := identity.Seal(value, to, identity.SecretContext(p.Cluster, function, name, uint64(hlc)))
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func (p *Person) signSecret(function, name string, value []byte, to []identity.R
 }
 
 // secretRecipients verifies the signed node statuses and returns the nodes that the policy allows.
-func (p *Person) secretRecipients(rows [][]byte, policy *perigee.Policy, regions *perigee.Regions, now time.Time) (to []identity.Recipient, err error) {
+func (p *UserClient) secretRecipients(rows [][]byte, policy *perigee.Policy, regions *perigee.Regions, now time.Time) (to []identity.Recipient, err error) {
 	for _, raw := range rows {
 		signed, row, err := record.DecodeRow(raw)
 		if err != nil {
@@ -142,6 +142,6 @@ func (p *Person) secretRecipients(rows [][]byte, policy *perigee.Policy, regions
 }
 
 // RemoveSecret deletes a secret.
-func (p *Person) RemoveSecret(ctx context.Context, function, name string) (Ack, error) {
+func (p *UserClient) RemoveSecret(ctx context.Context, function, name string) (Ack, error) {
 	return p.signAndSubmit(ctx, nil, &record.Secret{Function: function, Name: name})
 }

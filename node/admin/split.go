@@ -39,7 +39,7 @@ func CheckSplitManifest(live, candidate *perigee.Manifest) error {
 }
 
 // CheckSplit returns an error if a function, which may be nil, cannot start a traffic split with these settings now.
-func (p *Person) CheckSplit(ctx context.Context, fn *FunctionStatus, s *perigee.SplitSettings) error {
+func (p *UserClient) CheckSplit(ctx context.Context, fn *FunctionStatus, s *perigee.SplitSettings) error {
 	if fn == nil {
 		return errors.New("the function has no live revision to split traffic with: deploy it without --split first")
 	}
@@ -113,7 +113,7 @@ func (s *FunctionStatus) isCandidate(m *perigee.Manifest, bundle perigee.Digest)
 }
 
 // splitToChange returns a function that has a traffic split which has not been rolled back.
-func (p *Person) splitToChange(ctx context.Context, name string) (*FunctionStatus, error) {
+func (p *UserClient) splitToChange(ctx context.Context, name string) (*FunctionStatus, error) {
 	fn, _, err := p.Function(ctx, name)
 	switch {
 	case err != nil:
@@ -128,7 +128,7 @@ func (p *Person) splitToChange(ctx context.Context, name string) (*FunctionStatu
 }
 
 // ChangeSplit applies change to the settings of a function's traffic split. The result names the candidate.
-func (p *Person) ChangeSplit(ctx context.Context, name string, change func(*perigee.SplitSettings)) (Deployed, error) {
+func (p *UserClient) ChangeSplit(ctx context.Context, name string, change func(*perigee.SplitSettings)) (Deployed, error) {
 	fn, err := p.splitToChange(ctx, name)
 	if err != nil {
 		return Deployed{}, err
@@ -150,7 +150,7 @@ func (p *Person) ChangeSplit(ctx context.Context, name string, change func(*peri
 }
 
 // FinishSplit makes the candidate of a function's traffic split live.
-func (p *Person) FinishSplit(ctx context.Context, name string, opt DeployOptions) (Deployed, error) {
+func (p *UserClient) FinishSplit(ctx context.Context, name string, opt DeployOptions) (Deployed, error) {
 	fn, err := p.splitToChange(ctx, name)
 	if err != nil {
 		return Deployed{}, err
@@ -159,7 +159,7 @@ func (p *Person) FinishSplit(ctx context.Context, name string, opt DeployOptions
 }
 
 // abortSplit ends a traffic split and leaves the live revision in place.
-func (p *Person) abortSplit(ctx context.Context, fn *FunctionStatus, opt DeployOptions) (Deployed, error) {
+func (p *UserClient) abortSplit(ctx context.Context, fn *FunctionStatus, opt DeployOptions) (Deployed, error) {
 	if opt.Rollout == "" {
 		opt.Rollout = fn.Function.Rollout
 	}

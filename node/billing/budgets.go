@@ -153,7 +153,7 @@ func (b *Budgets) serveLedger(w http.ResponseWriter, r *http.Request) {
 
 // mergeLedger merges the spending entries that a peer sent into this node's copy of a budget's ledger, and returns the
 // entries of that copy.
-func (b *Budgets) mergeLedger(q ledgerRequest) budget.Book {
+func (b *Budgets) mergeLedger(q ledgerRequest) budget.Ledger {
 	b.mu.Lock()
 	p := b.localBudgets[q.BudgetID]
 	b.mu.Unlock()
@@ -170,18 +170,18 @@ func (b *Budgets) mergeLedger(q ledgerRequest) budget.Book {
 
 // ledgerRequest requests a node's copy of a budget's ledger, and optionally sends it newer entries.
 type ledgerRequest struct {
-	BudgetID         budgetID    `json:"pool"`
-	KnownEntries     budget.Book `json:"tells"`
-	ReleaseAllowance bool        `json:"release,omitempty"` // give up unused allowance first; older releases ignore it
+	BudgetID         budgetID      `json:"pool"`
+	KnownEntries     budget.Ledger `json:"tells"`
+	ReleaseAllowance bool          `json:"release,omitempty"` // give up unused allowance first; older releases ignore it
 }
 
 // localLedger returns this node's copy of a budget's per-node spending entries, after updating the entry for this node.
-func (b *Budgets) localLedger(id budgetID) budget.Book {
+func (b *Budgets) localLedger(id budgetID) budget.Ledger {
 	b.mu.Lock()
 	p := b.localBudgets[id]
 	b.mu.Unlock()
 	if p == nil {
-		return budget.Book{}
+		return budget.Ledger{}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,13 +16,13 @@ type localBudget struct {
 	id              budgetID
 	config          *perigee.Budget
 	prices          unitPrices
-	allowance       *budget.Purse
+	allowance       *budget.Allowance
 	refillRequested chan struct{} // signals that the coordinator should be contacted
 
 	fallbackAllowance float64 // amount to spend while the coordinator is unreachable: an equal share of the remaining budget
 
 	mu     sync.Mutex // guards ledger
-	ledger budget.Book
+	ledger budget.Ledger
 }
 
 func newLocalBudget(id budgetID, terms *perigee.Budget, self perigee.NodeID, rows map[perigee.NodeID][]usage.Span) *localBudget {
@@ -31,7 +31,7 @@ func newLocalBudget(id budgetID, terms *perigee.Budget, self perigee.NodeID, row
 		config:          terms,
 		prices:          newUnitPrices(&terms.Price),
 		refillRequested: make(chan struct{}, 1),
-		ledger:          budget.Book{},
+		ledger:          budget.Ledger{},
 	}
 	for node, rows := range rows {
 		spent := 0.0
@@ -42,7 +42,7 @@ func newLocalBudget(id budgetID, terms *perigee.Budget, self perigee.NodeID, row
 		}
 		p.ledger[node] = budget.Entry{Spent: spent, Allowed: spent}
 	}
-	p.allowance = budget.NewPurse(p.ledger[self].Spent, terms.Then == perigee.BudgetWarn, p.requestRefill)
+	p.allowance = budget.NewAllowance(p.ledger[self].Spent, terms.Then == perigee.BudgetWarn, p.requestRefill)
 	p.allowance.Set(terms.Amount.Float(), 1)
 	p.allowance.SetMinCost(p.prices.perRequest)
 	return p
@@ -74,11 +74,11 @@ func (b *Budgets) maintainAllowance(ctx context.Context, p *localBudget) {
 
 // allowanceRequest is a node's request to a budget's coordinator.
 type allowanceRequest struct {
-	BudgetID budgetID        `json:"pool"`
-	Limit    float64         `json:"limit"`  // current limit; below Amount for a throttling budget
-	Amount   float64         `json:"amount"` // limit for the whole month
-	Soft     bool            `json:"soft"`
-	Question budget.Question `json:"question"`
+	BudgetID budgetID              `json:"pool"`
+	Limit    float64               `json:"limit"`  // current limit; below Amount for a throttling budget
+	Amount   float64               `json:"amount"` // limit for the whole month
+	Soft     bool                  `json:"soft"`
+	Question budget.SpendingReport `json:"question"`
 }
 
 func (b *Budgets) requestAllowance(ctx context.Context, p *localBudget) error {
@@ -98,7 +98,7 @@ func (b *Budgets) requestAllowance(ctx context.Context, p *localBudget) error {
 		p.updateFallbackAllowance(b.Self, limit, len(nodes))
 	}
 	coordinator := budgetCoordinator(p.id, nodes)
-	var entries budget.Book
+	var entries budget.Ledger
 	if coordinator == b.Self {
 		entries = b.grantAllowance(ctx, b.Self, &q)
 	} else {

@@ -29,9 +29,9 @@ func OrRestarts(ctx context.Context, err error) error {
 	return err
 }
 
-// Errands tracks pending writes: requests from peers and users that modify the data directory. An upgrade cancels them.
+// PendingWrites tracks pending writes: requests from peers and users that modify the data directory. An upgrade cancels them.
 // Each request has then either been committed or fails with ErrRestarts and has no effect.
-type Errands struct {
+type PendingWrites struct {
 	ctx    context.Context // canceled with ErrRestarts
 	cancel context.CancelCauseFunc
 
@@ -40,15 +40,15 @@ type Errands struct {
 	running sync.WaitGroup
 }
 
-// NewErrands returns a tracker that accepts requests until Stop is called.
-func NewErrands() *Errands {
-	e := &Errands{}
+// NewPendingWrites returns a tracker that accepts requests until Stop is called.
+func NewPendingWrites() *PendingWrites {
+	e := &PendingWrites{}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	return e
 }
 
 // tryBegin registers a request. It returns false after Stop.
-func (e *Errands) tryBegin() bool {
+func (e *PendingWrites) tryBegin() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.stopped {
@@ -58,7 +58,7 @@ func (e *Errands) tryBegin() bool {
 }
 
 // Handler tracks the requests to h. Requests that arrive after Stop go to refuse.
-func (e *Errands) Handler(h http.Handler, refuse http.HandlerFunc) http.Handler {
+func (e *PendingWrites) Handler(h http.Handler, refuse http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !e.tryBegin() {
 			refuse(w, r)
@@ -73,7 +73,7 @@ func (e *Errands) Handler(h http.Handler, refuse http.HandlerFunc) http.Handler 
 }
 
 // Stop cancels all pending writes and waits until they have responded or ctx is canceled.
-func (e *Errands) Stop(ctx context.Context) {
+func (e *PendingWrites) Stop(ctx context.Context) {
 	e.mu.Lock()
 	e.stopped = true
 	e.mu.Unlock()

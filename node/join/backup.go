@@ -62,7 +62,7 @@ type Backup struct {
 	addresses          backup.Addresses // nil in a backup from an earlier release
 	continuous         bool
 	author             perigee.NodeClaims
-	metadataHistory    *gossip.Past
+	metadataHistory    *gossip.BackupMetadata
 	journal            []byte // the history of changes; nil in a backup from an earlier release
 	bundles            map[perigee.Digest]bool
 	functionsWithState map[string]bool                  // keyed by the name of a group

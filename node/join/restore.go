@@ -210,7 +210,7 @@ func (cfg RestoreConfig) amendRecords(c *clusterBootstrap, out *Restored) (err e
 		}
 	}
 
-	var later []*gossip.Past
+	var later []*gossip.BackupMetadata
 	for _, b := range cfg.Later {
 		later = append(later, b.metadataHistory)
 	}

@@ -68,7 +68,7 @@ func (s *Server) Connect(g *gossip.Gossip, link *peerlink.Link) {
 func (s *Server) ReachHandler() http.Handler { return s.reachability.handler() }
 
 // Handler serves the join protocol.
-func (s *Server) Handler(e *control.Errands) http.Handler {
+func (s *Server) Handler(e *control.PendingWrites) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /genesis", func(w http.ResponseWriter, _ *http.Request) { w.Write(s.membership.GenesisRecord) })
 	handleWrite := func(kind string, f func(r *http.Request, body []byte) (any, error)) {

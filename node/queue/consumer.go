@@ -33,7 +33,7 @@ type consumer struct {
 	queueID
 	functionQueues *functionQueues
 
-	delayedMessages         queue.Later
+	delayedMessages         queue.DueQueue
 	messagesAwaitingUpgrade map[string]time.Time // due times of messages that the previous process may still be delivering
 	messagesAwaitingTrigger map[string]time.Time // due times of messages that no active trigger receives
 	activeTriggers          []triggerset.Trigger

@@ -61,10 +61,10 @@ func (r *Runner) Stats(ctx context.Context) (out []Stats) {
 
 type attemptOutcome struct {
 	queueName string
-	fate      queue.Fate
+	fate      queue.Outcome
 }
 
-func (c *consumer) countAttempt(fate queue.Fate) {
+func (c *consumer) countAttempt(fate queue.Outcome) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.functionQueues.attempts == nil {

@@ -112,7 +112,7 @@ func (o *certOrder) recordFailureLocked(err error) {
 	if errors.Is(err, errCAUnreachable) {
 		o.NextAttempt = time.Now().Add(min(maxUnreachableBackoff, time.Until(o.NextAttempt)))
 	}
-	if wait := (*acme.Later)(nil); errors.As(err, &wait) {
+	if wait := (*acme.RetryAfterError)(nil); errors.As(err, &wait) {
 		o.NextAttempt, o.retryAfter = maxTime(o.NextAttempt, wait.At), wait.At
 	}
 }

@@ -129,9 +129,9 @@ func (m *meteredWriter) ColdStart(took time.Duration) {
 // Accept implements runtime.Accepter.
 func (m *meteredWriter) Accept() { signalAccepted(m.ResponseWriter) }
 
-// Alone implements runtime.Lone.
+// Alone implements runtime.LastCandidate.
 func (m *meteredWriter) Alone() bool {
-	l, ok := m.ResponseWriter.(edgeproxy.Lone)
+	l, ok := m.ResponseWriter.(edgeproxy.LastCandidate)
 	return ok && l.Alone()
 }
 
@@ -231,7 +231,7 @@ func (m *meteredWriter) finishMetering(u runtime.Usage, err error) {
 	}
 }
 
-// Rest implements runtime.Lingering.
+// Rest implements runtime.BackgroundAccounter.
 func (m *meteredWriter) Rest(u runtime.Usage, err error) {
 	var outcome usage.Counts
 	if guest := (*runtime.GuestError)(nil); errors.As(err, &guest) {

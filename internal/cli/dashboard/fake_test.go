@@ -297,7 +297,7 @@ func (c *fakeCluster) WhatIf(_ context.Context, ask admin.WhatIf) (placement.Out
 	return placement.Outcome{Functions: []placement.FunctionOutcome{{
 		Function: "checkout", Before: []perigee.NodeID{"fra-1", "wdc-1"}, After: []perigee.NodeID{"syd-1", "wdc-1"}, Copy: 3 << 20,
 		RoutesNow: fakeRoutes(), Routes: fakeRoutes(),
-		Ways: []placement.Way{
+		Ways: []placement.LatencyChange{
 			{From: "fra", Now: 2e6, RunsNow: "fra", Then: 92e6, Runs: "wdc"},
 			{From: "syd", Now: 210e6, RunsNow: "wdc", Refused: "lost " + join(ask.Lose)},
 		},

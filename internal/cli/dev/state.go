@@ -32,7 +32,7 @@ func tracksTriggerProgress(bucket string) bool {
 }
 
 // loadState restores the keys saved by an earlier session, skipping functions that are not deployed.
-func loadState(ctx context.Context, p *admin.Person, file string) error {
+func loadState(ctx context.Context, p *admin.UserClient, file string) error {
 	f, err := os.Open(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -62,7 +62,7 @@ func loadState(ctx context.Context, p *admin.Person, file string) error {
 }
 
 // saveState writes the buckets of all functions to a file, replacing its content.
-func saveState(ctx context.Context, p *admin.Person, file string) error {
+func saveState(ctx context.Context, p *admin.UserClient, file string) error {
 	s, err := p.State(ctx, "")
 	if err != nil {
 		return err

@@ -31,7 +31,7 @@ const saveInterval = 2 * time.Second
 type keptStores struct {
 	dir      string
 	client   *admin.Client
-	operator *admin.Person // client with its key, which can connect to other nodes
+	operator *admin.UserClient // client with its key, which can connect to other nodes
 	stderr   io.Writer
 
 	mu sync.Mutex // held while files are loaded or saved; guards saved
@@ -125,8 +125,8 @@ func (k *keptStores) loadObjects(ctx context.Context, function, class string, ar
 }
 
 // connector returns a function that connects to a node in a jurisdiction until ctx ends.
-func (k *keptStores) connector(ctx context.Context, function string) func(objectid.Jurisdiction) (*admin.Person, error) {
-	return func(j objectid.Jurisdiction) (*admin.Person, error) {
+func (k *keptStores) connector(ctx context.Context, function string) func(objectid.Jurisdiction) (*admin.UserClient, error) {
+	return func(j objectid.Jurisdiction) (*admin.UserClient, error) {
 		nodes, err := remote.JurisdictionNodes(ctx, k.client, function, j)
 		if err != nil {
 			return nil, err

@@ -23,7 +23,7 @@ type localSecrets struct {
 }
 
 // apply sets the secrets that have changed in the files, and removes those that the files no longer have.
-func (v *localSecrets) apply(ctx context.Context, operator *admin.Person, p *project.Project, stderr io.Writer) error {
+func (v *localSecrets) apply(ctx context.Context, operator *admin.UserClient, p *project.Project, stderr io.Writer) error {
 	if report := describeLocalVariables(p.Local); report != v.report {
 		v.report = report
 		fmt.Fprint(stderr, report)

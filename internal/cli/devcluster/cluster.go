@@ -71,7 +71,7 @@ type Cluster struct {
 	cfg      Config
 	network  *wan.Network
 	latency  func(from, to perigee.Region) time.Duration
-	operator *admin.Person
+	operator *admin.UserClient
 	genesis  []byte
 	roots    *x509.CertPool
 
@@ -156,7 +156,7 @@ func (f *Cluster) startFirstNode(ctx context.Context) error {
 	}
 	f.roots = x509.NewCertPool()
 	f.roots.AddCert(web)
-	f.operator, err = admin.NewPerson(m.Client(), founded.Operator, founded.Genesis)
+	f.operator, err = admin.NewUserClient(m.Client(), founded.Operator, founded.Genesis)
 	if err != nil {
 		return err
 	}
@@ -309,7 +309,7 @@ func (f *Cluster) Member(id perigee.NodeID) *Member {
 }
 
 // Operator returns an admin client with the operator key, connected to the first running node.
-func (f *Cluster) Operator() *admin.Person {
+func (f *Cluster) Operator() *admin.UserClient {
 	p := *f.operator
 	for _, m := range f.Members() {
 		if m.Running() {

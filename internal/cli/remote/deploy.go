@@ -21,7 +21,7 @@ import (
 const RecordVisibilityTimeout = 2 * time.Second
 
 // DeployAndWait deploys a function and polls until the requested replicas are warm or the wait times out.
-func DeployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait WaitCondition, show *display.Progress) (admin.Deployed, *admin.FunctionStatus, error) {
+func DeployAndWait(ctx context.Context, p *admin.UserClient, opt admin.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait WaitCondition, show *display.Progress) (admin.Deployed, *admin.FunctionStatus, error) {
 	defer show.ClearPending()
 	body := archive.Open()
 	defer body.Close()
@@ -95,7 +95,7 @@ func DeployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions
 
 // AwaitRevision polls until a revision that was made live has passed its canary and the requested replicas are warm,
 // or until its rollout stops or the wait times out. It then waits for any new hard rules.
-func AwaitRevision(ctx context.Context, p *admin.Person, name string, id perigee.RevisionID, wait WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
+func AwaitRevision(ctx context.Context, p *admin.UserClient, name string, id perigee.RevisionID, wait WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
 	defer show.ClearPending()
 	start := time.Now()
 	s, err := PollFunction(ctx, p, name, max(wait.Timeout, RecordVisibilityTimeout), 100*time.Millisecond, func(s *admin.FunctionStatus) bool {
@@ -134,7 +134,7 @@ func CanaryPending(s *admin.FunctionStatus) bool {
 
 // awaitSplit polls until a new split runs and the requested replicas of its candidate are ready, or the wait times
 // out. In the status that it returns, Holders describes the candidate.
-func awaitSplit(ctx context.Context, p *admin.Person, name string, candidate perigee.RevisionID, wait WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
+func awaitSplit(ctx context.Context, p *admin.UserClient, name string, candidate perigee.RevisionID, wait WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
 	start := time.Now()
 	return PollFunction(ctx, p, name, max(wait.Timeout, RecordVisibilityTimeout), 100*time.Millisecond, func(f *admin.FunctionStatus) bool {
 		s := f.SplitStatus
@@ -157,7 +157,7 @@ func awaitSplit(ctx context.Context, p *admin.Person, name string, candidate per
 }
 
 // PollFunction fetches a function's status until done returns true or the timeout has passed, and returns the last one.
-func PollFunction(ctx context.Context, p *admin.Person, name string, timeout, interval time.Duration, done func(*admin.FunctionStatus) bool) (*admin.FunctionStatus, error) {
+func PollFunction(ctx context.Context, p *admin.UserClient, name string, timeout, interval time.Duration, done func(*admin.FunctionStatus) bool) (*admin.FunctionStatus, error) {
 	for deadline := time.Now().Add(timeout); ; {
 		s, _, err := p.Function(ctx, name)
 		if err != nil || done(s) || !time.Now().Before(deadline) {

@@ -28,7 +28,7 @@ type ObjectExport struct {
 	State               admin.State
 	Only                *objectid.Jurisdiction // nil selects all objects
 	// Connect returns the client for the objects of a jurisdiction.
-	Connect func(objectid.Jurisdiction) (*admin.Person, error)
+	Connect func(objectid.Jurisdiction) (*admin.UserClient, error)
 }
 
 // Write reads the objects of each jurisdiction through a node there. Those come first, because they are the likeliest to be refused.

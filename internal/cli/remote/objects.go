@@ -38,7 +38,7 @@ func JurisdictionNodes(ctx context.Context, c *admin.Client, function string, j 
 
 // ImportObjects stores the Durable Objects of an archive that `perigee state export` has written, and returns their number.
 // connect returns the client for the objects of a jurisdiction.
-func ImportObjects(ctx context.Context, function, class string, archive io.Reader, connect func(objectid.Jurisdiction) (*admin.Person, error)) (int, error) {
+func ImportObjects(ctx context.Context, function, class string, archive io.Reader, connect func(objectid.Jurisdiction) (*admin.UserClient, error)) (int, error) {
 	clients := map[objectid.Jurisdiction]*admin.Client{}
 	clientFor := func(id objectid.ID) (*admin.Client, error) {
 		j := id.ApparentJurisdiction()

@@ -15,7 +15,7 @@ const StopTimeout = 10 * time.Second
 
 // interruptedRelease returns the error of a deploy that ended during its release command. If the user has interrupted the
 // deploy, it stops the command.
-func interruptedRelease(ctx context.Context, p *admin.Person, function string, started *admin.DeployEvent, err error) error {
+func interruptedRelease(ctx context.Context, p *admin.UserClient, function string, started *admin.DeployEvent, err error) error {
 	info := command.Info{ID: string(started.Revision), Node: started.Node}
 	if ctx.Err() == nil && !errors.Is(err, admin.ErrDeployCutOff) {
 		return err

@@ -13,7 +13,7 @@ import (
 
 // CheckSecrets reports the secrets of the project at path that have no value, with the commands that set them. The node
 // checks this too, but only after the build, and it does not know the project's path.
-func CheckSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest, path string) error {
+func CheckSecrets(ctx context.Context, p *admin.UserClient, m *perigee.Manifest, path string) error {
 	names, err := MissingSecrets(ctx, p, m)
 	if err != nil {
 		return err
@@ -34,7 +34,7 @@ func CheckSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest, pat
 }
 
 // Secrets lists the secrets that have a value for a manifest's function, including those for all previews.
-func Secrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) ([]admin.SecretStatus, error) {
+func Secrets(ctx context.Context, p *admin.UserClient, m *perigee.Manifest) ([]admin.SecretStatus, error) {
 	own, err := p.Secrets(ctx, m.Name)
 	if err != nil || !m.Environment.IsPreview() {
 		return own, err
@@ -51,7 +51,7 @@ func Secrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) ([]admin
 
 // AddSecrets adds the secrets that are set for a manifest's function to the manifest, unless it uses their names already.
 // It returns the names that it has added.
-func AddSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) (added []string, err error) {
+func AddSecrets(ctx context.Context, p *admin.UserClient, m *perigee.Manifest) (added []string, err error) {
 	set, err := Secrets(ctx, p, m)
 	if err != nil {
 		return nil, fmt.Errorf("list the secrets of %s: %w", m.Name, err)
@@ -67,7 +67,7 @@ func AddSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) (adde
 }
 
 // MissingSecrets returns the names of the secrets that a manifest needs and that have no value.
-func MissingSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) ([]string, error) {
+func MissingSecrets(ctx context.Context, p *admin.UserClient, m *perigee.Manifest) ([]string, error) {
 	names := m.SecretNames()
 	if len(names) == 0 {
 		return nil, nil

@@ -22,7 +22,7 @@ func (l secretList) RoundTrip(*http.Request) (*http.Response, error) {
 func TestAddSecretsSkipsVariablesAndTheSecretsOfTriggers(t *testing.T) {
 	set := secretList(`[{"name": "USERNAME"}, {"name": "MODE"}, {"name": "HOOK"}, {"name": "PASSWORD"}]`)
 	m := &perigee.Manifest{Name: "shop", Env: map[string]string{"MODE": ""}, On: []perigee.Trigger{{Secret: "HOOK"}}}
-	added, err := AddSecrets(t.Context(), &admin.Person{Client: admin.NewClient(set, "fra-1")}, m)
+	added, err := AddSecrets(t.Context(), &admin.UserClient{Client: admin.NewClient(set, "fra-1")}, m)
 	if want := []string{"PASSWORD", "USERNAME"}; err != nil || !slices.Equal(added, want) || !slices.Equal(m.Secrets, want) {
 		t.Errorf("added %q, %v; the manifest has %q", added, err, m.Secrets)
 	}

@@ -53,7 +53,7 @@ func (w WaitCondition) String() string {
 }
 
 // AwaitRules waits until a function's new hard rules hold on all running nodes, or the timeout has passed. It sets s.Leaving.
-func AwaitRules(ctx context.Context, p *admin.Person, s *admin.FunctionStatus, timeout time.Duration, show *display.Progress) (err error) {
+func AwaitRules(ctx context.Context, p *admin.UserClient, s *admin.FunctionStatus, timeout time.Duration, show *display.Progress) (err error) {
 	if !s.RulesChanged || timeout <= 0 {
 		return nil
 	}

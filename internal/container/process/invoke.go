@@ -167,7 +167,7 @@ func (x *exchange) refusal(err error) error {
 		return err
 	}
 	// The node of a single instance is always the only candidate, although it has a standby.
-	if w, ok := x.ResponseWriter.(runtime.Lone); ok && (!w.Alone() || errors.Is(err, sandbox.ErrUnavailable)) {
+	if w, ok := x.ResponseWriter.(runtime.LastCandidate); ok && (!w.Alone() || errors.Is(err, sandbox.ErrUnavailable)) {
 		return fmt.Errorf("%w: %s", ErrDown, Reason(err))
 	}
 	return asGuestError(err)

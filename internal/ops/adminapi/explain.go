@@ -147,7 +147,7 @@ func (api *Routing) explainLocalRoute(ctx context.Context, q url.Values) (out ad
 		}
 		q.Set(alreadyForwardedQueryParam, "")
 		out, err = api.explainRemoteRoute(ctx, to[0], q)
-		out.Passed = &admin.Passing{Node: api.ID(), Region: api.Claims().Region, Rule: rule}
+		out.Passed = &admin.Passthrough{Node: api.ID(), Region: api.Claims().Region, Rule: rule}
 		return out, err
 	}
 	if client, err := netip.ParseAddr(q.Get("client")); err == nil && !q.Has(alreadyForwardedQueryParam) {
@@ -162,7 +162,7 @@ func (api *Routing) explainLocalRoute(ctx context.Context, q url.Values) (out ad
 	if client, err := netip.ParseAddr(q.Get("client")); err == nil {
 		request.RemoteAddr = netip.AddrPortFrom(client, 0).String()
 	}
-	out.RouteReport, err = api.Gateway.ExplainHTTP(fn, perigee.Region(q.Get("caller")), edgeproxy.Wish{Prefer: q.Get("prefer"), Force: q.Get("force")}, request)
+	out.RouteReport, err = api.Gateway.ExplainHTTP(fn, perigee.Region(q.Get("caller")), edgeproxy.SteeringOptions{Prefer: q.Get("prefer"), Force: q.Get("force")}, request)
 	return out, err
 }
 

@@ -31,7 +31,7 @@ func (api *History) serveHistory(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, &gossip.RefusedError{Rule: gossip.RuleShape, Text: err.Error()}
 	}
-	caller := gossip.Person{Role: record.TokenOperator} // the admin socket allows everything
+	caller := gossip.User{Role: record.TokenOperator} // the admin socket allows everything
 	if pub, remote := peerlink.AdminKeyFrom(r.Context()); remote {
 		var known bool
 		if caller, known = api.Gossip.Person(record.KeyIDOf(pub)); !known {

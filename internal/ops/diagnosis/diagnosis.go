@@ -70,7 +70,7 @@ type Local struct {
 	UpgradeFailure   string
 	Disk             string // "" if the disk is fine
 	CorruptFiles     int
-	Quarantined      []gossip.Aside
+	Quarantined      []gossip.QuarantinedRecord
 	OverfullWarnings []string
 
 	// Resources that functions share

@@ -17,13 +17,13 @@ import (
 
 // Cluster is a running cluster into which an operator restores. All fields are required.
 type Cluster struct {
-	Admin *admin.Person
+	Admin *admin.UserClient
 	// Via connects to a node for the rest of the restore.
-	Via func(context.Context, perigee.NodeID) (*admin.Person, error)
+	Via func(context.Context, perigee.NodeID) (*admin.UserClient, error)
 	// MissingSecrets returns the secrets that a manifest needs and that have no value.
-	MissingSecrets func(context.Context, *admin.Person, *perigee.Manifest) ([]string, error)
+	MissingSecrets func(context.Context, *admin.UserClient, *perigee.Manifest) ([]string, error)
 	// AwaitServing returns an error unless a revision serves soon.
-	AwaitServing func(p *admin.Person, function string, id perigee.RevisionID) error
+	AwaitServing func(p *admin.UserClient, function string, id perigee.RevisionID) error
 
 	Confirm  func(effect string) error // precedes the first change, which an error cancels
 	Warn     func(format string, args ...any)
@@ -100,7 +100,7 @@ func (c *Cluster) nodeLacking(ctx context.Context, f feature.Feature) (perigee.N
 
 // FuturePrimary chooses a node that may store the state of a manifest's function within a jurisdiction. It prefers the
 // present primary, and then the connected node.
-func FuturePrimary(ctx context.Context, p *admin.Person, m *perigee.Manifest, j objectid.Jurisdiction) (perigee.NodeID, error) {
+func FuturePrimary(ctx context.Context, p *admin.UserClient, m *perigee.Manifest, j objectid.Jurisdiction) (perigee.NodeID, error) {
 	s, err := p.State(ctx, m.Name)
 	if err != nil && !errors.Is(err, admin.ErrNotFound) {
 		return "", err

@@ -68,7 +68,7 @@ func (s *Source) hasCode(rev *perigee.Revision) bool {
 func (c *Code) path(d perigee.Digest) string { return filepath.Join(c.dir, hex.EncodeToString(d[:])) }
 
 // Deploy deploys the code as a new revision with the manifest m.
-func (c *Code) Deploy(ctx context.Context, p *admin.Person, m *perigee.Manifest, opt admin.DeployOptions, progress func(admin.DeployEvent)) (admin.Deployed, error) {
+func (c *Code) Deploy(ctx context.Context, p *admin.UserClient, m *perigee.Manifest, opt admin.DeployOptions, progress func(admin.DeployEvent)) (admin.Deployed, error) {
 	archive, err := os.Open(c.path(c.rev.Bundle))
 	if err != nil {
 		return admin.Deployed{}, err

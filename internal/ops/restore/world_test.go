@@ -39,7 +39,7 @@ type world struct {
 	t        *testing.T
 	ctx      context.Context
 	nodes    *devcluster.Cluster
-	operator *admin.Person
+	operator *admin.UserClient
 	warnings string
 
 	mu      sync.Mutex // guards the fields below
@@ -62,11 +62,11 @@ func newWorld(t *testing.T, cfg devcluster.Config) *world {
 	w.operator = w.nodes.Operator()
 	w.Cluster = restore.Cluster{
 		Admin: w.connect(w.nodes.Members()[0]),
-		Via: func(_ context.Context, id perigee.NodeID) (*admin.Person, error) {
+		Via: func(_ context.Context, id perigee.NodeID) (*admin.UserClient, error) {
 			return w.connect(w.nodes.Member(id)), nil
 		},
 		MissingSecrets: remote.MissingSecrets,
-		AwaitServing:   func(*admin.Person, string, perigee.RevisionID) error { return w.nodes.WaitInSync(w.ctx) },
+		AwaitServing:   func(*admin.UserClient, string, perigee.RevisionID) error { return w.nodes.WaitInSync(w.ctx) },
 		Confirm:        func(string) error { return nil },
 		Warn:           func(format string, args ...any) { w.warnings += fmt.Sprintf(format, args...) },
 		Progress:       func(string, ...any) {},
@@ -75,7 +75,7 @@ func newWorld(t *testing.T, cfg devcluster.Config) *world {
 	return w
 }
 
-func (w *world) connect(m *devcluster.Member) *admin.Person {
+func (w *world) connect(m *devcluster.Member) *admin.UserClient {
 	dial := func(context.Context, string, string) (net.Conn, error) {
 		return net.Dial("unix", admin.SocketPath(m.Dir.Socket()))
 	}

@@ -168,7 +168,7 @@ func (r *bitRotTest) populate(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	p, err := admin.NewPerson(r.client(dir), key, genesis)
+	p, err := admin.NewUserClient(r.client(dir), key, genesis)
 	if err != nil {
 		return err
 	}

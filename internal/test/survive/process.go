@@ -30,7 +30,7 @@ type nodeProcess struct {
 	host                string // loopback address of all listeners; default 127.0.0.1
 	httpAddr, httpsAddr string // listen addresses; empty if disabled
 	log                 io.Writer
-	operator            *admin.Person
+	operator            *admin.UserClient
 	id                  perigee.NodeID
 	pid                 int // ID of the process that currently serves requests
 
@@ -59,7 +59,7 @@ func (m *nodeProcess) initCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.operator, err = admin.NewPerson(m.client(), key, genesis)
+	m.operator, err = admin.NewUserClient(m.client(), key, genesis)
 	return err
 }
 

@@ -292,7 +292,7 @@ func (u *upgradeTest) writeBucket(ctx context.Context, _ uint64) ([]string, erro
 }
 
 // addToCounter adds n to the counter in the bucket and returns the new value.
-func addToCounter(ctx context.Context, operator *admin.Person, n int) (sum uint64, err error) {
+func addToCounter(ctx context.Context, operator *admin.UserClient, n int) (sum uint64, err error) {
 	r, err := http.NewRequest(http.MethodPost, fmt.Sprintf("http://bucket/sum?add=%d", n), nil)
 	if err != nil {
 		return 0, err
@@ -321,7 +321,7 @@ func (u *upgradeTest) sendRequest(ctx context.Context, function string) (status 
 }
 
 // readStoredSequences returns the stored sequence number for each name.
-func (u *upgradeTest) readStoredSequences(ctx context.Context, operator *admin.Person) (map[string]uint64, error) {
+func (u *upgradeTest) readStoredSequences(ctx context.Context, operator *admin.UserClient) (map[string]uint64, error) {
 	there := map[string]uint64{}
 	regions, err := operator.Regions(ctx)
 	if err != nil {
@@ -407,7 +407,7 @@ func (u *upgradeTest) readStoredSequences(ctx context.Context, operator *admin.P
 }
 
 // lastPurge reads the latest cache purge from a backup, because no other API lists purges.
-func lastPurge(ctx context.Context, operator *admin.Person) (last uint64, err error) {
+func lastPurge(ctx context.Context, operator *admin.UserClient) (last uint64, err error) {
 	file, err := operator.Backup(ctx)
 	if err != nil {
 		return 0, err

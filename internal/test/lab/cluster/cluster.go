@@ -157,7 +157,7 @@ func (c *Cluster) Members() []*Member {
 }
 
 // Operator returns an admin client that uses the operator key and connects through via.
-func (c *Cluster) Operator(ctx context.Context, via *Member) (*admin.Person, error) {
+func (c *Cluster) Operator(ctx context.Context, via *Member) (*admin.UserClient, error) {
 	key, err := identity.LoadKey(filepath.Join(c.Members()[0].Dir, "operator.key"))
 	if err != nil {
 		return nil, err
@@ -166,7 +166,7 @@ func (c *Cluster) Operator(ctx context.Context, via *Member) (*admin.Person, err
 	if err != nil {
 		return nil, err
 	}
-	return admin.NewPerson(via.Client, key, s.Record)
+	return admin.NewUserClient(via.Client, key, s.Record)
 }
 
 // WaitInSync waits until the members have identical metadata and see exactly each other as alive.
@@ -239,7 +239,7 @@ func NewFunction(dir, name string, wasm []byte, manifest string, files map[strin
 }
 
 // Deploy deploys f and returns when the cluster has acknowledged the deploy.
-func (f *Function) Deploy(ctx context.Context, p *admin.Person) (admin.Deployed, error) {
+func (f *Function) Deploy(ctx context.Context, p *admin.UserClient) (admin.Deployed, error) {
 	body := f.Archive.Open()
 	defer body.Close()
 	return p.Deploy(ctx, f.Manifest, f.Archive.Digest, perigee.Bytes(f.Archive.Size), body, nil)

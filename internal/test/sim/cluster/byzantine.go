@@ -367,7 +367,7 @@ func serializeState(core *gossip.Core) (string, error) {
 		Revoked   map[perigee.NodeID]bool
 		Web       int
 		Rows      map[perigee.NodeID]perigee.Row
-		Rights    []gossip.Person
+		Rights    []gossip.User
 	}{d.Functions, d.Regions.All(), d.Revoked, len(d.Web), core.Rows(), core.Rights()})
 	return string(b), err
 }

@@ -27,9 +27,9 @@ import (
 // dialTimeout is the connection timeout for each node.
 const dialTimeout = 4 * time.Second
 
-// Person is an admin client that acts with a user's key. It signs records locally, so the key is never sent to a node.
+// UserClient is an admin client that acts with a user's key. It signs records locally, so the key is never sent to a node.
 // It is safe for concurrent use.
-type Person struct {
+type UserClient struct {
 	*Client
 	Key     ed25519.PrivateKey
 	Cluster perigee.ClusterID
@@ -38,8 +38,8 @@ type Person struct {
 	Root    *x509.Certificate // certificate of the CA that certifies nodes
 }
 
-// NewPerson returns a signing client that uses c. genesis is the cluster's first record.
-func NewPerson(c *Client, key ed25519.PrivateKey, genesis []byte) (*Person, error) {
+// NewUserClient returns a signing client that uses c. genesis is the cluster's first record.
+func NewUserClient(c *Client, key ed25519.PrivateKey, genesis []byte) (*UserClient, error) {
 	epochs, err := record.OpenGenesis(genesis)
 	if err != nil {
 		return nil, err
@@ -49,13 +49,13 @@ func NewPerson(c *Client, key ed25519.PrivateKey, genesis []byte) (*Person, erro
 	if err != nil {
 		return nil, err
 	}
-	return &Person{Client: c, Key: key, Cluster: now.Genesis.Cluster, Epoch: now.Number, Genesis: now.ID, Root: root}, nil
+	return &UserClient{Client: c, Key: key, Cluster: now.Genesis.Cluster, Epoch: now.Number, Genesis: now.ID, Root: root}, nil
 }
 
 // Dial connects to a cluster over the mesh port with a user's key. It tries each address for a few seconds and uses the
 // first that responds until close is called.
-func Dial(ctx context.Context, addrs []string, key ed25519.PrivateKey, genesis []byte) (p *Person, close func(), err error) {
-	p, err = NewPerson(nil, key, genesis)
+func Dial(ctx context.Context, addrs []string, key ed25519.PrivateKey, genesis []byte) (p *UserClient, close func(), err error) {
+	p, err = NewUserClient(nil, key, genesis)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -96,7 +96,7 @@ const (
 )
 
 // CreateToken generates a token, registers its public key with the cluster, and returns the token with its secret.
-func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.Token, err error) {
+func (p *UserClient) CreateToken(ctx context.Context, spec TokenSpec) (t identity.Token, err error) {
 	if spec.TTL == 0 {
 		spec.TTL = defaultTokenTTL
 	}
@@ -146,7 +146,7 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 
 // checkAccountScope validates the billing account patterns of a new token. It rejects all patterns while any node runs
 // a release that would ignore them.
-func (p *Person) checkAccountScope(ctx context.Context, patterns []string) error {
+func (p *UserClient) checkAccountScope(ctx context.Context, patterns []string) error {
 	if len(patterns) == 0 {
 		return nil
 	}
@@ -165,7 +165,7 @@ func (p *Person) checkAccountScope(ctx context.Context, patterns []string) error
 }
 
 // chooseSigner chooses the signer that will redeem a token, preferring the connected node.
-func (p *Person) chooseSigner(ctx context.Context, s Status) (id perigee.NodeID, addrs []string, err error) {
+func (p *UserClient) chooseSigner(ctx context.Context, s Status) (id perigee.NodeID, addrs []string, err error) {
 	nodes, err := p.Nodes(ctx)
 	if err != nil {
 		return "", nil, err
@@ -240,13 +240,13 @@ const (
 )
 
 // Deploy is DeployWith without options.
-func (p *Person) Deploy(ctx context.Context, m *perigee.Manifest, bundle perigee.Digest, size perigee.Bytes, archive io.Reader, progress func(DeployEvent)) (Deployed, error) {
+func (p *UserClient) Deploy(ctx context.Context, m *perigee.Manifest, bundle perigee.Digest, size perigee.Bytes, archive io.Reader, progress func(DeployEvent)) (Deployed, error) {
 	return p.DeployWith(ctx, DeployOptions{}, m, bundle, size, archive, progress)
 }
 
 // DeployWith deploys a manifest and its bundle as the function's live revision. Nothing is uploaded if they are already
 // live.
-func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.Manifest, digest perigee.Digest, size perigee.Bytes, archive io.Reader, progress func(DeployEvent)) (Deployed, error) {
+func (p *UserClient) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.Manifest, digest perigee.Digest, size perigee.Bytes, archive io.Reader, progress func(DeployEvent)) (Deployed, error) {
 	live, old, err := p.Function(ctx, m.Name)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return Deployed{}, err
@@ -331,7 +331,7 @@ type unsignedDeploy struct {
 }
 
 // signDeploy returns the record of a new revision, and the one that makes it live or starts a split with it.
-func (p *Person) signDeploy(ctx context.Context, opt DeployOptions, m *perigee.Manifest, d unsignedDeploy) (revision, pointer []byte, err error) {
+func (p *UserClient) signDeploy(ctx context.Context, opt DeployOptions, m *perigee.Manifest, d unsignedDeploy) (revision, pointer []byte, err error) {
 	status, err := p.Status(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -408,7 +408,7 @@ func placementOverrideToKeep(fn *perigee.Function, next *perigee.Policy) *perige
 
 // Promote makes an existing revision live, replacing the live revision, resolving any conflicts and ending any traffic
 // split.
-func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID, opt DeployOptions) (Deployed, error) {
+func (p *UserClient) Promote(ctx context.Context, name string, id perigee.RevisionID, opt DeployOptions) (Deployed, error) {
 	fn, old, err := p.Function(ctx, name)
 	if err != nil {
 		return Deployed{}, err
@@ -459,7 +459,7 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 
 // Rollback promotes the revision that served before the live one. During a traffic split, it ends the split instead
 // and leaves the live revision in place.
-func (p *Person) Rollback(ctx context.Context, name string, opt DeployOptions) (Deployed, error) {
+func (p *UserClient) Rollback(ctx context.Context, name string, opt DeployOptions) (Deployed, error) {
 	fn, _, err := p.Function(ctx, name)
 	if err != nil {
 		return Deployed{}, err
@@ -497,7 +497,7 @@ func sameJSON(a, b any) bool {
 }
 
 // Remove removes a function. All nodes then delete its bundles.
-func (p *Person) Remove(ctx context.Context, name string) (Ack, error) {
+func (p *UserClient) Remove(ctx context.Context, name string) (Ack, error) {
 	fn, old, err := p.Function(ctx, name)
 	if err != nil {
 		return Ack{}, err
@@ -516,21 +516,21 @@ func (p *Person) Remove(ctx context.Context, name string) (Ack, error) {
 }
 
 // Revoke permanently removes a node or revokes a key.
-func (p *Person) Revoke(ctx context.Context, r record.Revoke) (Ack, error) {
+func (p *UserClient) Revoke(ctx context.Context, r record.Revoke) (Ack, error) {
 	return p.signAndSubmit(ctx, nil, &r)
 }
 
 // Purge removes matching responses from the caches of all gateways.
-func (p *Person) Purge(ctx context.Context, m perigee.PurgeMatch) (Ack, error) {
+func (p *UserClient) Purge(ctx context.Context, m perigee.PurgeMatch) (Ack, error) {
 	return p.signAndSubmit(ctx, nil, &record.Purge{PurgeMatch: m})
 }
 
 // AddRegion adds a region to the catalogue, or replaces one.
-func (p *Person) AddRegion(ctx context.Context, info perigee.RegionInfo) (Ack, error) {
+func (p *UserClient) AddRegion(ctx context.Context, info perigee.RegionInfo) (Ack, error) {
 	return p.signAndSubmit(ctx, nil, &record.Region{Info: info})
 }
 
-func (p *Person) signAndSubmit(ctx context.Context, parents []perigee.Digest, payload record.Payload) (Ack, error) {
+func (p *UserClient) signAndSubmit(ctx context.Context, parents []perigee.Digest, payload record.Payload) (Ack, error) {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return Ack{}, err
