@@ -123,6 +123,7 @@ type ContainerSupport struct {
 	Arch     string `json:"arch"`                // the node's architecture, as in Image.Arch
 	MaxImage Bytes  `json:"max_image,omitempty"` // the limit for Image.Unpacked; 0 = none
 	Memory   Bytes  `json:"memory,omitempty"`    // the memory for all instances together; 0 = not reported
+	Workerd  string `json:"workerd,omitempty"`   // the version of workerd; "" = the node has none
 }
 
 // LambdaEvents says how requests and triggers become the events of a container with ProtocolLambda.

@@ -57,12 +57,14 @@ type Project struct {
 	jsRuntimeConfig     runtimeConfig
 	webSocketBinaryType string // the default in a Worker; "" for other programs
 	signalWarning       string // applies if the program listens to request.signal
-	warnings            []string
-	wranglerMigrations  map[string]migrationFiles // by database; the manifest cannot always name the directory
-	r2Stores            []string                  // the blob stores that stand for Wrangler's R2 buckets
-	r2Residency         map[string]string         // see R2Residency
-	workersKVBuckets    []string                  // the buckets that stand for Wrangler's KV namespaces
-	migratedClasses     []string                  // the classes of Durable Objects that only Wrangler's migrations declare
+
+	workerdCompatibility source.Compatibility
+	warnings             []string
+	wranglerMigrations   map[string]migrationFiles // by database; the manifest cannot always name the directory
+	r2Stores             []string                  // the blob stores that stand for Wrangler's R2 buckets
+	r2Residency          map[string]string         // see R2Residency
+	workersKVBuckets     []string                  // the buckets that stand for Wrangler's KV namespaces
+	migratedClasses      []string                  // the classes of Durable Objects that only Wrangler's migrations declare
 
 	refusalOfNewDefaults error // why the project was loaded with the defaults of an earlier release
 	choosesIsolation     bool  // perigee.toml has the key isolation

@@ -19,9 +19,9 @@ func webAssemblyWarnings(inputs []string) (warnings []string) {
 		name, _, _ := strings.Cut(filepath.Base(file), "?") // as in "a.wasm?module"
 		switch {
 		case prismaEnginePattern.MatchString(name):
-			warnings = append(warnings, fmt.Sprintf("Prisma Client cannot run, because %s needs WebAssembly inside JavaScript: use Drizzle, Kysely or plain SQL, or %s", name, advice.Container))
+			warnings = append(warnings, fmt.Sprintf("Prisma Client cannot run, because %s needs WebAssembly inside JavaScript: set runtime = \"v8\" in perigee.toml, use Drizzle, Kysely or plain SQL, or %s", name, advice.Container))
 		case filepath.Ext(name) == ".wasm":
-			warnings = append(warnings, fmt.Sprintf("%s cannot run, because JavaScript functions have no WebAssembly, so the code that instantiates it will throw: use a package in plain JavaScript, or %s", name, advice.Container))
+			warnings = append(warnings, fmt.Sprintf("%s cannot run, because JavaScript functions have no WebAssembly, so the code that instantiates it will throw: set runtime = \"v8\" in perigee.toml, use a package in plain JavaScript, or %s", name, advice.Container))
 		}
 	}
 	return warnings

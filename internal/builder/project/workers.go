@@ -28,6 +28,9 @@ const (
 // applyWrangler completes the project from a Wrangler configuration. file is the entry point if nothing else names one.
 func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 	m := p.Manifest
+	if m.RunsOnV8() {
+		p.workerdCompatibility = source.Compatibility{Date: c.CompatibilityDate, Flags: c.TakeWorkerdFlags(m.Wrangler.Ignore)}
+	}
 	p.warnings = append(p.warnings, c.Warnings...)
 	p.entryFile = cmp.Or(p.entryFile, p.relativeToProject(c.File, c.Main), file)
 	for _, apply := range []func(*wrangler.Config) error{p.checkWranglerNames, p.applyWranglerEnvironment, p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerDatabases, p.applyWranglerBlobStores, p.applyWranglerObjects, p.applyWranglerRateLimits, p.applyWranglerBindings, p.applyWranglerTriggers} {

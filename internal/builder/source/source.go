@@ -57,6 +57,7 @@ type Options struct {
 	Include  []string // files and directories that the program can read with node:fs
 	Command  bool     // run the file once as a one-off command, instead of serving requests with it
 	Platform Platform
+	V8       *Compatibility // nil unless workerd serves the requests
 
 	NoStartupHooks    bool // leave out all startup code that is specific to a library
 	EventTransactions bool // the function predates defaults.SessionTransactions
@@ -116,6 +117,12 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if p.mainFile != "" {
 		rewriteMainModuleChecks(program.Files[scriptName], name)
 	}
+	if o.V8 != nil && !o.Command {
+		if err := p.addV8(program, name, o); err != nil {
+			return nil, err
+		}
+		o.Shared = true // for the warnings
+	}
 	if !o.Single && !o.Command && len(o.Classes) == 0 {
 		program.Notes = append(program.Notes, scriptBroadcastWarnings(program.Files[scriptName])...)
 	}
@@ -123,8 +130,10 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		program.Notes = append(program.Notes, memoryStoreWarnings(program.Files[scriptName], o.Shared)...)
 	}
 	program.Notes = append(program.Notes, program.transactionWarnings(o)...)
-	program.Notes = append(program.Notes, program.slowHashWarnings()...)
-	program.Notes = append(program.Notes, p.hookMatches.warnings()...)
+	if o.V8 == nil {
+		program.Notes = append(program.Notes, program.slowHashWarnings()...)
+		program.Notes = append(program.Notes, p.hookMatches.warnings()...)
+	}
 	return program, program.adaptToEngine(p, name)
 }
 
@@ -186,6 +195,15 @@ func entryModule(file string, optional []string, o Options) string {
 	return b.String()
 }
 
+// fileLoaders says how files other than scripts are imported.
+var fileLoaders = map[string]esbuild.Loader{
+	".txt":  esbuild.LoaderText,
+	".html": esbuild.LoaderText,
+	".wasm": esbuild.LoaderBinary,
+	".bin":  esbuild.LoaderBinary,
+	".css":  esbuild.LoaderEmpty,
+}
+
 // bundleScript runs esbuild on an entry module.
 func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 	dir := p.dir
@@ -212,7 +230,7 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 		Sourcemap:      esbuild.SourceMapExternal,
 		SourcesContent: esbuild.SourcesContentExclude,
 		LegalComments:  esbuild.LegalCommentsNone,
-		Loader:         map[string]esbuild.Loader{".txt": esbuild.LoaderText, ".html": esbuild.LoaderText, ".wasm": esbuild.LoaderBinary, ".bin": esbuild.LoaderBinary, ".css": esbuild.LoaderEmpty},
+		Loader:         fileLoaders,
 		LogLevel:       esbuild.LogLevelSilent,
 		Plugins:        []esbuild.Plugin{{Name: "perigee", Setup: p.setup}},
 	})

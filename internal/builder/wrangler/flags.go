@@ -78,6 +78,22 @@ func (c *Config) checkFlags(ignore []string) {
 	}
 }
 
+// TakeWorkerdFlags returns the flags for a program that runs on workerd, and withdraws the warnings about those that it applies.
+func (c *Config) TakeWorkerdFlags(ignore []string) (flags []string) {
+	for _, flag := range c.CompatibilityFlags {
+		if slices.Contains(ignore, flag) {
+			continue
+		}
+		flags = append(flags, flag)
+
+		// The other effects come from the bindings, which are the same on both engines.
+		if effect := flagEffects[flag]; effect == "" || effect == requestSignalEffect {
+			c.Warnings = slices.DeleteFunc(c.Warnings, func(warning string) bool { return warning == c.flagWarning(flag) })
+		}
+	}
+	return flags
+}
+
 func (c *Config) flagWarning(flag string) string {
 	return fmt.Sprintf("%s: the compatibility flag %s is ignored, and %s: if the app works without it, add %[2]q to wrangler.ignore in perigee.toml",
 		c.File, flag, cmp.Or(flagEffects[flag], "the app may behave differently than on Cloudflare"))

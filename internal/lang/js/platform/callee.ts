@@ -37,7 +37,7 @@ function callerRequest(request: Request, { origin, addresses, cf }: ServiceCall)
   if (headers.get('user-agent') === '') headers.delete('user-agent'); // see fetchDefaults
   headers.set('host', new URL(restored.url).host);
   for (const [name, value] of addresses) if (isAddressHeader(name)) headers.set(name, value);
-  return cf ? Object.assign(restored, { cf }) : restored;
+  return cf ? new Request(restored, { cf } as RequestInit) : restored;
 }
 
 /** Removes the path of the function's first route, which the gateway puts before the path of every internal call. */

@@ -5,6 +5,7 @@
 // The text of encode is stored. Its first character is the version of its format, and the rest is JSON without line breaks:
 // after "1" the value itself, and after "2" its representation. A format may be added, but never changed.
 import { isBytes, viewOf } from '../host.ts';
+import { contentsOfBlob } from '../rpc/blobs.ts';
 
 const views = { Uint8Array, Int8Array, Uint8ClampedArray, Uint16Array, Int16Array, Uint32Array, Int32Array, Float32Array, Float64Array, BigInt64Array, BigUint64Array, DataView };
 const errors = [TypeError, RangeError, SyntaxError, ReferenceError, URIError, EvalError];
@@ -92,7 +93,7 @@ function represent(value: unknown, seen: Map<unknown, number>, options: EncodeOp
     if (value instanceof Map) return ['Map', Array.from(value, all)];
     if (value instanceof Set) return ['Set', all(value)];
     if (isBytes(value)) return [Reflect.get(value, Symbol.toStringTag), contentsOf(viewOf(value), options)];
-    if ((options?.attach || options?.instances) && prototype === Blob.prototype) return ['Blob', contentsOf(bytesOfBlob(value as Blob), options), (value as Blob).type];
+    if ((options?.attach || options?.instances) && prototype === Blob.prototype) return ['Blob', contentsOfBlob(value as Blob, options), (value as Blob).type];
     if (options && (value instanceof String || value instanceof Number || value instanceof Boolean || value instanceof BigInt)) return ['Boxed', represent(value.valueOf(), seen, options)];
   }
   const description = options?.replace?.(value);
@@ -103,29 +104,6 @@ function represent(value: unknown, seen: Map<unknown, number>, options: EncodeOp
 }
 
 const contentsOf = (bytes: Uint8Array, options: EncodeOptions | undefined): string | object => options?.attach?.(bytes) ?? bytes.toBase64();
-
-/**
- * Reads a Blob at once, because a call copies its arguments before it returns. The engine resolves the promise of
- * arrayBuffer() synchronously, and resolving a promise looks up `then` on its value.
- */
-function bytesOfBlob(blob: Blob): Uint8Array {
-  let bytes: Uint8Array | undefined;
-  // oxlint-disable-next-line no-thenable
-  Object.defineProperty(ArrayBuffer.prototype, 'then', {
-    get(this: ArrayBuffer) {
-      bytes = new Uint8Array(this);
-      return undefined;
-    },
-    configurable: true,
-  });
-  try {
-    void blob.arrayBuffer();
-  } finally {
-    Reflect.deleteProperty(ArrayBuffer.prototype, 'then');
-  }
-  if (!bytes) throw cloneError('Could not read the Blob: send the result of its arrayBuffer() instead');
-  return bytes;
-}
 
 function errorProperties(error: Error): [string, unknown][] {
   const list: [string, unknown][] = Object.entries(error).filter(([key]) => key !== 'stack' && key !== 'cause');

@@ -2,9 +2,8 @@
 // short string. Any other body follows in byte messages, and ends with an empty one, or with a text that describes its failure.
 import './websocket-server.ts';
 import { host } from '../host.ts';
-import { openChannel, type Channel, type Message, type Receiver, type Target } from '../runtime/channel.ts';
+import { openChannel, type Channel, type Receiver, type Target } from '../runtime/channel.ts';
 import { residency } from '../runtime/dispatch.ts';
-import { chunkSize } from '../runtime/exchange.ts';
 import { Written } from '../runtime/mailbox.ts';
 import { Content } from '../web/content.ts';
 import { currentCaller, withCaller } from '../web/stack-trace.ts';
@@ -12,89 +11,12 @@ import { state } from '../web/define.ts';
 import { HeaderList, Headers, type Entry } from '../web/headers.ts';
 import { incomingRequest, type Request as WebRequest } from '../web/request.ts';
 import { immutableResponse, Response as WebResponse } from '../web/response.ts';
-import { toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import type { Source } from '../web/source.ts';
 import { attach, readyStates, unconnected, WebSocket, workerBinaryType } from '../web/websocket.ts';
+import { IncomingBody, sendBody, splitBody, type BodyField, type RequestHead, type ResponseHead } from './object-body.ts';
 import { describeError, remoteError } from './remote-error.ts';
 
-/** The text of a body, the length of one that follows, which is -1 if it is unknown, or null if there is none. */
-type BodyField = string | number | null;
-type RequestHead = [method: string, url: string, headers: Entry[], body: BodyField, cf: unknown];
-type ResponseHead = [status: number, statusText: string, headers: Entry[], body: BodyField] | [status: 0, name: string, message: string];
-
-const endOfBody = new Uint8Array(0);
 const switchingProtocols = 101;
-const maxBuffered = 256 << 10;
-
-/** A body that arrives through a channel. */
-class IncomingBody implements Source {
-  readonly length: number | undefined;
-  private readonly chunks: Bytes[] = [];
-  private buffered = 0;
-  private paused = false;
-  private complete = false;
-  private failure: { reason: unknown } | undefined;
-  private wake: (() => void) | undefined;
-
-  constructor(private readonly channel: Channel, length: number, private readonly canceled?: () => void) {
-    this.length = length < 0 ? undefined : length;
-  }
-
-  push(data: Message): void {
-    if (this.complete) return;
-    if (typeof data === 'string') return this.fail(new Error(data));
-    if (data.length === 0) this.complete = true;
-    else this.chunks.push(data);
-    this.resize(data.length);
-    this.wake?.();
-  }
-
-  fail(reason: unknown): void {
-    if (!this.complete) this.failure = { reason };
-    this.complete = true;
-    this.wake?.();
-  }
-
-  async read(): Promise<Bytes | null> {
-    while (this.chunks.length === 0 && !this.complete) await new Promise<void>((resolve) => (this.wake = resolve));
-    const chunk = this.chunks.shift();
-    if (!chunk && this.failure) throw this.failure.reason;
-    if (chunk) this.resize(-chunk.length);
-    return chunk ?? null;
-  }
-
-  cancel(): void {
-    this.complete = true;
-    this.chunks.length = 0;
-    this.resize(-this.buffered);
-    this.wake?.();
-    this.canceled?.();
-  }
-
-  private resize(bytes: number): void {
-    const full = (this.buffered += bytes) > maxBuffered;
-    if (full !== this.paused) this.channel.pause((this.paused = full));
-  }
-}
-
-/** Returns the field for a head, and the source to send after it. */
-function splitBody(payload: Payload | null): [BodyField, Source?] {
-  if (payload === null || (typeof payload === 'string' && payload.length <= chunkSize)) return [payload];
-  const source = toSource(payload);
-  return [source.length ?? -1, source];
-}
-
-async function sendBody(channel: Channel, source: Source, last: boolean): Promise<void> {
-  try {
-    for (let chunk = await source.read(); chunk && channel.open; chunk = await source.read()) {
-      for (let at = 0; at < chunk.length; at += chunkSize) {
-        if (!channel.send(chunk.subarray(at, at + chunkSize))) await channel.writable();
-      }
-    }
-    channel.send(endOfBody, last);
-  } catch (error) {
-    channel.send(`the body could not be read: ${error}`, last);
-  }
-}
 
 function headersFrom(entries: Entry[]): Headers {
   return { __proto__: Headers.prototype, [state]: new HeaderList(entries) } as unknown as Headers;

@@ -30,7 +30,7 @@ function withURL(response: Response, url: string, redirected: boolean): Response
 }
 
 /** Returns the next request, or undefined if the response is final. The request's body must be unused, if it is needed again. */
-function redirectOf(request: Request, response: Response, redirects: number): Request | undefined {
+export function redirectOf(request: Request, response: Response, redirects: number): Request | undefined {
   const { status } = response;
   const location = isRedirect(status) && request.redirect === 'follow' && response.headers.get('location');
   if (!location) return undefined;

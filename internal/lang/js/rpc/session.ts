@@ -13,6 +13,7 @@ import { holdEventUntil } from '../runtime/event-scope.ts';
 import type { Bytes } from '../web/source.ts';
 import { Attachments, isMarker, unpack } from './attachments.ts';
 import { rpc } from './classes.ts';
+import { sendingBlobs } from './blobs.ts';
 import { LocalLink, type Link } from './link.ts';
 import { dispose, disposeOf, follow, handlerOf, isPlainObject, Result, Stub, type Remote } from './stub.ts';
 import { describe, revive, type Description } from './values.ts';
@@ -67,7 +68,9 @@ export class Session implements Receiver {
   declare private hasImported: boolean | undefined;
   declare private ended: Error | true | undefined;
 
-  constructor(private readonly link: Link, private readonly main?: Main) {}
+  constructor(private readonly link: Link, private readonly main?: Main) {
+    this.link = sendingBlobs(link);
+  }
 
   call(target: number, path: string[], args: unknown[] | undefined, base?: Result): Result {
     const result = new Result();

@@ -2,7 +2,8 @@
 // internal/host/mailbox/channel.go.
 import { host, prepare, type ByteParts } from '../host.ts';
 import type { Bytes } from '../web/source.ts';
-import { abnormalClose, forget, Kind, listen, Written } from './mailbox.ts';
+import { closeError, normalClose } from './close-error.ts';
+import { forget, Kind, listen, Written } from './mailbox.ts';
 
 export interface Target {
   /** The class's key in the caller's manifest. */
@@ -23,15 +24,6 @@ export interface Receiver {
   /** Reports whether a call in either direction is unfinished. */
   hasCalls?(): boolean;
 }
-
-const normalClose = 1000;
-
-/** The properties that Workers give an error, by close code. */
-const errorProperties: Record<number, object | undefined> = {
-  1011: { remote: true, durableObjectReset: true },
-  1012: { retryable: true },
-  1013: { overloaded: true },
-};
 
 // A prepared operation costs a sixth of one with several arguments, so those of a short call have theirs in one text.
 const openWithText = prepare<number>('channel.openText');
@@ -95,14 +87,6 @@ export class Channel {
       this.receiver?.message(data, kind === Kind.Last);
     }
   }
-}
-
-function closeError(data: string): Error | undefined {
-  const at = data.indexOf(' ');
-  const code = Number(data.slice(0, at));
-  if (code === normalClose) return undefined;
-  if (code === abnormalClose) return new Error('the request or Durable Object at the other end of the call has ended');
-  return Object.assign(new Error(data.slice(at + 1)), errorProperties[code]);
 }
 
 /** Begins an RPC call, or with isFetch a request. */

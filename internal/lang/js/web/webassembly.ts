@@ -8,7 +8,7 @@ class CompileError extends Error {
 }
 
 function refuse(): never {
-  throw new CompileError('WebAssembly is not supported in JavaScript functions: deploy the module as a function of its own, or use [container]');
+  throw new CompileError('WebAssembly is not supported in JavaScript functions: set runtime = "v8" in perigee.toml, and use it outside Durable Objects');
 }
 
 const reject = async (): Promise<never> => refuse();

@@ -1,0 +1,33 @@
+package engine
+
+import (
+	"encoding/json"
+	"fmt"
+	"io/fs"
+)
+
+// A program with runtime = "v8" has a second script for workerd in V8Dir, with its source map and its WebAssembly modules.
+const (
+	V8Dir          = "v8"
+	V8Script       = V8Dir + "/" + bundledScriptName
+	V8SettingsFile = V8Dir + "/settings.json"
+)
+
+// V8Settings is what the build tells the node about that script.
+type V8Settings struct {
+	CompatibilityDate  string   `json:"compatibility_date"`
+	CompatibilityFlags []string `json:"compatibility_flags"`
+	UniqueIDs          bool     `json:"unique_ids,omitempty"` // it creates unique IDs of Durable Objects
+}
+
+// ReadV8Settings reads a program's V8SettingsFile.
+func ReadV8Settings(program fs.FS) (s V8Settings, _ error) {
+	text, err := fs.ReadFile(program, V8SettingsFile)
+	if err == nil {
+		err = json.Unmarshal(text, &s)
+	}
+	if err != nil {
+		return s, fmt.Errorf(`the bundle was not built for runtime = "v8" (%w): deploy the project again`, err)
+	}
+	return s, nil
+}

@@ -1,0 +1,32 @@
+// Stands for runtime/console.ts. All requests write to the same two streams, so each line begins with a tag that names its
+// request (internal/container/process/taggedlog.go).
+import { format } from 'node:util';
+import { currentRun } from './run.ts';
+
+const maxExceptionLength = 300;
+const reportsException = /error|exception|thrown: | {4}at /i;
+
+const toStdout = console.log.bind(console);
+const toStderr = console.error.bind(console);
+
+function print(write: (text: string) => void, text: string): void {
+  const run = currentRun();
+  if (!run) return write(text);
+
+  // Frameworks catch an exception, log it and respond with 500. As in WebAssembly, that counts as an exception.
+  if (reportsException.test(text)) run.exception = text.trimStart().slice(0, maxExceptionLength).split('\n', 1)[0];
+
+  const tag = `\x1e${run.id} `;
+  write(tag + text.replaceAll('\n', `\n${tag}`));
+}
+
+for (const level of ['debug', 'info', 'log'] as const) console[level] = (...args: unknown[]) => print(toStdout, format(...args));
+for (const level of ['warn', 'error'] as const) console[level] = (...args: unknown[]) => print(toStderr, format(...args));
+
+export function logException(thrown: unknown): void {
+  const text = format(thrown);
+  print(toStderr, /^\w*Error:/.test(text) ? text : `thrown: ${text}`);
+}
+
+addEventListener('unhandledrejection', (event) => logException(event.reason));
+addEventListener('error', (event) => logException(event.error));

@@ -1,0 +1,78 @@
+// Stands for web/fetch.ts, runtime/transport.ts and runtime/exchange.ts. Every request goes to the node with the token of its Run.
+import type { Incoming, Transport } from '../runtime/transport.ts';
+import { ignore, streamSource, type Payload, type Source } from '../web/source.ts';
+import { node } from './env.ts';
+import { Request, toBody } from './messages.ts';
+import { callHeader, currentRun } from './run.ts';
+
+const workerdFetch = globalThis.fetch;
+
+export const fetchDefaults = { userAgent: '', hostSetsUserAgent: false };
+export const chunkSize = 64 << 10;
+
+export async function runtimeFetch(input: RequestInfo | URL, init?: RequestInit): Promise<Response> {
+  const request = new Request(input, init);
+  const { url, headers } = request;
+  if (!url.startsWith('http')) return workerdFetch(request);
+
+  // workerd follows redirects by itself. The first host lets the node refuse one that leads to an internal host.
+  const host = url.split('/', 3)[2];
+  headers.set(callHeader, `${currentRun()?.token ?? '-'} ${host}`);
+  if (!fetchDefaults.hostSetsUserAgent && !headers.has('user-agent')) headers.set('user-agent', fetchDefaults.userAgent);
+
+  // Sites behind Cloudflare reject the header that serve.ts has added.
+  const address = headers.get('cf-connecting-ip');
+  if (address && address === headers.get('x-forwarded-for') && !host.endsWith('.internal')) headers.delete('cf-connecting-ip');
+
+  return await checked(await node.fetch(request));
+}
+
+globalThis.fetch = runtimeFetch;
+
+/** Is a cheaper runtimeFetch for the services of the node. */
+export async function callNode(url: string, method: string, body?: BodyInit, headers: Record<string, string> = {}): Promise<Response> {
+  headers[callHeader] = currentRun()?.token ?? '-';
+  return await checked(await node.fetch(url, { method, body, headers, redirect: 'manual' }));
+}
+
+/** Throws if the node has got no response. */
+async function checked(response: Response): Promise<Response> {
+  if (response.status === 502 && response.headers.has(callHeader)) throw new TypeError(`fetch failed: ${(await response.text()).trim()}`);
+  return response;
+}
+
+export const refusal = (_response: Response, message: string): Error => new Error(message);
+
+function incoming({ status, statusText, headers, body }: Response): Incoming {
+  return { status, statusText, headers, body: body && streamSource(body) };
+}
+
+const keepingBOM = new TextDecoder('utf-8', { ignoreBOM: true });
+
+export const transport: Pick<Transport, 'callService' | 'getValue'> = {
+  callService: async (url, body) => (await callNode(url, 'POST', body)).text(),
+
+  async getValue(url) {
+    const response = await callNode(url, 'GET');
+    return response.status === 200 ? keepingBOM.decode(await response.arrayBuffer()) : incoming(response);
+  },
+};
+
+/** The part of an Exchange that an RPC session with another function uses. */
+interface SessionExchange extends Source {
+  send(request: { url: string; method: string; headers: Headers; payload: Payload }): Promise<Incoming>;
+  keepAsSession(): void;
+}
+
+export function newExchange(): SessionExchange {
+  let response: Incoming | undefined;
+  return {
+    async send({ url, method, headers, payload }) {
+      response = incoming(await runtimeFetch(url, { method, headers, body: toBody(payload), redirect: 'manual' }));
+      return response;
+    },
+    read: async () => response?.body?.read() ?? null,
+    cancel: () => response?.body?.cancel(),
+    keepAsSession: ignore,
+  };
+}
