@@ -55,6 +55,9 @@ type Config struct {
 
 	// Log receives the reasons for denied and failed connections, which the program sees only as resets. It may be nil.
 	Log func(line string)
+
+	// Watch wraps the bytes that the program sends and receives on a relayed connection. It may be nil.
+	Watch func(ctx context.Context, sent, received io.Reader) (_, _ io.Reader)
 }
 
 // Network serves the outbound traffic of one container.

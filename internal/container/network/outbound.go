@@ -164,6 +164,12 @@ func (n *Network) relay(conn *net.TCPConn, r io.Reader, to origin.Origin) error 
 	defer server.Close()
 	stop := context.AfterFunc(n.ctx, func() { server.Close() })
 	defer stop()
+
+	var received io.Reader = server
+	if n.config.Watch != nil {
+		r, received = n.config.Watch(n.ctx, r, server)
+	}
+
 	sent := make(chan error, 1)
 	go func() {
 		err := copyAndEnd(server, r)
@@ -174,7 +180,7 @@ func (n *Network) relay(conn *net.TCPConn, r io.Reader, to origin.Origin) error 
 		_ = server.SetReadDeadline(time.Now().Add(timeout))
 		sent <- err
 	}()
-	if err := copyAndEnd(conn, server); err != nil {
+	if err := copyAndEnd(conn, received); err != nil {
 		reset(conn)
 		server.Close()
 	}

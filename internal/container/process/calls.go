@@ -15,12 +15,13 @@ import (
 // calls relates the outbound calls of an instance to its requests. The node sees only connections, so it cannot know for
 // which of several requests a call is made.
 type calls struct {
-	pool       *pool
-	clients    clientregion.Clients
-	roundTrips roundtrip.Shared
-	timelines  timeline.Shared
-	latest     atomic.Pointer[context.Context] // the context of the latest request
-	fuel       atomic.Uint64                   // the fuel of SQL statements that is not recorded yet
+	pool        *pool
+	attribution *attribution // may be nil
+	clients     clientregion.Clients
+	roundTrips  roundtrip.Shared
+	timelines   timeline.Shared
+	latest      atomic.Pointer[context.Context] // the context of the latest request
+	fuel        atomic.Uint64                   // the fuel of SQL statements that is not recorded yet
 }
 
 // enter registers a request until leave is called.
@@ -56,6 +57,9 @@ func (c *calls) context(ctx context.Context) context.Context {
 // RoundTrip sends a plain HTTP request of the instance. What a binding holds for it is released when its context ends.
 func (c *calls) RoundTrip(r *http.Request) (*http.Response, error) {
 	s := &scope.Scope{OneCall: true}
+	if c.attribution != nil { // another call may have read under a lease
+		s.Leases = &c.attribution.leases
+	}
 	resp, err := c.pool.spec.Outbound.RoundTrip(r.WithContext(scope.With(r.Context(), s)))
 	context.AfterFunc(r.Context(), func() {
 		s.Close()

@@ -130,6 +130,10 @@ type exchange struct {
 	metered  bool             // the request counts in the usage
 	sent     bool             // the final response header is written
 	bytesOut int64
+
+	// These fields are only set with Spec.Attribution.
+	run       *run
+	exception string
 }
 
 // acquire waits for an instance. The caller must release it.
@@ -183,12 +187,13 @@ func (x *exchange) meter() {
 
 func (x *exchange) usage() runtime.Usage {
 	u := runtime.Usage{
-		Start:    runtime.StartShared,
-		Wall:     time.Since(x.began),
-		Sent:     x.sent,
-		BytesIn:  x.body.bytes.Load(),
-		BytesOut: x.bytesOut,
-		Final:    true,
+		Start:     runtime.StartShared,
+		Wall:      time.Since(x.began),
+		Sent:      x.sent,
+		BytesIn:   x.body.bytes.Load(),
+		BytesOut:  x.bytesOut,
+		Final:     true,
+		Exception: x.exception,
 	}
 	if x.cold {
 		u.Start = runtime.StartFresh

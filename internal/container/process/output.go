@@ -30,6 +30,9 @@ type output struct {
 func newOutput(p *pool) *output {
 	logger := p.executor.cfg.Logger.With("function", p.manifest.Name, "revision", p.spec.Revision.ID)
 	o := &output{pool: p, log: abi.NewLog(logger, p.logRate, new(atomic.Int64))}
+	if a := p.spec.Attribution; a != nil {
+		o.log.Translate = a.Translate
+	}
 	o.setRequest("")
 	return o
 }
@@ -84,7 +87,13 @@ func (o *output) lastLines() string {
 }
 
 // stream returns the writer for standard output (INFO) or standard error (WARN).
-func (o *output) stream(level slog.Level) io.Writer { return outputStream{o, o.log.Stream(level)} }
+func (o *output) stream(level slog.Level) io.Writer {
+	s := outputStream{o, o.log.Stream(level)}
+	if o.pool.spec.Attribution != nil {
+		return &taggedStream{outputStream: s}
+	}
+	return s
+}
 
 type outputStream struct {
 	output *output

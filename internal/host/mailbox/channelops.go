@@ -14,6 +14,9 @@ import (
 // maxOpenCalls limits the channels that one instance has opened. It also ends a recursion between objects.
 const maxOpenCalls = 10_000
 
+// maxNameBytes is the length of the longest name that an object learns.
+const maxNameBytes = 1 << 10
+
 var (
 	errNotChannel    = errors.New("the handle is not a channel to a Durable Object")
 	errMalformedText = errors.New("malformed arguments of a channel operation")
@@ -59,7 +62,7 @@ func (m *Mailbox) openTextOp(c *hostcall.Call) (any, error) {
 }
 
 func (m *Mailbox) open(c *hostcall.Call, stub Stub, first Frame, isFetch bool) (any, error) {
-	const fuel, maxNameBytes = 2 << 10, 1 << 10
+	const fuel = 2 << 10
 	c.Charge(fuel)
 	if m.config.Objects == nil {
 		return nil, errNoClasses

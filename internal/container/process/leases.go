@@ -1,0 +1,88 @@
+package process
+
+import (
+	"context"
+	"io"
+
+	"github.com/perigee-edge/perigee/internal/sys/scope"
+)
+
+// An instance with an Attribution may read under a lease, and reuse a proof of leadership. This file covers the inputs and outputs
+// that Spec.Outbound does not see.
+
+// awaitLeases must precede each such output that may change data.
+func (a *attribution) awaitLeases(ctx context.Context) error {
+	if !a.leases.Unproved() {
+		return nil
+	}
+	defer a.retireIfOutdated()
+	return (&scope.Scope{Leases: &a.leases}).AwaitLeases(ctx)
+}
+
+// retireIfOutdated replaces a process whose memory may hold an outdated value, because it can never write again.
+func (a *attribution) retireIfOutdated() {
+	if a.leases.Err() != nil {
+		a.instance.pool.retire(a.instance, stopUnloaded)
+	}
+}
+
+// beforeResponse must precede the header and each part of the body.
+func (q *run) beforeResponse(ctx context.Context) error {
+	if q == nil || !q.causesWrites {
+		return nil
+	}
+	return q.owner.awaitLeases(ctx)
+}
+
+// beforeCall ends the run's proof of leadership if the process has received something for another request.
+func (q *run) beforeCall() {
+	a := q.owner
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	hasSockets, inputs := a.sockets.Load() > 0, a.inputs.Load()
+	if hasSockets || inputs != q.knownInputs {
+		q.knownInputs = inputs
+		q.scope.NoteInput()
+	}
+}
+
+// noteAnswer counts a part of a call's response as an input of all runs but the caller, which may be nil. For that one,
+// Spec.Outbound decides.
+func (a *attribution) noteAnswer(caller *run) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.inputs.Add(1)
+	if caller != nil {
+		caller.knownInputs++
+	}
+}
+
+// watchConnection wraps both directions of a connection that the process has opened. a may be nil.
+func (a *attribution) watchConnection(ctx context.Context, sent, received io.Reader) (_, _ io.Reader) {
+	if a == nil {
+		return sent, received
+	}
+	return checkedReader{sent, func() error { return a.awaitLeases(ctx) }}, a.asInput(received)
+}
+
+func (a *attribution) asInput(r io.Reader) io.Reader {
+	return checkedReader{r, func() error {
+		a.inputs.Add(1)
+		return nil
+	}}
+}
+
+// checkedReader calls a function before it passes on the result of each read.
+type checkedReader struct {
+	io.Reader
+	check func() error
+}
+
+func (r checkedReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if err := r.check(); err != nil {
+		return 0, err
+	}
+	return n, err
+}

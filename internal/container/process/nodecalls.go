@@ -1,0 +1,189 @@
+package process
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net/http"
+	"strings"
+
+	"golang.org/x/net/netutil"
+
+	"github.com/perigee-edge/perigee/internal/host/egress"
+)
+
+const (
+	// NodePort is where a process with an Attribution sends its HTTP requests, as to a proxy.
+	NodePort = 9002
+
+	// maxNodeConnections limits the node's descriptors and memory that one process can occupy. Further calls wait.
+	maxNodeConnections = 4096
+)
+
+// listen serves NodePort until the server is closed.
+func (a *attribution) listen() error {
+	listener, err := a.instance.box.Listen(NodePort)
+	if err != nil {
+		return err
+	}
+
+	a.server.Handler = a
+	a.server.MaxHeaderBytes = 2 * maxResponseHeaderBytes
+	a.server.ErrorLog = slog.NewLogLogger(a.instance.pool.executor.cfg.Logger.Handler(), slog.LevelDebug)
+	a.instance.pool.executor.goroutines.Go(func() { _ = a.server.Serve(netutil.LimitListener(listener, maxNodeConnections)) })
+	return nil
+}
+
+// ServeHTTP makes a call for the process.
+func (a *attribution) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	token, firstHost, _ := strings.Cut(r.Header.Get(callHeader), " ")
+	delete(r.Header, callHeader)
+	r.RequestURI = ""
+
+	if err := checkDestination(r, firstHost); err != nil {
+		a.instance.output.report(err.Error())
+		failCall(w, err)
+		return
+	}
+	if r.URL.Host == workHost {
+		a.noteWork(token, r.Method == http.MethodPut)
+		w.WriteHeader(http.StatusNoContent)
+		return
+	}
+
+	q := a.hold(token)
+	if q == nil { // the request has ended, or the program has lost its async context
+		a.forward(w, r.WithContext(a.instance.calls.context(r.Context())), &a.instance.calls, nil)
+		return
+	}
+	defer q.release()
+
+	ctx, cancel := context.WithCancel(q.ctx)
+	defer cancel()
+	stop := context.AfterFunc(r.Context(), cancel)
+	defer stop()
+
+	q.beforeCall()
+	a.forward(w, r.WithContext(ctx), a.instance.pool.spec.Outbound, q)
+}
+
+// checkDestination covers the two cases that Spec.Outbound cannot recognize.
+func checkDestination(r *http.Request, firstHost string) error {
+	if r.Method == http.MethodConnect {
+		return fmt.Errorf(`a connection to %s is not allowed: add "tcp://%[1]s" to outbound in perigee.toml`, r.URL.Host)
+	}
+
+	isRedirected := firstHost != "" && !strings.EqualFold(firstHost, r.URL.Host)
+	if isRedirected && strings.HasSuffix(strings.ToLower(strings.TrimRight(r.URL.Hostname(), ".")), ".internal") {
+		return fmt.Errorf("%s may not redirect to the internal host %s", firstHost, r.URL.Host)
+	}
+	return nil
+}
+
+func failCall(w http.ResponseWriter, err error) {
+	w.Header().Set(callHeader, "failed")
+	http.Error(w, err.Error(), http.StatusBadGateway)
+}
+
+func (a *attribution) noteWork(token string, begins bool) {
+	q := a.hold(token)
+	if q == nil && begins && a.hasRoom(token) { // the end of the response has overtaken the notice
+		q = a.newRun(a.instance.calls.context(context.Background()), token, false)
+	}
+	if q == nil {
+		return
+	}
+	defer q.release()
+
+	if begins {
+		q.addWork(1)
+	} else {
+		q.addWork(-1)
+	}
+}
+
+// hasRoom limits the memory of the runs that the process itself asks for.
+func (a *attribution) hasRoom(token string) bool {
+	const maxTokenBytes = 64
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.runs) < maxInFlight && len(token) <= maxTokenBytes
+}
+
+// forward sends a call and copies its response. caller may be nil.
+func (a *attribution) forward(w http.ResponseWriter, r *http.Request, transport http.RoundTripper, caller *run) {
+	control := http.NewResponseController(w)
+	if r.ContentLength < 0 {
+		// Both bodies of an RPC session are open at once, and the request's may outlast this handler.
+		_ = control.EnableFullDuplex() // HTTP/1 supports it
+		w.Header().Set("Connection", "close")
+	}
+
+	resp, socket, err := sendCall(transport, r)
+	a.noteAnswer(caller)
+	if err != nil {
+		failCall(w, err)
+		return
+	}
+	defer resp.Body.Close()
+
+	h := w.Header()
+	h["Content-Type"], h["Date"] = nil, nil // the server would add its own
+	maps.Copy(h, resp.Header)
+	delete(h, callHeader)
+	if socket != nil {
+		a.relaySocket(w, r, socket)
+		return
+	}
+	w.WriteHeader(resp.StatusCode)
+
+	buf := copyBuffers.Get().(*copyBuffer)
+	defer copyBuffers.Put(buf)
+	for {
+		if resp.ContentLength < 0 {
+			_ = control.Flush() // the next write reports any error
+		}
+		n, readErr := resp.Body.Read(buf[:])
+		a.noteAnswer(caller)
+		if _, err := w.Write(buf[:n]); err != nil || readErr == io.EOF {
+			return
+		}
+		if readErr != nil {
+			_ = control.Flush()
+			panic(http.ErrAbortHandler) // the process must not take the body for complete
+		}
+	}
+}
+
+// sendCall also returns the connection of a WebSocket that the other side has accepted.
+func sendCall(transport http.RoundTripper, r *http.Request) (*http.Response, io.ReadWriteCloser, error) {
+	if strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
+		return egress.OpenWebSocket(transport, r)
+	}
+	resp, err := transport.RoundTrip(r)
+	return resp, nil, err
+}
+
+// relaySocket completes the handshake, and copies in both directions until one has ended.
+func (a *attribution) relaySocket(w http.ResponseWriter, r *http.Request, remote io.ReadWriteCloser) {
+	defer remote.Close()
+	w.Header().Set("Connection", "Upgrade")
+	w.Header().Set("Upgrade", "websocket")
+	w.Header().Set("Sec-Websocket-Accept", egress.WebSocketAccept(r.Header.Get("Sec-Websocket-Key")))
+	w.WriteHeader(http.StatusSwitchingProtocols)
+
+	local, buffered, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	defer local.Close()
+
+	sent, received := a.watchConnection(r.Context(), buffered, remote)
+	go func() { // ends when local is closed
+		_, _ = io.Copy(remote, sent)
+		remote.Close()
+	}()
+	_, _ = io.Copy(local, received)
+}

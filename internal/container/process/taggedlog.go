@@ -1,0 +1,54 @@
+package process
+
+import (
+	"bytes"
+	"regexp"
+)
+
+// maxTaggedLineBytes is more than the log keeps of a line.
+const maxTaggedLineBytes = 8 << 10
+
+var (
+	// requestTag begins each line that a request has written (js/v8/console.ts).
+	requestTag = regexp.MustCompile(`^\x1e([\w-]{1,64}) `)
+
+	// redundantFlag is workerd's remark on a flag that the compatibility date implies. The build adds several.
+	redundantFlag = regexp.MustCompile(`^service \w+: The compatibility flag \w+ .* does not need to be specified`)
+)
+
+// taggedStream is an output stream of a process with an Attribution.
+type taggedStream struct {
+	outputStream
+	line []byte // its unterminated last line
+}
+
+func (s *taggedStream) Write(p []byte) (int, error) {
+	o := s.output
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	defer o.log.Tag("", o.keepLocked)
+	o.log.Renew()
+
+	for part := range bytes.Lines(p) {
+		part, isComplete := bytes.CutSuffix(part, []byte("\n"))
+		s.line = append(s.line, part[:min(len(part), maxTaggedLineBytes-len(s.line))]...)
+		if isComplete {
+			s.logLocked(s.line)
+			s.line = s.line[:0]
+		}
+	}
+	return len(p), nil
+}
+
+func (s *taggedStream) logLocked(line []byte) {
+	if redundantFlag.Match(line) {
+		return
+	}
+
+	request := ""
+	if tag := requestTag.FindSubmatch(line); tag != nil {
+		request, line = string(tag[1]), line[len(tag[0]):]
+	}
+	s.output.log.Tag(request, s.output.keepLocked)
+	_, _ = s.lines.Write(append(line, '\n')) // it never fails
+}

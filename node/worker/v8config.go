@@ -1,0 +1,108 @@
+package worker
+
+import (
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing/fstest"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+)
+
+const (
+	workerdPort       = 8080
+	workerdConfigFile = engine.V8Dir + "/config.capnp"
+)
+
+// workerdConfig has one Worker. Its fetch and its bindings use the service "node" (js/v8/fetch.ts). Go's server insists on a
+// Host header, which workerd does not send to a proxy.
+const workerdConfig = `using Workerd = import "/workerd/workerd.capnp";
+const config :Workerd.Config = (
+  v8Flags = [$V8_FLAGS],
+  sockets = [(name = "http", address = "$LISTEN", http = (forwardedProtoHeader = "X-Forwarded-Proto"), service = "app")],
+  services = [
+    (name = "node", external = (address = "$NODE", http = (style = proxy, injectRequestHeaders = [(name = "Host", value = "node")]))),
+    (name = "internet", network = ($NETWORK)),
+    (name = "app", worker = (
+      modules = [(name = "$SCRIPT", esModule = embed "$SCRIPT"), $WASM],
+      compatibilityDate = "$DATE",
+      compatibilityFlags = [$FLAGS],
+      bindings = [(name = "PERIGEE_NODE", service = "node"), $VARIABLES],
+      globalOutbound = "$OUTBOUND",
+    )),
+  ],
+);
+`
+
+// workerdWord matches the texts of a bundle that may become part of the configuration.
+var workerdWord = regexp.MustCompile(`^[\w.-]+$`)
+
+// workerdFiles returns the files that workerd needs for a program, with workerdConfigFile. envNames are the environment
+// variables that hold the parts of its env.json.
+func workerdFiles(program fs.FS, m *perigee.Manifest, isChild bool, v8Flags, envNames []string) (fs.FS, error) {
+	settings, err := engine.ReadV8Settings(program)
+	if err != nil {
+		return nil, err
+	}
+
+	wasmFiles, _ := fs.Glob(program, engine.V8Dir+"/*.wasm") // the pattern is valid
+	files := fstest.MapFS{}
+	for _, name := range append([]string{engine.V8Script}, wasmFiles...) {
+		content, err := fs.ReadFile(program, name)
+		if err != nil {
+			return nil, err
+		}
+		files[name] = &fstest.MapFile{Mode: 0o444, Data: content}
+	}
+
+	var wasmModules []string
+	for _, name := range wasmFiles {
+		wasmModules = append(wasmModules, path.Base(name))
+	}
+	for _, word := range slices.Concat(wasmModules, settings.CompatibilityFlags, []string{settings.CompatibilityDate}) {
+		if !workerdWord.MatchString(word) {
+			return nil, fmt.Errorf("invalid compatibility date, compatibility flag or module name %.80q", word)
+		}
+	}
+
+	host := "127.0.0.1:"
+	if isChild {
+		host = "unix:"
+	}
+
+	// workerd cannot start TLS through a proxy, so a program that may open sockets gets the network. In a sandbox, the node
+	// applies the outbound rules there.
+	outbound, network := "node", "allow = []"
+	if slices.ContainsFunc(m.Outbound, func(rule string) bool { return strings.HasPrefix(strings.ToLower(rule), "tcp://") }) {
+		outbound, network = "internet", `allow = ["0.0.0.0/0", "::/0"], tlsOptions = (trustBrowserCas = true)`
+	}
+
+	config := strings.NewReplacer(
+		"$V8_FLAGS", formatEach("%q", v8Flags),
+		"$LISTEN", fmt.Sprint(host, workerdPort),
+		"$NODE", fmt.Sprint(host, process.NodePort),
+		"$NETWORK", network,
+		"$SCRIPT", path.Base(engine.V8Script),
+		"$WASM", formatEach("(name = %q, wasm = embed %[1]q)", wasmModules),
+		"$DATE", settings.CompatibilityDate,
+		"$FLAGS", formatEach("%q", settings.CompatibilityFlags),
+		"$VARIABLES", formatEach("(name = %q, fromEnvironment = %[1]q)", envNames),
+		"$OUTBOUND", outbound,
+	).Replace(workerdConfig)
+	files[workerdConfigFile] = &fstest.MapFile{Mode: 0o444, Data: []byte(config)}
+	return files, nil
+}
+
+// formatEach returns the elements of a list in the configuration.
+func formatEach(format string, values []string) string {
+	var elements []string
+	for _, value := range values {
+		elements = append(elements, fmt.Sprintf(format, value))
+	}
+	return strings.Join(elements, ", ")
+}
