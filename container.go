@@ -80,6 +80,18 @@ func (m *Manifest) IsBackgroundWorker() bool {
 	return m.Container != nil && m.Container.Protocol == ProtocolNone
 }
 
+// NeedsSandbox reports whether the function's requests run in a process of the sandbox service, in a container or on V8.
+func (m *Manifest) NeedsSandbox() bool { return m.Container != nil || m.RunsOnV8() }
+
+// ProcessMemory returns the memory limit of that process. On V8, Limits.Memory is for the program's own data, and the
+// process needs further room for garbage, compiled code and buffers.
+func (m *Manifest) ProcessMemory() Bytes {
+	if m.RunsOnV8() {
+		return 2*cmp.Or(m.Limits.Memory, DefaultMemory) + 256*MiB
+	}
+	return cmp.Or(m.Limits.Memory, DefaultContainerMemory)
+}
+
 // Layers returns the layers of all architectures, without duplicates. A WebAssembly function has none.
 func (m *Manifest) Layers() (layers []Layer) {
 	if m.Container == nil {

@@ -39,7 +39,7 @@ func (p *Project) applyWranglerRateLimits(c *wrangler.Config) error {
 // IsolationNotice tells the author of a Worker that memory does not last, as it does in Cloudflare's isolates. It returns "" for
 // other projects, and if the manifest has made the choice.
 func (p *Project) IsolationNotice() string {
-	if !p.platform.HasWranglerConfig || p.entryFile == "" || p.choosesIsolation {
+	if !p.platform.HasWranglerConfig || p.entryFile == "" || p.choosesIsolation || p.Manifest.RunsOnV8() {
 		return ""
 	}
 	return "memory is reset after each request, so rate limits and caches in memory do nothing, even those of libraries: " +

@@ -83,6 +83,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkPlatformCompatKeys(m)
 	c.checkEnvironment(m)
 	c.checkContainer(m)
+	c.checkRuntime(m)
 	return c.problems.Err()
 }
 
@@ -98,7 +99,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.WarmMore, old.Compatibility = nil, ""
 	old.Release, old.Args, old.SQL = "", nil, nil
 	old.Blobs, old.Objects, old.ObjectPlacement = nil, nil, ""
-	old.Container, old.Limits.CPU = nil, 0
+	old.Container, old.Limits.CPU, old.Runtime = nil, 0, ""
 	if m.Container != nil && m.Limits.Memory <= maxContainerMemory { // manifestKeyLevels keeps more from earlier releases
 		old.Limits.Memory = min(m.Limits.Memory, maxMemory)
 	}

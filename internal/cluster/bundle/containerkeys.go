@@ -80,16 +80,15 @@ const isolationAdvice = "remove it, because a process keeps its memory between r
 // checkContainer checks [container] and limits.cpu.
 func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 	container, cpu := m.Container, m.Limits.CPU
+	if cpu != 0 && !m.NeedsSandbox() {
+		c.addProblem("limits.cpu", "this key applies only to [container] and V8: use limits.fuel or limits.timeout for WebAssembly")
+	} else if cpu != 0 && !(cpu >= minCPU && cpu <= maxCPU) { // also refuses NaN
+		c.addProblem("limits.cpu", "%v is out of range: use %v to %v cores, or 0 for no quota", cpu, minCPU, maxCPU)
+	}
 	if container == nil {
-		if cpu != 0 {
-			c.addProblem("limits.cpu", "this key applies only to [container]: use limits.fuel or limits.timeout for WebAssembly")
-		}
 		return
 	}
 
-	if cpu != 0 && !(cpu >= minCPU && cpu <= maxCPU) { // also refuses NaN
-		c.addProblem("limits.cpu", "%v is out of range: use %v to %v cores, or 0 for no quota", cpu, minCPU, maxCPU)
-	}
 	if m.Limits.Memory < minContainerMemory {
 		c.addProblem("limits.memory", "%s is too little to start a container: use %s or more", m.Limits.Memory, minContainerMemory)
 	}

@@ -213,6 +213,7 @@ func checkEnvironmentTables(top *perigee.Manifest, doc *strict.Doc) error {
 	if top.Container != nil {
 		c.checkWrittenContainerKeys(top, doc, "")
 	}
+	c.checkWrittenV8Keys(top, top, doc, "")
 	for _, name := range slices.Sorted(maps.Keys(top.Environments)) {
 		table, prefix := top.Environments[name], "environments."+name
 		if err := CheckEnvironmentName(name); err != nil && name != perigee.PreviewEnvironment {
@@ -228,6 +229,7 @@ func checkEnvironmentTables(top *perigee.Manifest, doc *strict.Doc) error {
 		} else if table.Container != nil {
 			c.addProblem(prefix+".container", "a function is a container in all environments or in none: add [container] at the top of the file")
 		}
+		c.checkWrittenV8Keys(top, &table, doc, prefix+".")
 		for i, part := range table.Inherit {
 			c.checkOneOf(fmt.Sprintf("%s.inherit[%d]", prefix, i), part, InheritVariables, InheritOutbound, InheritTriggers)
 		}

@@ -113,6 +113,7 @@ var manifestKeyLevels = []struct {
 		return m.Source != "" && !strings.HasSuffix(m.Source, ".py") && slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), isLocal)
 	}},
 	{uint32(feature.LargeSites), largeSiteManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= uint32(feature.LargeSites) }},
+	{uint32(feature.V8), "runtime", (*perigee.Manifest).RunsOnV8},
 	{10, "on[].concurrency", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Concurrency != 0 })
 	}},

@@ -75,6 +75,8 @@ const (
 	// Containers knows [container], transfers layers and enforces the permission of deploy keys. Whether a node also runs
 	// containers is in perigee.Row.Containers.
 	Containers Feature = 8
+	// V8 knows runtime = "v8", which needs the permission for containers. Whether a node has workerd is in the same field.
+	V8 Feature = 10
 
 	// Splits divides a function's traffic between two revisions.
 	Splits Feature = perigee.SplitLevel
