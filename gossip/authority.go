@@ -462,8 +462,8 @@ func (g permissionGrant) coversManifest(key perigee.KeyID, m *perigee.Manifest) 
 // coversContainer checks the permission for native code. It decides whether a record takes effect, but not whether it is
 // stored, because earlier releases store the record and all nodes must end up with the same set.
 func (g permissionGrant) coversContainer(key perigee.KeyID, m *perigee.Manifest) *RefusedError {
-	if m.Container != nil && !g.scope.Containers {
-		return newRefusedError(RuleScope, "key %s may not deploy containers: ask an operator for a token created with --containers", key)
+	if m.NeedsSandbox() && !g.scope.Containers {
+		return newRefusedError(RuleScope, "key %s may not deploy containers or functions on V8: ask an operator for a token created with --containers", key)
 	}
 	return nil
 }

@@ -48,3 +48,27 @@ func TestOnlyAKeyWithThePermissionMakesAContainerRun(t *testing.T) {
 		}
 	}
 }
+
+func TestV8NeedsThePermissionForContainersAlsoInASplit(t *testing.T) {
+	w := newWorld(t)
+	base := slices.Concat(
+		w.person("native", record.TokenDeploy, record.Scope{Containers: true}),
+		w.person("plain", record.TokenDeploy, record.Scope{}),
+	)
+	onV8 := &record.Revision{Manifest: manifest("f"), Bundle: perigee.Digest{1}}
+	onV8.Manifest.Runtime = "v8"
+	candidate := w.sign("native", nil, onV8)
+	module := w.sign("plain", nil, &record.Revision{Manifest: manifest("f"), Bundle: perigee.Digest{2}})
+	split := &record.Split{Revision: record.ID(candidate), Settings: perigee.SplitSettings{Percent: 50}}
+
+	for key, want := range map[string]bool{"native": true, "plain": false} {
+		revision := w.sign(key, nil, onV8)
+		pointer := w.sign(key, nil, &record.Pointer{Function: "f", Revision: record.ID(module), Split: split})
+		s, f := w.fold(append(slices.Clone(base), candidate, module, revision, pointer)...)
+
+		deploys, splits := ruleOf(s, f, revision, w) == "", f.desired.Functions["f"].Split != nil
+		if deploys != want || splits != want {
+			t.Errorf("the %s key: deploys %v, splits %v", key, deploys, splits)
+		}
+	}
+}

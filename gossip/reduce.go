@@ -27,6 +27,7 @@ type reducedState struct {
 
 // functionState is the state computed from one function's records.
 type functionState struct {
+	auth               *authState
 	revisions          map[perigee.Digest]*recordEntry // the function's valid revisions, by record ID
 	digestByRevisionID map[perigee.RevisionID]perigee.Digest
 	history            *deployHistory
@@ -125,6 +126,7 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 
 func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, good goodRevisions, auth *authState) *functionState {
 	l := &functionState{
+		auth:               auth,
 		revisions:          map[perigee.Digest]*recordEntry{},
 		digestByRevisionID: map[perigee.RevisionID]perigee.Digest{},
 		secrets:            reduceSecrets(secrets, auth),

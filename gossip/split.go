@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/perigee-edge/perigee"
@@ -33,6 +34,15 @@ func (l *functionState) splitOf(e *recordEntry) *perigee.Split {
 	// The author's scope was checked against the live manifest. It covers the candidate if the shared keys are equal.
 	if record.SplitConflict(&live.revision.Manifest, &candidate.revision.Manifest) != "" {
 		return nil
+	}
+
+	// The exception is the runtime, in which the revisions may differ.
+	if m := candidate.revision.Manifest; m.RunsOnV8() {
+		m.Placement = *cmp.Or(ptr.Placement, &m.Placement)
+		refusePlacementKey := func() *RefusedError { return newRefusedError(RuleScope, "the key may not start a split") }
+		if l.auth.checkMayDeploy(e, &m, refusePlacementKey) != nil {
+			return nil
+		}
 	}
 	return &perigee.Split{SplitSettings: ptr.Split.Settings, Candidate: candidate.revision, Record: candidate.id}
 }
