@@ -453,8 +453,8 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 	r := v.clientRequest
 	ctx, cancel := r.Context(), context.CancelFunc(func() {})
 	limit := time.Duration(v.fn.Live.Manifest.Limits.Timeout)
-	if c := v.fn.Live.Manifest.Container; limit > 0 && c != nil && v.isTrigger() { // the worker counts the timeout from readiness
-		limit += c.StartupTimeout()
+	if m := &v.fn.Live.Manifest; limit > 0 && m.NeedsSandbox() && v.isTrigger() { // the worker counts the timeout from readiness
+		limit += cmp.Or(m.Container, &perigee.Container{}).StartupTimeout()
 	}
 	if limit > 0 && v.isSignedURL() { // a limit for the function's code must not end a transfer that pauses
 		limit = max(limit, v.proxy.cfg.StallTimeout)

@@ -5,7 +5,7 @@ import "github.com/perigee-edge/perigee/placement"
 // wakeNearer starts the stopped container that would get the request if it were running. The request itself goes to the
 // first candidate.
 func (v *requestState) wakeNearer(candidates []placement.Candidate) {
-	if v.fn.Live.Manifest.Container == nil || v.proxy.cfg.Wake == nil || v.regionSteering.Mode != placement.SteerNone {
+	if !v.fn.Live.Manifest.NeedsSandbox() || v.proxy.cfg.Wake == nil || v.regionSteering.Mode != placement.SteerNone {
 		return
 	}
 

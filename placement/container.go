@@ -10,9 +10,16 @@ import (
 // containerRule names the hard rule that a container runs only on nodes that support its image.
 const containerRule = "[container]"
 
+// v8Rule names the hard rule that a function on V8 runs only on nodes that have workerd.
+const v8Rule = `runtime = "v8"`
+
 // CanRun reports whether a node is able to run the code of a manifest, whatever its placement rules are. Every node can
 // run WebAssembly. If the image has not been built yet, its size and architecture are assumed to fit.
 func CanRun(m *perigee.Manifest, p *perigee.Peer) (why string, ok bool) {
+	if m.RunsOnV8() {
+		return canRunV8(m, p)
+	}
+
 	c := m.Container
 	if c == nil {
 		return "", true
@@ -33,6 +40,18 @@ func CanRun(m *perigee.Manifest, p *perigee.Peer) (why string, ok bool) {
 		return fmt.Sprintf("the unpacked image has %s, and the node's containers.max_image is %s", size, node.MaxImage), false
 	case node.Memory > 0 && m.Limits.Memory > node.Memory:
 		return fmt.Sprintf("limits.memory is %s, and the node's containers.memory is %s", m.Limits.Memory, node.Memory), false
+	}
+	return "", true
+}
+
+func canRunV8(m *perigee.Manifest, p *perigee.Peer) (why string, ok bool) {
+	switch {
+	case p == nil || p.Containers.Arch+p.Containers.Workerd == "":
+		return "the node has no sandbox service", false
+	case p.Containers.Workerd == "":
+		return "the node has no workerd", false
+	case p.Containers.Memory > 0 && m.ProcessMemory() > p.Containers.Memory:
+		return fmt.Sprintf("its V8 process may use %s, and the node's containers.memory is %s", m.ProcessMemory(), p.Containers.Memory), false
 	}
 	return "", true
 }
@@ -60,9 +79,17 @@ func usualContainerSupport(v *perigee.View) (usual perigee.ContainerSupport) {
 	return usual
 }
 
-// isContainer reports whether the live revision of fn, which may be nil, is a container.
+// isContainer reports whether the live revision of fn, which may be nil, is a container or runs on V8.
 func isContainer(fn *perigee.Function) bool {
-	return fn != nil && fn.Live != nil && fn.Live.Manifest.Container != nil
+	return fn != nil && fn.Live != nil && fn.Live.Manifest.NeedsSandbox()
+}
+
+// runtimeRule returns the setting that excludedByContainer stands for.
+func runtimeRule(fn *perigee.Function) string {
+	if isContainer(fn) && fn.Live.Manifest.RunsOnV8() {
+		return v8Rule
+	}
+	return containerRule
 }
 
 // cannotRun reports whether a node is unable to run the live revision of fn. A stopped node whose status is unknown
@@ -91,12 +118,19 @@ func (r *hardRules) formatRuleFor(fn *perigee.Function, p *perigee.Peer) string 
 		return r.formatRule(ex)
 	}
 	why, _ := CanRun(&fn.Live.Manifest, p)
-	return containerRule + ": " + why
+	return runtimeRule(fn) + ": " + why
 }
 
 // containerRemedy says how a node that cannot run a container could be made to.
-func containerRemedy(c *perigee.Container, p *perigee.Peer) string {
+func containerRemedy(m *perigee.Manifest, p *perigee.Peer) string {
+	c := m.Container
 	switch arch := p.Containers.Arch; {
+	case m.RunsOnV8() && p.Containers.Workerd != "":
+		return fmt.Sprintf("raise that limit on %s, or lower limits.memory", p.ID)
+	case m.RunsOnV8() && arch == "":
+		return fmt.Sprintf("on %s, start `perigee sandbox`, set containers.socket in node.toml, run `perigee workerd install` as root, and restart the node", p.ID)
+	case m.RunsOnV8():
+		return fmt.Sprintf("on %s, run `perigee workerd install` as root, and then `perigee node upgrade`", p.ID)
 	case arch == "":
 		return fmt.Sprintf("start `perigee sandbox` on %s and set containers.socket in its node.toml", p.ID)
 	case c.ImageFor(arch) == nil && len(c.Images) > 0:

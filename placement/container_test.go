@@ -86,3 +86,27 @@ func TestCachedPlanFollowsContainerSupportAndRevisions(t *testing.T) {
 		}
 	}
 }
+
+func TestV8IsPlacedAndRoutedOnlyOnNodesWithWorkerd(t *testing.T) {
+	fn := containerFunction(perigee.Policy{})
+	fn.Live.Manifest.Container, fn.Live.Manifest.Runtime = nil, "v8"
+	request := Demand{Function: fn, Entry: "fra-1"}
+
+	for remedy, node := range map[string]perigee.ContainerSupport{
+		"perigee sandbox":         {},
+		"perigee workerd install": {Arch: "amd64"},
+		"lower limits.memory":     {Arch: "amd64", Workerd: "2026-12-11", Memory: 2 * perigee.GiB},
+	} {
+		v := containerView(fn, node, perigee.ContainerSupport{Arch: "arm64", Workerd: "2026-12-11"})
+		plan, route := NewPlanner(v).Plan(fn), Route(request, v, nil, time.Now(), 0)
+		if fmt.Sprint(plan.Holders) != "[fra-2]" || len(route.Candidates) != 1 || route.Candidates[0].Node != "fra-2" {
+			t.Errorf("%+v: the plan is %+v, and the route %+v", node, plan, route)
+		}
+
+		v = containerView(fn, node)
+		plan, route = NewPlanner(v).Plan(fn), Route(request, v, nil, time.Now(), 0)
+		if !strings.Contains(fmt.Sprint(plan.Unsatisfied), remedy) || route.Refusal == nil || route.Refusal.Rule != v8Rule {
+			t.Errorf("%+v alone: the plan is %+v, and the route %+v", node, plan, route)
+		}
+	}
+}

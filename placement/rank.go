@@ -40,6 +40,7 @@ const (
 	defaultDownloadTime  = 350 * time.Millisecond // additional time to download the bundle
 
 	defaultContainerStartTime = 2 * time.Second
+	defaultV8StartTime        = 250 * time.Millisecond
 )
 
 // queueTimeWeight scales the estimated queueing time. The estimate is too low, because other entry nodes also send

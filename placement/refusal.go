@@ -136,7 +136,11 @@ func (r *routeRequest) summarizeUnavailable(facts func(perigee.NodeID) Fact) *re
 	}
 
 	for ex, does := range excluding {
-		if does {
+		switch {
+		case !does:
+		case exclusion(ex) == excludedByContainer:
+			c.excludingRules = append(c.excludingRules, runtimeRule(r.Function))
+		default:
 			c.excludingRules = append(c.excludingRules, r.rules.formatRule(exclusion(ex)))
 		}
 	}

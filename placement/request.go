@@ -139,9 +139,11 @@ type candidateNode struct {
 func (r *routeRequest) newCandidateNode(p *perigee.Peer, rev *perigee.Revision, warmth perigee.Warmth) candidateNode {
 	var containerStart time.Duration
 	switch {
-	case rev.Manifest.Container == nil:
+	case !rev.Manifest.NeedsSandbox():
 	case warmth == perigee.Warm:
 		containerStart = time.Duration(p.Stopped[rev.ID]) * time.Millisecond
+	case rev.Manifest.RunsOnV8():
+		containerStart = defaultV8StartTime
 	default:
 		containerStart = defaultContainerStartTime
 	}

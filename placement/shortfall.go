@@ -22,7 +22,7 @@ func (d *planDraft) reportUnmetRequirement(req *replicaRequirement, have int) {
 			v := d.ineligibleVerdict(m)
 			absent, full = append(absent, fmt.Sprintf("%s is %s", m.ID, ineligibleReason(v))), full || v.Reason == ReasonDiskFull
 			if d.rules.excludingRuleFor(d.fn, m.Peer) == excludedByContainer {
-				remedy = containerRemedy(d.fn.Live.Manifest.Container, m.Peer)
+				remedy = containerRemedy(&d.fn.Live.Manifest, m.Peer)
 			}
 		}
 	}
@@ -80,7 +80,7 @@ func (d *planDraft) reportNoNodes() {
 		}
 	}
 	if unable, remedy := d.nodesUnableToRun(); len(unable) > 0 {
-		d.unmetRequirements = append(d.unmetRequirements, fmt.Sprintf("%s: no allowed node in service can run it%s; %s", containerRule, parenthesizeList(append(down, unable...)), remedy))
+		d.unmetRequirements = append(d.unmetRequirements, fmt.Sprintf("%s: no allowed node in service can run it%s; %s", runtimeRule(d.fn), parenthesizeList(append(down, unable...)), remedy))
 		return
 	}
 	rule := strings.Join(d.rules.formatAll(), " and ")
@@ -105,7 +105,7 @@ func (d *planDraft) nodesUnableToRun() (unable []string, remedy string) {
 		why, _ := CanRun(&d.fn.Live.Manifest, m.Peer)
 		unable = append(unable, fmt.Sprintf("%s: %s", m.ID, why))
 		if remedy == "" || m.Containers.Arch != "" {
-			remedy = containerRemedy(d.fn.Live.Manifest.Container, m.Peer)
+			remedy = containerRemedy(&d.fn.Live.Manifest, m.Peer)
 		}
 	}
 	return unable, remedy
