@@ -229,7 +229,7 @@ func (n *Node) finishWork(ctx context.Context) {
 func (n *Node) awaitBackgroundWork(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, runtimeCloseTimeout)
 	defer cancel()
-	for n.totalLoad().InFlight > 0 && backoff.Sleep(ctx, 10*time.Millisecond) {
+	for (n.totalLoad().InFlight > 0 || n.replicator.HasV8Work()) && backoff.Sleep(ctx, 10*time.Millisecond) {
 	}
 }
 

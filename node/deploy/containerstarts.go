@@ -60,7 +60,7 @@ func (d *Deployer) StartPromoted(ctx context.Context, records ...[]byte) error {
 
 		next := &perigee.Function{Name: fn.Name, Live: rev, Placement: ptr.Placement}
 		switch {
-		case rev.Manifest.Container != nil:
+		case rev.Manifest.NeedsSandbox():
 			err = d.startPromotedContainer(ctx, v, next)
 		case needsSecretTrial(v.Desired, fn.Live, rev):
 			err = d.tryPromoted(ctx, v, next)
@@ -82,7 +82,7 @@ func (d *Deployer) StartPromoted(ctx context.Context, records ...[]byte) error {
 
 func (d *Deployer) startPromotedContainer(ctx context.Context, v *perigee.View, next *perigee.Function) error {
 	got := d.startOnWarmReplicas(ctx, next, placement.NewPlanner(v).Plan(next))
-	if got.Fault && defaults.ClientProbes.AppliesTo(&next.Live.Manifest) {
+	if m := &next.Live.Manifest; got.Fault && (m.RunsOnV8() || defaults.ClientProbes.AppliesTo(m)) {
 		return fmt.Errorf("revision %s does not start, so choose another or force it with --rollout all: %s", next.Live.ID, got.Error)
 	}
 	return nil
@@ -105,7 +105,7 @@ func (d *Deployer) HandOverContainers(ctx context.Context) {
 		runs := func(p *perigee.Peer) bool {
 			return p.Routable() && p.Revisions[fn.Live.ID] == perigee.Warm && p.Stopped[fn.Live.ID] == 0
 		}
-		if fn.Live.Manifest.Container == nil || !runs(self) || slices.ContainsFunc(slices.Collect(maps.Values(others)), runs) {
+		if !fn.Live.Manifest.NeedsSandbox() || !runs(self) || slices.ContainsFunc(slices.Collect(maps.Values(others)), runs) {
 			continue
 		}
 		starts.Go(func() {
@@ -194,7 +194,7 @@ func (d *Deployer) startHere(ctx context.Context, r startRequest) error {
 	if !known {
 		return errors.New("the node knows no such revision")
 	}
-	if rev.Manifest.Container == nil {
+	if !rev.Manifest.NeedsSandbox() {
 		return d.replicator.TryStart(ctx, rev)
 	}
 	return d.replicator.StartContainer(ctx, rev)

@@ -117,7 +117,9 @@ func (d *Deployer) proposedSecrets(ctx context.Context, function string, records
 // record must not depend on which revision is live when the record arrives.
 func (d *Deployer) CheckContainerScope(records ...[]byte) error {
 	desired := d.gossip.View().Desired
-	isContainer := func(fn *perigee.Function) bool { return fn != nil && fn.Live.Manifest.Container != nil }
+	isContainer := func(fn *perigee.Function) bool {
+		return fn != nil && (fn.Live.Manifest.NeedsSandbox() || (fn.Split != nil && fn.Split.Candidate.Manifest.NeedsSandbox()))
+	}
 	for _, raw := range records {
 		rec, payload, err := decodeRecord[record.Payload](raw)
 		if err != nil {
@@ -132,7 +134,7 @@ func (d *Deployer) CheckContainerScope(records ...[]byte) error {
 		}
 		author, _ := d.gossip.Person(rec.Key)
 		if concerned && author.Scope.ProtectsContainers && !author.Scope.Containers {
-			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s may neither remove a container nor change its secrets: ask an operator for a token created with --containers", rec.Key)}
+			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s may neither remove a container nor change its secrets, and a function on V8 counts as one: ask an operator for a token created with --containers", rec.Key)}
 		}
 	}
 	return nil

@@ -40,7 +40,8 @@ func checkSplit(v *perigee.View, candidate *perigee.Function, revision, pointer 
 }
 
 // CheckSplitScope rejects a batch of records if a key that may only change placement tries to change or end a traffic
-// split. Gossip would accept such a record and keep the split as it is.
+// split. Gossip would accept such a record and keep the split as it is. It would also ignore a split with V8 from a key
+// that lacks the permission for containers.
 func (d *Deployer) CheckSplitScope(records ...[]byte) error {
 	for _, raw := range records {
 		rec, ptr, err := decodeRecord[*record.Pointer](raw)
@@ -50,8 +51,17 @@ func (d *Deployer) CheckSplitScope(records ...[]byte) error {
 
 		fn := d.gossip.View().Desired.Functions[ptr.Function]
 		affectsSplit := ptr.Split != nil || (fn != nil && fn.Split != nil)
-		if author, _ := d.gossip.Person(rec.Key); author.Scope.PlacementOnly && affectsSplit {
+		author, _ := d.gossip.Person(rec.Key)
+		if author.Scope.PlacementOnly && affectsSplit {
 			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s may change where %s runs, and not its traffic split: ask an operator for a wider token", rec.Key, ptr.Function)}
+		}
+
+		if ptr.Split == nil || author.Role != record.TokenDeploy || author.Scope.Containers {
+			continue
+		}
+		candidate, _, known := d.gossip.RevisionByID(ptr.Function, record.RevisionID(ptr.Split.Revision))
+		if known && candidate.Manifest.RunsOnV8() {
+			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s may not send traffic to a revision on V8: ask an operator for a token created with --containers", rec.Key)}
 		}
 	}
 	return nil

@@ -112,6 +112,11 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	return ids
 }
 
+func canRun(fn *perigee.Function, p *perigee.Peer) bool {
+	_, ok := placement.CanRun(&fn.Live.Manifest, p)
+	return ok
+}
+
 func withFirst(ids []perigee.NodeID, first perigee.NodeID) []perigee.NodeID {
 	return slices.Insert(slices.DeleteFunc(ids, func(id perigee.NodeID) bool { return id == first }), 0, first)
 }
@@ -122,7 +127,7 @@ func nodesForNewPrimary(v *perigee.View, fn *perigee.Function, ids []perigee.Nod
 	var suitable, others []perigee.NodeID
 	for _, p := range v.Observed.ByID() {
 		switch {
-		case !p.Routable() || !mayServeAllCallers(v, fn, p):
+		case !p.Routable() || !mayServeAllCallers(v, fn, p) || !canRun(fn, p):
 		case slices.Contains(ids, p.ID):
 			suitable = append(suitable, p.ID)
 		default:
@@ -148,7 +153,9 @@ func primaryForCanary(v *perigee.View, fn *perigee.Function) perigee.NodeID {
 		return ""
 	}
 
-	suits := func(p *perigee.Peer) bool { return p != nil && p.Routable() && mayServeAllCallers(v, fn, p) }
+	suits := func(p *perigee.Peer) bool {
+		return p != nil && p.Routable() && mayServeAllCallers(v, fn, p) && canRun(fn, p)
+	}
 	for _, c := range group.Cells(v, fn.Name) {
 		if p := v.Observed.Nodes[c.Leader]; suits(p) && p.Objects[fn.Name]&perigee.ObjectsActive != 0 && fn.Live.Manifest.Isolation != "single" {
 			return p.ID
@@ -175,8 +182,7 @@ func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.N
 			return true
 		}
 		_, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions)
-		_, able := placement.CanRun(&fn.Live.Manifest, p)
-		return !ok || !able
+		return !ok || !canRun(fn, p)
 	}
 	if ids := slices.DeleteFunc(slices.Clone(planned), unsuitable); len(ids) > 0 {
 		return ids

@@ -22,13 +22,19 @@ func (r *Replicator) ContainerFailures() []ContainerFailure {
 	})
 	for name, fn := range view.Desired.Functions {
 		err := r.backoffs[fn.Live.ID].err
-		if err == nil || fn.Live.Manifest.Container == nil {
+		if err == nil || !fn.Live.Manifest.NeedsSandbox() {
 			continue
 		}
 		if Wanted(plans.Plan(fn), r.self().ID) == perigee.Absent && !r.store.HasRevision(fn.Live) {
 			continue // the download is no longer needed, so no retry will clear its error
 		}
-		f := ContainerFailure{Function: name, Revision: fn.Live.ID, Reason: process.Reason(err), Down: true}
+		f := ContainerFailure{
+			Function: name,
+			Revision: fn.Live.ID,
+			Reason:   process.Reason(err),
+			Down:     true,
+			OnV8:     fn.Live.Manifest.RunsOnV8(),
+		}
 		if r.replicaState(f.Revision) == perigee.Warm {
 			f.Reason += "; the instance with the previous secrets still serves"
 		}

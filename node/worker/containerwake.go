@@ -29,7 +29,7 @@ const (
 func dormantContainers(view *perigee.View, table *usage.Table, now time.Time) map[perigee.RevisionID]bool {
 	dormant := map[perigee.RevisionID]bool{}
 	for _, fn := range view.Desired.Functions {
-		if fn.Live.Manifest.Container != nil && !keepsRunning(fn) {
+		if fn.Live.Manifest.NeedsSandbox() && !keepsRunning(fn) {
 			dormant[fn.Live.ID] = true
 		}
 	}
@@ -82,7 +82,7 @@ func runsAsPlanned(view *perigee.View, id perigee.RevisionID, plan placement.Pla
 func (r *Replicator) pinContainers(serving map[*perigee.Function]placement.Plan) {
 	pinned := map[perigee.RevisionID]bool{}
 	for fn, plan := range serving {
-		if fn.Live.Manifest.Container == nil || !keepsRunning(fn) {
+		if !fn.Live.Manifest.NeedsSandbox() || !keepsRunning(fn) {
 			continue
 		}
 		pinned[fn.Live.ID] = plan.Warm[r.self().ID]

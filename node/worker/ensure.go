@@ -174,7 +174,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	if queue == r.backgroundLoads {
 		priority = r.requestRate(rev.Manifest.Name, time.Now())
 	}
-	if rev.Manifest.Container != nil {
+	if rev.Manifest.NeedsSandbox() {
 		queue = r.containerLoads[queue]
 	}
 
@@ -279,7 +279,8 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		if h.transports, err = r.bindings.connectGuest(ctx, rev, b, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
-		spec.lazy = r.takeDormant(rev.ID)
+		canary, _ := r.canaries.state(rev.ID)
+		spec.lazy, spec.proven = r.takeDormant(rev.ID), canary == perigee.TrialNone
 		load := r.loadAsCanary
 		if reloadsSecrets {
 			load = r.executorOf(rev).Reload

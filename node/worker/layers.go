@@ -67,8 +67,12 @@ func (r *Replicator) UseRevision(rev *perigee.Revision) (release func()) {
 	}
 }
 
-// checkCanRun returns an error if a revision is a container that this node cannot run.
+// checkCanRun returns an error if a revision needs a process that this node cannot run.
 func (r *Replicator) checkCanRun(rev *perigee.Revision) error {
+	if r.v8.runsOnlyObjects(&rev.Manifest) {
+		return nil
+	}
+
 	self := r.self().ID
 	if why, ok := placement.CanRun(&rev.Manifest, r.gossip.View().Observed.Nodes[self]); !ok {
 		return fmt.Errorf("%s cannot run %s: %s", self, rev.Manifest.Name, why)

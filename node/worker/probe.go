@@ -49,6 +49,9 @@ func (r *Replicator) probeWithRetries(rev *perigee.Revision, h *localRevision) p
 	if rev.Manifest.IsBackgroundWorker() {
 		return probeResult{summary: "the process is running"}
 	}
+	if r.v8.runsOnlyObjects(&rev.Manifest) {
+		return probeResult{summary: "its Durable Objects are loaded"}
+	}
 	ask := r.probeRoute
 	if rev.Manifest.Health != "" {
 		ask = r.probeHealth

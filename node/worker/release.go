@@ -146,7 +146,7 @@ func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.Revi
 func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision, now time.Time, rollbackOnly bool) {
 	idle := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load()))
 	busy := r.loadOf(id, h).InFlight > 0
-	if h.rev.Manifest.Container != nil { // an instance has its own idle time, and finishes its requests after Unload
+	if h.rev.Manifest.NeedsSandbox() { // an instance has its own idle time, and finishes its requests after Unload
 		busy = (!rollbackOnly && r.containers.Running(id)) || r.loadWaiters[id] > 0
 	}
 	if busy || r.leases.isLeased(id) {

@@ -42,6 +42,7 @@ import (
 type Replicator struct {
 	wasm       wasmExecutor
 	containers *containerExecutor
+	v8         *v8Executor
 	bindings   *bindings
 	leases     *residentLeases
 
@@ -212,6 +213,7 @@ func NewReplicator(cfg Config) *Replicator {
 	}
 
 	r.containers = newContainerExecutor(cfg, r.requestRound)
+	r.v8 = &v8Executor{wasm: r.wasm, containers: r.containers}
 	r.containerLoads = map[*loadQueue]*loadQueue{r.foregroundLoads: newLoadQueue(minForegroundLoads), r.backgroundLoads: newLoadQueue(minForegroundLoads)}
 	r.dormant = dormantContainers(cfg.Gossip.View(), cfg.Usage, time.Now())
 	r.passes = r.canaries.earlierPasses(cfg.Gossip.View())

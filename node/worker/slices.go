@@ -92,6 +92,10 @@ func (r *Replicator) beginTransfer(w http.ResponseWriter, req *http.Request) (re
 		http.Error(w, fmt.Sprintf("the release on node %s cannot run containers: upgrade the node", peer.ID), http.StatusForbidden)
 		return nil, nil, false
 	}
+	if p := r.gossip.View().Observed.Nodes[peer.ID]; rev.Manifest.RunsOnV8() && p != nil && feature.Predates(p, feature.V8) {
+		http.Error(w, fmt.Sprintf("the release on node %s cannot run functions on V8: upgrade the node", peer.ID), http.StatusForbidden)
+		return nil, nil, false
+	}
 	if !r.transferLimiter.tryAcquire(peer.ID) {
 		http.Error(w, "too many slice transfers in progress: try again in a moment", http.StatusServiceUnavailable)
 		return nil, nil, false

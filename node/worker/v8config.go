@@ -11,11 +11,12 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 )
 
 const (
-	workerdPort       = 8080
+	workerdPort       = 9009 // a common one would keep the function from calling that port of localhost
 	workerdConfigFile = engine.V8Dir + "/config.capnp"
 )
 
@@ -32,7 +33,7 @@ const config :Workerd.Config = (
       modules = [(name = "$SCRIPT", esModule = embed "$SCRIPT"), $WASM],
       compatibilityDate = "$DATE",
       compatibilityFlags = [$FLAGS],
-      bindings = [(name = "PERIGEE_NODE", service = "node"), $VARIABLES],
+      bindings = [(name = "PERIGEE_NODE", service = "node"), (name = "PERIGEE_ENV", fromEnvironment = "PERIGEE_ENV")],
       globalOutbound = "$OUTBOUND",
     )),
   ],
@@ -42,9 +43,8 @@ const config :Workerd.Config = (
 // workerdWord matches the texts of a bundle that may become part of the configuration.
 var workerdWord = regexp.MustCompile(`^[\w.-]+$`)
 
-// workerdFiles returns the files that workerd needs for a program, with workerdConfigFile. envNames are the environment
-// variables that hold the parts of its env.json.
-func workerdFiles(program fs.FS, m *perigee.Manifest, isChild bool, v8Flags, envNames []string) (fs.FS, error) {
+// workerdFiles returns the files that workerd needs for a program, with workerdConfigFile. They have no secrets.
+func workerdFiles(program fs.FS, m *perigee.Manifest, executable *workerd.Executable) (fs.FS, error) {
 	settings, err := engine.ReadV8Settings(program)
 	if err != nil {
 		return nil, err
@@ -71,7 +71,7 @@ func workerdFiles(program fs.FS, m *perigee.Manifest, isChild bool, v8Flags, env
 	}
 
 	host := "127.0.0.1:"
-	if isChild {
+	if executable.Layer == nil { // a child's ports are files in its directory
 		host = "unix:"
 	}
 
@@ -83,15 +83,14 @@ func workerdFiles(program fs.FS, m *perigee.Manifest, isChild bool, v8Flags, env
 	}
 
 	config := strings.NewReplacer(
-		"$V8_FLAGS", formatEach("%q", v8Flags),
+		"$V8_FLAGS", formatEach("%q", workerd.HeapFlags(m)),
 		"$LISTEN", fmt.Sprint(host, workerdPort),
 		"$NODE", fmt.Sprint(host, process.NodePort),
 		"$NETWORK", network,
 		"$SCRIPT", path.Base(engine.V8Script),
 		"$WASM", formatEach("(name = %q, wasm = embed %[1]q)", wasmModules),
-		"$DATE", settings.CompatibilityDate,
+		"$DATE", min(settings.CompatibilityDate, executable.Release), // workerd refuses a later one
 		"$FLAGS", formatEach("%q", settings.CompatibilityFlags),
-		"$VARIABLES", formatEach("(name = %q, fromEnvironment = %[1]q)", envNames),
 		"$OUTBOUND", outbound,
 	).Replace(workerdConfig)
 	files[workerdConfigFile] = &fstest.MapFile{Mode: 0o444, Data: []byte(config)}

@@ -55,6 +55,9 @@ func (d *session) tryDeploy(ctx context.Context) error {
 		return err
 	}
 	m := p.Manifest
+	if err := d.checkWorkerd(m); err != nil {
+		return err
+	}
 	d.skipForeignPlacement(m)
 	if err := d.variables.apply(ctx, d.cluster.Operator(), p, d.Stderr); err != nil {
 		if unset := d.unsetSecrets(m); d.Command != nil && len(unset) > 0 {

@@ -2,6 +2,7 @@ package dev
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/container/sandbox"
+	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/node/worker"
 )
 
@@ -48,4 +50,17 @@ func (s *lazySandbox) close() {
 	if s.service != nil {
 		s.service.Close()
 	}
+}
+
+// checkWorkerd says what to do if a function needs workerd, and the local nodes have started without it.
+func (d *session) checkWorkerd(m *perigee.Manifest) error {
+	node := d.cluster.Members()[0]
+	if !m.RunsOnV8() || node.View().Observed.Nodes[node.ID()].Containers.Workerd != "" {
+		return nil
+	}
+
+	if _, err := workerd.FindForDevelopment(); err != nil {
+		return fmt.Errorf("%s runs on V8, but %w; then start `perigee dev` again", m.Name, err)
+	}
+	return errors.New("workerd was installed after the start: start `perigee dev` again")
 }

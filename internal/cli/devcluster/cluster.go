@@ -28,6 +28,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/wan"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/sys/listen"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -106,6 +107,9 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
+	}
+	if cfg.Containers.Workerd == nil {
+		cfg.Containers.Workerd, _ = workerd.FindForDevelopment() // only a deploy for V8 misses it
 	}
 	f := &Cluster{cfg: cfg, latency: simulatedLatencyFunc(cfg.NoLatency)}
 	f.network = wan.New(f.latency)

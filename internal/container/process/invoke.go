@@ -81,7 +81,7 @@ func rootCause(ctx context.Context, err error) error {
 	}
 	cause := context.Cause(ctx)
 	if errors.Is(cause, context.DeadlineExceeded) {
-		return &runtime.GuestError{Kind: runtime.GuestDeadline, Detail: "the container did not respond within limits.timeout"}
+		return &runtime.GuestError{Kind: runtime.GuestDeadline, Detail: "the process did not respond within limits.timeout"}
 	}
 	if guest, ok := errors.AsType[*runtime.GuestError](err); ok && guest.Kind == runtime.GuestDeadline {
 		return err

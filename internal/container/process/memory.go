@@ -1,7 +1,7 @@
 package process
 
 import (
-	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -13,8 +13,17 @@ import (
 // minIdleToEvict keeps two busy functions that do not fit together from stopping each other for every request.
 const minIdleToEvict = 2 * time.Second
 
-func (p *pool) memory() perigee.Bytes {
-	return cmp.Or(p.manifest.Limits.Memory, perigee.DefaultContainerMemory)
+func (p *pool) memory() perigee.Bytes { return p.manifest.ProcessMemory() }
+
+// errGrown is the reason for replacing a process on V8 before it reaches its limit.
+var errGrown = errors.New("the V8 process has grown too large")
+
+func (p *pool) outOfMemory() *runtime.GuestError {
+	detail := fmt.Sprintf("the container needed more than %s of memory: raise limits.memory", p.memory())
+	if p.manifest.RunsOnV8() {
+		detail = fmt.Sprintf("the V8 process ran out of memory: look for a leak, or raise limits.memory above %s", p.manifest.Limits.Memory)
+	}
+	return &runtime.GuestError{Kind: runtime.GuestMemory, Detail: detail}
 }
 
 // makeRoomLocked checks that the budget has room for another instance of p. For the first one, it stops the least recently
@@ -22,13 +31,16 @@ func (p *pool) memory() perigee.Bytes {
 //
 // One instance may exceed the budget if its function has another that it replaces or assists. Otherwise a full node
 // could not deploy, change a secret or run a command.
-func (e *Executor) makeRoomLocked(p *pool) error {
-	var reserved perigee.Bytes
+func (e *Executor) makeRoomLocked(p *pool, isFirst bool) error {
+	if e.reservedLocked()+p.memory() > e.cfg.Memory {
+		e.lendIdleMemoryLocked()
+	}
+
+	reserved := e.reservedLocked()
 	var idle, surplus []*instance
 	relatives := 0
 	for in := range e.instances {
-		reserved += in.pool.memory()
-		if len(p.instances) > 0 {
+		if !isFirst {
 			continue
 		}
 		if in.pool.manifest.Name == p.manifest.Name {
@@ -46,10 +58,10 @@ func (e *Executor) makeRoomLocked(p *pool) error {
 	for ; left+p.memory() > e.cfg.Memory && (relatives == 0 || max(left, p.memory()) > e.cfg.Memory); n++ {
 		if n == len(victims) {
 			return &runtime.Overload{Limit: runtime.LimitNodeMemory, Detail: fmt.Sprintf(
-				"the container needs %s, and others use %s of the node's %s: lower limits.memory, or raise containers.memory in node.toml",
-				p.memory(), reserved, e.cfg.Memory)}
+				"%s needs %s, and others use %s of the node's %s: lower limits.memory, or raise containers.memory in node.toml",
+				p.subject(), p.memory(), reserved, e.cfg.Memory)}
 		}
-		left -= victims[n].pool.memory()
+		left -= victims[n].reservedMemory
 		if victims[n].pool.manifest.Name == p.manifest.Name {
 			relatives--
 		}
@@ -60,10 +72,12 @@ func (e *Executor) makeRoomLocked(p *pool) error {
 	return nil
 }
 
-func (e *Executor) reserveLocked(in *instance) {
-	e.instances[in] = true
+// reserveLocked sets or changes an instance's share of the budget.
+func (e *Executor) reserveLocked(in *instance, size perigee.Bytes) {
+	e.freeLocked(in)
+	e.instances[in], in.reservedMemory = true, size
 	e.cfg.Metrics.instances.Inc()
-	e.cfg.Metrics.reservedBytes.Add(float64(in.pool.memory()))
+	e.cfg.Metrics.reservedBytes.Add(float64(size))
 }
 
 // freeLocked returns the memory of an instance that is about to stop. It may be called more than once.
@@ -71,6 +85,6 @@ func (e *Executor) freeLocked(in *instance) {
 	if e.instances[in] {
 		delete(e.instances, in)
 		e.cfg.Metrics.instances.Dec()
-		e.cfg.Metrics.reservedBytes.Sub(float64(in.pool.memory()))
+		e.cfg.Metrics.reservedBytes.Sub(float64(in.reservedMemory))
 	}
 }

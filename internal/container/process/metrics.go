@@ -23,6 +23,7 @@ const (
 	stopBudget      stopReason = "budget"
 	stopTimeout     stopReason = "timeout"
 	stopHung        stopReason = "hung"
+	stopGrown       stopReason = "grown"
 	stopCrashed     stopReason = "crashed"
 	stopStartFailed stopReason = "start-failed"
 )
@@ -58,7 +59,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		stops: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "perigee_container_stops_total",
 			Help: "Container instances that have ended. Label reason: idle, unloaded (replaced, removed or finished), " +
-				"evicted (another needed the memory), budget, timeout (of a Lambda handler), hung, crashed, start-failed.",
+				"evicted (another needed the memory), budget, timeout (of a Lambda handler), hung, grown (a V8 process near its memory limit), crashed, start-failed.",
 		}, []string{"reason"}),
 	}
 	reg.MustRegister(m.instances, m.reservedBytes, m.budgetBytes, m.buffersFull, m.cpuSeconds, m.startSeconds, m.stops)

@@ -75,6 +75,14 @@ func (e *Executor) newPool(spec Spec) *pool {
 	return p
 }
 
+// subject names an instance in messages.
+func (p *pool) subject() string {
+	if p.manifest.RunsOnV8() {
+		return "the V8 process"
+	}
+	return "the container"
+}
+
 func (p *pool) slots() int {
 	if p.lambda != nil {
 		return cmp.Or(p.manifest.Limits.Concurrency, defaultLambdaSlots)
@@ -87,6 +95,7 @@ func (p *pool) acquire(ctx context.Context) grant {
 	mu := &p.executor.mu
 	mu.Lock()
 	p.usedAt, p.spent = time.Now(), false
+	p.reclaimMemoryLocked()
 	if in := p.takeLocked(); in != nil {
 		mu.Unlock()
 		return grant{instance: in}
@@ -115,6 +124,7 @@ func (p *pool) takeLocked() *instance {
 	for _, in := range p.instances {
 		if in.state == ready && (p.lambda == nil || in.requests == 0) {
 			in.requests++
+			in.trackBusyLocked(time.Now())
 			return in
 		}
 	}
@@ -127,6 +137,7 @@ func (p *pool) release(in *instance) {
 	defer p.executor.mu.Unlock()
 	in.requests--
 	in.usedAt = time.Now()
+	in.trackBusyLocked(in.usedAt)
 	switch {
 	case in.state == finishing:
 		in.state = ready
@@ -219,12 +230,12 @@ func (p *pool) addInstanceLocked() (*instance, error) {
 	if p.executor.closed {
 		return nil, runtime.ErrNotLoaded
 	}
-	if err := p.executor.makeRoomLocked(p); err != nil {
+	if err := p.executor.makeRoomLocked(p, len(p.instances) == 0); err != nil {
 		return nil, err
 	}
 	in := newInstance(p)
 	p.instances = append(p.instances, in)
-	p.executor.reserveLocked(in)
+	p.executor.reserveLocked(in, p.memory())
 	return in, nil
 }
 
@@ -272,8 +283,10 @@ func (p *pool) recordFailure(in *instance, err error) (recorded bool) {
 	delay := min(backoff.After(p.failures, minBackoff, longest), longest)
 	p.retryAt = time.Now().Add(delay)
 	time.AfterFunc(delay, p.retry)
-	switch {
-	case errors.Is(err, errHung):
+	switch guest, _ := err.(*runtime.GuestError); {
+	case errors.Is(err, errGrown):
+		p.retireLocked(in, stopGrown)
+	case guest != nil && guest.Kind == runtime.GuestDeadline && p.lambda == nil:
 		p.retireLocked(in, stopHung)
 	case started:
 		p.retireLocked(in, stopCrashed)
@@ -308,7 +321,7 @@ func (p *pool) retireIfIdle(in *instance) time.Duration {
 	p.executor.mu.Lock()
 	defer p.executor.mu.Unlock()
 	limit := p.manifest.Container.IdleTimeout()
-	if !p.mayStopLocked(in) {
+	if !p.mayStopLocked(in) || p.manifest.RunsOnV8() {
 		return limit
 	}
 	if left := limit - time.Since(in.usedAt); left > 0 {

@@ -14,9 +14,14 @@ func (s *Snapshot) containerWarnings() (out []admin.Problem) {
 		return s.ownProblems(admin.ProblemSandboxDown, admin.SeverityWarning, "", []string{fmt.Sprintf("%s cannot run containers: %v", self, s.SandboxError)})
 	}
 	for _, f := range s.ContainerFailures {
-		message := fmt.Sprintf("a container of %s is not serving on %s: %.300q", f.Function, self, f.Reason)
+		subject := "a container"
+		if f.OnV8 {
+			subject = "the V8 process"
+		}
+
+		message := fmt.Sprintf("%s of %s is not serving on %s: %.300q", subject, f.Function, self, f.Reason)
 		if !f.Down {
-			message = fmt.Sprintf("a container of %s failed on %s at %s, and was replaced: %.300q", f.Function, self, f.At.UTC().Format(time.RFC3339), f.Reason)
+			message = fmt.Sprintf("%s of %s failed on %s at %s, and was replaced: %.300q", subject, f.Function, self, f.At.UTC().Format(time.RFC3339), f.Reason)
 		}
 		out = append(out, functionProblem(admin.ProblemContainerFailing, admin.SeverityWarning, f.Function, "perigee logs", message))
 	}

@@ -107,9 +107,9 @@ func (s *Snapshot) functionUnavailableWarning(fn *perigee.Function, bundleMissin
 	return nil
 }
 
-// whyNoNodeCanRun returns the cause and the remedy if fn is a container without a replica, and otherwise "".
+// whyNoNodeCanRun returns the cause and the remedy if fn needs the sandbox service and has no replica, and otherwise "".
 func whyNoNodeCanRun(v *perigee.View, fn *perigee.Function) string {
-	if fn.Live.Manifest.Container == nil {
+	if !fn.Live.Manifest.NeedsSandbox() {
 		return ""
 	}
 	plan := placement.NewPlanner(v).Plan(fn)

@@ -10,7 +10,7 @@ import (
 func (s *Snapshot) secretWarnings() (out []admin.Problem) {
 	for _, stale := range s.StaleSecrets {
 		m := &stale.Revision.Manifest
-		hasOtherProblem := m.Container != nil || len(stale.Unset) > 0
+		hasOtherProblem := m.NeedsSandbox() || len(stale.Unset) > 0
 		if !stale.Failed || hasOtherProblem {
 			continue
 		}

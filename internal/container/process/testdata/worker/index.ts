@@ -1,0 +1,54 @@
+interface Env {
+  GREETING: string;
+  NOTES: { get(key: string): Promise<string | null>; put(key: string, value: string): Promise<void> };
+  COUNTER: { getByName(name: string): { fetch(url: string): Promise<Response> } };
+  [secret: string]: unknown;
+}
+
+interface Context {
+  waitUntil(work: Promise<unknown>): void;
+}
+
+let processID: string | undefined;
+const leaked: unknown[] = [];
+
+const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
+
+function loop(): never {
+  for (;;);
+}
+
+const routes: Record<string, (env: Env, value: string, ctx: Context) => unknown> = {
+  '/'(env) {
+    if (env.GREETING === 'broken') throw new Error('on purpose');
+    return `${env.GREETING} ${(processID ??= crypto.randomUUID())}`;
+  },
+  '/secret': (env, name) => env[name],
+  '/get': (env) => env.NOTES.get('note'),
+  '/put': (env, value) => env.NOTES.put('note', value),
+  '/put-later': (env, value, ctx) => ctx.waitUntil(sleep(1500).then(() => env.NOTES.put('note', value))),
+  '/count': async (env) => (await env.COUNTER.getByName('a').fetch('http://counter/')).text(),
+  '/loop': loop,
+  '/loop-later': (_env, _value, ctx) => ctx.waitUntil(sleep(10).then(loop)),
+  '/leak': (_env, mib) => leaked.push(new Uint8Array(Number(mib) << 20).fill(1)),
+  '/fill-heap'() {
+    for (;;) leaked.push(new Array(1 << 20).fill(0.5));
+  },
+};
+
+export default {
+  async fetch(request: Request, env: Env, ctx: Context): Promise<Response> {
+    const url = new URL(request.url);
+    return new Response(String(await routes[url.pathname](env, url.search.slice(1), ctx)));
+  },
+};
+
+export class Counter {
+  constructor(private readonly state: { storage: { kv: Map<string, number> } }) {}
+
+  fetch(): Response {
+    const { kv } = this.state.storage;
+    kv.set('count', (kv.get('count') ?? 0) + 1);
+    return new Response(String(kv.get('count')));
+  }
+}

@@ -1,0 +1,215 @@
+package process_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
+	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/container/workerd"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/internal/test/sandboxtest"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/worker"
+)
+
+const (
+	onV8      = `runtime = "v8"`
+	withNotes = `state.notes.binding = "NOTES"`
+)
+
+func needWorkerd(t *testing.T) {
+	need.Long(t)
+	need.Tool(t, "workerd")
+	t.Parallel()
+}
+
+// startV8Node starts a node that runs workerd in the sandbox service.
+func startV8Node(t *testing.T, memory perigee.Bytes) cluster {
+	needWorkerd(t)
+	socket := sandboxtest.Start(t)
+	program, err := workerd.Find()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	containers := worker.ContainerConfig{Socket: socket, Memory: memory, Workerd: program}
+	return cluster{Cluster: clustertest.Start(t, devcluster.Config{Regions: []perigee.Region{"fra"}, Containers: containers}), t: t}
+}
+
+// tryDeployWorker deploys testdata/worker. Each setting is a line of the manifest.
+func (c cluster) tryDeployWorker(opt admin.DeployOptions, name string, settings ...string) (perigee.RevisionID, error) {
+	dir := c.t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("testdata/worker")); err != nil {
+		return "", err
+	}
+	manifest := fmt.Sprintf("name = %q\nsource = 'index.ts'\ncompatibility = %q\n%s\n", name, defaults.Current, strings.Join(settings, "\n"))
+	if err := os.WriteFile(filepath.Join(dir, "perigee.toml"), []byte(manifest), 0o600); err != nil {
+		return "", err
+	}
+
+	p, archive, err := pipeline.Build(c.t.Context(), dir, project.Options{}, false, io.Discard)
+	if err != nil {
+		return "", err
+	}
+	body := archive.Open()
+	defer body.Close()
+
+	opt.Engine = engine.Find(p.Manifest.Engine).Component
+	d, err := c.Operator().DeployWith(c.t.Context(), opt, p.Manifest, archive.Digest, perigee.Bytes(archive.Size), body, func(admin.DeployEvent) {})
+	return d.Revision, err
+}
+
+func (c cluster) deployWorker(name string, settings ...string) {
+	c.t.Helper()
+	id, err := c.tryDeployWorker(admin.DeployOptions{}, name, settings...)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.awaitStatus(name, "ready", func(s *admin.FunctionStatus) bool { return s.Live.ID == id && s.Ready() && s.Rollout == nil })
+}
+
+func (c cluster) expect(target, want string) {
+	c.t.Helper()
+	if got := c.get("fra-1", target).body; got != want {
+		c.t.Errorf("%s: got %.200q, want %.200q", target, got, want)
+	}
+}
+
+func TestV8ProcessIsReplacedWithoutHarmingOthers(t *testing.T) {
+	c := startV8Node(t, 64*perigee.GiB)
+	c.deployWorker("neighbour", onV8)
+	neighbour := c.get("fra-1", "neighbour").body
+
+	for _, fault := range []struct {
+		name, path, setting, reason string
+		succeeds                    bool
+	}{
+		{"loop", "/loop", `limits.timeout = "2s"`, "endless loop", false},
+		{"background", "/loop-later", `limits.timeout = "2s"`, "endless loop", true},
+		{"leak", "/leak?180", `limits.memory = "8MiB"`, "grown too large", true},
+		{"heap", "/fill-heap", `limits.memory = "8MiB"`, "limits.memory", false},
+	} {
+		c.run(fault.name, func(t *testing.T, c cluster) {
+			t.Parallel()
+			c.deployWorker(fault.name, onV8, fault.setting)
+			before := c.get("fra-1", fault.name).body
+
+			if got := c.request("fra-1", http.MethodGet, fault.name+fault.path, ""); (got.status == http.StatusOK) != fault.succeeds {
+				t.Errorf("%d %s", got.status, got.body)
+			}
+			c.awaitLog(fault.name, fault.reason)
+			c.awaitProblem("fra-1", admin.ProblemContainerFailing, "the V8 process of "+fault.name+" failed")
+
+			if c.get("fra-1", fault.name).body == before {
+				t.Error("the same process answers")
+			}
+			c.expect("neighbour", neighbour)
+		})
+	}
+}
+
+func TestIdleV8ProcessesStayUntilTheirMemoryIsNeeded(t *testing.T) {
+	c := startV8Node(t, 700*perigee.MiB) // one process may use 512 MiB
+	processes := map[string]string{}
+	for _, name := range []string{"first", "second", "third"} {
+		c.deployWorker(name, onV8)
+		processes[name] = c.get("fra-1", name).body
+	}
+	for name, process := range processes {
+		c.await(name+" in the same process", func() bool { return c.get("fra-1", name).body == process })
+	}
+
+	c.await("a deploy that needs all memory", func() bool {
+		_, err := c.tryDeployWorker(admin.DeployOptions{}, "large", onV8, `limits.memory = "222MiB"`)
+		return err == nil
+	})
+	c.awaitStopped("first", "fra-1")
+	if c.get("fra-1", "first").body == processes["first"] {
+		t.Error("the stopped process answers")
+	}
+}
+
+func TestFunctionOnV8KeepsItsGuarantees(t *testing.T) {
+	needWorkerd(t)
+	c := cluster{Cluster: clustertest.Start(t, devcluster.Config{Regions: []perigee.Region{"fra"}}), t: t} // workerd is a child
+	c.run("large secrets arrive unchanged", testV8Secrets)
+	c.run("a split, a deploy and a rollback keep the data", testV8KeepsData)
+	c.run("a revision that throws never goes live", testV8Canary)
+	c.run("a stop waits for background work", testV8Drain)
+}
+
+func testV8Secrets(t *testing.T, c cluster) {
+	value := strings.Repeat(`$HOME ${A} \$ \' '"# \n é`+"`\r\n\\", 900)
+	values := map[string][]byte{}
+	for _, name := range "ABCDEF" {
+		values[string(name)] = []byte(value)
+	}
+	if _, _, err := c.Operator().SetSecrets(t.Context(), "vault", values, &perigee.Policy{}); err != nil {
+		t.Fatal(err)
+	}
+
+	c.deployWorker("vault", onV8, `secrets = ["A", "B", "C", "D", "E", "F"]`)
+	c.expect("vault/secret?F", value)
+}
+
+func testV8KeepsData(t *testing.T, c cluster) {
+	const withCounter = `objects.Counter.binding = "COUNTER"`
+	c.deployWorker("site", withNotes, withCounter, `env.GREETING = "wasm"`)
+	c.get("fra-1", "site/put?one")
+	c.expect("site/count", "1")
+
+	split := admin.DeployOptions{Split: &perigee.SplitSettings{Percent: 100, MaxErrors: perigee.DefaultSplitMaxErrors}}
+	if _, err := c.tryDeployWorker(split, "site", withNotes, withCounter, onV8, `env.GREETING = "v8"`); err != nil {
+		t.Fatal(err)
+	}
+	c.awaitGreeting("site", "v8")
+	c.expect("site/get", "one")
+	c.expect("site/count", "2")
+
+	if _, err := c.Operator().FinishSplit(t.Context(), "site", admin.DeployOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	c.awaitStatus("site", "on V8", func(s *admin.FunctionStatus) bool { return s.Live.Manifest.RunsOnV8() && s.Rollout == nil })
+	c.get("fra-1", "site/put?two")
+	c.expect("site/count", "3")
+
+	if _, err := c.Operator().Rollback(t.Context(), "site", admin.DeployOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	c.awaitGreeting("site", "wasm")
+	c.expect("site/get", "two")
+	c.expect("site/count", "4")
+}
+
+func testV8Canary(t *testing.T, c cluster) {
+	c.deployWorker("shop", onV8, `env.GREETING = "works"`)
+	if _, err := c.tryDeployWorker(admin.DeployOptions{}, "shop", onV8, `env.GREETING = "broken"`); err == nil || !strings.Contains(err.Error(), "on purpose") {
+		t.Errorf("the deploy: %v", err)
+	}
+	c.awaitGreeting("shop", "works")
+}
+
+func testV8Drain(t *testing.T, c cluster) {
+	c.deployWorker("late", onV8, withNotes)
+	c.get("fra-1", "late/put-later?written")
+
+	node := c.Member("fra-1")
+	if err := node.Stop(); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Restart(t.Context(), node); err != nil {
+		t.Fatal(err)
+	}
+	c.await("the note", func() bool { return c.request("fra-1", http.MethodGet, "late/get", "").body == "written" })
+}

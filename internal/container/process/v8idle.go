@@ -1,0 +1,75 @@
+package process
+
+import (
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// A start of V8 costs as much as about ten pages save, so its process has no idle timeout. It runs no code between requests.
+// The node therefore does not bill that time, and may lend the unused part of its memory limit to other instances.
+
+// busyTime adds up the time during which an instance has requests, background work or WebSockets.
+type busyTime struct {
+	since time.Time // zero while the instance is idle
+	total time.Duration
+}
+
+// trackBusyLocked must follow each change that makes an instance busy or idle.
+func (in *instance) trackBusyLocked(now time.Time) {
+	if !in.busy.since.IsZero() {
+		in.busy.total += now.Sub(in.busy.since)
+	}
+
+	in.busy.since = time.Time{}
+	if in.requests+in.sockets > 0 {
+		in.busy.since = now
+	}
+}
+
+// withoutIdleTime returns the part of the usage since the previous call that a function on V8 pays for.
+func (in *instance) withoutIdleTime(used Usage) Usage {
+	in.pool.executor.mu.Lock()
+	defer in.pool.executor.mu.Unlock()
+
+	in.trackBusyLocked(time.Now())
+	used.Time, in.busy.total = in.busy.total, 0
+
+	// Garbage collection and probes take a little CPU time. More than that is the program's own work.
+	if used.Time == 0 && used.CPU < MeterInterval/20 {
+		used.CPU = 0
+	}
+	return used
+}
+
+// lendIdleMemoryLocked lowers the reservations of the idle processes on V8 to what they use.
+func (e *Executor) lendIdleMemoryLocked() {
+	for in := range e.instances {
+		if in.measuredMemory > 0 && in.pool.mayStopLocked(in) {
+			e.reserveLocked(in, in.measuredMemory)
+		}
+	}
+}
+
+// reclaimMemoryLocked restores the reservation of a process that is about to get a request. If there is no room for that, it
+// stops the process, and the request is refused like any other that needs a start.
+func (p *pool) reclaimMemoryLocked() {
+	if len(p.instances) == 0 || p.instances[0].reservedMemory == p.memory() {
+		return
+	}
+
+	e, in := p.executor, p.instances[0]
+	e.freeLocked(in)
+	if e.makeRoomLocked(p, true) != nil {
+		p.retireLocked(in, stopEvicted)
+		return
+	}
+	e.reserveLocked(in, p.memory())
+}
+
+func (e *Executor) reservedLocked() (total perigee.Bytes) {
+	for in := range e.instances {
+		total += in.reservedMemory
+	}
+	return total
+}

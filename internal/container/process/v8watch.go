@@ -1,0 +1,133 @@
+package process
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+const (
+	v8CheckInterval = 500 * time.Millisecond
+
+	// After v8StallTime without a sign of life, gateways prefer other replicas. It is also the shortest silence for which a
+	// process is killed, because a busy machine could cause a shorter one.
+	v8StallTime = 2 * time.Second
+)
+
+// v8Watch enforces the limits of a process on V8, because workerd has none. Its requests share one thread, so a loop in one of
+// them blocks all. Unlike other servers, workerd answers a probe whenever it is not computing.
+type v8Watch struct {
+	instance *instance
+
+	signs    uint64        // watchdog.signs at the previous check
+	probedAt time.Time     // when the latest probe began
+	probe    chan struct{} // this channel is closed when the probe ends; nil = none is pending
+	silence  time.Duration // it counts checks, so that a pause of the whole machine is not taken for a hang
+}
+
+// run returns when the process has ended. It goes on after the instance is retired, whose last requests may hang too.
+func (w *v8Watch) run() {
+	in := w.instance
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	ticker := time.NewTicker(v8CheckInterval)
+	defer ticker.Stop()
+
+	for {
+		// A process runs no code between requests, so one answered probe after the last request is enough.
+		if w.probe != nil || in.wasUsedSince(w.probedAt) {
+			if err := cmp.Or(w.checkMemory(), w.checkProgress(ctx)); err != nil {
+				in.kill(err)
+				return
+			}
+		}
+
+		select {
+		case <-ticker.C:
+		case <-in.box.Done():
+			return
+		}
+	}
+}
+
+// checkMemory replaces a growing process while it can still finish its requests. An error means that it is too late for that.
+func (w *v8Watch) checkMemory() *runtime.GuestError {
+	in, p := w.instance, w.instance.pool
+	usage, err := in.box.Usage()
+	if err != nil { // a child has only the limit on its heap
+		return nil
+	}
+	size := perigee.Bytes(usage.Memory)
+	if size > p.memory() { // this happens only where no control group has the same limit
+		return p.outOfMemory()
+	}
+
+	p.executor.mu.Lock()
+	in.measuredMemory = size
+	p.executor.mu.Unlock()
+
+	// A program that is this large from its start must not restart without end.
+	if size > p.memory()*5/8 && in.calls.hadRequest() {
+		p.fail(in, fmt.Errorf("%w, to %d MiB: look for a leak, or raise limits.memory", errGrown, size/perigee.MiB))
+	}
+	return nil
+}
+
+// checkProgress returns an error once the process has computed for limits.timeout without a pause.
+func (w *v8Watch) checkProgress(ctx context.Context) *runtime.GuestError {
+	in := w.instance
+	signs := in.server.watchdog.signs.Load()
+	isAlive := signs != w.signs
+	w.signs = signs
+	select {
+	case <-w.probe:
+		w.probe, isAlive = nil, true
+	default:
+	}
+
+	switch {
+	case isAlive:
+		w.silence = 0
+	case w.probe == nil:
+		w.startProbe(ctx)
+	default:
+		w.silence += v8CheckInterval
+	}
+	in.setStalled(w.silence >= v8StallTime)
+
+	timeout := time.Duration(in.pool.manifest.Limits.Timeout)
+	limit := max(cmp.Or(timeout, hangTimeout), v8StallTime)
+	mayGoOn := timeout == 0 && !in.server.watchdog.lost.Load() // without a limit, the clients decide how long to wait
+	if w.silence < limit || mayGoOn {
+		return nil
+	}
+	return &runtime.GuestError{Kind: runtime.GuestDeadline, Detail: fmt.Sprintf(
+		"the V8 process was killed after it had computed for %v without a pause: look for an endless loop, or raise limits.timeout", limit)}
+}
+
+func (w *v8Watch) startProbe(ctx context.Context) {
+	done := make(chan struct{})
+	w.probe, w.probedAt = done, time.Now()
+	go func() {
+		defer close(done)
+		_, _ = w.instance.server.sendProbe(ctx) // any reaction counts
+	}()
+}
+
+func (in *instance) wasUsedSince(t time.Time) bool {
+	in.pool.executor.mu.Lock()
+	defer in.pool.executor.mu.Unlock()
+	return in.requests+in.sockets > 0 || in.usedAt.After(t)
+}
+
+// kill replaces an instance without waiting for its requests, which fail with the given cause.
+func (in *instance) kill(cause *runtime.GuestError) {
+	in.killedFor.Store(cause)
+	in.pool.fail(in, cause)
+	_ = in.box.Signal(syscall.SIGKILL) // it fails only if the process has ended
+}
