@@ -60,6 +60,7 @@ var preservingCommands = []string{
 	"blob get", "blob ls", "blob revoke-urls", "blob sign",
 	"cert ca", "cert ls", "cert renew",
 	"cluster init", "cluster join",
+	"workerd install",
 	"context ls", "context use",
 	"explain placement", "explain route",
 	"key create", "key ls", "key rename", "key revoke",

@@ -32,8 +32,8 @@ func checkKeyScope(ctx context.Context, p *admin.UserClient, m *perigee.Manifest
 		case !k.Scope.AllowsFunction(m.Name):
 			return fmt.Errorf("nothing was changed: key %s may deploy only functions matching %s, not %q; ask an operator for a wider token",
 				id, strings.Join(k.Scope.Functions, ", "), m.Name)
-		case m.Container != nil && !k.Scope.Containers:
-			return fmt.Errorf("nothing was changed: key %s may not deploy containers: ask an operator for a token created with --containers", id)
+		case m.NeedsSandbox() && !k.Scope.Containers:
+			return fmt.Errorf("nothing was changed: key %s may not deploy containers or functions on V8: ask an operator for a token created with --containers", id)
 		}
 	}
 	return nil

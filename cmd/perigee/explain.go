@@ -33,7 +33,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 		Long: "For a function with state, the output also names the primary and the other replicas, the guarantee that\n" +
 			"holds for writes, and their latency. For a function that makes calls, it shows each route's round trips,\n" +
 			"the region where the route runs, the time that this saves, and what a hard rule costs. Hints say when\n" +
-			"distant replicas or gateways cost time, and what would help.",
+			"distant replicas, distant gateways or interpreted JavaScript cost time, and what would help.",
 		Example: "  perigee explain placement shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -54,13 +54,15 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 				}
 			}
 			routes, hints := measuredRoutes(cmd.Context(), p, s), shapeHints(cmd.Context(), p, s.Name)
+			computing := computeHint(cmd.Context(), p, s.Live)
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), struct {
 					*admin.FunctionStatus
 					State   *admin.StateHome `json:"state,omitempty"`
 					Routing *admin.Routes    `json:"routing,omitempty"`
 					Hints   []admin.Problem  `json:"hints,omitempty"`
-				}{s, primary, routes, hints})
+					Compute string           `json:"compute_hint,omitempty"`
+				}{s, primary, routes, hints, computing})
 			}
 			if err := explainPlacement(cmd, s, routes); err != nil {
 				return err
@@ -74,6 +76,9 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 				explainState(cmd.OutOrStdout(), s.Name, primary)
 			}
 			printHints(cmd.OutOrStdout(), hints)
+			if computing != "" {
+				fmt.Fprintf(cmd.OutOrStdout(), "hint: %s\n", computing)
+			}
 			if primaryErr != nil && p.Key != nil && checkKeyScope(cmd.Context(), p, &perigee.Manifest{Name: s.Name}) != nil {
 				fmt.Fprintf(cmd.OutOrStdout(), "\nThe state is not shown: %v\n", primaryErr)
 				return nil
@@ -120,7 +125,7 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin
 	if len(rules) == 0 {
 		rules = []string{"no [placement]: two replicas, on any nodes"}
 	}
-	rules = append(rules, describeImages(s.Live.Manifest.Container)...)
+	rules = append(rules, describeRuntime(&s.Live.Manifest)...)
 	fmt.Fprintf(w, "%s, revision %s, %s\n  %s\n\n", s.Name, s.Live.ID, s.Live.Size, strings.Join(rules, "\n  "))
 	is := map[perigee.NodeID]perigee.Warmth{}
 	for _, h := range s.Holders {

@@ -75,7 +75,11 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 						warm++
 					}
 				}
-				out.AddRow(string(n.ID), string(n.Region), state, addr, rtt, over, fmt.Sprint(warm), display.List(n.Roles), n.Version,
+				version := n.Version
+				if n.Containers.Workerd != "" {
+					version += ", workerd " + n.Containers.Workerd
+				}
+				out.AddRow(string(n.ID), string(n.Region), state, addr, rtt, over, fmt.Sprint(warm), display.List(n.Roles), version,
 					clock, formatDaysLeft(n.Expires))
 			}
 			return t.printTable(cmd, nodes, out)

@@ -26,6 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/inherit"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/listen"
@@ -393,7 +394,13 @@ func (r *nodeRunner) containerConfig() worker.ContainerConfig {
 	if c.Socket == "" {
 		return worker.ContainerConfig{}
 	}
-	return worker.ContainerConfig{Socket: resolvePath(r.configPath, c.Socket), Memory: c.Memory, MaxImage: c.MaxImage}
+
+	// A faulty workerd must not keep the node from serving its other functions.
+	v8, err := workerd.Find()
+	if err != nil && !errors.Is(err, workerd.ErrNotInstalled) {
+		r.log.Warn("this node cannot run functions on V8", "err", err)
+	}
+	return worker.ContainerConfig{Socket: resolvePath(r.configPath, c.Socket), Memory: c.Memory, MaxImage: c.MaxImage, Workerd: v8}
 }
 
 func s3Services(configPath string, cfg configs.Node) map[string]node.S3Service {

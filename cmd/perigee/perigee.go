@@ -107,7 +107,7 @@ func newRoot(t *clusterTarget) *cobra.Command {
 	add("Data", newState(t), newSQL(t), newBlob(t), newObjects(t), newQueue(t), newCron(t), newTrigger(t), newCache(t))
 	add("Placement", newPlan(t), newPlacement(t), newExplain(t), newWhatIf(t), newRegion(t))
 	add("Costs", newUsage(t), newBill(t), newBudget(t))
-	add("Cluster", newCluster(t), newNode(t), newSandbox(t), newToken(t), newLogin(t), newContext(t), newKey(t), newCert(t), newBackup(t), newRestore(t))
+	add("Cluster", newCluster(t), newNode(t), newSandbox(t), newWorkerd(t), newToken(t), newLogin(t), newContext(t), newKey(t), newCert(t), newBackup(t), newRestore(t))
 	root.AddCommand(newAdmitCommand(), newLicenses(), newVersion(t))
 	root.AddCommand(helpTopics()...)
 	addEnvironmentFlags(t, root)

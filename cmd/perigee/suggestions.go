@@ -23,7 +23,7 @@ var dataCommands = []string{
 var programCommands = []string{"admit", "blob proxy", "node run", "run", "sandbox", "sql proxy"}
 
 // offlineCommands and their subcommands use no existing cluster.
-var offlineCommands = []string{"build", "check", "cluster", "completion", "context", "dev", "help", "licenses", "login", "new", "sandbox", "types", "version"}
+var offlineCommands = []string{"build", "check", "cluster", "completion", "context", "dev", "help", "licenses", "login", "new", "sandbox", "types", "version", "workerd"}
 
 // machineCommands act on the node of the machine where they run, where a login of this machine means nothing.
 var machineCommands = []string{"node drain", "node export", "node run", "node upgrade"}

@@ -20,7 +20,7 @@ var messageCommands = []string{
 	"key revoke", "login", "ls", "new", "node drain", "node export", "node ls", "node upgrade", "objects cells", "objects move",
 	"placement set", "placement show", "plan", "preview ls", "queue key", "queue ls", "queue retry", "region ls", "secret import",
 	"secret ls", "secret set", "show", "split", "sql history", "sql ls", "sql migrations ls", "state import", "state ls", "state move",
-	"state put", "status", "token create", "token ls", "token revoke", "types", "usage", "version", "what-if",
+	"state put", "status", "token create", "token ls", "token revoke", "types", "usage", "version", "what-if", "workerd install",
 }
 
 // targetRunning returns the state of a command line that is about to run, and its standard output.

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	club, box = "club", "box" // the public functions; the club also calls "prices"
+	club, box = "club", "box" // the public functions; the club also calls "prices", which runs on V8
 	secret    = "secret"
 
 	// paymentTime is so long that a payment is always between its charge and its record.
@@ -90,11 +90,25 @@ func (p *product) serve(host *lab.Node, port uint16, handler http.Handler) strin
 
 func (p *product) install() {
 	p.r.perigee("deploy", "../prices", "--timeout", commandTime.String()) // this may compile the engine
+	p.moveToV8("prices")
 	p.writeManifest(club)
 	p.finishRollout(secret, p.setSecret("--dir", "../club"))
 	p.release(club)
 	p.release(box)
 	p.r.perigee("backup", "enable", "vault")
+}
+
+// moveToV8 changes the runtime of a deployed function, unless the test runs a release that has no V8.
+func (p *product) moveToV8(function string) {
+	if !strings.Contains(p.r.perigee("--help"), "workerd") {
+		return
+	}
+
+	file := filepath.Join(p.r.dir, function, "perigee.toml")
+	manifest, err := os.ReadFile(file)
+	p.r.must(err)
+	p.r.must(os.WriteFile(file, append(manifest, "runtime = 'v8'\n"...), 0o600))
+	p.r.perigee("deploy", "../"+function, "--timeout", patience.String())
 }
 
 func (p *product) release(function string) { p.finishRollout(function, p.deploy(function)) }
