@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
+	"github.com/perigee-edge/perigee/internal/sys/devorigin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -186,6 +187,14 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 		}
 	case !keyed(headerClientRegion):
 		q.meta.clientRegion = v.proxy.cfg.Region
+	}
+
+	// Under `perigee dev`, the function sees the browser's host instead of the one in the key.
+	if v.proxy.cfg.Disposable {
+		q.rules.Keyed = append(q.rules.Keyed, devorigin.Header)
+		if host := v.outRequest.Header[devorigin.Header]; host != nil {
+			q.header[devorigin.Header] = host
+		}
 	}
 
 	if q.rules.Cookies == perigee.CookiesStrip {

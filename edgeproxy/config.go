@@ -118,6 +118,8 @@ type Config struct {
 	RedirectHTTP bool   // redirect HTTP to HTTPS, unless a trusted proxy received the request over HTTPS
 	DefaultHost  string // host whose certificate is served without SNI; default: the first in alphabetical order
 
+	Disposable bool // see node.Config
+
 	// SignWeb signs a certificate request with the cluster's web CA and returns the PEM chain, leaf first. The request
 	// is DER with an ECDSA P-256 key and one DNS name from the View. It must honor ctx, and is required for HTTPS.
 	SignWeb func(ctx context.Context, csrDER []byte) (chainPEM []byte, err error)

@@ -91,7 +91,8 @@ type Config struct {
 	Steer        string        // how far functions may let clients choose a region: "off", "prefer" or "force" (default)
 
 	// Disposable speeds up deploys in a cluster whose nodes share one process and are deleted with it. A deploy then
-	// does not wait for a second copy of the bundle, or for peers to learn about its canary run.
+	// does not wait for a second copy of the bundle, or for peers to learn about its canary run. Such a cluster is for
+	// development: a client can choose the host that a function sees, and the status has no advice about machines.
 	Disposable bool
 
 	// Command is the argv that starts this node. In-place upgrades are disabled if it is empty. With "--check"

@@ -568,6 +568,7 @@ func (n *Node) initGateway() error {
 		DefaultHost:        n.cfg.DefaultHost,
 		Receipt:            n.cfg.Receipt,
 		ServerTiming:       n.cfg.ServerTiming,
+		Disposable:         n.cfg.Disposable,
 		Steer:              n.cfg.Steer,
 		Logger:             n.log,
 		Metrics:            edgeproxy.NewMetrics(n.metricsRegistry),

@@ -79,6 +79,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 	f.StringSliceVar(&d.Regions, "regions", []string{"fra", "wdc", "syd"}, "comma-separated `REGIONS`; one node is started in each")
 	f.IntVar(&d.Port, "port", 8443, "HTTPS `PORT` of the first node; further nodes use the following ports, and 0 picks free ports")
 	f.StringVar(&listen, "listen", "", "`ADDRESS` for clients, as IP, IP:PORT or :PORT; the port is for plain HTTP (default: localhost:8080, or a free port)")
+	f.BoolVar(&d.RouteHost, "route-host", false, "show the function the address of its first route, such as https://NAME.localhost, instead of the browser's")
 	f.StringSliceVar(&d.OutboundAllow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
 	f.StringVar(&d.StateFile, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
 	f.StringVar(&d.DataDir, "data", "", "keep SQL databases, blobs and Durable Objects in this `DIR` (default: one for the project, beside the saved contexts)")

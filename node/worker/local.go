@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/sys/devorigin"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/placement"
@@ -121,6 +122,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	defer m.finishAfterPanic()
 
 	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired.Domain, r)
+	if l.replicator.disposable {
+		asked = devorigin.Restore(asked)
+	}
 	isUpgrade := r.Header.Get("Upgrade") != ""
 	residentCtx := ctx
 	ctx, trace := l.replicator.traceRoundTrips(ctx, fn, rev, r)

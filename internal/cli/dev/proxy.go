@@ -16,6 +16,8 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/internal/sys/devorigin"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -25,6 +27,8 @@ type functionProxy struct {
 	stderr    io.Writer
 	address   string
 	transport http.RoundTripper // transport to the first node
+
+	showsRouteHost bool // see Config.RouteHost
 
 	warmAdvisor warmAdvisor
 
@@ -38,10 +42,11 @@ type functionProxy struct {
 }
 
 // startProxy starts the local HTTP proxy, which runs until ctx is canceled.
-func startProxy(ctx context.Context, f *devcluster.Cluster, address Address, anyPort bool, name string, stderr io.Writer) (*functionProxy, error) {
+func startProxy(ctx context.Context, f *devcluster.Cluster, address Address, anyPort, routeHost bool, name string, stderr io.Writer) (*functionProxy, error) {
 	fr := &functionProxy{
 		cluster:         f,
 		functionName:    name,
+		showsRouteHost:  routeHost,
 		cancelLogStream: func() {},
 		stderr:          stderr,
 		transport:       f.Client(f.Members()[0]).Transport,
@@ -121,19 +126,26 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	pages := source.IsPython(fn.Live.Manifest.Source) // Python frameworks hide exceptions behind generic error pages
-	local, public := "http://"+r.Host, "https://"+routes[0].Host
+	host := routehost.RoutedSample(m.View().Desired, routes[0].Host)
+	local, public := "http://"+r.Host, "https://"+host
 	proxy := httputil.ReverseProxy{
 		Transport:     f.transport,
 		FlushInterval: -1,
 		ErrorLog:      slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", routes[0].Host, routes[0].Host
-			// The function sees its own host, so same-origin checks and absolute redirects need translating.
+			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
+			if !f.showsRouteHost {
+				p.Out.Header.Set(devorigin.Header, r.Host)
+				return
+			}
+
+			// The function's same-origin checks compare these headers with the route's host.
+			p.Out.Header.Del(devorigin.Header)
 			replaceOrigin(p.Out.Header, "Origin", local, public)
 			replaceOrigin(p.Out.Header, "Referer", local, public)
 		},
 		ModifyResponse: func(resp *http.Response) error {
-			replaceOrigin(resp.Header, "Location", public, local)
+			replaceOrigin(resp.Header, "Location", public, local) // the gateway or the app's settings may name the route
 			f.warmAdvisor.observe(r, resp.StatusCode)
 			if id := receiptIDPattern.FindStringSubmatch(resp.Header.Get("Perigee-Receipt")); resp.StatusCode == http.StatusInternalServerError && (resp.ContentLength == 0 || pages) && id != nil {
 				if text := strings.Join(f.awaitLogLines(r.Context(), id[1]), "\n"); (resp.ContentLength == 0 && text != "") || strings.Contains(text, "Traceback") {

@@ -40,6 +40,7 @@ type Config struct {
 	DefaultRegions      bool     // the user has not chosen Regions, so the function may start with only the first
 	Port                int      // HTTPS port of the first node; 0 = free ports
 	Address             Address
+	RouteHost           bool     // functions see the HTTPS address of their first route instead of the browser's
 	OutboundAllow       []string // outbound_allow of the nodes
 	StateFile           string   // file that preserves buckets and queues between runs; "" = none
 	DataDir             string   // directory that preserves databases and blobs between runs
@@ -173,7 +174,7 @@ func (d *session) run(ctx context.Context) (err error) {
 	}
 	defer withdraw()
 	if d.Dir != "" && !d.Tour {
-		if d.proxy, err = startProxy(ctx, d.cluster, d.Address, d.Port == 0, d.functionName, d.Stderr); err != nil {
+		if d.proxy, err = startProxy(ctx, d.cluster, d.Address, d.Port == 0, d.RouteHost, d.functionName, d.Stderr); err != nil {
 			return err
 		}
 		d.logPrinter.Store(d.proxy)
