@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -17,39 +18,44 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
-	"github.com/perigee-edge/perigee/node/join"
 )
 
 func newDev(t *clusterTarget) *cobra.Command {
 	var d dev.Config
-	var listen string
+	var listen, dataDir string
 	c := &cobra.Command{
-		Use:   "dev [DIR|FILE] [-- COMMAND...]",
-		Short: "Run a function locally and reload it when files change, or run its tests",
+		Use:   "dev [DIR|FILE...] [-- COMMAND...]",
+		Short: "Run functions locally and reload them when files change, or run their tests",
 		Long: "Start a local cluster with one node per region and simulated latency between the regions. The function is\n" +
 			"deployed to it, and deployed again whenever one of its files changes.\n\n" +
 			"DIR contains a perigee.toml, a Workers, Vercel, Lambda, Deno, Node.js or Python project, or a Go server.\n" +
 			"It defaults to the current directory. FILE is a JavaScript, TypeScript or Python file. A file, or a project\n" +
 			"without a perigee.toml, runs on one node unless you pass --regions.\n\n" +
+			"Several projects run in one cluster, where they can call each other and share stores. Each gets its own port.\n\n" +
 			"The values in .env and .dev.vars in the project's directory become the function's secrets and variables.\n\n" +
-			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster. The project's SQL databases,\n" +
-			"blobs and Durable Objects are kept for the next run. Use --keep to preserve buckets and queues too.\n\n" +
+			"Other commands reach the cluster with --context dev, or in a second session with --context dev-2.\n" +
+			"Ctrl-C stops the cluster. The project's SQL databases, blobs and Durable Objects are kept for the next run.\n" +
+			"Use --keep to preserve buckets and queues too.\n\n" +
 			"With a COMMAND, such as a test runner, dev starts the function with empty stores and its migrations, runs\n" +
 			"the command and exits with its status. The command finds the function at $PERIGEE_URL, and its perigee\n" +
 			"commands reach this cluster. Each run has its own ports and data. It has one node, unless you pass --regions\n" +
-			"or the manifest has placement rules.",
-		Example:    "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev -- node --test           # or pytest, or go test\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
+			"or the manifest has placement rules. With several projects, $PERIGEE_URL is the first one, and a function\n" +
+			"named my-api is at $PERIGEE_URL_MY_API.",
+		Example:    "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev web api\n  perigee dev -- node --test           # or pytest, or go test\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
 		SuggestFor: []string{"test", "serve"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			d.Stdout, d.Stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
 			d.Environment, d.DefaultRegions = t.environment, !cmd.Flags().Changed("regions")
 			args, command := splitDevArgs(cmd, args)
-			if len(args) == 1 {
-				d.Dir = args[0]
-			} else if _, err := project.Load(".", project.Options{}); !errors.Is(err, fs.ErrNotExist) || exists(bundle.ManifestName) {
-				d.Dir = "."
+			if len(args) == 0 && isInProject() {
+				args = []string{"."}
 			}
-			if d.Dir != "" && !hasManifest(d.Dir) && !d.Tour && d.DefaultRegions {
+			for _, dir := range args {
+				d.Projects = append(d.Projects, dev.Project{Dir: dir, DataDir: dataDir})
+			}
+
+			lacksManifests := len(args) > 0 && !slices.ContainsFunc(args, hasManifest)
+			if lacksManifests && !d.Tour && d.DefaultRegions {
 				d.Regions = d.Regions[:1] // a single node reloads faster
 			}
 			if err := checkDevFlags(&d, listen); err != nil {
@@ -58,21 +64,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 			if len(command) > 0 {
 				return runDevCommand(cmd, d, command)
 			}
-			if d.DataDir == "" && d.Dir != "" {
-				var err error
-				if d.DataDir, err = devDataDir(d.Dir); err != nil {
-					return err
-				}
-			}
-			d.SaveContext = saveDevContext
-			if t.jsonOutput {
-				d.PrintJSON = func(info dev.Info) error { return printJSON(d.Stdout, info) }
-			}
-			err := dev.Run(cmd.Context(), d)
-			if cmd.Context().Err() != nil && !d.ExitAfterTour && errors.Is(err, context.Canceled) {
-				return nil // Ctrl-C is the normal way to exit
-			}
-			return err
+			return runDevSession(t, cmd, d)
 		},
 	}
 	f := c.Flags()
@@ -82,17 +74,53 @@ func newDev(t *clusterTarget) *cobra.Command {
 	f.BoolVar(&d.RouteHost, "route-host", false, "show the function the address of its first route, such as https://NAME.localhost, instead of the browser's")
 	f.StringSliceVar(&d.OutboundAllow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
 	f.StringVar(&d.StateFile, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
-	f.StringVar(&d.DataDir, "data", "", "keep SQL databases, blobs and Durable Objects in this `DIR` (default: one for the project, beside the saved contexts)")
+	f.StringVar(&dataDir, "data", "", "keep SQL databases, blobs and Durable Objects in this `DIR` (default: one for each project, beside the saved contexts)")
 	f.BoolVarP(&d.Verbose, "verbose", "v", false, "print the nodes' logs")
 	f.BoolVar(&d.Tour, "tour", false, "demonstrate placement and failover: call the function from each region, pin it to one and stop that region, kill the primary of a counter, and let a route move to its data")
 	f.BoolVar(&d.ExitAfterTour, "once", false, "with --tour, exit after the tour, with status 1 if a step had an unexpected result")
 	return c
 }
 
+// isInProject reports whether the working directory has a project, even an invalid one.
+func isInProject() bool {
+	_, err := project.Load(".", project.Options{})
+	return !errors.Is(err, fs.ErrNotExist) || exists(bundle.ManifestName)
+}
+
+// runDevSession is `perigee dev` without a command.
+func runDevSession(t *clusterTarget, cmd *cobra.Command, d dev.Config) (err error) {
+	for i, p := range d.Projects {
+		if p.DataDir == "" {
+			if d.Projects[i].DataDir, err = devDataDir(p.Dir); err != nil {
+				return err
+			}
+		}
+	}
+
+	claimed, err := claimDevContext()
+	if err != nil {
+		return err
+	}
+	defer claimed.release()
+	t.devContext, d.Context, d.SaveContext = claimed.name, claimed.name, claimed.save
+
+	if t.jsonOutput {
+		d.PrintJSON = func(info dev.Info) error { return printJSON(d.Stdout, info) }
+	}
+	err = dev.Run(cmd.Context(), d)
+	if cmd.Context().Err() != nil && !d.ExitAfterTour && errors.Is(err, context.Canceled) {
+		return nil // Ctrl-C is the normal way to exit
+	}
+	return err
+}
+
 // checkDevFlags validates the flags, and parses listen into d.Address.
 func checkDevFlags(d *dev.Config, listen string) (err error) {
-	if d.Tour && d.Dir == "" {
+	if d.Tour && len(d.Projects) == 0 {
 		return usageErrorf("--tour: the function's directory is missing: perigee dev --tour examples/hello")
+	}
+	if d.Tour && len(d.Projects) > 1 {
+		return usageErrorf("--tour shows one function: name only one directory")
 	}
 	if d.ExitAfterTour && !d.Tour {
 		return usageErrorf("--once requires --tour")
@@ -120,28 +148,6 @@ func devDataDir(dir string) (string, error) {
 	home, errHome := configHomeDir()
 	dir, err := filepath.Abs(pipeline.ProjectDir(dir))
 	return filepath.Join(home, "dev", filepath.Base(dir)+"-"+digest.Sum([]byte(dir)).Short()), errors.Join(errHome, err)
-}
-
-// saveDevContext implements dev.Config.SaveContext.
-func saveDevContext(in *join.LoggedIn) (dir string, remove func(), err error) {
-	if dir, err = contextDir(dev.ContextName); err != nil {
-		return "", nil, err
-	}
-	c, err := loadContext(dev.ContextName)
-	if err == nil && c.Cluster == in.Cluster { // other commands may be reading the key
-		c.Addrs = in.Addrs
-		err = c.save()
-	} else {
-		err = saveContext(dev.ContextName, in)
-	}
-	if err != nil {
-		return "", nil, err
-	}
-	return dir, func() {
-		if c, err := loadContext(dev.ContextName); err == nil && c.Cluster == in.Cluster { // leave another session's context alone
-			os.RemoveAll(dir)
-		}
-	}, nil
 }
 
 // hasManifest reports whether path is a directory with a manifest. The path may also name a source file.

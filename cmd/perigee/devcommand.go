@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -30,7 +31,7 @@ func runDevCommand(cmd *cobra.Command, d dev.Config, command []string) error {
 	if err := rejectFlags(cmd, "cannot be used with a command, which starts with empty stores and has the output to itself", "keep", "data", "tour", "json"); err != nil {
 		return err
 	}
-	if d.Dir == "" {
+	if len(d.Projects) == 0 {
 		return usageErrorf("there is no project in this directory: name one, as in `perigee dev shop -- %s`", command[0])
 	}
 	if !cmd.Flags().Changed("port") {
@@ -41,12 +42,18 @@ func runDevCommand(cmd *cobra.Command, d dev.Config, command []string) error {
 		return err
 	}
 	defer os.RemoveAll(home)
+
+	d.Context = dev.ContextName
 	d.SaveContext = func(in *join.LoggedIn) (string, func(), error) {
 		dir := filepath.Join(home, "contexts", dev.ContextName)
 		return dir, func() {}, saveContextIn(dir, in)
 	}
-	d.Command = func(url string) error {
-		return runWithVariables(cmd, command, []string{"PERIGEE_URL=" + url, homeEnvVar + "=" + home, contextEnvVar + "=" + dev.ContextName, credentialEnvVar + "="})
+	d.Command = func(functions []dev.FunctionInfo) error {
+		variables := []string{"PERIGEE_URL=" + functions[0].URL, homeEnvVar + "=" + home, contextEnvVar + "=" + dev.ContextName, credentialEnvVar + "="}
+		for _, f := range functions {
+			variables = append(variables, "PERIGEE_URL_"+strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))+"="+f.URL)
+		}
+		return runWithVariables(cmd, command, variables)
 	}
 	return dev.Run(cmd.Context(), d)
 }

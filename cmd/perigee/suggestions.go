@@ -85,7 +85,7 @@ func (t *clusterTarget) suggestedCluster(c *cobra.Command, s suggest.Command) []
 		if group == "deploy" || group == "plan" || group == "secret" { // the builder's advice is about the real cluster
 			return nil
 		}
-		return []string{"--context", dev.ContextName}
+		return []string{"--context", cmp.Or(t.devContext, dev.ContextName)}
 	case s.Undoes && t.connectedFlags != nil:
 		return t.explicitSelection()
 	case s.Has("--key"):

@@ -41,6 +41,8 @@ type clusterTarget struct {
 
 	noFailover bool // the command acts on the node that it connects to, so no other node may take the local one's place
 
+	devContext string // the context that `perigee dev` has claimed; "" for other commands
+
 	running        *cobra.Command // nil until its arguments are accepted
 	connectedFlags []string       // name the connected cluster; nil before adminClient
 	description    string         // the connected cluster and what selected it; "" before adminClient

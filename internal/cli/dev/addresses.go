@@ -1,12 +1,13 @@
 package dev
 
 import (
+	"cmp"
 	"fmt"
 	"net"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
-	"github.com/perigee-edge/perigee/internal/cli/tour"
 )
 
 // Info holds the addresses of a session.
@@ -15,8 +16,16 @@ type Info struct {
 	Context     string     `json:"context"`
 	CA          string     `json:"ca"`             // certificate that clients must trust
 	CurlCommand string     `json:"try,omitempty"`  // example curl command
-	FunctionURL string     `json:"page,omitempty"` // plain HTTP URL of the function
+	FunctionURL string     `json:"page,omitempty"` // plain HTTP URL of the first function
 	Dashboard   string     `json:"dashboard"`      // link that signs in one browser
+
+	Functions []FunctionInfo `json:"functions,omitempty"`
+}
+
+// FunctionInfo describes one function of a session.
+type FunctionInfo struct {
+	Name string `json:"name"`
+	URL  string `json:"url"` // for plain HTTP
 }
 
 // NodeInfo describes one node of a session.
@@ -28,11 +37,15 @@ type NodeInfo struct {
 
 // printAddresses prints the addresses and, once a function is live, an example request.
 func (d *session) printAddresses() error {
-	a := Info{Context: ContextName, CA: d.caFile, CurlCommand: d.exampleCurlCommand(), Dashboard: d.dashboardURL}
+	a := Info{Context: d.Context, CA: d.caFile, CurlCommand: d.exampleCurlCommand(), Dashboard: d.dashboardURL}
 	d.addressesPrinted, d.examplePrinted = true, a.CurlCommand != ""
-	if d.proxy != nil {
-		a.FunctionURL = d.proxy.address
+	for _, f := range d.functions {
+		if f.proxy != nil {
+			a.FunctionURL = cmp.Or(a.FunctionURL, f.proxy.address)
+			a.Functions = append(a.Functions, FunctionInfo{Name: f.name, URL: f.proxy.address})
+		}
 	}
+
 	out := display.NewTable("NODE", "REGION", "HTTPS")
 	for _, m := range d.cluster.Members() {
 		a.Nodes = append(a.Nodes, NodeInfo{m.ID(), m.Region(), m.HTTPS()})
@@ -46,13 +59,13 @@ func (d *session) printAddresses() error {
 		return err
 	}
 	fmt.Fprintln(d.Stdout)
-	if a.FunctionURL != "" {
-		fmt.Fprintf(d.Stdout, "open:    %s\n", a.FunctionURL)
+	for _, f := range a.Functions {
+		fmt.Fprintf(d.Stdout, "open:    %s\n", strings.TrimSpace(f.URL+" "+d.label(f.Name)))
 	}
 	if a.CurlCommand != "" {
 		fmt.Fprintf(d.Stdout, "try it:  %s\n", a.CurlCommand)
 	}
-	_, err := fmt.Fprintf(d.Stdout, "inspect: perigee --context %s node ls\nstop:    Ctrl-C\n\ndashboard: %s\n", ContextName, a.Dashboard)
+	_, err := fmt.Fprintf(d.Stdout, "inspect: perigee --context %s node ls\nstop:    Ctrl-C\n\ndashboard: %s\n", d.Context, a.Dashboard)
 	return err
 }
 
@@ -63,8 +76,9 @@ func (d *session) exampleCurlCommand() string {
 	if err != nil {
 		return ""
 	}
-	for _, fn := range m.View().Desired.Functions {
-		if d.Tour && fn.Name == tour.CounterFunction {
+	for _, f := range d.functions {
+		fn := m.View().Desired.Functions[f.name]
+		if fn == nil {
 			continue
 		}
 		for _, r := range fn.Routes(m.View().Desired.Domain) {

@@ -3,6 +3,7 @@ package dev
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"syscall"
@@ -11,13 +12,26 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
-// runCommand deploys the project once, and returns the result of Command.
+// runCommand deploys the projects without watching them, and returns the result of Command.
 func (d *session) runCommand(ctx context.Context) error {
-	if err := d.tryDeploy(ctx); err != nil {
-		return err
+	failures := map[*function]error{}
+	d.deployAll(func(f *function) { failures[f] = f.tryDeploy(ctx) })
+
+	var functions []FunctionInfo
+	var errs []error
+	for _, f := range d.functions {
+		if err := failures[f]; err != nil {
+			errs = append(errs, fmt.Errorf("%s%w", d.label(f.name), err))
+		}
+
+		// Some clients resolve localhost only to ::1, or send it to a web proxy.
+		url := strings.Replace(f.proxy.address, "localhost", d.Address.localIP(), 1)
+		functions = append(functions, FunctionInfo{Name: f.name, URL: url})
 	}
-	// Some clients resolve localhost only to ::1, or send it to a web proxy.
-	return d.Command(strings.Replace(d.proxy.address, "localhost", d.Address.localIP(), 1))
+	if len(errs) > 0 {
+		return errors.Join(errs...)
+	}
+	return d.Command(functions)
 }
 
 // lockProject lets the sessions of one project build in turn, because they write the same files. If the file system has no

@@ -19,7 +19,7 @@ func (d *session) startDashboard(ctx context.Context) (stop func() error, err er
 	}
 	faults := devcluster.NewFaults(d.cluster)
 	server, err := dashboard.New(l, dashboard.Config{
-		Flags:     func(suggest.Command) []string { return []string{"--context", ContextName} },
+		Flags:     func(suggest.Command) []string { return []string{"--context", d.Context} },
 		Faults:    faults,
 		OnNewLink: func(link string) { fmt.Fprintf(d.Stderr, "dashboard: %s\n", link) },
 		Connect: func(_ context.Context, id perigee.NodeID) (dashboard.Cluster, func(), error) {

@@ -25,7 +25,7 @@ func TestStoreOfAbsentOwnerBecomesLocal(t *testing.T) {
 		Objects: map[string]perigee.ObjectClass{"Room": {Function: "monitor"}},
 	}
 	var notes strings.Builder
-	standInForOwners(&notes, m, &perigee.Desired{Functions: map[string]*perigee.Function{"auth": {}}}, true)
+	standInForOwners(&notes, m, &perigee.Desired{Functions: map[string]*perigee.Function{"auth": {}}})
 	if m.State["results"] != (perigee.Bucket{}) || m.State["sessions"].Function != "auth" || m.Objects["Room"].Function != "monitor" {
 		t.Errorf("got %+v and %+v", m.State, m.Objects)
 	}

@@ -31,8 +31,8 @@ func TestWatcherIgnoresBuildFiles(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "target/CACHEDIR.TAG"), "")
 	write(t, filepath.Join(dir, "src/main.rs"), "")
-	d := session{project: &project.Project{Dir: dir}}
-	w, err := d.watchProject()
+	f := function{project: &project.Project{Dir: dir}}
+	w, err := f.watchProject()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -74,17 +74,23 @@ func (a Address) checkHTTPSPorts(first, nodes int) error {
 	return nil
 }
 
-// listenHTTP opens the port for plain HTTP. Unless --listen names a port, anyPort selects a free one.
-func (a Address) listenHTTP(anyPort bool) (net.Listener, error) {
-	if a.httpPort != "" {
+// listenHTTP opens the port for plain HTTP of the function with this index. The functions get consecutive ports where those
+// are free. Unless --listen names a port, anyPort selects free ones.
+func (a Address) listenHTTP(index int, anyPort bool) (net.Listener, error) {
+	if a.httpPort != "" && index == 0 {
 		l, err := a.listen(a.httpPort)
 		if err != nil {
 			return nil, fmt.Errorf("--listen: %w", err)
 		}
 		return l, nil
 	}
-	if !anyPort {
-		if l, err := a.listen(strconv.Itoa(defaultHTTPPort)); err == nil {
+
+	first, _ := strconv.Atoi(a.httpPort) // 0 if there is none
+	if a.httpPort == "" && !anyPort {
+		first = defaultHTTPPort
+	}
+	if first != 0 {
+		if l, err := a.listen(strconv.Itoa(first + index)); err == nil {
 			return l, nil
 		}
 	}

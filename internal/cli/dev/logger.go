@@ -32,11 +32,10 @@ func (h nodeLogHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 
 // printsOutputOf reports whether streamLogs follows a function. Other functions may be deployed to the same cluster.
 func (d *session) printsOutputOf(function string) bool {
-	f := d.logPrinter.Load()
-	if f == nil {
-		return false
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.functionName == function
+	proxies := d.logPrinters.Load()
+	return proxies != nil && slices.ContainsFunc(*proxies, func(f *functionProxy) bool {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return f.functionName == function
+	})
 }

@@ -9,7 +9,7 @@ import (
 func TestNodeLogOmitsOnlyOutputThatSessionPrints(t *testing.T) {
 	var out strings.Builder
 	d := &session{}
-	d.logPrinter.Store(&functionProxy{functionName: "shop"})
+	d.logPrinters.Store(&[]*functionProxy{{functionName: "web"}, {functionName: "shop"}})
 	logger := slog.New(nodeLogHandler{Handler: slog.NewTextHandler(&out, nil), isPrinted: d.printsOutputOf})
 	logger.With("function", "shop").With("revision", "1").Error("guest", "line", "twice")
 	logger.With("function", "shop").Error("once")

@@ -7,6 +7,7 @@ import (
 	"html"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httputil"
 	"regexp"
@@ -25,6 +26,7 @@ import (
 type functionProxy struct {
 	cluster   *devcluster.Cluster
 	stderr    io.Writer
+	label     func(name string) string // see session.label
 	address   string
 	transport http.RoundTripper // transport to the first node
 
@@ -42,22 +44,20 @@ type functionProxy struct {
 }
 
 // startProxy starts the local HTTP proxy, which runs until ctx is canceled.
-func startProxy(ctx context.Context, f *devcluster.Cluster, address Address, anyPort, routeHost bool, name string, stderr io.Writer) (*functionProxy, error) {
+func (d *session) startProxy(ctx context.Context, l net.Listener, name string) *functionProxy {
 	fr := &functionProxy{
-		cluster:         f,
+		cluster:         d.cluster,
+		address:         d.Address.url(l),
 		functionName:    name,
-		showsRouteHost:  routeHost,
+		showsRouteHost:  d.RouteHost,
 		cancelLogStream: func() {},
-		stderr:          stderr,
-		transport:       f.Client(f.Members()[0]).Transport,
+		stderr:          d.Stderr,
+		label:           d.label,
+		transport:       d.cluster.Client(d.cluster.Members()[0]).Transport,
 		logLines:        map[string][]string{},
 		logUpdated:      make(chan struct{}),
 	}
-	l, err := address.listenHTTP(anyPort)
-	if err != nil {
-		return nil, err
-	}
-	fr.address = address.url(l)
+
 	server := &http.Server{
 		Handler:           fr,
 		ReadHeaderTimeout: time.Minute,
@@ -66,7 +66,7 @@ func startProxy(ctx context.Context, f *devcluster.Cluster, address Address, any
 	context.AfterFunc(ctx, func() { server.Close() })
 	go func() { _ = server.Serve(l) }() // returns when ctx is canceled
 	go fr.streamLogs(ctx)
-	return fr, nil
+	return fr
 }
 
 // setFunction sets the function to serve.
@@ -203,7 +203,7 @@ func (f *functionProxy) streamLogs(ctx context.Context) {
 			}
 			if e.Line != nil && e.Line.Time.After(since) {
 				last = e.Line.Time
-				fmt.Fprintln(f.stderr, e.Line.Text)
+				fmt.Fprintln(f.stderr, f.label(name)+e.Line.Text)
 				f.bufferLogLine(e.Line.Request, e.Line.Text)
 			}
 			return nil

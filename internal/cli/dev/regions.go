@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
@@ -13,12 +14,14 @@ import (
 // needsAllRegions reports whether the first deploy must wait for all nodes. Otherwise the first node serves alone, and the
 // others join afterwards, as they can in a real cluster.
 func (d *session) needsAllRegions() bool {
-	if d.Tour || d.project == nil || !d.DefaultRegions {
+	if d.Tour || len(d.functions) == 0 || !d.DefaultRegions {
 		return true
 	}
-	m := d.project.Manifest
-	placesObjects := m.HasObjects() && d.Command == nil // a saved object may have a jurisdiction
-	return placesObjects || !reflect.DeepEqual(m.Placement, bundle.DefaultManifest().Placement)
+	return slices.ContainsFunc(d.functions, func(f *function) bool {
+		m := f.project.Manifest
+		placesObjects := m.HasObjects() && d.Command == nil // a saved object may have a jurisdiction
+		return placesObjects || !reflect.DeepEqual(m.Placement, bundle.DefaultManifest().Placement)
+	})
 }
 
 // addRemainingRegions starts the nodes that the first deploy did not wait for.
@@ -27,11 +30,13 @@ func (d *session) addRemainingRegions(ctx context.Context) error {
 	if len(remaining) == 0 {
 		return nil
 	}
-	fmt.Fprintf(d.Stderr, "serving at %s; adding %s\n", d.proxy.address, strings.Join(remaining, ", "))
+	fmt.Fprintf(d.Stderr, "serving at %s; adding %s\n", d.functions[0].proxy.address, strings.Join(remaining, ", "))
 	if err := d.cluster.Grow(ctx, toRegions(remaining)); err != nil {
 		return err
 	}
-	d.proxy.reconnectLogs()
+	for _, f := range d.functions {
+		f.proxy.reconnectLogs()
+	}
 	_, err := d.writeContext()
 	return err
 }

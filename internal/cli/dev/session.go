@@ -1,4 +1,4 @@
-// Package dev implements `perigee dev`. It starts a local cluster, deploys a project to it, serves the function on a plain
+// Package dev implements `perigee dev`. It starts a local cluster, deploys projects to it, serves each function on a plain
 // HTTP port, and deploys it again when a file changes.
 package dev
 
@@ -14,14 +14,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
-	"time"
-
-	"github.com/fsnotify/fsnotify"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
-	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/tour"
@@ -29,12 +26,16 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// ContextName is the context through which other commands reach the cluster.
+// ContextName is the context through which other commands reach the cluster, unless that name is taken.
 const ContextName = "dev"
+
+// CAFile is the certificate that clients must trust, in the directory of a session's context. No other context has it.
+const CAFile = "ca.pem"
 
 // Config describes a session.
 type Config struct {
-	Dir                 string // function to deploy and watch; "" = none
+	Projects            []Project // may be empty; a tour has exactly one
+	Context             string    // the name of the context that SaveContext writes
 	Environment         perigee.Environment
 	Regions             []string // one node starts in each
 	DefaultRegions      bool     // the user has not chosen Regions, so the function may start with only the first
@@ -43,17 +44,16 @@ type Config struct {
 	RouteHost           bool     // functions see the HTTPS address of their first route instead of the browser's
 	OutboundAllow       []string // outbound_allow of the nodes
 	StateFile           string   // file that preserves buckets and queues between runs; "" = none
-	DataDir             string   // directory that preserves databases and blobs between runs
 	Verbose             bool     // print the nodes' logs
 	Tour, ExitAfterTour bool
 
 	Stdout, Stderr io.Writer
-	// Command is called with the function's URL once it is live, and ends the session. Such a session neither loads nor saves
-	// any data. nil = watch the project until the context is canceled.
-	Command func(url string) error
+	// Command is called with the functions once all are live, and ends the session. Such a session neither loads nor saves
+	// any data. nil = watch the projects until the context is canceled.
+	Command func([]FunctionInfo) error
 	// PrintJSON prints the addresses for programs. If it is nil, they are printed as text.
 	PrintJSON func(Info) error
-	// SaveContext saves the login as the context ContextName. It returns the context's directory and a function that
+	// SaveContext saves the login as a context. It returns the context's directory and a function that
 	// removes it. It is called again when nodes have been added.
 	SaveContext func(*join.LoggedIn) (dir string, remove func(), err error)
 }
@@ -62,41 +62,34 @@ type Config struct {
 type session struct {
 	Config
 
-	functionName     string // function name from the last valid manifest
+	functions        []*function // in the order of Projects
 	cluster          *devcluster.Cluster
-	caFile           string         // path of the certificate that clients must trust
-	proxy            *functionProxy // local HTTP proxy for the function; nil if there is no function
-	dashboardURL     string         // sign-in link of the dashboard
-	addressesPrinted bool           // the addresses have been printed
-	examplePrinted   bool           // the example request has been printed
+	caFile           string // path of the certificate that clients must trust
+	dashboardURL     string // sign-in link of the dashboard
+	addressesPrinted bool   // the addresses have been printed
 
-	project         *project.Project     // as it was last loaded
-	inputModTimes   map[string]time.Time // modification times of the files in the last bundle
-	awaitingSecrets *perigee.Manifest    // the function, while it waits for its secrets to be set
-	variables       localSecrets
-	stores          *keptStores
+	// deploying is held during a deploy, so that the output of two builds does not mix. It also guards examplePrinted.
+	deploying      sync.Mutex
+	examplePrinted bool // the example request has been printed
 
-	logPrinter atomic.Pointer[functionProxy] // proxy, for the nodes' goroutines
+	logPrinters atomic.Pointer[[]*functionProxy] // the proxies, for the nodes' goroutines
 }
 
-// Run runs a session until ctx is canceled, or with ExitAfterTour until the tour ends. It checks the project and the
+// Run runs a session until ctx is canceled, or with ExitAfterTour until the tour ends. It checks the projects and the
 // ports before any node starts.
 func Run(ctx context.Context, cfg Config) error {
-	ctx, cancel := context.WithCancel(ctx) // stops the proxy after a command
+	ctx, cancel := context.WithCancel(ctx) // stops the proxies after a command
 	defer cancel()
 	d := &session{Config: cfg}
-	if d.Dir != "" {
-		p, err := project.Load(d.Dir, project.Options{Dev: true, Environment: d.Environment})
-		if err != nil {
-			return err
-		}
-		d.functionName, d.project = p.Manifest.Name, p
-		if d.DefaultRegions && !d.Tour {
-			d.Regions = withRequiredRegions(d.Regions, &p.Manifest.Placement)
-		}
+	if err := d.loadFunctions(); err != nil {
+		return err
 	}
 	if err := d.Address.checkHTTPSPorts(d.Port, len(d.Regions)); err != nil {
 		return err
+	}
+
+	if d.Context != ContextName {
+		fmt.Fprintf(d.Stderr, "note: the context %s is taken, so this separate cluster is %s; functions that call each other need one session, as in `perigee dev web api`\n", ContextName, d.Context)
 	}
 	return d.run(ctx)
 }
@@ -159,42 +152,44 @@ func (d *session) run(ctx context.Context) (err error) {
 	if err := d.cluster.Grow(ctx, toRegions(first[1:])); err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
-	d.stores = &keptStores{
-		dir:      d.DataDir,
-		client:   d.cluster.Operator().Client,
-		operator: d.cluster.Operator(),
-		stderr:   d.Stderr,
-		saved:    map[string]string{},
+
+	for _, f := range d.functions {
+		f.stores = &keptStores{
+			dir:      f.DataDir,
+			client:   d.cluster.Operator().Client,
+			operator: d.cluster.Operator(),
+			stderr:   d.Stderr,
+			saved:    map[string]string{},
+		}
+		stopSaving := f.stores.savePeriodically(ctx)
+		defer func() { err = errors.Join(err, stopSaving()) }()
 	}
-	stopSaving := d.stores.savePeriodically(ctx)
-	defer func() { err = errors.Join(err, stopSaving()) }()
+
 	withdraw, err := d.writeContext()
 	if err != nil {
 		return err
 	}
 	defer withdraw()
-	if d.Dir != "" && !d.Tour {
-		if d.proxy, err = startProxy(ctx, d.cluster, d.Address, d.Port == 0, d.RouteHost, d.functionName, d.Stderr); err != nil {
-			return err
-		}
-		d.logPrinter.Store(d.proxy)
-		if d.Command != nil {
-			return d.runCommand(ctx)
-		}
-		go d.proxy.warmAdvisor.run(ctx, d.Dir, project.Options{Dev: true, Environment: d.Environment}, d.Stderr)
-	}
-	var watcher *fsnotify.Watcher
-	if d.Dir != "" { // watch before the first deploy, so that a save during it is not missed
-		if watcher, err = d.watchProject(); err != nil {
-			return err
-		}
-		defer watcher.Close()
-	}
+
 	if !d.Tour {
-		defer d.printRequests(ctx, d.cluster.Members())()
+		if err := d.startProxies(ctx); err != nil {
+			return err
+		}
 	}
+	if d.Command != nil {
+		return d.runCommand(ctx)
+	}
+
+	// Watch before the first deploy, so that a save during it is not missed.
+	for _, f := range d.functions {
+		if f.watcher, err = f.watchProject(); err != nil {
+			return err
+		}
+		defer f.watcher.Close()
+	}
+
 	if d.Tour {
-		err := tour.Placement(ctx, d.cluster, d.Dir, d.Stdout, d.Stderr)
+		err := tour.Placement(ctx, d.cluster, d.Projects[0].Dir, d.Stdout, d.Stderr)
 		if err == nil {
 			err = tour.Failover(ctx, d.cluster, d.Stdout)
 		}
@@ -204,12 +199,17 @@ func (d *session) run(ctx context.Context) (err error) {
 		if ctx.Err() == nil && (err != nil || d.ExitAfterTour) {
 			return err
 		}
-	} else if d.Dir != "" {
-		d.deploy(ctx)
+	} else {
+		defer d.printRequests(ctx, d.cluster.Members())()
+		for _, f := range d.functions {
+			go f.proxy.warmAdvisor.run(ctx, f.Dir, d.projectOptions(), d.label(f.name), d.Stderr)
+		}
+		d.deployAll(func(f *function) { f.deploy(ctx) })
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	if d.StateFile != "" {
 		if err := loadState(ctx, d.cluster.Operator(), d.StateFile); err != nil {
 			fmt.Fprintf(d.Stderr, "%v\n%s was not changed: restart once the function is live\n", err, d.StateFile)
@@ -217,6 +217,7 @@ func (d *session) run(ctx context.Context) (err error) {
 			kept = true
 		}
 	}
+
 	if err := d.addRemainingRegions(ctx); err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
@@ -229,14 +230,17 @@ func (d *session) run(ctx context.Context) (err error) {
 	if err := d.printAddresses(); err != nil {
 		return err
 	}
-	if d.Dir == "" {
-		<-ctx.Done()
-		return nil
+
+	var watching sync.WaitGroup
+	for _, f := range d.functions {
+		watching.Go(func() { f.redeployOnChange(ctx) })
 	}
-	return d.redeployOnChange(ctx, watcher)
+	<-ctx.Done()
+	watching.Wait()
+	return nil
 }
 
-// writeContext writes the context "dev" and the CA that clients must trust, and returns a function that removes both.
+// writeContext writes the context and the CA that clients must trust, and returns a function that removes both.
 func (d *session) writeContext() (withdraw func(), err error) {
 	g, _ := d.cluster.Members()[0].Genesis()
 	root, err := x509.ParseCertificate(g.WebRoot)
@@ -247,7 +251,7 @@ func (d *session) writeContext() (withdraw func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	d.caFile = filepath.Join(dir, "ca.pem")
+	d.caFile = filepath.Join(dir, CAFile)
 	if err := os.WriteFile(d.caFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Raw}), 0o644); err != nil {
 		withdraw()
 		return nil, err

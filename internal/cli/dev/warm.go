@@ -37,7 +37,7 @@ type warmAdvisor struct {
 }
 
 // run measures the observed paths of the project at target until it has a suggestion or ctx is canceled.
-func (a *warmAdvisor) run(ctx context.Context, target string, o project.Options, stderr io.Writer) {
+func (a *warmAdvisor) run(ctx context.Context, target string, o project.Options, label string, stderr io.Writer) {
 	for range maxWarmAdviceTries {
 		paths := a.nextPaths(ctx)
 		if paths == nil {
@@ -45,7 +45,7 @@ func (a *warmAdvisor) run(ctx context.Context, target string, o project.Options,
 		}
 		// A program that cannot run in the private copy could not be warmed up either, so errors are not reported.
 		if advice, _ := adviseWarm(ctx, target, o, paths); advice != "" {
-			fmt.Fprintln(stderr, advice)
+			fmt.Fprintln(stderr, label+advice)
 			return
 		}
 	}

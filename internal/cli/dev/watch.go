@@ -31,25 +31,26 @@ const debounceDelay = 200 * time.Millisecond
 const sourceFileDebounceDelay = 30 * time.Millisecond
 
 // watchProject starts watching the function's files.
-func (d *session) watchProject() (*fsnotify.Watcher, error) {
+func (f *function) watchProject() (*fsnotify.Watcher, error) {
 	w, err := fsnotify.NewWatcher()
 	if err != nil {
-		return nil, fmt.Errorf("watch %s: %w", d.Dir, err)
+		return nil, fmt.Errorf("watch %s: %w", f.Dir, err)
 	}
-	if err := watchTree(w, d.project.Dir); err != nil {
+	if err := watchTree(w, f.project.Dir); err != nil {
 		w.Close()
-		return nil, fmt.Errorf("watch %s: %w", d.Dir, err)
+		return nil, fmt.Errorf("watch %s: %w", f.Dir, err)
 	}
 	return w, nil
 }
 
 // redeployOnChange redeploys the function whenever one of its files changes, until ctx is canceled.
-func (d *session) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) error {
+func (f *function) redeployOnChange(ctx context.Context) {
+	w := f.watcher
 	seen, changed := fileDigests{}, map[string]bool{}
 	quiet := time.NewTimer(time.Hour) // debounces file events
 	quiet.Stop()
 	pause := debounceDelay
-	if source.IsSupportedFile(d.Dir) || source.IsPython(d.project.Manifest.Source) {
+	if source.IsSupportedFile(f.Dir) || source.IsPython(f.project.Manifest.Source) {
 		pause = sourceFileDebounceDelay
 	}
 	poll := time.NewTicker(time.Second)
@@ -57,18 +58,18 @@ func (d *session) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) err
 	for {
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-poll.C:
-			if (d.awaitingSecrets != nil && len(d.unsetSecrets(d.awaitingSecrets)) == 0) || (len(changed) == 0 && d.inputsChanged()) {
-				d.deploy(ctx)
+			if f.isUnblocked() || (len(changed) == 0 && f.inputsChanged()) {
+				f.deploy(ctx)
 			}
 		case e := <-w.Events:
-			if ignoredByWatcher(e.Name) || isCacheDir(e.Name) || d.isBuildOutput(e.Name) || d.isOwnOutput(e.Name) || e.Op == fsnotify.Chmod {
+			if ignoredByWatcher(e.Name) || isCacheDir(e.Name) || f.isBuildOutput(e.Name) || f.session.isOwnOutput(e.Name) || e.Op == fsnotify.Chmod {
 				continue
 			}
 			if e.Has(fsnotify.Create) {
 				if err := watchTree(w, e.Name); err != nil {
-					fmt.Fprintf(d.Stderr, "watch %s: %v\n", e.Name, err)
+					fmt.Fprintf(f.session.Stderr, "watch %s: %v\n", e.Name, err)
 				}
 			}
 			changed[e.Name] = true
@@ -77,13 +78,13 @@ func (d *session) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) err
 				quiet.Reset(sourceFileDebounceDelay)
 			}
 		case err := <-w.Errors:
-			fmt.Fprintf(d.Stderr, "watch %s: %v\n", d.Dir, err)
+			fmt.Fprintf(f.session.Stderr, "watch %s: %v\n", f.Dir, err)
 		case <-quiet.C:
 			names := seen.changedFiles(changed)
 			clear(changed)
 			if len(names) > 0 {
-				fmt.Fprintf(d.Stderr, "\n%s changed\n", strings.Join(names, ", "))
-				d.deploy(ctx)
+				fmt.Fprintf(f.session.Stderr, "\n%s%s changed\n", f.session.label(f.name), strings.Join(names, ", "))
+				f.deploy(ctx)
 			}
 		}
 	}
@@ -91,24 +92,24 @@ func (d *session) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) err
 
 // trackInputs records the files of a bundle. They are polled, because the watcher does not see those in other packages of
 // a workspace or in hidden build directories such as .output. After a failed bundle, the previous list stays.
-func (d *session) trackInputs(p *project.Project) {
-	d.project = p
+func (f *function) trackInputs(p *project.Project) {
+	f.project = p
 	if p.Inputs != nil {
-		d.inputModTimes = map[string]time.Time{}
+		f.inputModTimes = map[string]time.Time{}
 	}
 	for _, file := range p.Inputs {
 		if !strings.Contains(file, "node_modules") {
-			d.inputModTimes[file] = time.Time{}
+			f.inputModTimes[file] = time.Time{}
 		}
 	}
-	d.inputsChanged()
+	f.inputsChanged()
 }
 
 // inputsChanged reports whether a tracked file has changed since the last call.
-func (d *session) inputsChanged() (changed bool) {
-	for file, before := range d.inputModTimes {
+func (f *function) inputsChanged() (changed bool) {
+	for file, before := range f.inputModTimes {
 		if info, err := os.Stat(file); err == nil && !info.ModTime().Equal(before) {
-			d.inputModTimes[file], changed = info.ModTime(), true
+			f.inputModTimes[file], changed = info.ModTime(), true
 		}
 	}
 	return changed
@@ -116,9 +117,9 @@ func (d *session) inputsChanged() (changed bool) {
 
 // isBuildOutput reports whether a path is in a conventional output directory of the project's build command.
 // Framework builds contain timestamps, so reacting to their output would rebuild forever.
-func (d *session) isBuildOutput(path string) bool {
-	rel, err := filepath.Rel(d.project.Dir, path)
-	m := d.project.Manifest
+func (f *function) isBuildOutput(path string) bool {
+	rel, err := filepath.Rel(f.project.Dir, path)
+	m := f.project.Manifest
 	if c := m.Container; err == nil && c != nil && m.Build != "" {
 		top, _, _ := strings.Cut(filepath.ToSlash(rel), "/")
 		archive, _ := image.LocalPath(".", c.Image)

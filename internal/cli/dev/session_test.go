@@ -1,0 +1,95 @@
+package dev
+
+import (
+	"io"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/node/join"
+)
+
+const printsAddress = `export default async (request) => new Response(
+	[request.url, request.headers.get('origin'), request.headers.get('x-perigee-dev-host')].join(' '),
+	{ headers: { 'cache-control': 'max-age=600' } });`
+
+func TestFunctionSeesAddressOfBrowser(t *testing.T) {
+	cfg := Config{Regions: []string{"fra", "ams"}, Projects: []Project{
+		scriptProject(t, "cached", printsAddress, "cache.enabled = true"),
+		scriptProject(t, "far", printsAddress, "placement.pin = ['ams']", "route = [{host = '*.shop.test', path = '/api', strip_prefix = true}]"),
+	}}
+	withSession(t, cfg, func(functions []FunctionInfo) {
+		for _, host := range []string{"localhost:8080", "shop.localhost:8080", "[::1]:3000", "localhost:8080"} {
+			expectBody(t, functions[0].URL+"/a?b", host, "http://"+host+"/a?b")
+			expectBody(t, functions[1].URL+"/api/a", host, "http://"+host+"/a http://"+host)
+		}
+	})
+}
+
+func TestFunctionCanSeeAddressOfRoute(t *testing.T) {
+	cfg := Config{Regions: []string{"fra"}, RouteHost: true, Projects: []Project{scriptProject(t, "shop", printsAddress)}}
+	withSession(t, cfg, func(functions []FunctionInfo) {
+		expectBody(t, functions[0].URL, "localhost:8080", "https://shop.localhost/ https://shop.localhost")
+	})
+}
+
+// The functions use each other, so one of them must be deployed twice.
+func TestFunctionsCallEachOtherAndShareStores(t *testing.T) {
+	const web = `export default async (request, env) => {
+		await env.CARTS.put('anna', 'tea');
+		return fetch('http://api.internal/');
+	};`
+	const api = `export default async (request, env) => new Response(await env.CARTS.get('anna'));`
+	cfg := Config{Regions: []string{"fra"}, Projects: []Project{
+		scriptProject(t, "web", web, "outbound = ['fn:api']", "state.carts.allowed_functions = ['api']"),
+		scriptProject(t, "api", api, "state.carts.function = 'web'"),
+	}}
+	withSession(t, cfg, func(functions []FunctionInfo) { expectBody(t, functions[0].URL, "localhost", "tea") })
+}
+
+func scriptProject(t *testing.T, name, code string, keys ...string) Project {
+	dir := t.TempDir()
+	write(t, filepath.Join(dir, "app.js"), code)
+	write(t, filepath.Join(dir, "perigee.toml"), "name = '"+name+"'\nsource = 'app.js'\n"+strings.Join(keys, "\n"))
+	return Project{Dir: dir}
+}
+
+// withSession calls test as the command of a session.
+func withSession(t *testing.T, cfg Config, test func([]FunctionInfo)) {
+	need.Long(t)
+	enginetest.CodeDir(t) // skips with -short
+	defer slog.SetDefault(slog.Default())
+
+	cfg.Address, _ = ParseAddress("") // the default is valid
+	cfg.Context, cfg.Stdout, cfg.Stderr = ContextName, t.Output(), t.Output()
+	cfg.SaveContext = func(*join.LoggedIn) (string, func(), error) { return t.TempDir(), func() {}, nil }
+	cfg.Command = func(functions []FunctionInfo) error {
+		test(functions)
+		return nil
+	}
+	if err := Run(t.Context(), cfg); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// expectBody sends a request as a page on host would.
+func expectBody(t *testing.T, url, host, want string) {
+	t.Helper()
+	r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil) // the URL is valid
+	r.Host = host
+	r.Header.Set("Origin", "http://"+host)
+	resp, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+
+	body, err := io.ReadAll(resp.Body)
+	if got := strings.TrimSpace(string(body)); err != nil || got != want {
+		t.Errorf("%s: got %q, %v, want %q", url, got, err, want)
+	}
+}
