@@ -37,9 +37,13 @@ func loadForCluster(ctx context.Context, c *admin.Client, path string, o project
 		printChangedDefaults(stderr, defaults.Between(m, inherited.Release, m.Compatibility),
 			fmt.Sprintf("raising the compatibility of %s from %s to %s changes these defaults:", m.Name, inherited.Release, m.Compatibility))
 	}
-	printChangedDefaults(stderr, defaults.Between(m, m.Compatibility, defaults.Current),
-		fmt.Sprintf("hint: %s has the defaults of release %s; compatibility = %q in %s would change these:", m.Name, m.Compatibility, defaults.Current, bundle.ManifestName))
 	return m, nil
+}
+
+// printNewerDefaults lists the changed defaults that a function has not adopted.
+func printNewerDefaults(w io.Writer, m *perigee.Manifest) {
+	printChangedDefaults(w, defaults.Between(m, m.Compatibility, defaults.Current),
+		fmt.Sprintf("hint: %s has the defaults of release %s; compatibility = %q in %s would change these:", m.Name, m.Compatibility, defaults.Current, bundle.ManifestName))
 }
 
 func printChangedDefaults(w io.Writer, changes []*defaults.Change, heading string) {

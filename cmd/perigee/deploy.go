@@ -41,6 +41,8 @@ type deployCommand struct {
 	dir     string
 	project project.Options
 	wait    remote.WaitCondition
+
+	hints deployHints // collected by the steps, and printed after a success
 }
 
 func newDeploy(t *clusterTarget) *cobra.Command {
@@ -151,12 +153,16 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 	if status.RulesChanged && d.wait.Timeout > 0 {
 		warnOfLeftovers(ctx, stderr, p, m.Name, status.Plan.Verdicts)
 	}
+
+	d.hints.addNewerDefaults(planned, d.dir)
+	d.hints.add("private", privateHint(m))
 	if m.Source != "" && m.Warm == "" && status.Live.ID == deployed.Revision {
-		if startup, _ := p.Startup(ctx, m.Name, false); startup.Advice != "" { // earlier releases give no advice
-			fmt.Fprintf(stderr, "hint: %s\n", startup.Advice)
-		}
+		startup, _ := p.Startup(ctx, m.Name, false) // earlier releases give no advice
+		d.hints.addMeasured("warm", startup.Advice, startup.Advice)
 	}
-	printHints(stderr, shapeHints(ctx, p, m.Name))
+	warnings := d.hints.addProblems(m.Name, shapeHints(ctx, p, m.Name))
+	printHints(stderr, warnings)
+	d.hints.printChanged(stderr, shownHintsFile(p.Cluster, m.Name))
 	printMissingDNSRecords(ctx, stderr, p, status)
 	return nil
 }
@@ -249,12 +255,8 @@ func (d *deployCommand) build(ctx context.Context, p *admin.UserClient, name str
 	if err := checkWranglerStores(ctx, stderr, p, built); err != nil {
 		return nil, nil, err
 	}
-	if notice := built.IsolationNotice(); notice != "" {
-		fmt.Fprintf(stderr, "note: %s\n", notice)
-	}
-	if hint := built.LocalReadsHint(); hint != "" {
-		fmt.Fprintf(stderr, "hint: %s\n", hint)
-	}
+	d.hints.add("isolation", built.IsolationNotice())
+	d.hints.add("reads", built.LocalReadsHint())
 	return built.Manifest, archive, nil
 }
 
@@ -296,7 +298,6 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *adm
 		}
 		printPrivateAccess(w, &s.Live.Manifest)
 		printInstances(w, s)
-		printPrivateHint(cmd.ErrOrStderr(), &s.Live.Manifest)
 		if !s.Expires.IsZero() {
 			fmt.Fprintf(w, "the preview expires at %s unless you deploy it again\n", formatExpiry(s.Expires))
 		}

@@ -48,9 +48,17 @@ func TestFollowingEachHintSavesACrossing(t *testing.T) {
 			write(t, dir+"/f.wasm", string(wasmtest.CallingHandler(remedy.call, 1)))
 			return r.command("deploy", dir, "--rollout", "all")
 		}
-		deploy()
+		deploys := deploy()
 		r.command("state", "move", remedy.function, string(r.fra.ID()))
-		hint := r.awaitLine(remedy.price, func() string { return deploy() })
+		r.awaitLine("no replica is near the primary fra-1: see", func() string {
+			deploys += deploy()
+			return deploys
+		})
+		hint := r.awaitLine(remedy.price, func() string { return r.command("explain", "placement", remedy.function) })
+		if brief := deploys + r.command("status"); strings.Contains(brief, remedy.price) {
+			t.Errorf("the remedies are not folded:\n%s", brief)
+		}
+		r.awaitLine(remedy.price, func() string { return r.command("status", "--json") })
 		r.awaitEverywhere(remedy.price, remedy.function)
 		before := r.awaitRequest(remedy.client, remedy.function, true)
 
@@ -136,7 +144,7 @@ func (r hintReader) awaitEverywhere(text, function string) {
 	r.t.Helper()
 	r.awaitLine(text, func() string { return r.command("explain", "placement", function) })
 	r.awaitLine(text, func() string {
-		entries := strings.Split(r.command("status"), "\n\n")
+		entries := strings.Split(r.command("status", "--verbose"), "\n\n")
 		return strings.Join(slices.DeleteFunc(entries, func(entry string) bool { return !strings.HasPrefix(entry, "info ") }), "\n")
 	})
 }

@@ -34,10 +34,11 @@ func newPlan(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			_, live, plan, err := planDeploy(cmd.Context(), p, opt, pathArgOrDot(args), t.projectOptions(""), cmd.ErrOrStderr())
+			m, live, plan, err := planDeploy(cmd.Context(), p, opt, pathArgOrDot(args), t.projectOptions(""), cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
+			printNewerDefaults(cmd.ErrOrStderr(), m)
 			if err := t.printTable(cmd, plan, planTable(plan, live)); err != nil {
 				return err
 			}

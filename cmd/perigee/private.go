@@ -41,12 +41,13 @@ func printInheritedCallers(w io.Writer, production, m *perigee.Manifest) {
 	}
 }
 
-// printPrivateHint suggests making a function private if it has triggers and nothing shows that it needs a URL.
-func printPrivateHint(w io.Writer, m *perigee.Manifest) {
+// privateHint suggests making a function private if it has triggers and nothing shows that it needs a URL.
+func privateHint(m *perigee.Manifest) string {
 	needsURL := func(t perigee.Trigger) bool { return t.Webhook != "" || t.Key != "" }
 	if !m.Private && len(m.On) > 0 && len(m.Routes) == 0 && m.Files == "" && !slices.ContainsFunc(m.On, needsURL) {
-		fmt.Fprintf(w, "hint: %s has a public URL; if only its triggers should run it, add `private = true` at the top of perigee.toml\n", m.Name)
+		return fmt.Sprintf("%s has a public URL; if only its triggers should run it, add `private = true` at the top of perigee.toml", m.Name)
 	}
+	return ""
 }
 
 // formatURLs lists a function's URLs for a table.

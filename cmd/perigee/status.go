@@ -20,7 +20,7 @@ const (
 )
 
 func newStatus(t *clusterTarget) *cobra.Command {
-	var check bool
+	var check, verbose bool
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show the cluster's health",
@@ -49,7 +49,7 @@ func newStatus(t *clusterTarget) *cobra.Command {
 			}
 			t.completeAdvice(s.Problems)
 			if !t.jsonOutput {
-				printHealth(cmd.OutOrStdout(), s.Health)
+				printHealth(cmd.OutOrStdout(), s.Health, verbose)
 			}
 			if err := t.printTable(cmd, s, statusTable(s)); err != nil {
 				return err
@@ -61,6 +61,7 @@ func newStatus(t *clusterTarget) *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&check, "check", false, "exit with status 1 unless the verdict is healthy")
+	c.Flags().BoolVarP(&verbose, "verbose", "v", false, "also print the remedies of hints, with their costs")
 	return c
 }
 
@@ -76,7 +77,7 @@ func isDrill(problems []admin.Problem) bool {
 }
 
 // printHealth prints the verdict and the problems, each followed by an empty line.
-func printHealth(w io.Writer, h admin.Health) {
+func printHealth(w io.Writer, h admin.Health, verbose bool) {
 	fmt.Fprintf(w, "%s: %s\n\n", h.Verdict, h.Summary)
 	count := map[admin.ProblemKind]int{}
 	for _, p := range h.Problems {
@@ -87,6 +88,10 @@ func printHealth(w io.Writer, h admin.Health) {
 		printed[p.Kind]++
 		if printed[p.Kind] > maxProblemsPerKind {
 			continue
+		}
+
+		if summary, details := display.FoldProblem(p); len(details) > 0 && !verbose {
+			p.Message, p.Command = summary, "perigee status --verbose"
 		}
 		fmt.Fprintf(w, "%-9s %s\n", p.Severity, strings.ReplaceAll(p.Message, "\n", "\n          "))
 		if more := len(p.Functions) - maxFunctionsPerProblem; more > 0 {

@@ -42,7 +42,5 @@ func (p *Project) IsolationNotice() string {
 	if !p.platform.HasWranglerConfig || p.entryFile == "" || p.choosesIsolation || p.Manifest.RunsOnV8() {
 		return ""
 	}
-	return "memory is reset after each request, so rate limits and caches in memory do nothing, even those of libraries: " +
-		`keep limits in a ratelimits binding, a database or a Durable Object, or set isolation = "single" in perigee.toml; ` +
-		`isolation = "shared" keeps caches, but parallel requests bypass a limit; isolation = "request" hides this notice`
+	return "memory is reset after each request, so rate limits and caches in memory do nothing: see `perigee help manifest isolation`"
 }

@@ -170,8 +170,7 @@ func (p *Project) LocalReadsHint() string {
 	if m.Reads != "" || !slices.ContainsFunc(p.workersKVBuckets, hasChoice) {
 		return ""
 	}
-	return `KV reads go to the primary and see the latest write, which Workers KV does not promise: set reads = "local" in perigee.toml to serve them nearby, or reads = "primary" to keep this; ` +
-		"local reads, also of D1 and R2, can be 5 s old, so a logout can take effect late, and saving what was read can undo another user's change"
+	return "KV reads go to the primary; reads = \"local\" serves them nearby, up to 5 s old: see `perigee help manifest reads`"
 }
 
 func (p *Project) applyWranglerBindings(c *wrangler.Config) error {

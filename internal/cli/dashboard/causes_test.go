@@ -60,6 +60,12 @@ func TestFunctionBadgesAgreeWithStatus(t *testing.T) {
 	s.expect("/", "Node fra-1 is short of CPU time", "mostly by search", "search High CPU use")
 }
 
+func TestRemediesOfHintAreFolded(t *testing.T) {
+	hint := admin.Problem{Kind: admin.ProblemDistantReplica, Severity: admin.SeverityInfo, Message: "writes wait:\n- add a node\n- or do not wait"}
+	s := serve(t, withProblems{newFakeCluster(1, 5), []admin.Problem{hint}}, Config{})
+	s.expect("/", "writes wait What you can do add a node or do not wait")
+}
+
 func TestLogLinesOfOneRequestStayInOrder(t *testing.T) {
 	var lines []*admin.LogLine
 	for _, text := range []string{"a1", "b1", "a2", "b2", "a3", "c1"} {

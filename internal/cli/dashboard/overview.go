@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -110,10 +111,18 @@ func problemsOf(status result[admin.Status], match func(admin.Problem) bool) []a
 	return slices.DeleteFunc(slices.Clone(status.Value.Health.Problems), func(p admin.Problem) bool { return !match(p) })
 }
 
-// ProblemText returns a problem's message without the last change, which the pages show in their own way.
+// ProblemText returns a problem's message without its details and the last change, which the pages show in their own way.
 func (v *visit) ProblemText(p admin.Problem) string {
-	text, _, _ := strings.Cut(p.Message, "; last change: ")
+	text, _ := display.FoldProblem(p)
+	text, _, _ = strings.Cut(text, "; last change: ")
 	return suggest.Complete(text, v.server.cfg.Flags)
+}
+
+// ProblemDetails returns the lines of a hint that the pages fold away.
+func (v *visit) ProblemDetails(p admin.Problem) []string {
+	p.Message = suggest.Complete(p.Message, v.server.cfg.Flags)
+	_, details := display.FoldProblem(p)
+	return details
 }
 
 // ProblemCommand returns a problem's command with the flags that select this cluster.

@@ -107,7 +107,9 @@ func RegionLossHints(v *perigee.View, functions ...*perigee.Function) (out []adm
 			remedy = "add an allowed node in a third region and " + remedy
 		}
 		out = append(out, stateProblem(admin.ProblemObjectsInOneRegion, admin.SeverityInfo, []string{fn.Name}, fmt.Sprintf(
-			"losing the region %s would cut all callers off from the Durable Objects of %s that live there (%s; `perigee objects ls %[2]s %[4]s` shows their nodes): to prevent that, %[5]s, which makes each call wait for another region",
+			"losing the region %s would cut all callers off from the Durable Objects of %s that live there (%s):\n"+
+				"- to prevent that, %[5]s, which makes each call wait for another region\n"+
+				"- `perigee objects ls %[2]s %[4]s` shows their nodes",
 			strings.Join(regions, " or "), fn.Name, Abbreviate(classes), classes[0], remedy)))
 	}
 	return out

@@ -118,7 +118,7 @@ func TestRegionLossHintNamesTheObjectsAndARemedyThatEndsIt(t *testing.T) {
 	}
 	expect("")
 	fn.Live.Manifest.Objects, fn.Live.Manifest.ObjectPlacement = map[string]perigee.ObjectClass{"Cart": {}}, perigee.ObjectsNearUsers
-	expect("region fra or wdc would cut all callers off from the Durable Objects of shop that live there (Cart;")
+	expect("region fra or wdc would cut all callers off from the Durable Objects of shop that live there (Cart):\n- ")
 	expect("a third region")
 	v.Observed.Nodes["y"].Region = "ams"
 	expect("region wdc would")

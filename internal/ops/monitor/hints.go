@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
+	"github.com/perigee-edge/perigee/internal/ops/problemkind"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -38,5 +39,10 @@ func (mon *Monitor) Hints(ctx context.Context, function string) []admin.Problem 
 			hints = append(hints, p)
 		}
 	}
-	return hints
+	return slices.DeleteFunc(hints, mon.isIrrelevant)
+}
+
+// isIrrelevant reports whether a problem is advice about machines, in a cluster that has none.
+func (mon *Monitor) isIrrelevant(p admin.Problem) bool {
+	return mon.Disposable && problemkind.Named(string(p.Kind)).AboutMachines
 }

@@ -193,6 +193,6 @@ func (mon *Monitor) judge(s admin.Status, key perigee.KeyID) admin.Status {
 	if person, known := mon.Gossip.Person(key); key != "" && person.Role != record.TokenOperator {
 		diagnosis.RestrictToScope(&s, func(function string) bool { return known && person.Scope.AllowsFunction(function) })
 	}
-	s.Health = diagnosis.Verdict(mon.Gossip.View().Desired, s.Problems)
+	s.Health = diagnosis.Verdict(mon.Gossip.View().Desired, slices.DeleteFunc(s.Problems, mon.isIrrelevant))
 	return s
 }

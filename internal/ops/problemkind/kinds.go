@@ -245,9 +245,10 @@ var All = []Kind{
 		Description: "A node cannot read a metadata record.",
 	},
 	{
-		Name:        "distant_gateway",
-		Severity:    "info",
-		Description: "Many clients enter far from their nearest gateway.",
+		Name:          "distant_gateway",
+		Severity:      "info",
+		Description:   "Many clients enter far from their nearest gateway.",
+		AboutMachines: true,
 	},
 	{
 		Name:        "gateway_unreachable",
@@ -376,14 +377,16 @@ var All = []Kind{
 		QuotesGuest: true,
 	},
 	{
-		Name:        "state_few_nodes",
-		Severity:    "info",
-		Description: "Fewer than three nodes may store a function's state or its objects in a jurisdiction, so that data does not fail over automatically.",
+		Name:          "state_few_nodes",
+		Severity:      "info",
+		Description:   "Fewer than three nodes may store a function's state or its objects in a jurisdiction, so that data does not fail over automatically.",
+		AboutMachines: true,
 	},
 	{
-		Name:        "distant_replica",
-		Severity:    "info",
-		Description: "Writes wait for a distant replica, or for a slow link.",
+		Name:          "distant_replica",
+		Severity:      "info",
+		Description:   "Writes wait for a distant replica, or for a slow link.",
+		AboutMachines: true,
 	},
 	{
 		Name:        "state_fixed",
@@ -396,9 +399,10 @@ var All = []Kind{
 		Description: "A read replica cannot follow the primary, so reads on its node go to the primary.",
 	},
 	{
-		Name:        "objects_in_one_region",
-		Severity:    "info",
-		Description: "The loss of a region would cut off the Durable Objects there.",
+		Name:          "objects_in_one_region",
+		Severity:      "info",
+		Description:   "The loss of a region would cut off the Durable Objects there.",
+		AboutMachines: true,
 	},
 	{
 		Name:        "backup_missing",

@@ -17,6 +17,10 @@ type Kind struct {
 	// an object. Such a message stays within the function's residency.
 	QuotesGuest bool
 
+	// AboutMachines is set for advice on the number or the locations of the machines. The simulated cluster of `perigee dev`
+	// does not report it.
+	AboutMachines bool
+
 	// Headline names the problem in the summary of the status. Without one, the summary only counts it.
 	Headline Headline
 	// Badge labels the affected functions in the dashboard. Without one, a function's own problem gets a general label.
