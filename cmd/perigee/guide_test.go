@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -50,6 +51,8 @@ func TestDeploymentGuideCommandsGiveDocumentedOutput(t *testing.T) {
 			r.stopDev()
 		case "sh":
 			r.runBlock(body)
+		case "yaml":
+			r.runPreviewWorkflow(body)
 		default:
 			file := guideFilePattern.FindStringSubmatch(paragraph)
 			if file == nil {
@@ -141,6 +144,28 @@ func (r *guideReader) runBlock(block string) {
 			r.expect(command, comment, env)
 		}
 	}
+}
+
+// runPreviewWorkflow runs the two perigee steps of the workflow for pull requests, with the variables of a job.
+func (r *guideReader) runPreviewWorkflow(workflow string) {
+	steps := regexp.MustCompile(`run: (perigee .*)`).FindAllStringSubmatch(workflow, -1)
+	if len(steps) != 2 {
+		r.t.Fatalf("want a step that deploys and one that removes, got %q", steps)
+	}
+	deploy, remove := steps[0][1], steps[1][1]
+	env := []string{r.env[0], "PERIGEE_CREDENTIAL=" + r.credential, "GITHUB_HEAD_REF=fix/total", "GITHUB_REF_NAME=7/merge", "RUNNER_TEMP=" + r.t.TempDir()}
+
+	r.expect(remove, "prints: nothing to remove", env) // the deploy may have failed
+	r.expect(deploy, "", env)
+
+	var result struct{ Function struct{ URLs []string } }
+	output := r.expect(`cat "$RUNNER_TEMP/deploy.json"`, "", env)
+	if err := json.Unmarshal([]byte(output), &result); err != nil || !strings.HasPrefix(strings.Join(result.Function.URLs, " "), "https://shop-preview-fix-total-") {
+		r.t.Fatalf("the comment would have the URLs %q: %v", result.Function.URLs, err)
+	}
+
+	r.expect(remove, "prints: with its state and secrets", env)
+	r.expect(remove, "", env)
 }
 
 // expect runs a command, checks it against its comment, and returns its standard output. Only invoke and tail are repeated,

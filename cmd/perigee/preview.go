@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newPreview(t *clusterTarget) *cobra.Command {
@@ -56,11 +58,12 @@ func newPreviewLs(t *clusterTarget) *cobra.Command {
 func formatExpiry(at time.Time) string { return at.UTC().Format("2006-01-02 15:04 UTC") }
 
 func newPreviewRm(t *clusterTarget) *cobra.Command {
-	return &cobra.Command{
+	var ifExists bool
+	c := &cobra.Command{
 		Use:     "rm FUNCTION [BRANCH]",
 		Short:   "Remove a preview with its state and secrets",
 		Long:    "Rm removes a preview before it expires. BRANCH defaults to the current Git or CI branch.",
-		Example: "  perigee preview rm shop feature/cart",
+		Example: "  perigee preview rm shop feature/cart\n  perigee preview rm shop --if-exists",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			branch := currentBranchArg
 			if len(args) == 2 {
@@ -79,15 +82,30 @@ func newPreviewRm(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
+			reportAbsent := func() error {
+				return t.printResult(cmd, admin.Ack{Stored: []perigee.NodeID{}}, "nothing to remove: %s is not deployed\n", e)
+			}
+			if ifExists {
+				if _, _, err := p.Function(cmd.Context(), name); errors.Is(err, admin.ErrNotFound) {
+					return reportAbsent()
+				}
+			}
+
 			if err := confirmOutage(cmd, fmt.Sprintf("removing %s deletes its data and secrets", e)); err != nil {
 				return err
 			}
 			saveRecentWrites(cmd, p, name)
 			ack, err := p.Remove(cmd.Context(), name)
+			if ifExists && errors.Is(err, admin.ErrNotFound) { // another job was faster
+				return reportAbsent()
+			}
 			if err != nil {
 				return err
 			}
 			return t.printResult(cmd, ack, "removed %s, with its state and secrets; recorded on %s\n", e, display.List(ack.Stored))
 		},
 	}
+	c.Flags().BoolVar(&ifExists, "if-exists", false, "succeed if the preview has expired, was removed or was never deployed")
+	return c
 }
