@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -266,8 +267,9 @@ func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) err
 	v.meta.addGuestHeaders(out.Header, v.proxy.cfg.Region, v.clientRequest.Host)
 	span := v.startChildSpan("run", SpanInternal, out.Header)
 	rev := v.revisionOn(c.Node)
-	if withRegion := v.meta.contextForGuest(ctx, v.fn, rev); withRegion != ctx {
-		ctx, out = withRegion, out.WithContext(withRegion)
+	guestCtx := tracing.With(v.meta.contextForGuest(ctx, v.fn, rev), tracing.FromHeader(out.Header))
+	if guestCtx != ctx {
+		ctx, out = guestCtx, out.WithContext(guestCtx)
 	}
 	v.timing.local = timeline.New(v.timing.attemptStart)
 	defer v.timing.local.Stop()
@@ -447,6 +449,7 @@ func (v *requestState) sendHedged(ctx context.Context, f *hopAttempt, others []p
 	})
 	if loser != nil {
 		loser.discard(v.proxy.metrics)
+		v.endChildSpan(loser.span, loser.targetNode.Node, nil) // the peer may have recorded spans below it
 	}
 	return winner
 }

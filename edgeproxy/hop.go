@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -181,6 +182,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	w.timeline = timeline.New(w.startedAt)
 	defer w.timeline.Stop()
 	ctx = timeline.With(ctx, w.timeline)
+	ctx = tracing.With(ctx, tracing.FromHeader(r.Header))
 	ctx = gatewayvote.With(m.contextForGuest(ctx, fn, m.revision), m.vote)
 
 	r = r.WithContext(ctx)

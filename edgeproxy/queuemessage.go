@@ -18,6 +18,9 @@ func (v *requestState) serveQueueMessage() bool {
 	}
 	in := v.clientRequest.Clone(v.clientRequest.Context())
 	in.Header.Set(headerClientRegion, string(v.meta.clientRegion)) // placement.callers applies to the delivery
+	if v.isTraced() {
+		v.trace.inject(in.Header)
+	}
 	in.Body = v.body.newReader(nil)
 	resp := v.proxy.cfg.Messages(in, v.fn.Name, name)
 	if resp == nil {

@@ -1,7 +1,6 @@
 package edgeproxy
 
 import (
-	"encoding/binary"
 	"log/slog"
 	"math/rand/v2"
 	"net/http"
@@ -9,6 +8,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
 // Spans receives finished spans. Record must not block.
@@ -22,8 +23,9 @@ type Span struct {
 	Name       string
 	Kind       SpanKind
 	Start, End time.Time
-	Failed     string // error message; empty on success
+	Failed     string // the kind of error; empty on success
 	Attributes []slog.Attr
+	Links      []*tracing.Parent // further causes besides Parent
 }
 
 // SpanKind is the role of a span in a call.
@@ -36,15 +38,17 @@ const (
 	SpanClient
 )
 
-func newSpanID() (id [8]byte) {
-	binary.BigEndian.PutUint64(id[:], rand.Uint64()|1) // an all-zero ID is invalid
-	return id
-}
-
 // decideTraceSampling makes the sampling decision for a new trace. Traces started by a client keep the client's
 // decision.
 func (v *requestState) decideTraceSampling() {
-	if v.proxy.cfg.Spans != nil && !v.trace.startedByClient && rand.Float64() < v.proxy.cfg.TraceSample {
+	if v.proxy.cfg.Spans == nil {
+		return
+	}
+
+	// If the request behind a call had been sampled, the call would have its trace. The calls of an instance that serves
+	// many clients may be for no request at all, so they get a chance of their own.
+	isCallForOneRequest := clientregion.Of(v.clientRequest.Context()) != ""
+	if !isCallForOneRequest && !v.trace.startedByClient && rand.Float64() < v.proxy.cfg.TraceSample {
 		v.trace.flags = 1
 	}
 }
@@ -60,7 +64,7 @@ func (v *requestState) startChildSpan(name string, kind SpanKind, h http.Header)
 	}
 	s := &Span{
 		Trace:  v.trace.traceID,
-		ID:     newSpanID(),
+		ID:     tracing.NewSpanID(),
 		Parent: v.trace.spanID,
 		Name:   name + " " + v.fn.Name,
 		Kind:   kind,
@@ -78,9 +82,13 @@ func (v *requestState) endChildSpan(s *Span, node perigee.NodeID, err error) {
 		return
 	}
 	s.End = time.Now()
-	s.Attributes = []slog.Attr{slog.String("perigee.node", string(node)), slog.Int("perigee.try", v.attempts)}
+	s.Attributes = []slog.Attr{
+		slog.String("perigee.function", v.fn.Name),
+		slog.String("perigee.node", string(node)),
+		slog.Int("perigee.try", v.attempts),
+	}
 	if err != nil {
-		s.Failed = err.Error()
+		s.Failed = v.failureKind(err)
 	}
 	v.proxy.cfg.Spans.Record(*s)
 }
@@ -108,6 +116,7 @@ func (v *requestState) recordSpan(elapsed time.Duration) {
 	}
 	if v.excludingResidencyRule == "" {
 		s.Attributes = append(s.Attributes, slog.String("url.path", truncateBytes(v.clientRequest.URL.EscapedPath(), maxLoggedValueBytes)))
+		s.Attributes = appendTotals(s.Attributes, v.breakdown(elapsed).parts(elapsed))
 	}
 	if v.fn != nil {
 		s.Name += " " + v.fn.Name
@@ -117,8 +126,13 @@ func (v *requestState) recordSpan(elapsed time.Duration) {
 		s.Attributes = append(s.Attributes, slog.String("perigee.node", string(v.receipt.Node)), slog.String("perigee.region", string(v.receipt.Region)),
 			slog.String("perigee.revision", string(v.receipt.Revision)), slog.String("perigee.start", v.receipt.Start))
 	}
-	if v.err != nil && v.response.status >= http.StatusInternalServerError {
-		s.Failed = v.err.Error()
+	if v.isTrigger() {
+		s.Attributes = append(s.Attributes, slog.String("perigee.trigger", v.meta.triggerKind))
+		s.Links = tracing.Links(v.clientRequest.Context())
+	}
+
+	if v.response.status >= http.StatusInternalServerError {
+		s.Failed = v.serverErrorKind()
 	}
 	v.proxy.cfg.Spans.Record(s)
 }
@@ -137,7 +151,7 @@ func (p *Proxy) startHopSpan(h http.Header, function string) *Span {
 		return nil
 	}
 
-	t.spanID, t.startedByClient = newSpanID(), true
+	t.spanID, t.startedByClient = tracing.NewSpanID(), true
 	t.inject(h)
 	return &Span{
 		Trace:  t.traceID,
@@ -156,7 +170,11 @@ func (p *Proxy) endHopSpan(s *Span, m *hopMeta, outcome string) {
 		return
 	}
 	s.End = time.Now()
-	s.Attributes = []slog.Attr{slog.String("perigee.request", m.id), slog.String("perigee.node", string(p.cfg.Self))}
+	s.Attributes = []slog.Attr{
+		slog.String("perigee.function", m.function),
+		slog.String("perigee.request", m.id),
+		slog.String("perigee.node", string(p.cfg.Self)),
+	}
 	if outcome != outcomeServed {
 		s.Failed = outcome
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 )
 
 type spanLog struct {
@@ -87,5 +88,26 @@ func TestEachHopAttemptGetsItsOwnSpan(t *testing.T) {
 		if !tr.parse(s) || !good[tr.parentSpanID] {
 			t.Errorf("%q is told to a worker, and no span", s)
 		}
+	}
+}
+
+func TestCallOfAnUnsampledRequestStartsNoTrace(t *testing.T) {
+	spans := &spanLog{}
+	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), quiet, func(c *Config) { c.Spans, c.TraceSample = spans, 1 })
+	call := perigee.WithCall(t.Context(), 1, "shop")
+
+	sendTo(p, request("GET", "/", nil).WithContext(clientregion.With(call, "fra")), Target{Function: "hello"})
+	equal(t, "spans of a request's call", len(spans.all), 0)
+	sendTo(p, request("GET", "/", nil).WithContext(clientregion.WithClients(call, &clientregion.Clients{})), Target{Function: "hello"})
+	equal(t, "spans of a background worker's call", len(spans.all), 2)
+}
+
+func TestSpansNameAFailureWithoutQuotingTheGuest(t *testing.T) {
+	spans, guest := &spanLog{}, failing(&GuestError{Kind: FaultTrap, Detail: "panic: no card for anna"})
+	send(newProxy(t, newWorld("fra-1"), "fra-1", guest, newHops(), quiet, func(c *Config) { c.Spans, c.TraceSample = spans, 1 }), request("GET", "/", nil))
+
+	equal(t, "spans", len(spans.all), 2)
+	for _, s := range spans.all {
+		equal(t, s.Name, s.Failed, string(FaultTrap))
 	}
 }

@@ -4,13 +4,14 @@ import (
 	"encoding/hex"
 	"math/rand/v2"
 	"net/http"
-	"strings"
+
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
 // The fields of W3C Trace Context.
 const (
-	headerTraceParent = "Traceparent"
-	headerTraceState  = "Tracestate"
+	headerTraceParent = tracing.HeaderParent
+	headerTraceState  = tracing.HeaderState
 )
 
 // traceContext is the trace context of a request.
@@ -39,48 +40,13 @@ func traceContextFromHeader(h http.Header) (t traceContext) {
 	return t
 }
 
-// parse parses a traceparent header of version 00 or later. Later versions may have extra fields.
+// parse reads a traceparent header, and reports whether it is valid.
 func (t *traceContext) parse(s string) bool {
-	// The fields are version, trace ID, parent span ID and flags, in lower-case hexadecimal and separated by dashes.
-	const size = len("00-") + 32 + 1 + 16 + 1 + 2
-	if len(s) < size {
-		return false
+	parent, flags, ok := tracing.Parse(s)
+	if ok {
+		t.traceID, t.parentSpanID, t.flags = parent.Trace, parent.Span, flags&tracing.Sampled
 	}
-	hasDashes := s[2] == '-' && s[35] == '-' && s[52] == '-'
-	if !hasDashes || strings.ToLower(s[:size]) != s[:size] {
-		return false
-	}
-
-	version, ok := parseHexByte(s[:2])
-	if !ok || version == 0xff {
-		return false
-	}
-	hasExtraFields := len(s) > size
-	if hasExtraFields && (version == 0 || s[size] != '-') {
-		return false
-	}
-
-	var id [16]byte
-	var parent [8]byte
-	if _, err := hex.Decode(id[:], []byte(s[3:35])); err != nil || id == [16]byte{} {
-		return false
-	}
-	if _, err := hex.Decode(parent[:], []byte(s[36:52])); err != nil || parent == [8]byte{} {
-		return false
-	}
-	flags, ok := parseHexByte(s[53:55])
-	if !ok {
-		return false
-	}
-
-	t.traceID, t.parentSpanID, t.flags = id, parent, flags&1 // keep only the sampled flag
-	return true
-}
-
-func parseHexByte(s string) (byte, bool) {
-	var b [1]byte
-	_, err := hex.Decode(b[:], []byte(s))
-	return b[0], err == nil
+	return ok
 }
 
 // traceIDHex returns the trace ID in hexadecimal.
@@ -88,7 +54,7 @@ func (t *traceContext) traceIDHex() string { return hex.EncodeToString(t.traceID
 
 // inject writes the traceparent header. For a new trace, it also drops the client's tracestate.
 func (t *traceContext) inject(h http.Header) {
-	h[headerTraceParent] = []string{"00-" + t.traceIDHex() + "-" + hex.EncodeToString(t.spanID[:]) + "-" + hex.EncodeToString([]byte{t.flags})}
+	h[headerTraceParent] = []string{tracing.Format(t.traceID, t.spanID, t.flags)}
 	if !t.startedByClient {
 		delete(h, headerTraceState)
 	}

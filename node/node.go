@@ -263,6 +263,9 @@ func (n *Node) initComponents() error {
 
 	newUsageMetrics(n.metricsRegistry, n.usage)
 	newCAExpiryMetrics(n.metricsRegistry, n.membership.CAEnd())
+	if err := n.initTraces(); err != nil {
+		return err
+	}
 	if err := n.initEgress(); err != nil {
 		return err
 	}
@@ -499,20 +502,6 @@ func (n *Node) initGateway() error {
 	}
 
 	me := n.Claims()
-	var spans edgeproxy.Spans
-	if n.cfg.TraceEndpoint != "" {
-		n.traceExporter, err = otlp.New(otlp.Config{
-			Endpoint: n.cfg.TraceEndpoint,
-			Node:     me.ID,
-			Region:   me.Region,
-			Logger:   n.log,
-		})
-		if err != nil {
-			return err
-		}
-		spans = n.traceExporter
-	}
-
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
 	local.ObjectCrashed = n.logBuffer.CrashedWithin
 	n.objects.SetRunner(local)
@@ -558,7 +547,7 @@ func (n *Node) initGateway() error {
 		MinBodyRate:        n.cfg.MinBodyRate,
 		CacheSize:          n.cfg.CacheSize,
 		DisableCompression: n.cfg.NoCompression,
-		Spans:              spans,
+		Spans:              n.spans(),
 		TraceSample:        n.cfg.TraceSample,
 		AccessLog:          n.cfg.AccessLog,
 		Observe:            n.observeRequest,

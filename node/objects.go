@@ -16,6 +16,7 @@ func (n *Node) initObjects() {
 		Store:   n.objectStore,
 		Memory:  int64(n.cfg.MemoryBudget / 8),
 		Metrics: object.NewMetrics(n.metricsRegistry),
+		Spans:   n.spans(),
 		Logger:  n.log,
 		Crowded: func(id perigee.RevisionID) bool { return n.runtime.ObjectsCrowded(id) },
 		Publish: func(flags map[string]perigee.ObjectFlags) {

@@ -27,8 +27,9 @@ type sent struct {
 
 // spanSink is a collector that accepts OTLP over HTTP, as protobuf.
 type spanSink struct {
-	mu  sync.Mutex
-	all map[string]sent // by name and node
+	mu   sync.Mutex
+	all  map[string]sent // by name and node
+	list []sent
 }
 
 func (c *spanSink) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -62,6 +63,7 @@ func (c *spanSink) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		for _, ss := range rs.ScopeSpans {
 			for _, s := range ss.Spans {
 				c.all[s.Name+" "+node] = sent{s, node}
+				c.list = append(c.list, sent{s, node})
 			}
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
@@ -168,6 +169,7 @@ func (q *invocation) bindContext(ctx context.Context) context.Context {
 
 // run serves the request, initializing the instance first if it is new.
 func (q *invocation) run(ctx context.Context, next http.Handler) error {
+	q.exchange.Log.Trace = tracing.From(ctx).TraceID()
 	q.timeline = timeline.From(ctx)
 	defer q.timeline.Enter(timeline.Start) // resetting the instance is the rest of the work
 	ctx = q.bindContext(q.instance.Begin(ctx, q.rev.fuelLimit))

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
@@ -81,6 +82,7 @@ func newResident(r *Runtime, rev *revision, i *sandbox.Instance, key, host strin
 		ended:   make(chan struct{}),
 	}
 	s.ctx, s.kill = context.WithCancelCause(context.WithoutCancel(lease.Context))
+	s.ctx = tracing.With(s.ctx, nil) // each event brings its own; see followTrace
 	var timelines *timeline.Shared
 	if key != "" {
 		timelines = &timeline.Shared{}
@@ -208,6 +210,8 @@ func (s *resident) await(f func()) {
 	s.awaitsOnlyEvents.Store(idle)
 	s.q.awaitIO(f)
 	s.awaitsOnlyEvents.Store(false)
+	s.mailbox.RecheckTrace()
+	s.followTrace()
 	now := time.Now()
 	s.runningSince.Store(now.UnixNano())
 	wake(s.busy)
@@ -251,7 +255,14 @@ func (s *resident) beginEvent(requestID string) {
 		onLogLine = s.object.onLogLine
 	}
 	s.q.exchange.Log.Tag(requestID, onLogLine)
+	s.followTrace()
 	s.renew(now)
+}
+
+// followTrace attributes the guest's next calls and log lines to the trace that it is working for.
+func (s *resident) followTrace() {
+	trace := s.mailbox.Trace()
+	s.q.outbound.Trace, s.q.exchange.Log.Trace = trace, trace.TraceID()
 }
 
 // renew resets the limits that apply per request.

@@ -64,6 +64,7 @@ type Line struct {
 	Request  string // request ID, or "" during startup
 	Text     string
 	Within   string // the group of regions that the line must not leave, if it comes from a Durable Object with a jurisdiction
+	Trace    string // trace ID, or "" unless the request is sampled
 }
 
 // revision is a loaded revision. It is asleep while its compiled code is not mapped.
@@ -409,6 +410,6 @@ func (r *Runtime) lineReceiver(rev *revision, within string) func(abi.Line) {
 		return nil
 	}
 	return func(l abi.Line) {
-		r.config.Lines(Line{l.Time, l.Level, rev.function, rev.id, l.Request, l.Text, within})
+		r.config.Lines(Line{l.Time, l.Level, rev.function, rev.id, l.Request, l.Text, within, l.Trace})
 	}
 }

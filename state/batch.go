@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state/engine"
 )
@@ -286,6 +287,7 @@ func (s *Service) sendOpToStoreOp(r *http.Request, function string, o *batchOper
 	}
 	o.ID = cmp.Or(o.ID, queue.NewID())
 	m := &queue.Message{ID: o.ID, Header: http.Header{}, Sent: time.Now().UTC(), Body: body}
+	tracing.From(r.Context()).WithoutState().AddTo(m.Header)
 	if o.Type != "" {
 		m.Header.Set("Content-Type", o.Type)
 	}

@@ -104,6 +104,14 @@ func (e *Exporter) Record(s edgeproxy.Span) {
 	}
 	kind := map[edgeproxy.SpanKind]trace.SpanKind{edgeproxy.SpanServer: trace.SpanKindServer, edgeproxy.SpanClient: trace.SpanKindClient}[s.Kind]
 	_, span := (*t).Start(ctx, s.Name, trace.WithTimestamp(s.Start), trace.WithSpanKind(kind), trace.WithAttributes(toOTelAttributes(s.Attributes)...))
+	for _, link := range s.Links {
+		span.AddLink(trace.Link{SpanContext: trace.NewSpanContext(trace.SpanContextConfig{
+			TraceID:    link.Trace,
+			SpanID:     link.Span,
+			TraceFlags: trace.FlagsSampled,
+			Remote:     true,
+		})})
+	}
 	if s.Failed != "" {
 		span.SetStatus(codes.Error, s.Failed)
 	}

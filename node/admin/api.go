@@ -325,6 +325,7 @@ type LogLine struct {
 	Function string             `json:"function"`
 	Revision perigee.RevisionID `json:"revision"`
 	Request  string             `json:"request,omitempty"` // request ID, as in the Perigee-Receipt header; "" during guest startup
+	Trace    string             `json:"trace,omitempty"`   // trace ID; "" unless the request is sampled
 	Level    string             `json:"level"`             // DEBUG, INFO, WARN or ERROR
 	Text     string             `json:"text"`
 }

@@ -66,7 +66,7 @@ func (l *Lines) Keep(line runtime.Line) {
 	}
 }
 
-func lineSize(line *runtime.Line) int { return lineOverheadBytes + len(line.Text) }
+func lineSize(line *runtime.Line) int { return lineOverheadBytes + len(line.Text) + len(line.Trace) }
 
 // Crashed logs the reason a guest failed.
 func (l *Lines) Crashed(function string, rev perigee.RevisionID, request string, err *runtime.GuestError) {

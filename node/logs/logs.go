@@ -158,6 +158,7 @@ func (l *Logs) logEvent(line *runtime.Line) admin.LogEvent {
 		Function: line.Function,
 		Revision: line.Revision,
 		Request:  line.Request,
+		Trace:    line.Trace,
 		Level:    line.Level.String(),
 		Text:     line.Text,
 	}}

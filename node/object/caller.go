@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -85,6 +86,7 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 		name:      stub.Name,
 		hint:      stub.Hint,
 		origin:    s.locality.Origin(ctx, c.manifest.Name, t.Function),
+		trace:     tracing.From(ctx),
 	}
 	locality.CountObjectCall(ctx, func() group.Key { return r.lastCellOf(head.object()) })
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)

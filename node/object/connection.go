@@ -41,6 +41,7 @@ type connection struct {
 	body          io.Closer
 	primary       perigee.NodeID
 	omitsClient   bool   // the primary runs an earlier release, which cannot read callHead.client
+	omitsTrace    bool   // likewise for callHead.trace
 	predatesCells bool   // the primary neither reads hints and offers, nor confirms abandoned calls
 	session       string // its ID; "" if the primary cannot read payloads
 }
@@ -86,6 +87,7 @@ func (l *link) connect() (*connection, error) {
 	if !local.done {
 		conn.in, conn.body, conn.primary = newInbound(resp.Body, conn), resp.Body, perigee.NodeID(resp.Header.Get(headerNode))
 		conn.omitsClient, conn.session = resp.Header.Get(headerReadsClient) == "", resp.Header.Get(headerSession)
+		conn.omitsTrace = resp.Header.Get(headerReadsTrace) == ""
 		conn.predatesCells = resp.Header.Get(headerCells) == ""
 		if conn.session != "" {
 			conn.out.splitLargeFrames()
@@ -100,6 +102,9 @@ const headerNode = "Perigee-Node"
 // headerReadsClient in that response says that the session can read callHead.client. The View cannot tell, because two
 // processes share a node's name during an upgrade.
 const headerReadsClient = "Perigee-Reads-Client"
+
+// headerReadsTrace says the same about callHead.trace.
+const headerReadsTrace = "Perigee-Reads-Trace"
 
 // Releases without cells neither send nor read these.
 const (
@@ -164,7 +169,7 @@ func (s *Service) openSession(t *term, r *http.Request, query url.Values) (*http
 	session.dial, _ = strconv.ParseUint(query.Get(paramDial), 10, 64) // 0 for an earlier release
 	t.endSessionsBefore(session)
 
-	header := http.Header{headerNode: {string(s.cfg.Self.ID)}, headerReadsClient: {"1"}, headerCells: {"1"}}
+	header := http.Header{headerNode: {string(s.cfg.Self.ID)}, headerReadsClient: {"1"}, headerReadsTrace: {"1"}, headerCells: {"1"}}
 	if isLocal {
 		session.out.to, session.out.running = local.conn, true // until connection.start
 	} else {
@@ -220,6 +225,12 @@ func (c *connection) start() {
 
 // compatible returns a frame in the form that the primary can read.
 func (c *connection) compatible(f frame) frame {
+	if c.omitsTrace && f.head != nil && f.head.trace != nil {
+		head := *f.head
+		head.trace = nil
+		f.head = &head
+	}
+
 	if f.head == nil || (!c.omitsClient && !c.predatesCells) {
 		return f
 	}

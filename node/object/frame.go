@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -11,13 +12,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
 // Between nodes, a frame is one byte for its kind, whose high bit marks text, then the number of its channel and its code as
 // varints, and then its data. The first frame of a channel goes on with the fields of callHead. The data and those fields
 // each start with their length as a varint. The client's region is present only if the kind has clientBit. With placementBit, the
 // hint, the offer and the claimant follow. An offer is empty, or a byte that is 1 for a fixed placement, followed by the reason.
-// A claimant is empty or two bytes.
+// A claimant is empty or two bytes. In a sampled call, the field of the object's ID goes on with the IDs of the trace and the span.
 
 // frame is a frame of one of a link's channels, which the caller numbers in ascending order.
 type frame struct {
@@ -34,6 +36,8 @@ type callHead struct {
 	requestID string
 	origin    perigee.Region // where the call counts as traffic from; "" = nowhere
 	client    perigee.Region // the region to which callers rules apply; "" if the call has no client
+
+	trace *tracing.Parent // nil unless the call is sampled
 
 	hint  string              // the stub's locationHint, or ""
 	offer *objectdb.Placement // the cell should claim the object if it is new; may be nil
@@ -119,7 +123,11 @@ func appendFrame(b []byte, f frame) []byte {
 	}
 	b = group.AppendField(binary.AppendVarint(binary.AppendUvarint(append(b, kind), f.channel), int64(f.Code)), f.Data)
 	if h := f.head; f.Opens() {
-		for _, field := range []string{h.namespace, string(h.id[:]), h.name, h.requestID, string(h.origin)} {
+		ids := h.id[:]
+		if h.trace != nil {
+			ids = slices.Concat(ids, h.trace.Trace[:], h.trace.Span[:])
+		}
+		for _, field := range []string{h.namespace, string(ids), h.name, h.requestID, string(h.origin)} {
 			b = group.AppendField(b, field[:min(len(field), maxHeadField)])
 		}
 		if h.client != "" {
@@ -181,7 +189,8 @@ func readHead(r *bufio.Reader, kind byte) (_ *callHead, err error) {
 		return field
 	}
 	h := &callHead{namespace: string(next())}
-	id := next()
+	id, trace := cutTrace(next())
+	h.trace = trace
 	h.name, h.requestID, h.origin = string(next()), string(next()), perigee.Region(next())
 	if kind&clientBit != 0 {
 		h.client = perigee.Region(next())
@@ -200,4 +209,13 @@ func readHead(r *bufio.Reader, kind byte) (_ *callHead, err error) {
 	}
 	copy(h.id[:], id)
 	return h, err
+}
+
+// cutTrace splits the field of an object's ID.
+func cutTrace(field []byte) (id []byte, _ *tracing.Parent) {
+	const traceAt, spanAt = len(objectdb.ID{}), len(objectdb.ID{}) + 16
+	if len(field) != spanAt+8 {
+		return field, nil
+	}
+	return field[:traceAt], &tracing.Parent{Trace: [16]byte(field[traceAt:]), Span: [8]byte(field[spanAt:])}
 }

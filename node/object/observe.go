@@ -100,6 +100,9 @@ func (c *servedCall) observe(kind eventKind, started time.Time, last mailbox.Fra
 			o.recordFailure(failureOverload, s.Failure.Message)
 		}
 	}
+	if kind == eventCall || kind == eventFetch {
+		c.recordSpan(&s)
+	}
 	cfg.Observe(s)
 }
 

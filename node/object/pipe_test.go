@@ -10,10 +10,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
 func FuzzFramesSurviveEncoding(f *testing.F) {
-	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra", "syd", "oc", &objectdb.Placement{Reason: "hint", Fixed: true}, new(uint16(0)), trip{}, nil}}))
+	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra", "syd", &tracing.Parent{Span: [8]byte{1}}, "oc", &objectdb.Placement{Reason: "hint", Fixed: true}, new(uint16(0)), trip{}, nil}}))
 	f.Add(appendFrame(nil, frame{Frame: mailbox.CloseFrame(socket.CloseRestart, "reason"), channel: 1}))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		first, err := readFrame(bufio.NewReader(bytes.NewReader(data)))
@@ -76,5 +77,20 @@ func TestOneFunctionCannotUseUpTheMemoryForMessages(t *testing.T) {
 	}
 	if s.budgetOf("greedy").Release(75); s.messages.used.Load() != 25 {
 		t.Errorf("%d bytes are reserved", s.messages.used.Load())
+	}
+}
+
+func TestTraceIsSentOnlyToPrimariesThatCanReadIt(t *testing.T) {
+	plain := frame{mailbox.Frame{Kind: mailbox.FrameCall}, 1, &callHead{id: objectdb.ID{7}, client: "syd", hint: "oc"}}
+	traced := plain
+	traced.head = new(*plain.head)
+	traced.head.trace = &tracing.Parent{Trace: [16]byte{1, 15: 2}, Span: [8]byte{3, 7: 4}}
+
+	if got, want := appendFrame(nil, (&connection{omitsTrace: true}).compatible(traced)), appendFrame(nil, plain); !bytes.Equal(got, want) {
+		t.Errorf("an earlier release gets %q, want %q", got, want)
+	}
+	got, err := readFrame(bufio.NewReader(bytes.NewReader(appendFrame(nil, (&connection{}).compatible(traced)))))
+	if err != nil || got.head.trace == nil || !reflect.DeepEqual(got.head, traced.head) {
+		t.Errorf("read %+v, %v, want %+v", got.head, err, traced.head)
 	}
 }

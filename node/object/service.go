@@ -52,6 +52,7 @@ type Config struct {
 
 	Memory  int64                          // bytes for the messages that wait in mailboxes and output gates; default 128 MiB
 	Observe func(edgeproxy.RequestSummary) // receives each event of an object; optional
+	Spans   edgeproxy.Spans                // receives a span for each sampled call; optional
 	Metrics *Metrics                       // optional
 	Logger  *slog.Logger                   // default slog.Default()
 }

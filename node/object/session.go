@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
 // admissionRetry is how often a session tries again to admit calls during a handover, which may be abandoned.
@@ -209,6 +210,8 @@ type servedCall struct {
 	port    mailbox.Peer
 	started time.Time
 	round   uint32 // see locality.Meter.Begin
+
+	trace *tracing.Parent // see startSpan
 
 	messages, heldMessages atomic.Int64
 	running, callerLeft    atomic.Bool // see confirmAbandoned

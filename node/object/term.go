@@ -211,6 +211,7 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	o.clients.Enter(c.head.client)
 	t.service.cfg.Groups.CountObjectCall(t.group.Name(), c.head.origin)
 	c.object, c.started, c.round, c.release = o, time.Now(), o.meter.Begin(), release
+	c.startSpan()
 	c.port = o.mailbox.Accept(first, c.head.requestID, c)
 	return true
 }

@@ -73,6 +73,9 @@ func (c *consumer) postWithOverloadRetry(ctx, runnerCtx context.Context, r deliv
 		c.log.Error("cannot encode messages", "function", c.function, "queue", c.queueName, "err", err)
 		return nil
 	}
+	if r.Trigger.Batch > 0 {
+		runnerCtx = traceBatch(runnerCtx, header, r.messages)
+	}
 	runnerCtx = triggerset.WithDelivery(runnerCtx, &r.Delivery)
 	for began, pause := time.Now(), minOverloadBackoff; ; pause = backoff.Next(pause, minOverloadBackoff, maxOverloadBackoff) {
 		r.Overloaded = false

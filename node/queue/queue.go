@@ -98,7 +98,7 @@ func (r *Runner) Send(ctx context.Context, function, queueName string, list ...M
 	now := time.Now().UTC()
 	out := make([]*engine.Entry, 0, len(list))
 	for _, m := range list {
-		one := &queue.Message{ID: cmp.Or(m.ID, queue.NewID()), Header: m.Header, Sent: now, Body: m.Body}
+		one := &queue.Message{ID: cmp.Or(m.ID, queue.NewID()), Header: withTrace(ctx, m.Header), Sent: now, Body: m.Body}
 		if m.Delay > 0 { // a zero Due is immediate, even if the primary's clock is behind
 			one.Due = now.Add(m.Delay)
 		}

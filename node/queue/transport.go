@@ -130,7 +130,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	}
 
 	if err == nil {
-		err = r.Send(in.Context(), function, name, list...)
+		err = r.Send(senderContext(in), function, name, list...)
 	}
 	if err != nil {
 		status := httpStatusForError(err)
@@ -184,7 +184,7 @@ func (r *Runner) forwardToNode(in *http.Request, to perigee.NodeID, function, na
 	if err != nil {
 		return nil, err
 	}
-	out.Header = eventHeaders(in.Header)
+	out.Header = withTrace(senderContext(in), eventHeaders(in.Header))
 	if caller != "" {
 		out.Header.Set(triggerset.HeaderCallerRegion, caller)
 	}

@@ -48,6 +48,7 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		o.outbound.Environment = m.Environment
 		o.outbound.SendsURLHost = !defaults.RequestHost.AppliesTo(m)                                                                // also covers modules with their own copy of package guest
 		o.outbound.GuestFiltersAddress = m.Source != "" && !strings.HasSuffix(m.Source, ".py") && bundle.CompatibilityOf(rev) != "" // JavaScript since 0.4
+		o.outbound.SendsTrace = m.TraceOutbound
 		o.outbound.AllowWait(longestWait(m))
 		o.guestRoundTripper = withEnvironmentNames(m, bs.view, bs.newServiceRouter(rev, &o))
 	}

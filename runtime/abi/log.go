@@ -53,6 +53,7 @@ type Line struct {
 	Level   slog.Level
 	Request string // request ID, or "" during startup
 	Text    string
+	Trace   string // see Log.Trace
 }
 
 // Log collects a guest's output during one request. Lines over the limits are counted and dropped.
@@ -63,6 +64,8 @@ type Log struct {
 	onLine         func(Line) // may be nil
 	remainingBytes int
 	Dropped        *atomic.Int64 // counter of dropped bytes, shared with the caller
+
+	Trace string // the trace ID that is attached to each line; "" unless the request is sampled
 
 	Translate func(string) string // rewrites each line, for example with a source map; may be nil
 	// Redirect, if it is not nil, receives standard output and standard error as they are, instead of the log.
@@ -126,13 +129,16 @@ func (l *Log) Line(level slog.Level, msg []byte) {
 }
 
 func (l *Log) write(now time.Time, level slog.Level, text string) {
-	if l.requestID == "" {
+	switch {
+	case l.requestID == "":
 		l.out.Log(context.Background(), level, "guest", "line", text)
-	} else {
+	case l.Trace == "":
 		l.out.Log(context.Background(), level, "guest", "id", l.requestID, "line", text)
+	default:
+		l.out.Log(context.Background(), level, "guest", "id", l.requestID, "trace", l.Trace, "line", text)
 	}
 	if l.onLine != nil && level >= slog.LevelInfo {
-		l.onLine(Line{Time: now, Level: level, Request: l.requestID, Text: text})
+		l.onLine(Line{Time: now, Level: level, Request: l.requestID, Text: text, Trace: l.Trace})
 	}
 }
 

@@ -114,6 +114,7 @@ var manifestKeyLevels = []struct {
 	}},
 	{uint32(feature.LargeSites), largeSiteManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= uint32(feature.LargeSites) }},
 	{uint32(feature.V8), "runtime", (*perigee.Manifest).RunsOnV8},
+	{10, "trace_outbound", func(m *perigee.Manifest) bool { return m.TraceOutbound }},
 	{10, "on[].concurrency", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Concurrency != 0 })
 	}},

@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
@@ -26,7 +27,7 @@ import (
 //
 // Bundles contain the other side, so the protocol may only be extended. callHeader has these words:
 //
-//	in a request            a token, the request ID, and the result of Describe
+//	in a request            a token, the tag for log lines, and the result of Describe
 //	in its response         "working" or "done", and the escaped exception; only with background work or status 500
 //	in a call to NodePort   the token, and the host before any redirect
 //	in the call's response  "failed", if the body is an error of the node
@@ -97,6 +98,9 @@ func (a *attribution) begin(r *http.Request) *run {
 	q.timelines.Join(timeline.From(ctx))
 
 	words := q.token + " " + cmp.Or(r.Header.Get(abi.RequestID), "-")
+	if trace := tracing.From(ctx); trace != nil {
+		words += traceSeparator + trace.TraceID()
+	}
 	if describe := a.instance.pool.spec.Attribution.Describe; describe != nil {
 		words += " " + describe(ctx)
 	}

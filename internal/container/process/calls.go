@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
 // calls relates the outbound calls of an instance to its requests. The node sees only connections, so it cannot know for
@@ -20,6 +21,7 @@ type calls struct {
 	clients     clientregion.Clients
 	roundTrips  roundtrip.Shared
 	timelines   timeline.Shared
+	traces      tracing.Shared
 	latest      atomic.Pointer[context.Context] // the context of the latest request
 	fuel        atomic.Uint64                   // the fuel of SQL statements that is not recorded yet
 }
@@ -30,9 +32,11 @@ func (c *calls) enter(ctx context.Context) {
 	c.clients.Enter(clientregion.Of(ctx))
 	c.roundTrips.Enter(roundtrip.From(ctx))
 	c.timelines.Join(timeline.From(ctx))
+	c.traces.Enter(tracing.From(ctx))
 }
 
 func (c *calls) leave(ctx context.Context) {
+	c.traces.Leave(tracing.From(ctx))
 	c.timelines.Leave(timeline.From(ctx))
 	c.roundTrips.Leave(roundtrip.From(ctx))
 	c.clients.Leave(clientregion.Of(ctx))
@@ -51,6 +55,7 @@ func (c *calls) context(ctx context.Context) context.Context {
 		ctx = perigee.WithCall(ctx, depth, perigee.CallerFrom(request))
 	}
 	ctx = c.timelines.Context(ctx)
+	ctx = tracing.With(ctx, c.traces.Current())
 	return c.pool.spec.CallContext(clientregion.WithClients(c.roundTrips.Context(ctx), &c.clients), request)
 }
 

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
@@ -35,7 +36,7 @@ func (x *exchange) invokeLambda(r *http.Request) (err error) {
 	defer in.releaseWhenReady()
 	in.calls.enter(ctx)
 	defer in.calls.leave(ctx)
-	in.output.setRequest(r.Header.Get(abi.RequestID))
+	in.output.setRequest(r.Header.Get(abi.RequestID), tracing.From(ctx).TraceID())
 	err = in.lambda.Invoke(ctx, x, x.event)
 	if x.event.Exception != "" {
 		in.output.report(x.event.Exception)

@@ -33,15 +33,20 @@ func newOutput(p *pool) *output {
 	if a := p.spec.Attribution; a != nil {
 		o.log.Translate = a.Translate
 	}
-	o.setRequest("")
+	o.setRequest("", "")
 	return o
 }
 
 // setRequest attributes the following lines to a request.
-func (o *output) setRequest(id string) {
+func (o *output) setRequest(id, trace string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.setRequestLocked(id, trace)
+}
+
+func (o *output) setRequestLocked(id, trace string) {
 	o.log.Tag(id, o.keepLocked)
+	o.log.Trace = trace
 }
 
 func (o *output) keepLocked(l abi.Line) {
@@ -53,6 +58,7 @@ func (o *output) keepLocked(l abi.Line) {
 		Function: o.pool.manifest.Name,
 		Revision: o.pool.spec.Revision.ID,
 		Request:  l.Request,
+		Trace:    l.Trace,
 		Text:     l.Text,
 	})
 }

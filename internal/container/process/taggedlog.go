@@ -3,10 +3,14 @@ package process
 import (
 	"bytes"
 	"regexp"
+	"strings"
 )
 
 // maxTaggedLineBytes is more than the log keeps of a line.
 const maxTaggedLineBytes = 8 << 10
+
+// traceSeparator precedes the trace ID in the tag of a sampled request, whose lines may arrive after it has ended.
+const traceSeparator = "_"
 
 var (
 	// requestTag begins each line that a request has written (js/v8/console.ts).
@@ -26,7 +30,7 @@ func (s *taggedStream) Write(p []byte) (int, error) {
 	o := s.output
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	defer o.log.Tag("", o.keepLocked)
+	defer o.setRequestLocked("", "")
 	o.log.Renew()
 
 	for part := range bytes.Lines(p) {
@@ -49,6 +53,7 @@ func (s *taggedStream) logLocked(line []byte) {
 	if tag := requestTag.FindSubmatch(line); tag != nil {
 		request, line = string(tag[1]), line[len(tag[0]):]
 	}
-	s.output.log.Tag(request, s.output.keepLocked)
+	id, trace, _ := strings.Cut(request, traceSeparator)
+	s.output.setRequestLocked(id, trace)
 	_, _ = s.lines.Write(append(line, '\n')) // it never fails
 }

@@ -21,9 +21,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/sys/panics"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
-// serveFunction serves a call from one function to another, limiting the call depth to stop loops.
+// serveFunction serves a call from one function to another, limiting the call depth to stop loops. It modifies the
+// request's header.
 func (e *Egress) serveFunction(caller string, environment *perigee.Environment, name string, w http.ResponseWriter, r *http.Request) {
 	depth := perigee.DepthFrom(r.Context())
 	switch {
@@ -36,6 +38,7 @@ func (e *Egress) serveFunction(caller string, environment *perigee.Environment, 
 		ctx = timeline.With(ctx, nil)
 		ctx = consent.WithEnvironment(ctx, environment)
 		r = r.WithContext(perigee.WithCall(ctx, depth+1, caller))
+		tracing.From(ctx).AddTo(r.Header)
 		e.functions.ServeFunction(name, w, r)
 	}
 }

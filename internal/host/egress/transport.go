@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
 // LimitError reports that an outbound concurrency limit or the response size limit was exceeded.
@@ -34,6 +35,9 @@ type Transport struct {
 	// SendsURLHost ignores the Host of a request. GuestFiltersAddress says that the guest's own library keeps the gateway's
 	// CF-Connecting-IP from origins. Set them before the first request.
 	SendsURLHost, GuestFiltersAddress bool
+
+	// SendsTrace passes a sampled trace on to origins. Functions always get it. Set it before the first request.
+	SendsTrace bool
 
 	egress            *Egress
 	function          string
@@ -124,6 +128,9 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 		}
 		if t.keepsHost && !t.SendsURLHost && r.Host != r.URL.Host {
 			out.Host = r.Host
+		}
+		if t.SendsTrace {
+			tracing.From(r.Context()).AddTo(out.Header)
 		}
 	}
 	switch {

@@ -80,7 +80,7 @@ func (m *Mailbox) open(c *hostcall.Call, stub Stub, first Frame, isFetch bool) (
 	if !isHandshake(first) {
 		m.beforeWrite()
 	}
-	open, err := m.config.Objects.Find(c.Context(), stub)
+	open, err := m.config.Objects.Find(m.withTrace(c.Context()), stub)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (m *Mailbox) open(c *hostcall.Call, stub Stub, first Frame, isFetch bool) (
 		m.mu.Unlock()
 		return nil, fmt.Errorf("%d calls to Durable Objects are open: await some before making more", maxOpenCalls)
 	}
-	s.requestID = m.currentRequestID()
+	s.requestID, s.trace = m.currentRequestID(), m.trace
 	m.addLocked(s)
 	m.outgoing++
 	m.firstCall = cmp.Or(m.firstCall, s.handle)

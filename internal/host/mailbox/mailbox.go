@@ -23,6 +23,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
 // kind is the type of an event. Deployed programs contain these numbers.
@@ -113,6 +114,8 @@ type Mailbox struct {
 	current           event        // the event that the guest took last; used only by the guest's goroutine
 	peakClients       int          // see OutboundPlaces; used only by the guest's goroutine
 	lastSent          []byte       // see keep; used only by the guest's goroutine
+
+	trace *tracing.Parent // see Trace; used only by the guest's goroutine
 
 	mu          sync.Mutex // guards the rest, and the marked fields of streams
 	guest       Guest
@@ -266,6 +269,7 @@ func (m *Mailbox) take() (e event, ok bool) {
 	if e.kind != kindIdle {
 		m.countClientsLocked()
 	}
+	m.trace = m.traceOfLocked(e)
 	if e.fromClient {
 		m.activity.messages++
 	}

@@ -71,6 +71,9 @@ func (m *Mailbox) Accept(first Frame, requestID string, caller Peer) Peer {
 		channel:   &channel{peer: caller, opening: first.Kind, incoming: true, parking: true},
 	}
 	s.channel.handshake = isHandshake(first)
+	if traced, ok := caller.(TracedPeer); ok {
+		s.trace = traced.Trace()
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	refusal := m.reserveCallLocked(first)
@@ -140,6 +143,7 @@ func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 	o.admission.Pacer = nil // it refers to the instance's storage
 	*o = objectState{queue: o.queue, admission: o.admission, autoResponse: o.autoResponse}
 	m.guest, m.current, m.config.Outbound, m.config.Objects = Guest{}, event{}, nil, nil
+	m.trace = nil
 	if overloaded {
 		m.disconnectHibernatableLocked(ForClient(end))
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
 const (
@@ -69,7 +70,7 @@ func (m *Mailbox) Post(r *http.Request, target, id string) (*Request, error) {
 	if r.Body != nil && r.Body != http.NoBody {
 		q.body = r.Body
 	}
-	q.stream = &stream{request: q, requestID: id}
+	q.stream = &stream{request: q, requestID: id, trace: tracing.From(r.Context())}
 	head := encodeHead(r, target, q)
 	if q.upgrade {
 		q.stream.reservedBytes = socketBytes

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
 // stream is what a handle refers to: a request, which may become a socket, a socket that the guest has opened, or a
@@ -20,8 +21,9 @@ type stream struct {
 	mailbox   *Mailbox
 	handle    int
 	requestID string
-	request   *Request // nil if the guest has opened the socket
-	channel   *channel // nil unless the stream is one
+	trace     *tracing.Parent // nil unless the stream is a resident instance's, and belongs to a sampled request
+	request   *Request        // nil if the guest has opened the socket
+	channel   *channel        // nil unless the stream is one
 
 	forwardMu sync.Mutex // held while a frame is delivered; acquired before the mailbox's mutex
 	forward   Peer       // gets the frames of a joined channel
@@ -128,7 +130,7 @@ func (m *Mailbox) dial(ctx context.Context, h socket.Handshake, reportsResponse 
 		}
 	}
 	// Close ends the socket, after it has sent what the guest has queued.
-	go s.conn.Dial(context.WithoutCancel(ctx), m.config.Outbound, h, func(protocol string, err error) {
+	go s.conn.Dial(context.WithoutCancel(m.withTrace(ctx)), m.config.Outbound, h, func(protocol string, err error) {
 		if err != nil {
 			s.post(kindError, err.Error())
 		} else {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/internal/sys/panics"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
@@ -48,6 +49,8 @@ type Call struct {
 	// Wake tells a guest that waits in poll_oneoff to check its descriptors again. If it is nil, all requests block. The
 	// function that it returns is called from other goroutines.
 	Wake func() func()
+	// Trace, if it is not nil, is the trace of the next requests. The context of a guest that serves many clients has none.
+	Trace *tracing.Parent
 
 	sender          Sender
 	exchanges       map[uint32]*exchange
@@ -123,6 +126,9 @@ func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *ht
 	isSession := rpcsession.Is(r.Header)
 	if isSession {
 		c.openSessions++
+	}
+	if c.Trace != nil {
+		ctx = tracing.With(ctx, c.Trace)
 	}
 	x := startExchange(ctx, cancel, c.sender, r, body)
 	x.isSession = isSession
