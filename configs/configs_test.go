@@ -17,8 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
-//go:embed node.toml
-var sample []byte
+var sample = []byte(Sample())
 
 //go:embed perigee.service
 var unit string

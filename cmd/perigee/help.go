@@ -46,6 +46,10 @@ Exit status: 0 on success, 1 on failure, 2 for invalid usage.`
 func helpTopics() []*cobra.Command {
 	return []*cobra.Command{
 		{Use: "manifest", Short: "The keys of perigee.toml, with examples", Long: manifestHelpText()},
+		{Use: "settings", Short: "The settings of node.toml", Long: settingsHelpText()},
+		{Use: "traces", Short: "Export traces to OpenTelemetry", Long: tracesHelpText},
+		{Use: "log-shipping", Short: "Send logs to another service", Long: logShippingHelpText},
+		{Use: "alerts", Short: "Get a message when a job, a function or a node fails", Long: alertsHelpText},
 		{Use: "arguments", Short: "Function names, durations, times and aliases", Long: argumentsHelpText},
 		{Use: "contexts", Short: "How a command selects its cluster and key", Long: contextsHelpText},
 		{Use: "confirmations", Short: "Commands that can destroy data", Long: confirmationsHelpText()},

@@ -21,7 +21,8 @@ func newLogs(t *clusterTarget) *cobra.Command {
 		Short: "Show a function's logs from all nodes",
 		Long: "Logs prints the recent lines that the nodes keep in memory, oldest first. They include log calls,\n" +
 			"standard output, standard error and the causes of failed requests. The third column is the request\n" +
-			"ID, which also appears in the Perigee-Receipt response header.",
+			"ID, which also appears in the Perigee-Receipt response header. To keep logs for longer, see\n" +
+			"`perigee help log-shipping`.",
 		Example: "  perigee logs hello --since 10m\n  perigee logs hello -f --node fra-1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			now := time.Now()

@@ -148,6 +148,9 @@ func newHelp() *cobra.Command {
 			if about.Name() == "manifest" && len(rest) == 1 {
 				return printManifestHelp(cmd.OutOrStdout(), rest[0])
 			}
+			if about.Name() == "settings" && len(rest) == 1 {
+				return printSettingsHelp(cmd.OutOrStdout(), rest[0])
+			}
 			if len(rest) > 0 {
 				return unknownCommandError(about, rest[0])
 			}

@@ -81,7 +81,7 @@ const outlastDNSCaches = "dns_drain_timeout = \"90s\" # a stop can take this muc
 // renderTOML returns a node.toml for a new node, with the keys set by flags.
 func (s *nodeConfigFlags) renderTOML(path string) []byte {
 	var b strings.Builder
-	fmt.Fprintf(&b, "# Settings of this node. See docs/reference/config.md for all settings and their defaults.\ndata_dir = %q\n", newDataDir(path))
+	fmt.Fprintf(&b, "# Settings of this node. Run `perigee help settings` for all settings and their defaults.\ndata_dir = %q\n", newDataDir(path))
 	b.WriteString(noResponseLimit)
 	if len(s.dnsServers) > 0 || s.inherited.GeoDNS {
 		b.WriteString(outlastDNSCaches)
