@@ -37,8 +37,8 @@ var knownKeys = strict.Table{
 	tsconfig keep_names vars`: strict.Accepted,
 
 	// These only concern Cloudflare's tools or dashboard.
-	`$schema account_id base_dir dev find_additional_modules keep_vars legacy_env logpush minify no_bundle
-	node_compat observability preserve_file_names preview_urls previews send_metrics upload_source_maps usage_model`: strict.Accepted,
+	`$schema account_id base_dir dev find_additional_modules keep_vars legacy_env minify no_bundle
+	node_compat preserve_file_names preview_urls previews send_metrics upload_source_maps usage_model`: strict.Accepted,
 
 	"assets": strict.Table{
 		"directory binding html_handling not_found_handling run_worker_first": strict.Accepted,
@@ -75,7 +75,22 @@ var knownKeys = strict.Table{
 	"compliance_region": strict.Ignored("use placement.residency in perigee.toml"),
 	"limits":            strict.Ignored("use [limits] in perigee.toml"),
 	"tail_consumers streaming_tail_consumers": strict.Ignored("use `perigee logs`"),
+
+	// Most of these keys concern Cloudflare's dashboard, but a destination would wait for data that never arrives.
+	"observability": strict.Table{
+		"logs":   strict.Table{"destinations": ignoredLogExport, "*": strict.Accepted},
+		"traces": strict.Table{"destinations": strict.Ignored("the nodes export traces: see `perigee help traces`"), "*": strict.Accepted},
+		"*":      strict.Accepted,
+	},
+	"logpush": strict.Choice(func(value any) strict.Rule {
+		if value == true {
+			return ignoredLogExport
+		}
+		return strict.Accepted
+	}),
 }
+
+const ignoredLogExport strict.Ignored = "collect the nodes' logs instead: see `perigee help log-shipping`"
 
 // generatedKeys are the internal keys and defaults that a build writes into its copy of the configuration.
 var generatedKeys = strict.Table{
@@ -86,7 +101,7 @@ var generatedKeys = strict.Table{
 func isInheritedKey(key string) bool {
 	return slices.Contains(strings.Fields(`name main compatibility_date compatibility_flags workers_dev route routes
 		assets pages_build_output_dir build alias rules tsconfig keep_names triggers limits placement compliance_region site
-		text_blobs data_blobs wasm_modules migrations`), key)
+		text_blobs data_blobs wasm_modules migrations observability logpush`), key)
 }
 
 // checkKeys rejects unsupported bindings, including kinds that are newer than this package, and warns about other
