@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/builder/selection"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -95,7 +96,7 @@ func sitePackages(dir string) string {
 
 // addInstalledPackages adds a directory of installed packages as LibDir.
 func (c *collector) addInstalledPackages(site string, skip []string) error {
-	rules, err := readIgnoreRules(filepath.Join(c.Dir, ".perigeeignore"), "")
+	rules, err := selection.ReadIgnoreRules(filepath.Join(c.Dir, ".perigeeignore"), "")
 	if err != nil {
 		return err
 	}
@@ -149,7 +150,7 @@ func (c *collector) addEditablePackage(dir string) error {
 	name := fmt.Sprintf(".editable/%d", len(c.Path))
 	c.addToPath(name)
 	c.warn("the editable package in %s is bundled from outside the project", dir)
-	git, _ := inheritedGitRules(dir)
+	git, _ := selection.InheritedGitRules(dir)
 	return c.walk(walkState{root: dir, diskPath: dir, bundlePath: name, gitignoreRules: git})
 }
 

@@ -3,7 +3,6 @@ package pyproject
 import (
 	"archive/zip"
 	"bytes"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -13,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/builder/credentials"
+	"github.com/perigee-edge/perigee/internal/builder/selection"
 	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
@@ -48,39 +48,8 @@ func (c *collector) addProject() error {
 			return fmt.Errorf("include: %s does not exist in %s", name, c.Dir)
 		}
 	}
-	git, _ := inheritedGitRules(c.Dir)
+	git, _ := selection.InheritedGitRules(c.Dir)
 	return c.walk(walkState{root: c.Dir, diskPath: c.Dir, bundlePath: ".", gitignoreRules: git})
-}
-
-// inheritedGitRules returns the rules that dir inherits from its repository. If they ignore dir itself, it is build
-// output, and they do not apply.
-func inheritedGitRules(dir string) (rules gitignore.Rules, apply bool) {
-	parent := filepath.Dir(dir)
-	if exists(dir, ".git") {
-		rules, _ = readIgnoreRules(filepath.Join(dir, ".git/info/exclude"), dir+"/") // the file is optional
-		return rules, true
-	}
-	if parent == dir {
-		return nil, false
-	}
-	rules, apply = inheritedGitRules(parent)
-	own, _ := readIgnoreRules(filepath.Join(parent, ".gitignore"), parent+"/") // Git skips invalid patterns too
-	rules = append(rules, own...)
-	if ignored, _ := rules.Match(dir, true); ignored || !apply {
-		return nil, false
-	}
-	return rules, true
-}
-
-func readIgnoreRules(file, prefix string) (gitignore.Rules, error) {
-	text, err := strict.ReadSource(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	return gitignore.Parse(file, prefix, string(strict.NormalizeEncoding(text)))
 }
 
 func (c *collector) walk(d walkState) error {
@@ -88,8 +57,8 @@ func (c *collector) walk(d walkState) error {
 	if err != nil {
 		return fmt.Errorf("%w: make it readable, or list it in .perigeeignore", err)
 	}
-	git, _ := readIgnoreRules(filepath.Join(d.diskPath, ".gitignore"), d.diskPath+"/") // Git skips invalid patterns too
-	own, err := readIgnoreRules(filepath.Join(d.diskPath, ".perigeeignore"), strings.TrimPrefix(d.bundlePath+"/", "./"))
+	git, _ := selection.ReadIgnoreRules(filepath.Join(d.diskPath, ".gitignore"), d.diskPath+"/") // Git skips invalid patterns too
+	own, err := selection.ReadIgnoreRules(filepath.Join(d.diskPath, ".perigeeignore"), strings.TrimPrefix(d.bundlePath+"/", "./"))
 	if err != nil {
 		return err
 	}
