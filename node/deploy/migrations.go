@@ -61,7 +61,7 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 			err = d.assignStatePrimary(ctx, fn, d.self)
 		}
 		if err == nil {
-			done, err = d.sql.MigrateRevision(group.WithRevision(ctx, group.OriginalID(fn.Live)), m, name, all)
+			done, err = d.migrateDatabase(group.WithRevision(ctx, group.OriginalID(fn.Live)), m, name, dir, all)
 		}
 		if e, ok := errors.AsType[*sqlapi.Error](err); ok && e.Reason == sqlapi.UnknownOutcome {
 			return report, fmt.Errorf("migrate the database %s: %w: deploy again, which applies only what is missing (%s)", name, err, migrationsMayRemain)
@@ -75,6 +75,33 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 		if done.Before != "" {
 			report += fmt.Sprintf("the bookmark of %s from before these migrations is %s\n", name, done.Before)
 		}
+	}
+	return report, nil
+}
+
+// migrateDatabase applies the migrations in dir. It adds the project's schema only if they fail without it, because in
+// most projects that file describes the result of the migrations.
+func (d *Deployer) migrateDatabase(ctx context.Context, m *perigee.Manifest, name string, dir fs.FS, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	report, failure := d.sql.MigrateRevision(ctx, m, name, all)
+	if failure == nil || !strings.Contains(failure.Error(), "no such table") {
+		return report, failure
+	}
+
+	schema, err := fs.ReadFile(dir, sqlapi.BundledSchema)
+	if err != nil {
+		if isFirstDeploy := d.gossip.View().Desired.Functions[m.Name] == nil; isFirstDeploy {
+			failure = fmt.Errorf("%w: if another file creates that table, copy it into the migrations as 0_schema.sql", failure)
+		}
+		return report, failure
+	}
+
+	report, err = d.sql.MigrateFromSchema(ctx, m, name, sqlapi.Migration{Name: sqlapi.SchemaFile, SQL: string(schema)}, all)
+	switch {
+	case errors.Is(err, sqldb.ErrHasTables):
+		return report, failure
+	case err != nil:
+		return report, fmt.Errorf("%v; with %s loaded first: %w: if that file already has the changes of some migrations, "+
+			`copy it as 0_schema.sql into a new directory with only the others, and set migrations = "DIRECTORY" under [sql.%s] in perigee.toml`, failure, sqlapi.SchemaFile, err, name)
 	}
 	return report, nil
 }

@@ -125,6 +125,10 @@ func (p *Project) addMigrations(archive *bundle.Archive) (*bundle.Archive, error
 			files[name+"/"+migration.Name] = []byte(migration.SQL)
 			p.Inputs = append(p.Inputs, filepath.Join(dir, migration.Name))
 		}
+		if file, schema := p.findSchema(name); file != "" && len(list) > 0 {
+			files[name+"/"+sqlapi.BundledSchema] = []byte(schema)
+			p.Inputs = append(p.Inputs, file)
+		}
 		if note := p.skippedMigrationNote(name, list); note != "" {
 			archive.Notes = append(archive.Notes, note)
 		}

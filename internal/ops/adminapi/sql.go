@@ -47,7 +47,7 @@ func (api *SQL) declaredDatabase(r *http.Request) (perigee.Database, error) {
 	}
 	fn := api.View().Desired.Functions[function]
 	if fn == nil {
-		return perigee.Database{}, group.Errorf(http.StatusNotFound, "%s was removed: deploy it again, or save its database with `perigee sql export`, under the name that `perigee sql ls` shows", function)
+		return perigee.Database{}, group.Errorf(http.StatusNotFound, "%s was removed, or its first deploy failed: deploy it again, or save its database with `perigee sql export`, under the name that `perigee sql ls` shows", function)
 	}
 	stored := storename.Of(fn.Live.Manifest.SQL, name)
 	d, ok := storename.Find(fn.Live.Manifest.SQL, stored)

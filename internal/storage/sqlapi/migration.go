@@ -17,6 +17,13 @@ import (
 // DefaultMigrationsTable is the table in which Wrangler records migrations.
 const DefaultMigrationsTable = "d1_migrations"
 
+// A project's migrations may build on a file that creates the first tables. Among the migrations in a bundle, that file
+// is hidden, so ReadMigrations and nodes of earlier releases skip it.
+const (
+	SchemaFile    = "schema.sql"
+	BundledSchema = "." + SchemaFile
+)
+
 // Migration is a file of SQL statements. Its name identifies it.
 type Migration struct {
 	Name string `json:"name"`

@@ -46,18 +46,34 @@ func (s *Service) MigrateRevision(ctx context.Context, manifest *perigee.Manifes
 	return m.migrate(all)
 }
 
+// ErrHasTables means that MigrateFromSchema has changed nothing, because the database is in use.
+var ErrHasTables = errors.New("the database already has tables")
+
+// MigrateFromSchema is MigrateRevision for migrations that build on a schema. It loads the schema only into a database
+// without tables, because such files often begin with DROP TABLE.
+func (s *Service) MigrateFromSchema(ctx context.Context, manifest *perigee.Manifest, database string, schema sqlapi.Migration, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	m := s.newMigrator(ctx, manifest.Name, storename.Of(manifest.SQL, database), manifest.SQL[database].MigrationsTable)
+	defer m.conn.Close()
+
+	m.conn.maxSize = int64(manifest.SQL[database].Size)
+	m.needsEmptyDatabase = true
+	return m.migrate(append([]sqlapi.Migration{schema}, all...))
+}
+
 type migrator struct {
 	ctx     context.Context
 	service *Service
 	conn    *Conn
 	table   string
+
+	needsEmptyDatabase bool
 }
 
 func (s *Service) newMigrator(ctx context.Context, function, database, table string) *migrator {
 	conn := s.Connect(function, database)
 	conn.state.Pragmas = map[string]int{"foreign_keys": 0}
 	conn.undo = pagedb.UndoAssured
-	return &migrator{ctx, s, conn, cmp.Or(table, sqlapi.DefaultMigrationsTable)}
+	return &migrator{ctx: ctx, service: s, conn: conn, table: cmp.Or(table, sqlapi.DefaultMigrationsTable)}
 }
 
 func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationReport, err error) {
@@ -72,6 +88,11 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 	pending, err := m.pending(all) // another deploy may have come first
 	if err != nil || len(pending) == 0 {
 		return report, err
+	}
+	if m.needsEmptyDatabase {
+		if tables, err := m.query("SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1"); err != nil || len(tables) > 0 {
+			return report, cmp.Or(err, ErrHasTables)
+		}
 	}
 
 	// The table is that of Wrangler.
