@@ -177,7 +177,7 @@ var serverlessKeys = strict.Table{
 	"provider": gatewaySettings(serverlessSharedKeys.With(strict.Table{
 		"deploymentBucket deploymentMethod ecr logs profile stackName stackTags versionFunctions lambdaHashingVersion": strict.Accepted,
 
-		"region":     strict.Ignored("use [placement] in perigee.toml"),
+		"region":     strict.Ignored("it concerns only the AWS SDKs, so use [placement] in perigee.toml to choose where the function runs"),
 		"httpApi":    gatewaySettings(strict.Table{"payload metrics useProviderTags shouldStartNameWithService": strict.Accepted}),
 		"apiGateway": gatewaySettings(strict.Table{"metrics shouldStartNameWithService": strict.Accepted}),
 	})),

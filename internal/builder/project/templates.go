@@ -80,6 +80,8 @@ func (s *lambdaStack) addSAMFunction(name string, function, globals yamlValue) e
 
 // applyServerless reads the configuration of the Serverless Framework.
 func (s *lambdaStack) applyServerless(root yamlValue) error {
+	s.resolveServerlessVariables(root)
+
 	provider := root.get("provider")
 	if service := root.get("service").text(); !strings.Contains(service, "${") {
 		if err := s.checkFunctionName("service", service); err != nil {

@@ -36,6 +36,7 @@ type Config struct {
 
 	EnginePydantic bool // replace an unsupported pydantic 2 with the engine's version
 	AllowsPsycopg2 bool // only warn about a file that imports psycopg2
+	ProvidesBoto3  bool // add boto3 if the project imports it, as AWS Lambda does
 }
 
 // Engine describes the interpreter that will run the project.
@@ -92,6 +93,9 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 		return nil, err
 	}
 	if err := c.addDistutils(ctx); err != nil {
+		return nil, err
+	}
+	if err := c.addBoto3(ctx); err != nil {
 		return nil, err
 	}
 	c.checkPythonVersion()

@@ -77,6 +77,11 @@ var (
 
 	ConsumerConcurrency = add("0.7", consumesQueue, "Wrangler's `max_concurrency` sets how many batches of a queue are delivered at once", "It is ignored, and the limit is 16")
 
+	NamedFiles          = add("0.7", isJavaScript, "Without `include`, a Node.js or Deno program can read the project's files that its code names", "They are left out, with a warning")
+	VercelLayouts       = add("0.7", isSource, "As on Vercel, `public/` is served if no code reads it, a Nitro project runs its build, and a Python project has `vercel.json` and the functions under `api/`", "Only the entry point is served")
+	MissingPartsRefused = add("0.7", isSource, "A project fails the deploy if it would lack its pages or services, as with Wrangler's `assets` without a directory", "It goes live, with a warning")
+	LambdaEnvironment   = add("0.7", mayBeLambda, "A Lambda handler gets boto3 if it imports it, and the region and a computed `environment` of `serverless.yml`", "It must declare boto3, and its region is `us-east-1`")
+
 	RefusedSecrets  = add("0.7", hasWasmSecrets, "`perigee secret set` and `import` refuse a value with which the function does not start or fails its probe, and a rollback refuses a revision that does not start with the current values", "The value is stored with a warning, and a rollback is not checked")
 	ScopedWildcards = add("0.7", hasWildcardConsent, "A `*` in `allowed_callers`, `allowed_senders` or `allowed_functions` matches only functions in the same environment", "It also matches their other environments and previews")
 )
@@ -132,6 +137,7 @@ func hasDefaultTimeout(m *perigee.Manifest) bool {
 
 func anyFunction(*perigee.Manifest) bool    { return true }
 func isModule(m *perigee.Manifest) bool     { return m.Source == "" }
+func isSource(m *perigee.Manifest) bool     { return m.Source != "" }
 func isPython(m *perigee.Manifest) bool     { return strings.HasSuffix(m.Source, ".py") }
 func isJavaScript(m *perigee.Manifest) bool { return !isModule(m) && !isPython(m) }
 func hasAssets(m *perigee.Manifest) bool    { return !m.Assets.IsZero() }
@@ -142,6 +148,10 @@ func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m
 func sendsStatements(m *perigee.Manifest) bool { return hasDatabases(m) && !isPython(m) }
 
 func hasDefaultStacks(m *perigee.Manifest) bool { return isJavaScript(m) && m.AsyncStacks == nil }
+
+func mayBeLambda(m *perigee.Manifest) bool {
+	return isSource(m) || (hasImage(m) && m.Container.Protocol == perigee.ProtocolLambda)
+}
 
 func usesD1(m *perigee.Manifest) bool { return hasDatabases(m) && isJavaScript(m) }
 

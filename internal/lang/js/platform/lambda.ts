@@ -41,6 +41,7 @@ function defineVariables(): void {
   process.env.AWS_LAMBDA_FUNCTION_NAME ??= config.name;
   process.env.AWS_LAMBDA_FUNCTION_VERSION ??= '$LATEST';
   process.env.AWS_REGION ??= process.env.AWS_DEFAULT_REGION ?? 'us-east-1';
+  process.env.AWS_DEFAULT_REGION ??= process.env.AWS_REGION;
   process.env.LAMBDA_TASK_ROOT ??= process.cwd();
   if (settings) process.env.AWS_LAMBDA_FUNCTION_MEMORY_SIZE ??= String(settings.memory);
 }

@@ -52,6 +52,7 @@ def define_environment() -> None:
     os.environ.setdefault('AWS_LAMBDA_FUNCTION_VERSION', LambdaContext.function_version)
     os.environ.setdefault('AWS_LAMBDA_FUNCTION_MEMORY_SIZE', str(config.get('memory', 0)))
     os.environ.setdefault('AWS_REGION', os.environ.get('AWS_DEFAULT_REGION', 'us-east-1'))
+    os.environ.setdefault('AWS_DEFAULT_REGION', os.environ['AWS_REGION'])  # boto3 reads only this one.
     os.environ.setdefault('LAMBDA_TASK_ROOT', os.path.normpath(f'{ROOT}/{settings.get("path", ".")[0]}'))
     # This prints the records of top-level code. A handler on the root logger would disable the program's own basicConfig call.
     if logging.lastResort:
