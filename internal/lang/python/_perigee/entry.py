@@ -27,7 +27,8 @@ def load() -> Handler:
     file = settings['file']
     extend_path()
     try:
-        handler = load_handler(file, settings.get('attribute') or settings.get('lambda', {}).get('handler', ''))
+        attribute = settings.get('attribute') or settings.get('lambda', {}).get('handler', '')
+        handler = load_vercel_router(attribute) if 'vercel' in settings else load_handler(file, attribute)
     except importlib.metadata.PackageNotFoundError as e:
         e.add_note('If this is your own project, set a static version in pyproject.toml or install the project into .venv. '
                    'Otherwise, declare the package as a dependency.')
@@ -38,6 +39,13 @@ def load() -> Handler:
                        'If a directory only has to exist, add a file such as .keep to it before you deploy.')
         raise
     return handler
+
+
+def load_vercel_router(attribute: str) -> Handler:
+    from .platforms import vercel
+    config = settings['vercel']
+    app = load_handler(config['app'], attribute) if config['app'] else None
+    return vercel.Router(config, app, adapt_module).serve
 
 
 def load_handler(file: str, attribute: str) -> Handler:
@@ -57,6 +65,10 @@ def load_handler(file: str, attribute: str) -> Handler:
         from .platforms import aws
         aws.define_environment()
     module = importlib.import_module(settings.get('module') or file.removesuffix('.py').replace('/', '.'))
+    return adapt_module(module, attribute)
+
+
+def adapt_module(module: ModuleType, attribute: str = '') -> Handler:
     name = attribute or find_attribute(module)
     return adapt(evaluate(module, name), name)
 
@@ -76,6 +88,8 @@ def find_attribute(module: ModuleType) -> str:
     if len(names) > 1 and names[0] == 'app' and parameters(module.app)[:1] == ['event']:
         del names[0]
     names += [f'{name}()' for name in ('create_app', 'make_app') if callable(getattr(module, name, None))]
+    if is_handler_class(getattr(module, 'Handler', None)):
+        names.append('Handler')
     if not names:
         raise TypeError(f'{settings["file"]} has no entry point: define app or application (WSGI, ASGI or Azure Functions), create_app(), '
                         'lambda_handler(event, context) or handler(request), or set source to "module:attribute"')
@@ -95,6 +109,10 @@ def is_azure_app(value: object) -> bool:
     return any(cls.__module__.startswith('azure.functions.') for cls in type(value).__mro__)
 
 
+def is_handler_class(value: object) -> bool:
+    return isinstance(value, type) and any(cls.__name__ == 'BaseHTTPRequestHandler' for cls in value.__mro__)
+
+
 def parameters(function: Any, required: bool = False) -> list[str]:
     """Returns the names of the positional parameters."""
     try:
@@ -109,6 +127,9 @@ def adapt(app: Any, name: str = 'app') -> Handler:
     if is_azure_app(app):
         from .platforms import azure
         return azure.adapt(azure.functions_of_app(app))
+    if is_handler_class(app):
+        from . import httpserver
+        return httpserver.adapt(app)
     if not callable(app):
         raise TypeError(f'the entry point {name} is not callable: its type is {type(app).__name__}')
     names, count = [p.strip('_') for p in parameters(app)], len(parameters(app, required=True))

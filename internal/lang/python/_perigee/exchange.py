@@ -22,6 +22,7 @@ class Exchange:
     finished = False
     released = False
     sent_body = False  # whether a part of the body has been written
+    amend_head: Callable[[int, Iterable[tuple[str, str]]], tuple[int, wasi.Headers]] | None = None  # lets a router change the response
 
     def __init__(self, request: Any = None, outparam: Any = None, target: str = '/') -> None:
         self.has_client = request is not None
@@ -71,6 +72,8 @@ class Exchange:
 
     def begin(self, status: int, headers: Iterable[tuple[str, str]], data: bytes = b'', finish: bool = False) -> None:
         """Sends the status and the headers, and optionally the first or the only part of the body."""
+        if self.amend_head:
+            status, headers = self.amend_head(status, headers)
         if not 200 <= status <= 999:
             raise ValueError(f'invalid response status {status}')
         data = checked_bytes(data)
