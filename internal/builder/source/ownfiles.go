@@ -12,7 +12,7 @@ import (
 
 // Packages read their own templates, fonts and tables, and apps load every script in a folder such as models. The bundler
 // adds the files that a module names next to its own location, as if the manifest included them. From the project itself
-// it only adds scripts, because its other files may be private.
+// this step only adds scripts. Its other files may be private, so namedfiles.go has stricter rules for them.
 
 // The limits on those files, which are held in memory. Files beyond them must be listed under include.
 const (
@@ -40,11 +40,7 @@ func namedPaths(code []byte) (paths []string) {
 		return nil
 	}
 	for _, m := range locatedPathPattern.FindAllSubmatch(code, -1) {
-		name := string(m[2])
-		for _, part := range stringPartPattern.FindAllSubmatch(slices.Concat(m[1], m[3], m[4]), -1) {
-			name += strings.Repeat("/", len(part[1])) + string(part[2])
-		}
-		paths = append(paths, name)
+		paths = append(paths, string(m[2])+joinStringParts(slices.Concat(m[1], m[3], m[4])))
 	}
 	if listsOwnFolderPattern.Match(code) {
 		paths = append(paths, ".")
@@ -55,6 +51,14 @@ func namedPaths(code []byte) (paths []string) {
 		}
 	}
 	return paths
+}
+
+// joinStringParts joins the string literals in a list of arguments or in a concatenation to a path.
+func joinStringParts(code []byte) (name string) {
+	for _, part := range stringPartPattern.FindAllSubmatch(code, -1) {
+		name += strings.Repeat("/", len(part[1])) + string(part[2])
+	}
+	return name
 }
 
 // addFilesReadBy makes the files that a module names readable, and returns them. computes reports whether the module

@@ -26,6 +26,8 @@ type Program struct {
 	Inputs []string          // absolute paths of the bundled source files
 	Notes  []string          // warnings for the author
 
+	OwnCode map[string][]byte // the bundled JavaScript of the project without its packages, by relative path
+
 	ServiceWorker bool // the program expects its variables and bindings as globals
 
 	FeatureLevel uint32 // the level that nodes need for the program's host calls (see package feature); 0 = any
@@ -58,6 +60,8 @@ type Options struct {
 	Command  bool     // run the file once as a one-off command, instead of serving requests with it
 	Platform Platform
 	V8       *Compatibility // nil unless workerd serves the requests
+
+	NamedFiles NamedFiles
 
 	NoStartupHooks    bool // leave out all startup code that is specific to a library
 	EventTransactions bool // the function predates defaults.SessionTransactions
@@ -168,7 +172,10 @@ func (p *resolver) bundleUntilComplete(name string, o Options) (*Program, error)
 		}
 		hasGrown := p.preferNodePackageBuilds && p.addComputedModules(program)
 		if len(needed) == len(optional) && !hasGrown {
-			return program, nil
+			program.OwnCode = p.ownCode(program)
+			if !p.addNamedFiles(program, o.NamedFiles) {
+				return program, nil
+			}
 		}
 		optional = needed
 	}
