@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -50,6 +51,23 @@ func (p *Project) detectEntry() error {
 	if err != nil {
 		return err
 	}
+
+	p.entryFile = p.findEntry(pkg)
+	if p.entryFile == "" {
+		return pkg.checkFramework()
+	}
+	if pkg.dependsOn("@nestjs/core") && filepath.Ext(p.entryFile) == ".ts" && p.Manifest.Build == "" {
+		return fmt.Errorf("NestJS needs decorator metadata, which only its own compiler emits: %s", buildFirstAdvice)
+	}
+	if p.hasNetlifyFunctions() {
+		p.warn("only %s is deployed, because %s", p.entryFile, netlifyAdvice)
+	}
+
+	p.includeByDefault("views", "templates", "public", "static", "index.html")
+	return nil
+}
+
+func (p *Project) findEntry(pkg packageFile) string {
 	var candidates []string
 	for _, script := range []string{"start:prod", "start", "serve", "dev"} {
 		candidates = slices.Concat(candidates, scriptArguments(pkg.Scripts[script]), scriptArguments(pkg.Tasks[script]))
@@ -62,19 +80,24 @@ func (p *Project) detectEntry() error {
 			candidates = append(candidates, dir+name+".js")
 		}
 	}
+
 	for _, candidate := range candidates {
-		if p.entryFile = p.findScript(candidate); p.entryFile != "" {
-			break
+		if file := p.findScript(candidate); file != "" && !p.isBrowserScript(pkg, file) {
+			return file
 		}
 	}
-	if p.entryFile == "" {
-		return pkg.checkFramework()
+	return ""
+}
+
+// isBrowserScript reports whether a file starts the front end of a Vite app. Its usual name, src/main.tsx, is also
+// that of a server.
+func (p *Project) isBrowserScript(pkg packageFile, file string) bool {
+	if !pkg.dependsOn("vite") {
+		return false
 	}
-	if pkg.dependsOn("@nestjs/core") && filepath.Ext(p.entryFile) == ".ts" && p.Manifest.Build == "" {
-		return fmt.Errorf("NestJS needs decorator metadata, which only its own compiler emits: %s", buildFirstAdvice)
-	}
-	p.includeByDefault("views", "templates", "public", "static", "index.html")
-	return nil
+
+	page, _ := strict.ReadSource(filepath.Join(p.Dir, "index.html")) // the file is optional
+	return regexp.MustCompile(`<script[^>]* src=["']?\.?/?` + regexp.QuoteMeta(filepath.ToSlash(file))).Match(page)
 }
 
 // includeByDefault lets the program read those of the paths that exist, unless the manifest has its own include list.

@@ -129,6 +129,9 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 	if len(module.CgoPackages) > 0 {
 		p.warn("built without the C code of %s, because WebAssembly has no cgo: unless a package has a fallback, it fails when it is used, so replace it with one in pure Go, or %s", strings.Join(module.CgoPackages, ", "), advice.Container)
 	}
+	if goProcessPattern.Match(module.Source) {
+		p.warnAboutProcesses("code that calls exec.Command")
+	}
 	if module.UsesSQL && len(m.SQL) == 0 {
 		p.warn("the program imports a SQLite driver, but the function has no database: add [sql.main] to %s, with file set to the path that the program opens", bundle.ManifestName)
 	}
@@ -139,6 +142,9 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 		p.setVariable("LAMBDA_TASK_ROOT", "/")
 		if !slices.Contains(m.Secrets, "AWS_DEFAULT_REGION") {
 			p.setVariable("AWS_REGION", cmp.Or(m.Env["AWS_DEFAULT_REGION"], "us-east-1"))
+		}
+		if region := m.Env["AWS_REGION"]; region != "" {
+			p.setVariable("AWS_DEFAULT_REGION", region)
 		}
 		for name, value := range map[string]any{"NAME": m.Name, "VERSION": "$LATEST", "MEMORY_SIZE": int(m.Limits.Memory / perigee.MiB)} {
 			if name = "AWS_LAMBDA_FUNCTION_" + name; !p.hasVariable(name) {

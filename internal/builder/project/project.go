@@ -66,8 +66,11 @@ type Project struct {
 	workersKVBuckets     []string                  // the buckets that stand for Wrangler's KV namespaces
 	migratedClasses      []string                  // the classes of Durable Objects that only Wrangler's migrations declare
 
+	missingParts []error // see lacksPart
+
 	refusalOfNewDefaults error // why the project was loaded with the defaults of an earlier release
 	choosesIsolation     bool  // perigee.toml has the key isolation
+	choosesInclude       bool  // perigee.toml has the key include
 	choosesSteer         bool  // perigee.toml has the key steer
 	hasProcfileRelease   bool  // the Procfile has a release line, and the manifest has no such key
 }
@@ -200,6 +203,7 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 			staticDir:           m.Files,
 		}
 		p.choosesIsolation = isWritten("isolation")
+		p.choosesInclude = isWritten("include")
 		p.choosesSteer = isWritten("steer")
 		p.AssumesCompatibility = m.Compatibility == "" && o.Compatibility == ""
 		defaults.Select(m, cmp.Or(m.Compatibility, release))
@@ -231,6 +235,9 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 			return nil, err
 		}
 	} else if p.entryFile == "" && p.platform.Functions == nil {
+		if err := p.explainMissingProgram(); err != nil {
+			return nil, err
+		}
 		if readErr != nil && hasNativeProject(dir) && !pyproject.IsProject(dir) {
 			return nil, fmt.Errorf("found no program in %s that runs as WebAssembly: name its source file, or %s: %w", dir, advice.Container, readErr)
 		}
@@ -297,6 +304,9 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 		p.staticIgnoreRules = pagesPrivateFiles
 	}
 	detectors := []func() error{p.detectLambda, p.detectGo, p.detectPythonProject}
+	if defaults.VercelLayouts.AppliesTo(p.Manifest) {
+		detectors = []func() error{p.detectLambda, p.detectGo, p.detectVercelPython, p.detectPythonProject, p.detectNitro}
+	}
 	if defaults.PagesDetection.AppliesTo(p.Manifest) {
 		detectors = append(detectors, p.detectPages)
 	}
@@ -310,6 +320,7 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 	}
 	if source.IsJavaScript(p.entryFile) {
 		p.detectVercelFunction()
+		p.includeNitroFiles()
 	}
 	if source.IsSupabaseFunctions(filepath.Dir(p.realDir)) {
 		p.warn("Supabase verifies a JWT before it runs a function, and Perigee does not: check the Authorization header in your code")

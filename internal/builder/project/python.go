@@ -5,8 +5,10 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -16,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // pythonEngine describes the embedded Python engine to the installer.
@@ -105,11 +108,20 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 		EnginePydantic: m.EnginePydantic,
 		Databases:      databases,
 		AllowsPsycopg2: p.AssumesCompatibility || !defaults.Psycopg2Refused.AppliesTo(m),
+		ProvidesBoto3:  defaults.LambdaEnvironment.AppliesTo(m) && p.isPythonLambda(),
 	})
 	if err != nil {
 		return nil, err
 	}
 	p.Omitted = contents.Omitted
+
+	ownCode := maps.Clone(contents.Files)
+	maps.DeleteFunc(ownCode, func(name string, _ []byte) bool {
+		return !source.IsPython(name) || strings.HasPrefix(name, pyproject.LibDir+"/")
+	})
+	p.publishForPython(ownCode)
+	p.warnAboutPythonCode(ownCode)
+
 	if m.Isolation != "single" {
 		contents.Warnings = append(contents.Warnings, source.PythonBroadcastWarnings(contents.Files)...)
 	}
@@ -125,7 +137,19 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 	if len(config.Triggers) > 0 {
 		settings["triggers"] = config.Triggers
 	}
+	if config.Vercel != nil {
+		config.Vercel["files"] = !m.Assets.IsZero()
+		settings["vercel"] = config.Vercel
+		p.routeFilesThroughVercelRules()
+	}
 	return source.PythonProgram(entry, contents, settings)
+}
+
+var pythonLambdaPattern = regexp.MustCompile(`(?m)^((def )?lambda_handler\b|def \w+\(\s*_?event\b[^)]*,\s*_?(context|ctx)\b)`)
+
+func (p *Project) isPythonLambda() bool {
+	text, _ := strict.ReadSource(filepath.Join(p.Dir, p.entryFile)) // collecting the project reports the error
+	return p.jsRuntimeConfig.Lambda.Routes != nil || p.Manifest.Lambda.Handler != "" || pythonLambdaPattern.Match(text)
 }
 
 // addPythonHandler adds a handler such as "orders/api.create", which is relative to codeDir. All handlers must have the

@@ -21,6 +21,8 @@ import (
 
 // vercelFile holds the keys of vercel.json that are applied here. js/platform/vercel.ts applies vercelRoutingKeys.
 type vercelFile struct {
+	file string
+
 	Name, BuildCommand, OutputDirectory string
 	Env                                 map[string]string
 	Builds                              []struct{ Src, Use string }
@@ -28,6 +30,9 @@ type vercelFile struct {
 }
 
 var vercelRoutingKeys = strings.Fields("rewrites redirects headers routes cleanUrls trailingSlash")
+
+// vercelFrameworks are the packages whose apps Vercel runs without configuration.
+var vercelFrameworks = []string{"express", "hono", "fastify", "koa", "h3"}
 
 var vercelKeys = strict.Table{
 	"name buildCommand outputDirectory env cleanUrls trailingSlash":                             strict.Accepted,
@@ -43,6 +48,8 @@ var vercelKeys = strict.Table{
 		"handle": unless(strict.Rejected(`is supported only with the value "filesystem"`), "filesystem"),
 		"*":      strict.Rejected("is not supported: move its logic into middleware"),
 	}),
+
+	"services experimentalServices": strict.Accepted, // see checkVercelServices
 
 	"functions regions functionFailoverRegions": strict.Ignored("set limits and placement in perigee.toml"),
 }
@@ -62,15 +69,11 @@ func (p *Project) detectVercel() error {
 	if exists(p.Dir, "vercel.ts") {
 		return errors.New("vercel.ts is not supported: write its configuration as vercel.json")
 	}
-	var c vercelFile
-	keys := map[string]any{}
-	if exists(file) {
-		if err := cmp.Or(strict.ReadJSONC(file, &keys), strict.ReadJSONC(file, &c)); err != nil {
-			return err
-		}
-	} else if !isDir(p.Dir, "api") {
-		return nil
-	} else if !exists(p.Dir, ".vercel") && !exists(p.Dir, "index.html") {
+	c, keys, err := p.readVercelFile()
+	if err != nil || (!exists(file) && !isDir(p.Dir, "api")) {
+		return err
+	}
+	if !exists(file) && !exists(p.Dir, ".vercel") && !exists(p.Dir, "index.html") {
 		if err := p.detectEntry(); err != nil || (p.entryFile != "" && !strings.HasPrefix(p.entryFile, "api/")) {
 			return err
 		}
@@ -94,13 +97,10 @@ func (p *Project) detectVercel() error {
 	if err := cmp.Or(p.checkKeys(file, keys, vercelKeys), p.checkFunctionName(file+": name", c.Name)); err != nil {
 		return err
 	}
-	routing := map[string]any{}
-	for _, key := range vercelRoutingKeys {
-		if value, ok := keys[key]; ok {
-			routing[key] = value
-		}
-	}
-	if len(functions) == 0 && slices.ContainsFunc([]string{"express", "hono", "fastify", "koa", "h3"}, pkg.dependsOn) {
+	p.checkVercelServices(file, keys)
+
+	routing := vercelRouting(keys)
+	if len(functions) == 0 && slices.ContainsFunc(vercelFrameworks, pkg.dependsOn) {
 		if err := p.detectEntry(); err != nil || p.entryFile == "" {
 			return err
 		}
@@ -115,21 +115,74 @@ func (p *Project) detectVercel() error {
 	p.platform.Node = slices.ContainsFunc(functions, func(file string) bool { return file != routing["middleware"] && !p.isEdgeFunction(file) })
 	p.findVercelStaticFiles(c, pkg, ignored)
 
+	isEmpty := len(functions) == 0 && p.staticDir == "" && !vercelRulesRespond(routing)
+	if isEmpty && len(p.missingParts) == 0 {
+		p.lacksPart("%s: the project has no function under api/ and no static files: set source in perigee.toml to its server, or %s", file, buildFirstAdvice)
+	}
+
 	m := p.Manifest
 	m.Name, m.Build = cmp.Or(m.Name, toDNSLabel(c.Name)), cmp.Or(m.Build, c.BuildCommand)
+	p.includeByDefault("views", "templates")
+	return p.applyVercelSettings(c)
+}
+
+// readVercelFile reads vercel.json, which is optional.
+func (p *Project) readVercelFile() (c vercelFile, keys map[string]any, err error) {
+	c.file, keys = filepath.Join(p.Dir, "vercel.json"), map[string]any{}
+	if exists(c.file) {
+		err = cmp.Or(strict.ReadJSONC(c.file, &keys), strict.ReadJSONC(c.file, &c))
+	}
+	return c, keys, err
+}
+
+func (p *Project) checkVercelServices(file string, keys map[string]any) {
+	for _, key := range []string{"services", "experimentalServices"} {
+		if names := (yamlValue{keys[key]}).keys(); len(names) > 0 {
+			p.lacksPart("%s: %s is not supported: deploy the directory of each service (%s) as its own function, and give them paths of one host with [[route]] in perigee.toml",
+				file, key, strings.Join(names, ", "))
+		}
+	}
+}
+
+// vercelRouting returns the keys that the program's router applies.
+func vercelRouting(keys map[string]any) map[string]any {
+	routing := map[string]any{}
+	for _, key := range vercelRoutingKeys {
+		if value, ok := keys[key]; ok {
+			routing[key] = value
+		}
+	}
+	return routing
+}
+
+// vercelRulesRespond reports whether a rule redirects or proxies requests, for which it needs neither code nor files.
+func vercelRulesRespond(routing map[string]any) bool {
+	rules := yamlValue{routing}
+	responds := func(rule yamlValue) bool {
+		return rule.get("status").value != nil || strings.Contains(vercelDestination(rule), "//")
+	}
+	return len(rules.get("redirects").list()) > 0 || slices.ContainsFunc(append(rules.get("rewrites").list(), rules.get("routes").list()...), responds)
+}
+
+func vercelDestination(rule yamlValue) string {
+	return rule.get("destination").orElse(rule.get("dest")).text()
+}
+
+// applyVercelSettings adds the variables and schedules.
+func (p *Project) applyVercelSettings(c vercelFile) error {
 	for name, value := range c.Env {
 		if strings.HasPrefix(value, "@") && !p.hasVariable(name) {
-			return fmt.Errorf("%s: env.%s refers to a Vercel secret: add it to secrets in perigee.toml", file, name)
+			return fmt.Errorf("%s: env.%s refers to a Vercel secret: add it to secrets in perigee.toml", c.file, name)
 		}
 		p.setPlatformVariable(name, value)
 	}
 	p.setVariable("VERCEL", "1")
-	p.includeByDefault("views", "templates")
+
 	for _, cron := range c.Crons {
 		t := perigee.Trigger{Cron: cron.Schedule}
 		t.Path, _, _ = strings.Cut(cron.Path, "?")
 		if err := checkCron(t); err != nil {
-			return fmt.Errorf("%s: crons: %w", file, err)
+			return fmt.Errorf("%s: crons: %w", c.file, err)
 		}
 		p.addTrigger(t, trigger{Name: cron.Schedule, Input: cron.Path})
 	}
@@ -177,11 +230,10 @@ func (p *Project) vercelFunctions(c vercelFile, ignored vercelIgnore) (functions
 	var errs []error
 	for _, pattern := range patterns {
 		err := doublestar.GlobWalk(os.DirFS(p.Dir), pattern, func(file string, _ fs.DirEntry) error {
-			hidden := slices.ContainsFunc([]string{"/_", "/.", "/node_modules/", ".d.ts", ".test.", ".spec."}, func(part string) bool { return strings.Contains("/"+file, part) })
-			if hidden = hidden || ignored.excludes(file, false); !hidden && source.IsJavaScript(file) {
+			if hidden := isHiddenFromVercel(file) || ignored.excludes(file, false); !hidden && source.IsJavaScript(file) {
 				functions = append(functions, file)
 			} else if !hidden && slices.Contains([]string{".py", ".go", ".rb"}, path.Ext(file)) {
-				errs = append(errs, fmt.Errorf("%s: only the JavaScript functions of a Vercel project are supported: move this file and deploy it separately", file))
+				errs = append(errs, fmt.Errorf("%s: the functions of a Vercel project must all be JavaScript, or all be Python with a handler class or an app: deploy this file separately, or list it in .vercelignore if it is not a function", file))
 			}
 			return nil
 		}, doublestar.WithFilesOnly(), doublestar.WithNoFollow())
@@ -189,6 +241,12 @@ func (p *Project) vercelFunctions(c vercelFile, ignored vercelIgnore) (functions
 	}
 	slices.Sort(functions)
 	return slices.Compact(functions), errors.Join(errs...)
+}
+
+// isHiddenFromVercel reports whether a file is never a function.
+func isHiddenFromVercel(file string) bool {
+	parts := []string{"/_", "/.", "/node_modules/", ".d.ts", ".test.", ".spec."}
+	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains("/"+file, part) })
 }
 
 // findVercelStaticFiles finds the static files.
@@ -219,11 +277,17 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored v
 	} else if dir == "public" && !ignored.excludes(dir, true) {
 		p.staticIgnoreRules += ignored.rulesBelow(p.Dir, dir)
 	}
-	// Nodes serve exact file names directly, unless a rule has to see the request first.
 	p.Manifest.Assets.HTMLHandling = "none"
+	p.routeFilesThroughVercelRules()
+}
+
+// routeFilesThroughVercelRules keeps nodes from serving files directly if a rule has to see the request first.
+func (p *Project) routeFilesThroughVercelRules() {
+	a := &p.Manifest.Assets
 	for key := range p.jsRuntimeConfig.Vercel {
-		if key != "rewrites" && key != "app" && p.Manifest.Assets.RunWorkerFirst == nil {
-			p.Manifest.Assets.RunWorkerFirst = []string{"/*"}
+		precedesFiles := key == "middleware" || (key != "rewrites" && slices.Contains(vercelRoutingKeys, key))
+		if precedesFiles && !a.IsZero() && a.RunWorkerFirst == nil {
+			a.RunWorkerFirst = []string{"/*"}
 		}
 	}
 }

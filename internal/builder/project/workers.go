@@ -32,7 +32,7 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 		p.workerdCompatibility = source.Compatibility{Date: c.CompatibilityDate, Flags: c.TakeWorkerdFlags(m.Wrangler.Ignore)}
 	}
 	p.warnings = append(p.warnings, c.Warnings...)
-	p.entryFile = cmp.Or(p.entryFile, p.relativeToProject(c.File, c.Main), file)
+	p.entryFile = cmp.Or(p.entryFile, p.relativeToProject(c.File, c.Main), file, p.relativeToProject(c.File, c.Build.Output()))
 	for _, apply := range []func(*wrangler.Config) error{p.checkWranglerNames, p.applyWranglerEnvironment, p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerDatabases, p.applyWranglerBlobStores, p.applyWranglerObjects, p.applyWranglerRateLimits, p.applyWranglerBindings, p.applyWranglerTriggers} {
 		if err := apply(c); err != nil {
 			return fmt.Errorf("%s: %w", c.File, err)
@@ -70,6 +70,9 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 	case p.entryFile == "" && p.staticDir == "" && m.Build == "":
 		return fmt.Errorf("neither main nor assets.directory is set: if a framework generates them, %s", buildFirstAdvice)
 	case p.entryFile == "":
+		if p.staticDir == "" {
+			p.lacksPart("%s: neither main nor assets.directory is set: set one of them, unless the build command generates them", c.File)
+		}
 		o.Functions, o.Modules = []string{}, []string{"site"}
 	case !exists(p.Dir, p.entryFile):
 		p.entryFile = cmp.Or(p.findScript(p.entryFile), p.entryFile)
@@ -95,11 +98,12 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 		}
 	}
 	o.Rules = append(o.Rules, source.Rule{Glob: "*.sql"}, source.Rule{Glob: "*.bin", Binary: true})
-	return nil
+	return p.checkRustWorker()
 }
 
 func (p *Project) applyWranglerAssets(c *wrangler.Config) error {
 	if p.staticDir = cmp.Or(p.staticDir, p.relativeToProject(c.File, c.Assets.Directory)); p.staticDir == "" {
+		p.checkUnbuiltAssets(c)
 		return nil
 	}
 	a := &p.Manifest.Assets

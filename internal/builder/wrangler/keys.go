@@ -49,7 +49,7 @@ var knownKeys = strict.Table{
 			return strict.Rejected("is not supported, and the assets would bypass the Worker without it: use run_worker_first")
 		}),
 	},
-	"build":                 strict.Table{"command cwd watch_dir": strict.Accepted},
+	"build":                 strict.Table{"command cwd watch_dir": strict.Accepted, "upload": strict.Table{"format dir main": strict.Accepted}},
 	"rules":                 strict.Table{"type globs fallthrough": strict.Accepted},
 	"secrets":               strict.Table{"required": strict.Accepted},
 	"secrets_store_secrets": strict.Table{"binding store_id secret_name": strict.Accepted},

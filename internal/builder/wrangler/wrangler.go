@@ -4,6 +4,7 @@
 package wrangler
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -34,12 +35,12 @@ type Config struct {
 	Assets             Assets   `json:"assets"`
 	PagesOutput        string   `json:"pages_build_output_dir"`
 
-	Build     struct{ Command, Cwd string } `json:"build"`
-	Define    map[string]string             `json:"define"`
-	Alias     map[string]string             `json:"alias"`
-	Rules     []Rule                        `json:"rules"`
-	TSConfig  string                        `json:"tsconfig"`
-	KeepNames bool                          `json:"keep_names"`
+	Build     Build             `json:"build"`
+	Define    map[string]string `json:"define"`
+	Alias     map[string]string `json:"alias"`
+	Rules     []Rule            `json:"rules"`
+	TSConfig  string            `json:"tsconfig"`
+	KeepNames bool              `json:"keep_names"`
 
 	Vars         map[string]any              `json:"vars"`
 	Secrets      struct{ Required []string } `json:"secrets"`
@@ -55,6 +56,20 @@ type Config struct {
 
 	DurableObjects struct{ Bindings []ObjectBinding } `json:"durable_objects"`
 	Migrations     []Migration                        `json:"migrations"`
+}
+
+// Build configures a custom build.
+type Build struct {
+	Command, Cwd string
+	Upload       struct{ Dir, Main string }
+}
+
+// Output returns the entry point in a configuration for Wrangler 1, which had no key main, or "".
+func (b Build) Output() string {
+	if b.Upload.Main == "" {
+		return ""
+	}
+	return filepath.Join(cmp.Or(b.Upload.Dir, "dist"), b.Upload.Main)
 }
 
 // Assets configures static files.

@@ -1,0 +1,80 @@
+package project
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/builder/advice"
+	"github.com/perigee-edge/perigee/internal/builder/wrangler"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+)
+
+// lacksPart records that the project would go live without one of its parts. Loading still succeeds, because a build
+// command may create the part.
+func (p *Project) lacksPart(format string, args ...any) {
+	p.missingParts = append(p.missingParts, fmt.Errorf(format, args...))
+}
+
+// checkMissingParts refuses an incomplete project. A function of an earlier release gets warnings instead, because its
+// clients may rely on the parts that do work.
+func (p *Project) checkMissingParts() error {
+	if defaults.MissingPartsRefused.AppliesTo(p.Manifest) {
+		return errors.Join(p.missingParts...)
+	}
+
+	for _, err := range p.missingParts {
+		p.warn("%v", err)
+	}
+	return nil
+}
+
+// checkUnbuiltAssets handles a Wrangler configuration without an assets directory. Cloudflare's Vite plugin supplies
+// that key during the build.
+func (p *Project) checkUnbuiltAssets(c *wrangler.Config) {
+	if c.Assets == (wrangler.Assets{}) {
+		return
+	}
+
+	report := p.warn
+	if hasPages := exists(p.Dir, "index.html") || isDir(p.Dir, "public"); hasPages {
+		report = p.lacksPart
+	}
+	report("%s: assets has no directory, so the Worker has no static files: set assets.directory, or %s", c.File, buildFirstAdvice)
+}
+
+// checkRustWorker refuses a workers-rs project before its long build, whose result is a script that loads WebAssembly.
+func (p *Project) checkRustWorker() error {
+	if m := p.Manifest; strings.Contains(m.Build, "worker-build") && exists(p.Dir, "Cargo.toml") && !m.RunsOnV8() {
+		return errors.New(`a workers-rs project imports a .wasm file, which the default runtime cannot load: set runtime = "v8" in perigee.toml`)
+	}
+	return nil
+}
+
+const netlifyAdvice = "Netlify's functions and netlify.toml are not supported: call the handlers from one script that exports fetch, " +
+	"and set source and files in perigee.toml (see docs/write/javascript.md)"
+
+func (p *Project) hasNetlifyFunctions() bool {
+	return isDir(p.Dir, "netlify", "functions") || isDir(p.Dir, "netlify", "edge-functions")
+}
+
+// explainMissingProgram names the kind of a project that has no entry point. It returns nil for an unknown kind.
+func (p *Project) explainMissingProgram() error {
+	if p.Manifest.Wasm != "" || p.Manifest.Container != nil {
+		return nil
+	}
+
+	pkg, _ := p.readPackage() // detection has reported the error
+	switch {
+	case p.hasNetlifyFunctions():
+		return fmt.Errorf("%s: %s", p.Dir, netlifyAdvice)
+	case exists(p.Dir, "spin.toml"):
+		return fmt.Errorf("%s is a Spin application, whose spin.toml and host interfaces are not supported: "+
+			"set wasm in perigee.toml to a component that imports only WASI (see docs/write/languages.md), or %s", p.Dir, advice.Container)
+	case pkg.dependsOn("vite") && exists(p.Dir, "index.html"):
+		return fmt.Errorf("%s is a Vite app without a server: build it, and deploy its output as a static site (see docs/write/static-sites.md)", p.Dir)
+	case exists(p.Dir, "netlify.toml"):
+		return fmt.Errorf("%s: %s", p.Dir, netlifyAdvice)
+	}
+	return nil
+}

@@ -1,0 +1,12 @@
+package project
+
+import "testing"
+
+func TestPythonCodeThatWouldFailItsRequestsGetsAWarning(t *testing.T) {
+	const hosts = "ALLOWED_HOSTS = ['127.0.0.1', '.vercel.app']"
+
+	expectPacked(t, files{"app.py": hosts}, "Django answers 400")
+	expectPacked(t, files{"app.py": hosts + "\nALLOWED_HOSTS.append(own)"}, "!Django answers 400")
+	expectPacked(t, files{"app.py": "ALLOWED_HOSTS = ['localhost', 'shop.example.com']"}, "!Django answers 400")
+	expectPacked(t, files{"app.py": "subprocess.run(['ffmpeg'])", "setup.py": "os.system('make')"}, "code in app.py starts other programs")
+}
