@@ -70,7 +70,7 @@ func TestMissingDependencyFailsTheBuildOnlyIfItIsDeclared(t *testing.T) {
 
 func TestMinifiedScryptUsesTheHost(t *testing.T) {
 	p := bundleServer(t, map[string]string{"app.js": "exports.k=async function(e,t,$){let{N:n,blockSize32:b,blockMixCb:c}=init(e,t,$);return c(n,b)}"}, Options{})
-	if !p.hasModule("js/packages/scrypt.ts") || !bytes.Contains(p.Files[scriptName], []byte(".scrypt(e, t, $")) {
+	if !p.hasModule("js/packages/scrypt.ts") || !bytes.Contains(p.Files[scriptName], []byte("perigeeScrypt(e, t, $")) {
 		t.Error("the function does not pass its arguments to the host")
 	}
 }

@@ -25,40 +25,59 @@ var (
 	addonRequirePattern = regexp.MustCompile(`require\(binding_?[pP]ath\)`)
 )
 
-// bcryptjs is recognized by its text, because the builds of frameworks contain copies of it.
-const bcryptjsFunction = "function _crypt(b, salt, rounds, callback, progressCallback) {"
+var (
+	bcryptjsLibrary = &library{
+		signature: signature{"Illegal number of rounds (4-31)"},
+		warning:   "this build of bcryptjs" + interpretedHashWarning + "leave the package out of your build, or turn minification off",
+	}
+	nobleScryptLibrary = &library{
+		signature: signature{"blockMixCb", "blockSize32"},
+		warning:   "this build of scrypt of @noble/hashes" + interpretedHashWarning + "use scrypt of node:crypto",
+	}
+)
 
-var bcryptjsValidatedPattern = regexp.MustCompile(`rounds = \(?1 << rounds\)? >>> 0;`)
+const interpretedHashWarning = " runs in the interpreter, where one password can exceed the time limit: "
 
-// nobleScryptPattern matches the start of scrypt and scryptAsync by the names of properties, which minified copies also have.
-var nobleScryptPattern = regexp.MustCompile(`(function[\s\w$]*\(([\w$]+,\s*[\w$]+,\s*[\w$]+)\)\s*\{)(\s*(?:const|let|var)\s*\{[^{}]*\bblockSize32\b[^{}]*\bblockMixCb\b)`)
+// passwordHooks try the host at the start of the function that computes a hash. They apply even without startup hooks.
+// They call globals, because a build may have its own require.
+var passwordHooks = []libraryHook{
+	{
+		bcryptjsLibrary, inCopy,
+		[]edit{replace(
+			`(function[\s\w$]*\(((?:[\w$]+,\s*){3}([\w$]+),\s*[\w$]+)\)\s*\{)(\s*(?:const|let|var) [^{};]*\.slice\(\)[^}]{0,300}Illegal number of rounds \(4-31\))`,
+			`${1} var perigeeHash = perigeeBcrypt(${2}); if (perigeeHash) return ${3} ? undefined : perigeeHash; ${4}`,
+		)},
+		"",
+	},
+	{ // Matches scrypt and scryptAsync.
+		nobleScryptLibrary, inCopy,
+		[]edit{replace(
+			`(function[\s\w$]*\(([\w$]+,\s*[\w$]+,\s*[\w$]+)\)\s*\{)(\s*(?:const|let|var)\s*\{[^{}]*\bblockSize32\b[^{}]*\bblockMixCb\b)`,
+			`${1} var perigeeKey = perigeeScrypt(${2}); if (perigeeKey) return perigeeKey; ${3}`,
+		)},
+		"",
+	},
+}
 
-const nobleScryptShortcut = `${1} var perigeeKey = require("perigee:js/packages/scrypt.ts").scrypt(${2}); if (perigeeKey) return perigeeKey; ${3}`
+var nobleArgon2Signature = signature{"be at least 8*p bytes"}
 
 // slowHashWarnings names a password hash that stays in JavaScript and would not finish in time.
 func (p *Program) slowHashWarnings() []string {
+	isBundled := nobleArgon2Signature.isIn(string(p.Files[scriptName]))
 	for name, size := range p.moduleSizes {
 		if size > 0 && strings.Contains(name, "@noble/hashes/") && strings.HasSuffix(name, "/argon2.js") {
-			return []string{"Argon2 of @noble/hashes runs in the interpreter, where one password can exceed the time limit: use the package argon2, or scrypt"}
+			isBundled = true
 		}
 	}
-	return nil
+
+	if !isBundled {
+		return nil
+	}
+	return []string{"Argon2 of @noble/hashes" + interpretedHashWarning + "use the package argon2, or scrypt"}
 }
 
-// useHostPasswordHashing returns the text of a module, changed if it belongs to one of those packages.
-func useHostPasswordHashing(file, text string) string {
-	if strings.Contains(text, "blockMixCb") {
-		text = nobleScryptPattern.ReplaceAllString(text, nobleScryptShortcut)
-	}
-	if before, function, ok := strings.Cut(text, bcryptjsFunction); ok {
-		at := bcryptjsValidatedPattern.FindStringIndex(function)
-		if at == nil {
-			return text
-		}
-		shortcut := `var perigeeHash = require("perigee:js/packages/bcryptjs.ts").crypt(b, salt, rounds, callback, progressCallback); ` +
-			`if (perigeeHash) return callback ? undefined : perigeeHash; `
-		return before + bcryptjsFunction + function[:at[0]] + shortcut + function[at[0]:]
-	}
+// replacePasswordAddon returns the text of a module, changed if it loads the addon of bcrypt or argon2.
+func replacePasswordAddon(file, text string) string {
 	module := addonModules[filepath.Base(file)]
 	if module == "" || filepath.Base(filepath.Dir(file)) != strings.TrimSuffix(filepath.Base(module), ".ts") || !inNodeModules(file) {
 		return text

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
@@ -23,6 +24,7 @@ type resolver struct {
 	includedFiles           []string // the files of Options.Include
 	startupHooks            bool     // whether known libraries get their startup code
 	hookMatches             hookMatches
+	adaptedFiles            sync.Map // the results of adaptLibraries, by path
 	entryFile               string
 	mainFile                string // the file for which require.main === module; "" if a platform loads the program as a library
 
@@ -63,10 +65,7 @@ func (p *resolver) loadScript(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err
 		return r, nil
 	}
 	content, _ := os.ReadFile(a.Path) // esbuild reports the error
-	text := useHostPasswordHashing(a.Path, string(content))
-	if p.startupHooks {
-		text = renewSeeds(a.Path, applyLibraryHooks(a.Path, text, &p.hookMatches))
-	}
+	text := p.adaptLibraries(a.Path, string(content), loader)
 	if loader == esbuild.LoaderJS && p.allowsSloppyMode() {
 		text = maskSloppySyntax(text)
 	}
@@ -77,6 +76,21 @@ func (p *resolver) loadScript(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err
 		return r, nil
 	}
 	return esbuild.OnLoadResult{Contents: &text, Loader: loader}, nil
+}
+
+// adaptLibraries applies all hooks to a module. It remembers the result, because a program is built several times and a
+// hook that matches parses the whole file.
+func (p *resolver) adaptLibraries(file, text string, loader esbuild.Loader) string {
+	if adapted, ok := p.adaptedFiles.Load(file); ok {
+		return adapted.(string)
+	}
+
+	text = applyHooks(passwordHooks, file, replacePasswordAddon(file, text), loader, &p.hookMatches)
+	if p.startupHooks {
+		text = renewSeeds(file, applyHooks(libraryHooks, file, text, loader, &p.hookMatches), loader)
+	}
+	p.adaptedFiles.Store(file, text)
+	return text
 }
 
 // allowsSloppyMode reports whether the project's platform has non-strict code. Wrangler and Deno make ES modules of all.

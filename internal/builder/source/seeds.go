@@ -1,6 +1,10 @@
 package source
 
-import "regexp"
+import (
+	"regexp"
+
+	esbuild "github.com/evanw/esbuild/pkg/api"
+)
 
 // The package bson makes MongoDB's and Mongoose's ObjectIds from a random value and a counter that it keeps for the life
 // of the process. Requests that start from one snapshot would share both. The bundler rewrites the statement that seeds
@@ -33,9 +37,13 @@ var bsonSeedRewrites = []struct {
 	},
 }
 
+// bsonCopyEdit is the last of those rewrites for a copy in a build. The others need the name of a variable.
+var bsonCopyEdit = replace(`(this\.PROCESS_UNIQUE\s*=\s*null\b[^{]{0,60}static\s*\{\s*)this\.resetState\(\)`, `${1}perigeeRenewSeeds(this.resetState)`)
+
 // renewSeeds returns the text of a module with bsonSeedRewrites applied.
-func renewSeeds(file, text string) string {
+func renewSeeds(file, text string, loader esbuild.Loader) string {
 	if !bsonFilePattern.MatchString(file) {
+		text, _ = bsonCopyEdit.apply(text, loader)
 		return text
 	}
 	for _, rewrite := range bsonSeedRewrites {

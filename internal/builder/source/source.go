@@ -131,7 +131,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		program.Notes = append(program.Notes, scriptBroadcastWarnings(program.Files[scriptName])...)
 	}
 	if !o.Single {
-		program.Notes = append(program.Notes, memoryStoreWarnings(program.Files[scriptName], o.Shared)...)
+		program.Notes = append(program.Notes, program.memoryStoreWarnings(o.Shared)...)
 	}
 	program.Notes = append(program.Notes, program.transactionWarnings(o)...)
 	if o.V8 == nil {

@@ -1,6 +1,8 @@
 // Hono compiles its routes in the first request. This module compiles them before the snapshot. The bundler makes Hono
 // create its default router through precompiledRouter (internal/builder/source/libraries.go).
+//perigee:provides perigeeHonoRouter
 import { preparations, timeBudget } from '../runtime/rehearsal.ts';
+import { define } from '../web/define.ts';
 
 type Route = [method: string, path: string, handler: unknown];
 
@@ -20,7 +22,7 @@ function setMethod(router: Router, name: string, value: unknown): void {
 
 export function precompiledRouter(create: () => Router): Router {
   const router = create();
-  if (!created) return router;
+  if (!created || router.name !== 'SmartRouter') return router;
   const routes: Route[] = [];
   created.push({ router, routes, create });
   setMethod(router, 'add', (...route: Route) => {
@@ -29,6 +31,8 @@ export function precompiledRouter(create: () => Router): Router {
   });
   return router;
 }
+
+define(globalThis, { perigeeHonoRouter: precompiledRouter });
 
 preparations.push(() => {
   // The app that serves requests has the most routes, because it includes those of its sub-apps.

@@ -1,12 +1,17 @@
 // Replaces the key expansion of bcryptjs (internal/builder/source/passwords.go).
+//perigee:provides perigeeBcrypt
 import { hasHost } from '../host.ts';
+import { define } from '../web/define.ts';
 import { bcrypt } from './bcrypt-hash.ts';
 
-/** Returns undefined if bcryptjs has to compute the hash itself. */
-export function crypt(
+define(globalThis, { perigeeBcrypt: crypt });
+
+/** Returns undefined if bcryptjs has to compute the hash itself, or to reject the arguments with its own message. */
+function crypt(
   key: number[], salt: number[], cost: number, callback?: (error: unknown, hash?: number[]) => void, progress?: (share: number) => void,
 ): number[] | undefined {
-  if (!hasHost || !Number.isInteger(cost)) return undefined;
+  const isValid = Number.isInteger(cost) && cost >= 4 && cost <= 31 && salt.length === 16;
+  if (!hasHost || !isValid) return undefined;
   progress?.(0);
   let hash: number[];
   try {

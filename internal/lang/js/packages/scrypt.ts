@@ -1,5 +1,7 @@
 // Replaces the computation of scrypt in @noble/hashes (internal/builder/source/passwords.go).
+//perigee:provides perigeeScrypt
 import { hasHost, host } from '../host.ts';
+import { define } from '../web/define.ts';
 import { encoder } from '../web/source.ts';
 
 interface Options {
@@ -12,8 +14,10 @@ interface Options {
   onProgress?: (share: number) => void;
 }
 
+define(globalThis, { perigeeScrypt: scrypt });
+
 /** Returns undefined if the package has to compute the key itself, or to reject the arguments with its own message. */
-export function scrypt(password: unknown, salt: unknown, options: Options): Uint8Array | undefined {
+function scrypt(password: unknown, salt: unknown, options: Options): Uint8Array | undefined {
   const { N, r, p, dkLen, maxmem, asyncTick, onProgress } = { dkLen: 32, maxmem: 2 ** 30, asyncTick: 10, ...options };
   const inputs = [password, salt].map((input) => (typeof input === 'string' ? encoder.encode(input) : input));
   if (!hasHost || !inputs.every((input) => input instanceof Uint8Array)) return undefined;
