@@ -27,4 +27,8 @@ type Wrangler struct {
 	Environment string            `toml:"environment"` // section under "env" to use; "" = the top level
 	Ignore      []string          `toml:"ignore"`      // unsupported bindings and APIs that the program can run without
 	Queues      map[string]string `toml:"queues"`      // for each queue that is consumed elsewhere, the consuming function
+
+	Bindings    map[string]string `toml:"bindings"`     // for each binding that the project supplies, the module that exports it
+	EmailSecret string            `toml:"email_secret"` // the secret with which a mail server posts messages for email(); "" = no mail
+	EmailSender string            `toml:"email_sender"` // the module through which email() forwards and replies
 }

@@ -20,6 +20,7 @@ type runtimeConfig struct {
 	Triggers           []trigger      `json:"triggers,omitempty"`
 	BindingsAreGlobals bool           `json:"globals,omitempty"`
 	Private            bool           `json:"private,omitempty"`
+	EmailSecret        string         `json:"emailSecret,omitempty"`
 	RoutePrefix        string         `json:"routePrefix,omitempty"`
 	ServiceStubs       bool           `json:"serviceStubs,omitempty"`
 	CallerHeaders      bool           `json:"callerHeaders,omitempty"`
@@ -54,6 +55,8 @@ const (
 	bindQueue       = "queue"
 	bindService     = "service"
 	bindRateLimit   = "ratelimit"
+	bindAnalytics   = "analytics"
+	bindModule      = "module"
 	bindJSON        = "json"
 	bindSecret      = "secret"
 	bindUnsupported = "unsupported"
@@ -70,6 +73,8 @@ var bindingTypes = map[string]struct{ module, declaration string }{
 	bindQueue:       {"producer", "Perigee.Queue"},
 	bindService:     {"service", "Perigee.Service"},
 	bindRateLimit:   {"ratelimit", "Perigee.RateLimit"},
+	bindAnalytics:   {"analytics", "Perigee.AnalyticsEngineDataset"},
+	bindModule:      {"supplied", "any"},
 	bindJSON:        {"variables", "unknown"},
 	bindSecret:      {"variables", "Perigee.Secret"},
 	bindUnsupported: {"variables", "never"},

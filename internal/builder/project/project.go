@@ -65,6 +65,8 @@ type Project struct {
 	r2Residency          map[string]string         // see R2Residency
 	workersKVBuckets     []string                  // the buckets that stand for Wrangler's KV namespaces
 	migratedClasses      []string                  // the classes of Durable Objects that only Wrangler's migrations declare
+	emailRestrictions    map[string]map[string]any // by send_email binding; see js/platform/email-sender.ts
+	impliedSecrets       int                       // how many of the manifest's secrets the project has not listed
 
 	missingParts []error // see lacksPart
 
@@ -91,7 +93,7 @@ type Options struct {
 // TakesAllSecrets reports whether the function expects every secret that is set for it. Wrangler binds them all, so its
 // projects rarely list any.
 func (p *Project) TakesAllSecrets() bool {
-	return p.platform.HasWranglerConfig && len(p.Manifest.Secrets) == 0 && defaults.WranglerSecrets.AppliesTo(p.Manifest)
+	return p.platform.HasWranglerConfig && len(p.Manifest.Secrets) == p.impliedSecrets && defaults.WranglerSecrets.AppliesTo(p.Manifest)
 }
 
 // Load reads the project at a path, which is a directory or a source file. The project need not have been built.
@@ -250,6 +252,9 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 	} else if err := p.completeManifest(file, named); err != nil {
 		return nil, err
 	}
+	if err := p.applyWorkerExtensions(); err != nil {
+		return nil, err
+	}
 	if err = p.nameFunction(""); err == nil && o.Dev {
 		err = p.applyLocalVariables()
 	}
@@ -286,7 +291,7 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 		return nil
 	}
 	if wrangler.Find(p.Dir) != "" {
-		c, err := wrangler.Load(p.Dir, p.Manifest.Wrangler.Environment, p.Manifest.Wrangler.Ignore)
+		c, err := wrangler.Load(p.Dir, p.Manifest.Wrangler.Environment, p.toleratedBindings())
 		if err != nil {
 			return err
 		}

@@ -44,6 +44,7 @@ func TestMain(m *testing.M) {
 //	rollback => TEXT
 //	run WORD… => TEXT [| TEXT…]
 //	append FILE LINE
+//	secret FUNCTION NAME LINE…
 //	startup => warning: TEXT [| TEXT…]
 //	log => TEXT [| TEXT…]
 //	VARIES PATH
@@ -54,6 +55,7 @@ func TestMain(m *testing.M) {
 // CRON runs a schedule, and POLL repeats a GET until it matches. internal/test/apps compares with reference runtimes.
 // LEAVE disconnects once the response has begun, or once the second path responds with "begun".
 // VARIES expects three different bodies. The step startup gives "warning: none" if there is none.
+// In a header or body, ␣ is a space. In a body, ↵ ends a line.
 // In the files, $GUEST stands for the directory of the guest module.
 func TestSampleProjectsRunOnCluster(t *testing.T) {
 	need.Long(t)
@@ -89,6 +91,8 @@ func TestSampleProjectsRunOnCluster(t *testing.T) {
 					s.run(strings.Fields(words), want)
 				} else if words, ok := strings.CutPrefix(step, "append "); ok {
 					s.appendLine(words)
+				} else if words, ok := strings.CutPrefix(step, "secret "); ok {
+					s.setSecret(strings.Fields(words))
 				} else if step == "rollback" {
 					s.rollBack(want)
 				} else if step == "log" {
@@ -159,6 +163,12 @@ func (s *session) deploy(dir, wantOutput string) {
 		}
 	}
 	s.t.Fatalf("%s did not become ready", s.function)
+}
+
+func (s *session) setSecret(words []string) {
+	value := strings.Join(words[2:], "\n")
+	_, _, err := s.cluster.Operator().SetSecret(s.t.Context(), words[0], words[1], []byte(value), &perigee.Policy{})
+	s.check(err)
 }
 
 func (s *session) rollBack(want string) {
@@ -253,9 +263,9 @@ func (s *session) request(method, path string, fields []string) string {
 	header := http.Header{}
 	for _, field := range fields {
 		name, value, _ := strings.Cut(field, ":")
-		header.Add(name, value)
+		header.Add(name, strings.ReplaceAll(value, "␣", " "))
 	}
-	r, err := http.NewRequestWithContext(s.t.Context(), method, "https://"+s.function+".localhost"+path, strings.NewReader(header.Get("body")))
+	r, err := http.NewRequestWithContext(s.t.Context(), method, "https://"+s.function+".localhost"+path, strings.NewReader(strings.ReplaceAll(header.Get("body"), "↵", "\r\n")))
 	s.check(err)
 	r.Header = header
 	client := s.cluster.Client(s.cluster.Members()[0])

@@ -32,7 +32,10 @@ func (p *Project) Declarations(dir string) string {
 	}
 	for _, b := range p.jsRuntimeConfig.Bindings {
 		types[b.Name] = bindingTypes[b.Type].declaration
-		if entry := p.entryImport(dir); entry != "" && b.Type == bindObject && p.Manifest.Objects[b.Resource].Function == "" {
+		if module := p.importPath(dir, b.Resource); module != "" && b.Type == bindModule {
+			types[b.Name] = fmt.Sprintf("typeof import(%q).default", module)
+		}
+		if entry := p.importPath(dir, p.entryFile); entry != "" && b.Type == bindObject && p.Manifest.Objects[b.Resource].Function == "" {
 			types[b.Name] = fmt.Sprintf("Perigee.ObjectNamespace<InstanceType<typeof import(%q).%s>>", entry, b.Resource)
 		}
 	}
@@ -48,12 +51,12 @@ func (p *Project) Declarations(dir string) string {
 	return b.String()
 }
 
-// entryImport returns the path by which a file in dir imports the program, or "" if that is not TypeScript. The suffix .js
+// importPath returns the path by which a file in dir imports another, or "" if that is not TypeScript. The suffix .js
 // finds it under every moduleResolution.
-func (p *Project) entryImport(dir string) string {
-	ext := filepath.Ext(p.entryFile)
+func (p *Project) importPath(dir, file string) string {
+	ext := filepath.Ext(file)
 	from, errFrom := filepath.Abs(dir)
-	to, errTo := filepath.Abs(filepath.Join(p.Dir, strings.TrimSuffix(p.entryFile, ext)))
+	to, errTo := filepath.Abs(filepath.Join(p.Dir, strings.TrimSuffix(file, ext)))
 	relative, err := filepath.Rel(from, to)
 	if (ext != ".ts" && ext != ".tsx") || errors.Join(errFrom, errTo, err) != nil {
 		return ""

@@ -27,6 +27,9 @@ type Platform struct {
 	// one of Modules routes requests to them.
 	Functions []string
 
+	// Supplied has the files whose default exports are bindings, by name. They are evaluated between Modules and the program.
+	Supplied map[string]string
+
 	Define, Alias     map[string]string // as in esbuild
 	TSConfig          string
 	Node              bool // resolve packages as Node.js does, without waiting for the program to show that it needs this
@@ -48,10 +51,11 @@ const dataNamespace = "perigee:data"
 
 // importProgram returns the statements that bind the variable "program".
 func (p *Platform) importProgram(file string) string {
+	text := p.importSupplied()
 	if p.Functions == nil {
-		return fmt.Sprintf("import * as program from %s;\n", quoteJS("./"+file))
+		return text + fmt.Sprintf("import * as program from %s;\n", quoteJS("./"+file))
 	}
-	text := "const program = {};\n"
+	text += "const program = {};\n"
 	for i, file := range p.Functions {
 		text += fmt.Sprintf("import * as m%d from %s;\nprogram[%s] = m%[1]d;\n", i, quoteJS("./"+file), quoteJS(file))
 	}
@@ -73,6 +77,7 @@ func (p *Platform) setup(b esbuild.PluginBuild, dir string) {
 	maps.Copy(o.Define, p.Define)
 	o.Alias, o.Tsconfig, o.KeepNames = p.Alias, p.TSConfig, o.KeepNames || p.KeepNames
 
+	p.setupSupplied(b, dir)
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^perigee:data/`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
 		return esbuild.OnResolveResult{Path: strings.TrimPrefix(a.Path, dataNamespace+"/"), Namespace: dataNamespace}, nil
 	})
@@ -125,9 +130,24 @@ func (p *Program) ContainsWord(word string) bool {
 
 var requestSignalPattern = regexp.MustCompile(`req(uest)?\d*(\.raw)?\.signal\??\.(addEventListener|onabort)\b`)
 
+var fetchMethodPattern = regexp.MustCompile(`fetch\(([\w$]+)[\w$, ]*\) \{`)
+
 // ListensToRequestSignal reports whether the program appears to wait for the abort event of a request.
 func (p *Program) ListensToRequestSignal() bool {
-	return requestSignalPattern.Match(programText(p.unadaptedScript))
+	text := programText(p.unadaptedScript)
+	if requestSignalPattern.Match(text) {
+		return true
+	}
+
+	// A minifier renames the request, which is still the first parameter of fetch.
+	for _, m := range fetchMethodPattern.FindAllSubmatchIndex(text, -1) {
+		body, _, _ := bytes.Cut(text[m[1]:], []byte("\n}"))
+		signal := string(text[m[2]:m[3]]) + ".signal."
+		if containsWord(body, signal+"addEventListener") || containsWord(body, signal+"onabort") {
+			return true
+		}
+	}
+	return false
 }
 
 // AnswersServiceCalls reports whether the program has the receiving side of service bindings.

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
-const addListenerCall = `addEventListener\s*\(\s*["'\x60](fetch|scheduled|queue)\b`
+const addListenerCall = `addEventListener\s*\(\s*["'\x60](fetch|scheduled|queue|email)\b`
 
 var (
 	listenerPattern         = regexp.MustCompile(addListenerCall)

@@ -194,11 +194,12 @@ func entryModule(file string, optional []string, o Options) string {
 		fmt.Fprintf(&b, "import %s;\n", quoteJS("perigee:"+module))
 	}
 	if o.Command {
+		b.WriteString(o.Platform.importSupplied())
 		fmt.Fprintf(&b, "import { runCommand } from %s;\nrunCommand(() => import(%s));\n", quoteJS("perigee:js/runtime/command.ts"), quoteJS("./"+file))
 		return b.String()
 	}
-	b.WriteString(importClasses(file, o.Classes))
 	fmt.Fprintf(&b, "%sawait run(program, %s, %s);\n", o.Platform.importProgram(file), quoteJS(file), quoteJS(append([]string{}, o.Warm...)))
+	b.WriteString(importClasses(file, o.Classes)) // last, because the first import of the file determines when it is evaluated
 	return b.String()
 }
 

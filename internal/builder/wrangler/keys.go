@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -13,22 +14,21 @@ import (
 
 // unsupportedBindings maps the keys of bindings that Perigee lacks to their product names and, where one exists, an alternative.
 var unsupportedBindings = map[string]struct{ product, alternative string }{
-	"ai":                        {"Workers AI", "use the Workers AI REST API"},
-	"vectorize":                 {"Vectorize", "use Vectorize's REST API"},
-	"workflows":                 {"Workflows", "use a queue"},
-	"site":                      {"Workers Sites", "use assets"},
-	"text_blobs":                {"text blobs", "import the file"},
-	"data_blobs":                {"data blobs", "import the file"},
-	"wasm_modules":              {product: "WebAssembly modules"},
-	"analytics_engine_datasets": {product: "Analytics Engine"},
-	"browser":                   {product: "Browser Rendering"},
-	"containers":                {product: "Containers"},
-	"dispatch_namespaces":       {product: "Workers for Platforms"},
-	"images":                    {product: "Images"},
-	"logfwdr":                   {product: "log forwarding"},
-	"mtls_certificates":         {product: "mTLS certificates"},
-	"send_email":                {product: "Email Routing"},
-	"unsafe":                    {product: "unsafe bindings"},
+	"ai":                  {product: "Workers AI"},
+	"vectorize":           {product: "Vectorize"},
+	"workflows":           {"Workflows", "use a queue"},
+	"site":                {"Workers Sites", "use assets"},
+	"text_blobs":          {"text blobs", "import the file"},
+	"data_blobs":          {"data blobs", "import the file"},
+	"wasm_modules":        {product: "WebAssembly modules"},
+	"browser":             {product: "Browser Rendering"},
+	"containers":          {product: "Containers"},
+	"dispatch_namespaces": {product: "Workers for Platforms"},
+	"images":              {product: "Images"},
+	"logfwdr":             {product: "log forwarding"},
+	"mtls_certificates":   {product: "mTLS certificates"},
+	"send_email":          {product: "Email Routing"},
+	"unsafe":              {product: "unsafe bindings"},
 }
 
 // knownKeys lists the keys other than unsupportedBindings, after an environment has been selected.
@@ -71,6 +71,9 @@ var knownKeys = strict.Table{
 		"consumers": strict.Table{"queue type max_batch_size max_batch_timeout max_retries max_concurrency retry_delay dead_letter_queue": strict.Accepted},
 	},
 
+	"analytics_engine_datasets": strict.Table{"binding dataset": strict.Accepted},
+
+	"email":             strict.Ignored("Perigee receives mail through wrangler.email_secret in perigee.toml (docs/write/mail.md)"),
 	"placement":         strict.Ignored("use [placement] in perigee.toml"),
 	"compliance_region": strict.Ignored("use placement.residency in perigee.toml"),
 	"limits":            strict.Ignored("use [limits] in perigee.toml"),
@@ -133,13 +136,35 @@ func (c *Config) checkKeys(keys map[string]any, ignore []string, generated bool)
 				c.Warnings = append(c.Warnings, fmt.Sprintf("%s: the build added the binding %s, but Perigee does not support Images: transforming an image at run time will throw", c.File, name))
 			default:
 				errs = append(errs, fmt.Errorf("%s: %s: the binding %s needs %s, which Perigee does not support: %s, or add %[3]q to wrangler.ignore in perigee.toml if the app can run without it",
-					c.File, key, name, cmp.Or(kind.product, key), cmp.Or(kind.alternative, "remove it")))
+					c.File, key, name, cmp.Or(kind.product, key), remedy(key, name)))
 			}
 		}
 	}
 	warnings, err := strict.CheckKeys(c.File, settings, rules)
 	c.Warnings = append(c.Warnings, warnings...)
 	return errors.Join(append(errs, err)...)
+}
+
+// exampleModules has the examples that supply a kind of binding.
+var exampleModules = map[string]string{"ai": "examples/ai/ai.ts", "send_email": "examples/mail/smtp.ts"}
+
+// remedy tells the author what to do about an unsupported binding.
+func remedy(key, name string) string {
+	if example := exampleModules[key]; example != "" {
+		return "copy " + example + " from Perigee's source and " + SupplyAdvice(name, path.Base(example))
+	}
+
+	alternative := cmp.Or(unsupportedBindings[key].alternative, "remove it")
+	isOnEnv := name != key && key != "containers"
+	if !isOnEnv {
+		return alternative
+	}
+	return alternative + ", " + SupplyAdvice(name, strings.ToLower(name)+".ts")
+}
+
+// SupplyAdvice shows the line that makes a file of the project a binding.
+func SupplyAdvice(name, file string) string {
+	return fmt.Sprintf("supply the binding with wrangler.bindings.%s = %q in perigee.toml", name, "./"+file)
 }
 
 // collectFieldValues recursively collects the string values of all fields with the given name.

@@ -51,6 +51,8 @@ type Config struct {
 	Hyperdrive   []Binding                   `json:"hyperdrive"`
 	Services     []Service                   `json:"services"`
 	RateLimits   []RateLimit                 `json:"ratelimits"`
+	Datasets     []Dataset                   `json:"analytics_engine_datasets"`
+	EmailSenders []EmailSender               `json:"send_email"`
 	Queues       Queues                      `json:"queues"`
 	Triggers     struct{ Crons []string }    `json:"triggers"`
 
@@ -103,6 +105,17 @@ type D1Database struct {
 type R2Bucket struct {
 	Binding, Jurisdiction string
 	Name                  string `json:"bucket_name"`
+}
+
+// Dataset is a binding to Analytics Engine.
+type Dataset struct{ Binding, Dataset string }
+
+// EmailSender is a binding that sends mail. A list that is nil allows every address.
+type EmailSender struct {
+	Name                string
+	Destination         string   `json:"destination_address"`
+	AllowedDestinations []string `json:"allowed_destination_addresses"`
+	AllowedSenders      []string `json:"allowed_sender_addresses"`
 }
 
 // Service is a binding to another Worker.

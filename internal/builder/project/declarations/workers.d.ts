@@ -1,3 +1,8 @@
+declare module 'cloudflare:email' {
+  export type EmailMessage = Perigee.EmailMessage;
+  export const EmailMessage: new (from: string, to: string, raw: EmailMessage['raw']) => EmailMessage;
+}
+
 declare module 'cloudflare:workers' {
   export abstract class DurableObject<Env = Perigee.Env> {
     protected ctx: DurableObjectState;

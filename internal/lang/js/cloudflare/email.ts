@@ -1,5 +1,6 @@
-// cloudflare:email. Frameworks such as agents import it whether or not the app sends mail.
+// cloudflare:email
 
-export function EmailMessage(): never {
-  throw new TypeError('Perigee does not support Email Routing: send mail through SMTP or an HTTP API');
+/** A MIME message with its envelope. Unlike on Workers, raw is readable, because a module of the project sends it. */
+export class EmailMessage implements Perigee.EmailMessage {
+  constructor(readonly from: string, readonly to: string, readonly raw: string | ReadableStream<Uint8Array>) {}
 }

@@ -4,6 +4,7 @@ declare namespace Perigee {
     fetch?(request: Request & { cf: Location }, env: Env, ctx: Context): Response | Promise<Response>;
     scheduled?(controller: ScheduledController, env: Env, ctx: Context): unknown;
     queue?(batch: MessageBatch<Body>, env: Env, ctx: Context): unknown;
+    email?(message: ForwardableEmailMessage, env: Env, ctx: Context): unknown;
   }
 
   /** Variables, secrets and bindings. `perigee types` adds the members. */
@@ -191,6 +192,33 @@ declare namespace Perigee {
     readonly messages: readonly Message<Body>[];
     ackAll(): void;
     retryAll(options?: Delay): void;
+  }
+
+  /** A MIME message. The addresses are those of its envelope. */
+  interface EmailMessage {
+    readonly from: string;
+    readonly to: string;
+    readonly raw: string | ReadableStream<Uint8Array>;
+  }
+
+  interface ForwardableEmailMessage extends EmailMessage {
+    readonly raw: ReadableStream<Uint8Array>;
+    readonly rawSize: number;
+    readonly headers: Headers;
+    /** Makes the mail server return the message to its sender. */
+    setReject(reason: string): void;
+    forward(recipient: string, headers?: Headers): Promise<unknown>;
+    reply(message: EmailMessage): Promise<unknown>;
+  }
+
+  interface AnalyticsEngineDataset {
+    writeDataPoint(point?: DataPoint): void;
+  }
+
+  interface DataPoint {
+    indexes?: (string | ArrayBuffer | null)[];
+    blobs?: (string | ArrayBuffer | null)[];
+    doubles?: number[];
   }
 
   interface ScheduledController {

@@ -10,6 +10,8 @@ export interface Config {
   globals?: boolean;
   /** Only triggers and service bindings may call the program. */
   private?: boolean;
+  /** The name of the secret that authenticates messages for email(). */
+  emailSecret?: string;
   /** The path of the first route, unless the gateway strips it. */
   routePrefix?: string;
   /** The program's service bindings have the RPC of Durable Objects, pass WebSockets, and reject if the callee throws. */
@@ -47,8 +49,8 @@ export interface Config {
 
 export interface Binding {
   name: string;
-  type: 'assets' | 'kv' | 'd1' | 'r2' | 'object' | 'queue' | 'service' | 'ratelimit' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
-  /** A bucket, a database, a class's key in the manifest, a function, the URL of a rate limit, or a queue as QUEUE or QUEUE.FUNCTION. */
+  type: 'assets' | 'kv' | 'd1' | 'r2' | 'object' | 'queue' | 'service' | 'ratelimit' | 'analytics' | 'module' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
+  /** A bucket, a database, a class's key in the manifest, a function, a dataset, a module, the URL of a rate limit, or a queue as QUEUE or QUEUE.FUNCTION. */
   resource: string;
   /** The default delay of a queue's messages, in seconds. */
   delay?: number;
@@ -95,10 +97,13 @@ export const config = data as Config;
 /** Puts the bindings of one type on env. */
 export function bind(type: Binding['type'], create: (binding: Binding) => unknown): void {
   for (const binding of config.bindings ?? []) {
-    if (binding.type !== type) continue;
-    env[binding.name] = create(binding);
-    if (config.globals) Reflect.set(globalThis, binding.name, env[binding.name]);
+    if (binding.type === type) setBinding(binding.name, create(binding));
   }
+}
+
+export function setBinding(name: string, value: unknown): void {
+  env[name] = value;
+  if (config.globals) Reflect.set(globalThis, name, value);
 }
 
 /** Returns the schedule or queue that sent a request. Gateways strip Perigee-Trigger from client requests. */

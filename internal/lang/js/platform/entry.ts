@@ -19,12 +19,14 @@ export const adapters: {
   lambda?: (program: Program) => Handler | undefined;
   triggers?: Middleware;
   callee?: Middleware;
+  email?: Middleware;
   objects?: Middleware;
 } = {};
 
 /** Marks WorkerEntrypoint and its subclasses. */
 export const entrypointClass = Symbol('WorkerEntrypoint');
 
+const eventTypes = ['scheduled', 'queue', 'email'];
 const methods = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS', 'PATCH'];
 const advice = 'write export default { fetch(request, env, ctx) { return new Response("hello") } }';
 
@@ -45,7 +47,7 @@ export async function findHandler(program: Program, file: string): Promise<Handl
   let handler = adapters.router?.(program) ?? exportedHandler(program) ?? (await serverHandler());
   if (!handler && program.default === undefined) throw new TypeError(`${file} exports nothing that answers requests: ${advice}`);
   if (!handler) throw new TypeError(`the default export of ${file} is not a function and has no fetch method: ${advice}`);
-  for (const wrap of [adapters.triggers, adapters.callee, adapters.objects]) handler = wrap?.(handler, program) ?? handler;
+  for (const wrap of [adapters.triggers, adapters.callee, adapters.email, adapters.objects]) handler = wrap?.(handler, program) ?? handler;
   return handler;
 }
 
@@ -67,7 +69,7 @@ function exportedHandler(program: Program): Handler | undefined {
   if (handler) return handler;
   if (typeof program.fetch === 'function') return program.fetch as Handler;
   if (listeners.fetch) return callFetchListeners;
-  const withoutFetch = eventHandler(program, 'scheduled') || eventHandler(program, 'queue') || Object.values(program).some(isEntrypoint) || adapters.objects;
+  const withoutFetch = eventTypes.some((type) => eventHandler(program, type)) || Object.values(program).some(isEntrypoint) || adapters.objects;
   return served ?? adapters.lambda?.(program) ?? (withoutFetch ? notFound : undefined);
 }
 
@@ -92,11 +94,20 @@ export function methodOf(exported: unknown, name: string): EventHandler | undefi
   return typeof method === 'function' ? method.bind(exported) : undefined;
 }
 
-/** Returns the program's scheduled() or queue() handler, in either Worker format. */
-export function eventHandler(program: Program, type: 'scheduled' | 'queue'): EventHandler | undefined {
+/** Returns the program's handler for one of eventTypes, in either Worker format. */
+export function eventHandler(program: Program, type: string): EventHandler | undefined {
   const registered = listeners[type];
   if (!registered) return methodOf(program.default, type);
-  return (event, _env, ctx) => Promise.all(registered.map((listener) => listener({ ...(event as object), ...ctx, type } as unknown as Event)));
+  return (event, _env, ctx) => {
+    const members = type === 'email' ? { message: event } : (event as object);
+    return Promise.all(registered.map((listener) => listener({ ...members, ...ctx, type } as unknown as Event)));
+  };
+}
+
+/** No Wrangler key declares this handler. Frameworks such as Nitro export every kind, whether or not the app uses it. */
+export function warnOfUnusedEmailHandler(program: Program, warn: (message: string) => void): void {
+  if (adapters.email || !eventHandler(program, 'email') || methodOf(program.default, 'tail')) return;
+  warn('the email() handler is never called: to receive mail, set wrangler.email_secret = "MAIL_TOKEN" in perigee.toml (docs/write/mail.md)');
 }
 
 /** Reports whether a value is an http.Server or an app of Express, Connect or Koa. */
@@ -137,7 +148,8 @@ const listen = addEventListener.bind(globalThis);
 
 Object.assign(globalThis, {
   addEventListener(type: string, listener: EventListenerOrEventListenerObject, options?: AddEventListenerOptions) {
-    if (type !== 'fetch' && type !== 'scheduled' && type !== 'queue') return listen(type, listener, options);
+    if (type !== 'fetch' && !eventTypes.includes(type)) return listen(type, listener, options);
+    if (type === 'email') listen(type, listener, options); // a program may also dispatch its own events of this name
     (listeners[type] ??= []).push(typeof listener === 'function' ? listener : listener.handleEvent.bind(listener));
   },
   // The bundler replaces Bun.serve with this function.

@@ -21,7 +21,7 @@ adapters.triggers = (next, program) => {
 };
 
 /** Runs a handler and the work that it passes to waitUntil. The event fails if any of them fails. */
-async function runToCompletion(handler: EventHandler, event: object): Promise<void> {
+export async function runToCompletion(handler: EventHandler, event: object): Promise<void> {
   const pending: Promise<unknown>[] = [];
   const failures: unknown[] = [];
   const waitUntil = (work: unknown) => void pending.push(Promise.resolve(work).catch((e) => failures.push(e)));
