@@ -30,6 +30,9 @@ type app struct {
 	Refused   string            `toml:"refused"`   // if set, the deploy must fail with a message that contains this text
 	Missing   string            `toml:"missing"`   // if set, responses are lists of names, and this page lists those that Perigee lacks
 	Warm      []string          `toml:"warm"`      // paths; if set, the app is compared a second time with this warm-up, except in the quick subset
+	Examples  []string          `toml:"examples"`  // files in the repository's examples folder to copy into the app
+	Builds    []string          `toml:"builds"`    // bundled versions of Entry, which must give the same responses and warnings for about the same fuel
+	Warnings  []string          `toml:"warnings"`  // texts that the output of every deploy must contain
 	Requests  []request         `toml:"request"`
 
 	name   string
@@ -37,6 +40,8 @@ type app struct {
 	probes bool
 
 	withoutHooks bool // deploy with startup_hooks = false
+
+	fuel map[string]float64 // by path, from the latest response with a receipt
 }
 
 // configFiles make a project deployable as it is. Without one of them, the suite generates a perigee.toml.
@@ -69,6 +74,9 @@ func (a *app) prepare(t *testing.T, s *suite) {
 	source := filepath.Join("testdata", a.name)
 	a.dir = filepath.Join(s.dir, "apps", a.name)
 	install(t, source, a.dir, a.Build)
+	for _, file := range a.Examples {
+		writeFile(t, filepath.Join(a.dir, filepath.Base(file)), readFile(t, filepath.Join("../../../examples", file)))
+	}
 
 	expand := strings.NewReplacer("$MOCK", "http://"+s.mock, "$SERVICE", s.service).Replace
 	env := map[string]string{"MOCK": "http://" + s.mock, "SERVICE": s.service}

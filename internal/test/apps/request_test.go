@@ -44,6 +44,7 @@ const requestTimeout = 90 * time.Second
 type client struct {
 	http   *http.Client
 	origin string
+	fuel   map[string]float64 // see app.fuel
 }
 
 func newClient(t *testing.T, a *app, addr string) *client {
@@ -52,7 +53,7 @@ func newClient(t *testing.T, a *app, addr string) *client {
 	transport := &http.Transport{DisableCompression: true, DisableKeepAlives: true, DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}}
-	return &client{origin: "http://" + a.host(), http: &http.Client{
+	return &client{origin: "http://" + a.host(), fuel: map[string]float64{}, http: &http.Client{
 		Transport: transport, Jar: jar, Timeout: requestTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
@@ -90,6 +91,7 @@ func (c *client) observeOnce(r request) (string, error) {
 	}
 	defer resp.Body.Close()
 	body := readBody(resp)
+	c.fuel[r.Path] = receiptFuel(resp)
 	if status := cmp.Or(r.Status, http.StatusOK); resp.StatusCode != status || !strings.Contains(body, r.Contains) {
 		return "", fmt.Errorf("got status %d and body %.1000q, want status %d and a body containing %q", resp.StatusCode, body, status, r.Contains)
 	}

@@ -135,6 +135,7 @@ func (s *suite) compare(t *testing.T, a *app) {
 	a.prepare(t, s)
 	requests, want := s.record(t, a)
 	s.replay(t, a, requests, want)
+	s.compareBuilds(t, a, requests, want)
 	if len(a.Warm) == 0 || quickOnly() || a.withoutHooks { // Several frameworks need their hooks to keep a warm-up.
 		return
 	}
@@ -166,7 +167,13 @@ func (s *suite) replay(t *testing.T, a *app, requests []request, want []string) 
 	if strings.Contains(string(out), "matches none of Perigee's startup hooks") {
 		t.Errorf("a library's hooks are outdated:\n%s", tail(string(out)))
 	}
+	for _, warning := range a.Warnings {
+		if !strings.Contains(string(out), warning) {
+			t.Errorf("the deploy does not warn with %q:\n%s", warning, tail(string(out)))
+		}
+	}
 	c := newClient(t, a, s.gateway)
+	a.fuel = c.fuel
 	for i, r := range requests {
 		t.Run(cmp.Or(r.name, r.method()+strings.ReplaceAll(r.Path, "/", " ")), func(t *testing.T) {
 			got, err := c.observe(r)
