@@ -31,7 +31,7 @@ func (p *Project) applyWranglerAnalytics(c *wrangler.Config) error {
 		b := binding{Name: d.Binding, Type: bindAnalytics, Resource: cmp.Or(d.Dataset, d.Binding)}
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, b)
 		p.warn("the data points of %s go to the function's log, not to Analytics Engine: "+
-			"read them with `perigee logs`, or %s", d.Binding, wrangler.SupplyAdvice(d.Binding, "analytics.ts"))
+			"read them with `perigee logs`, or %s", d.Binding, wrangler.SupplyAdvice(d.Binding, "analytics-binding.ts"))
 	}
 	return nil
 }

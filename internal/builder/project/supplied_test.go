@@ -10,9 +10,9 @@ func TestMissingBindingsAreSuppliedOrRefusedWithTheRemedy(t *testing.T) {
 	const dataset = "analytics_engine_datasets = [{binding = 'X'}]"
 	const supply = "wrangler.bindings.X = './x.ts'"
 	for _, c := range []struct{ wrangler, manifest, want string }{
-		{"ai.binding = 'AI'", "", `wrangler.bindings.AI = "./ai.ts"`},
+		{"ai.binding = 'AI'", "", `wrangler.bindings.AI = "./ai-binding.ts"`},
 		{"send_email = [{name = 'EMAIL'}]", "", `wrangler.bindings.EMAIL = "./smtp.ts"`},
-		{"from_next_year.binding = 'X'", "", `wrangler.bindings.X = "./x.ts"`},
+		{"from_next_year.binding = 'X'", "", `wrangler.bindings.X = "./x-binding.ts"`},
 		{"containers = [{name = 'box'}]", "", "remove it, or add"},
 		{"from_next_year.binding = 'X'", supply, `"X": typeof import("./x.js").default`},
 		{dataset, "", "the data points of X go to the function's log"},

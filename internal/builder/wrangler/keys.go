@@ -145,8 +145,9 @@ func (c *Config) checkKeys(keys map[string]any, ignore []string, generated bool)
 	return errors.Join(append(errs, err)...)
 }
 
-// exampleModules has the examples that supply a kind of binding.
-var exampleModules = map[string]string{"ai": "examples/ai/ai.ts", "send_email": "examples/mail/smtp.ts"}
+// exampleModules has the examples that supply a kind of binding. No suggested file is named like a popular package,
+// which it would hide in a project whose tsconfig.json sets baseUrl.
+var exampleModules = map[string]string{"ai": "examples/ai/ai-binding.ts", "send_email": "examples/mail/smtp.ts"}
 
 // remedy tells the author what to do about an unsupported binding.
 func remedy(key, name string) string {
@@ -159,7 +160,7 @@ func remedy(key, name string) string {
 	if !isOnEnv {
 		return alternative
 	}
-	return alternative + ", " + SupplyAdvice(name, strings.ToLower(name)+".ts")
+	return alternative + ", " + SupplyAdvice(name, strings.ToLower(name)+"-binding.ts")
 }
 
 // SupplyAdvice shows the line that makes a file of the project a binding.

@@ -41,7 +41,7 @@ const mediaModel = /diffusion|flux|dreamshaper|leonardo|tts|llava/i;
 export default {
   async run(model: string, inputs: Inputs, { signal, returnRawResponse }: Options = {}): Promise<unknown> {
     const isChat = (inputs.messages ?? inputs.prompt) !== undefined && !inputs.image && !mediaModel.test(model);
-    if (!isChat && !embeddingModel.test(model)) throw new Error(`ai.ts supports only text generation and embeddings: add the task of ${model} to it`);
+    if (!isChat && !embeddingModel.test(model)) throw new Error(`ai-binding.ts supports only text generation and embeddings: add the task of ${model} to it`);
 
     const result = await (isChat ? generate : embed)(model, inputs, signal);
     if (!returnRawResponse) return result;
