@@ -49,8 +49,9 @@ func (g *Group) sleepIfIdle() {
 		}
 	}
 
-	g.replan()
-	if g.idleTicks == 0 { // a member may have caught up since the last plan
+	g.replan() // a member may have caught up since the last plan
+
+	if g.idleTicks == 0 { // replan has found work
 		return
 	}
 
