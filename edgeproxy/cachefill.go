@@ -148,7 +148,7 @@ func (f *cacheFill) start(leader *requestState, q *cacheLookup) {
 	var idleCtx *idleContext
 	if limit := time.Duration(leader.fn.Live.Manifest.Limits.Timeout); limit > 0 {
 		var excused func() bool
-		if leader.isPatient() {
+		if leader.isPatient() { // the function may stay silent for as long as any client waits
 			excused = f.hasClients
 		}
 		idleCtx, expire = withExcusableTimeout(ctx, limit, limit, excused)
@@ -172,7 +172,7 @@ func (f *cacheFill) start(leader *requestState, q *cacheLookup) {
 		regionSteering: leader.regionSteering,
 		receiptLevel:   ReceiptOff,
 	}
-	v.receipt = Receipt{Entry: leader.receipt.Entry, Reason: ReasonRefused, ID: leader.meta.id}
+	v.receipt = Receipt{Entry: leader.receipt.Entry, Reason: ReasonRefused, ID: leader.meta.id} // until a node is chosen
 	v.stallGuard.idleCtx = idleCtx
 	v.response = responseWriter{
 		w:          f,

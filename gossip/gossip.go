@@ -164,7 +164,7 @@ func New(conf Config) (*Gossip, error) {
 	local.publishingSuspended = conf.Hushed
 	local.status = conf.Row
 	local.status.Revisions = maps.Clone(conf.Row.Revisions)
-	local.status.Collects = orphanGCVersion
+	local.status.Collects = orphanGCVersion // tells peers by which rules this node deletes obsolete records
 	local.status.Sealing = conf.Identity.SealingKey()
 	local.status.Node = g.self
 	local.status.Incarnation = uint64(time.Now().UnixMilli())

@@ -688,7 +688,7 @@ func (n *Node) Close() {
 			n.replicator.StopContainers()
 		}
 		if n.canaries != nil {
-			n.canaries.Rest()
+			n.canaries.Rest() // so that the next process does not count this exit as a crash
 		}
 		if n.objects != nil {
 			n.objects.Close()

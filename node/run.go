@@ -111,10 +111,10 @@ func (n *Node) Run(ctx context.Context) error {
 		return context.Cause(failed)
 	}
 	if n.cfg.Predecessor != nil {
-		n.assumeRecentClients()
+		n.assumeRecentClients() // so that a stop waits for the DNS caches of the predecessor's clients
 	}
 
-	// The outer components bring in requests and triggers, so they start last and stop first.
+	// The outer components bring in requests and triggers, so they stop first.
 	n.awaitRoutes(ctx, failed)
 	outer := []runningComponent{
 		start("object placement", n.objects.FollowUsers),
@@ -144,7 +144,7 @@ func (n *Node) Run(ctx context.Context) error {
 			upgrades = nil // the listeners are closed
 		case program := <-upgrades:
 			over, toStop := n.runUpgrade(ctx, program, slices.Concat(inner, dns))
-			if toStop != nil {
+			if toStop != nil { // stopped during the handover; in-flight requests still use the successor's stores
 				defer toStop.Stop(n.cfg.DNSDrainTimeout + n.cfg.DrainTimeout + successorStopTimeout)
 			}
 			if over {

@@ -164,6 +164,8 @@ func (r *routeRequest) newCandidateNode(p *perigee.Peer, rev *perigee.Revision, 
 // computeScore fills o with the node's current score and priority class.
 func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	o.peer = c.peer
+
+	// The load that the node has reported to this gateway takes precedence over the gossiped one while it is fresh.
 	load := &c.peer.Load
 	if (f.Load.Slots > 0 && now.Sub(f.LoadAt) <= LoadTTL) || load.Slots == 0 {
 		load = &f.Load

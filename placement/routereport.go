@@ -88,6 +88,7 @@ func (p *Profile) Explain(fn *perigee.Function, v *perigee.View) []RoutePlacemen
 	return out
 }
 
+// explainRoute routes an imaginary request from a region, and compares the chosen node with the alternatives.
 func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost *RouteCost, from perigee.Region) RoutePlacement {
 	v, out := m.view, RoutePlacement{Route: r.label(), From: from, Rate: r.Rates[from], Trips: r.Trips}
 	entry, _ := Gateway(v, from)
@@ -105,6 +106,9 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 		way := m.rtts.between(from, n.Region)
 		return way + least, way + most
 	}
+
+	// Gateways overrule the ranking for a single instance and for a route with write transactions: both run at the
+	// primary.
 	chosen, single := v.Observed.Nodes[d.Candidates[0].Node], fn.Live.Manifest.Isolation == "single"
 	stays := slices.ContainsFunc(d.Candidates, func(c Candidate) bool { return c.Node == cost.StaysAt() })
 	if m.primary != nil && (single || stays) {

@@ -119,6 +119,7 @@ func (p *UserClient) CreateToken(ctx context.Context, spec TokenSpec) (t identit
 		return t, err
 	}
 
+	// These restrictions are explicit, because they do not apply to tokens from before release 0.6.
 	spec.Scope.ProtectsContainers = spec.Kind == record.TokenDeploy
 	spec.Scope.ProtectsHosts = spec.Kind == record.TokenDeploy
 	if t, err = identity.NewToken(spec.Kind, p.Genesis, signer, addrs); err != nil {

@@ -181,7 +181,7 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 // validateAndPlan runs all checks that do not need the bundle and plans the placement. On error, fn is nil if the records could
 // not be verified.
 func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte) (fn *perigee.Function, plan placement.Plan, err error) {
-	ctx = group.WithRevision(ctx, group.Exempt)
+	ctx = group.WithRevision(ctx, group.Exempt) // a restore must not refuse the reads of these checks
 	fn, err = d.proposedFunction(ctx, revision, pointer)
 	if err != nil {
 		return nil, plan, err

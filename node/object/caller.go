@@ -70,6 +70,8 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 		return nil, err
 	}
 
+	// The first object of a jurisdiction needs a function that may keep objects there. A jurisdiction whose empty cell
+	// has retired does not count as new.
 	if _, exists := r.birthCell(v, objectdb.ID(t.ID)); !exists {
 		_, existed := group.DormantDirectory(v, t.Function, t.ID.Jurisdiction())
 		if err := objectaccess.CheckNewJurisdiction(v, c.manifest, t); err != nil && !existed {
@@ -90,7 +92,7 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	}
 	locality.CountObjectCall(ctx, func() group.Key { return r.lastCellOf(head.object()) })
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
-	head.callerTerm, _ = ctx.Value(termContextKey{}).(*term)
+	head.callerTerm, _ = ctx.Value(termContextKey{}).(*term) // nil unless the caller is an object
 	head.trip = trip{roundtrip.From(ctx).BeginObjectCall(), t.Function == c.manifest.Name && stub.Hint == ""}
 
 	spent := timeline.From(ctx)

@@ -128,7 +128,7 @@ func (o *object) run() {
 			o.mailbox.Reject(mailbox.Frame{Kind: mailbox.FrameRefused})
 		}
 		if _, pending := o.mailbox.Pending(); !pending || stopping {
-			if t.retire(o) {
+			if t.retire(o) { // fails while the object has calls, sockets or a pause
 				return
 			}
 			select {
@@ -139,7 +139,7 @@ func (o *object) run() {
 			continue
 		}
 
-		if !o.checkOwner() {
+		if !o.checkOwner() { // it has ended the calls and sockets
 			continue
 		}
 		cause := o.runInstance()

@@ -137,7 +137,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 
 	if err := s.checkCA(ctx); err != nil {
 		if errors.Is(err, errCAUnreachable) {
-			s.handOver(ctx, name, o)
+			s.handOver(ctx, name, o) // another issuer may be able to reach the CA
 		}
 		return err
 	}
@@ -200,7 +200,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 		return err
 	}
 	began, replaces := time.Now(), old
-	if c.From != s.acmeDirectoryURL() {
+	if c.From != s.acmeDirectoryURL() { // only the CA that issued the old certificate knows it
 		replaces = nil
 	}
 	cert, err := s.placeOrder(ctx, account, name, replaces, o)

@@ -76,6 +76,8 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if err != nil {
 		return res, err
 	}
+
+	// If the revision has no RPC sessions, the caller falls back to a call that passes only data.
 	if !h.rev.Manifest.RPCSessions && rpcsession.Is(r.Header) {
 		signalAccepted(w)
 		rpcsession.Decline(w)
@@ -95,6 +97,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		}
 	}()
 
+	// If this process was paused, another node may have taken over the single instance.
 	if err := l.replicator.leases.confirmOverduePrimary(ctx, h.rev); err != nil {
 		return res, l.notLoadedError(err)
 	}
@@ -122,7 +125,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	defer m.finishAfterPanic()
 
 	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired.Domain, r)
-	if l.replicator.disposable {
+	if l.replicator.disposable { // under `perigee dev`, the function sees the browser's address
 		asked = devorigin.Restore(asked)
 	}
 	isUpgrade := r.Header.Get("Upgrade") != ""
@@ -165,12 +168,15 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		return res, nil
 	}
 
+	// A single instance interleaves its requests, so a callee's placement.callers has to consider all of its clients.
 	if isSingle(&h.rev.Manifest) && callgraph.MakesCalls(&h.rev.Manifest) {
 		clients, region := l.replicator.leases.clientsOf(fn.Name), clientregion.Of(ctx)
 		clients.Enter(region)
 		defer clients.Leave(region)
 	}
 	m.explainsRefusal = r.Header.Get(edgeproxy.HeaderTrigger) == "" // a trigger treats all exceptions alike
+
+	// A canary run must not pass while its requests hang.
 	m.unanswered = &h.unanswered
 	m.unanswered.Add(1)
 	if !l.replicator.isSplitCandidate(h.rev) {

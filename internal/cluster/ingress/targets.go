@@ -44,7 +44,8 @@ type Target struct {
 
 func (t Target) key() string { return fmt.Sprint(t.Node.ID, " ", t.Service, " ", t.Addrs[0]) }
 
-// targets returns the services that visitors depend on, or nothing if the cluster has no name server.
+// targets returns the services that visitors depend on, or nothing if the cluster has no name server. Their probes
+// only feed `perigee status`, and do not change DNS answers.
 func targets(v *perigee.View) (out []Target) {
 	if !HasNameServer(v) {
 		return nil

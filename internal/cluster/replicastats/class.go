@@ -175,7 +175,7 @@ func (c *Class) assign(options []Option, r Request, now time.Time, chance float6
 		return choice
 	}
 
-	// While several clients are active, none takes part twice in a row.
+	// While several clients are active, none takes part twice in a row, so that one client cannot move the others.
 	sameClient := len(t.entries) > 0 && t.entries[len(t.entries)-1].client == r.Client
 	if sameClient && now.Sub(c.clientChangeAt) < clientActiveTime {
 		return choice
@@ -349,6 +349,7 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 		return
 	}
 
+	// The longer nothing has changed, the more results the challenger needs to win.
 	age := min(1, float64(c.results-c.learningSince)/learningResults)
 	c.trial = &trial{
 		challenger: challenger,

@@ -221,7 +221,7 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 	switch {
 	case o.HTTP || o.Custom:
 		return page, completePage(ctx, page, func(ctx context.Context, o *Object) (*Object, error) { return headOrNil(ctx, s, o.Key) })
-	case s.moved:
+	case s.moved: // the listing lacks the original times and entity tags of moved objects
 		return page, completePage(ctx, page, s.withOriginal)
 	}
 	return page, nil

@@ -51,7 +51,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 		return nil, err
 	}
 
-	s.awaitClock(r.Context())
+	s.awaitClock(r.Context()) // replicas expire data by the time in the primary's commands
 	v := s.cfg.View()
 	if err := s.checkMayServe(v, key, c.Kind); err != nil {
 		return nil, err

@@ -113,7 +113,7 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	if mayHaveChanged || (ticked && awaitsReplicas()) {
 		r.findMissingReplicas(v, st, now)
 	}
-	if st == nil {
+	if st == nil { // this node has never stored any state
 		return
 	}
 
@@ -193,7 +193,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 		// The primary's copy is too damaged for a normal leadership transfer.
 		r.askStandbyToTakeOver(key, h.Standby, status.Applied)
 	case status.Leader == "" && h != nil && changed:
-		g.Ask(h.Node)
+		g.Ask(h.Node) // all members that the replica knows may have been replaced
 		fallthrough
 	default:
 		delete(r.upkeep, key)

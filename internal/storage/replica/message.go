@@ -123,6 +123,8 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 		return
 	}
 
+	// A position that does not fit this history suggests a fork. kindLost has no position, and kindOutdated reports a
+	// fork that is already decided.
 	if e.kind != kindOutdated && e.kind != kindLost && g.isForeign(e.position(), e.term) {
 		g.suspectFork(from, g.isLeader() && member && e.term == g.leaderTerm)
 		return
@@ -137,7 +139,7 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 			if g.refusesNonMember(from) {
 				return
 			}
-			g.routes[e.from] = from
+			g.routes[e.from] = from // for the reply; this replica's configuration may be empty or outdated
 		}
 		g.receiveRaft(from, e)
 	case kindLeaseRequest, kindLeaseGrant, kindLeaseRelease:
@@ -145,6 +147,8 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	case kindSleep:
 		g.followIntoSleep(e)
 	case kindHello:
+		// The sender doubts that it has a leader. That wakes the leader, or a sleeping replica (one without a ticker)
+		// that still follows the sender.
 		if !member && g.state.Applied > 0 {
 			g.send(from, envelope{kind: kindRemoved, to: e.from, payload: g.history().encode()})
 		} else if g.isLeader() || (g.ticker == nil && g.node.BasicStatus().Lead == e.from) {

@@ -81,6 +81,7 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 		return report, err
 	}
 
+	// The report needs this response's bookmark and size. The primary confirms them only if BEGIN is not alone.
 	start := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: "BEGIN; SELECT 1"}}})
 	if start.Error != nil {
 		return report, start.Error

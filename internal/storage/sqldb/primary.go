@@ -162,7 +162,7 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 			ses.close()
 		}
 		return s.replyOf(replyHead{RolledBack: c.Resume}, &sqlrun.Outcome{Error: s.errReceiptExpired(), State: c.State}, "", true), nil
-	case ses == nil && c.Resume && c.Repeated:
+	case ses == nil && c.Resume && c.Repeated: // an earlier attempt at this COMMIT may have ended the session
 		return s.findCommit(ctx, g, key, c)
 	case ses == nil && c.Resume:
 		return s.transactionLost(c), nil
