@@ -118,6 +118,7 @@ func (r *Replicator) markUnloaded(h *localRevision) {
 		held := &localRevision{rev: h.rev, replicaState: perigee.Held, keepUntil: h.keepUntil, unneededSince: h.unneededSince}
 		held.lastRequestUnixNanos.Store(h.lastRequestUnixNanos.Load())
 		r.revisions.set(h.rev.ID, held)
+		r.containers.Unload(h.rev.ID) // a process on V8 would keep these transports and secrets after the next load
 		h.transports.close()
 	}
 }
