@@ -111,9 +111,10 @@ func TestV8ProcessIsReplacedWithoutHarmingOthers(t *testing.T) {
 			c.awaitLog(fault.name, fault.reason)
 			c.awaitProblem("fra-1", admin.ProblemContainerFailing, "the V8 process of "+fault.name+" failed")
 
-			if c.get("fra-1", fault.name).body == before {
-				t.Error("the same process answers")
-			}
+			c.await("another process", func() bool { // on a busy machine, its start may outlast the timeout
+				got := c.request("fra-1", http.MethodGet, fault.name, "")
+				return got.status == http.StatusOK && got.body != before
+			})
 			c.expect("neighbour", neighbour)
 		})
 	}
@@ -127,7 +128,7 @@ func TestIdleV8ProcessesStayUntilTheirMemoryIsNeeded(t *testing.T) {
 		processes[name] = c.get("fra-1", name).body
 	}
 	for name, process := range processes {
-		c.await(name+" in the same process", func() bool { return c.get("fra-1", name).body == process })
+		c.expect(name, process)
 	}
 
 	c.await("a deploy that needs all memory", func() bool {
@@ -138,6 +139,17 @@ func TestIdleV8ProcessesStayUntilTheirMemoryIsNeeded(t *testing.T) {
 	if c.get("fra-1", "first").body == processes["first"] {
 		t.Error("the stopped process answers")
 	}
+}
+
+func TestBusyTimeOnV8SpendsABudget(t *testing.T) {
+	c := startV8Node(t, perigee.GiB)
+	c.deployWorker("costly", onV8, withNotes, `budget = { amount = "1", price = { gib_seconds = "10" } }`)
+	c.request("fra-1", http.MethodGet, "costly/put-later?a", "") // 128 MiB for 1.5 s
+
+	c.await("the spent budget", func() bool {
+		got := c.request("fra-1", http.MethodGet, "costly", "")
+		return got.status == http.StatusServiceUnavailable && strings.Contains(got.body, "budget")
+	})
 }
 
 func TestFunctionOnV8KeepsItsGuarantees(t *testing.T) {
@@ -164,7 +176,7 @@ func testV8Secrets(t *testing.T, c cluster) {
 }
 
 func testV8KeepsData(t *testing.T, c cluster) {
-	const withCounter = `objects.Counter.binding = "COUNTER"`
+	const withCounter = `objects.Counter.bindings = ["COUNTER"]`
 	c.deployWorker("site", withNotes, withCounter, `env.GREETING = "wasm"`)
 	c.get("fra-1", "site/put?one")
 	c.expect("site/count", "1")

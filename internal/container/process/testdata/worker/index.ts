@@ -5,6 +5,11 @@ interface Env {
   [secret: string]: unknown;
 }
 
+interface Counts {
+  get(key: string): number | undefined;
+  put(key: string, value: number): void;
+}
+
 interface Context {
   waitUntil(work: Promise<unknown>): void;
 }
@@ -44,11 +49,11 @@ export default {
 };
 
 export class Counter {
-  constructor(private readonly state: { storage: { kv: Map<string, number> } }) {}
+  constructor(private readonly state: { storage: { kv: Counts } }) {}
 
   fetch(): Response {
     const { kv } = this.state.storage;
-    kv.set('count', (kv.get('count') ?? 0) + 1);
+    kv.put('count', (kv.get('count') ?? 0) + 1);
     return new Response(String(kv.get('count')));
   }
 }
