@@ -11,7 +11,7 @@ import (
 func (s *Snapshot) containerWarnings() (out []admin.Problem) {
 	self := s.Self.ID
 	if s.SandboxError != nil {
-		return s.ownProblems(admin.ProblemSandboxDown, admin.SeverityWarning, "", []string{fmt.Sprintf("%s cannot run containers: %v", self, s.SandboxError)})
+		return s.ownProblems(admin.ProblemSandboxDown, admin.SeverityWarning, "", []string{fmt.Sprintf("%s cannot run containers or functions on V8: %v", self, s.SandboxError)})
 	}
 	for _, f := range s.ContainerFailures {
 		subject := "a container"

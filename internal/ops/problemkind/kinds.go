@@ -295,7 +295,7 @@ var All = []Kind{
 	{
 		Name:        "container_failing",
 		Severity:    "warning",
-		Description: "In the last 5 minutes, a container has exited, stopped responding, exceeded its memory or failed to start.",
+		Description: "In the last 5 minutes, a container or a V8 process has exited, stopped responding, exceeded its memory or failed to start.",
 		QuotesGuest: true,
 	},
 	{
@@ -307,7 +307,7 @@ var All = []Kind{
 	{
 		Name:        "sandbox_down",
 		Severity:    "warning",
-		Description: "The node cannot reach the service at `containers.socket`, so its containers do not run. Requests go to other replicas. Check `systemctl status perigee-sandbox`.",
+		Description: "The node cannot reach the service at `containers.socket`, so its containers and functions on V8 do not run. Requests go to other replicas. Check `systemctl status perigee-sandbox`.",
 	},
 	{
 		Name:        "restore",
