@@ -23,9 +23,10 @@ import (
 // same on every node, and directories are not listed.
 type staticSite struct {
 	files              fs.FS
-	router             *assets.Router // nil unless the manifest has [assets]
-	spaFallbackFile    string         // single-page app fallback file; "" = none
-	notFoundFile       string         // file for 404 responses; "" = plain text
+	router             *assets.Router    // nil unless the manifest has [assets]
+	rules              *assets.SiteRules // nil unless a site without [assets] applies _redirects or _headers
+	spaFallbackFile    string            // single-page app fallback file; "" = none
+	notFoundFile       string            // file for 404 responses; "" = plain text
 	modTime            time.Time
 	lastModifiedHeader string // the revision's creation time as an HTTP date; files have no timestamps
 }
@@ -53,9 +54,14 @@ func (s *staticSite) hasFile(r *http.Request) bool {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return false
 	}
-	name := strings.TrimPrefix(path.Clean("/"+r.URL.Path), "/")
+	return s.matchesRule(r) || s.hasPath(r.URL.Path)
+}
+
+// hasPath reports whether a path names a public file, or a directory with an index page.
+func (s *staticSite) hasPath(urlPath string) bool {
+	name := strings.TrimPrefix(path.Clean("/"+urlPath), "/")
 	for _, name := range []string{name, path.Join(name, "index.html")} {
-		if info, err := fs.Stat(s.files, name); err == nil && !info.IsDir() {
+		if info, err := fs.Stat(s.files, name); err == nil && !info.IsDir() && !s.rules.Hides(name) {
 			return true
 		}
 	}
@@ -83,10 +89,18 @@ func (s *staticSite) handlerFor(clientPath, guestPath string) http.Handler {
 
 // serve serves a file. clientPath is the client's original path, or "" to disable redirects.
 func (s *staticSite) serve(w http.ResponseWriter, r *http.Request, clientPath string) {
-	if s.router != nil {
+	switch {
+	case s.router != nil:
 		s.serveAsset(w, r)
-		return
+	case s.rules != nil:
+		s.serveWithRules(w, r, clientPath)
+	default:
+		s.servePath(w, r, clientPath)
 	}
+}
+
+// servePath serves the file at the request's path, or else the fallback or the 404 page.
+func (s *staticSite) servePath(w http.ResponseWriter, r *http.Request, clientPath string) {
 	name := strings.Trim(path.Clean("/"+r.URL.Path), "/")
 	if name == "" {
 		name = "."
@@ -97,7 +111,7 @@ func (s *staticSite) serve(w http.ResponseWriter, r *http.Request, clientPath st
 		name = path.Join(name, "index.html")
 		info, err = fs.Stat(s.files, name)
 	}
-	found := err == nil && !info.IsDir()
+	found := err == nil && !info.IsDir() && !s.rules.Hides(name)
 	if !found && s.spaFallbackFile != "" && isHTMLPagePath(r.URL.Path) {
 		name, clientPath = s.spaFallbackFile, ""
 		info, err = fs.Stat(s.files, name)

@@ -70,7 +70,7 @@ func (f *splitFile) serve() (edgeproxy.Result, error) {
 // storesFile reports whether r names one of the site's files, as opposed to a redirect or a fallback page. s may be nil.
 func (s *staticSite) storesFile(r *http.Request) bool {
 	if s == nil || s.router == nil {
-		return s.hasFile(r)
+		return s.hasFile(r) && !s.matchesRule(r)
 	}
 	found := s.router.Route(r)
 	return found.Status == http.StatusOK && !isHTMLPagePath(found.File)

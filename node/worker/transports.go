@@ -31,6 +31,8 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		o.nextHandler = o.staticFiles
 		if !m.Assets.IsZero() {
 			o.staticFiles.router, err = assets.New(b.Files, m.Assets)
+		} else if defaults.IsPlainSite(m) && defaults.SiteRules.AppliesTo(m) {
+			o.staticFiles.rules, err = assets.NewSiteRules(b.Files, m.Fallback)
 		}
 	} else if o.originProxy, err = e.Next(m.Name, m.Next); err == nil {
 		o.nextHandler = o.originProxy

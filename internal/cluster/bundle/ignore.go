@@ -14,12 +14,16 @@ import (
 const ignoreFile = ".assetsignore"
 
 // assetsIgnoreRules follow the user's rules if the manifest has [assets]. They keep server code and configuration
-// out of the bundle. _headers and _redirects stay in it because nodes read them; they are never served.
+// out of the bundle.
 const assetsIgnoreRules = `
 /_worker.js
 /_routes.json
 /perigee.toml
 /.wrangler
+` + keepRuleFiles
+
+// keepRuleFiles keeps _headers and _redirects in the bundle of a site that applies them. Such a site never serves them.
+const keepRuleFiles = `
 !/_headers
 !/_redirects
 `

@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
@@ -123,6 +124,9 @@ func (p *packer) pack(m *perigee.Manifest) error {
 
 	if m.Files != "" {
 		p.extraIgnoreRules += migrationIgnoreRules(m)
+		if defaults.IsPlainSite(m) && defaults.SiteRules.AppliesTo(m) {
+			p.extraIgnoreRules += keepRuleFiles
+		}
 		list, err := p.listStaticFiles(cleanPath(m.Files), !m.Assets.IsZero())
 		if err != nil {
 			return fmt.Errorf("files: %w", err)

@@ -82,6 +82,8 @@ var (
 	MissingPartsRefused = add("0.7", isSource, "A project fails the deploy if it would lack its pages or services, as with Wrangler's `assets` without a directory", "It goes live, with a warning")
 	LambdaEnvironment   = add("0.7", mayBeLambda, "A Lambda handler gets boto3 if it imports it, and the region and a computed `environment` of `serverless.yml`", "It must declare boto3, and its region is `us-east-1`")
 
+	SiteRules = add("0.7", IsPlainSite, "A site without `[assets]` applies its files `_redirects` and `_headers`", "It serves them like other files")
+
 	RefusedSecrets  = add("0.7", hasWasmSecrets, "`perigee secret set` and `import` refuse a value with which the function does not start or fails its probe, and a rollback refuses a revision that does not start with the current values", "The value is stored with a warning, and a rollback is not checked")
 	ScopedWildcards = add("0.7", hasWildcardConsent, "A `*` in `allowed_callers`, `allowed_senders` or `allowed_functions` matches only functions in the same environment", "It also matches their other environments and previews")
 )

@@ -4,6 +4,7 @@
 package assets
 
 import (
+	"errors"
 	"io/fs"
 	"net/http"
 	"net/url"
@@ -20,8 +21,7 @@ type Router struct {
 	config              perigee.Assets
 	workerFirstPatterns []*regexp.Regexp
 	assetsFirstPatterns []*regexp.Regexp // the run_worker_first patterns that start with "!"
-	redirects           redirectRules
-	headerRules         []headerRule
+	ruleSet
 }
 
 // Result is the response for a request.
@@ -49,10 +49,21 @@ func New(files fs.FS, config perigee.Assets) (*Router, error) {
 			rt.workerFirstPatterns = append(rt.workerFirstPatterns, re)
 		}
 	}
-	if err := forEachRuleLine(files, redirectsFile, rt.parseRedirectsLine); err != nil {
+	if err := rt.read(files, rt.checkCatchAll); err != nil {
 		return nil, err
 	}
-	return rt, forEachRuleLine(files, headersFile, rt.parseHeadersLine)
+	return rt, nil
+}
+
+// checkCatchAll is the router's catchAllCheck.
+func (rt *Router) checkCatchAll() (redundant bool, _ error) {
+	switch {
+	case rt.config.HTMLHandling == "none":
+		return false, nil
+	case rt.config.NotFoundHandling == "single-page-application":
+		return true, nil
+	}
+	return false, errors.New(`this rule redirects forever: remove it and set not_found_handling to "single-page-application"`)
 }
 
 // Handles reports whether a client's request is served from the files, without running the program.
@@ -86,10 +97,7 @@ func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 	} else if status != 0 {
 		return Result{Status: status, Location: target.String()}
 	}
-	name := path.Clean("/" + u.Path)
-	if name != "/" && strings.HasSuffix(u.Path, "/") {
-		name += "/"
-	}
+	name := cleanURLPath(u.Path)
 	file, canonical := rt.lookupFile(name)
 	status := http.StatusOK
 	if file == "" && useNotFoundPage {
@@ -112,6 +120,15 @@ func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 		return Result{Status: http.StatusTemporaryRedirect, Location: location}
 	}
 	return Result{Status: status, File: file[1:]}
+}
+
+// cleanURLPath is like path.Clean, but keeps a trailing slash.
+func cleanURLPath(p string) string {
+	name := path.Clean("/" + p)
+	if name != "/" && strings.HasSuffix(p, "/") {
+		name += "/"
+	}
+	return name
 }
 
 // uriComponentReplacer turns the result of url.QueryEscape into that of encodeURIComponent, and keeps slashes.

@@ -24,6 +24,23 @@ const (
 	maxLineBytes      = 2000
 )
 
+// ruleSet holds the rules of _redirects and _headers.
+type ruleSet struct {
+	redirects   redirectRules
+	headerRules []headerRule
+}
+
+// catchAllCheck decides about the rule "/* /index.html". Single-page apps bring it from hosts where files take precedence over rules.
+type catchAllCheck func() (redundant bool, _ error)
+
+func (s *ruleSet) read(files fs.FS, checkCatchAll catchAllCheck) error {
+	err := forEachRuleLine(files, redirectsFile, func(line string) error { return s.parseRedirectsLine(line, checkCatchAll) })
+	if err != nil {
+		return err
+	}
+	return forEachRuleLine(files, headersFile, s.parseHeadersLine)
+}
+
 // forEachRuleLine calls add for each line of a rules file that is not empty or a comment. The file is optional.
 func forEachRuleLine(files fs.FS, name string, add func(line string) error) error {
 	info, err := fs.Stat(files, name)
@@ -94,7 +111,7 @@ type redirectRule struct {
 	status  int // 200 serves the target without a redirect
 }
 
-func (rt *Router) parseRedirectsLine(line string) (err error) {
+func (s *ruleSet) parseRedirectsLine(line string, checkCatchAll catchAllCheck) (err error) {
 	line, _, _ = strings.Cut(line, " #")
 	fields := strings.Fields(line)
 	if len(fields) < 2 || len(fields) > 3 || strings.Contains(fields[0], "://") {
@@ -113,13 +130,12 @@ func (rt *Router) parseRedirectsLine(line string) (err error) {
 		return fmt.Errorf("invalid status %q: use 200, 301, 302, 303, 307 or 308", fields[2])
 	case rule.status == http.StatusOK && absolute:
 		return errors.New("a rule with status 200 rewrites the request, so its destination must be a path")
-	case from == "/*" && rule.target == "/index.html" && rt.config.HTMLHandling != "none":
-		if rt.config.NotFoundHandling == "single-page-application" {
-			return nil // ignore the rule: single-page-application mode already does what it intends
+	case from == "/*" && rule.target == "/index.html":
+		if redundant, err := checkCatchAll(); redundant || err != nil {
+			return err
 		}
-		return errors.New(`this rule redirects forever: remove it and set not_found_handling to "single-page-application"`)
 	}
-	r := &rt.redirects
+	r := &s.redirects
 	if !strings.Contains(from, "*") && !placeholderPattern.MatchString(from) {
 		if r.static == nil {
 			r.static = map[string]redirectRule{}
@@ -173,19 +189,19 @@ type headerRule struct {
 	removeHeaders []string
 }
 
-func (rt *Router) parseHeadersLine(line string) error {
+func (s *ruleSet) parseHeadersLine(line string) error {
 	if withHost := strings.HasPrefix(line, "https://"); withHost || line[0] == '/' {
-		if len(rt.headerRules) == maxPatternRules {
+		if len(s.headerRules) == maxPatternRules {
 			return fmt.Errorf("the file has more than %d header rules", maxPatternRules)
 		}
 		pattern, err := compilePattern(normalizePath(line))
-		rt.headerRules = append(rt.headerRules, headerRule{pattern: pattern, matchesHost: withHost})
+		s.headerRules = append(s.headerRules, headerRule{pattern: pattern, matchesHost: withHost})
 		return err
 	}
-	if len(rt.headerRules) == 0 {
+	if len(s.headerRules) == 0 {
 		return errors.New("expected a path before the first header")
 	}
-	rule := &rt.headerRules[len(rt.headerRules)-1]
+	rule := &s.headerRules[len(s.headerRules)-1]
 	if name, ok := strings.CutPrefix(line, "! "); ok {
 		rule.removeHeaders = append(rule.removeHeaders, strings.TrimSpace(name))
 		return nil
@@ -207,13 +223,13 @@ func (rt *Router) SetHeaders(h http.Header, r *http.Request) {
 		h.Set("Referrer-Policy", "strict-origin-when-cross-origin")
 		h.Set("X-Content-Type-Options", "nosniff")
 	}
+	rt.setHeaders(h, r.Host, r.URL.EscapedPath())
+}
+
+func (s *ruleSet) setHeaders(h http.Header, host string, spellings ...string) {
 	seen := map[string]bool{}
-	for _, rule := range rt.headerRules {
-		subject := r.URL.EscapedPath()
-		if rule.matchesHost {
-			subject = "https://" + (&url.URL{Host: r.Host}).Hostname() + subject
-		}
-		match := rule.pattern.FindStringSubmatch(subject)
+	for _, rule := range s.headerRules {
+		match := rule.match(host, spellings)
 		if match == nil {
 			continue
 		}
@@ -229,4 +245,17 @@ func (rt *Router) SetHeaders(h http.Header, r *http.Request) {
 			seen[name] = true
 		}
 	}
+}
+
+// match returns the submatches for the first spelling of a path that the rule matches, or nil.
+func (rule *headerRule) match(host string, spellings []string) []string {
+	for _, subject := range spellings {
+		if rule.matchesHost {
+			subject = "https://" + (&url.URL{Host: host}).Hostname() + subject
+		}
+		if match := rule.pattern.FindStringSubmatch(subject); match != nil {
+			return match
+		}
+	}
+	return nil
 }
