@@ -118,9 +118,12 @@ func queueNamePart(s string) string {
 	}, strings.Trim(s, "/"))
 }
 
-// SecretNames returns the secrets that a function needs, for its environment and for verifying webhooks.
+// SecretNames returns the secrets that a function needs, for its environment, its password and its webhooks.
 func (m *Manifest) SecretNames() []string {
 	names := slices.Clone(m.Secrets)
+	if m.PasswordSecret != "" && !slices.Contains(names, m.PasswordSecret) {
+		names = append(names, m.PasswordSecret)
+	}
 	for _, t := range m.On {
 		if t.Secret != "" && !slices.Contains(names, t.Secret) {
 			names = append(names, t.Secret)

@@ -160,8 +160,7 @@ func (m *Manifest) FullRoutes(domain string) []Route {
 		if r.Path == "" {
 			r.Path = "/"
 		}
-		r.StripPrefix = false // irrelevant to route ownership
-		out[i] = r
+		out[i] = Route{Host: r.Host, Path: r.Path} // the other fields are irrelevant to route ownership
 	}
 	return out
 }

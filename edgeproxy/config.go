@@ -138,6 +138,10 @@ type Config struct {
 	// accept external senders. The field may be nil if there are no queues.
 	Messages func(r *http.Request, function, queue string) *http.Response
 
+	// PasswordDigest returns the digest of the password in a secret that is stored under owner. If it is nil, functions with
+	// password_secret refuse all clients.
+	PasswordDigest func(ctx context.Context, owner string, secret *perigee.Secret) ([]byte, error)
+
 	WebRoot *x509.Certificate // root that issued chains must verify against; nil skips the check
 	CertDir string            // holds the web certificates and their keys; required for HTTPS
 

@@ -54,6 +54,7 @@
 //	Perigee-Hop-Upgrade    "websocket" if requested; the request body then carries the client's frames
 //	Perigee-Hop-Trigger    kind of trigger, such as "cron"; absent for other requests
 //	Perigee-Hop-Authorized "1" if a user whose key covers the function sent the request
+//	Perigee-Hop-Login      "1" if the entry node has checked the function's password
 //	Perigee-Hop-Replayed   the region in which the function asked for a replay; absent if it has not
 //	Perigee-Hop-Vote       the term of the entry node's replica of the function's state; absent unless it is a voter
 //	Perigee-Hop-Bookmarks  the writes that local reads must see, or "none"; absent unless the entry node keeps track of writes

@@ -27,6 +27,9 @@ func (pr *errorResponse) render(h http.Header, accept []string, id string) []byt
 	if pr.location != "" {
 		h.Set("Location", pr.location)
 	}
+	if pr.challenge != "" {
+		h.Set("WWW-Authenticate", pr.challenge)
+	}
 	if pr.allowedMethods != "" {
 		h.Set("Allow", pr.allowedMethods)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
+	"github.com/perigee-edge/perigee/internal/cluster/redirect"
 	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -38,6 +39,15 @@ func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks St
 	}
 	e := &explanation{request: v, now: time.Now()}
 	e.follow(firstStep)
+	if status, location := v.findRedirect(); status != 0 {
+		e.keepOnly(placement.Ranked{Node: e.Entry, Region: e.Region, Warm: true, Reason: redirect.Reason})
+		e.Notes = []string{fmt.Sprintf("The route redirects to %s with status %d.", location, status)}
+		return e.RouteReport, nil
+	}
+
+	if m := v.protectingManifest(); m != nil && !v.claimsSignature() {
+		e.notef("A client needs the password in the secret %s.", m.PasswordSecret)
+	}
 	if v.onCandidate() {
 		e.notef("The split gives this client the revision %s.", v.fn.Live.ID)
 	}

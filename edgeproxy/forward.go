@@ -253,6 +253,11 @@ func (v *requestState) resetReceipt() {
 
 // runLocal runs the function on this node.
 func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) error {
+	rev := v.revisionOn(c.Node)
+	if !v.proxy.mayInvoke(v.view, &v.meta, perigee.CallerFrom(ctx), v.fn, rev, v.outRequest) {
+		return &perigee.HopError{Node: c.Node, Code: perigee.RefusedNotAllowed}
+	}
+
 	v.prepareReceipt(c)
 	v.runLocation = ranLocally
 	out := v.outRequest
@@ -266,7 +271,6 @@ func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) err
 	defer out.Body.Close()
 	v.meta.addGuestHeaders(out.Header, v.proxy.cfg.Region, v.clientRequest.Host)
 	span := v.startChildSpan("run", SpanInternal, out.Header)
-	rev := v.revisionOn(c.Node)
 	guestCtx := tracing.With(v.meta.contextForGuest(ctx, v.fn, rev), tracing.FromHeader(out.Header))
 	if guestCtx != ctx {
 		ctx, out = guestCtx, out.WithContext(guestCtx)

@@ -121,6 +121,8 @@ func (p *Proxy) validateHop(r *http.Request, m *hopMeta, load perigee.Load) (*pe
 	}
 	loaded := load.Slots > 0 || self.Revisions[m.revision] == perigee.Warm
 	switch {
+	case !p.mayInvoke(v, &m.requestMeta, m.callingFunction, fn, m.revision, r):
+		return nil, perigee.RefusedNotAllowed
 	case !slices.Contains(fn.History, m.revision) && fn.Live.ID != m.revision:
 		return nil, perigee.RefusedNotHere
 	case !loaded && !m.allowColdStart, !loaded && (mine == nil || mine.Live.ID != m.revision):

@@ -33,6 +33,7 @@ const (
 	headerHopUpgrade         = "Perigee-Hop-Upgrade"
 	headerHopTrigger         = "Perigee-Hop-Trigger"
 	headerHopAuthorized      = "Perigee-Hop-Authorized"
+	headerHopLoggedIn        = "Perigee-Hop-Login"
 	headerHopReplayedFrom    = "Perigee-Hop-Replayed"
 	headerHopVote            = "Perigee-Hop-Vote"
 	headerHopBookmarks       = "Perigee-Hop-Bookmarks"
@@ -69,6 +70,7 @@ type requestMeta struct {
 	httpVersion  string         // "HTTP/1.1" and the like, as http.Request.Proto
 	triggerKind  string         // kind of trigger that sent the request, such as "cron"; "" for other requests
 	authorized   bool           // sent by a user whose key covers the function
+	loggedIn     bool           // the gateway has checked the function's password
 	replayedFrom perigee.Region // where the function asked for a replay; "" if it has not
 }
 
@@ -154,6 +156,9 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.authorized {
 		set(headerHopAuthorized, "1")
 	}
+	if m.loggedIn {
+		set(headerHopLoggedIn, "1")
+	}
 	if m.replayedFrom != "" {
 		set(headerHopReplayedFrom, string(m.replayedFrom))
 	}
@@ -227,6 +232,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 	}
 	m.triggerKind = p.dnsLabelValue(headerHopTrigger, false)
 	m.authorized = p.boolValue(headerHopAuthorized)
+	m.loggedIn = p.boolValue(headerHopLoggedIn)
 	m.replayedFrom = perigee.Region(p.dnsLabelValue(headerHopReplayedFrom, false))
 
 	m.vote = p.singleValue(headerHopVote, false)

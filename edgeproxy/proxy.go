@@ -31,6 +31,7 @@ type Proxy struct {
 	earlyUploads    *flow.Budget
 
 	rateLimiter   *ratelimit.Limiter
+	guesses       *guessLimiter
 	encoders      *encoderPool   // nil if compression is disabled
 	responseCache *responseCache // nil if caching is disabled
 	connLimiter   *conn.Limiter
@@ -76,6 +77,7 @@ func New(cfg Config) (*Proxy, error) {
 		peers:           newPeerStatsTable(),
 		functionRouting: newRoutingTable(),
 		rateLimiter:     ratelimit.New(),
+		guesses:         newGuessLimiter(),
 		buffers:         newBufferPool(),
 	}
 	countEjected := func() int { return len(p.Ejected()) }

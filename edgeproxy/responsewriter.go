@@ -26,6 +26,9 @@ type responseWriter struct {
 
 	closeConn bool // close the HTTP/1 connection after this response
 
+	isPrivate   bool   // the client needed a password
+	loginCookie string // value of a Set-Cookie header, if any
+
 	upgrade *webSocketUpgrade // nil unless the client requested a WebSocket
 	tunnels *tunnelRegistry
 
@@ -132,6 +135,13 @@ func (a *responseWriter) addGatewayHeaders(h http.Header) {
 	}
 	if a.request.cookieBookmarks != nil {
 		a.request.setBookmarkCookies(h)
+	}
+
+	if a.isPrivate {
+		markPrivate(h)
+	}
+	if a.loginCookie != "" {
+		h["Set-Cookie"] = append(slices.Clip(h["Set-Cookie"]), a.loginCookie)
 	}
 
 	if a.altSvc != "" {

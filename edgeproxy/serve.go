@@ -29,7 +29,7 @@ type requestState struct {
 	proxy                  *Proxy
 	clientSession          *conn.Session // the client connection; nil if unknown, and for ServeFunction
 	startedAt              time.Time
-	clientRequest          *http.Request // the original request; never modified
+	clientRequest          *http.Request // the original request, or after a login its copy without the credentials; never modified
 	outRequest             *http.Request // the request to forward; nil until it has been routed
 	outRequestStorage      http.Request  // storage for outRequest, to avoid an allocation
 	meta                   requestMeta
@@ -239,13 +239,13 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 		return
 	}
 
-	if v.serveQueueMessage() {
+	if v.serveQueueMessage() || v.serveRedirect() {
 		return
 	}
 	if p.cfg.Gateways != nil && v.targetFunction == nil {
 		p.cfg.Gateways.NoteArrival(v.host, client, cmp.Or(v.receipt.Via, p.cfg.Region), v.startedAt)
 	}
-	if !v.redirectToNearer(client) {
+	if !v.redirectToNearer(client) && v.checkPassword(client) {
 		v.runFunction(w)
 	}
 }

@@ -62,6 +62,7 @@ type errorResponse struct {
 	remedy          string        // how the client or operator can fix it
 	retryAfter      time.Duration // value of the Retry-After header; 0 omits it
 	allowedMethods  string        // value of the Allow header in a 405 response
+	challenge       string        // value of the WWW-Authenticate header in a 401 response
 
 	location   string // value of the Location header in a redirect
 	causeLabel string // short label for the refusals metric

@@ -407,6 +407,7 @@ func (n *Node) handlePeerRoutes(mux *http.ServeMux, server *join.Server) {
 	mux.Handle("/bundles/", n.deployer.BundleHandler(n.trackPendingWrite))
 	mux.Handle("POST /placement", n.trackPendingWrite(control.MembersOnly(n.deployer.ServeNodePlacement)))
 	mux.HandleFunc("POST /secrets/{function}/{name}/{version}", n.secrets.Serve)
+	mux.HandleFunc("POST /passwords/{function}/{name}/{version}", n.secrets.ServePasswordDigest)
 	mux.Handle("POST /containers/wake/{revision}", control.MembersOnly(n.replicator.ServeWake))
 	mux.Handle("POST /containers/start", control.MembersOnly(n.deployer.ServeContainerStart))
 	mux.Handle("POST /reach", server.ReachHandler())
@@ -542,6 +543,7 @@ func (n *Node) initGateway() error {
 		TicketKeys:         n.sessionTickets.ForHost,
 		Challenges:         n.certIssuer.Challenges,
 		Messages:           n.queue.AcceptKey,
+		PasswordDigest:     n.secrets.PasswordDigest,
 		MaxConns:           n.cfg.MaxConns,
 		MaxConnsPerIP:      n.cfg.MaxConnsPerIP,
 		MinBodyRate:        n.cfg.MinBodyRate,

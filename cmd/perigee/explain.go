@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cluster/redirect"
 	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
@@ -267,6 +268,8 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 		fmt.Fprintf(w, "%s responds with %d: %s\n", e.Function, r.Status, r.Detail)
 	} else if best := e.Candidates[0]; best.Reason == edgeproxy.ReasonCached {
 		fmt.Fprintf(w, "%s does not run: %s in %s has the response in its cache (%s).\n", e.Function, best.Node, best.Region, best.Reason)
+	} else if best.Reason == redirect.Reason {
+		fmt.Fprintf(w, "%s does not run: %s in %s answers the request itself (%s).\n", e.Function, best.Node, best.Region, best.Reason)
 	} else {
 		fmt.Fprintf(w, "%s runs on %s in %s: %s (%s).\n\n", e.Function, best.Node, best.Region, best.Reason.Text(), best.Reason)
 		out := display.NewTable("NODE", "REGION", "STATE", "NETWORK", "EXECUTION", "QUEUE", "COLD START", "TOTAL", "SHARE", "REASON")

@@ -10,8 +10,11 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// printPrivateAccess says who can reach a private function. It prints nothing for a public one.
+// printPrivateAccess says who can reach a private function, or one with a password. It prints nothing for a public one.
 func printPrivateAccess(w io.Writer, m *perigee.Manifest) {
+	if m.PasswordSecret != "" && !m.Private {
+		fmt.Fprintf(w, "  protected: visitors log in with any user name and the password in the secret %s\n", m.PasswordSecret)
+	}
 	if !m.Private || m.IsBackgroundWorker() {
 		return
 	}

@@ -251,6 +251,9 @@ func secretRemovalWarning(cmd *cobra.Command, p *admin.UserClient, function, nam
 		return "", err
 	}
 	for _, rev := range servingRevisions(fn) {
+		if rev.Manifest.PasswordSecret == name {
+			return fmt.Sprintf("%s is the password of %s, which refuses all clients without it", name, function), nil
+		}
 		if defaults.ChecksSecrets(&rev.Manifest) && slices.Contains(rev.Manifest.Secrets, name) {
 			return fmt.Sprintf("revision %s of %s needs %s, and stops without it", rev.ID, function, name), nil
 		}

@@ -484,6 +484,9 @@ func (p *UserClient) Rollback(ctx context.Context, name string, opt DeployOption
 			if fn.Live.Manifest.Private && !r.Manifest.Private {
 				return Deployed{}, fmt.Errorf("nothing was changed: %s is private, but the previous revision is public: to make it public again, run `perigee promote %s %s`", name, name, r.ID)
 			}
+			if fn.Live.Manifest.PasswordSecret != "" && r.Manifest.PasswordSecret == "" && !r.Manifest.Private {
+				return Deployed{}, fmt.Errorf("nothing was changed: %s has a password, but the previous revision has none: to make it public again, run `perigee promote %s %s`", name, name, r.ID)
+			}
 			return p.Promote(ctx, name, r.ID, opt)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
@@ -540,7 +541,7 @@ func checkManifestKeysSupported(m *perigee.Manifest, v *perigee.View) error {
 		}
 	}
 	if key == "" {
-		return checkStoppedNodes(m, v)
+		return errors.Join(checkStoppedNodes(m, v), checkNewPassword(m, v))
 	}
 	return bundle.ErrUnknownKey(key, old...)
 }
@@ -560,6 +561,23 @@ func checkStoppedNodes(m *perigee.Manifest, v *perigee.View) error {
 		if p.Manifests > 0 || (fn != nil && bundle.UnsupportedStorageKey(&fn.Live.Manifest, 0) != key) {
 			return fmt.Errorf("%s is down, and could lose data if it returns with a release that does not know the manifest key %s: "+
 				"start that node with this release, or remove it with `perigee node rm %[1]s`", p.ID, key)
+		}
+	}
+	return nil
+}
+
+// checkNewPassword refuses to add a password while a stopped node may return with a release that ignores it. Such a node could
+// serve the code that it has to anyone. A new function is safe, because its bundle is never sent to that release.
+func checkNewPassword(m *perigee.Manifest, v *perigee.View) error {
+	fn := v.Desired.Functions[m.Name]
+	if m.PasswordSecret == "" || fn == nil || fn.Live.Manifest.PasswordSecret != "" {
+		return nil
+	}
+
+	for _, p := range v.Observed.ByID() {
+		if !feature.Supports(p, feature.Passwords) && !v.Desired.Revoked[p.ID] {
+			return fmt.Errorf("%s is down, and would ignore password_secret if it returns with an earlier release: "+
+				"start that node with this release, or remove it with `perigee node rm %[1]s`", p.ID)
 		}
 	}
 	return nil

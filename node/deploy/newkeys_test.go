@@ -77,3 +77,20 @@ func TestStoppedNodeOfUnknownReleaseBlocksOnlyTheFirstRename(t *testing.T) {
 		t.Errorf("redeploy: %v", err)
 	}
 }
+
+func TestStoppedNodeOfEarlierReleaseBlocksOnlyAddingPassword(t *testing.T) {
+	fn := &perigee.Function{Live: &perigee.Revision{}}
+	v := &perigee.View{
+		Desired:  &perigee.Desired{Functions: map[string]*perigee.Function{"shop": fn}},
+		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"down": {State: perigee.NodeDead, Row: perigee.Row{Manifests: 9}}}},
+	}
+	m := &perigee.Manifest{Name: "shop", PasswordSecret: "PASSWORD"}
+	if checkManifestKeysSupported(m, v) == nil {
+		t.Error("the password was accepted")
+	}
+
+	fn.Live.Manifest = *m
+	if err := checkManifestKeysSupported(m, v); err != nil {
+		t.Errorf("redeploy: %v", err)
+	}
+}

@@ -37,6 +37,7 @@ type Secrets struct {
 	controlTransport func(perigee.NodeID) http.RoundTripper
 	keyDir           string // stores the keys received from peers
 	log              *slog.Logger
+	passwords        *passwordDigests
 
 	mu        sync.Mutex // guards decrypted
 	decrypted map[secretVersionID]string
@@ -62,6 +63,7 @@ func NewSecrets(self *identity.Node, g *gossip.Gossip, control func(perigee.Node
 		controlTransport: control,
 		keyDir:           dir,
 		log:              log,
+		passwords:        newPasswordDigests(),
 		decrypted:        map[secretVersionID]string{},
 	}
 	s.Leave(g.View().Desired)
@@ -71,6 +73,8 @@ func NewSecrets(self *identity.Node, g *gossip.Gossip, control func(perigee.Node
 // Leave deletes the values and key files of functions that may no longer run on this node. If there are many key files,
 // it also deletes those of removed secrets.
 func (s *Secrets) Leave(d *perigee.Desired) {
+	s.passwords.dropUnneeded(d, s.self.Claims())
+
 	outside := func(function string) bool {
 		users := d.SecretUsers(function)
 		_, ok := mayRunAny(users, s.self.Claims(), d.Regions)

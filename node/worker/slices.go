@@ -88,6 +88,10 @@ func (r *Replicator) beginTransfer(w http.ResponseWriter, req *http.Request) (re
 		http.Error(w, fmt.Sprintf("the release on node %s would serve this private function publicly: upgrade the node", peer.ID), http.StatusForbidden)
 		return nil, nil, false
 	}
+	if rev.Manifest.PasswordSecret != "" && !feature.Supports(r.gossip.View().Observed.Nodes[peer.ID], feature.Passwords) {
+		http.Error(w, fmt.Sprintf("the release on node %s would serve this function without its password: upgrade the node", peer.ID), http.StatusForbidden)
+		return nil, nil, false
+	}
 	if p := r.gossip.View().Observed.Nodes[peer.ID]; rev.Manifest.Container != nil && p != nil && feature.Predates(p, feature.Containers) {
 		http.Error(w, fmt.Sprintf("the release on node %s cannot run containers: upgrade the node", peer.ID), http.StatusForbidden)
 		return nil, nil, false

@@ -20,6 +20,8 @@ type LocalVariables struct {
 	Secrets    map[string]string // values for the manifest's secrets; all other values are in the manifest's variables
 	Undeclared []string          // names that a deployed function would not have
 	Problems   strict.Problems   // entries that were skipped
+
+	SkippedPassword string // the value of password_secret, if the files lack that secret and the key was therefore removed
 }
 
 // localVariableFiles returns the names of the files with local values, in order of increasing precedence.
@@ -69,6 +71,10 @@ func (p *Project) applyLocalVariables() error {
 			delete(m.Env, name)
 			p.setVariable(name, values[name])
 		}
+	}
+
+	if local.Secrets[m.PasswordSecret] == "" {
+		local.SkippedPassword, m.PasswordSecret = m.PasswordSecret, ""
 	}
 	return nil
 }

@@ -70,6 +70,9 @@ func describeLocalVariables(local project.LocalVariables) string {
 			fmt.Fprintf(&b, "warning: skipped %s\n", line)
 		}
 	}
+	if local.SkippedPassword != "" {
+		fmt.Fprintf(&b, "note: the function needs no password here; to try its login, set %s in .env\n", local.SkippedPassword)
+	}
 	if len(local.Undeclared) > 0 {
 		fmt.Fprintf(&b, "note: a deployed function will not have %s unless perigee.toml lists them under secrets or [env]\n", display.List(local.Undeclared))
 	}

@@ -67,6 +67,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c := manifestChecker{regions: regions}
 	c.checkTopLevelKeys(m)
 	c.checkRoutes(m.Routes)
+	c.checkRedirects(m)
 	c.checkLimits(&m.Limits, memoryCeiling(m))
 	c.checkPlacement(&m.Placement)
 	c.checkCache(&m.Cache)
@@ -79,6 +80,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkTriggers(m)
 	c.checkCommands(m)
 	c.checkPrivate(m)
+	c.checkPassword(m)
 	c.checkAllowedSenders(m)
 	c.checkPlatformCompatKeys(m)
 	c.checkEnvironment(m)
@@ -94,6 +96,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.Fallback, old.NotFound, old.Source, old.Warm, old.State, old.On = "", "", "", "", nil, nil
 	old.Account, old.Budget = "", perigee.Budget{}
 	old.Private, old.AllowedCallers, old.AllowedSenders = false, nil, nil
+	old.PasswordSecret, old.Routes = "", withoutRedirects(m.Routes)
 	old.Environment = perigee.Environment{}
 	old.Assets, old.Include = perigee.Assets{}, nil
 	old.WarmMore, old.Compatibility = nil, ""
@@ -289,7 +292,7 @@ func (c *manifestChecker) checkRoutes(routes []perigee.Route) {
 		if r.Path == "" {
 			r.Path = "/"
 		}
-		r.StripPrefix = false
+		r = perigee.Route{Host: r.Host, Path: r.Path}
 		if first, dup := seen[r]; dup {
 			c.addProblem(key, "host %q and path %q duplicate route[%d]: remove one of them", r.Host, r.Path, first)
 		} else {

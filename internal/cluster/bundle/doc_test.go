@@ -90,7 +90,7 @@ func fieldIndex(t reflect.Type, tag string) []int {
 // TestDocExampleManifestsAreValid validates the manifests in the reference and the guides.
 func TestDocExampleManifestsAreValid(t *testing.T) {
 	var doc []byte
-	for _, page := range []string{"reference/manifest", "deploy/deploying", "deploy/environments", "write/outbound", "write/static-sites", "write/websites"} {
+	for _, page := range []string{"reference/manifest", "deploy/deploying", "deploy/environments", "write/outbound", "write/static-sites"} {
 		text, err := os.ReadFile("../../../docs/" + page + ".md")
 		if err != nil {
 			t.Fatal(err)

@@ -161,9 +161,14 @@ func IsOwnOrigin(m *perigee.Manifest, entry string) bool {
 	})
 }
 
-// RoutesOnDefaultHost returns the paths of routes on the function's default host, without duplicates.
+// RoutesOnDefaultHost returns the paths of routes on the function's default host, without duplicates. It keeps only the
+// redirects within the first host, because the others would lead to production or hide the function's own paths.
 func RoutesOnDefaultHost(routes []perigee.Route) (moved []perigee.Route) {
 	for _, r := range routes {
+		staysOnFirstHost := r.Host == routes[0].Host && strings.HasPrefix(r.Redirect, "/")
+		if r.Redirect != "" && !staysOnFirstHost {
+			continue
+		}
 		if !slices.ContainsFunc(moved, func(o perigee.Route) bool { return samePath(o, r) }) {
 			r.Host = ""
 			moved = append(moved, r)

@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/cluster/redirect"
 	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
@@ -118,6 +119,8 @@ var manifestKeyLevels = []struct {
 	{10, "on[].concurrency", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Concurrency != 0 })
 	}},
+	{uint32(feature.Passwords), "password_secret", func(m *perigee.Manifest) bool { return m.PasswordSecret != "" }},
+	{10, "route[].redirect", func(m *perigee.Manifest) bool { return redirect.Any(m.Routes) }},
 	{10, "route[].host with a wildcard", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return routehost.IsWildcard(r.Host) })
 	}},

@@ -34,6 +34,13 @@ func (c *manifestChecker) checkPrivate(m *perigee.Manifest) {
 	c.checkFunctionPatterns("allowed_callers", m.AllowedCallers)
 }
 
+// checkPassword checks the key password_secret. Its message omits the value, which may be the password itself.
+func (c *manifestChecker) checkPassword(m *perigee.Manifest) {
+	if m.PasswordSecret != "" && perigee.CheckEnvName(m.PasswordSecret) != nil {
+		c.addProblem("password_secret", "this key names a secret: use a name such as PASSWORD, and store the password with `perigee secret set`")
+	}
+}
+
 // checkAllowedSenders checks the key allowed_senders.
 func (c *manifestChecker) checkAllowedSenders(m *perigee.Manifest) {
 	for _, queue := range slices.Sorted(maps.Keys(m.AllowedSenders)) {

@@ -82,6 +82,8 @@ const (
 	Splits Feature = perigee.SplitLevel
 	// PrivateFunctions refuses client requests to functions that only other functions may call.
 	PrivateFunctions Feature = 6
+	// Passwords refuses clients that lack the password of password_secret.
+	Passwords Feature = 10
 	// History keeps and exchanges the journal of changes.
 	History Feature = 6
 	// PeerProblems reports a node's own problems to the node that answers `perigee status`.

@@ -43,6 +43,7 @@ type Kind struct {
 var Kinds = []Kind{
 	{Name: "hard rules", Strict: true, lifted: Change.hardRules},
 	{Name: "private", Strict: true, BlocksRestore: true, lifted: Change.private},
+	{Name: "password", Strict: true, BlocksRestore: true, lifted: Change.password},
 	{Name: "workers_dev", Strict: true, lifted: Change.unpublished},
 	{Name: "callers", BlocksRestore: true, Consent: true, lifted: Change.callers},
 	{Name: "stores", Consent: true, lifted: Change.stores},
@@ -100,6 +101,13 @@ func (c Change) hardRules() (effects []string) {
 func (c Change) private() []string {
 	if c.Before.Private && !c.After.Private {
 		return []string{"removes private = true, so it gets a public URL"}
+	}
+	return nil
+}
+
+func (c Change) password() []string {
+	if c.Before.PasswordSecret != "" && c.After.PasswordSecret == "" && !c.After.Private {
+		return []string{"removes password_secret, so anyone can open it"}
 	}
 	return nil
 }

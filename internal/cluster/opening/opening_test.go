@@ -35,6 +35,7 @@ func TestEveryKindOfRestrictionIsNamedWhenItIsLifted(t *testing.T) {
 		{"hard rules", "placement.forbid = ['na']", "", "forbid"},
 		{"hard rules", "placement.callers = [{from = ['eu'], run = ['eu']}]", "", "callers from"},
 		{"private", "private = true", "", "public URL"},
+		{"password", "password_secret = 'PASSWORD'", "", "removes password_secret"},
 		{"workers_dev", "# workers_dev", "", "workers_dev"},
 		{"callers", "private = true", "private = true\nallowed_callers = ['agency']", "agency to allowed_callers"},
 		{"queues", "", "allowed_senders.jobs = ['agency']", "agency to allowed_senders.jobs"},

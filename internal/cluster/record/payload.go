@@ -285,6 +285,8 @@ type Restrictions struct {
 	Override    *perigee.Policy `json:"override,omitempty"`
 	Private     bool            `json:"private,omitempty"`
 	Unpublished bool            `json:"unpublished,omitempty"`
+
+	PasswordSecret string `json:"password_secret,omitempty"`
 }
 
 // RestrictionsOf returns the restrictions of a function, or nil if it has none.
@@ -293,15 +295,28 @@ func RestrictionsOf(fn *perigee.Function) *Restrictions {
 	p := &m.Placement
 	hasHardRules := len(p.Residency)+len(p.Pin)+len(p.Forbid)+len(p.Callers) > 0
 	runsAnywhere := fn.Placement == nil && !hasHardRules
-	if runsAnywhere && !m.Private && !m.Unpublished {
+	isPublic := !m.Private && !m.Unpublished && m.PasswordSecret == ""
+	if runsAnywhere && isPublic {
 		return nil
 	}
-	return &Restrictions{Placement: *p, Override: fn.Placement, Private: m.Private, Unpublished: m.Unpublished}
+	return &Restrictions{
+		Placement:      *p,
+		Override:       fn.Placement,
+		Private:        m.Private,
+		Unpublished:    m.Unpublished,
+		PasswordSecret: m.PasswordSecret,
+	}
 }
 
 // Function returns a function that has nothing but a name and the restrictions.
 func (r *Restrictions) Function(name string) *perigee.Function {
-	m := perigee.Manifest{Name: name, Placement: r.Placement, Private: r.Private, Unpublished: r.Unpublished}
+	m := perigee.Manifest{
+		Name:           name,
+		Placement:      r.Placement,
+		Private:        r.Private,
+		Unpublished:    r.Unpublished,
+		PasswordSecret: r.PasswordSecret,
+	}
 	return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: m}, Placement: r.Override}
 }
 

@@ -22,6 +22,7 @@ var sharedManifestKeys = []struct {
 }{
 	{"environment", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Environment: m.Environment} }},
 	{"private", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Private: m.Private} }},
+	{"password_secret", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{PasswordSecret: m.PasswordSecret} }},
 	{"allowed_callers", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{AllowedCallers: m.AllowedCallers} }},
 	{"allowed_senders", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{AllowedSenders: m.AllowedSenders} }},
 	{"route", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Routes: m.Routes} }},

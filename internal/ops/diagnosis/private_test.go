@@ -44,3 +44,17 @@ func TestStatusNamesOutdatedNodeThatJoinedAfterDeploy(t *testing.T) {
 		t.Errorf("with an old node: got %+v, want one problem for chat and ams-1", got)
 	}
 }
+
+func TestStatusWarnsThatOutdatedNodeIgnoresPassword(t *testing.T) {
+	shop := &perigee.Function{Name: "shop", Live: &perigee.Revision{Manifest: perigee.Manifest{PasswordSecret: "PASSWORD"}}}
+	for level, want := range map[uint32]int{0: 0, 9: 1, 10: 0} {
+		peer := &perigee.Peer{State: perigee.NodeAlive, Row: perigee.Row{Manifests: level}}
+		v := &perigee.View{
+			Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"ams-1": peer}},
+			Desired:  &perigee.Desired{Functions: map[string]*perigee.Function{"shop": shop}},
+		}
+		if got := passwordProblems(v); len(got) != want {
+			t.Errorf("level %d: got %+v", level, got)
+		}
+	}
+}

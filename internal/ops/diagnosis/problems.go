@@ -114,8 +114,12 @@ func functionsOn(v *perigee.View, nodes ...gossip.Member) (names []string) {
 func (s *Snapshot) deployProblems() (out []admin.Problem) {
 	for _, fn := range s.View.Desired.ByName() {
 		if unset := s.View.Desired.Unset(&fn.Live.Manifest); len(unset) > 0 {
+			effect := "cannot start"
+			if slices.Contains(unset, fn.Live.Manifest.PasswordSecret) {
+				effect = "refuses all clients"
+			}
 			out = append(out, functionProblem(admin.ProblemSecretMissing, admin.SeverityCritical, fn.Name, "perigee secret ls",
-				fmt.Sprintf("function %s cannot start without the secrets %s: set them with `perigee secret set %[1]s NAME`", fn.Name, strings.Join(unset, ", "))))
+				fmt.Sprintf("function %s %s without the secrets %s: set them with `perigee secret set %[1]s NAME`", fn.Name, effect, strings.Join(unset, ", "))))
 		}
 		switch split := s.Releases[fn.Name].Split; {
 		case split == nil:
@@ -129,7 +133,7 @@ func (s *Snapshot) deployProblems() (out []admin.Problem) {
 				fmt.Sprintf("the traffic split of %s is paused because %s", fn.Name, split.Reason)))
 		}
 	}
-	return slices.Concat(out, refusedStoreProblems(s.View), privateFunctionProblems(s.View), unsupportedManifestProblems(s.View), s.queueExemptionProblems())
+	return slices.Concat(out, refusedStoreProblems(s.View), privateFunctionProblems(s.View), passwordProblems(s.View), unsupportedManifestProblems(s.View), s.queueExemptionProblems())
 }
 
 // unsupportedManifestProblems reports the running nodes that have joined, or were downgraded, after the deploy of a function that
@@ -153,7 +157,7 @@ func unsupportedManifestProblems(v *perigee.View) (out []admin.Problem) {
 			})
 		}
 		for _, fn := range v.Desired.ByName() {
-			if k := bundle.UnsupportedManifestKey(&fn.Live.Manifest, p.Manifests); k != "" && k != "private" { // see privateFunctionProblems
+			if k := bundle.UnsupportedManifestKey(&fn.Live.Manifest, p.Manifests); k != "" && k != "private" && k != "password_secret" { // see private.go
 				names, key = append(names, fn.Name), k
 			}
 		}

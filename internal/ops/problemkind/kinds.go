@@ -279,7 +279,7 @@ var All = []Kind{
 	{
 		Name:        "private_unsupported",
 		Severity:    "critical",
-		Description: "A node runs a release that does not support private functions.",
+		Description: "A node runs a release that does not support private functions or `password_secret`.",
 	},
 	{
 		Name:        "manifest_unsupported",

@@ -1,0 +1,176 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+	"golang.org/x/time/rate"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/password"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// passwordDigests holds, in memory, the digests with which this node's gateway checks passwords (see package password). A
+// gateway that may not read a secret asks the nodes that may, once for each version:
+//
+//	POST /passwords/{function}/{name}/{version} -> the digest
+type passwordDigests struct {
+	loads    singleflight.Group
+	warnings rate.Sometimes
+
+	mu    sync.Mutex // guards known
+	known map[secretVersionID][]byte
+}
+
+func newPasswordDigests() *passwordDigests {
+	return &passwordDigests{warnings: rate.Sometimes{Interval: 10 * time.Second}, known: map[secretVersionID][]byte{}}
+}
+
+// PasswordDigest implements edgeproxy.Config.PasswordDigest. It logs the cause of a failure, which clients must not see.
+func (s *Secrets) PasswordDigest(ctx context.Context, owner string, e *perigee.Secret) ([]byte, error) {
+	p, id := s.passwords, secretVersionID{owner, e.Name, e.Version}
+	p.mu.Lock()
+	digest := p.known[id]
+	p.mu.Unlock()
+	if digest != nil {
+		return digest, nil
+	}
+
+	// Other requests share the result, so the first client's departure must not end the load.
+	loaded, err, _ := p.loads.Do(fmt.Sprint(id), func() (any, error) { return s.loadDigest(context.WithoutCancel(ctx), owner, e) })
+	if err != nil {
+		p.warnings.Do(func() {
+			s.log.Warn("cannot check a function's password", "function", owner, "secret", e.Name, "err", err)
+		})
+		return nil, err
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.known[id] = loaded.([]byte)
+	return p.known[id], nil
+}
+
+func (s *Secrets) loadDigest(ctx context.Context, owner string, e *perigee.Secret) ([]byte, error) {
+	d := s.gossip.View().Desired
+	if _, ok := mayRunAny(d.SecretUsers(owner), s.self.Claims(), d.Regions); ok {
+		return s.computeDigest(ctx, owner, e)
+	}
+	return s.fetchDigest(ctx, owner, e)
+}
+
+func (s *Secrets) computeDigest(ctx context.Context, owner string, e *perigee.Secret) ([]byte, error) {
+	value, err := s.decrypt(ctx, owner, e)
+	if err != nil {
+		return nil, err
+	}
+	if value == "" {
+		return nil, fmt.Errorf("the password is empty: set it with `perigee secret set %s %s`", owner, e.Name)
+	}
+	return password.Digest(e, value), nil
+}
+
+// fetchDigest asks all nodes that may read the secret at once, so that a failed one does not delay a login.
+func (s *Secrets) fetchDigest(ctx context.Context, owner string, e *perigee.Secret) ([]byte, error) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	ctx, cancel := context.WithTimeout(ctx, secretPropagationTimeout+secretKeyFetchTimeout)
+	defer cancel()
+
+	v := s.gossip.View()
+	users := v.Desired.SecretUsers(owner)
+	peers := slices.DeleteFunc(v.Observed.ByID(), func(p *perigee.Peer) bool {
+		_, mayRead := mayRunAny(users, p.NodeClaims, v.Desired.Regions)
+		return !mayRead || control.Askable(p) != nil
+	})
+
+	digests, failures := make(chan []byte, len(peers)), make(chan error, len(peers))
+	path := fmt.Sprintf("/passwords/%s/%s/%d", owner, e.Name, e.Version)
+	for _, p := range peers {
+		calls.Go(func() {
+			switch digest, err := control.Post(ctx, s.controlTransport(p.ID), path, nil); {
+			case err != nil:
+				failures <- fmt.Errorf("%s: %w", p.ID, err)
+			case len(digest) != password.DigestSize:
+				failures <- fmt.Errorf("%s: invalid digest of %d bytes", p.ID, len(digest))
+			default:
+				digests <- digest
+			}
+		})
+	}
+
+	errs := []error{errors.New("no node that may run the function provided the password's digest")}
+	for range peers {
+		select {
+		case digest := <-digests:
+			return digest, nil
+		case err := <-failures:
+			errs = append(errs, err)
+		}
+	}
+	return nil, errors.Join(errs...)
+}
+
+// ServePasswordDigest sends the digest of a password to a node that may be a gateway for its function.
+func (s *Secrets) ServePasswordDigest(w http.ResponseWriter, r *http.Request) {
+	peer, ok := control.PeerOf(r)
+	if !ok {
+		http.Error(w, "only cluster nodes may check passwords", http.StatusForbidden)
+		return
+	}
+	version, _ := strconv.ParseUint(r.PathValue("version"), 10, 64) // no secret has the version 0
+	id := secretVersionID{r.PathValue("function"), r.PathValue("name"), version}
+
+	// A new password may reach the gateway first.
+	var secret *perigee.Secret
+	control.Await(r.Context(), s.gossip, secretPropagationTimeout, func() bool {
+		secret = passwordForGateway(s.gossip.View().Desired, id, peer)
+		return secret != nil
+	})
+	if secret == nil {
+		http.Error(w, "the secret is not the current password of a function whose residency includes the node", http.StatusForbidden)
+		return
+	}
+
+	digest, err := s.computeDigest(r.Context(), id.function, secret)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	_, _ = w.Write(digest) // the gateway may have its answer already
+}
+
+// passwordForGateway returns a secret if a node may have its digest, or else nil. That requires a function which uses it as its
+// password, and whose clients can send it through the node anyway.
+func passwordForGateway(d *perigee.Desired, id secretVersionID, node perigee.NodeClaims) *perigee.Secret {
+	secret := d.Secrets[id.function][id.name]
+	if secret == nil || secret.Version != id.version || d.Revoked[node.ID] {
+		return nil
+	}
+
+	usesIt := func(rev *perigee.Revision) bool { return rev.Manifest.PasswordSecret == id.name }
+	for _, fn := range d.SecretUsers(id.function) {
+		_, inResidency := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, node, d.Regions)
+		if inResidency && (usesIt(fn.Live) || slices.ContainsFunc(fn.Kept, usesIt)) {
+			return secret
+		}
+	}
+	return nil
+}
+
+// dropUnneeded drops the digests that this node would no longer be given.
+func (p *passwordDigests) dropUnneeded(d *perigee.Desired, self perigee.NodeClaims) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.known, func(id secretVersionID, _ []byte) bool { return passwordForGateway(d, id, self) == nil })
+}
