@@ -255,6 +255,9 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 	if err := p.applyWorkerExtensions(); err != nil {
 		return nil, err
 	}
+	if err := p.applyManifestRateLimits(); err != nil {
+		return nil, doc.AddPositions(bundle.LocateInEnvironment(err, doc, o.Environment.Name))
+	}
 	if err = p.nameFunction(""); err == nil && o.Dev {
 		err = p.applyLocalVariables()
 	}
