@@ -48,7 +48,7 @@ func manifestHelpText() string {
 func printManifestHelp(w io.Writer, key string) error {
 	key, _, _ = strings.Cut(strings.Trim(key, "[]"), ".")
 	uses := regexp.MustCompile(`(?m)^(# )?\[*` + regexp.QuoteMeta(strings.ToValidUTF8(key, "?")) + `( +=|[.\]])`)
-	topics := slices.DeleteFunc(manifestTopics(), func(t manifestTopic) bool { return !uses.MatchString(t.example) })
+	topics := slices.DeleteFunc(manifestTopics(), func(t manifestTopic) bool { return t.name != key && !uses.MatchString(t.example) })
 	if len(topics) == 0 {
 		return usageErrorf("there is no example of %q: `perigee help manifest` lists the topics, and docs/reference/manifest.md has all keys", key)
 	}

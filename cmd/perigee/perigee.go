@@ -110,6 +110,7 @@ func newRoot(t *clusterTarget) *cobra.Command {
 	add("Cluster", newCluster(t), newNode(t), newSandbox(t), newWorkerd(t), newToken(t), newLogin(t), newContext(t), newKey(t), newCert(t), newBackup(t), newRestore(t))
 	root.AddCommand(newAdmitCommand(), newLicenses(), newVersion(t))
 	root.AddCommand(helpTopics()...)
+	root.AddCommand(websitesHelpTopic())
 	addEnvironmentFlags(t, root)
 	addYesFlags(root)
 	applyConventions(root)

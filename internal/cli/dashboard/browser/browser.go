@@ -1,5 +1,5 @@
-// Package browser runs the scripts in this directory, which drive a headless Chromium through the dashboard and the chat
-// example. It is for tests only.
+// Package browser runs the scripts in this directory, which drive a headless Chromium through the dashboard and deployed
+// functions. It is for tests only.
 package browser
 
 import (
