@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"syscall"
 	"time"
 
@@ -31,6 +32,7 @@ type server struct {
 	port      int
 	transport *http.Transport
 	http1     *http.Transport // WebSockets use this transport, also with h2c
+	direct    directClient
 
 	watchdog     watchdog
 	ignoresClose bool // the server did not react to awaitClose when it started
@@ -41,6 +43,7 @@ var errNotListening = errors.New("the container has stopped listening on its por
 
 func newServer(in *instance) *server {
 	s := &server{instance: in, port: in.pool.spec.Process.Port}
+	s.direct.dial = s.dial
 	s.http1 = s.newTransport()
 	s.http1.DialContext = s.dialHTTP1
 	s.transport = s.http1
@@ -95,6 +98,15 @@ func pollInterval(began time.Time) time.Duration {
 func (s *server) closeIdleConnections() {
 	s.transport.CloseIdleConnections()
 	s.http1.CloseIdleConnections()
+	s.direct.closeIdleConnections()
+}
+
+// roundTrip sends a client's request.
+func (s *server) roundTrip(ctx context.Context, r *http.Request, hints *earlyHints) (*http.Response, error) {
+	if s.transport == s.http1 && isDirect(r) {
+		return s.direct.roundTrip(ctx, r, hints.send)
+	}
+	return s.transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{Got1xxResponse: hints.send})))
 }
 
 // awaitReady waits until the server accepts connections and its app responds.
