@@ -16,8 +16,8 @@ var (
 	// requestTag begins each line that a request has written (js/v8/console.ts).
 	requestTag = regexp.MustCompile(`^\x1e([\w-]{1,64}) `)
 
-	// redundantFlag is workerd's remark on a flag that the compatibility date implies. The build adds several.
-	redundantFlag = regexp.MustCompile(`^service \w+: The compatibility flag \w+ .* does not need to be specified`)
+	// startupRemark matches what workerd says at every start: its address, and the flags that the compatibility date implies.
+	startupRemark = regexp.MustCompile(`^(Listening on \S*(127\.0\.0\.1|unix):\d+|service \w+: The compatibility flag .* does not need to be specified)`)
 )
 
 // taggedStream is an output stream of a process with an Attribution.
@@ -45,7 +45,7 @@ func (s *taggedStream) Write(p []byte) (int, error) {
 }
 
 func (s *taggedStream) logLocked(line []byte) {
-	if redundantFlag.Match(line) {
+	if startupRemark.Match(line) {
 		return
 	}
 

@@ -7,6 +7,7 @@ import { copyOf } from '../rpc/link.ts';
 import type { Message, Receiver, Target } from '../runtime/channel.ts';
 import { closeError, normalClose } from '../runtime/close-error.ts';
 import { ignore } from '../web/source.ts';
+import { inTurn } from './blobs.ts';
 import { callNode } from './fetch.ts';
 import { currentRun, type Run } from './run.ts';
 
@@ -87,7 +88,10 @@ export class Channel {
     const text = typeof data === 'string' || (data as ByteParts).isText;
     const body = copyOf(data);
     const headers = { 'perigee-frame': encodeURIComponent(JSON.stringify({ ...head, channel: this.id, text })) };
+    return inTurn(() => this.deliver(body, headers));
+  }
 
+  private deliver(body: Message, headers: Record<string, string>): Promise<Response> {
     const posted = this.caller.delivered.then(async () => {
       const response = await callNode('http://object.node.internal/', 'POST', body, headers);
       if (!response.ok) throw new Error(await response.text());

@@ -16,7 +16,7 @@ function print(write: (text: string) => void, text: string): void {
   // Frameworks catch an exception, log it and respond with 500. As in WebAssembly, that counts as an exception.
   if (reportsException.test(text)) run.exception = text.trimStart().slice(0, maxExceptionLength).split('\n', 1)[0];
 
-  const tag = `\x1e${run.id} `;
+  const tag = `\x1e${run.logTag} `;
   write(tag + text.replaceAll('\n', `\n${tag}`));
 }
 
@@ -30,3 +30,20 @@ export function logException(thrown: unknown): void {
 
 addEventListener('unhandledrejection', (event) => logException(event.reason));
 addEventListener('error', (event) => logException(event.error));
+
+/** Wraps a callback whose exception workerd would drop without a trace. */
+export function loggingExceptions<A extends unknown[]>(callback: (...args: A) => unknown): (...args: A) => unknown {
+  return function (this: unknown, ...args) {
+    try {
+      return Reflect.apply(callback, this, args);
+    } catch (error) {
+      return logException(error);
+    }
+  };
+}
+
+for (const name of ['setTimeout', 'setInterval', 'setImmediate']) {
+  Reflect.set(globalThis, name, new Proxy(Reflect.get(globalThis, name), {
+    apply: (set, self, [callback, ...rest]) => Reflect.apply(set, self, [typeof callback === 'function' ? loggingExceptions(callback) : callback, ...rest]),
+  }));
+}

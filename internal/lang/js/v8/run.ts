@@ -20,7 +20,12 @@ export class Run {
   private lastNotice: Promise<unknown> | undefined;
 
   /** classes is the node's description of the classes of Durable Objects (object-ids.ts). */
-  constructor(readonly token: string, readonly id: string, readonly classes: string | undefined) {}
+  constructor(readonly token: string, readonly logTag: string, readonly classes: string | undefined) {}
+
+  /** The request ID. In the tag, a trace ID may follow it. */
+  get id(): string {
+    return this.logTag.split('_', 1)[0];
+  }
 
   /** Notes that the response is leaving, and reports whether it has to announce background work. */
   respond(): boolean {
