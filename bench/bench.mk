@@ -4,7 +4,7 @@ WASMTIME    := github.com/bytecodealliance/wasmtime-go/v39
 WIZER       := @bytecodealliance/wizer@11.0.3
 WORKERD     := workerd@1.20261211.1
 MINIFLARE   := miniflare@4.20260426.0
-HTTPAPPS    := hono@4.13.28 zod@4.6.7 react@19.3.1 react-dom@19.3.1 express@5.3.0
+HTTPAPPS    := hono@4.13.28 zod@4.6.7 react@19.3.1 react-dom@19.3.1 express@5.3.0 drizzle-orm@0.45.4
 YJS         := yjs@13.6.33
 QUICKJS     := quickjs-wasi@3.7.1
 CADDY       := github.com/caddyserver/caddy/v2/cmd/caddy@v2.11.9
@@ -26,7 +26,7 @@ bin/front: bin/perigee bin/pebble bin/caddy
 
 .PHONY: bench-readme
 bench-readme: ## the figures of the README and the manual, in one run (Debian, root; needs wrk, etcd, runc, tini, npm, pip and micromamba)
-	@$(MAKE) -s -j1 bench-http BENCH="-only go,hello,hono,react,flask,express,django -skip warm,shared,wasmtime"
+	@$(MAKE) -s -j1 bench-http BENCH="-only go,hello,hono,react,flask,express,django -skip warm,shared,wasmtime,v8,caddy_workerd"
 	@$(MAKE) -s -j1 bench BENCH=-hop
 	@$(MAKE) -s -j1 bench-containers BENCH="-only express,react,django,start"
 	@$(MAKE) -s -j1 bench-journeys ONLY=defaults,local,five
@@ -240,7 +240,7 @@ bench-runtime: ## the runtime compared with other engines (Linux; needs a C comp
 		CGO_LDFLAGS="-L$$lib/linux-$$(uname -m) -lwasmtime -lm -ldl -pthread" go build -o ../bin/bench . && ../bin/bench $(BENCH)
 
 .PHONY: bench-http
-bench-http: bin/perigee node24 ## real programs compared with workerd, Node.js, gunicorn, native Go and wasmtime serve (needs wrk, Node.js 24 or micromamba, pip and cargo); BENCH="-only NAME -rounds 3" selects
+bench-http: bin/perigee $(if $(findstring caddy,$(BENCH)),,bin/caddy) node24 ## real programs compared with workerd, Node.js, gunicorn, native Go and wasmtime serve (needs wrk, runc, tini, Node.js 24 or micromamba, pip and cargo); BENCH="-only NAME -rounds 3" selects
 	-$(if $(findstring -baseline,$(BENCH))$(findstring wasmtime,$(BENCH)),,$(MAKE) bin/wasmtime)
 	mkdir -p bin/http && echo '{}' >bin/http/package.json
 	npm install --prefix bin/http --no-audit --no-fund $(WORKERD) $(HTTPAPPS)

@@ -25,14 +25,6 @@ const (
 	stopLimit                     = 5 * time.Second
 )
 
-const caddyConfig = `{
-	"admin": {"disabled": true, "config": {"persist": false}},
-	"apps": {"http": {"servers": {"app": {
-		"listen": [%q],
-		"routes": [{"handle": [{"handler": "reverse_proxy", "upstreams": [{"dial": %q}]}]}]
-	}}}}
-}`
-
 // side is an app together with its proxy.
 type side struct {
 	addr         string
@@ -51,7 +43,7 @@ func (a *app) compareWithCaddy(ctx context.Context, m *machine) error {
 	front, err1 := freeport.Addr("127.0.0.1")
 	back, err2 := freeport.Addr("127.0.0.1")
 	config := filepath.Join(m.Dir, "caddy.json")
-	if err := errors.Join(err1, err2, os.WriteFile(config, fmt.Appendf(nil, caddyConfig, front, back), 0o600)); err != nil {
+	if err := errors.Join(err1, err2, os.WriteFile(config, fmt.Appendf(nil, serve.CaddyProxyConfig, front, back), 0o600)); err != nil {
 		return err
 	}
 	bare, err := a.startBare(ctx, back)

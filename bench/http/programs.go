@@ -36,6 +36,8 @@ type server struct {
 	function *function // nil for a peer
 	// start starts a server that listens on addr and keeps its files in dir. It returns a started process even on error.
 	start func(ctx context.Context, dir, addr string) (*exec.Cmd, error)
+	// backend, which may be nil, first starts a process that counts as a part of the server.
+	backend func(ctx context.Context, dir string) (*exec.Cmd, error)
 }
 
 // function is a program for Perigee.
@@ -50,9 +52,9 @@ var programs = []program{
 		onPerigee("shared", function{buildGoHello, "wasm = \"f.wasm\"\nisolation = \"shared\""}),
 		onWorkerd("hello.js"), {name: "wasmtime", start: startRustOnWasmtime}, {name: "bare", start: startBare},
 	}},
-	sourceProgram("hello", "hello.js", onWorkerd, onWasmtime),
-	sourceProgram("hono", "hono.js", onWorkerd, onWasmtime),
-	sourceProgram("react", "react.js", onWorkerd, onWasmtime),
+	withV8(sourceProgram("hello", "hello.js", onWorkerd, onWasmtime)),
+	withV8(sourceProgram("hono", "hono.js", onWorkerd, onWasmtime)),
+	withV8(sourceProgram("react", "react.js", onWorkerd, onWasmtime)),
 	pythonProgram("flask", "web.py", "flask==3.1.3"),
 	{
 		name:         "server",
@@ -64,8 +66,8 @@ var programs = []program{
 		},
 	},
 	sourceProgram("express", "express.cjs", onNode),
-	frameworkProgram("sveltekit", "out/worker.js", 1),
-	frameworkProgram("next", ".open-next/worker.js", 3, server{name: "node", start: startNextOnNode}),
+	withV8(frameworkProgram("sveltekit", "out/worker.js", 1)),
+	withV8(frameworkProgram("next", ".open-next/worker.js", 3, server{name: "node", start: startNextOnNode})),
 	pythonProgram("django", "wsgi.py", "django==5.2.20"),
 }
 
@@ -165,7 +167,7 @@ const baselinePrefix = "baseline_"
 func withBaseline(servers []server) (pairs []server) {
 	binary := serve.Binary{Path: *baseline, Cache: filepath.Join(packagesDir, "baseline-cache")}
 	for _, s := range servers {
-		if s.function != nil {
+		if s.function != nil && s.backend == nil { // earlier releases have no V8
 			pairs = append(pairs, s, onBinary(baselinePrefix+s.name, *s.function, binary, "baseline-code"))
 		}
 	}

@@ -31,6 +31,10 @@ type Node struct {
 type Binary struct {
 	Path  string
 	Cache string // its XDG_CACHE_HOME, since releases evict each other's compiled engines; "" = the user's
+
+	// A node needs both of these for runtime = "v8".
+	Workerd string // the path of the program
+	Sandbox string // the socket of the service
 }
 
 // StartNode starts a node that listens on addr and stores its files in dir. The node is killed when ctx is
@@ -60,6 +64,11 @@ func StartNodeWithCode(ctx context.Context, binary Binary, dir, addr, codeDir st
 	if err := n.cli.Init(ctx, "fra", launch.Listeners{Mesh: mesh, HTTP: addr}.Flags()...); err != nil {
 		return nil, err
 	}
+	if binary.Workerd != "" {
+		if err := n.enableV8(binary); err != nil {
+			return nil, err
+		}
+	}
 	if _, err := os.Stat(codeDir); err == nil {
 		if err := os.CopyFS(filepath.Join(dir, "data", "code"), os.DirFS(codeDir)); err != nil {
 			return nil, err
@@ -70,6 +79,17 @@ func StartNodeWithCode(ctx context.Context, binary Binary, dir, addr, codeDir st
 		return nil, err
 	}
 	return n, awaitListener(addr)
+}
+
+func (n *Node) enableV8(binary Binary) error {
+	n.cli.Env = append(n.cli.Env, "PERIGEE_WORKERD="+binary.Workerd)
+
+	file := filepath.Join(n.cli.Dir, "node.toml")
+	settings, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, fmt.Appendf(nil, "containers.socket = %q\n%s", binary.Sandbox, settings), 0o600)
 }
 
 // SaveCode replaces codeDir with a copy of the node's compiled code.
@@ -113,17 +133,35 @@ func StartWasmtime(ctx context.Context, component, addr string) (*exec.Cmd, erro
 
 // StartWorkerd writes a configuration to dir, and runs it with the workerd that npm has installed in packagesDir.
 func StartWorkerd(ctx context.Context, packagesDir, dir, config string) (*exec.Cmd, error) {
-	found, _ := filepath.Glob(filepath.Join(packagesDir, "node_modules/@cloudflare/workerd-*/bin/workerd")) // bypass npm's wrapper process
-	if len(found) == 0 {
-		return nil, errors.New("workerd is not installed in " + packagesDir)
+	workerd, err := FindWorkerd(packagesDir)
+	if err != nil {
+		return nil, err
 	}
 	file := filepath.Join(dir, "workerd.capnp")
 	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 		return nil, err
 	}
-	c := exec.CommandContext(ctx, found[0], "serve", file)
+	c := exec.CommandContext(ctx, workerd, "serve", file)
 	return c, c.Start()
 }
+
+// FindWorkerd returns the program that npm has installed in packagesDir, without npm's wrapper process.
+func FindWorkerd(packagesDir string) (string, error) {
+	found, _ := filepath.Glob(filepath.Join(packagesDir, "node_modules/@cloudflare/workerd-*/bin/workerd"))
+	if len(found) == 0 {
+		return "", errors.New("workerd is not installed in " + packagesDir)
+	}
+	return found[0], nil
+}
+
+// CaddyProxyConfig is the format of Caddy's configuration as a reverse proxy, with its own address and that of the app.
+const CaddyProxyConfig = `{
+	"admin": {"disabled": true, "config": {"persist": false}},
+	"apps": {"http": {"servers": {"app": {
+		"listen": [%q],
+		"routes": [{"handle": [{"handler": "reverse_proxy", "upstreams": [{"dial": %q}]}]}]
+	}}}}
+}`
 
 // Run runs a command and includes its output in any error.
 func Run(c *exec.Cmd) error {
