@@ -31,6 +31,8 @@ type cluster struct {
 	*devcluster.Cluster
 	t     *testing.T
 	image string
+
+	project string // the folder that deployWorker deploys; "" = testdata/worker
 }
 
 // startCluster starts one node for each region, with the given memory for containers.
@@ -40,7 +42,7 @@ func startCluster(t *testing.T, memory perigee.Bytes, regions ...perigee.Region)
 
 func startClusterWith(t *testing.T, cfg devcluster.Config) cluster {
 	cfg.NoLatency, cfg.UnloadDelay, cfg.OutboundAllow = true, time.Second, []string{"127.0.0.1/32"}
-	return cluster{clustertest.Start(t, cfg), t, imagetest.Push(t, imagetest.Program(t, "./testdata/app"))}
+	return cluster{Cluster: clustertest.Start(t, cfg), t: t, image: imagetest.Push(t, imagetest.Program(t, "./testdata/app"))}
 }
 
 // run runs a subtest.

@@ -1,6 +1,7 @@
 package process_test
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/http"
@@ -50,7 +51,7 @@ func startV8Node(t *testing.T, memory perigee.Bytes) cluster {
 // tryDeployWorker deploys testdata/worker. Each setting is a line of the manifest.
 func (c cluster) tryDeployWorker(opt admin.DeployOptions, name string, settings ...string) (perigee.RevisionID, error) {
 	dir := c.t.TempDir()
-	if err := os.CopyFS(dir, os.DirFS("testdata/worker")); err != nil {
+	if err := os.CopyFS(dir, os.DirFS(cmp.Or(c.project, "testdata/worker"))); err != nil {
 		return "", err
 	}
 	manifest := fmt.Sprintf("name = %q\nsource = 'index.ts'\ncompatibility = %q\n%s\n", name, defaults.Current, strings.Join(settings, "\n"))

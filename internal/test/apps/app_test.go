@@ -40,6 +40,7 @@ type app struct {
 	probes bool
 
 	withoutHooks bool // deploy with startup_hooks = false
+	onV8         bool // deploy with runtime = "v8"
 
 	fuel map[string]float64 // by path, from the latest response with a receipt
 }
@@ -101,6 +102,9 @@ func (a *app) prepare(t *testing.T, s *suite) {
 		writeFile(t, manifest, expand(a.generatedManifest()))
 	} else if a.Manifest != "" {
 		writeFile(t, manifest, expand(a.Manifest))
+	}
+	if a.onV8 {
+		a.addManifestKey(t, `runtime = "v8"`)
 	}
 	if a.withoutHooks {
 		a.addManifestKey(t, "startup_hooks = false")

@@ -6,6 +6,8 @@
 //	make test-apps QUICK=1         # the apps with quick = true
 //	make test-apps APP=express     # one app; APP=NAME/REGEXP selects requests or probes
 //
+// Except in the quick subset, each Worker runs a second time as NAME-on-v8, with runtime = "v8". That needs runc and tini.
+//
 // An app is a folder in testdata with an app.toml, whose keys are the fields of the type app. It is tested in one or
 // both of two ways:
 //

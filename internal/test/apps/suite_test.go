@@ -28,7 +28,8 @@ type suite struct {
 	gateway, reference, mock, service string // addresses
 }
 
-func newSuite(t *testing.T) *suite {
+// newSuite starts a node. Each setting is a line of its node.toml.
+func newSuite(t *testing.T, settings ...string) *suite {
 	binary := os.Getenv("PERIGEE_APPS")
 	if binary == "" {
 		t.Skip("differential test: run `make test-apps`")
@@ -36,7 +37,7 @@ func newSuite(t *testing.T) *suite {
 	s := &suite{binary: binary, dir: workDir(t)}
 	install(t, "tools", s.tool(""), "")
 	s.createCertificates(t)
-	s.startNode(t)
+	s.startNode(t, settings)
 	return s
 }
 
@@ -53,6 +54,16 @@ func TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes(t *testing.T
 			}
 		}
 	}
+	// The quick subset leaves V8 to the tests of package process.
+	for _, a := range loadApps(t) {
+		if a.comparesOnV8() && !quickOnly() {
+			t.Run(a.name+"-on-v8", func(t *testing.T) {
+				selected = true
+				compareOnV8(t, a)
+			})
+		}
+	}
+
 	if !selected {
 		t.Error("no app was selected: check APP, and leave out QUICK")
 	}
@@ -101,7 +112,7 @@ func trustTestCA(cmd *exec.Cmd) *exec.Cmd {
 }
 
 // startNode starts a new cluster of one node. Only its compiled code comes from earlier runs.
-func (s *suite) startNode(t *testing.T) {
+func (s *suite) startNode(t *testing.T, more []string) {
 	addrs := freeAddrs(t, 7)
 	s.gateway, s.reference, s.mock, s.service = addrs[0], addrs[1], addrs[2], addrs[3]
 	https, admin, mesh := addrs[4], addrs[5], addrs[6]
@@ -111,7 +122,7 @@ func (s *suite) startNode(t *testing.T) {
 	listeners := launch.Listeners{Mesh: mesh, HTTPS: https, HTTP: s.gateway, Admin: admin}
 	check(t, node.Init(t.Context(), "fra", append(listeners.Flags(), "--advertise", mesh)...))
 	config, data := filepath.Join(s.nodeDir, "node.toml"), filepath.Join(s.nodeDir, "data")
-	settings := fmt.Sprintf("data_dir = %q\noutbound_allow = [%q, %q]", data, s.mock, s.service)
+	settings := fmt.Sprintf("data_dir = %q\noutbound_allow = [%q, %q]\n%s", data, s.mock, s.service, strings.Join(more, "\n"))
 	writeFile(t, config, regexp.MustCompile(`(?m)^data_dir.*`).ReplaceAllLiteralString(readFile(t, config), settings))
 	check(t, os.Symlink(enginetest.CodeDir(t), filepath.Join(data, "code")))
 	startServer(t, s.gateway, trustTestCA(node.Server(context.Background())))
@@ -135,6 +146,10 @@ func (s *suite) compare(t *testing.T, a *app) {
 	a.prepare(t, s)
 	requests, want := s.record(t, a)
 	s.replay(t, a, requests, want)
+	if a.onV8 { // it has neither fuel nor a warm-up
+		return
+	}
+
 	s.compareBuilds(t, a, requests, want)
 	if len(a.Warm) == 0 || quickOnly() || a.withoutHooks { // Several frameworks need their hooks to keep a warm-up.
 		return

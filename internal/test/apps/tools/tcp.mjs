@@ -14,7 +14,7 @@ const servers = { public: secure('public'), private: secure('private') };
 
 const commands = {
   ECHO: (socket) => socket.pipe(socket),
-  WHO: (socket) => socket.end(`encrypted=${Boolean(socket.encrypted)} client=${socket.authorized ? socket.getPeerCertificate().subject.CN : 'none'}`),
+  WHO: (socket) => socket.end(`encrypted=${Boolean(socket.encrypted)} client=${(socket.authorized && socket.getPeerCertificate().subject?.CN) || 'none'}`),
   RESET: (socket) => socket.resetAndDestroy(),
   SILENCE: (socket) => socket.resume(),
   STARTTLS(socket, name) {

@@ -1,0 +1,1 @@
+export { default, Room } from './calls.js';

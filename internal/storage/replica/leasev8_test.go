@@ -1,0 +1,65 @@
+package replica
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/test/v8test"
+)
+
+// The requests of a V8 process share their memory, so none may write after one has read from a leader with a frozen clock.
+func TestWritesOnV8SurviveFrozenClocks(t *testing.T) {
+	const script = `import { AsyncLocalStorage } from 'node:async_hooks';
+	const outsideRequest = AsyncLocalStorage.snapshot();
+	const call = () => fetch('http://cart.state.internal/');
+	export default { fetch: (request) => (request.url.endsWith('/unattributed') ? outsideRequest(call) : call()) };`
+
+	// The process runs in real time. Its three calls wait while the simulation makes them.
+	calls, simulated := make(chan *scope.Scope), make(chan struct{})
+	defer close(simulated)
+	program := v8test.Start(t, script, func(_ http.ResponseWriter, r *http.Request) {
+		calls <- scope.From(r.Context())
+		<-simulated
+	})
+	begin := func(path string) *scope.Scope {
+		ended := make(chan string, 1)
+		go func() { ended <- program.Get(t.Context(), path) }()
+		select {
+		case guest := <-calls:
+			return guest
+		case text := <-ended:
+			t.Fatalf("%s has made no call: %s", path, text)
+			return nil
+		}
+	}
+	reader, other, unattributed := begin("/"), begin("/"), begin("/unattributed")
+	if reader == other || !unattributed.OneCall {
+		t.Fatal("the calls do not have scopes of their own")
+	}
+
+	simulateLease(t, func(c *cluster) {
+		tr := &leaseTrial{trial: &trial{cluster: c}}
+		c.isolate("a", link{stalled: true})
+		c.clockOf("a").set(frozen)
+		c.pause("a", 4*time.Second)
+		resumed := time.After(4 * time.Second)
+
+		c.await("a successor", func() bool { return c.leaderAmong("bc") != "" })
+		result, err := c.propose(c.leaderAmong("bc"), time.Second, command(addOp("n", 1)))
+		c.must(err)
+		tr.acknowledged.Store(result.Ops[0].Number)
+
+		<-resumed
+		if _, stale, _ := tr.readCounter("a", Proof{Leases: reader.Leases}); !stale {
+			c.t.Fatal("the frozen clock has caused no stale read")
+		}
+		for _, guest := range []*scope.Scope{other, unattributed, reader} {
+			for node := range strings.SplitSeq("bca", "") {
+				tr.expectWriteFails(guest, node)
+			}
+		}
+	})
+}

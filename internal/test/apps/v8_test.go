@@ -1,0 +1,27 @@
+package apps
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/sandboxtest"
+)
+
+// comparesOnV8 reports whether the app is a Worker, apart from the one that lists what the WebAssembly engine lacks.
+func (a *app) comparesOnV8() bool {
+	return strings.HasPrefix(a.Reference, "workerd") && a.Missing == ""
+}
+
+// compareOnV8 runs the app with runtime = "v8" on a node of its own. Both sides have the same release of workerd.
+func compareOnV8(t *testing.T, a *app) {
+	found, _ := filepath.Glob(filepath.Join(workDir(t), "tools/node_modules/workerd-next/node_modules/@cloudflare/workerd-*/bin/workerd"))
+	if len(found) == 0 {
+		t.Fatal("the package workerd-next has no program for this machine")
+	}
+	t.Setenv("PERIGEE_WORKERD", found[0])
+
+	a.onV8, a.Reference = true, "workerd-next"
+	newSuite(t, fmt.Sprintf("containers.socket = %q", sandboxtest.Start(t))).compare(t, a)
+}

@@ -1,0 +1,105 @@
+// Package v8test runs a JavaScript program on a real workerd without a node, so that a test can answer its calls.
+package v8test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/fstest"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+const (
+	revision = "app@1"
+	port     = 8080
+	config   = `using Workerd = import "/workerd/workerd.capnp";
+const config :Workerd.Config = (
+  sockets = [(name = "http", address = "unix:%d", http = (), service = "app")],
+  services = [
+    (name = "node", external = (address = "unix:%d", http = (style = proxy, injectRequestHeaders = [(name = "Host", value = "node")]))),
+    (name = "app", worker = (
+      modules = [(name = "source.js", esModule = embed "source.js")],
+      compatibilityDate = "2026-12-01",
+      bindings = [(name = "PERIGEE_NODE", service = "node"), (name = "PERIGEE_ENV", text = "{}")],
+      globalOutbound = "node",
+    )),
+  ],
+);`
+)
+
+// Program is a loaded program.
+type Program struct{ executor *process.Executor }
+
+// Start bundles and loads a script. calls receives its outbound requests, whose contexts have their scope.Scope.
+func Start(t *testing.T, script string, calls http.HandlerFunc) *Program {
+	t.Helper()
+	workerd, dir := need.Tool(t, "workerd"), t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "index.js"), []byte(script), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	built, err := source.Bundle(dir, "index.js", source.Options{V8: &source.Compatibility{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	executor := process.New(process.Config{
+		Memory:  64 * perigee.GiB,
+		Lines:   func(l runtime.Line) { t.Log(l.Text) },
+		Changed: func() {},
+		Metrics: process.NewMetrics(prometheus.NewRegistry()),
+		Logger:  slog.New(slog.DiscardHandler),
+	})
+	t.Cleanup(executor.Close)
+
+	m := perigee.Manifest{Name: "app", Runtime: "v8", Container: &perigee.Container{Protocol: perigee.ProtocolHTTP}}
+	m.Limits.Memory = 128 * perigee.MiB
+	err = executor.Load(t.Context(), process.Spec{
+		Revision:    &perigee.Revision{ID: revision, Manifest: m},
+		Process:     bundle.Process{Command: []string{workerd, "serve", "config.capnp"}, Port: port},
+		Probe:       httptest.NewRequest(http.MethodGet, "http://app.test/", nil),
+		Outbound:    handlerTransport(calls),
+		CallContext: func(call, _ context.Context) context.Context { return call },
+		Record:      func(process.Usage) error { return nil },
+		Attribution: &process.Attribution{},
+		ChildFiles: fstest.MapFS{
+			"source.js":    {Data: built.Files[engine.V8Script]},
+			"config.capnp": {Data: fmt.Appendf(nil, config, port, process.NodePort)},
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &Program{executor}
+}
+
+// Get returns the body of the response to a request, or else the text of its exception or error.
+func (p *Program) Get(ctx context.Context, path string) string {
+	w := httptest.NewRecorder()
+	used, err := p.executor.Invoke(ctx, revision, w, httptest.NewRequest(http.MethodGet, "http://app.test"+path, nil))
+	if err != nil {
+		return err.Error()
+	}
+	return w.Body.String() + used.Exception
+}
+
+type handlerTransport http.HandlerFunc
+
+func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	h(w, r)
+	return w.Result(), nil
+}
