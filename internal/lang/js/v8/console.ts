@@ -10,6 +10,8 @@ const toStdout = console.log.bind(console);
 const toStderr = console.error.bind(console);
 
 function print(write: (text: string) => void, text: string): void {
+  text = text.replaceAll('file:///bundle/source.js:', 'source.js:'); // the script's name at later compatibility dates
+
   const run = currentRun();
   if (!run) return write(text);
 
