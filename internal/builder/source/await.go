@@ -38,6 +38,20 @@ func unmaskEmptyAsyncFunc(match []byte) []byte {
 	return fmt.Appendf(nil, "(%s {})", head)
 }
 
+// loweredClassPattern matches the first line of a class whose async methods use super. esbuild gives it an inner name,
+// which would replace that of its variable. Frameworks such as agents find objects by the name of their class.
+var loweredClassPattern = regexp.MustCompile(`^ *(?:(?:var|let|const) )?([\w$]+) = class (_this\d*) (?:extends [\w$.]+(?:\([^{}\x60]*\))? )?\{$`)
+
+func restoreLoweredClassNames(code []byte) []byte {
+	lines := bytes.Split(code, []byte("\n"))
+	for i, line := range lines {
+		if m := loweredClassPattern.FindSubmatch(line); m != nil {
+			lines[i] = renameClass(line, string(m[2]), string(m[1]))
+		}
+	}
+	return bytes.Join(lines, []byte("\n"))
+}
+
 // lowerAwait rewrites the async functions of a script that uses AsyncLocalStorage into calls of then, because the
 // engine's await cannot be observed. It returns other scripts unchanged. esbuild cannot lower a top-level await, so the
 // whole script becomes the body of one async function.
@@ -61,7 +75,7 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 	if len(r.Errors) > 0 {
 		return nil, nil, errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))
 	}
-	code := asyncReturnPattern.ReplaceAll(r.Code, []byte("${1}perigeeBindThenable($2)"))
+	code := asyncReturnPattern.ReplaceAll(restoreLoweredClassNames(r.Code), []byte("${1}perigeeBindThenable($2)"))
 	code = emptyAsyncPlaceholderPattern.ReplaceAllFunc(code, unmaskEmptyAsyncFunc)
 	return append(code, "await perigeeStarted[0];\n"...), r.Map, nil
 }

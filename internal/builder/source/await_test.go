@@ -21,3 +21,16 @@ func TestUsingAsyncLocalStorageAddsNoUnusedPolyfillsToBundle(t *testing.T) {
 		t.Error("the source map should list app.js, and no optional module")
 	}
 }
+
+func TestClassThatAwaitsSuperKeepsItsName(t *testing.T) {
+	dir := write(t, map[string]string{"app.js": `
+		import { AsyncLocalStorage } from 'node:async_hooks';
+		export class MailAgent extends AsyncLocalStorage { async run() { await super.run(); } }`})
+	p, err := Bundle(dir, "app.js", Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(string(p.Files[scriptName]), `(this, "name", { value: "MailAgent" })`) {
+		t.Error("the name is not restored, or loweredClassPattern no longer matches esbuild's output")
+	}
+}

@@ -132,6 +132,11 @@ func restoreClassName(line []byte, byColumn map[int]nameMapping) []byte {
 	if !isMapped || name == current {
 		return line
 	}
+	return renameClass(line, current, name)
+}
+
+// renameClass appends a static block that sets the name property to the first line of a class.
+func renameClass(line []byte, current, name string) []byte {
 	// The block precedes all static fields, but not a static method or getter called name.
 	return fmt.Appendf(nil, `%s static { if (globalThis.Object.getOwnPropertyDescriptor(this, "name")?.value === %s) `+defineName+" }",
 		line, quoteJS(current), "this", quoteJS(name))
