@@ -34,10 +34,13 @@ func TestOptionalModulesAreBundledOnlyIfUsed(t *testing.T) {
 func TestSetOfPolyfillsBundledOnDemandMatchesExpectedList(t *testing.T) {
 	want := []string{
 		"js/html/install.ts",                      // contains a large parser
+		"js/libraries/hono.ts",                    // the bundler generates its word
 		"js/node/http/upgrade.ts",                 // needs a resident instance
 		"js/node/internal/domparser.ts",           // packages take it for a sign of a browser
 		"js/node/internal/shared-array-buffer.ts", // packages would try to use it
 		"js/node/module.ts",                       // contains every built-in module
+		"js/packages/bcryptjs.ts",                 // the bundler generates its word
+		"js/packages/scrypt.ts",                   // likewise
 		"js/platform/deno-files.ts",               // the bundler generates its words
 		"js/platform/deno.ts",                     // likewise
 		"js/platform/lambda-stream.ts",            // packages take it for a sign of Lambda
