@@ -211,7 +211,7 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 	n, err := b.src.Read(p)
 	notAborted := b.stallGuard.afterRead(n)
 	b.timeInReads += time.Since(began)
-	b.frameBudget.Refund(n)
+	b.frameBudget.Refund(n) // useful data does not count as a flood of HTTP/2 frames
 
 	// A retry starts at the first byte, so a buffer with a gap is useless.
 	b.bufferMu.Lock()
@@ -226,6 +226,8 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 	switch {
 	case err == io.EOF:
 		b.reachedEOF = true
+
+		// net/http keeps reading to detect a disconnect, and would mistake an expired deadline for one.
 		b.stallGuard.clearReadDeadline()
 		stripForbiddenRequestTrailers(b.trailer)
 	case errors.Is(err, os.ErrDeadlineExceeded) && !notAborted: // we aborted the read, so the client is not at fault

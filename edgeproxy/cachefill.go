@@ -140,6 +140,8 @@ func (f *cacheFill) canceled() bool { return f.upstreamRequest.clientRequest.Con
 // start starts the fill's goroutine. leader is the request that caused the fill.
 func (f *cacheFill) start(leader *requestState, q *cacheLookup) {
 	p := leader.proxy
+
+	// Other clients may join the fill, so it does not end with the leader's request.
 	ctx, cancel := context.WithCancel(leader.cacheFillContext(q.key))
 	stop := context.AfterFunc(p.lifetimeCtx, cancel)
 	f.cancel = cancel
@@ -182,7 +184,7 @@ func (f *cacheFill) start(leader *requestState, q *cacheLookup) {
 		onHeader:   f.saveGatewayCacheControl,
 	}
 	if q.forPublicFile {
-		v.fileFill = f
+		v.fileFill = f // lets notePublicFile confirm that the worker has sent a public file
 	}
 	f.upstreamRequest = v
 
@@ -277,6 +279,8 @@ func (f *cacheFill) WriteHeader(status int) {
 		Asked:    f.requestedAt,
 		Answered: now,
 	}
+
+	// The directives for the gateway were stripped from what clients get, but still govern caching.
 	if f.gatewayCacheControl != nil {
 		exchange.Response = maps.Clone(f.sentHeader)
 		exchange.Response[cache.TargetedField] = f.gatewayCacheControl

@@ -154,11 +154,13 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 	if q.rules.Cookies == "" {
 		q.rules.Cookies = perigee.CookiesBypass
 	}
-	q.meta.httpVersion = "HTTP/1.1"
+	q.meta.httpVersion = "HTTP/1.1" // the client's version is not in the cache key
 
 	keyed := func(name string) bool { return q.forwardsAllHeaders || slices.Contains(q.rules.Keyed, name) }
 	if q.forwardsAllHeaders {
 		q.header = maps.Clone(v.outRequest.Header)
+
+		// The cache needs the whole response, and answers conditions and ranges itself.
 		for _, name := range conditionalHeaders {
 			delete(q.header, name)
 		}

@@ -143,6 +143,8 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 		}
 	}
 
+	// The key of a wildcard certificate is subject to the residencies of all its hosts, so a node may be allowed the
+	// host but not the key.
 	// QUIC cannot be passed through. Without a certificate, the client falls back to TCP, which can.
 	desired := c.cfg.View().Desired
 	if !c.mayTerminateTLS(routehost.CertificateName(desired, name)) {
@@ -150,7 +152,7 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 		return nil, nil
 	}
 
-	name = desired.RouteHost(name)
+	name = desired.RouteHost(name) // the hosts of a wildcard route share one certificate
 	if c.inIssueBackoff(name, time.Now()) {
 		return nil, errIssueBackoff
 	}

@@ -98,6 +98,8 @@ func (v *requestState) classKey(client perigee.Region) classKey {
 // primary, the class only gets its result.
 func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool, now time.Time) (ranked bool) {
 	m := &v.measurement
+
+	// A request that tests an ejected or suspect replica must not be diverted from it.
 	if !v.hasClass() || m.plan.ProbesEjected() || m.plan.TestsSuspect() {
 		return true
 	}
@@ -143,10 +145,13 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool
 	case follows:
 		m.region = regionChoice{Choice: class.Follow(options, now)}
 	case v.routeCost.Sequential():
+		// A route with several round trips may be faster near its data, so other regions get trials.
 		m.region.Choice = class.Choose(options, m.plan.Request(), now, rand.Float64())
 	case v.routeCost.TrialRegion() != "":
+		// The route may wait for its primary in ways that the counts of round trips miss.
 		m.region.Choice = class.TryIfSlow(v.routeCost.TrialRegion(), options, m.plan.Request(), now, rand.Float64())
 	default:
+		// No other region promises a gain, so the ranking holds unless its region refuses the requests.
 		m.region.Choice = class.Guard(options, now)
 	}
 	list.apply(v, m.region.Choice, candidates)

@@ -97,7 +97,7 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 
 	if f.status == 0 {
 		v.setCacheStatus(cacheMiss, status)
-		v.lastOverload = f.upstreamRequest.lastOverload
+		v.lastOverload = f.upstreamRequest.lastOverload // the error response names the limit that was exceeded
 		return f.errorWithoutResponse()
 	}
 

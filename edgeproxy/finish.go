@@ -134,7 +134,7 @@ func (v *requestState) cleanUpAndLog() {
 	}
 
 	if v.onClientError != nil && v.response.status/100 == 4 {
-		v.onClientError()
+		v.onClientError() // a webhook counts against the rate limit only if it is rejected
 	}
 	p.metrics.inFlight.Dec()
 	if v.clientRequest.ProtoMajor > 1 && v.clientRequest.Context().Err() != nil {

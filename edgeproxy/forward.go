@@ -328,13 +328,15 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 
 	// Latencies are recorded without the network time, which a candidate's score counts separately.
 	v.readRunTimeHeader(attempt.resp.Header)
-	if !v.isSignedURL() {
+	if !v.isSignedURL() { // a blob transfer runs none of the function's code
 		v.functionRouting.recordLatency(v.receipt.Hop - attempt.targetNode.Score.Way)
 	}
 	if attempt.resp.Header.Get(headerHopStartKind) == StartCold {
 		v.recordColdStart(StartCold, v.receipt.Hop-attempt.targetNode.Score.Way-attempt.targetNode.Score.Service)
 	}
 
+	// Later reads for the same client request must see the function's writes. The peer reports them in the header and
+	// the trailer. The calls of an RPC session fall between the two, so each of its messages counts as a write.
 	v.noteHopWrites(ctx, attempt.resp.Header)
 	endWatch := v.watchSessionWrites(ctx, attempt.resp)
 	err := v.relayPeerResponse(attempt.targetNode.Node, attempt.resp, attempt.peerRequest)
@@ -347,6 +349,7 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 		v.noteHopWrites(ctx, nil)
 	}
 
+	// The peer reports its load again at the end of the response.
 	if v.proxy.cfg.LoadOf != nil {
 		if last, ok := v.proxy.cfg.LoadOf(attempt.resp); ok {
 			attempt.reportedLoad = last
@@ -375,6 +378,9 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 		callDepth:           perigee.DepthFrom(ctx),
 		callingFunction:     perigee.CallerFrom(ctx),
 	}
+
+	// The vote helps the peer to confirm that it is still the primary. The bookmarks name the writes that its reads
+	// must see.
 	meta.vote = v.voteFor(ctx, c.Node)
 	if related := bookmark.From(ctx); related != nil {
 		meta.bookmarks = related.Format(bookmark.Received, bookmark.Written)
@@ -390,11 +396,11 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	if cfg.WithAccepted != nil {
 		ctx = cfg.WithAccepted(ctx, func(l perigee.Load) {
 			tr.markAccepted(l, time.Now())
-			v.body.endEarlyUpload()
+			v.body.endEarlyUpload() // returns the extra buffer space of beginEarlyUpload
 		})
 	}
 	if v.isLastCandidate && cfg.WithPatience != nil {
-		ctx = cfg.WithPatience(ctx)
+		ctx = cfg.WithPatience(ctx) // giving up on a slow node would now fail the request
 	}
 
 	attempt.request = v.outRequest.WithContext(v.earlyHints.contextFor(ctx, attempt))
@@ -405,7 +411,7 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	v.setAttemptBody(attempt.request)
 	attempt.request.GetBody = nil
 	if attempt.request.Body != http.NoBody && v.maySendBodyEarly(c.Node) {
-		v.beginEarlyUpload()
+		v.beginEarlyUpload() // enlarges the replay buffer, in case the peer refuses
 		original := attempt.request.Body
 		attempt.request.GetBody = func() (io.ReadCloser, error) {
 			if v.upgrade != nil {

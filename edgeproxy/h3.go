@@ -50,6 +50,7 @@ type http3Server struct {
 	conns     sync.WaitGroup
 }
 
+// newHTTP3Server returns a server for socket, which it does not read until run is called.
 func newHTTP3Server(p *Proxy, socket net.PacketConn) *http3Server {
 	handshakeRate := rate.NewLimiter(quicHandshakesPerSecond, quicHandshakesPerSecond)
 	h := &http3Server{
@@ -63,6 +64,8 @@ func newHTTP3Server(p *Proxy, socket net.PacketConn) *http3Server {
 	}
 	h.conns.Add(1) // for the accept loop in run
 
+	// The prefix of connection IDs tells apart the processes that share the port during an upgrade. The reset key lets
+	// clients notice a restart without waiting for a timeout.
 	h.transport = &quic.Transport{
 		Conn:                  socket,
 		ConnectionIDGenerator: handover.ConnIDPrefix(p.cfg.Mark),
@@ -214,6 +217,7 @@ func (h *http3Server) serveConn(ctx context.Context, conn *quic.Conn) {
 		return // the connection has ended
 	}
 
+	// allowWindowIncrease charges this account, so that the unread uploads of all connections share one budget.
 	account := h.p.uploadWindows.Open()
 	defer account.Close()
 	h.windowAccounts.Store(conn, account)
@@ -242,6 +246,7 @@ func (h *http3Server) serveConn(ctx context.Context, conn *quic.Conn) {
 			break
 		}
 		if h.isDraining() || !tryAcquire(slots) {
+			// ErrCodeRequestRejected tells the client that nothing was processed, so it may repeat the request.
 			s.ReleaseStreamCredit()
 			s.CancelRead(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
 			s.CancelWrite(quic.StreamErrorCode(http3.ErrCodeRequestRejected))

@@ -109,12 +109,18 @@ func (p *Proxy) validateHop(r *http.Request, m *hopMeta, load perigee.Load) (*pe
 	case self == nil, fn == nil: // reject, because the placement rules are unknown
 		return nil, perigee.RefusedNotHere
 	}
+
+	// The entry node's View may be older, so the hard rules, the privacy of the function and its password (mayInvoke)
+	// are all checked again.
 	if _, ok := placement.AllowedFrom(fn.Policy(), m.clientRegion, self.NodeClaims, v.Desired.Regions); !ok {
 		return nil, perigee.RefusedNotAllowed
 	}
 	if !m.mayCallFunction(fn) {
 		return nil, perigee.RefusedNotAllowed
 	}
+
+	// A revision that is loaded may serve. A cold start is only for the one that the rollout or a split assigns to this
+	// node.
 	mine := p.rollout(v, fn).On(fn, self) // nil if this node currently runs no revision
 	if s := p.splitOf(v, fn); s.Running() && s.Candidate == m.revision {
 		fn, mine = s.CandidateFunction(), s.CandidateFunction()
@@ -175,6 +181,9 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	if m.callDepth > 0 {
 		ctx = perigee.WithCall(ctx, m.callDepth, m.callingFunction)
 	}
+
+	// Bookmarks name the writes that the function's reads must see. The caller of an RPC session may also write before
+	// each of its later messages.
 	if m.bookmarks != "" {
 		w.bookmarks = &bookmark.Set{}
 		w.bookmarks.AddText(bookmark.Received, m.bookmarks)
@@ -185,6 +194,9 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	defer w.timeline.Stop()
 	ctx = timeline.With(ctx, w.timeline)
 	ctx = tracing.With(ctx, tracing.FromHeader(r.Header))
+
+	// The guest's calls need the client's region for placement.callers. Storage needs the gateway's vote to confirm the
+	// primary.
 	ctx = gatewayvote.With(m.contextForGuest(ctx, fn, m.revision), m.vote)
 
 	r = r.WithContext(ctx)
@@ -368,8 +380,8 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 
 	a.w.WriteHeader(status)
 	if a.upgraded {
-		_ = a.flush() // if the flush fails, the next Write reports the error
-		a.tunnels.add(&a.tunnel)
+		_ = a.flush()            // if the flush fails, the next Write reports the error
+		a.tunnels.add(&a.tunnel) // so that Drain can close the WebSocket gracefully
 	}
 }
 

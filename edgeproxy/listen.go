@@ -30,6 +30,7 @@ const (
 	altSvcMaxAge       = 24 * time.Hour   // how long clients cache the HTTP/3 advertisement
 )
 
+// newServer returns the HTTP/1 and HTTP/2 server for the HTTPS listener or the plain one.
 func (p *Proxy) newServer(withTLS bool) *http.Server {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
@@ -63,6 +64,7 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 	p.enforceFrameBudget(server)
 
 	if !withTLS {
+		// WatchReplies helps to tell a client that has half-closed its connection from one that is gone.
 		server.Handler, server.ConnState = plainHTTPHandler{p}, conn.WatchReplies
 	} else {
 		server.TLSConfig = p.withSessionTickets(&tls.Config{

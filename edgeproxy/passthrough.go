@@ -108,7 +108,7 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, clientH
 	for i, id := range gateways {
 		ctx := ctx
 		if i == len(gateways)-1 && p.cfg.WithPatience != nil {
-			ctx = p.cfg.WithPatience(ctx)
+			ctx = p.cfg.WithPatience(ctx) // no other gateway is left, so wait for a slow one
 		}
 		offer := newPassthroughOffer(ctx, body, clientHello)
 		// A ClientHello is safe to repeat. An idempotent method lets the mesh give up on a silent gateway.

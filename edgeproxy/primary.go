@@ -42,7 +42,7 @@ func (v *requestState) needsPrimary() bool {
 // tryPrimary sends the request to the function's primary, and waits for a new one if that is safe.
 func (v *requestState) tryPrimary(ctx context.Context) error {
 	v.functionRouting = v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions)
-	v.functionRouting.countRequest()
+	v.functionRouting.countRequest() // also adds to the retry budget
 
 	var tried perigee.NodeID
 	var triedAt time.Time
@@ -69,7 +69,7 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 			err = v.rootCause(ctx, err)
 			hop, refused := errors.AsType[*perigee.HopError](err)
 			if refused && hop.Code == perigee.RefusedOverloaded {
-				v.lastOverload = hop
+				v.lastOverload = hop // the error response names the limit that was exceeded
 				return err
 			}
 			if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {

@@ -101,7 +101,7 @@ func New(cfg Config) (*Proxy, error) {
 		})
 	}
 	p.connLimiter = conn.NewLimiter(conn.Openable(cfg.MaxConns), cfg.MaxConnsPerIP)
-	p.connLimiter.Proxies = cfg.Trusted
+	p.connLimiter.Proxies = cfg.Trusted // they carry many clients, so the limit per address does not apply
 	if cfg.AccessLog != nil {
 		p.accessLog = newAccessLog(cfg.AccessLog, p.metrics.droppedLogLines.Inc)
 	}
@@ -200,6 +200,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 		l.server.BaseContext = func(net.Listener) context.Context { return ctx }
 		group.Go(func() error { return p.serveListener(l) })
 		if l.tls {
+			// Connections that other gateways pass through skip SNI routing, so that they are never passed on again.
 			group.Go(func() error { return p.serveListener(listener{p.passthroughListener, l.server, true}) })
 		}
 	}

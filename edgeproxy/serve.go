@@ -136,7 +136,7 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 	if target == nil {
 		v.clientSession = session
 	}
-	v.clientSession.GiveWay(r, v.startedAt)
+	v.clientSession.GiveWay(r, v.startedAt) // a very fast HTTP/1 client would starve other connections
 
 	v.meta = requestMeta{
 		id:          newRequestID(),
@@ -156,6 +156,7 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 	v.meta.country, v.meta.clientRegion = p.locateClient(client.IP, near, v.view.Desired.Regions)
 	v.meta.authorized = target != nil && target.Authorized
 	if target != nil {
+		// A call is made on behalf of the original client, whose region decides which callers rules apply.
 		v.meta.clientRegion = cmp.Or(target.Caller, clientregion.ForCall(r.Context(), v.view.Desired, target.Function), v.meta.clientRegion)
 	}
 
@@ -173,7 +174,7 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 
 	couldUseHTTP3 := r.TLS != nil && r.ProtoMajor < 3 && p.altSvc != ""
 	offersHTTP3 := couldUseHTTP3 && !passed && !p.draining.Load() // QUIC cannot be passed through
-	if offersHTTP3 && v.clientSession.First() {
+	if offersHTTP3 && v.clientSession.First() {                   // once per connection is enough
 		v.response.altSvc = p.altSvc
 	}
 	v.response.closeConn = r.ProtoMajor == 1 && (p.draining.Load() || p.risksRequestSmuggling(r, v.clientSession))
@@ -239,10 +240,13 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 		return
 	}
 
+	// The gateway answers both itself. A redirect has none of the function's content, so it needs no password.
 	if v.serveQueueMessage() || v.serveRedirect() {
 		return
 	}
 	if p.cfg.Gateways != nil && v.targetFunction == nil {
+		// The samples show whether clients enter at the right gateway, and whether a leaving node still has to expect
+		// some.
 		p.cfg.Gateways.NoteArrival(v.host, client, cmp.Or(v.receipt.Via, p.cfg.Region), v.startedAt)
 	}
 	if !v.redirectToNearer(client) && v.checkPassword(client) {
@@ -264,6 +268,8 @@ func (v *requestState) validateAndRoute() *errorResponse {
 			remedy:     "Open a separate connection for each host.",
 		}
 	}
+
+	// This comes before the general residency error, because a private function has its own.
 	if pr := v.checkPrivateTarget(); pr != nil {
 		return pr
 	}
@@ -303,9 +309,11 @@ func (v *requestState) validateAndRoute() *errorResponse {
 	if !v.mayCall(&v.fn.Live.Manifest) { // the rollout of a public revision failed, so a private one still serves
 		return v.privateError(v.fn.Name)
 	}
-	if v.meta.clientRegion == clientregion.Ambiguous {
+	if v.meta.clientRegion == clientregion.Ambiguous { // the call may be for any of several clients with different rules
 		return ambiguousClientError(v.fn.Name)
 	}
+
+	// A request that names a revision must not be served by another, or a test of a candidate could pass on other code.
 	if pr := v.checkChosenRevision(); pr != nil {
 		return pr
 	}
@@ -473,7 +481,7 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 		v.upgrade.tunnel.cancel, cancel = end, func() { end(nil) }
 	case limit > 0:
 		var excused func() bool
-		if v.isPatient() {
+		if v.isPatient() { // the function may stay silent for as long as the client waits
 			excused = v.clientIsWaiting
 		}
 		v.stallGuard.idleCtx, cancel = withExcusableTimeout(ctx, limit-time.Since(v.startedAt), limit, excused)

@@ -114,6 +114,8 @@ func (v *requestState) recordSpan(elapsed time.Duration) {
 			slog.String("perigee.reason", v.receipt.Reason), slog.Int("perigee.tries", v.attempts),
 		},
 	}
+
+	// A node outside the host's residency must not record what was asked for.
 	if v.excludingResidencyRule == "" {
 		s.Attributes = append(s.Attributes, slog.String("url.path", truncateBytes(v.clientRequest.URL.EscapedPath(), maxLoggedValueBytes)))
 		s.Attributes = appendTotals(s.Attributes, v.breakdown(elapsed).parts(elapsed))

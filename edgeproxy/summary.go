@@ -74,6 +74,8 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 		Trigger:   v.meta.triggerKind,
 		breakdown: v.breakdown(elapsed),
 	}
+
+	// A node outside the host's residency must not record what was asked for.
 	if v.excludingResidencyRule == "" {
 		s.Path = r.URL.EscapedPath()
 	}

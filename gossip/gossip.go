@@ -161,12 +161,14 @@ func New(conf Config) (*Gossip, error) {
 	local := &g.localStatus
 	local.node = conf.Identity
 	local.wake = make(chan struct{}, 1)
-	local.publishingSuspended = conf.Hushed
+	local.publishingSuspended = conf.Hushed // the node's previous process may still be serving
 	local.status = conf.Row
 	local.status.Revisions = maps.Clone(conf.Row.Revisions)
 	local.status.Collects = orphanGCVersion // tells peers by which rules this node deletes obsolete records
 	local.status.Sealing = conf.Identity.SealingKey()
 	local.status.Node = g.self
+
+	// Peers keep the status with the highest (Incarnation, Seq), so the start time supersedes earlier runs.
 	local.status.Incarnation = uint64(time.Now().UnixMilli())
 	local.status.Seq = 0
 
@@ -179,6 +181,9 @@ func New(conf Config) (*Gossip, error) {
 	if g.knownPeers.byID, err = loadPeers(conf.FS, conf.Dir); err != nil {
 		g.logger.Warn("failed to read last known peers", "err", err)
 	}
+
+	// No peer is connected yet. Without this count, the node would seem to be alone, and ClockKnown would be true
+	// before any comparison.
 	g.previouslyAlivePeers = g.knownPeers.countAlive()
 	g.refreshObserved(time.Now())
 	return g, nil

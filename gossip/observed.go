@@ -26,12 +26,16 @@ func (g *Gossip) refreshObserved(now time.Time) {
 	for _, id := range dropped {
 		g.core.clock.removePeerSample(id)
 	}
+
+	// The remaining samples decide whether this node's clock can be trusted to expire data. Just after a start no peer
+	// is connected, so those of the last run say how many samples to expect.
 	off := g.core.clock.skew()
 	known := g.core.clock.hasEnoughSamples(max(len(g.core.peers), g.previouslyAlivePeers))
 	g.core.clock.judge(now, onlyMember)
 	defer g.clusterTime.Set(g.core.clock.verdict, g.core.clock.correction, now) // the step below first revives previews
 	g.mu.Unlock()
 
+	// ClockKnown vouches for the offset in the View, so it changes only after the View is published.
 	defer g.clockOffsetKnown.Store(known)
 	g.metrics.ClockOff.Set(off.Seconds())
 	g.localStatus.setClockOffset(off)

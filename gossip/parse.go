@@ -103,6 +103,8 @@ func (p *recordParser) parseRecord(raw []byte, sealed bool) (e *recordEntry, err
 	return e, nil
 }
 
+// parsePayload decodes a record's payload into e, and makes the checks that need no other record than the genesis
+// records.
 func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 	rec := e.rec
 	if rec.Cluster != p.cluster {
@@ -113,7 +115,7 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 	}
 
 	open := rec.Open
-	if e.fromSnapshot {
+	if e.fromSnapshot { // this node wrote and authenticated the snapshot, so the faster decoder is safe
 		open = rec.OpenTrusted
 	}
 	body, err := open()

@@ -66,6 +66,9 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 	f.obsoleteRecords = append(f.obsoleteRecords, obsoleteSharedRecords(s, auth)...)
 	functions := resolveRouteConflicts(f.functions, auth.genesis.Domain)
 	web, purges := s.tlsRecords, s.cachePurges
+
+	// Orphans are the purges of removed functions and the expired certificates of unserved hosts. Older releases would
+	// resend them forever, so they are collected only while all nodes support that.
 	if s.collectOrphans {
 		ended := orphanedSharedRecords(s, s, f.functions, functions, auth.genesis.Domain)
 		web, purges = withoutEntries(web, ended), withoutEntries(purges, ended)
@@ -124,6 +127,8 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 	return l
 }
 
+// reduceFunction computes one function's state from its records, ignoring the invalid ones. The result has no
+// liveFunction if the function was never deployed or has been removed.
 func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, good goodRevisions, auth *authState) *functionState {
 	l := &functionState{
 		auth:               auth,

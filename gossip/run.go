@@ -56,7 +56,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	g.step(Start{})
 
 	<-ctx.Done()
-	g.setGoroutineStarter(nil)
+	g.setGoroutineStarter(nil) // no outgoing call may start once wg is being waited for
 	g.step(Stop{})
 	g.diskWriter.shutdown()
 	g.setMemberlist(nil)

@@ -63,6 +63,8 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 		plans:          maps.Clone(f.plans),
 		eligibleCounts: map[*compiledPolicy][]int32{},
 	}
+
+	// Compiled policies depend on the region catalogue. They are also dropped once unused ones have piled up.
 	fresh := !f.planner.regionCatalogue.Equal(next.planner.regionCatalogue)
 	if fresh || len(f.policies) > 2*len(v.Desired.Functions)+100 {
 		next.policies = map[string]*compiledPolicy{}
@@ -90,6 +92,8 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 				seen[k.compiledPolicy] = e
 				next.eligibleCounts[k.compiledPolicy] = e.eligibleCounts
 			}
+
+			// A plan also depends on the rules of the functions that fn calls, which any change of Desired may alter.
 			if k.stillValid(e, len(changes)+len(moved)) && (f.desired == v.Desired || len(calleeRulesOf(fn, v.Desired)) == 0) {
 				if k.fn != fn {
 					next.plans[name] = k.withFunction(fn)

@@ -93,6 +93,8 @@ type refusalSummary struct {
 	entryNode            perigee.NodeID
 }
 
+// summarizeUnavailable collects why each node cannot serve the request, and the nearest nodes that could without the
+// hard rules or the client's forced location.
 func (r *routeRequest) summarizeUnavailable(facts func(perigee.NodeID) Fact) *refusalSummary {
 	type neighbour struct {
 		*perigee.Peer

@@ -172,7 +172,7 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	}
 	o.usedSlots, o.slots = int(load.InFlight), int(load.Slots)
 	if load == &f.Load {
-		o.usedSlots += f.Unreported
+		o.usedSlots += f.Unreported // requests sent to the node that its report does not include
 	}
 	o.usedSlots = max(o.usedSlots, f.InFlight)
 
@@ -195,8 +195,12 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 		s.Start = cmp.Or(f.Start, c.containerStart, defaultColdStartTime)
 	}
 	s.Target, s.Penalty = c.nearTargetRTT+f.Target, f.Penalty
+
+	// The wait is weighted because other gateways send requests too. Recent failures set a lower bound.
 	s.Total = max(s.Way+s.Service+queueTimeWeight*s.Wait+s.Start+s.Target, s.Penalty)
 
+	// The class outranks the score, and lower is better. A node without a free slot loses the advantage of being
+	// preferred or probed.
 	tier := c.preferListLength
 	if !o.isSaturated() {
 		tier = c.preferListIndex

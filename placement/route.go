@@ -112,6 +112,7 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 		status := r.eligibilityOf(p)
 		fn := d.Rollout.On(d.Function, p)
 		if fn == nil {
+			// The rollout leaves this node no revision to run. Like a draining node, it can still supply the bundle.
 			fn = d.Function
 			status = min(status, nodeDraining)
 		}

@@ -298,7 +298,7 @@ func (p *Profile) CallDistancesFor(caller *Profile, fn *perigee.Function, v *per
 	return p.callDistances(fn, clients[0], v)
 }
 
-// callDistances applies no callers rule if client is empty.
+// callDistances implements CallDistances for a client's region. It applies no callers rule if client is empty.
 func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *perigee.View) map[perigee.NodeID]time.Duration {
 	policy := fn.Policy()
 	if p == nil {
@@ -325,7 +325,7 @@ func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *
 		if (fixed && n.Revisions[fn.Live.ID] == perigee.Absent) || tier > bestTier {
 			continue
 		}
-		if defaults.HasOneInstance(fn) && n.Revisions[fn.Live.ID] != perigee.Warm {
+		if defaults.HasOneInstance(fn) && n.Revisions[fn.Live.ID] != perigee.Warm { // all calls go to the one running instance
 			continue
 		}
 

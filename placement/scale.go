@@ -81,7 +81,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 		if f == nil {
 			f = &scalingState{replicaMoveTokens: replicaMoveBurst, lastRefill: now, recordedAt: now, activeAt: now}
 			f.adoptReplicas(pl.onDemandReplicas[name], now)
-			f.assumeDemand(v, now)
+			f.assumeDemand(v, now) // keeps the adopted replicas, whose history the previous coordinator had
 			maps.Copy(f.past, s.restored[name])
 			s.functions[name] = f
 		}

@@ -120,6 +120,7 @@ func (d *scalingRound) recomputePlan() {
 		}
 	}
 
+	// A node is avoided if a called function would refuse its calls, so it can serve only requests that make none.
 	outranks := func(a, b *eligibleNode) bool {
 		if a.avoided != b.avoided {
 			return b.avoided

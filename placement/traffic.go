@@ -126,7 +126,7 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 			nearest[i] += from[i].cost.worst
 		}
 		for k := range sites {
-			if sites[k].avoided && !from[i].callFree {
+			if sites[k].avoided && !from[i].callFree { // a called function would refuse this replica's calls
 				continue
 			}
 			rtt := from[i].latencyOn(&sites[k], w)

@@ -81,6 +81,7 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 		return out, err
 	}
 
+	// Nodes that are new or newly allowed have not measured their distance to the data, so scaling uses estimates.
 	end := NewPlanner(then)
 	profiles := map[string]*Profile{}
 	for name, p := range c.Profiles {

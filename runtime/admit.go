@@ -98,6 +98,8 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 		r.config.Metrics.recordCompilation("refused", 0)
 		return compileRecord{}, err
 	}
+
+	// Components that differ only in their data can share compiled code.
 	if linked != nil {
 		if rec, ok := r.reuseCompiledCode(module, rep, linked); ok {
 			r.storeLinkedComponent(rec, linked)
@@ -194,7 +196,7 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	if err := r.writeCompileRecord(rec); err != nil {
 		return compileRecord{}, err
 	}
-	r.evictCodeCache(module)
+	r.evictCodeCache(module) // spares this module, which is about to be loaded
 	return rec, nil
 }
 
@@ -230,12 +232,14 @@ func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm [
 	cmd := exec.CommandContext(run, argv[0], argv[1:]...)
 	cmd.Env = append([]string{compilerProcessEnv}, env...) // do not inherit the node's environment
 	memory, outOfMemory := compilerMemory()
+
+	// The soft limit makes the child collect garbage before watchMemory would kill it.
 	cmd.Env = append(cmd.Env, fmt.Sprintf("GOMEMLIMIT=%d", memory*3/4))
 	cmd.Stdin = bytes.NewReader(wasm)
 	out, stderr := &limitedBuffer{remaining: maxCompilerOutputBytes}, &limitedBuffer{remaining: 4 << 10}
 	cmd.Stdout, cmd.Stderr = out, stderr
 	cmd.WaitDelay = time.Second
-	setProcessGroup(cmd)
+	setProcessGroup(cmd) // lets the child lower the priority of all its threads
 
 	start := time.Now()
 	if err := cmd.Start(); err != nil {

@@ -65,7 +65,7 @@ func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usag
 	}
 	ended := make(chan result, 1)
 	go func() {
-		heap.GrowStack()
+		heap.GrowStack() // growing it once now is cheaper than copying a deep stack later
 		var res result
 		defer func() {
 			res.panicked = recover()
@@ -131,7 +131,7 @@ func (q *invocation) continueInBackground(answered bool) {
 
 	work.outlivesClient.Store(true)
 	work.requested = true
-	exchange.Answer.Alone()
+	exchange.Answer.Alone() // a disconnect now only discards the rest of the response
 	if q.rev.program == nil && !exchange.Answer.Lost() {
 		exchange.Answer.Client = nil // After wait_until, a disconnect is no longer an event for the guest or its result.
 	}

@@ -64,6 +64,7 @@ type invocation struct {
 	timeline         *timeline.Timeline // set by run
 }
 
+// newInvocation connects an instance to a request, its response, the log and the network. It runs no guest code.
 func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseWriter, req *http.Request) *invocation {
 	q := &invocation{
 		runtime:          r,
@@ -91,11 +92,14 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		Charge:  q.chargeFuel,
 		Take:    i.Take,
 	}
+
+	// Storage has to know of the guest's inputs and outputs. An input may reveal another request's write, which ends
+	// the proof that the primary is current. An output waits until what storage has told the guest is certain.
 	q.exchange.Answer.Take, q.exchange.AfterInput = i.Take, q.scope.NoteInput
 	q.exchange.BeforeOutput, q.exchange.Answer.BeforeSend = q.beforeOutput, q.awaitOutput
 
 	if rev.program != nil {
-		q.exchange.Log.Translate = rev.program.Places
+		q.exchange.Log.Translate = rev.program.Places // applies the source map
 	}
 	q.exchange.Log.Tag(req.Header.Get(abi.RequestID), rev.onLogLine)
 	if rev.command != nil {
@@ -104,6 +108,8 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 
 	q.outbound = outbound.NewCall(q.exchange, rev.outboundTransport)
 	q.outbound.Wake = func() func() { return q.requestSockets().NotifyGuest }
+
+	// sleep calls this, so that the client gets what the guest has written before a pause.
 	q.flushResponse = func() {
 		if a := q.exchange.Answer; a.Waits() {
 			q.exchange.Must(a.Flush())
@@ -173,7 +179,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	q.timeline = timeline.From(ctx)
 	defer q.timeline.Enter(timeline.Start) // resetting the instance is the rest of the work
 	ctx = q.bindContext(q.instance.Begin(ctx, q.rev.fuelLimit))
-	q.limitCPU()
+	q.limitCPU() // for a patient function, the timeout limits CPU time instead of duration
 	defer q.cpuLimit.end()
 
 	i := q.instance
@@ -202,7 +208,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 		return errPreempted
 	}
 	if err == nil {
-		q.settleHostWork()
+		q.settleHostWork() // what services have computed for the guest counts as its fuel
 		err = i.CheckFuel()
 	}
 	if err != nil {

@@ -105,6 +105,8 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	if err != nil {
 		return usage, err
 	}
+
+	// A function's single instance, and one that receives WebSocket events, outlives the request.
 	if b := rev.residentBinding(ctx, req); b != nil {
 		return r.invokeResident(ctx, rev, b, w, req)
 	}
@@ -136,6 +138,7 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	end := interruptIOOnCancel(ctx, w, q.exchange.Answer)
 	defer func() { end(err == nil) }()
 
+	// The guest survives a disconnect, but next should end with the client, as it would behind a native middleware.
 	if rev.outlivesClient && rev.program == nil {
 		next = q.withClientContext(ctx, next)
 	}
@@ -231,7 +234,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		if err := r.wakeRevision(ctx, rev); err != nil {
 			return nil, fmt.Errorf("invoke %s: %w", rev.function, err)
 		}
-		r.unmapIdleRevisions()
+		r.unmapIdleRevisions() // the woken code may have exceeded the budget for mapped code
 	}
 
 	i, err = r.getInstance(ctx, rev, true)

@@ -86,6 +86,7 @@ func (r *Runtime) RunObject(ctx context.Context, id perigee.RevisionID, o *mailb
 	}
 }
 
+// startObject starts an instance for a Durable Object. After an error, the caller must release the object's lease.
 func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mailbox.Object) (*resident, error) {
 	r.mu.RLock()
 	rev, ok := r.revisions[id]

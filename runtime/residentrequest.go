@@ -107,6 +107,8 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	end := interruptIOOnCancel(ctx, w, q.answer)
 	defer func() {
 		end(err == nil)
+
+		// The guest outlives the request, so a read of the body that is still in progress has to be interrupted.
 		q.posted.End(func() {
 			if http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0)) != nil {
 				_ = in.Body.Close()

@@ -245,6 +245,8 @@ func (r *Runtime) newRevision(id perigee.RevisionID, spec Spec, rec compileRecor
 	if rev.maxConcurrent == 0 {
 		rev.maxConcurrent, rev.reportedCapacity = maxInFlight, int32(r.config.Slots)
 	}
+
+	// With these settings, random values from startup do not prevent a memory image; see checkStartupRandomness.
 	switch spec.Isolation {
 	case "image":
 		rev.mayShareStartupRandomness = true

@@ -308,6 +308,8 @@ func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x
 		Key:   pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}),
 		From:  c.cfg.Directory,
 	}
+
+	// Parsing catches a certificate that the CA has issued for another name or key.
 	_, err = got.Parse(name)
 	return got, err
 }

@@ -42,7 +42,7 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 		return nil, "status"
 	case c.MustUnderstand && !implementsCachingForStatus(x.Status):
 		return nil, "status"
-	case c.NoStore && !c.MustUnderstand:
+	case c.NoStore && !c.MustUnderstand: // must-understand overrides no-store (RFC 9111, section 5.2.2.3)
 		return nil, "no-store"
 	case c.Private:
 		return nil, "private"

@@ -85,6 +85,8 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 		client := from
 		if subnet != nil {
 			client, _ = netip.AddrFromSlice(subnet.Address)
+
+			// The scope tells the resolver which other clients may share this answer (RFC 7871).
 			subnet.SourceScope = min(subnet.SourceNetmask, clientSubnetBits(client))
 		}
 		list := s.conf.Choose(view, routeHost, client.Unmap())

@@ -83,6 +83,8 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		restorable:         w.Restorable(),
 	}
 	m.memoryAccount = e.memoryBudget.newAccount(m.pool.evictAll)
+
+	// The last idle instance is kept for longer, because a new one costs several times as much as a short request.
 	m.pool.keepsLast = o.Isolation == Shared || o.Isolation == Request
 	m.options.Memory = min(o.Memory, wasmbin.MaxMemoryBytes) / pageBytes * pageBytes
 	if w.Memory != nil {
@@ -105,7 +107,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 	if e.cache == nil {
 		wasm = w.Wasm
 	}
-	m.codeKey = sha256.Sum256(wasm)
+	m.codeKey = sha256.Sum256(wasm) // modules with the same key share their mapped code
 	if err := m.Wake(ctx, wasm); err != nil {
 		m.Close()
 		return nil, err

@@ -73,7 +73,7 @@ func (b *memoryBudget) chooseVictims(now time.Time) (aborts []func(), collect bo
 	for _, c := range b.queue {
 		waited := now.Sub(c.queuedAt)
 		overdue := waited >= preemptBusyAfter || (waited >= preemptAfter && c.account.running == 0)
-		if c.owed && overdue {
+		if c.owed && overdue { // only an account within its share may preempt others
 			missing += c.bytes
 			share = min(share, c.account.held+c.bytes)
 		}

@@ -447,6 +447,7 @@ func (ca *CA) validateChallenge(o *order, kind, token string) {
 	}()
 }
 
+// issueCertificate finalizes a ready order: it signs the CSR in payload and stores the chain in o.
 func (ca *CA) issueCertificate(o *order, payload []byte) error {
 	var in struct{ CSR string }
 	if err := json.Unmarshal(payload, &in); err != nil {

@@ -118,6 +118,7 @@ func (c *manifestChecker) addProblem(key, format string, args ...any) {
 	c.problems.Add(key, format, args...)
 }
 
+// checkTopLevelKeys checks the keys that precede the manifest's first table, and the budget.
 func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	if err := perigee.CheckLabel(m.Name); err != nil {
 		c.addProblem("name", "%v", err)

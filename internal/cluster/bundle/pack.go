@@ -218,6 +218,7 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 		return nil, fmt.Errorf("%s has %d files, and the limit is %d: list unused ones in .assetsignore, or serve them from a blob store", dir, len(list), MaxStaticFiles)
 	}
 
+	// The tree applies the checks that a node makes when it reads the bundle.
 	tree := newStaticTree(Limits{})
 	for i, s := range list {
 		if i > 0 && s.name == list[i-1].name {
@@ -228,6 +229,7 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 		}
 	}
 
+	// Nodes of earlier releases refuse a bundle with this many static files.
 	if tree.entryCount > MaxEntries {
 		p.featureLevel = uint32(feature.LargeSites)
 	}

@@ -157,6 +157,9 @@ func (c *Class) assign(options []Option, r Request, now time.Time, chance float6
 	if !choice.Decided {
 		return choice
 	}
+
+	// A predicted move takes effect at once, but is undone unless it beats the nearest region. No trial starts during
+	// that probation.
 	if nearest := readyIn(options, c.nearest); c.probation != nil && nearest >= 0 {
 		return c.probation.assign(choice, nearest, now)
 	}
@@ -168,7 +171,7 @@ func (c *Class) assign(options []Option, r Request, now time.Time, chance float6
 		c.beginTrial(options, r.Safe, now)
 	}
 	if c.trial == nil {
-		c.beginRecheck(options, now)
+		c.beginRecheck(options, now) // tries a region whose fault may have ended
 	}
 	t := c.trial
 	if t == nil {
@@ -331,7 +334,7 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 		mayGain := leavesRoomToGain(o, current) || current.share(NotFound) >= excessToLeave
 		worthExploring := !o.Cold && mayExplore && mayGain
 		switch {
-		case r != c.nearest && now.Before(c.heldUntil):
+		case r != c.nearest && now.Before(c.heldUntil): // a settled route has moved recently
 			continue
 		case r == c.nearest, r == c.proposed:
 			waited *= 2

@@ -67,7 +67,7 @@ func (c *Class) fallback(options []Option, now time.Time) int {
 
 	own, nearest := c.current.record.usual.summary, c.nearest.record.all()
 	if f := c.current.fault; f != nil {
-		own = f.before
+		own = f.before // compare with the results from before the fault
 	}
 
 	judged, bad := 0, 0
@@ -96,6 +96,8 @@ func (c *Class) fallback(options []Option, now time.Time) int {
 	if bad < badToFallBack {
 		return -1
 	}
+
+	// The nearest region is no refuge if its statuses are clearly worse than the usual ones here.
 	if worse, _ := nearest.evidenceOfWorseMix(own); worse >= strongEvidence {
 		return -1
 	}

@@ -62,7 +62,7 @@ func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 		case eventRead, eventWrite:
 			if pending := s.pendingSocket(sub); pending != nil {
 				wake = pending.Wake()
-			} else if !s.waitsForClient(sub) {
+			} else if !s.waitsForClient(sub) { // the client's descriptor becomes ready only on a disconnect
 				wait = 0
 			} else if wake == nil {
 				wake = s.clientGone()
@@ -76,7 +76,7 @@ func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 		s.config.Sleep(time.Duration(wait), nil)
 		s.abortIfCanceled()
 	} else if wake != nil {
-		s.pollsOneSource = n == 1
+		s.pollsOneSource = n == 1 // tells a resident instance that its guest awaits no timer or other I/O
 		wait = s.waitForSockets(in, wait, start[clockMonotonic], wake)
 		s.pollsOneSource = false
 	}

@@ -191,6 +191,7 @@ func (f *futureResponse) timeoutCauseOr(err error) error {
 	return err
 }
 
+// sendOutgoingRequest starts a guest's HTTP request with the timeouts in o. It does not wait for the response.
 func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futureResponse, error) {
 	if r.scheme == "" {
 		r.scheme = "https"
