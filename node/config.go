@@ -113,6 +113,7 @@ const (
 	defaultDrainTimeout = 30 * time.Second
 )
 
+// withDefaults validates the configuration and returns a copy with the defaults filled in.
 func (c Config) withDefaults() (Config, error) {
 	if c.Dir == "" {
 		return c, errors.New("node: Dir is empty: set it to the data directory")

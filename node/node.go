@@ -193,6 +193,7 @@ func New(cfg Config) (_ *Node, err error) {
 	n.log = n.cfg.Logger
 
 	if n.cfg.Predecessor != nil {
+		// This returns once the previous process has released the data directory.
 		if err := n.prepareTakeover(n.cfg.Predecessor); err != nil {
 			return nil, err
 		}
@@ -238,6 +239,7 @@ func New(cfg Config) (_ *Node, err error) {
 // initComponents creates and connects the components. Components that depend on each other use n to break the cycle, which is
 // safe because none runs until all exist.
 func (n *Node) initComponents() error {
+	// The lease lets an upgrade revoke this process's access to the files.
 	n.dataDirLease = vfs.NewLease(vfs.WatchDiskFull(vfs.OS{}, n.disk.Note))
 	var err error
 	if n.bundleStore, err = bundle.OpenStore(n.dataDirLease, n.cfg.Dir.Path("bundles")); err != nil {
@@ -346,6 +348,7 @@ func (n *Node) initComponents() error {
 	return nil
 }
 
+// initReplicator creates the component that fetches and loads this node's revisions.
 func (n *Node) initReplicator() {
 	n.replicator = worker.NewReplicator(worker.Config{
 		Self:             n.Claims,
@@ -380,6 +383,7 @@ func (n *Node) initReplicator() {
 	})
 }
 
+// initDeployer creates the component that performs deploys. It needs the replicator.
 func (n *Node) initDeployer() {
 	n.deployer = deploy.New(deploy.Config{
 		Self:          n.Claims(),
@@ -437,14 +441,15 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Members:            n.relayMembers,
 		DisableCompression: n.cfg.NoCompression,
 		Hops:               n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
-		Control:            n.rejectAfterHandover(n.requireMember("/gossip/", members)),
-		Join:               server.Handler(n.pendingWrites),
-		ConnIDPrefix:       n.connIDPrefix,
-		Admin:              n.rejectAfterHandover(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.meshAdmin.ServeHTTP(w, r) })),
-		DialTimeout:        dialTimeout,
-		StatelessResetKey:  n.statelessResetKey(""),
-		Logger:             n.log,
-		Metrics:            peerlink.NewMetrics(n.metricsRegistry),
+		// Gossip is exempt from the membership check, because it delivers the membership records.
+		Control:           n.rejectAfterHandover(n.requireMember("/gossip/", members)),
+		Join:              server.Handler(n.pendingWrites),
+		ConnIDPrefix:      n.connIDPrefix,
+		Admin:             n.rejectAfterHandover(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.meshAdmin.ServeHTTP(w, r) })),
+		DialTimeout:       dialTimeout,
+		StatelessResetKey: n.statelessResetKey(""),
+		Logger:            n.log,
+		Metrics:           peerlink.NewMetrics(n.metricsRegistry),
 	})
 	if err != nil {
 		return err
@@ -471,7 +476,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		GossipKey:     n.membership.GossipKey,
 		Advertise:     n.advertisedAddr,
 		Seeds:         join.Contacts(n.cfg.Peers, n.seedFile.Seeds, n.View),
-		Hushed:        n.cfg.Predecessor != nil,
+		Hushed:        n.cfg.Predecessor != nil, // the previous process still publishes the node's status
 		Row:           status,
 		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) },
 		Read:          n.dryRunChangedFunctions,
@@ -496,6 +501,7 @@ func (n *Node) statelessResetKey(purpose string) *[32]byte {
 	return &key
 }
 
+// initGateway creates the proxy that serves clients, and the worker that runs its requests on this node.
 func (n *Node) initGateway() error {
 	webRoot, err := n.membership.WebRoot()
 	if err != nil {
@@ -702,6 +708,7 @@ func (n *Node) Close() {
 			n.replicator.CloseOutlets()
 		}
 
+		// The stores close after the guests that use them.
 		if n.objectStore != nil {
 			n.objectStore.Close()
 		}

@@ -139,7 +139,7 @@ func (n *Node) Run(ctx context.Context) error {
 	for running := true; running; {
 		select {
 		case <-n.drainRequests:
-			n.outlastDNS(failed)
+			n.outlastDNS(failed) // cached DNS answers may still send clients here
 			n.finishWork(context.Background())
 			upgrades = nil // the listeners are closed
 		case program := <-upgrades:
@@ -288,7 +288,7 @@ func (n *Node) watchView(ctx context.Context) error {
 			n.meshLink.CloseUnauthorized()
 			continue
 		case <-changed:
-			n.changes.RecordAutomatic(n.View())
+			n.changes.RecordAutomatic(n.View()) // adds the nodes' own decisions to the history
 		case <-tick.C:
 			load, now := n.totalLoad(), time.Now()
 			traffic, sudden := n.replicator.Traffic(n.proxy.Asked(), now)
@@ -310,8 +310,8 @@ func (n *Node) watchView(ctx context.Context) error {
 		}
 		n.webCerts.Update(desired.Web)
 		n.sessionTickets.Update(desired)
-		n.secrets.Leave(desired)
-		n.proxy.ObeyPurges()
+		n.secrets.Leave(desired) // deletes the secrets of functions that may no longer run here
+		n.proxy.ObeyPurges()     // otherwise, purged responses would stay until the next request
 
 		if now := n.gossip.Governing(); now != governing { // a node may have been removed or a key revoked
 			governing = now

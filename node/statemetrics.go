@@ -116,7 +116,7 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 	for _, b := range sumCells(buckets) {
 		id := [3]string{b.Function, b.Bucket, b.Kind}
 		isInternal := b.Kind == "" && strings.HasPrefix(b.Bucket, "_")
-		if isInternal || b.Location != "" || exported[id] {
+		if isInternal || b.Location != "" || exported[id] { // a store with a Location is in S3
 			continue
 		}
 		exported[id] = true

@@ -228,6 +228,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 			return n.exitWithoutSuccessor(ctx), nil
 		}
 
+		// The data directory has been released, so the way back is a new process of the old program.
 		if firstFailure == "" {
 			firstFailure = fmt.Sprintf("%s did not take over: %v", program, err)
 		} else {
@@ -246,6 +247,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		}
 	}
 
+	// The successor is serving. From now on, this process gets only the packets of its own QUIC connections.
 	for _, c := range []net.PacketConn{n.cfg.Socket, n.cfg.OnHTTP3} {
 		if c == nil {
 			continue
@@ -255,7 +257,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		}
 	}
 	closeAll(siblings)
-	n.meshLink.AnnounceHandover()
+	n.meshLink.AnnounceHandover() // peers send new requests on new connections, which reach the successor
 	if err := handover.NotifySystemd(fmt.Sprintf("MAINPID=%d", s.PID())); err != nil {
 		n.log.Warn("failed to notify the service manager of the new process", "err", err)
 	}

@@ -252,9 +252,13 @@ func (p *UserClient) DeployWith(ctx context.Context, opt DeployOptions, m *perig
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return Deployed{}, err
 	}
+
+	// The manifest records the release whose defaults apply. If it names none, it inherits one.
 	if m, err = p.withCompatibility(ctx, m); err != nil {
 		return Deployed{}, err
 	}
+
+	// policy is the placement override after the deploy. It can come from a removed function whose data still exists.
 	_, policy, err := p.Predecessor(ctx, opt, m, live)
 	if err != nil {
 		return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
@@ -283,7 +287,7 @@ func (p *UserClient) DeployWith(ctx context.Context, opt DeployOptions, m *perig
 	}
 
 	if live.hasLive(m, digest, policy, old) && !live.needsRedeploy(m, opt) {
-		if live.Split != nil {
+		if live.Split != nil { // deploying the live revision again gives it all the traffic
 			return p.abortSplit(ctx, live, opt)
 		}
 		return Deployed{Revision: live.Live.ID}, nil

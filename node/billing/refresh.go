@@ -50,6 +50,8 @@ func (b *Budgets) Refresh(now time.Time) {
 			meter.enforcedBudgets = append(meter.enforcedBudgets, poolFor("function "+name, &m.Budget))
 		}
 
+		// An account's budget counts the costs of all its functions, but stops only those that one of its deployers may
+		// stop.
 		covers := func(author perigee.KeyID) bool { return b.Covers == nil || b.Covers(author, m.Account, name) }
 		for _, a := range accounts[m.Account] {
 			if p := poolFor(a.name, a.terms); slices.ContainsFunc(a.deployerKeys, covers) {

@@ -255,7 +255,7 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 				if ctx.Err() == nil {
 					r.log.Warn("scheduled run was canceled because it could not renew its lease", "function", function, "slot", scheduledAt)
 				}
-			case http.StatusServiceUnavailable:
+			case http.StatusServiceUnavailable: // Ended stays zero, so the run can be attempted again
 				e.Status, e.Seen = status, time.Now()
 			default:
 				e.Status, e.Ended = status, time.Now()

@@ -157,11 +157,16 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	if !d.disposable {
 		d.copyToSecondReplica(ctx, fn, plan, first, progress, revision, pointer)
 	}
+
+	// If the records reached the gateways first, they would see a live revision without a replica.
 	d.awaitReplicaState(ctx, fn, first, perigee.Warm)
 
+	// A function with stores needs a primary before its first request.
 	if err := d.assignStatePrimary(ctx, fn, first); err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: choose a primary for its buckets: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
+
+	// This deploy may displace the last good revision, which must be in place as the fallback when the canary starts.
 	if err := d.replicator.KeepGoodRevision(ctx, fn.Name); err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: record its last good revision: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
@@ -386,7 +391,7 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 		var rest io.Reader = http.NoBody
 		if send {
 			rest = io.LimitReader(archive, int64(fn.Live.Size))
-		} else if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil {
+		} else if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil { // knowing a digest must not give access to a bundle outside the author's scope
 			return "", err
 		}
 		answer, err := d.postRecords(ctx, to, "/bundles", rest, records...)

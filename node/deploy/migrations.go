@@ -43,7 +43,7 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 	for _, name := range slices.Sorted(maps.Keys(m.SQL)) {
 		dir, _ := fs.Sub(b.Migrations, name) // the name is a valid path
 		all, err := sqlapi.ReadMigrations(dir, sqlapi.AllFiles)
-		if errors.Is(err, fs.ErrNotExist) || m.SQL[name].Function != "" {
+		if errors.Is(err, fs.ErrNotExist) || m.SQL[name].Function != "" { // it has no migrations, or belongs to another function
 			continue
 		}
 
@@ -57,10 +57,11 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 		}
 
 		var done sqlapi.MigrationReport
-		if err == nil {
+		if err == nil { // before its first deploy, a function has no primary
 			err = d.assignStatePrimary(ctx, fn, d.self)
 		}
 		if err == nil {
+			// A restore admits calls by revision, and knows redeployed code only by its original ID.
 			done, err = d.migrateDatabase(group.WithRevision(ctx, group.OriginalID(fn.Live)), m, name, dir, all)
 		}
 		if e, ok := errors.AsType[*sqlapi.Error](err); ok && e.Reason == sqlapi.UnknownOutcome {

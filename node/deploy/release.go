@@ -54,6 +54,7 @@ func (d *Deployer) awaitsRelease(fn *perigee.Function) bool {
 
 // runRelease has a replica run the release command, and then load and probe the revision.
 func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on perigee.NodeID, progress func(admin.DeployEvent), revision, pointer []byte) error {
+	// Another deploy may have finished during the upload, and the command's effects cannot be undone.
 	if err := d.checkNoConcurrentChange(fn, pointer); err != nil {
 		return err
 	}

@@ -146,7 +146,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 			return nil
 		},
 		State: func(name string, part []byte) error {
-			if kept[name] {
+			if kept[name] { // only the first part is needed, for its settings
 				return nil
 			}
 			settings, err := state.DumpSettings(part)
@@ -199,6 +199,7 @@ func (b *Backup) summarize(bundles map[perigee.Digest]bool, kept map[string]bool
 			}
 		}
 
+		// Data is expected in the backup only if the placement rules let it be there.
 		allowed := b.MayHold(fn)
 		expectsState := fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0
 		if allowed && expectsState && !kept[fn.Name] {

@@ -110,6 +110,8 @@ func (cfg JoinConfig) attemptJoin(ctx context.Context, key ed25519.PrivateKey) (
 func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.PrivateKey) (*Membership, joinReply, error) {
 	pub := key.Public().(ed25519.PublicKey)
 	s.acceptsRelay = cfg.Advertise == ""
+
+	// Over TCP, the signer cannot observe the port of this node's UDP socket.
 	if cfg.Advertise == "" && s.client.OverTCP() {
 		local, err := localAddr(cfg.Socket)
 		if err != nil {

@@ -174,6 +174,8 @@ func (r *Restored) repeatsFinishedRollout(fn *perigee.Function) bool {
 
 // amendRecords adds the first records of the new epoch.
 func (cfg RestoreConfig) amendRecords(c *clusterBootstrap, out *Restored) (err error) {
+	// A failed rollout is rolled back, unless that would open access: as a fallback, the earlier revision was subject to
+	// the rules of both.
 	out.Backup.Fallbacks = slices.DeleteFunc(out.Backup.Fallbacks, func(f backup.Fallback) bool {
 		if !opensAccess(out.Backup.metadataHistory.Desired().Functions[f.Function], f.Serving) {
 			return false
@@ -210,6 +212,7 @@ func (cfg RestoreConfig) amendRecords(c *clusterBootstrap, out *Restored) (err e
 		}
 	}
 
+	// A key that a later backup shows as revoked must not become valid again.
 	var later []*gossip.BackupMetadata
 	for _, b := range cfg.Later {
 		later = append(later, b.metadataHistory)

@@ -113,6 +113,8 @@ func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEven
 			events = append(events, admin.LogEvent{Node: l.self.ID, Missed: missed})
 		}
 		for i := range list {
+			// A line that is bound to a jurisdiction may pass only through nodes that this allows. The client is told
+			// once.
 			switch within := list[i].Within; {
 			case within == "" || objectaccess.MayRelay(l.gossip.View(), within, q.relay):
 				events = append(events, l.logEvent(&list[i]))
@@ -238,7 +240,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	in.Buffer(nil, admin.MaxLogEvent)
 	for in.Scan() {
 		idleTimer.Reset(peerIdleTimeout)
-		if len(in.Bytes()) == 0 {
+		if len(in.Bytes()) == 0 { // a heartbeat
 			continue
 		}
 

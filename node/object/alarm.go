@@ -47,7 +47,7 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 	for {
 		select {
 		case <-c.woken:
-			a.HasInstance()
+			a.HasInstance() // lets the scheduler start further alarms
 		case <-c.taken:
 			s.observeAlarmStart(a)
 		case <-ctx.Done():

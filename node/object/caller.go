@@ -78,6 +78,8 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 			return nil, err
 		}
 	}
+
+	// The call's data passes through this node, so the callee's placement rules must allow it.
 	if err := group.Allows(v, t.Function, s.cfg.Self); err != nil {
 		return nil, err
 	}
@@ -90,6 +92,8 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 		origin:    s.locality.Origin(ctx, c.manifest.Name, t.Function),
 		trace:     tracing.From(ctx),
 	}
+
+	// An object's own calls count toward its placement.
 	locality.CountObjectCall(ctx, func() group.Key { return r.lastCellOf(head.object()) })
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
 	head.callerTerm, _ = ctx.Value(termContextKey{}).(*term) // nil unless the caller is an object

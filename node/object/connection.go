@@ -167,7 +167,7 @@ func (s *Service) openSession(t *term, r *http.Request, query url.Values) (*http
 		redirects: map[objectKey]mailbox.Frame{},
 	}
 	session.dial, _ = strconv.ParseUint(query.Get(paramDial), 10, 64) // 0 for an earlier release
-	t.endSessionsBefore(session)
+	t.endSessionsBefore(session)                                      // a call delayed in an abandoned session must not run after those of this one
 
 	header := http.Header{headerNode: {string(s.cfg.Self.ID)}, headerReadsClient: {"1"}, headerReadsTrace: {"1"}, headerCells: {"1"}}
 	if isLocal {
@@ -175,7 +175,7 @@ func (s *Service) openSession(t *term, r *http.Request, query url.Values) (*http
 	} else {
 		session.in = newInbound(r.Body, session)
 	}
-	if !isLocal && query.Has(paramPayloads) {
+	if !isLocal && query.Has(paramPayloads) { // the caller can read large frames as separate payloads
 		session.id = rand.Text()
 		session.out.splitLargeFrames()
 		header.Set(headerSession, session.id)

@@ -114,7 +114,7 @@ func (o *object) run() {
 	t := o.term
 	var failingSince time.Time
 	for {
-		o.waitOutPause()
+		o.waitOutPause() // a move keeps the object from running
 		var lifeEnded <-chan struct{}
 		if o.life != nil && o.life.Err() != nil {
 			o.closeSockets()
@@ -225,6 +225,8 @@ func (o *object) runInstance() *mailbox.Reset {
 	ctx, cancel := context.WithCancelCause(storage.Context())
 	defer cancel(nil)
 	defer context.AfterFunc(t.leading, func() { cancel(context.Cause(t.leading)) })()
+
+	// The gate holds the instance's output back until the writes before it are confirmed.
 	gate := mailbox.NewGate(func(check mailbox.Check) mailbox.Ticket {
 		ticket := ticketOf(storage, check)
 		o.outputWaits.Store(ticket != nil)

@@ -173,7 +173,7 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	}
 
 	hold := t.group.HoldCall
-	if t.isNested(c.head) {
+	if t.isNested(c.head) { // a running call may be waiting for this one, so a handover admits it for longer
 		hold = t.group.HoldNestedCall
 	}
 	release, err := hold()
@@ -197,6 +197,8 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 		c.reply(redirect)
 		return true
 	}
+
+	// A new object goes to the cell that is claiming it, unless it is already in use here; see claim.go.
 	if claimable && t.objects[ref] == nil {
 		release()
 		c.reply(redirectFrame(*c.head.claimant, true))
@@ -204,12 +206,12 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	}
 
 	o := t.objectLocked(ref)
-	if c.head.offer != nil {
+	if c.head.offer != nil { // checkOwner claims the object for this cell if it is new
 		o.offer.CompareAndSwap(nil, c.head)
 	}
 	o.learnName(c.head.name)
-	o.clients.Enter(c.head.client)
-	t.service.cfg.Groups.CountObjectCall(t.group.Name(), c.head.origin)
+	o.clients.Enter(c.head.client)                                      // the object's own calls are subject to the regions of all its clients
+	t.service.cfg.Groups.CountObjectCall(t.group.Name(), c.head.origin) // the primary is placed by its traffic
 	c.object, c.started, c.round, c.release = o, time.Now(), o.meter.Begin(), release
 	c.startSpan()
 	c.port = o.mailbox.Accept(first, c.head.requestID, c)

@@ -97,8 +97,8 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 
 	live, dead := queue.Prefix(c.queueName), queue.Prefix(queue.Dead(c.queueName))
 	from, lastErr, firstScan := uint64(1), "", true
-	var readUpTo <-chan struct{} // the write notification channel from when the log was last read to its end
-	for ctx.Err() == nil && !c.cfg.Resting() {
+	var readUpTo <-chan struct{}               // the write notification channel from when the log was last read to its end
+	for ctx.Err() == nil && !c.cfg.Resting() { // Resting: a new process has taken over in an upgrade
 		written := c.cfg.State.News(c.function)
 		var list []*engine.Entry
 		var err error

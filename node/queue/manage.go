@@ -58,7 +58,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 	}
 
 	declared := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout).Declared()
-	for _, t := range slices.Backward(declared) {
+	for _, t := range slices.Backward(declared) { // backward, so that a queue's first trigger wins
 		if t.QueueName != "" {
 			of(t.QueueName).Path = t.Where()
 		}

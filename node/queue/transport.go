@@ -124,7 +124,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	}
 	for i := range list {
 		list[i].Delay = delay
-		if caller != "" {
+		if caller != "" { // placement.callers applies to the sender's region
 			list[i].Header.Set(triggerset.HeaderCallerRegion, caller)
 		}
 	}

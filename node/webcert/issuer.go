@@ -164,7 +164,7 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 			o = &certOrder{}
 			s.orders[name] = o
 		}
-		if e != nil && keyKnownToExcludedNode(view, e) {
+		if e != nil && keyKnownToExcludedNode(view, e) { // a node that was removed or excluded knows the key, so it is replaced early
 			o.certVersion = 0 // discard the cached renewal time
 		}
 		wait := s.timeUntilDueLocked(o, e, now)
@@ -201,7 +201,7 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 		}
 		e := view.Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]
 		begin(name, e, func(ctx context.Context, o *certOrder) error { return s.orderIfDue(ctx, name, o, e) })
-		s.watchDNS(ctx, name, now)
+		s.watchDNS(ctx, name, now) // after a failed validation, looks for a change of the name's records
 		inCharge[name] = true
 	}
 	s.forgetOrders(inCharge, now)

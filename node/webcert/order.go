@@ -141,6 +141,8 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 		}
 		return err
 	}
+
+	// The CA's limits count the orders of all issuers, so they share a history.
 	if err := s.loadHistory(name, o); err != nil {
 		return err
 	}
@@ -151,6 +153,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	forced := asked || (e != nil && keyKnownToExcludedNode(s.gossip.View(), e))
 	s.mu.Unlock()
 
+	// An early replacement waits for the weekly limit of the same CA, but not beyond the regular renewal.
 	if old != nil && forced && c.From == s.acmeDirectoryURL() {
 		until := minTime(nextEarlyReplacement(orders, old), latestRenewal(e.Created, old))
 		if time.Now().Before(until) {
@@ -195,6 +198,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	}
 	s.mu.Unlock()
 
+	// The order counts toward the limits before it is placed, and is taken off again if it fails.
 	counted, err := s.recordOrder(ctx, name, o, old != nil)
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@ import (
 // status. The command counts as one request in the function's usage.
 func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, stdout, stderr io.Writer) (int, error) {
 	r, rev := l.replicator, job.Revision
-	defer r.UseRevision(rev)()
+	defer r.UseRevision(rev)() // keeps garbage collection away from its bundle and layers
 
 	// A spent budget does not stop a release command, because raising the budget takes a deploy.
 	spending, err := l.budgets.For(rev.Manifest.Name).Begin(ctx, nil)
@@ -42,6 +42,7 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 		return 0, fmt.Errorf("read the bundle: %w", err)
 	}
 
+	// A JavaScript bundle has separate programs for its commands.
 	if b.Source != nil && !strings.HasSuffix(rev.Manifest.Source, ".py") {
 		program := *b
 		if program.Source, args, err = engine.SelectCommand(b.Source, args); err != nil {
@@ -61,8 +62,9 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 		return 0, err
 	}
 
+	// WithCommand gives its SQL statements the limits of an operator.
 	status, used, err := r.executorOf(rev).RunCommand(sqldb.WithCommand(ctx), spec, runtime.Command{Args: args, Stdout: stdout, Stderr: stderr})
-	if used.Start != "" {
+	if used.Start != "" { // the guest has started
 		region := r.self().Region
 		meter := requestUsage{
 			table:    l.usage,

@@ -150,7 +150,7 @@ func (r *Replicator) Use(d perigee.Digest) (release func()) {
 
 // replicate does the work of Ensure after acquiring a slot in the given queue.
 func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID, queue *loadQueue) error {
-	defer r.UseRevision(rev)()
+	defer r.UseRevision(rev)() // keeps garbage collection away from its bundle and layers
 
 	view := r.gossip.View()
 	fn := view.Desired.Functions[rev.Manifest.Name]
@@ -165,7 +165,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 		if to != perigee.Held || !r.store.HasRevision(rev) {
 			return err
 		}
-		r.holdForPeers(rev)
+		r.holdForPeers(rev) // this may be the only copy, for example after a restore
 		return nil
 	}
 
@@ -175,7 +175,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	if queue == r.backgroundLoads {
 		priority = r.requestRate(rev.Manifest.Name, time.Now())
 	}
-	if rev.Manifest.NeedsSandbox() {
+	if rev.Manifest.NeedsSandbox() { // a large image or a slow start must not hold up WebAssembly functions
 		queue = r.containerLoads[queue]
 	}
 
@@ -255,7 +255,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	if err != nil {
 		return fmt.Errorf("read the bundle of %s %s: %w", name, rev.ID, err)
 	}
-	if b.Source != nil {
+	if b.Source != nil { // after an upgrade, the revision's engine may no longer be embedded
 		if err := r.keepEngine(ctx, rev.Manifest.Engine); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
@@ -280,6 +280,8 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		if h.transports, err = r.bindings.connectGuest(ctx, rev, b, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
+
+		// A container that was idle before a restart is loaded without an instance, so that not all start at once.
 		canary, _ := r.canaries.state(rev.ID)
 		spec.lazy, spec.proven = r.takeDormant(rev.ID), canary == perigee.TrialNone
 		load := r.loadAsCanary

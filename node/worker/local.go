@@ -102,7 +102,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		return res, l.notLoadedError(err)
 	}
 	ctx = l.withStateSession(ctx, fn, h, r, res.Start == edgeproxy.StartCold)
-	l.countSingleRequest(ctx, &h.rev.Manifest)
+	l.countSingleRequest(ctx, &h.rev.Manifest) // a single instance's primary follows its requests
 
 	m := &meteredWriter{
 		ResponseWriter: w,
@@ -124,14 +124,15 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 	defer m.finishAfterPanic()
 
+	// asked is the request as the function sees it.
 	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired.Domain, r)
 	if l.replicator.disposable { // under `perigee dev`, the function sees the browser's address
 		asked = devorigin.Restore(asked)
 	}
 	isUpgrade := r.Header.Get("Upgrade") != ""
 	residentCtx := ctx
-	ctx, trace := l.replicator.traceRoundTrips(ctx, fn, rev, r)
-	if fn.Live.Manifest.HasObjects() { // see socketEndsAtPrimary
+	ctx, trace := l.replicator.traceRoundTrips(ctx, fn, rev, r) // the route is placed by its round trips to data
+	if fn.Live.Manifest.HasObjects() {                          // see socketEndsAtPrimary
 		residentCtx = ctx
 	}
 	resident := l.bindResident(residentCtx, fn, h, m.key, isUpgrade)
@@ -179,7 +180,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	// A canary run must not pass while its requests hang.
 	m.unanswered = &h.unanswered
 	m.unanswered.Add(1)
-	if !l.replicator.isSplitCandidate(h.rev) {
+	if !l.replicator.isSplitCandidate(h.rev) { // a candidate is judged by comparison with the live revision instead
 		m.stopHangWatch = l.replicator.canaries.watchForHang(ctx, h.rev, r)
 	}
 	defer m.markAnswered()

@@ -134,6 +134,7 @@ func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeRe
 		return probeResult{summary: text, failed: true, retryable: true}
 	}
 
+	// A patient function's own timeout does not count waiting, so the probe's deadline has to detect a hang.
 	if m := &rev.Manifest; errors.Is(ctx.Err(), context.DeadlineExceeded) && defaults.IsPatient(m) && defaults.HangsFailCanary.AppliesTo(m) {
 		return probeResult{summary: fmt.Sprintf("GET %s: no response within %v", at, routeProbeTimeout), failed: true}
 	}

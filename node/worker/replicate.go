@@ -215,8 +215,8 @@ func NewReplicator(cfg Config) *Replicator {
 	r.containers = newContainerExecutor(cfg, r.requestRound)
 	r.v8 = &v8Executor{wasm: r.wasm, containers: r.containers}
 	r.containerLoads = map[*loadQueue]*loadQueue{r.foregroundLoads: newLoadQueue(minForegroundLoads), r.backgroundLoads: newLoadQueue(minForegroundLoads)}
-	r.dormant = dormantContainers(cfg.Gossip.View(), cfg.Usage, time.Now())
-	r.passes = r.canaries.earlierPasses(cfg.Gossip.View())
+	r.dormant = dormantContainers(cfg.Gossip.View(), cfg.Usage, time.Now()) // a restart must not start every container at once
+	r.passes = r.canaries.earlierPasses(cfg.Gossip.View())                  // canary runs that passed before the restart are advertised again
 	r.lifetimeCtx, r.cancelLifetime = context.WithCancel(context.Background())
 
 	r.canaries.onChange, r.canaries.unanswered = r.publishStatus, r.unansweredRequests
@@ -291,10 +291,10 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 
 	for _, fn := range view.Desired.Functions {
 		plan := plans.Plan(fn)
-		if fn.Rollout == placement.RolloutAll {
+		if fn.Rollout == placement.RolloutAll { // the user has forced the revision live, even if it failed in a split
 			r.canaries.clearSplitFailure(fn.Live.ID)
 		}
-		if passedOnWarmReplicas(r.rollouts.Of(view, fn), plan) {
+		if passedOnWarmReplicas(r.rollouts.Of(view, fn), plan) { // the rollout must not wait for a node that only stores the revision
 			r.canaries.adoptPass(fn.Live.ID)
 		}
 
@@ -325,6 +325,8 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		}
 
 		r.reloadIfSecretsChanged(view, rev, now)
+
+		// Load ahead of a likely request. A standby is exempt, because it may run only in place of the planned instance.
 		staysHeld := want.replicaState == perigee.Held && have == perigee.Held
 		if h := r.lookup(rev.ID); staysHeld && !hasStandby(fn) && r.idleStats.expectsRequest(h, now) {
 			r.replicateInBackground(rev, perigee.Warm, now)
@@ -356,7 +358,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	for fn, plan := range here {
 		r.keepForRollback(view, fn, plan, targets, now)
 	}
-	r.pinContainers(here)
+	r.pinContainers(here) // some keep an instance even while idle
 
 	r.cancelAbandonedLoads(view, now)
 	r.releaseUnneededRevisions(view, targets, now)
@@ -364,7 +366,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 
 	r.initialLoadsDone = r.initialLoadsDone || idle
 	if checkDisk {
-		r.canaries.saveResponses()
+		r.canaries.saveResponses() // here, so that requests do not wait for the disk
 		r.collectGarbage(view, targets, now)
 	}
 	r.metrics.setRevisionGauges(r.revisions.all(), missing)

@@ -26,6 +26,7 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 		vote = ""
 	}
 
+	// The set carries the positions of writes between this request and the functions that it uses.
 	if callgraph.UsesOthers(m) && bookmark.From(ctx) == nil {
 		ctx = bookmark.With(ctx, &bookmark.Set{})
 	}
@@ -36,10 +37,10 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 	if !safe && isSingle(m) { // such an instance writes outside the request's context
 		group.NoteWrite(ctx, fn.Name, bookmark.Unknown)
 	}
-	if !safe && len(m.Objects) > 0 {
+	if !safe && len(m.Objects) > 0 { // if safe requests counted, an object that limits their rate would turn all local reads off
 		ctx = expectObjectWrites(ctx)
 	}
-	if !safe && m.Container != nil {
+	if !safe && m.Container != nil { // its calls do not carry this context, so assume that it writes
 		noteContainerWrites(ctx, m)
 	}
 	if !m.KeepsState() {
@@ -48,6 +49,8 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 
 	isTrigger := r.Header.Get(edgeproxy.HeaderTrigger) != ""
 	caller := l.stateCallerOf(fn, r, isTrigger)
+
+	// An object near the client would cost this request another round trip.
 	if m.PlacesObjects() && !caller.EachOperation && l.runsBesideData(fn, r, caller.Region) {
 		ctx = locality.BesideData(ctx, fn.Name)
 	}
@@ -64,7 +67,7 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 		return ctx
 	}
 	if defaults.RequestProof.AppliesTo(m) {
-		session.ShareProofs(vote)
+		session.ShareProofs(vote) // one proof of leadership then serves all reads until the guest's next input
 	}
 	if safe {
 		session.MarkSafe()

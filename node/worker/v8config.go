@@ -64,6 +64,8 @@ func workerdFiles(program fs.FS, m *perigee.Manifest, executable *workerd.Execut
 	for _, name := range wasmFiles {
 		wasmModules = append(wasmModules, path.Base(name))
 	}
+
+	// These words come from the bundle, and are inserted into workerd's configuration.
 	for _, word := range slices.Concat(wasmModules, settings.CompatibilityFlags, []string{settings.CompatibilityDate}) {
 		if !workerdWord.MatchString(word) {
 			return nil, fmt.Errorf("invalid compatibility date, compatibility flag or module name %.80q", word)

@@ -60,6 +60,9 @@ func (s *Service) CheckPromotion(ctx context.Context, next *perigee.Function) er
 	return s.checkChange(ctx, next, true)
 }
 
+// checkChange checks the blob stores of a function as it would be after a change. Their locations must satisfy its
+// placement rules. Unless regionsOnly is set, a new or changed store must also name the location of its objects, and its
+// service must pass a check.
 func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regionsOnly bool) error {
 	v, stores := s.cfg.View(), s.storesOf(&next.Live.Manifest)
 	var live map[string]perigee.BlobStore

@@ -117,6 +117,7 @@ func (l *located) at(p *place) (Store, error) {
 // run calls attempt where the objects are. It calls it again if they have moved, unless it has changed something.
 // written has the keys that a write changes, and is nil for a read.
 func (l *located) run(ctx context.Context, written []string, attempt func(Store) error) (err error) {
+	// The objects pass through this node, so the function's placement rules must allow it.
 	if err := group.Allows(l.cfg.View(), l.function, l.cfg.Self); err != nil {
 		return err
 	}

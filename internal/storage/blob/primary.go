@@ -25,7 +25,7 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 		if err != nil {
 			return nil, err
 		}
-		c.Committed(g)
+		c.Committed(g) // the commit also serves the caller as a proof of leadership
 		return respondCBOR(c.Request, reply{Failure: result.Failure})
 	}
 

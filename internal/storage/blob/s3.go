@@ -50,6 +50,7 @@ func (s s3Store) Head(ctx context.Context, key string) (*Object, error) {
 	return describe(key, info), nil
 }
 
+// Get implements Store. With ErrPrecondition and ErrRange, it still describes the object.
 func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (_ *Object, _ io.ReadCloser, err error) {
 	name, err := s.nameOf(key)
 	if err != nil {
@@ -179,6 +180,7 @@ func (s s3Store) removeObjects(ctx context.Context, objects []minio.ObjectInfo) 
 
 const s3Cursor = "s"
 
+// List implements Store. Its cursors wrap the continuation tokens of S3.
 func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 	token, ours := strings.CutPrefix(o.Cursor, s3Cursor)
 	switch err := cmp.Or(s.invalid, checkS3Text(o.Prefix), checkS3Text(o.StartAfter)); {
@@ -191,7 +193,7 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 	}
 
 	prefix, after := s.prefix+escapePrefix(o.Prefix), ""
-	if len(prefix) > maxS3NameBytes {
+	if len(prefix) > maxS3NameBytes { // no name is that long
 		return &Page{}, nil
 	}
 	if o.StartAfter != "" && token == "" {
@@ -219,7 +221,7 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 	page := s.pageOf(&listed, o)
 
 	switch {
-	case o.HTTP || o.Custom:
+	case o.HTTP || o.Custom: // a listing in S3 has no metadata
 		return page, completePage(ctx, page, func(ctx context.Context, o *Object) (*Object, error) { return headOrNil(ctx, s, o.Key) })
 	case s.moved: // the listing lacks the original times and entity tags of moved objects
 		return page, completePage(ctx, page, s.withOriginal)

@@ -68,6 +68,7 @@ func (s s3Store) send(ctx context.Context, b *s3Body, repeatable func(error) boo
 	return s.result(ctx, err)
 }
 
+// Put implements Store. A body that needs several requests becomes a multipart upload, which cannot be conditional here.
 func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64, o PutOptions) (*Object, error) {
 	name, err := s.nameOf(key)
 	if err != nil {

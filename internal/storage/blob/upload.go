@@ -124,6 +124,7 @@ func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, 
 	}()
 
 	for args.Size = max(size, 0); chunksCtx.Err() == nil; args.Offset += store.BlobChunkBytes {
+		// expected only sizes the buffer.
 		expected := size - args.Offset
 		if size < 0 && args.Offset > 0 {
 			expected = store.BlobChunkBytes
@@ -154,9 +155,9 @@ func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, 
 		// Only the first and the last chunk get here. If the store has moved, the caller can start over only after the first.
 		began := time.Now()
 		err = e.write(ctx, op)
-		flight.observe(time.Since(began), false)
+		flight.observe(time.Since(began), false) // the fastest time is the baseline for sizing the window
 		if moved, ok := errors.AsType[*movedError](err); ok && args.Offset == 0 {
-			moved.consumed = data
+			moved.consumed = data // the body cannot be read again
 		} else if ok {
 			return errMovedDuringUpload
 		}

@@ -21,6 +21,7 @@ var errNewElection = errors.New("an election took place before the node responde
 // forward sends a request to another node. It stops waiting after an election, even one that the same node has won:
 // that node may have restarted without the request.
 func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*http.Response, error) {
+	// A write may depend on reads that only a leader's lease has confirmed. Those need their proofs first.
 	if err := c.awaitLeases(); err != nil {
 		return nil, err
 	}
@@ -61,7 +62,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		decided.Do(func() { cancel(errors.New("the node did not respond in time")) })
 	})
 
-	c.started = true
+	c.started = true // from here on, the call may have had an effect
 	resp, err := s.cfg.Control(node).RoundTrip(forwardedRequest(ctx, c.Kind.PeerPath+"/"+key.String()+"/"+c.Name, c))
 	decided.Do(func() { close(answered) })
 	watch.Stop()

@@ -76,6 +76,8 @@ func (s *Service) Promote(ctx context.Context, key Key, force bool) error {
 	return nil
 }
 
+// promote makes this node the primary by founding a new group from its copy. A damaged or possibly outdated copy needs
+// force.
 func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	self, h := s.cfg.Self.ID, key.LatestHome(s.cfg.View())
 	if known, err := key.Home(s.cfg.View()); known == nil && key.Cell != 0 {

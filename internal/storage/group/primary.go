@@ -73,7 +73,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	c.started = true
 	resp, err := serveInOneTerm(ctx, g, c)
 	if _, final := errors.AsType[*StatusError](err); err == nil || final {
-		s.count(c)
+		s.count(c) // the primary is placed by its traffic
 		if err == nil {
 			resp.Header.Set(headerBookmark, PositionOf(g).String())
 		}

@@ -130,6 +130,7 @@ func legacyReplication(v *perigee.View, function string, h *perigee.Home) Replic
 	return r
 }
 
+// localReplication describes a group's members and the guarantee that they give to a write. Only the leader can answer.
 func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error) {
 	g := s.CellReplica(v, key)
 	if g == nil || !g.Status().IsLeader {

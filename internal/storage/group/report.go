@@ -160,6 +160,7 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 		r.Members = append(r.Members, Replica{Node: m.Node, Voter: m.Voter})
 	}
 
+	// A leader that may have been replaced serves nothing, so it must not be reported as one.
 	if r.Outdated {
 		r.Confirmed, r.Leader = time.Time{}, ""
 	} else if status.IsLeader {

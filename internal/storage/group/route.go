@@ -79,6 +79,7 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 			return nil, UnavailableError(c, s.explainLostMajority(key, retry))
 		}
 
+		// Any replica may answer such a call, so it need not wait for the primary.
 		if c.AllowStale && h.Standby != "" && h.Standby != s.cfg.Self.ID {
 			if resp, err := s.forward(h.Standby, c, true); err == nil {
 				return resp, nil

@@ -78,7 +78,7 @@ type reconciler struct {
 // reconcile makes one pass over this node's replicas. ticked is set if the timer has caused the pass.
 func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	if ticked {
-		r.admission.expire(now)
+		r.admission.expire(now) // forgets unused write windows
 	}
 
 	if now.Before(r.nextOpenAttemptAt) {
@@ -95,6 +95,7 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 		return
 	}
 
+	// The records and the nodes can affect every group. Otherwise, only the changed groups need a full check.
 	v, changed := r.cfg.View(), r.changedFunctions.take()
 	nodes := r.fingerprintNodes(v)
 	fullCheck := v.Desired != r.desired || nodes != r.nodesFingerprint || now.After(r.fullCheckAt)
@@ -125,7 +126,7 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 		r.legacy.Convert("")
 	}
 	if ticked {
-		r.followTraffic(v, now)
+		r.followTraffic(v, now) // may move primaries toward their callers
 	}
 
 	for _, g := range st.Replicas.Groups() {
@@ -180,7 +181,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 			}
 		})
 	case status.IsLeader:
-		r.reportMove(key.String(), status)
+		r.reportMove(key.String(), status) // the previous primary may be gone, so the new one reports an automatic move
 		functionExists := v.Desired.Functions[key.Function] != nil
 		needsRecord := h != nil || key.Cell != 0 || functionExists
 		if claimIsOutdated(h, status, r.cfg.Self.ID) && needsRecord {

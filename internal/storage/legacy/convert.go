@@ -198,7 +198,7 @@ func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.
 				return 0, fmt.Errorf("the bucket has %d keys, but only %d entries are readable", size.Keys, digest.entries)
 			}
 			b.Limits = limits
-			b.AdvanceTo(size.Last + 1)
+			b.AdvanceTo(size.Last + 1) // new entries must not reuse a position
 			return 0, io.EOF
 		}
 

@@ -49,7 +49,7 @@ func (t *term) run() {
 	// An earlier primary may have left alarms, so the term starts with a scan.
 	t.alarms.expect(longAgo)
 	for {
-		leaderChanged := t.group.LeaderChanged()
+		leaderChanged := t.group.LeaderChanged() // before the check, so that no change is missed
 		if t.check() != nil {
 			return
 		}
@@ -59,6 +59,7 @@ func (t *term) run() {
 		}
 
 		// If there is room to start more alarms, the queue is empty by now.
+		// A term is read-only while the disk is too full for an election.
 		var later <-chan time.Time
 		if s.starting < maxStartingAlarms && t.service.runAlarm != nil && !t.isReadOnly() {
 			now, due := t.service.cfg.Now(), false

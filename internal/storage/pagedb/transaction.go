@@ -58,6 +58,7 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 	t.began = time.Now()
 	f.transaction, f.last, f.usedAt = t, t.db, t.began
 
+	// A receipt identifies a write across attempts. If it is known, an earlier attempt has committed.
 	repeated := f.hasReceipt() && f.db.isCommitting(f.receipt) // before the view, so that no batch is missing from both
 	err = f.takeSnapshot()
 	if err == nil {
@@ -312,6 +313,7 @@ func (f *File) Reserve() error {
 		}
 	}
 
+	// An earlier attempt at the same write may have committed already.
 	if f.hasReceipt() && (d.isCommitting(f.receipt) || f.view.HasReceipt(f.receipt)) {
 		f.fail(ErrRepeated)
 		return ErrRepeated

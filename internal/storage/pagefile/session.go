@@ -108,6 +108,7 @@ func (s *Session) Close() error {
 
 // connect finds the primary and begins a transaction there. It waits for a failover.
 func (s *Session) connect(f *File, b beginning) error {
+	// The primary is told which version this node's cached pages belong to.
 	from := s.service.cache.positionOf(f.target)
 	b.History, b.Version = from.history, from.version
 	// The default limit frees the lock of a dead node soon enough.
@@ -130,6 +131,8 @@ func (s *Session) connect(f *File, b beginning) error {
 
 	remote := &remoteFile{target: f.target, cache: &s.service.cache, cancel: cancel}
 	call := s.service.newCall(f.target.function, f.target.name, local.request)
+
+	// Route may make several attempts, and each needs a request body of its own.
 	call.Stream = func() io.ReadCloser {
 		remote.out.abandon()
 		remote.out = newRequestBody()

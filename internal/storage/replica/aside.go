@@ -125,7 +125,7 @@ func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore stor
 				original.Meta(stateRecord, &old)
 				_, err := applyRemainingLog(original, tx, old.Applied)
 				tx.SetRestore(restore)
-				h.cfg.Forking(s.Name, group, true, tx)
+				h.cfg.Forking(s.Name, group, true, tx) // lets the caller edit the copy, which has been out of service
 				h.fork(tx, state, number, Origin{})
 				return err
 			})

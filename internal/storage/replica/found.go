@@ -112,7 +112,7 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 		}
 
 		g.end(keepFiles)
-		if g.disposition != keepFiles {
+		if g.disposition != keepFiles { // it had already been ended for another purpose
 			return ErrClosed
 		}
 		g.outlastPromise() // the old leader may still read under a lease that this replica has granted
@@ -210,7 +210,7 @@ func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (re
 	if err := json.NewDecoder(io.LimitReader(body, 1<<16)).Decode(&r); err != nil {
 		return nil, fmt.Errorf("invalid join request: %w", err)
 	}
-	if filepath.Base(name) != name {
+	if filepath.Base(name) != name { // the name becomes part of a path
 		return nil, fmt.Errorf("invalid database name %.80q", name)
 	}
 

@@ -302,7 +302,7 @@ func (g *Group) restart() error {
 		// The standby was behind before the restart, so assume that it lacks even the last entry.
 		g.aheadUpTo = g.raftLog.last
 	}
-	g.scheduleErasure()
+	g.scheduleErasure() // the files may still contain a bucket that was deleted before the restart
 	g.applied.Store(g.state.Applied)
 
 	if g.state.Config.isSoleVoter(g.id) {

@@ -77,7 +77,7 @@ func (g *Group) reconfigure() {
 		if g.lost[id] || g.mustEvictLearner(id) || replaced {
 			cutsOverlapShort := g.target.Overlap && g.isForbidden(id)
 			if cutsOverlapShort && config.isSoleVoter(g.id) && g.isCopying() {
-				g.reduced = true
+				g.reduced = true // the status reports that this member left before its replacement was complete
 			}
 			g.proposeChange(&pb.ConfChangeV2{Changes: []*pb.ConfChangeSingle{change(pb.ConfChangeRemoveNode, id)}})
 			return

@@ -55,6 +55,7 @@ func (g *Group) handleReady(rd raft.Ready) error {
 		next.Term, next.Vote, next.Commit = rd.GetTerm(), rd.GetVote(), rd.GetCommit()
 	}
 
+	// Raft repeats a probe after every response to a heartbeat, so probes must be small.
 	g.trimProbes(rd.Messages)
 	var late []*pb.Message
 	for _, m := range rd.Messages {
@@ -81,7 +82,7 @@ func (g *Group) handleReady(rd raft.Ready) error {
 			g.raftLog.write(tx, rd.Entries)
 			err := g.apply(tx, rd.CommittedEntries, &next, &out)
 			if tx.DeletedData() {
-				next.Erase = next.Applied
+				next.Erase = next.Applied // the data stays in the files until scheduleErasure has it erased
 			}
 
 			if g.appended > compactEvery {
@@ -121,7 +122,7 @@ func (g *Group) handleReady(rd raft.Ready) error {
 		g.notifyWatches(append(out.written, anyEntry))
 	}
 	if out.reconfigured && g.isLeader() {
-		g.dismissRemoved(previous)
+		g.dismissRemoved(previous) // Raft sends them nothing more
 	}
 	if changed {
 		g.afterChange(out.reconfigured)

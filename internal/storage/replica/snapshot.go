@@ -137,7 +137,7 @@ func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name st
 	if state.Term != header.Term { // the sender read its database after it had been deposed
 		return fmt.Errorf("the snapshot of %s is from term %d, but was sent in term %d", name, state.Term, header.Term)
 	}
-	db.Release()
+	db.Release() // frees the memory of its connections
 
 	stepped := make(chan reply, 1)
 	g.enqueue(func() {
@@ -147,6 +147,7 @@ func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name st
 		}
 		defer func() { stepped <- reply{} }()
 
+		// The route is for the reply, because an empty replica does not know the members yet.
 		g.wake()
 		g.incoming, g.routes[header.From] = &stagedSnapshot{db, state}, from
 		_ = g.node.Step(&pb.Message{

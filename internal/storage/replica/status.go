@@ -159,6 +159,7 @@ func (g *Group) confirm(at time.Time) {
 	}
 }
 
+// currentStatus builds the Status in the group's goroutine. Only a leader knows the condition of the other members.
 func (g *Group) currentStatus() Status {
 	s := Status{
 		Group:      g.group,
@@ -198,6 +199,8 @@ func (g *Group) currentStatus() Status {
 
 	if s.IsLeader {
 		s.Target = g.target
+
+		// A voter that has not applied the membership may still need this leader for an election.
 		s.Settled = g.isSettled() && g.votersKnowMembership()
 		s.LearnerDropped = g.learnerDropped
 		s.Reduced = g.reduced

@@ -93,6 +93,7 @@ func (c *call) listObjects() (*http.Response, error) {
 	return c.respondListing(o, page)
 }
 
+// respondListing answers ListObjects or ListObjectsV2 with a page.
 func (c *call) respondListing(o blob.ListOptions, page *blob.Page) (*http.Response, error) {
 	q := c.query
 	var err error // set by encode

@@ -181,13 +181,16 @@ func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqla
 		}
 
 		head.MayCommit = c.mayCommit(traits, head.Write)
-		if head.MayCommit {
+		if head.MayCommit { // the commit could store what the guest has read, still unconfirmed, elsewhere
 			if r := c.awaitOtherReadings(ctx, traits); r != nil {
 				return r
 			}
 		}
 
-		c.keepAlive(head.Token)
+		c.keepAlive(head.Token) // heartbeats show the primary that the session still has a client
+
+		// A receipt makes a write safe to repeat. It expires, so it suits only calls that are small enough to arrive in
+		// time.
 		send := c.send
 		if len(body) <= maxRepeatedBytes && c.needsReceipt(&head, traits) {
 			send = c.sendWithReceipt
@@ -217,7 +220,7 @@ func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqla
 		}
 
 		c.state = r.State
-		if r.RolledBack && isRollback(traits) {
+		if r.RolledBack && isRollback(traits) { // the client has what it asked for
 			return c.emptyReply()
 		}
 		return r
@@ -361,7 +364,7 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 	}
 	defer resp.Body.Close()
 
-	if local, ok := resp.Body.(localBody); ok {
+	if local, ok := resp.Body.(localBody); ok { // the reply is from this process, and needs no decoding
 		local.reply.status = http.StatusOK
 		return local.reply, nil
 	}

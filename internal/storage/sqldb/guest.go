@@ -80,6 +80,7 @@ func (t *Transport) list() []listedDatabase {
 	return list
 }
 
+// serve answers a guest's POST /run, which runs statements on one of its connections or closes that connection.
 func (t *Transport) serve(r *http.Request) *reply {
 	s, ctx, began := t.service, r.Context(), time.Now()
 	if r.Method != http.MethodPost || r.URL.Path != "/run" || r.Body == nil {

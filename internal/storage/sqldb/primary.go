@@ -140,6 +140,7 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 		return s.verify(ctx, g, key, c)
 	}
 
+	// A write that may depend on reads under a lease can commit only in the term of that lease.
 	term, err := c.fence(ctx, g)
 	if err != nil {
 		return nil, err

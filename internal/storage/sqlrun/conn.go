@@ -132,7 +132,7 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	text = strings.Clone(text) // the statement keeps it, and must not keep a large script alive
 	c.denial, c.substitute = "", ""
 	c.run.out.Fuel += int64(len(text)) * fuelPerSQLByte
-	c.run.stepping = true
+	c.run.stepping = true // the meter charges the next check as a step
 	stmt, tail, err := c.sqlite.Prepare(text)
 
 	// The library is built without the grammar for UPDATE and DELETE with a LIMIT, which D1 accepts.
@@ -148,7 +148,7 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	var traits sqlapi.Traits
 	p.length -= len(tail)
 	traits.Add(text[:p.length])
-	if c.substitute != "" {
+	if c.substitute != "" { // the statement is an ignored pragma, which this query answers instead
 		_ = stmt.Close() // it has not run
 		if stmt, _, err = c.sqlite.Prepare(c.substitute); err != nil {
 			return p, err

@@ -62,7 +62,7 @@ func (r *run) guarded() (inTransaction bool) {
 	// The connection serves many clients in turn, so each call brings its own state.
 	r.totalAtStart = c.sqlite.TotalChanges()
 	c.sqlite.SetLastInsertRowID(r.call.State.LastRowID)
-	r.adopt()
+	r.adopt() // the connection may last have served another database
 	r.applySettings(r.call.State.Pragmas)
 
 	if r.call.Direct == nil {
@@ -76,8 +76,8 @@ func (r *run) guarded() (inTransaction bool) {
 	}
 
 	inTransaction = !c.sqlite.GetAutocommit()
-	r.unstarted = inTransaction && !r.locked && !c.hasRead()
-	if c.defersForeignKeys && !inTransaction { // SQLite keeps it for the next transaction, which may be another client's
+	r.unstarted = inTransaction && !r.locked && !c.hasRead() // such a transaction takes its snapshot at its first read
+	if c.defersForeignKeys && !inTransaction {               // SQLite keeps it for the next transaction, which may be another client's
 		r.internal("PRAGMA defer_foreign_keys = 0")
 		c.defersForeignKeys = false
 	}

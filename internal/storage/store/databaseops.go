@@ -101,7 +101,10 @@ func (databaseExtension) size(tx *Tx) int64 {
 	return tx.queryInt(sum+notObjects, PageSize) + tx.queryInt(sum+"WHERE name IS NULL", PageSize)
 }
 
+// apply applies an operation to a SQL database, which may be that of a Durable Object.
 func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
+	// An object can leave this cell and return within one Raft term, so its epoch decides whether the writer still owns
+	// it.
 	writesPages := e.grows(op)
 	if writesPages && !tx.MayCommit(op.Bucket, op.Pages.Epoch) {
 		return OpResult{}, NotOwner
@@ -133,7 +136,7 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 	case OpCommitPages:
 		tx.commitPages(d, op.Pages, now)
 	case OpTidyDatabase:
-		if d.staged > 0 {
+		if d.staged > 0 { // the staged pages belong to an abandoned transaction
 			d.staged = discarding
 		}
 		tx.tidy(d, now, tidyBytes) // it also saves d
@@ -144,7 +147,7 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 		d.Removed = now
 	case OpDropDatabase: // sweep deletes the rows, a few at a time
 		tx.exec("UPDATE databases SET name = NULL WHERE id = ?", d.id)
-		d.erasing = true
+		d.erasing = true // the file is erased once the rows are gone
 		d.schedule(now)
 	case OpEraseHistory:
 		tx.forgetHistory(d, now)

@@ -94,7 +94,7 @@ func (tx *Tx) Scan(b *Bucket, r Range) (list []*Entry, next uint64) {
 	// visit adds a row if the range selects it. Once the page is full, it sets next to that row and returns false.
 	visit := func(row *sqlite3.Stmt, examined int) bool {
 		if len(list) == r.Limit || size > maxPageBytes || examined == maxScannedRows {
-			next = uint64(row.ColumnInt64(0)) & (1<<positionBits - 1)
+			next = uint64(row.ColumnInt64(0)) & (1<<positionBits - 1) // the low bits of a row ID are its position
 			return false
 		}
 
