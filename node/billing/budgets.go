@@ -118,7 +118,7 @@ func (b *Budgets) Run(ctx context.Context) error {
 					p.requestRefill() // request more allowance now, so that the next request does not have to wait
 				}
 			}
-			if ticked && p.allowance.Look() {
+			if ticked && p.allowance.Look() { // Look gives up surplus allowance, and expects one call per second
 				p.requestRefill()
 			}
 		}
