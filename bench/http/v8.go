@@ -141,7 +141,7 @@ func (s *runningServer) reportV8Memory(ctx context.Context, program string) erro
 	return nil
 }
 
-// reportV8Start ends the process, and measures the request that starts the next.
+// reportV8Start ends the process, and measures the request that waits for the next. That includes removing the old sandbox.
 func (s *runningServer) reportV8Start(ctx context.Context, program string) error {
 	pid := s.workerdPID()
 	if pid == 0 {
@@ -150,9 +150,8 @@ func (s *runningServer) reportV8Start(ctx context.Context, program string) error
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return err
 	}
-	time.Sleep(3 * time.Second) // the node pauses after a crash
-	if s.workerdPID() != 0 {
-		return errors.New("the node has started a V8 process without a request")
+	for s.workerdPID() == pid {
+		time.Sleep(time.Millisecond)
 	}
 
 	before, began := serve.ThreadTimes(s.processes()), time.Now()

@@ -69,6 +69,10 @@ func (s *server) newTransport() *http.Transport {
 func (s *server) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	for began := time.Now(); ; {
 		conn, err := s.instance.box.Dial(ctx, s.port)
+		if tcp, ok := conn.(*net.TCPConn); ok && s.instance.attribution != nil {
+			_ = tcp.SetLinger(0) // workerd cancels a request after a reset, but not after an ordinary close
+		}
+
 		refused := errors.Is(err, syscall.ECONNREFUSED)
 		switch {
 		case err == nil || ctx.Err() != nil:
