@@ -141,7 +141,7 @@ func (s *runningServer) reportV8Memory(ctx context.Context, program string) erro
 	return nil
 }
 
-// reportV8Start ends the process, and measures the request that waits for the next. That includes removing the old sandbox.
+// reportV8Start ends the process, and measures the request that waits for the next. That includes the pause after a crash.
 func (s *runningServer) reportV8Start(ctx context.Context, program string) error {
 	pid := s.workerdPID()
 	if pid == 0 {
