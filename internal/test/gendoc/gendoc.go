@@ -1,13 +1,16 @@
 // Package gendoc keeps the generated part of a reference page up to date. That part follows an HTML comment that begins
-// with "Generated" and extends to the end of the page.
+// with "Generated" and extends to endMarker, or else to the end of the page.
 package gendoc
 
 import (
 	"flag"
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 )
+
+const endMarker = "\n<!-- End of the generated part. -->\n"
 
 var (
 	update          = flag.Bool("update", false, "rewrite generated documentation")
@@ -21,14 +24,21 @@ func Check(t *testing.T, page, want string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	switch at := generatedMarker.FindIndex(text); {
-	case at == nil:
+	at := generatedMarker.FindIndex(text)
+	if at == nil {
 		t.Fatalf("%s has no line that matches %s", page, generatedMarker)
+	}
+
+	head, rest := string(text[:at[1]]), string(text[at[1]:])
+	got, _, _ := strings.Cut(rest, endMarker)
+	tail := rest[len(got):]
+
+	switch {
 	case *update:
-		if err := os.WriteFile(page, append(text[:at[1]], want...), 0o644); err != nil {
+		if err := os.WriteFile(page, []byte(head+want+tail), 0o644); err != nil {
 			t.Fatal(err)
 		}
-	case string(text[at[1]:]) != want:
+	case got != want:
 		t.Errorf("%s is out of date: run `go test -run '^%s$' -update` in this package", page, t.Name())
 	}
 }
