@@ -2,13 +2,11 @@ package placement
 
 import (
 	"bytes"
-	"go/ast"
 	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -46,80 +44,6 @@ func section(t *testing.T, doc, heading string) string {
 		}
 	}
 	return rest
-}
-
-// rows returns the first cell of each table row in text, without backquotes. Header rows have no backquotes and are
-// skipped.
-func rows(text string) (out []string) {
-	for line := range strings.Lines(text) {
-		cell, ok := strings.CutPrefix(line, "| `")
-		if name, _, ended := strings.Cut(cell, "` |"); ok && ended {
-			out = append(out, name)
-		}
-	}
-	return out
-}
-
-// constants reads the values of the package's constants of a type from the source, so that the tests notice a new one.
-func constants(t *testing.T, typ string) (out []string) {
-	t.Helper()
-	files, _ := sources(t)
-	for _, f := range files {
-		for _, d := range f.Decls {
-			g, ok := d.(*ast.GenDecl)
-			if !ok {
-				continue
-			}
-			for _, spec := range g.Specs {
-				vs, ok := spec.(*ast.ValueSpec)
-				if !ok {
-					continue
-				}
-				if id, ok := vs.Type.(*ast.Ident); !ok || id.Name != typ {
-					continue
-				}
-				for _, v := range vs.Values {
-					s, err := strconv.Unquote(v.(*ast.BasicLit).Value)
-					if err != nil {
-						t.Fatal(err)
-					}
-					out = append(out, s)
-				}
-			}
-		}
-	}
-	if len(out) == 0 {
-		t.Fatalf("found no constant of type %s", typ)
-	}
-	return out
-}
-
-func TestPlacementDocListsEveryRoutingReasonAndErrorCause(t *testing.T) {
-	doc := manual(t, reasonsPage)
-	for _, tt := range []struct{ typ, heading string }{
-		{"Reason", "## Reasons"},
-		{"Cause", "## Placement errors"},
-	} {
-		text, known := section(t, doc, tt.heading), constants(t, tt.typ)
-		for _, word := range known {
-			if !strings.Contains(text, "`"+word+"`") {
-				t.Errorf("%q of docs/reference/routing-reasons.md lacks %s", tt.heading, word)
-			}
-		}
-		for _, row := range rows(text) {
-			if !slices.Contains(known, row) {
-				t.Errorf("%q of docs/reference/routing-reasons.md explains %s, which the code does not have", tt.heading, row)
-			}
-		}
-	}
-	for _, r := range constants(t, "Reason") {
-		if Reason(r).Text() == "" {
-			t.Errorf("reason %s has no text", r)
-		}
-	}
-	if Reason("because").Text() != "" {
-		t.Error("a word that is no reason has a text")
-	}
 }
 
 func TestPlacementDocExplainsEveryPolicyKey(t *testing.T) {
@@ -214,7 +138,7 @@ func TestPlacementDocQuotesActualMessages(t *testing.T) {
 		}
 		causes[r.Cause], said[r.Detail] = true, true
 	}
-	if all := constants(t, "Cause"); len(causes) != len(all) {
+	if all := declaredConstants(t, "Cause"); len(causes) != len(all) {
 		t.Errorf("refusals for %v; the causes are %v", causes, all)
 	}
 

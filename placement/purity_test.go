@@ -23,7 +23,7 @@ func sources(t *testing.T) (files []*ast.File, fset *token.FileSet) {
 		if !strings.HasSuffix(e.Name(), ".go") || strings.HasSuffix(e.Name(), "_test.go") {
 			continue
 		}
-		f, err := parser.ParseFile(fset, e.Name(), nil, parser.SkipObjectResolution)
+		f, err := parser.ParseFile(fset, e.Name(), nil, parser.SkipObjectResolution|parser.ParseComments)
 		if err != nil {
 			t.Fatal(err)
 		}
