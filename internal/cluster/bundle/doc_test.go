@@ -1,7 +1,9 @@
 package bundle
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"os"
 	"reflect"
 	"regexp"
@@ -10,81 +12,115 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/strict"
+	"github.com/perigee-edge/perigee/internal/test/gendoc"
 )
 
-// pages document the keys of those manifest tables that docs/reference/manifest.md only mentions.
-var pages = map[string]string{"container": "reference/manifest.md", "placement": "deploy/placement.md", "budget": "operate/bill.md", "cache": "write/cache.md", "on[]": "write/triggers.md", "assets": "write/static-sites.md", "lambda": "start/migrate.md", "wrangler": "start/migrate.md"}
-
-// Each key must appear once with its default, in docs/reference/manifest.md or on the page for its table.
+// TestDocListsEveryManifestKey generates the tables of docs/reference/manifest.md. The keys, their types and their defaults
+// come from the code, and each key must have exactly one description.
 func TestDocListsEveryManifestKey(t *testing.T) {
-	doc, err := os.ReadFile("../../../docs/reference/manifest.md")
+	undescribed := map[string]reflect.Value{}
+	collectManifestKeys(undescribed, "", reflect.ValueOf(DefaultManifest()))
+
+	var doc strings.Builder
+	for _, section := range referenceSections {
+		fmt.Fprintf(&doc, "\n## %s\n\n%s\n\n| Key | Description | Valid values |\n|---|---|---|\n", section.heading, section.intro)
+		for _, key := range section.keys {
+			path := section.prefix + key.name
+			value, ok := undescribed[path]
+			if !ok {
+				t.Fatalf("%s is described twice, or is not a key", path)
+			}
+			delete(undescribed, path)
+
+			if !value.IsZero() && value.Kind() != reflect.Struct {
+				key.meaning += fmt.Sprintf(" The default is `%v`.", value)
+			}
+			if tableGuides[path] != "" {
+				key.meaning += " Its keys are " + takeKeysOfGuide(t, undescribed, path) + "."
+			}
+			fmt.Fprintf(&doc, "| `%s` | %s | %s |\n", key.name, key.meaning, cmp.Or(key.values, describeKeyType(value.Type())))
+		}
+	}
+
+	for path := range undescribed {
+		t.Errorf("describe %s in referencekeys_test.go", path)
+	}
+	gendoc.Check(t, "../../../docs/reference/manifest.md", doc.String())
+}
+
+// collectManifestKeys adds the keys of a table and of those inside it, with their values. The path of sql.NAME.size is sql.size.
+func collectManifestKeys(keys map[string]reflect.Value, prefix string, table reflect.Value) {
+	for field, value := range table.Fields() {
+		name := field.Tag.Get("toml")
+		if name == "" || name == "-" {
+			continue
+		}
+
+		inner := value
+		switch value.Kind() {
+		case reflect.Pointer, reflect.Slice, reflect.Map:
+			inner = reflect.Zero(field.Type.Elem())
+		}
+		isTable := inner.Kind() == reflect.Struct
+		if isTable && value.Kind() == reflect.Slice {
+			name += "[]"
+		}
+		keys[prefix+name] = value
+
+		repeatsOtherKeys := name == "environments" || name == "ratelimit"
+		if isTable && !repeatsOtherKeys {
+			collectManifestKeys(keys, prefix+name+".", inner)
+		}
+	}
+}
+
+// takeKeysOfGuide removes a table's keys from keys, checks that its guide mentions them, and returns them as a list.
+func takeKeysOfGuide(t *testing.T, keys map[string]reflect.Value, table string) string {
+	t.Helper()
+	guide, err := os.ReadFile("../../../docs/" + tableGuides[table])
 	if err != nil {
 		t.Fatal(err)
 	}
-	const head = "name = 'a'\nwasm = 'a.wasm'\n"
-	var keys []string
-	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z_.\\[\\]]+)` \\| ([^|]+) \\| [^|]+ \\| [^|]+ \\|$").FindAllStringSubmatch(string(doc), -1) {
-		key, value := row[1], strings.Trim(row[2], "`")
-		keys = append(keys, key)
-		switch {
-		case value == "none":
-			if !isZero(key) {
-				t.Errorf("docs/reference/manifest.md says that %s has no default", key)
-			}
-		case value != "required" && !strings.Contains(key, "[]"):
-			m, err := ParseManifest("f.toml", []byte(fmt.Sprintf("%s%s = %s\n", head, key, value)))
-			want := DefaultManifest()
-			want.Name, want.Wasm = "a", "a.wasm"
-			want.Limits.ExplicitTimeout = key == "limits.timeout"
-			zeroValue := value == "0" || value == "false"
-			if key == "startup_hooks" { // an optional key, for which nil means true
-				want.StartupHooks, zeroValue = new(true), true
-			}
-			if err != nil || !reflect.DeepEqual(*m, want) || isZero(key) != zeroValue {
-				t.Errorf("docs/reference/manifest.md says that %s is %s by default: %v", key, value, err)
-			}
+
+	var names []string
+	for _, path := range slices.Sorted(maps.Keys(keys)) {
+		name, ok := strings.CutPrefix(path, table+".")
+		if !ok {
+			continue
+		}
+		delete(keys, path)
+		names = append(names, "`"+name+"`")
+
+		word := strings.TrimSuffix(name[strings.LastIndexByte(name, '.')+1:], "[]")
+		if !strings.Contains(string(guide), word) {
+			t.Errorf("docs/%s lacks %s", tableGuides[table], path)
 		}
 	}
-	want := slices.DeleteFunc(strict.Keys(perigee.Manifest{}), func(key string) bool {
-		table, name, _ := strings.Cut(key, ".")
-		if pages[table] == "" || name == "" {
-			return false
-		}
-		name = strings.TrimSuffix(name[strings.LastIndexByte(name, '.')+1:], "[]")
-		if page, err := os.ReadFile("../../../docs/" + pages[table]); err != nil || !strings.Contains(string(page), name) {
-			t.Errorf("docs/%s lacks %s: %v", pages[table], key, err)
-		}
-		return true
-	})
-	slices.Sort(keys)
-	slices.Sort(want)
-	if !slices.Equal(keys, want) {
-		t.Errorf("docs/reference/manifest.md has rows for\n%v\nthe manifest has\n%v", keys, want)
-	}
+	return strings.Join(names, ", ")
 }
 
-// isZero reports whether a key is zero in the default manifest. Tables count as zero, because their keys have their own
-// rows.
-func isZero(key string) bool {
-	v := reflect.ValueOf(DefaultManifest())
-	for part := range strings.SplitSeq(key, ".") {
-		part, list := strings.CutSuffix(part, "[]")
-		v = v.FieldByIndex(fieldIndex(v.Type(), part))
-		if list {
-			return v.Len() == 0
-		}
+func describeKeyType(typ reflect.Type) string {
+	switch typ {
+	case reflect.TypeFor[perigee.Bytes]():
+		return "A size"
+	case reflect.TypeFor[perigee.Duration]():
+		return "A duration"
 	}
-	return v.IsZero() || v.Kind() == reflect.Struct
-}
 
-func fieldIndex(t reflect.Type, tag string) []int {
-	for i := range t.NumField() {
-		if t.Field(i).Tag.Get("toml") == tag {
-			return []int{i}
-		}
+	switch typ.Kind() {
+	case reflect.Pointer:
+		return describeKeyType(typ.Elem())
+	case reflect.Bool:
+		return "`true` or `false`"
+	case reflect.String:
+		return "A string"
+	case reflect.Slice:
+		return "A list"
+	case reflect.Struct, reflect.Map:
+		return "A table"
+	default:
+		return "A number"
 	}
-	panic("no key " + tag)
 }
 
 // TestDocExampleManifestsAreValid validates the manifests in the reference and the guides.
