@@ -37,15 +37,15 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/history", scopeCheckedByHandler, jsonHandler(api.History.serveHistory)},
 		// Stops the node from taking traffic.
 		{"POST /v1/drain", api.operatorOnly("drain"), jsonHandler(api.Cluster.serveDrain)},
-		// `?node=NODE&token=TOKEN`: `RemovalLock`. Takes the lock that makes [removals of
+		// `RemovalLock`. The query is `node=NODE&token=TOKEN`. Takes the lock that makes [removals of
 		// nodes](../operate/replication.md#removing-a-node) run one at a time, for two minutes or until `NODE` is removed.
 		// `TOKEN` is any unique text. With `unasked`, the lock is not taken on `NODE` itself.
 		{"POST /v1/removal-lock", api.operatorOnly("remove a node"), jsonHandler(api.Removals.serveLockRemoval)},
-		// `?token=TOKEN`: Releases that lock.
+		// Releases that lock. The query is `token=TOKEN`.
 		{"DELETE /v1/removal-lock", api.operatorOnly("remove a node"), jsonHandler(api.Removals.serveUnlockRemoval)},
 		// Passes a signed `DrainOrder` on to another node, and returns whether that has drained. Repeat it until then.
 		{"POST /v1/removal-drain", api.operatorOnly("remove a node"), jsonHandler(api.Removals.serveDrain)},
-		// `?program=PATH`: [Upgrades](../operate/upgrading.md) the node in place.
+		// [Upgrades](../operate/upgrading.md) the node in place. The query is `program=PATH`.
 		{"POST /v1/upgrade", socketOnly(errRemoteUpgrade), jsonHandler(api.Cluster.serveUpgrade)},
 
 		// # Functions and placement
@@ -99,11 +99,12 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/records", signedRecords, api.TrackWrite(jsonHandler(api.Deploys.serveSubmitRecords))},
 		// A stream of `DeployEvent`. The body has two record frames, then the bundle.
 		{"POST /v1/deploy", signedRecords, api.TrackWrite(stream(api.Deploys.serveDeploy))},
-		// `?size=BYTES`: `{}`. The body has a deploy's record frames, then its language engine.
+		// `{}`. The query is `size=BYTES`. The body has a deploy's record frames, then its language engine.
 		{"POST /v1/engines", signedRecords, api.TrackWrite(stream(api.Deploys.serveEngine))},
 		// `MissingLayers`. The body has the record frames of a container's deploy.
 		{"POST /v1/layers", signedRecords, api.TrackWrite(stream(api.Deploys.serveLayers))},
-		// `?node=ID`: `{}`. The body has the same frames, then the missing slices of that layer with their Merkle proofs.
+		// `{}`. The query is `node=ID`. The body has the same frames, then the missing slices of that layer with their Merkle
+		// proofs.
 		{"POST /v1/layers/{digest}", signedRecords, api.TrackWrite(stream(api.Deploys.serveLayers))},
 		// `Placed`. The body has the record with the new placement rules.
 		{"POST /v1/placement", signedRecords, api.TrackWrite(jsonHandler(api.Deploys.Deployer.ServePlacement))},
@@ -127,7 +128,7 @@ func (api *API) routes() []adminRoute {
 
 		// `State`. It takes `function`.
 		{"GET /v1/state", api.selectedFunctionInScope, jsonHandler(api.State.serveState)},
-		// `?uri=/KEY`: The response of the [bucket API](state-api.md) to `uri`.
+		// The response of the [bucket API](state-api.md) to `uri`. The query is `uri=/KEY`.
 		{"/v1/state/{function}/{bucket}", api.functionInScope, stream(api.State.serveBucket)},
 		// A stream of `state.Exported`; for a database, a SQLite file; for a blob store or a namespace of objects, a tar
 		// archive. A namespace comes from all cells, and `{node}` may be `-`, unless `?cell=` selects one. `?jurisdiction=`
@@ -135,12 +136,12 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/state-export/{function}/{node}/{id}", api.functionInScope, stream(api.State.serveStateExport)},
 		// `state.Replication`.
 		{"GET /v1/state-replication/{function}", api.functionInScope, jsonHandler(api.State.serveStateReplication)},
-		// `?to=NODE`: Moves the primary.
+		// Moves the primary. The query is `to=NODE`.
 		{"POST /v1/state-move/{function}", api.functionInScope, jsonHandler(api.State.serveStateMove)},
 		// Lets the primary follow its traffic.
 		{"POST /v1/state-auto/{function}", api.functionInScope, jsonHandler(api.State.serveStateAuto)},
-		// `?kind=KIND&name=STORE`: Deletes a store that is no longer declared. `kind` is `sql`, `blob`, or empty for a
-		// bucket.
+		// Deletes a store that is no longer declared. The query is `kind=KIND&name=STORE`. `kind` is `sql`, `blob`, or empty
+		// for a bucket.
 		{"POST /v1/state-drop/{function}", api.functionInScope, jsonHandler(api.State.serveStateDrop)},
 		// `Promotion`. It takes `at` and `force=1`.
 		{"POST /v1/state-promote/{function}", api.functionInScope, jsonHandler(api.State.serveStatePromote)},
@@ -156,11 +157,12 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/state-copy/{function}", api.functionInScope, api.TrackWrite(stream(api.Restores.serveStateCopy))},
 		// Deletes a set-aside copy.
 		{"POST /v1/state-discard/{function}/{node}/{id}", api.functionInScope, jsonHandler(api.State.serveStateDiscard)},
-		// `?uri=/KEY`: The response of the [blob API](state-api.md#blob-requests) to `uri`.
+		// The response of the [blob API](state-api.md#blob-requests) to `uri`. The query is `uri=/KEY`.
 		{"/v1/blob/{function}/{store}", api.functionInScope, stream(api.Blobs.serveBlob)},
-		// `?uri=/STORE/KEY`: The response of [S3's API](state-api.md#s3-api) to `uri`. `store=STORE` hides the other stores.
+		// The response of [S3's API](state-api.md#s3-api) to `uri`. The query is `uri=/STORE/KEY`. `store=STORE` hides the
+		// other stores.
 		{"/v1/s3/{function}", api.functionInScope, stream(api.Blobs.serveS3)},
-		// `?to=LOCATION`: A stream of `BlobMove`. `to` is `embedded` or `s3:NAME`. It takes `abort-uploads=1`.
+		// A stream of `BlobMove`. The query is `to=LOCATION`. `to` is `embedded` or `s3:NAME`. It takes `abort-uploads=1`.
 		{"POST /v1/blob-move/{function}/{store}", api.functionInScope, stream(api.Blobs.serveBlobMove)},
 		// A list of `cron.Status`. It takes `function`.
 		{"GET /v1/cron", api.selectedFunctionInScope, jsonHandler(api.Schedules.serveCron)},
@@ -193,7 +195,7 @@ func (api *API) routes() []adminRoute {
 		// The result has the bookmarks `before` and `after`, and the time `until` which `before` is kept. Like a restore and
 		// migrations, it takes [`no-undo=true`](../data/sql.md#undo-points).
 		{"POST /v1/sql/{function}/{database}/import", api.functionInScope, api.SQL.sqlCommand(sqladmin.Import, admin.ActionSQLImport)},
-		// `?at=POINT`: Restores an earlier state. The result is as for an import.
+		// Restores an earlier state. The query is `at=POINT`. The result is as for an import.
 		{"POST /v1/sql/{function}/{database}/restore", api.functionInScope, api.SQL.sqlCommand(sqladmin.Restore, admin.ActionSQLRestore)},
 		// Deletes the earlier versions.
 		{"POST /v1/sql/{function}/{database}/erase-history", api.functionInScope, api.SQL.sqlCommand(sqladmin.EraseHistory, admin.ActionSQLEraseHistory)},
@@ -221,19 +223,19 @@ func (api *API) routes() []adminRoute {
 		// `objects`, each with `id`, `name`, `bytes`, `alarm`, `awake`, `sockets` and its location: `cell`, `node`, `region`,
 		// `jurisdiction`, `reason`, `fixed` and `placed`. With `active=true`, only those that are awake or have sockets.
 		{"GET /v1/objects/{function}/{class}", api.functionInScope, api.Objects.objectRoute(api.Objects.listObjects)},
-		// `?object=OBJECT`: The same for one object, with its number of `keys` and its `tables`.
+		// The same for one object, with its number of `keys` and its `tables`. The query is `object=OBJECT`.
 		{"GET /v1/objects/{function}/{class}/info", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.showObject)},
-		// `?object=OBJECT`: `keys`, each with `key`, `bytes` and the `value` as text. It takes `prefix`.
+		// `keys`, each with `key`, `bytes` and the `value` as text. The query is `object=OBJECT`. It takes `prefix`.
 		{"GET /v1/objects/{function}/{class}/keys", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.listObjectKeys)},
-		// `?object=OBJECT`: Takes read-only SQL as text. The result is a list with the `columns` and `rows` of each
-		// statement.
+		// Takes read-only SQL as text. The query is `object=OBJECT`. The result is a list with the `columns` and `rows` of
+		// each statement.
 		{"POST /v1/objects/{function}/{class}/query", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.queryObject)},
-		// `?object=OBJECT`: A SQLite file.
+		// A SQLite file. The query is `object=OBJECT`.
 		{"GET /v1/objects/{function}/{class}/export", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.exportObject)},
-		// `?object=OBJECT`: Deletes the storage and the alarm, ends the instance and closes its sockets.
+		// Deletes the storage and the alarm, ends the instance and closes its sockets. The query is `object=OBJECT`.
 		{"POST /v1/objects/{function}/{class}/delete", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.deleteObject)},
-		// `?object=OBJECT`: Moves the object to the node or region in `to`, and fixes it there. `auto=true` releases it
-		// instead. The result has its `id` and location.
+		// Moves the object to the node or region in `to`, and fixes it there. The query is `object=OBJECT`. `auto=true`
+		// releases it instead. The result has its `id` and location.
 		{"POST /v1/objects/{function}/{class}/move", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.moveObject)},
 		// Takes an export of the namespace, and replaces the objects in it. The result has their number in `objects`.
 		{"POST /v1/objects/{function}/{class}/import", api.functionInScope, api.Objects.objectRoute(api.Objects.importObjects)},
@@ -246,7 +248,7 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/certs", anyKey, jsonHandler(api.Certs.serveCerts)},
 		// `WebCA`.
 		{"GET /v1/certs/ca", anyKey, jsonHandler(api.Certs.serveWebCA)},
-		// `?name=HOST`: Renews a certificate.
+		// Renews a certificate. The query is `name=HOST`.
 		{"POST /v1/certs/renew", api.operatorOnly("renew a certificate"), jsonHandler(api.Certs.serveCertRenew)},
 		// Imports a `CertImport`.
 		{"POST /v1/certs/import", api.operatorOnly("import a certificate"), api.TrackWrite(jsonHandler(api.Certs.serveCertImport))},
