@@ -112,7 +112,7 @@ type Config struct {
 	StatelessResetKey *[32]byte
 
 	// ConnIDPrefix is the prefix of this process's QUIC connection IDs. It defaults to zeros. Processes that share a
-	// port must use different prefixes.
+	// port must use different prefixes, and so must a process that restarts, unless its prefix is zero.
 	ConnIDPrefix [4]byte
 }
 

@@ -12,6 +12,7 @@ import (
 // capacity of the path. A proxy that uses TCP has a window for each request instead. This file tells when a connection is
 // congested, which means that its window holds data back and has left slow start. Traffic then spreads over spare connections:
 // new exchanges in sparepool.go, open streams in sparelanes.go, and relayed packets in sparelegs.go.
+// stripesend.go spreads the bursts of a single stream.
 
 const (
 	// maxSpares limits the spare connections of one pool, lane set or leg. They carry about 100 Mbit/s at 100 ms and 1 % loss.

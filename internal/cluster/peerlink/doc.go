@@ -55,6 +55,10 @@
 //
 // Older releases skip the first two frames and refuse the third.
 //
+// On a direct UDP path that loses packets, a stream also spreads a burst of up to 1 MiB over stripes. These are lanes that all
+// streams between two processes share. A burst frame, which older releases skip, asks the receiver to dial them. A piece is
+// a unidirectional stream of a stripe that holds whole frames, and the receiver stops it once it has read them.
+//
 // # TCP fallback
 //
 // Connections prefer UDP. If UDP does not respond within a short head start, or failed recently, they use a tunnel: a
@@ -107,16 +111,19 @@
 //	0x07 raw       kind(varint)             then bytes without frames, both ways
 //	0x08 lane      connection(string) number(varint) stream(varint)
 //	0x09 moved     number(varint) stream(varint)    the last frame here; the rest follows on that stream of that lane
-//	0x0a finished  (empty)                  replaces FIN on a lane; the receiver then stops the original stream
+//	0x0a finished  (empty)                  replaces FIN after a move or a piece; the receiver then stops the original stream
 //	0x0b prime     (empty)                  then data frames with padding, both ways; see prime.go
 //	0x0c compressed                         replaces a data frame of up to 16 KiB with one Zstandard frame
 //	0x0d spare     connection(string)       the lane carries envelopes for that leg
+//	0x0e stripe    connection(string) number(varint)        the lane carries pieces to the process of that connection
+//	0x0f piece     number(varint) stream(varint) length(varint)     stands for the frames on that stream of that stripe
 //	0x80 interim   status(varint) fields    100: Continue; 103: Early Hints
 //	0x81 confirm   (empty)                  permits the worker to start
 //	0x82 backlog   (empty)                  the sender could use a new lane
 //	0x83 quiet     (empty)                  the sender would give up its lane for the common one
 //	0x84 window    bytes(varint) state(varint)      the responder's congestion window; 1 = congested, 2 = open no spares
 //	0x85 congested (empty)                  the sender could use another common lane
+//	0x86 burst     (empty)                  the sender could use stripes
 //
 //	flags    1 = the worker must send accepted or refused first
 //	         2 = the request has no body
@@ -130,7 +137,8 @@
 //	load     0, or 1 in-flight(varint) slots(varint) service(varint): median in microseconds, 0 = not known
 //
 // A lane frame names the shared connection by 16 bytes of its TLS keying material, and the stream that needs the lane by
-// its ID plus one, or by 0 for the common lane. Moved frames and those from 0x82 up may appear between any two other frames.
+// its ID plus one, or by 0 for the common lane. Moved and piece frames, and those from 0x82 up, may appear between any two
+// other frames.
 //
 // A request frame with its fields, like a response, end or interim frame, has at most 64 KiB and 256 fields;
 // other frames but data have at most 1 KiB. The request direction is

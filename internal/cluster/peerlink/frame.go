@@ -28,6 +28,8 @@ const (
 
 	frameCompressed frameType = 0x0c // a data frame in Zstandard format; requires flagAcceptCompressed
 	frameSpareLeg   frameType = 0x0d // attaches a lane to a leg
+	frameStripe     frameType = 0x0e // makes a lane a stripe
+	framePiece      frameType = 0x0f // the next frames are on a stripe
 
 	firstSkippableFrameType frameType = 0x80
 
@@ -37,6 +39,7 @@ const (
 	frameQuiet           frameType = 0x83 // the sender would give up its lane for the common one
 	frameWindow          frameType = 0x84 // the responder's congestion window
 	frameCongested       frameType = 0x85 // the sender could use another common lane
+	frameBurst           frameType = 0x86 // the sender could use stripes
 )
 
 const (
@@ -88,6 +91,7 @@ func endFrame(b []byte, payload int) {
 // frameReader reads the frames of one direction of a stream. It is not safe for concurrent use.
 type frameReader struct {
 	br            *bufio.Reader // from readerPool; nil after release
+	outer         *bufio.Reader // the stream's own reader while br reads a piece; otherwise nil
 	stream        *stream       // the source, if it can move to a lane
 	dataRemaining uint64        // unread bytes of the current data frame
 
@@ -106,6 +110,9 @@ func newFrameReader(r io.Reader) frameReader {
 
 // release returns the buffer to the pool. Later reads return io.EOF.
 func (r *frameReader) release() {
+	if r.outer != nil {
+		r.leavePiece()
+	}
 	if r.br != nil {
 		r.br.Reset(nil)
 		readerPool.Put(r.br)
@@ -140,7 +147,8 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 			return frameData, r.dataRemaining, err
 		case frameRequest, frameResponse, frameEnd, frameInterimResponse:
 			limit = maxHeaderBytes
-		case frameAccepted, frameRefused, frameRawStream, frameLane, frameMoved, frameFinished, framePrime, frameSpareLeg, frameWindow:
+		case frameAccepted, frameRefused, frameRawStream, frameLane, frameMoved, frameFinished, framePrime, frameSpareLeg,
+			frameStripe, framePiece, frameWindow:
 		default:
 			if t < firstSkippableFrameType {
 				return 0, 0, newFormatError("unknown frame type %#02x: upgrade this node", byte(t))
@@ -150,20 +158,22 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 		if size > limit {
 			return 0, 0, newFormatError("frame type %#02x of %d bytes, the limit is %d", byte(t), size, limit)
 		}
-		if t == frameMoved && r.stream != nil {
-			if err := r.followMove(size); err != nil {
-				return 0, 0, err
-			}
-			continue
-		}
-		if t == frameFinished && r.stream != nil && r.stream.in != nil {
+
+		onStream := r.stream != nil && r.outer == nil // a piece cannot redirect its stream
+		switch {
+		case t == frameMoved && onStream:
+			err = r.followMove(size)
+		case t == framePiece && onStream:
+			err = r.enterPiece(size)
+		case t == frameFinished && onStream && r.stream.hasReadFromLanes():
 			r.stream.finishReading()
-			return 0, 0, io.EOF
-		}
-		if t < firstSkippableFrameType || t == frameInterimResponse {
+			err = io.EOF
+		case t < firstSkippableFrameType || t == frameInterimResponse:
 			return t, size, nil
+		default:
+			err = r.readOptionalFrame(t, size)
 		}
-		if err := r.readOptionalFrame(t, size); err != nil {
+		if err != nil {
 			return 0, 0, err
 		}
 	}
@@ -180,6 +190,8 @@ func (r *frameReader) readOptionalFrame(t frameType, size uint64) error {
 		s.conn.lanes.requestCommon()
 	case t == frameCongested:
 		s.conn.lanes.requestSpare()
+	case t == frameBurst:
+		s.conn.lanes.link.inStripes.replenish(s.conn)
 	case t == frameWindow && s.conn.outbound:
 		payload, err := r.readPayload(size)
 		if err != nil {
@@ -204,6 +216,10 @@ func (r *frameReader) followMove(size uint64) error {
 
 func (r *frameReader) readHeader() (frameType, uint64, error) {
 	t, err := r.br.ReadByte()
+	if err == io.EOF && r.outer != nil {
+		r.leavePiece()
+		t, err = r.br.ReadByte()
+	}
 	if err != nil {
 		return 0, 0, err
 	}

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/netip"
-	"os"
 	"sync"
 	"time"
 
@@ -111,18 +110,28 @@ func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool) {
 		delete(ls.receiving, number)
 	}()
 	defer lane.closeWith(ls.parent)()
-	w := frameWriter{w: lane.request}
-	w.writeFrame(frameLane, func(b []byte) []byte {
+	used, err = lane.attach(frameLane, func(b []byte) []byte {
 		return quicvarint.Append(quicvarint.Append(appendString(b, ls.parent.sharedID()), number), uint64(wantedBy+1))
 	})
-	for err = w.flush(); err == nil; {
-		var st *quic.ReceiveStream
-		if st, err = lane.quicConn.AcceptUniStream(context.Background()); err == nil {
-			used = true
-			lane.add(st)
-		}
-	}
 	return used
+}
+
+// attach sends the lane's first frame, and accepts streams until the lane closes. It reports whether any arrived.
+func (lane *receiveLane) attach(t frameType, fill func([]byte) []byte) (used bool, err error) {
+	w := frameWriter{w: lane.request}
+	w.writeFrame(t, fill)
+	if err := w.flush(); err != nil {
+		return false, err
+	}
+
+	for {
+		st, err := lane.quicConn.AcceptUniStream(context.Background())
+		if err != nil {
+			return used, err
+		}
+		used = true
+		lane.add(st)
+	}
 }
 
 // laneConfig returns the QUIC configuration of a lane, or nil if the budget does not cover it. The common lane needs no
@@ -153,13 +162,22 @@ func (l *Link) laneConfig(common bool, account *flow.Account) *quic.Config {
 	return conf
 }
 
-// dial connects to the peer over the same path as the shared connection, which also works through a NAT.
 func (ls *laneSet) dial(common bool, account *flow.Account) (*receiveLane, error) {
-	l, parent := ls.link, ls.parent
-	conf := l.laneConfig(common, account)
+	conf := ls.link.laneConfig(common, account)
 	if conf == nil {
 		return nil, errWindowBudget
 	}
+
+	lane, err := ls.link.dialLane(ls.parent, conf)
+	if err != nil {
+		return nil, err
+	}
+	lane.common = common
+	return lane, nil
+}
+
+// dialLane connects to the peer over the same path as a shared connection, which also works through a NAT.
+func (l *Link) dialLane(parent *conn, conf *quic.Config) (*receiveLane, error) {
 	t := tunnelOf(parent.quicConn)
 	if t != nil {
 		t = l.laneTunnel(t)
@@ -183,7 +201,6 @@ func (ls *laneSet) dial(common bool, account *flow.Account) (*receiveLane, error
 	return &receiveLane{
 		conn:      c,
 		request:   request,
-		common:    common,
 		unclaimed: map[quic.StreamID]*quic.ReceiveStream{},
 		latest:    noStream,
 		changed:   make(chan struct{}),
@@ -258,34 +275,34 @@ func (lane *receiveLane) take(id quic.StreamID) (st *quic.ReceiveStream, arrived
 	return st, id <= lane.latest, lane.changed
 }
 
-// claim waits for the stream that a moved frame names. A zero deadline means none.
-func (ls *laneSet) claim(ctx context.Context, number uint64, id quic.StreamID, deadline time.Time) (*receiveLane, *quic.ReceiveStream, error) {
-	abandoned := &quic.StreamError{StreamID: id, ErrorCode: quic.StreamErrorCode(ResetCanceled), Remote: true}
+// find returns the lane that a moved frame names, or nil if it has closed.
+func (ls *laneSet) find(number uint64) *receiveLane {
 	ls.mu.Lock()
-	lane := ls.receiving[number]
-	ls.mu.Unlock()
+	defer ls.mu.Unlock()
+	return ls.receiving[number]
+}
+
+// claim waits for the stream that a moved or piece frame names. A nil lane stands for one that has closed.
+func (lane *receiveLane) claim(ctx context.Context, id quic.StreamID) (*quic.ReceiveStream, error) {
+	abandoned := &quic.StreamError{StreamID: id, ErrorCode: quic.StreamErrorCode(ResetCanceled), Remote: true}
 	if lane == nil {
-		return nil, nil, abandoned
+		return nil, abandoned
 	}
-	if !deadline.IsZero() {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadlineCause(ctx, deadline, os.ErrDeadlineExceeded)
-		defer cancel()
-	}
+
 	for {
 		st, arrived, changed := lane.take(id)
 		switch {
 		case st != nil:
-			return lane, st, nil
+			return st, nil
 		case arrived:
-			return nil, nil, abandoned
+			return nil, abandoned
 		}
 		select {
 		case <-changed:
 		case <-lane.quicConn.Context().Done():
-			return nil, nil, context.Cause(lane.quicConn.Context())
+			return nil, context.Cause(lane.quicConn.Context())
 		case <-ctx.Done():
-			return nil, nil, context.Cause(ctx)
+			return nil, context.Cause(ctx)
 		}
 	}
 }

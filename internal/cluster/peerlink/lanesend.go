@@ -79,15 +79,30 @@ func (l *Link) serveLane(c *conn) {
 	fr := newFrameReader(st)
 	t, payload, err := readFirstFrame(&fr)
 	fr.release()
-	p := payloadReader{remaining: payload}
-	if err == nil && t == frameSpareLeg {
-		l.relays.serveSpare(c, st, p.readString())
+	if err != nil {
 		return
 	}
-	parentID, number, wantedBy := p.readString(), p.readVarint(), quic.StreamID(p.readVarint())-1
+
+	p := payloadReader{remaining: payload}
+	parentID := p.readString()
+	if t == frameSpareLeg {
+		l.relays.serveSpare(c, st, parentID)
+		return
+	}
+
+	number := p.readVarint()
 	conns := l.conns.connsToNode(c.claims.ID)
 	i := slices.IndexFunc(conns, func(o *conn) bool { return o.lanes != nil && o.sharedID() == parentID })
-	if err != nil || t != frameLane || p.err != nil || i < 0 {
+	if p.err != nil || i < 0 {
+		return
+	}
+	if t == frameStripe {
+		l.outStripes.serve(&sendStripe{conn: c, number: number, parent: conns[i]})
+		return
+	}
+
+	wantedBy := quic.StreamID(p.readVarint()) - 1
+	if t != frameLane || p.err != nil {
 		return
 	}
 	set, lane := conns[i].lanes, &sendLane{conn: c, number: number, common: wantedBy == noStream}

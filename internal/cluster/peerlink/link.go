@@ -37,6 +37,8 @@ type Link struct {
 	conns              *connRegistry
 	windows            *flow.Budget // memory for the receive windows of lanes
 	spares             atomic.Int64 // spare connections that this node has dialed or is dialing
+	outStripes         sendStripes
+	inStripes          *receiveStripes
 	codec              *frameCodec
 	quality            qualityLog
 	reclaims           rate.Sometimes
@@ -98,6 +100,7 @@ func New(cfg Config) (*Link, error) {
 	l.relays, l.routes = newRelayNet(l), &routeTable{link: l, epoch: time.Now(), byPeer: map[perigee.NodeID]*route{}}
 	l.relaySocket = newRelayPacketConn(cfg.Socket.LocalAddr(), l.routes)
 	l.relayTransport = newTransport(l.relaySocket, cfg.StatelessResetKey, cfg.ConnIDPrefix)
+	l.inStripes = newReceiveStripes(l)
 	l.reachabilityProber = newProber(l.udpTransport.WriteTo, l.metrics.probesAnswered.Inc)
 	return l, nil
 }
@@ -342,6 +345,7 @@ func (l *Link) closeIdleLoop() {
 				l.collectQuality(c)
 				l.closeConnIfIdle(c, standby[c], now, every)
 			}
+			l.outStripes.closeIdle(now)
 			l.evictEmptyPools()
 			l.closeIdleTunnels(now)
 			l.retryUDP()

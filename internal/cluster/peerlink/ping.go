@@ -32,6 +32,14 @@ type pingState struct {
 	pendingSince time.Time // when the oldest unanswered ping was sent
 	unanswered   int
 	blocked      int
+	process      processID // the peer's; zero until its first ping or pong
+}
+
+// peerProcess returns the process at the other end, if that is known.
+func (c *conn) peerProcess() (nodeProcess, bool) {
+	c.pings.mu.Lock()
+	defer c.pings.mu.Unlock()
+	return nodeProcess{c.claims.ID, c.pings.process}, c.pings.process != processID{}
 }
 
 // pending returns when the oldest unanswered ping was sent, and how many there are.
@@ -98,6 +106,10 @@ func (l *Link) ownFlags() (flags byte) {
 
 // handlePing answers a ping or records a pong.
 func (l *Link) handlePing(c *conn, m pingMessage) {
+	c.pings.mu.Lock()
+	c.pings.process = m.process
+	c.pings.mu.Unlock()
+
 	if m.kind == datagramPing {
 		if c.proto == protoPeer && c.outbound && m.flags&flagHandedOver != 0 { // see Flush
 			c.retire()

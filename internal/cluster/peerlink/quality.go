@@ -87,6 +87,16 @@ func (l *Link) collectQuality(c *conn) {
 	l.metrics.quicPacketsLost.Add(float64(change.PacketsLost))
 }
 
+// isLossy reports whether more than 0.05 % of the recent packets to a peer were lost. One lost packet is no evidence.
+func (q *qualityLog) isLossy(peer perigee.NodeID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	sum := q.byPeer[peer][0]
+	sum.add(q.byPeer[peer][1])
+	return sum.PacketsLost > max(1, sum.PacketsSent/2000)
+}
+
 // rotate starts a new period if one is due, and forgets the peers without traffic.
 func (q *qualityLog) rotate(now time.Time) {
 	q.mu.Lock()

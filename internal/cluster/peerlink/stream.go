@@ -3,6 +3,7 @@ package peerlink
 import (
 	"context"
 	"io"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,6 +39,8 @@ type stream struct {
 	laneRequested atomic.Bool              // this side has opened a lane that the sender has not moved to yet
 	countedSlow   atomic.Bool              // see countSlow
 
+	unreadPieceBytes atomic.Int64 // sent on stripes
+
 	mu                          sync.Mutex       // guards the rest; the writer may read out, and the reader in, without it
 	out                         *quic.SendStream // nil until the sending direction moves
 	moves                       []move           // the last one has out
@@ -45,7 +48,7 @@ type stream struct {
 	inLane                      *receiveLane
 	readDeadline, writeDeadline time.Time
 	readCanceled                bool
-	interruptClaim              context.CancelFunc // set while the reader waits for a lane's stream
+	interruptClaim              func() // ends the reader's wait for a lane's stream; may be nil
 }
 
 // move is a stream's use of a lane.
@@ -66,6 +69,8 @@ type sendProgress struct {
 	closed    bool
 	isPadding bool // nobody waits for the body; see prime.go
 	quiet     quietWatch
+	burst     burst
+	hasPieces bool // some writes went to stripes
 
 	lane       *sendLane     // nil until the first move
 	arrivedAt  time.Time     // time of the first write, or of the last move
@@ -83,6 +88,7 @@ type receiveProgress struct {
 	readSince int64
 	waited    time.Duration // time spent in Read since then
 	finished  bool          // a finished frame has arrived
+	hasPieces bool          // some frames came from stripes
 }
 
 // declareLength records the length of the body that will be sent. A confirm frame may be written at the same time.
@@ -96,28 +102,48 @@ func (s *stream) declareLength(bytes int64) {
 func (s *stream) Write(p []byte) (n int, err error) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
+
 	began := time.Now()
 	if s.send.written == 0 {
 		s.send.since, s.send.arrivedAt, s.send.nextCheck = began, began, backlogCheckBytes
-	} else if err := s.adaptToBacklog(began); err != nil {
-		return 0, err
 	}
 
-	report, err := s.avoidCongestion(len(p), began)
+	switch striped, stripeErr := s.writeStriped(p, began); {
+	case stripeErr != nil:
+		return 0, stripeErr
+	case striped:
+		n = len(p)
+	default:
+		n, err = s.writeUnstriped(p, began)
+	}
+
+	took := time.Since(began)
+	s.send.written += int64(n)
+	s.send.blocked += took
+	if len(p) >= minPieceBytes {
+		s.send.burst.last = began.Add(took)
+	}
+	s.noteWriteTime(took)
+	return n, err
+}
+
+// writeUnstriped sends p on the stream itself, after moving that to a lane if it helps.
+func (s *stream) writeUnstriped(p []byte, now time.Time) (int, error) {
+	if s.send.written > 0 && !s.send.burst.striped { // the small writes between pieces need no lane
+		if err := s.adaptToBacklog(now); err != nil {
+			return 0, err
+		}
+	}
+
+	report, err := s.avoidCongestion(len(p), now)
 	if err != nil {
 		return 0, err
 	}
 	if report != nil { // one write, because the requester takes the first byte as a sign that the reply has arrived
 		p = append(report, p...)
 	}
-	n, err = s.write(p)
-	n = max(0, n-len(report))
-
-	took := time.Since(began)
-	s.send.written += int64(n)
-	s.send.blocked += took
-	s.noteWriteTime(took)
-	return n, err
+	n, err := s.write(p)
+	return max(0, n-len(report)), err
 }
 
 func (s *stream) write(p []byte) (int, error) {
@@ -245,13 +271,13 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 	return out.SetWriteDeadline(s.writeDeadline)
 }
 
-// Close ends the sending direction. After a move, all its QUIC streams stay open until the receiver stops the original
-// one. That shows that the lanes are free, and the resets that follow discard whatever the receiver never claimed.
+// Close ends the sending direction. After a move or a piece, all its QUIC streams stay open until the receiver stops the
+// original one. That shows that the lanes are free, and the resets that follow discard whatever the receiver never claimed.
 func (s *stream) Close() error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	s.send.closed = true
-	if s.out != nil {
+	if s.out != nil || s.send.hasPieces {
 		return s.writeFrame(frameFinished)
 	}
 	return s.Stream.Close()
@@ -260,18 +286,22 @@ func (s *stream) Close() error {
 // releaseLanes gives up the stream's lanes once the sending direction of the original stream has ended, and passes its
 // reset on to them.
 func (s *stream) releaseLanes() {
-	code := quic.StreamErrorCode(ResetCanceled)
-	if reset, ok := context.Cause(s.Context()).(*quic.StreamError); ok {
-		code = reset.ErrorCode
-	}
 	s.mu.Lock()
 	moves := s.moves
 	s.moves = nil
 	s.mu.Unlock()
 	for i, m := range moves {
-		m.out.CancelWrite(code)
+		m.out.CancelWrite(s.resetCode())
 		s.conn.lanes.release(m.lane, i == len(moves)-1 && !hasCollapsed(m.lane.quicConn.ConnectionStats(), m.sentBefore))
 	}
+}
+
+// resetCode returns the code with which the sending direction of the original stream was reset, or else ResetCanceled.
+func (s *stream) resetCode() quic.StreamErrorCode {
+	if reset, ok := context.Cause(s.Context()).(*quic.StreamError); ok {
+		return reset.ErrorCode
+	}
+	return quic.StreamErrorCode(ResetCanceled)
 }
 
 // Read reads from the original stream, or from the lane that the sender has moved to.
@@ -292,6 +322,8 @@ func (s *stream) Read(p []byte) (n int, err error) {
 	r.read += int64(n)
 	return n, err
 }
+
+func (s *stream) hasReadFromLanes() bool { return s.in != nil || s.receive.hasPieces }
 
 // finishReading handles a finished frame, and tells the sender that its lanes are free.
 func (s *stream) finishReading() {
@@ -326,25 +358,19 @@ func (s *stream) follow(payload string) error {
 	if s.conn.lanes == nil {
 		return newFormatError("moved frame on a connection without lanes")
 	}
-	ctx, cancel := context.WithCancel(s.conn.quicConn.Context())
+
+	ctx, cancel := s.claimContext()
 	defer cancel()
-	s.mu.Lock()
-	deadline := s.readDeadline
-	s.interruptClaim = cancel
-	if s.readCanceled {
-		cancel()
-	}
-	s.mu.Unlock()
-	lane, in, err := s.conn.lanes.claim(ctx, number, id, deadline)
+	lane := s.conn.lanes.find(number)
+	in, err := lane.claim(ctx, id)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.interruptClaim = nil
 	if s.readCanceled {
 		if in != nil {
 			in.CancelRead(quic.StreamErrorCode(ResetCanceled))
 		}
-		return &quic.StreamError{StreamID: s.StreamID(), ErrorCode: quic.StreamErrorCode(ResetCanceled)}
+		return s.readCanceledError()
 	}
 	if err != nil {
 		return err
@@ -361,6 +387,33 @@ func (s *stream) follow(payload string) error {
 		s.laneRequested.Store(false)
 	}
 	return in.SetReadDeadline(s.readDeadline)
+}
+
+// claimContext returns the context in which the reader waits for a lane. It ends with the error that a read of the original
+// stream would return after CancelRead, at the deadline, or when the connection closes.
+func (s *stream) claimContext() (context.Context, context.CancelFunc) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	ctx, cancel := context.WithCancelCause(s.conn.quicConn.Context())
+	interrupt := func() { cancel(s.readCanceledError()) }
+	s.interruptClaim = interrupt
+	if s.readCanceled {
+		interrupt()
+	}
+	if s.readDeadline.IsZero() {
+		return ctx, interrupt
+	}
+
+	timer := time.AfterFunc(time.Until(s.readDeadline), func() { cancel(os.ErrDeadlineExceeded) })
+	return ctx, func() {
+		timer.Stop()
+		interrupt()
+	}
+}
+
+func (s *stream) readCanceledError() error {
+	return &quic.StreamError{StreamID: s.StreamID(), ErrorCode: quic.StreamErrorCode(ResetCanceled)}
 }
 
 // CancelRead stops the receiving direction.
