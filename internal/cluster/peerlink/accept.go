@@ -65,7 +65,13 @@ func (l *Link) handlerFor(p protocol) http.Handler {
 }
 
 func (l *Link) supportsProtocol(p protocol) bool {
-	return p == protoControl || p == protoLane || (p == protoRelay && l.cfg.Members != nil) || l.handlerFor(p) != nil
+	switch p {
+	case protoControl, protoLane:
+		return true
+	case protoRelay:
+		return l.cfg.Members != nil
+	}
+	return l.handlerFor(p) != nil
 }
 
 // serverTLS selects a TLS configuration by the client's ALPN offer. Each protocol authenticates clients differently, so
@@ -125,14 +131,20 @@ func (l *Link) serveConn(q *quic.Conn) {
 		return
 	}
 	defer l.unregister(in.conn)
-	if in.proto == protoLane {
+
+	switch in.proto {
+	case protoLane:
 		l.serveLane(in.conn)
-		return
-	}
-	if in.proto == protoRelay {
+	case protoRelay:
 		l.relays.serveLeg(l.relays.addLeg(in.conn))
-		return
+	default:
+		l.acceptStreams(in)
 	}
+}
+
+// acceptStreams serves each stream of a connection in a goroutine, until the connection closes.
+func (l *Link) acceptStreams(in *inboundConn) {
+	q := in.quicConn
 	batch := streamCreditBatchSize(l.cfg.MaxStreams)
 	for {
 		st, err := q.AcceptStream(q.Context())
@@ -143,6 +155,7 @@ func (l *Link) serveConn(q *quic.Conn) {
 			in.close(closeCodeTooManyConns, "too many open streams")
 			return
 		}
+
 		in.trackStream()
 		if !in.proto.betweenNodes() && in.streams.Load() > maxNonMemberStreams {
 			resetStream(st, ResetOverloaded)
@@ -150,6 +163,7 @@ func (l *Link) serveConn(q *quic.Conn) {
 			in.streamCredits.streamFinished(st, batch)
 			continue
 		}
+
 		l.wg.Go(func() { // safe without spawn: wg already counts the current goroutine
 			defer in.streamCredits.streamFinished(st, batch)
 			defer in.closeStream()

@@ -217,7 +217,8 @@ func (l *Link) unregisterTunnel(t *tunnel) {
 // routeOutboundViaTunnel routes outgoing traffic for a node through a tunnel that the node opened and is using. The
 // node would not use the tunnel if UDP worked.
 func (l *Link) routeOutboundViaTunnel(t *tunnel) {
-	if t.outbound || t.usedAsOutboundRoute.Load() || !t.proto.isShared() || !t.alive() {
+	newFromPeer := !t.outbound && !t.usedAsOutboundRoute.Load()
+	if !newFromPeer || !t.proto.isShared() || !t.alive() {
 		return
 	}
 	if addr, ok := l.cfg.Addr(t.claims.ID); ok && !t.usedAsOutboundRoute.Swap(true) {
@@ -244,6 +245,7 @@ func (l *Link) closeIdleTunnels(now time.Time) {
 			used[t], hasLane[t] = true, hasLane[t] || c.proto == protoLane
 		}
 	}
+
 	for _, t := range l.openTunnels() {
 		if used[t] {
 			l.routeOutboundViaTunnel(t) // retry, in case the node's address was unknown earlier
@@ -251,11 +253,15 @@ func (l *Link) closeIdleTunnels(now time.Time) {
 		if hasLane[t] { // the body of a stalled client causes no traffic
 			continue
 		}
+
+		route, _ := l.tcpFallbacks.tunnel(t.remote)
+		superseded := t.outbound && route != t // UDP connected first or has recovered
+		if superseded && !used[t] && now.Sub(t.openedAt) >= l.cfg.DialTimeout {
+			t.retired.Store(true)
+		}
+
 		idle := now.Sub(time.Unix(0, t.lastActivity.Load()))
 		limit := l.cfg.UnusedTimeout
-		if transportKind, _ := l.tcpFallbacks.tunnel(t.remote); t.outbound && transportKind != t && !used[t] && now.Sub(t.openedAt) >= l.cfg.DialTimeout {
-			t.retired.Store(true) // the tunnel is not needed, because UDP connected first or has recovered
-		}
 		switch {
 		case !t.betweenNodes():
 			limit = min(limit, nonMemberTunnelIdleTimeout)
@@ -265,7 +271,9 @@ func (l *Link) closeIdleTunnels(now time.Time) {
 		case t.retired.Load():
 			limit = min(limit, l.cfg.DialTimeout) // a handshake on it may be under way
 		}
-		if idle >= limit || (t.retired.Load() && !used[t] && now.Sub(t.openedAt) >= limit) {
+
+		drained := t.retired.Load() && !used[t]
+		if idle >= limit || (drained && now.Sub(t.openedAt) >= limit) {
 			t.close()
 		}
 	}

@@ -76,11 +76,14 @@ func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error
 func (c *Client) current(ctx context.Context) (*Client, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	latest := cmp.Or(c.successor, c)
 	closed, ok := errors.AsType[*quic.ApplicationError](context.Cause(latest.conn.quicConn.Context()))
-	if c.redial == nil || !ok || !closed.Remote || closed.ErrorMessage != reasonUnused {
+	closedAsIdle := ok && closed.Remote && closed.ErrorMessage == reasonUnused
+	if c.redial == nil || !closedAsIdle {
 		return latest, nil
 	}
+
 	next, err := Dial(ctx, c.addr, c.redial)
 	if err != nil {
 		return nil, err

@@ -178,8 +178,10 @@ func isConnErr(err error) bool {
 		re *quic.StatelessResetError
 		ve *quic.VersionNegotiationError
 	)
-	return errors.As(err, &ae) || errors.As(err, &te) || errors.As(err, &ie) || errors.As(err, &he) ||
-		errors.As(err, &re) || errors.As(err, &ve) || errors.Is(err, quic.ErrTransportClosed)
+	closed := errors.As(err, &ae) || errors.As(err, &te) || errors.Is(err, quic.ErrTransportClosed)
+	timedOut := errors.As(err, &ie) || errors.As(err, &he)
+	rejected := errors.As(err, &re) || errors.As(err, &ve)
+	return closed || timedOut || rejected
 }
 
 // TLS alerts that do not indicate an authentication failure (RFC 8446, section 6). QUIC adds 0x100.
@@ -197,12 +199,14 @@ func explainConnError(err error) error {
 		he *quic.HandshakeTimeoutError
 		re *quic.StatelessResetError
 	)
+	abortedByPeer := errors.As(err, &te) && te.Remote
+
 	switch {
-	case errors.As(err, &te) && te.Remote && te.ErrorCode == tlsAlertNoALPNProtocol:
+	case abortedByPeer && te.ErrorCode == tlsAlertNoALPNProtocol:
 		return fmt.Errorf("the node does not offer this protocol: %w", err)
-	case errors.As(err, &te) && te.Remote && te.ErrorCode.IsCryptoError() && te.ErrorCode != tlsAlertInternalError:
+	case abortedByPeer && te.ErrorCode.IsCryptoError() && te.ErrorCode != tlsAlertInternalError:
 		return fmt.Errorf("%w: %w", ErrIdentityRefused, err)
-	case errors.As(err, &te) && te.Remote && te.ErrorCode == quic.ConnectionRefused:
+	case abortedByPeer && te.ErrorCode == quic.ConnectionRefused:
 		return fmt.Errorf("%w: %w", ErrBusy, err)
 	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeCodeTooManyConns:
 		return fmt.Errorf("%w: %s", ErrBusy, closeReason(ae))

@@ -125,6 +125,7 @@ func (c Config) withDefaults() (Config, error) {
 	case c.Addr == nil:
 		return c, errors.New("peerlink config: Addr is nil: set it to a function that looks up node addresses")
 	}
+
 	if c.Allow == nil {
 		c.Allow = func(perigee.NodeClaims) error { return nil }
 	}
@@ -143,6 +144,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Metrics == nil {
 		c.Metrics = NewMetrics(nil)
 	}
+
 	for _, d := range []struct {
 		name  string
 		value *time.Duration
@@ -163,6 +165,7 @@ func (c Config) withDefaults() (Config, error) {
 			*d.value = d.def
 		}
 	}
+
 	for _, n := range []struct {
 		name  string
 		value *int
@@ -183,6 +186,7 @@ func (c Config) withDefaults() (Config, error) {
 			*n.value = n.def
 		}
 	}
+
 	if c.KeepAlive >= c.IdleTimeout {
 		return c, fmt.Errorf("peerlink config: KeepAlive %v must be less than IdleTimeout %v", c.KeepAlive, c.IdleTimeout)
 	}

@@ -70,6 +70,7 @@ func (l *Link) withControlConn(ctx context.Context, key poolKey, open func(*conn
 	if err := l.waitUntilListening(ctx); err != nil {
 		return err
 	}
+
 	p := l.poolFor(key)
 	var err error
 	for range 3 {
@@ -77,10 +78,14 @@ func (l *Link) withControlConn(ctx context.Context, key poolKey, open func(*conn
 		if c, err = l.getConn(ctx, p); err != nil {
 			return err
 		}
-		if err = open(c); err == nil || ctx.Err() != nil || (!isConnErr(err) && !errors.Is(err, errConnBlocked)) {
+
+		err = open(c)
+		connUnusable := err != nil && (isConnErr(err) || errors.Is(err, errConnBlocked))
+		if !connUnusable || ctx.Err() != nil {
 			break
 		}
 	}
+
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

@@ -91,7 +91,8 @@ func (e envelope) encode() []byte {
 // decodeEnvelope returns an envelope whose packet refers to b.
 func decodeEnvelope(b []byte) (e envelope, ok bool) {
 	size := len(b) - envelopeHeaderSize
-	if size < 1 || size > relayedPacketSize || (b[0] != datagramForward && b[0] != datagramDeliver) {
+	validSize := size >= 1 && size <= relayedPacketSize
+	if !validSize || (b[0] != datagramForward && b[0] != datagramDeliver) {
 		return e, false
 	}
 	return envelope{b[0], nodeKey(binary.BigEndian.Uint64(b[1:])), processID(b[9:]), processID(b[13:]), b[envelopeHeaderSize:]}, true

@@ -133,6 +133,7 @@ func newRequestHeader(r *http.Request, flags uint64) (*requestHeader, error) {
 	if h.authority == "" {
 		h.authority = r.URL.Host
 	}
+
 	switch {
 	case !hasBody(r):
 		h.flags |= flagNoBody
@@ -147,7 +148,9 @@ func newRequestHeader(r *http.Request, flags uint64) (*requestHeader, error) {
 			h.header["Trailer"] = append(h.header["Trailer"], name)
 		}
 	}
-	if !validToken(h.method) || h.method == http.MethodConnect || !validAuthority(h.authority) || !validHeaderValue(h.target) {
+
+	validMethod := validToken(h.method) && h.method != http.MethodConnect
+	if !validMethod || !validAuthority(h.authority) || !validHeaderValue(h.target) {
 		return nil, fmt.Errorf("request %.20q %.80q %.80q can't be sent to a peer", h.method, h.authority, h.target)
 	}
 	return h, validateHeaders(h.header, len(h.method)+len(h.authority)+len(h.target))

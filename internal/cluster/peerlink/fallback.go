@@ -280,7 +280,8 @@ func (l *Link) switchPeerToTCP(addr netip.AddrPort, t *tunnel) {
 	l.spawn(func() { l.watchUDP(addr) })
 	l.log.Info("peer is unreachable over UDP, falling back to TCP", "addr", addr.String())
 	for _, c := range l.conns.snapshot() {
-		if c.outbound && c.remote == addr && tunnelOf(c.quicConn) == nil && c.retireAlone() {
+		dialedOverUDP := c.outbound && c.remote == addr && tunnelOf(c.quicConn) == nil
+		if dialedOverUDP && c.retireAlone() {
 			l.closeIfSilent(c, c.packetsReceived(), l.cfg.KeepAlive+unresponsiveGracePeriod)
 		}
 	}

@@ -126,11 +126,13 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 	if r.br == nil {
 		return 0, 0, io.EOF
 	}
+
 	for range maxSkippedFrames + 1 {
 		t, size, err := r.readHeader()
 		if err != nil {
 			return 0, 0, err
 		}
+
 		limit := uint64(maxControlFrameBytes)
 		switch t {
 		case frameData:

@@ -114,6 +114,7 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 	if err != nil {
 		return nil, err
 	}
+
 	if err := l.waitUntilListening(ctx); err != nil {
 		return nil, err
 	}
@@ -126,6 +127,7 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 		idempotent: idempotent.Request(r),
 		current:    l.supports(id, feature.EarlyBodies),
 	}
+
 	var last redialError
 	for range 3 { // a pooled connection may have died unnoticed
 		c, err := l.getConn(ctx, h.pool)
@@ -146,9 +148,11 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	l, r, ctx := h.link, h.request, h.request.Context()
 	head, inDoubt := *h.head, c.inDoubt.Load()
-	if inDoubt && h.current && !h.idempotent && !hasBody(r) { // an empty body allows two steps
+	needsTwoSteps := inDoubt && h.current && !h.idempotent
+	if needsTwoSteps && !hasBody(r) { // an empty body allows two steps
 		head.flags = head.flags&^flagNoBody | flagRequireConfirm
 	}
+
 	seen, sent, wait := c.packetsReceived(), time.Now(), max(l.cfg.MinAcceptTimeout, 3*c.rtt())
 	x, err := startRequest(ctx, c, &head, sent.Add(wait))
 	if err != nil {
@@ -157,8 +161,11 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	if head.flags&flagAcceptCompressed != 0 {
 		x.frames.codec = l.codec
 	}
+
 	var accepted chan struct{} // nil unless the body is sent early
-	if hasBody(r) && r.GetBody != nil && r.ContentLength <= earlyBodyLimit(r) && head.flags&flagExpectContinue == 0 && h.current && !inDoubt {
+	repeatable := hasBody(r) && r.GetBody != nil && r.ContentLength <= earlyBodyLimit(r)
+	bodyMayLead := repeatable && head.flags&flagExpectContinue == 0
+	if bodyMayLead && h.current && !inDoubt {
 		if h.idempotent {
 			x.permitStart(true) // the body of a WebSocket begins only after the response
 		}
@@ -173,16 +180,10 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 			}
 		}()
 	}
+
 	late := x.awaitReply(sent.Add(wait), wait)
 	if late {
-		c.inDoubt.Store(true)
-		if !c.lossExplainsDelay() {
-			h.pool.doubt()
-		}
-		if ctx.Value(noAcceptTimeoutKey{}) != nil || (!h.idempotent && !x.withdraw()) {
-			l.retireIfSilent(c, seen)
-			_ = x.stream.SetDeadline(time.Time{}) // never fails
-		}
+		h.noteLateReply(x, seen)
 	}
 	a, err := x.readDecision()
 	h.recordWait(x, sent, seen, err)
@@ -195,6 +196,7 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	if a.refused {
 		return nil, rejectionError(x, h.node, a)
 	}
+
 	if a.supportsConfirmFrame {
 		c.supportsConfirmFrame.Store(true)
 	}
@@ -204,6 +206,7 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	if f, ok := ctx.Value(acceptCallbackKey{}).(func(perigee.Load)); ok {
 		f(a.workerLoad)
 	}
+
 	switch {
 	case accepted != nil:
 		close(accepted)
@@ -217,6 +220,21 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 		_ = x.stream.Close() // reading the response reports any error
 	}
 	return x, nil
+}
+
+// noteLateReply handles an expired accept timeout. It lifts the stream's deadline if no other node can take the request.
+func (h *hop) noteLateReply(x *clientStream, seen uint64) {
+	c := x.conn
+	c.inDoubt.Store(true)
+	if !c.lossExplainsDelay() {
+		h.pool.doubt()
+	}
+
+	isOnlyCandidate := h.request.Context().Value(noAcceptTimeoutKey{}) != nil
+	if isOnlyCandidate || (!h.idempotent && !x.withdraw()) {
+		h.link.retireIfSilent(c, seen)
+		_ = x.stream.SetDeadline(time.Time{}) // never fails
+	}
 }
 
 // recordWait records how long the worker took to decide. err is the result of readDecision.
@@ -289,6 +307,7 @@ func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) e
 	if h.request.Context().Err() != nil {
 		return err
 	}
+
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		h.link.retireIfSilent(c, seen)
 		if withdrawn {
@@ -296,6 +315,7 @@ func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) e
 		}
 		return &perigee.HopError{Node: id, Code: perigee.RefusedSilent}
 	}
+
 	var se *StreamError
 	if !errors.As(err, &se) {
 		return err
@@ -303,7 +323,9 @@ func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) e
 	if code, ok := resetToRefuseCode(se.Code); ok {
 		return &perigee.HopError{Node: id, Code: code}
 	}
-	headRefused := se.Remote && (se.Code == ResetProtocol || se.Code == ResetVersion || se.Code == ResetTimeout)
+
+	blamesHead := se.Code == ResetProtocol || se.Code == ResetVersion || se.Code == ResetTimeout
+	headRefused := se.Remote && blamesHead
 	handshakeRefused := errors.Is(err, ErrIdentityRefused) && errors.As(cause, new(*quic.TransportError))
 	switch {
 	case isHandoverReset(err), unstarted && closeCode == closeCodeUnused:
@@ -316,6 +338,7 @@ func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) e
 	case se.Code != ResetLost:
 		return err
 	}
+
 	h.pool.doubt()
 	if withdrawn {
 		return &perigee.HopError{Node: id, Code: perigee.RefusedUnreachable, Err: se}

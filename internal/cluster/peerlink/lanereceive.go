@@ -42,9 +42,12 @@ var errWindowBudget = errors.New("the memory for receive windows is used up")
 func (ls *laneSet) requestOwn(s *stream, needed bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if ls.dialing >= warmLanes || (!needed && ls.dialing+len(ls.receiving)-ls.spares >= warmLanes) || time.Now().Before(ls.retryAt) {
+
+	hasEnough := !needed && ls.dialing+len(ls.receiving)-ls.spares >= warmLanes
+	if ls.dialing >= warmLanes || hasEnough || time.Now().Before(ls.retryAt) {
 		return
 	}
+
 	ls.dialing++
 	ls.lastNumber++
 	number := ls.lastNumber
@@ -88,6 +91,7 @@ func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool) {
 			ls.retryAt = time.Now().Add(laneRetryDelay)
 		}
 	}()
+
 	ls.mu.Lock()
 	if wantedBy != noStream {
 		ls.dialing--
@@ -102,6 +106,7 @@ func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool) {
 	if err != nil {
 		return false
 	}
+
 	defer func() {
 		lane.close(closeCodeUnused, "unused")
 		ls.link.unregister(lane.conn)
@@ -110,6 +115,7 @@ func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool) {
 		delete(ls.receiving, number)
 	}()
 	defer lane.closeWith(ls.parent)()
+
 	used, err = lane.attach(frameLane, func(b []byte) []byte {
 		return quicvarint.Append(quicvarint.Append(appendString(b, ls.parent.sharedID()), number), uint64(wantedBy+1))
 	})

@@ -75,6 +75,7 @@ func (l *Link) serveLane(c *conn) {
 	if err != nil {
 		return
 	}
+
 	_ = st.SetReadDeadline(time.Now().Add(l.cfg.HeadTimeout)) // never fails
 	fr := newFrameReader(st)
 	t, payload, err := readFirstFrame(&fr)
@@ -108,6 +109,8 @@ func (l *Link) serveLane(c *conn) {
 	set, lane := conns[i].lanes, &sendLane{conn: c, number: number, common: wantedBy == noStream}
 	defer c.closeWith(set.parent)()
 	set.offer(lane, wantedBy)
+
+	// The receiver ends its stream when it needs the lane's memory.
 	_ = st.SetReadDeadline(time.Time{}) // never fails
 	if _, err := st.Read(make([]byte, 1)); errors.Is(err, io.EOF) {
 		set.giveUp(lane)
@@ -225,13 +228,15 @@ func (ls *laneSet) closeIdle(now time.Time) {
 			limit = min(limit, spareTimeout)
 		}
 		stays := ls.primed.Load() && i == len(ls.idle)-1
-		if lane.unwanted || !lane.alive() || (!stays && now.Sub(lane.idleSince) >= limit) {
+		timedOut := !stays && now.Sub(lane.idleSince) >= limit
+		if lane.unwanted || !lane.alive() || timedOut {
 			expired = append(expired, lane)
 		} else {
 			kept = append(kept, lane)
 		}
 	}
 	ls.idle = kept
+
 	for i, lane := range ls.common {
 		limit := ls.link.cfg.UnusedTimeout
 		if i > 0 {
@@ -243,6 +248,7 @@ func (ls *laneSet) closeIdle(now time.Time) {
 	}
 	ls.common = slices.DeleteFunc(ls.common, func(lane *sendLane) bool { return slices.Contains(expired, lane) })
 	ls.mu.Unlock()
+
 	for _, lane := range expired {
 		lane.close(closeCodeUnused, "unused")
 	}

@@ -145,6 +145,7 @@ func (l *Link) run(ctx context.Context) error {
 	l.spawn(func() { failed <- l.acceptQUIC(ln) })
 	l.spawn(func() { l.readPackets(l.udpTransport) })
 	l.spawn(l.closeIdleLoop)
+
 	if l.cfg.TCP != nil {
 		tln, err := l.tcpTransport.Listen(tlsConf, l.inboundQUICConfig(tunnelQUICConfig))
 		if err != nil {
@@ -156,6 +157,7 @@ func (l *Link) run(ctx context.Context) error {
 		l.spawn(func() { l.readPackets(l.tcpTransport) })
 		l.spawn(l.acceptTCP)
 	}
+
 	if l.cfg.Members != nil {
 		rln, err := l.relayTransport.Listen(tlsConf, l.inboundQUICConfig(relayedQUICConfig))
 		if err != nil {
@@ -165,6 +167,7 @@ func (l *Link) run(ctx context.Context) error {
 		l.spawn(func() { failed <- l.acceptQUIC(rln) })
 		l.spawn(l.watchPathsLoop)
 	}
+
 	close(l.listening)
 	l.log.Info("mesh port open", "addr", l.cfg.Socket.LocalAddr().String())
 	select {
@@ -276,11 +279,14 @@ func (l *Link) register(c *conn) error {
 		return fmt.Errorf("more than %d inbound %s connections", limit, c.proto)
 	}
 	l.metrics.addConnections(c, 1)
+
+	dialedDirectlyByPeer := !c.outbound && c.proto != protoLane && !c.relayed
 	if t := tunnelOf(c.quicConn); t != nil {
 		l.routeOutboundViaTunnel(t)
-	} else if addr, ok := l.cfg.Addr(c.claims.ID); ok && !c.outbound && c.proto != protoLane && !c.relayed {
+	} else if addr, ok := l.cfg.Addr(c.claims.ID); ok && dialedDirectlyByPeer {
 		l.tcpFallbacks.retryUDPSoon(addr, time.Now())
 	}
+
 	if l.runCtx.Err() != nil { // shutdown may have missed this connection
 		c.close(closeCodeShutdown, "the node is stopping")
 		l.unregister(c)

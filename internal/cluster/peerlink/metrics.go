@@ -69,6 +69,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Help: "Packets on detours. Label result: forwarded (on behalf of other nodes), " +
 			"dropped (a queue was full or the next node unreachable), refused (not between two members).",
 	}, []string{"result"})
+
 	m := &Metrics{
 		spares: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: space + "spare_connections",
@@ -144,6 +145,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		packetsFailed:     packets.WithLabelValues("failed"),
 		forwardedRequests: map[string]prometheus.Counter{},
 	}
+
 	for _, o := range []string{
 		forwardOutcomeAccepted, forwardOutcomeCanceled, forwardOutcomeFailed,
 		string(perigee.RefusedOverloaded), string(perigee.RefusedDraining), string(perigee.RefusedNotHere), string(perigee.RefusedNotAllowed),
@@ -154,6 +156,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	for p := range protoLane { // lanes carry no requests
 		m.requestsServed[p] = served.WithLabelValues(p.String())
 	}
+
 	if reg != nil {
 		reg.MustRegister(m.connections, dials, m.handshakeRetries, hops, m.acceptLatency, served, m.rawStreams, m.panics, packets, m.probesAnswered, m.tunnels, m.tunnelsRefused, m.tunnelDrops, m.tcpFallbacks, m.detours, relayed)
 		reg.MustRegister(m.spares, m.slowExchanges, m.quicPacketsSent, m.quicPacketsLost)

@@ -166,7 +166,8 @@ func (l *Link) pingDirectPaths(now time.Time, conns []*conn) {
 	}
 	byPeer, members := map[perigee.NodeID]watched{}, l.relays.directory.Load()
 	for _, c := range conns {
-		if !c.outbound || !c.watchable || !c.alive() || !members.has(c.claims.ID) {
+		pingable := c.outbound && c.watchable && c.alive()
+		if !pingable || !members.has(c.claims.ID) {
 			continue
 		}
 		w := byPeer[c.claims.ID]
@@ -177,6 +178,8 @@ func (l *Link) pingDirectPaths(now time.Time, conns []*conn) {
 		w.important = w.important || c.proto == protoPeer || c.streams.Load() > 0
 		byPeer[c.claims.ID] = w
 	}
+
+	// The most recently used peers get the budgets first.
 	important, idle := maxWatchedPeers, maxWatchedIdlePeers
 	for _, w := range slices.SortedFunc(maps.Values(byPeer), func(a, b watched) int { return cmp.Compare(b.lastUse, a.lastUse) }) {
 		budget, interval := &idle, idlePingInterval
@@ -186,6 +189,7 @@ func (l *Link) pingDirectPaths(now time.Time, conns []*conn) {
 				interval = busyPingInterval
 			}
 		}
+
 		since, unanswered := w.conn.pings.pending()
 		*budget--
 		if *budget < 0 && unanswered == 0 {

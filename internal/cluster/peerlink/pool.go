@@ -228,7 +228,8 @@ func (p *connPool) removeConn(c *conn, cause error, lived time.Duration) {
 func (p *connPool) canEvict() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.conns) == 0 && p.dialDone == nil && p.rtt == 0 && time.Since(p.retryAt) > maxDialBackoff
+	empty := len(p.conns) == 0 && p.dialDone == nil
+	return empty && p.rtt == 0 && time.Since(p.retryAt) > maxDialBackoff
 }
 
 // poolFor returns the connection pool for key, creating it if necessary.

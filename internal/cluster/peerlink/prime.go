@@ -34,9 +34,13 @@ func (l *Link) prime(ctx context.Context, key poolKey) error {
 		return err
 	}
 	c, err := l.getConn(ctx, l.poolFor(key))
-	if err != nil || c.relayed || c.lanes == nil || c.lanes.primed.Load() {
+	if err != nil {
 		return err
 	}
+	if c.relayed || c.lanes == nil || c.lanes.primed.Load() {
+		return nil
+	}
+
 	opened, err := c.openStream(ctx, false)
 	if err != nil {
 		return err

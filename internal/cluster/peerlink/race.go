@@ -26,6 +26,7 @@ type dialFunc func(context.Context) (*quic.Conn, error)
 func raceTransports(ctx context.Context, first, second transportKind, attempts map[transportKind]dialFunc, headStart time.Duration) (*quic.Conn, transportKind, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	type result struct {
 		on  transportKind
 		q   *quic.Conn
@@ -38,10 +39,13 @@ func raceTransports(ctx context.Context, first, second transportKind, attempts m
 			results <- result{on, q, err}
 		}()
 	}
+
 	try(first)
 	running := 1
 	late := time.NewTimer(headStart)
 	defer late.Stop()
+
+	// The loop also waits for the loser, so that its connection is not left open.
 	var won result
 	failed := map[transportKind]error{}
 	for begun := false; running > 0; {
@@ -68,6 +72,7 @@ func raceTransports(ctx context.Context, first, second transportKind, attempts m
 			try(second)
 		}
 	}
+
 	if won.q != nil {
 		return won.q, won.on, nil
 	}

@@ -172,6 +172,7 @@ func (r *relayNet) serveLeg(c *leg) {
 			c.close(closeCodeRefused, "a leg carries no streams")
 		}
 	})
+
 	for {
 		b, err := c.quicConn.ReceiveDatagram(ctx)
 		if err != nil {
@@ -194,6 +195,12 @@ func (r *relayNet) serveLeg(c *leg) {
 			}
 		}
 	}
+	r.removeLeg(c)
+}
+
+// removeLeg forgets a closed leg. If it was the neighbor's last, the routes through that neighbor need another relay.
+func (r *relayNet) removeLeg(c *leg) {
+	id := c.claims.ID
 	r.mu.Lock()
 	n := r.neighbor(id)
 	n.legs = slices.DeleteFunc(n.legs, func(o *leg) bool { return o == c })
@@ -202,8 +209,9 @@ func (r *relayNet) serveLeg(c *leg) {
 	}
 	last := n.legFor(processID{}) == nil
 	r.mu.Unlock()
+
 	if last {
-		l.routes.relayLost(id)
+		r.link.routes.relayLost(id)
 	}
 }
 
@@ -213,16 +221,20 @@ func (r *relayNet) checkLegs(now time.Time) (expired []*leg) {
 	defer r.mu.Unlock()
 	for id, n := range r.neighbors {
 		unused := min(now.Sub(n.lastSent), now.Sub(n.lastKept)) >= legUnusedTimeout
-		if unused && len(n.legs) == 0 && !n.dialing && !n.writing {
+		inactive := len(n.legs) == 0 && !n.dialing && !n.writing
+		if unused && inactive {
 			delete(r.neighbors, id)
 		}
+
 		interval := legPingInterval
 		if now.Sub(n.lastSent) < idlePingInterval {
 			interval = busyPingInterval
 		}
 		for _, leg := range n.legs {
 			_, unanswered := leg.pings.pending()
-			if (leg.outbound && unused) || leg.retired.Load() || (unanswered > legDeadAfterPings && leg.overdue(now.Add(-2*r.link.starvation.slack()))) {
+			unwanted := (leg.outbound && unused) || leg.retired.Load()
+			dead := unanswered > legDeadAfterPings && leg.overdue(now.Add(-2*r.link.starvation.slack()))
+			if unwanted || dead {
 				expired = append(expired, leg)
 			} else {
 				r.link.ping(leg.conn, now, interval)

@@ -182,7 +182,8 @@ func (w *responder) writeInterim(status int, h http.Header) {
 
 // sendEarlyHints sends 103 Early Hints on a best-effort basis.
 func (w *responder) sendEarlyHints() {
-	if w.refused || w.finished || w.status != 0 || w.earlyHintsSent >= maxEarlyHints || validateHeaders(w.header, 0) != nil {
+	answered := w.refused || w.finished || w.status != 0
+	if answered || w.earlyHintsSent >= maxEarlyHints || validateHeaders(w.header, 0) != nil {
 		return
 	}
 	w.earlyHintsSent++
@@ -197,7 +198,8 @@ func (w *responder) sendEarlyHints() {
 func (w *responder) Refuse(code perigee.RefuseCode, l perigee.Load, limit string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if (w.acceptOrRefusalSent && w.requiresAccept) || w.status != 0 || w.finished {
+	decided := w.acceptOrRefusalSent && w.requiresAccept
+	if decided || w.status != 0 || w.finished {
 		return
 	}
 	w.acceptOrRefusalSent, w.refused, w.finished = true, true, true
@@ -255,10 +257,12 @@ func (w *responder) bufferResponseHeader(status int) error {
 	case w.status != 0:
 		return nil
 	}
+
 	if !w.acceptOrRefusalSent {
 		w.writeAccepted(perigee.Load{})
 		_ = w.w.flush() // accept now in case the handler is slow; the next write reports any error
 	}
+
 	w.status = status
 	size, err := contentLength(w.header)
 	if err == nil {
@@ -269,6 +273,7 @@ func (w *responder) bufferResponseHeader(status int) error {
 		w.reset(ResetInternal)
 		return fmt.Errorf("response head: %w", err)
 	}
+
 	for _, v := range w.header["Trailer"] {
 		for name := range strings.SplitSeq(v, ",") {
 			if name = textproto.CanonicalMIMEHeaderKey(strings.TrimSpace(name)); trailerAllowed(name) {
@@ -276,6 +281,7 @@ func (w *responder) bufferResponseHeader(status int) error {
 			}
 		}
 	}
+
 	w.declaredLength, w.stream.send.declared = size, max(0, size)
 	head := responseHeader{status: status, bodySize: size, header: w.header}
 	w.w.writeFrame(frameResponse, func(b []byte) []byte {
@@ -364,7 +370,8 @@ func (w *responder) finish() error {
 // writeEnd appends the trailers and load, and sets the body length if the whole response is still buffered.
 func (w *responder) writeEnd() {
 	trailer := w.trailer()
-	if len(trailer) == 0 && w.sizeFieldOffset > 0 && (!w.isHEAD || w.bodyBytesWritten > 0) {
+	sizeIsKnown := !w.isHEAD || w.bodyBytesWritten > 0
+	if len(trailer) == 0 && w.sizeFieldOffset > 0 && sizeIsKnown {
 		patchBodySize(*w.w.buf, w.sizeFieldOffset, w.bodyBytesWritten)
 	}
 	if len(trailer) > 0 || w.loadToReport != (perigee.Load{}) {

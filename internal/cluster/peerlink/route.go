@@ -115,7 +115,8 @@ func (r *route) relayWorks(now time.Time) bool {
 // only the other process.
 func (r *route) nextHop(process processID, now time.Time) perigee.NodeID {
 	i := slices.IndexFunc(r.returnPaths, func(p returnPath) bool { return p.process == process })
-	if len(r.returnPaths) == 0 || (r.relayWorks(now) && (i < 0 || process == r.process)) {
+	chosenRelayFits := r.relayWorks(now) && (i < 0 || process == r.process)
+	if len(r.returnPaths) == 0 || chosenRelayFits {
 		return r.via
 	}
 	return r.returnPaths[max(i, 0)].via
@@ -185,10 +186,12 @@ func (t *routeTable) handleProbe(peer, via perigee.NodeID, process processID, p 
 
 // recordAnswer chooses a relay if the current one has failed or is clearly slower.
 func (t *routeTable) recordAnswer(r *route, via perigee.NodeID, process processID, flags byte, rtt time.Duration, now time.Time) {
+	clearlyFaster := rtt < r.rtt-r.rtt/16-time.Millisecond-r.slack
+	asFastWithoutRelay := via == r.peer && rtt < r.rtt+r.rtt/16
 	switch {
 	case via == r.via && r.relayWorks(now):
 		r.rtt = min(rtt, r.rtt+(rtt-r.rtt)/16) // rises slowly, so that a burst of traffic does not change the relay
-	case !r.relayWorks(now) || rtt < r.rtt-r.rtt/16-time.Millisecond-r.slack || (via == r.peer && rtt < r.rtt+r.rtt/16):
+	case !r.relayWorks(now) || clearlyFaster || asFastWithoutRelay:
 		if r.active && via != r.via {
 			t.link.log.Info("changed the relay to a peer", "peer", string(r.peer), "relay", string(via), "rtt", rtt)
 		}
@@ -219,12 +222,14 @@ func (t *routeTable) maintain(now time.Time, conns []*conn) {
 	if !t.exist.Load() {
 		return
 	}
+
 	carrying := map[perigee.NodeID]bool{}
 	for _, c := range conns {
 		if c.relayed {
 			carrying[c.claims.ID] = true
 		}
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for peer, r := range t.byPeer {
@@ -232,13 +237,15 @@ func (t *routeTable) maintain(now time.Time, conns []*conn) {
 		if now.Sub(r.doubtRenewed) > doubtLifetime+r.slack {
 			r.doubtSince = time.Time{}
 		}
+
 		inDoubt, unused := !r.doubtSince.IsZero(), now.Sub(r.lastUsed) > t.link.cfg.UnusedTimeout
 		switch {
 		case r.active && (unused || now.Sub(r.answeredAt) > routeLifetime):
 			t.endDetour(r, "ended the detour to a peer, because it is unused or no relay reaches the peer")
-		case !r.active && inDoubt && r.proven(now) && now.Sub(r.provenAt) >= directHeadStart+r.slack && now.Sub(r.doubtSince) >= minDirectSilence:
+		case !r.active && inDoubt && r.onlyRelayAnswers(now):
 			t.startDetour(r, now)
 		}
+
 		if r.active || (inDoubt && r.proven(now)) {
 			t.retryDirect(r, now)
 		}
@@ -255,6 +262,11 @@ func (t *routeTable) maintain(now time.Time, conns []*conn) {
 // proven reports whether the peer has answered through a relay since the doubt began, and still does.
 func (r *route) proven(now time.Time) bool { return !r.provenAt.IsZero() && r.relayWorks(now) }
 
+// onlyRelayAnswers reports whether a direct path in doubt has been silent for long enough to start a detour.
+func (r *route) onlyRelayAnswers(now time.Time) bool {
+	return r.proven(now) && now.Sub(r.provenAt) >= directHeadStart+r.slack && now.Sub(r.doubtSince) >= minDirectSilence
+}
+
 // probe tests the chosen relay, and all candidates when a search is due.
 func (t *routeTable) probe(r *route, now time.Time) {
 	interval := relayComparisonInterval
@@ -263,10 +275,12 @@ func (t *routeTable) probe(r *route, now time.Time) {
 	} else if r.searches < 3 { // the first results include the handshakes of new legs
 		interval = time.Second
 	}
+
+	probeIsDue := now.Sub(r.lastUsed) < time.Second || now.Sub(r.probedAt) >= time.Second || !r.pendingSince.IsZero()
 	switch {
 	case now.Sub(r.searchedAt) >= interval-pathTick/2+r.slack:
 		t.search(r, now)
-	case r.via != "" && (now.Sub(r.lastUsed) < time.Second || now.Sub(r.probedAt) >= time.Second || !r.pendingSince.IsZero()):
+	case r.via != "" && probeIsDue:
 		t.sendProbe(r, r.via, now)
 	}
 }

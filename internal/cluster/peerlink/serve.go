@@ -88,12 +88,14 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 		fr.release()
 		return
 	}
+
 	if in.proto == protoPeer && !in.starts.enter(st.StreamID()) { // the connection is closing
 		fr.release()
 		return
 	}
 	in.counters.exchanges.Add(1)
 	l.metrics.requestsServed[in.proto].Inc()
+
 	// The stream's context is canceled when the requester resets the stream or the connection closes.
 	ctx := context.WithValue(st.Context(), inboundConnContextKey{}, in)
 	var deadline time.Time
@@ -104,6 +106,7 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 		defer cancel()
 	}
 	_ = st.SetDeadline(deadline) // never fails
+
 	r := (&http.Request{
 		Method:        head.method,
 		URL:           url,
@@ -118,11 +121,13 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 		Trailer:       extractDeclaredTrailers(head.header),
 		Body:          http.NoBody,
 	}).WithContext(ctx)
+
 	w := newResponder(st, head.flags, head.method == http.MethodHead)
 	w.expectsContinue, w.processHandedOver = head.flags&flagExpectContinue != 0, &l.processHandedOver
 	if head.flags&flagAcceptCompressed != 0 && in.quicConn.ConnectionStats().MinRTT >= minCompressedRTT {
 		w.codec = l.codec
 	}
+
 	body := &requestBody{stream: st, w: w, r: r, frames: fr, bodyRemaining: head.bodySize}
 	if head.flags&flagNoBody != 0 {
 		r.ContentLength, body.err = 0, io.EOF
@@ -138,6 +143,7 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 			r.Header["Content-Length"] = []string{strconv.FormatInt(head.bodySize, 10)}
 		}
 	}
+
 	defer func() {
 		code := ResetInternal
 		if ctx.Err() == context.DeadlineExceeded {

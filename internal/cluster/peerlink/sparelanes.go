@@ -17,7 +17,8 @@ const minStay = time.Second
 // any frames to send with that write.
 func (s *stream) avoidCongestion(n int, now time.Time) (report []byte, err error) {
 	ls, lane := s.conn.lanes, s.send.lane
-	if ls == nil || s.send.isPadding || (lane != nil && !lane.common) {
+	hasOwnLane := lane != nil && !lane.common
+	if ls == nil || s.send.isPadding || hasOwnLane {
 		return nil, nil
 	}
 

@@ -75,7 +75,9 @@ func (leg *leg) spareFor(packet []byte, now time.Time) *spareLeg {
 	}
 
 	flow := s.flows[packet[5]]
-	if flow.spare == nil || !flow.spare.alive() || (now.Sub(flow.lastSent) > leg.rtt()/4 && len(flow.spare.queue) == 0) {
+	hasSpare := flow.spare != nil && flow.spare.alive()
+	paused := hasSpare && now.Sub(flow.lastSent) > leg.rtt()/4 && len(flow.spare.queue) == 0
+	if !hasSpare || paused {
 		flow.spare = slices.MaxFunc(s.open, func(a, b *spareLeg) int { return int(a.room(now) - b.room(now)) })
 	}
 	if s.flows == nil {

@@ -27,14 +27,16 @@ func standbyConns(conns []*conn) map[*conn]bool {
 	standby := map[*conn]bool{}
 	var dialed []use
 	for _, c := range conns {
+		carriesDirectHops := c.proto == protoPeer && !c.relayed
 		switch {
-		case c.proto != protoPeer || c.relayed || !c.alive() || c.spare.Load():
+		case !carriesDirectHops || !c.alive() || c.spare.Load():
 		case c.outbound:
 			dialed = append(dialed, use{c, c.lastUse.Load()})
 		default:
 			standby[c] = true
 		}
 	}
+
 	slices.SortFunc(dialed, func(a, b use) int { return cmp.Compare(b.at, a.at) })
 	peers := map[perigee.NodeID]bool{}
 	for _, u := range dialed {

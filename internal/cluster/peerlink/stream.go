@@ -162,11 +162,15 @@ func (s *stream) adaptToBacklog(now time.Time) error {
 	if s.offeredLane.Load() != nil {
 		return s.moveTo(s.offeredLane.Swap(nil), now)
 	}
+
 	p := &s.send
 	knownLarge := p.declared > streamWindow && !p.enlisted
-	if (p.written < p.nextCheck && !knownLarge) || s.conn.lanes == nil || (p.declared > 0 && p.declared <= streamWindow) {
+	knownSmall := p.declared > 0 && p.declared <= streamWindow
+	checkIsDue := p.written >= p.nextCheck || knownLarge
+	if !checkIsDue || s.conn.lanes == nil || knownSmall {
 		return nil
 	}
+
 	backlog := knownLarge || 2*p.blocked >= now.Sub(p.since)
 	p.nextCheck, p.since, p.blocked = p.written+backlogCheckBytes, now, 0
 	if lane := s.ownLane(); lane != nil {
@@ -179,6 +183,7 @@ func (s *stream) adaptToBacklog(now time.Time) error {
 		s.setUrgency(normalUrgency)
 		return nil
 	}
+
 	if !p.enlisted {
 		p.enlisted = true
 		if lane := s.conn.lanes.enlist(s); lane != nil {
@@ -237,6 +242,7 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 		s.conn.lanes.release(lane, false)
 		return nil
 	}
+
 	if old := s.ownLane(); old != nil {
 		window := old.quicConn.ConnectionStats().CongestionWindow
 		s.send.replacements++
@@ -245,6 +251,7 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 		}
 		s.send.replacedWindow = window
 	}
+
 	stats := lane.quicConn.ConnectionStats()
 	s.send.growth.restart(stats, now)
 	s.setUrgency(normalUrgency) // the receiver cannot go on before it has the following frame
@@ -260,6 +267,7 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 		go s.conn.lanes.release(lane, true)
 		return err
 	}
+
 	if last := len(s.moves) - 1; last >= 0 && s.moves[last].lane.common {
 		s.releaseWhenRead(s.moves[last])
 	}
@@ -340,7 +348,9 @@ func (s *stream) noteBacklog() {
 		starved = 2*r.waited > elapsed && (hasOwnLane || r.read >= bufferedByClientBytes)
 		r.since, r.readSince, r.waited = now, r.read, 0
 	}
-	if (starved || (s.in == nil && r.read < speedSampleBytes)) && !s.laneRequested.Load() {
+
+	tooEarlyToTell := s.in == nil && r.read < speedSampleBytes
+	if (starved || tooEarlyToTell) && !s.laneRequested.Load() {
 		s.conn.lanes.requestOwn(s, starved)
 	}
 	if s.in == nil && !s.laneRequested.Load() {
@@ -375,6 +385,7 @@ func (s *stream) follow(payload string) error {
 	if err != nil {
 		return err
 	}
+
 	if old := s.inLane; old != nil {
 		s.in.CancelRead(quic.StreamErrorCode(ResetNone))
 		if !old.common {

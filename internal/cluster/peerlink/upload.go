@@ -63,12 +63,15 @@ func (x *clientStream) copyFrames(r *http.Request) error {
 		promised = r.ContentLength
 		x.stream.declareLength(promised)
 	}
+
 	for total := int64(0); ; {
 		n, err := r.Body.Read(w.availableBuffer())
 		total += int64(n)
-		if promised >= 0 && (total > promised || (err == io.EOF && total < promised)) {
+		endedEarly := err == io.EOF && total < promised
+		if promised >= 0 && (total > promised || endedEarly) {
 			return errors.New("request body length does not match Content-Length")
 		}
+
 		if werr := w.commitBytes(n); werr != nil {
 			return werr
 		}
@@ -82,6 +85,7 @@ func (x *clientStream) copyFrames(r *http.Request) error {
 			return err
 		}
 	}
+
 	if trailer := r.Trailer; len(trailer) > 0 && validateHeaders(trailer, 0) == nil {
 		w.writeFrame(frameEnd, func(b []byte) []byte { return appendHeaders(appendLoad(b, perigee.Load{}), trailer) })
 	}
