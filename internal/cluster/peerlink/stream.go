@@ -70,7 +70,8 @@ type sendProgress struct {
 	isPadding bool // nobody waits for the body; see prime.go
 	quiet     quietWatch
 	burst     burst
-	hasPieces bool // some writes went to stripes
+
+	pieceBytes int64 // the part of written that went to stripes
 
 	lane       *sendLane     // nil until the first move
 	arrivedAt  time.Time     // time of the first write, or of the last move
@@ -191,7 +192,7 @@ func (s *stream) adaptToBacklog(now time.Time) error {
 		}
 	}
 	if s.out == nil {
-		if err := s.moveTo(s.conn.lanes.joinCommon(p.written), now); err != nil {
+		if err := s.moveTo(s.conn.lanes.joinCommon(p.written-p.pieceBytes), now); err != nil {
 			return err
 		}
 	}
@@ -285,7 +286,7 @@ func (s *stream) Close() error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	s.send.closed = true
-	if s.out != nil || s.send.hasPieces {
+	if s.out != nil || s.send.pieceBytes > 0 {
 		return s.writeFrame(frameFinished)
 	}
 	return s.Stream.Close()

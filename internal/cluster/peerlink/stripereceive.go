@@ -6,7 +6,6 @@ import (
 	"context"
 	"io"
 	"sync"
-	"time"
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/quicvarint"
@@ -138,8 +137,6 @@ func (s *stream) readPiece(payload string) ([]byte, error) {
 		return nil, newFormatError("piece of %d bytes, the limit is %d", size, maxPieceBytes)
 	}
 
-	defer func(began time.Time) { s.receive.waited += time.Since(began) }(time.Now())
-	s.receive.read += int64(size)
 	s.receive.hasPieces = true
 
 	ctx, cancel := s.claimContext()

@@ -71,7 +71,8 @@ func (s *stream) writeStriped(p []byte, now time.Time) (sent bool, err error) {
 	if stripe := l.outStripes.reserve(peer, len(p), now); stripe != nil {
 		if id, ok := s.sendPiece(stripe, p); ok {
 			frames = appendIntegerFrame(frames, framePiece, stripe.number, uint64(id), uint64(len(p)))
-			b.striped, s.send.hasPieces = true, true
+			b.striped = true
+			s.send.pieceBytes += int64(len(p))
 		}
 	}
 
