@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/perigee-edge/perigee"
 )
 
@@ -97,6 +99,21 @@ func TestBurstsCrossLossyPathInFewRoundTrips(t *testing.T) {
 	}
 }
 
+func TestStripesDoNotKeepOverrunningARateLimiter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t)
+		limiter := rate.NewLimiter(2_500_000, 50_000)
+		w.drop = func(from perigee.NodeID, size int) bool { return from == "b" && !limiter.AllowN(time.Now(), size) }
+		a, _ := w.start("a")
+		b, _ := w.start("b", servesTransfers)
+
+		meanTime(20, func() { download(t, a, photoBytes) })
+		if q := qualityOf(b); q.PacketsLost > q.PacketsSent/6 {
+			t.Errorf("%d of %d packets were lost", q.PacketsLost, q.PacketsSent)
+		}
+	})
+}
+
 func TestBodyContinuesOnOneConnectionAfterItsFirstBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := stripedPair(t)
@@ -119,7 +136,7 @@ func TestUnreadPiecesBlockNoOtherBodyAndLastUntilReadOrAbandoned(t *testing.T) {
 		_, a, b := stripedPair(t)
 		var stalled []io.ReadCloser
 		meanTime(10, func() { stalled = append(stalled, startDownload(t, a, photoBytes)) })
-		if _, pieces := countStripes(b); pieces == 0 || pieces*minPieceBytes > stripesPerPeer*stripeWindow {
+		if _, pieces := countStripes(b); pieces == 0 || pieces > stripesPerPeer*(stripeWindow/maxDataFrameBytes+1) {
 			t.Errorf("%d unread pieces", pieces)
 		}
 		download(t, a, photoBytes)

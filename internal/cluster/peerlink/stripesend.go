@@ -32,6 +32,11 @@ const (
 
 	stripeTimeout     = time.Minute // closes an unused stripe
 	stripeAskInterval = time.Second
+
+	// A rate limiter or a short queue drops much of a burst without any delay that would warn of it. Stripes gain nothing
+	// there, so a peer does without them for overrunPause after one has lost minOverrunPackets and a fifth of all it sent.
+	overrunPause      = time.Minute
+	minOverrunPackets = 6
 )
 
 // burst is a stream's current run of large writes, which a pause of one round trip ends. It belongs to the writer.
@@ -157,8 +162,9 @@ type sendStripes struct {
 }
 
 type stripeSet struct {
-	open    []*sendStripe
-	askedAt time.Time // when the last burst frame was sent
+	open        []*sendStripe
+	askedAt     time.Time // when the last burst frame was sent
+	pausedUntil time.Time // see overrunPause
 }
 
 // sendStripe is a stripe that the peer has opened. Only this side knows whether a piece is on its way, so only this side
@@ -167,6 +173,7 @@ type sendStripe struct {
 	*conn
 	number uint64
 	parent *conn // the shared connection that asked for it
+	set    *stripeSet
 
 	// These are guarded by sendStripes.mu.
 	busyUntil time.Time // estimates when the last piece will have left
@@ -179,7 +186,7 @@ func (ss *sendStripes) shouldAsk(peer nodeProcess, now time.Time) bool {
 	defer ss.mu.Unlock()
 
 	set := ss.setFor(peer)
-	if len(set.open) >= stripesPerPeer || now.Sub(set.askedAt) < stripeAskInterval {
+	if len(set.open) >= stripesPerPeer || now.Sub(set.askedAt) < stripeAskInterval || now.Before(set.pausedUntil) {
 		return false
 	}
 	set.askedAt = now
@@ -206,6 +213,7 @@ func (ss *sendStripes) serve(stripe *sendStripe) {
 
 	ss.mu.Lock()
 	set := ss.setFor(peer)
+	stripe.set = set
 	set.open = append(set.open, stripe)
 	ss.mu.Unlock()
 
@@ -222,8 +230,13 @@ func (ss *sendStripes) reserve(peer nodeProcess, n int, now time.Time) (best *se
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 
+	set := ss.setFor(peer)
+	if now.Before(set.pausedUntil) {
+		return nil
+	}
+
 	var soonest time.Duration
-	for _, stripe := range ss.setFor(peer).open {
+	for _, stripe := range set.open {
 		stats, rtt := stripe.quicConn.ConnectionStats(), stripe.parent.rtt()
 		wait := stripe.busyUntil.Sub(now)
 		silent := wait < -2*rtt && stats.PacketsReceived == stripe.seen
@@ -253,8 +266,14 @@ func (ss *sendStripes) release(stripe *sendStripe) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 
+	stats := stripe.quicConn.ConnectionStats()
+	overrun := stats.PacketsLost >= max(minOverrunPackets, stats.PacketsSent/5)
+	if overrun {
+		stripe.set.pausedUntil = time.Now().Add(overrunPause)
+	}
+
 	stripe.closeStream()
-	if stripe.quicConn.ConnectionStats().CongestionWindow <= initialWindow/2 {
+	if overrun || stats.CongestionWindow <= initialWindow/2 {
 		stripe.closeIfEmpty()
 	}
 }
@@ -277,7 +296,7 @@ func (ss *sendStripes) closeIdle(now time.Time) {
 				stripe.closeIfEmpty()
 			}
 		}
-		if len(set.open) == 0 {
+		if len(set.open) == 0 && now.After(set.pausedUntil) {
 			delete(ss.byPeer, peer)
 		}
 	}
