@@ -17,6 +17,10 @@ import (
 const (
 	spareLegQueue = 128 // packets; covers the burst of a small body
 
+	// wideLegWindow is the congestion window from which a leg does without spares. Such a leg is usually full of one large
+	// body, which would overflow the queue of a spare that is still in slow start.
+	wideLegWindow = 4 * initialWindow
+
 	// spareLegRetryDelay follows a refusal, such as that of an older release.
 	spareLegRetryDelay = 10 * time.Second
 )
@@ -43,6 +47,10 @@ type spareFlow struct {
 
 // sendOnSpare counts an encoded envelope for a leg, and reports whether a spare has taken it. The caller must hold mu.
 func (r *relayNet) sendOnSpare(leg *leg, datagram []byte, now time.Time) bool {
+	if leg.quicConn.ConnectionStats().CongestionWindow >= wideLegWindow {
+		return false
+	}
+
 	carrier, spare := leg.conn, leg.spareFor(datagram[envelopeHeaderSize:], now)
 	if spare != nil {
 		carrier = spare.conn
