@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -191,6 +192,44 @@ func TestLossDoesNotStallOpenStreams(t *testing.T) {
 		slices.Sort(times)
 		expectMedian(t, times, 0, 2*roundTrip)
 		expectConnsToReturnTo(t, a, 3, 6*time.Minute) // two legs and the standby connection
+	})
+}
+
+func TestUnreadStreamsDoNotFillAWindowOnEverySpareLane(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const streams = 20
+		var written atomic.Int64
+		w := newWAN(t)
+		a, _ := w.start("a", func(c *Config) { c.DataConns = 1 })
+		w.start("b", func(c *Config) {
+			c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				for ; ; time.Sleep(40 * time.Millisecond) {
+					n, _ := w.Write(make([]byte, 2000))
+					if http.NewResponseController(w).Flush() != nil {
+						return
+					}
+					if r.URL.RawQuery == "0" {
+						written.Add(int64(n))
+					}
+				}
+			})
+		})
+
+		// The streams that are read keep the path congested, and let the receiver see the requests for lanes.
+		for range streams {
+			defer startDownload(t, a, 0).Close()
+			read := startDownload(t, a, 1)
+			defer read.Close()
+			go io.Copy(io.Discard, read)
+		}
+		w.loseFrom(0.02, "b")
+		time.Sleep(15 * time.Second)
+
+		unread := written.Load() / streams
+		t.Logf("%d unread bytes per stream", unread)
+		if unread > 3*streamWindow {
+			t.Error("a stream holds more than the windows of its connection and two lanes")
+		}
 	})
 }
 

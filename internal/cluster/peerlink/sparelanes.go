@@ -37,6 +37,8 @@ func (s *stream) avoidCongestion(n int, now time.Time) (report []byte, err error
 	var target *sendLane
 	var wantsLane bool
 	switch {
+	case lane != nil && s.readerIsOnEarlierLane():
+		// Each move brings a new receive window, so a slow reader would hold ever more memory.
 	case congested && carrier.streams.Load() > 1:
 		target, wantsLane = ls.joinRoomiest(now)
 	case lane != nil && !ls.congestion.recent():
@@ -52,6 +54,13 @@ func (s *stream) avoidCongestion(n int, now time.Time) (report []byte, err error
 		report = appendIntegerFrame(report, frameCongested)
 	}
 	return report, err
+}
+
+// readerIsOnEarlierLane reports whether the receiver has yet to leave a common lane that the sender has left.
+func (s *stream) readerIsOnEarlierLane() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.moves, func(m move) bool { return m.lane.common && m.out != s.out })
 }
 
 // joinRoomiest returns the common lane with the most room, or nil if none has any. The caller must release the lane.
