@@ -32,7 +32,8 @@ import (
 //	in a call to NodePort   the token, and the host before any redirect
 //	in the call's response  "failed", if the body is an error of the node
 //
-// A DELETE to workHost ends the background work, and a PUT announces work that has begun after the response's header.
+// A DELETE to workHost ends the background work, and a PUT announces work that has begun after the response's header. A GET
+// returns a workDeadline.
 type Attribution struct {
 	Translate func(line string) string     // maps the positions in a log line to source files
 	Describe  func(context.Context) string // returns a word that a request needs in advance; may be nil
@@ -65,6 +66,7 @@ type attribution struct {
 type run struct {
 	owner     *attribution
 	token     string
+	logTag    string          // see requestTag; it is empty if the process has asked for the run
 	ctx       context.Context // has the request's values, and is never canceled
 	scope     scope.Scope
 	timelines timeline.Shared
@@ -77,7 +79,9 @@ type run struct {
 	knownInputs uint64      // the part of attribution.inputs that the scope accounts for
 	work        int         // announcements of background work, less its ends, which may overtake them
 	workTimer   *time.Timer // this is set while the work has its hold
+	workEndsAt  time.Time   // when the process must cancel the work
 	responding  bool
+	hasSocket   bool
 }
 
 func newAttribution(in *instance) *attribution {
@@ -97,10 +101,12 @@ func (a *attribution) begin(r *http.Request) *run {
 	q.causesWrites = r.Header["Perigee-Trigger"] != nil || perigee.DepthFrom(ctx) > 0
 	q.timelines.Join(timeline.From(ctx))
 
-	words := q.token + " " + cmp.Or(r.Header.Get(abi.RequestID), "-")
+	q.logTag = cmp.Or(r.Header.Get(abi.RequestID), "-")
 	if trace := tracing.From(ctx); trace != nil {
-		words += traceSeparator + trace.TraceID()
+		q.logTag += traceSeparator + trace.TraceID()
 	}
+
+	words := q.token + " " + q.logTag
 	if describe := a.instance.pool.spec.Attribution.Describe; describe != nil {
 		words += " " + describe(ctx)
 	}
@@ -203,8 +209,8 @@ func (q *run) addWork(n int) {
 	switch {
 	case q.work > 0 && q.workTimer == nil && !q.responding && in.addRequest():
 		q.holds++
-		limit := cmp.Or(time.Duration(in.pool.manifest.Limits.Timeout), defaultWorkTimeout)
-		q.workTimer = time.AfterFunc(limit, func() {
+		q.workEndsAt = time.Now().Add(q.owner.workTimeout())
+		q.workTimer = time.AfterFunc(q.owner.workTimeout(), func() {
 			q.release()
 			in.pool.release(in)
 		})
@@ -235,11 +241,20 @@ func (q *run) trackSocket(closed func()) func() {
 	a := q.owner
 	a.hold(q.token)
 	a.sockets.Add(1)
+	q.setHasSocket(true)
 
 	return sync.OnceFunc(func() {
 		a.inputs.Add(1)
 		a.sockets.Add(-1)
+		q.setHasSocket(false)
 		q.release()
 		closed()
 	})
+}
+
+func (q *run) setHasSocket(has bool) {
+	q.owner.mu.Lock()
+	defer q.owner.mu.Unlock()
+	q.hasSocket = has
+	q.workEndsAt = time.Now().Add(q.owner.workTimeout()) // the work may have waited for the socket's end
 }

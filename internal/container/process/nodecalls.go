@@ -1,13 +1,16 @@
 package process
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
 	"maps"
 	"net/http"
 	"strings"
+	"time"
 
 	"golang.org/x/net/netutil"
 
@@ -48,8 +51,7 @@ func (a *attribution) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if r.URL.Host == workHost {
-		a.noteWork(token, r.Method == http.MethodPut)
-		w.WriteHeader(http.StatusNoContent)
+		a.serveWork(w, r.Method, token)
 		return
 	}
 
@@ -87,21 +89,59 @@ func failCall(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), http.StatusBadGateway)
 }
 
-func (a *attribution) noteWork(token string, begins bool) {
+// serveWork answers a call to workHost.
+func (a *attribution) serveWork(w http.ResponseWriter, method, token string) {
 	q := a.hold(token)
-	if q == nil && begins && a.hasRoom(token) { // the end of the response has overtaken the notice
+	if q == nil && method != http.MethodDelete && a.hasRoom(token) { // the end of the request has overtaken the notice
 		q = a.newRun(a.instance.calls.context(context.Background()), token, false)
 	}
-	if q == nil {
-		return
+	if q != nil {
+		defer q.release()
 	}
-	defer q.release()
 
-	if begins {
+	switch {
+	case method == http.MethodGet:
+		_ = json.NewEncoder(w).Encode(a.deadlineOf(q)) // the work may have ended meanwhile
+		return
+	case q == nil:
+	case method == http.MethodPut:
 		q.addWork(1)
-	} else {
+	default:
 		q.addWork(-1)
 	}
+	w.WriteHeader(http.StatusNoContent)
+}
+
+// workDeadline tells a process how long background work may go on. Unless it is final, the process then asks again.
+type workDeadline struct {
+	Milliseconds int64 `json:"ms"`
+	Final        bool  `json:"final"`
+}
+
+// deadlineOf also starts to count work that no response has announced, because the client had left. q may be nil.
+func (a *attribution) deadlineOf(q *run) workDeadline {
+	whole := workDeadline{Milliseconds: a.workTimeout().Milliseconds(), Final: true}
+	if q == nil {
+		return whole
+	}
+
+	a.mu.Lock()
+	hasClient, isAnnounced, endsAt := q.responding || q.hasSocket, q.work > 0, q.workEndsAt
+	a.mu.Unlock()
+
+	switch {
+	case hasClient:
+		whole.Final = false
+	case !isAnnounced:
+		q.addWork(1)
+	case !endsAt.IsZero():
+		return workDeadline{Milliseconds: max(0, time.Until(endsAt).Milliseconds()), Final: true}
+	}
+	return whole
+}
+
+func (a *attribution) workTimeout() time.Duration {
+	return cmp.Or(time.Duration(a.instance.pool.manifest.Limits.Timeout), defaultWorkTimeout)
 }
 
 // hasRoom limits the memory of the runs that the process itself asks for.
@@ -124,6 +164,9 @@ func (a *attribution) forward(w http.ResponseWriter, r *http.Request, transport 
 	resp, socket, err := sendCall(transport, r)
 	a.noteAnswer(caller)
 	if err != nil {
+		if r.Context().Err() == nil {
+			a.logFailedCall(caller, err)
+		}
 		failCall(w, err)
 		return
 	}
@@ -139,10 +182,12 @@ func (a *attribution) forward(w http.ResponseWriter, r *http.Request, transport 
 	}
 	w.WriteHeader(resp.StatusCode)
 
+	// A binding's response of known length is at hand, so it can leave in one write.
+	mayPause := resp.ContentLength < 0 || !strings.HasSuffix(r.URL.Host, ".internal")
 	buf := copyBuffers.Get().(*copyBuffer)
 	defer copyBuffers.Put(buf)
 	for {
-		if resp.ContentLength < 0 {
+		if mayPause {
 			_ = control.Flush() // the next write reports any error
 		}
 		n, readErr := resp.Body.Read(buf[:])

@@ -2,6 +2,7 @@ package process
 
 import (
 	"bytes"
+	"log/slog"
 	"regexp"
 	"strings"
 )
@@ -56,4 +57,19 @@ func (s *taggedStream) logLocked(line []byte) {
 	id, trace, _ := strings.Cut(request, traceSeparator)
 	s.output.setRequestLocked(id, trace)
 	_, _ = s.lines.Write(append(line, '\n')) // it never fails
+}
+
+// logFailedCall shows the author an error that the program may swallow, such as a denied destination. caller may be nil.
+func (a *attribution) logFailedCall(caller *run, err error) {
+	o := a.instance.output
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	defer o.setRequestLocked("", "")
+	o.log.Renew()
+
+	if caller != nil {
+		id, trace, _ := strings.Cut(caller.logTag, traceSeparator)
+		o.setRequestLocked(id, trace)
+	}
+	o.log.Line(slog.LevelWarn, []byte("outbound: "+err.Error()))
 }

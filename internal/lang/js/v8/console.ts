@@ -1,6 +1,6 @@
 // Stands for runtime/console.ts. All requests write to the same two streams, so each line begins with a tag that names its
 // request (internal/container/process/taggedlog.go).
-import { format } from 'node:util';
+import { format, inspect } from 'node:util';
 import { currentRun } from './run.ts';
 
 const maxExceptionLength = 300;
@@ -24,6 +24,36 @@ function print(write: (text: string) => void, text: string): void {
 
 for (const level of ['debug', 'info', 'log'] as const) console[level] = (...args: unknown[]) => print(toStdout, format(...args));
 for (const level of ['warn', 'error'] as const) console[level] = (...args: unknown[]) => print(toStderr, format(...args));
+
+// workerd shows the output of the other methods only in a debugger.
+const counts = new Map<string, number>();
+const startTimes = new Map<string, number>();
+
+Object.assign(console, {
+  group: console.log,
+  groupCollapsed: console.log,
+  table: (rows: unknown) => console.log(rows),
+  dir: (value: unknown, options?: object) => console.log(inspect(value, options)),
+  trace: (...args: unknown[]) => console.log([format(...args), ...String(new Error().stack).split('\n').slice(2)].join('\n')),
+  assert(holds: unknown, ...args: unknown[]) {
+    if (!holds) console.warn('Assertion failed:', format(...args));
+  },
+
+  count(label = 'default') {
+    counts.set(label, (counts.get(label) ?? 0) + 1);
+    console.log(`${label}: ${counts.get(label)}`);
+  },
+  countReset: (label = 'default') => void counts.delete(label),
+
+  time: (label = 'default') => void startTimes.set(label, Date.now()),
+  timeLog(label = 'default', ...args: unknown[]) {
+    if (startTimes.has(label)) console.log('%s: %dms', label, Date.now() - startTimes.get(label)!, ...args);
+  },
+  timeEnd(label = 'default') {
+    console.timeLog(label);
+    startTimes.delete(label);
+  },
+});
 
 export function logException(thrown: unknown): void {
   const text = format(thrown);

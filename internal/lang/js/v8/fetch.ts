@@ -24,7 +24,13 @@ export async function runtimeFetch(input: RequestInfo | URL, init?: RequestInit)
   const address = headers.get('cf-connecting-ip');
   if (address && address === headers.get('x-forwarded-for') && !host.endsWith('.internal')) headers.delete('cf-connecting-ip');
 
-  return await checked(await node.fetch(request));
+  // A header that is forwarded from a browser also offers codings that workerd cannot decode.
+  const isRaw = (init as { encodeResponseBody?: string } | undefined)?.encodeResponseBody === 'manual';
+  if (!isRaw && /gzip.*zstd/.test(headers.get('accept-encoding') ?? '')) headers.set('accept-encoding', 'gzip');
+
+  const response = node.fetch(request);
+  if (request.method !== 'GET' && /\.(state|queue)\.internal$/.test(host)) currentRun()?.trackWrite(response);
+  return await checked(await response);
 }
 
 globalThis.fetch = runtimeFetch;

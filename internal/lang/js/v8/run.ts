@@ -9,12 +9,25 @@ import { node } from './env.ts';
 
 export const callHeader = 'perigee-call';
 
+/** Most background work ends within this time, and so never asks the node for its deadline. */
+const firstQuestionMs = 1000;
+
+const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
+
+/** The promises of waitUntil that overlap in time. */
+interface Work {
+  pending: number;
+  /** workerd cancels the request's timers and calls once the response is complete and this has settled. */
+  end: PromiseWithResolvers<unknown>;
+}
+
 /** One request with its background work. */
 export class Run {
   readonly context: Context = { waitUntil: (work) => this.waitUntil(work), passThroughOnException() {}, props: {} };
   /** The first line of the last error that was logged. */
   exception = '';
-  private pendingWork = 0;
+  private work: Work | undefined;
+  private writes: Set<Promise<unknown>> | undefined;
   private responded = false;
   /** Keeps the notices to the node in order. */
   private lastNotice: Promise<unknown> | undefined;
@@ -27,26 +40,66 @@ export class Run {
     return this.logTag.split('_', 1)[0];
   }
 
+  /** Lets a write that the program does not await outlast the response. In WebAssembly, the node has it by then. */
+  trackWrite(write: Promise<unknown>): void {
+    const writes = (this.writes ??= new Set()).add(write);
+    const forget = (): boolean => writes.delete(write);
+    write.then(forget, forget);
+  }
+
   /** Notes that the response is leaving, and reports whether it has to announce background work. */
   respond(): boolean {
+    if (this.writes?.size) this.waitUntil(Promise.allSettled(this.writes));
     this.responded = true;
-    return this.pendingWork > 0;
+    return this.work !== undefined;
   }
 
-  private waitUntil(work: unknown): void {
-    if (this.responded && this.pendingWork === 0) void this.notify('PUT');
-    this.pendingWork++;
+  private waitUntil(promise: unknown): void {
+    const work = this.work ?? this.beginWork();
+    work.pending++;
+    keepAlive(work.end.promise);
 
-    keepAlive(Promise.resolve(work).catch(logException).then(() => {
-      this.pendingWork--;
-      return this.responded && this.pendingWork === 0 ? this.notify('DELETE') : undefined;
-    }));
+    void Promise.resolve(promise).catch(logException).then(() => {
+      work.pending--;
+      if (work.pending === 0) this.endWork(work);
+    });
   }
 
-  private notify(method: string): Promise<unknown> {
-    const send = (): Promise<unknown> => node.fetch('http://work.node.internal/', { method, headers: { [callHeader]: this.token } }).catch(logException);
-    this.lastNotice = this.lastNotice?.then(send) ?? send();
-    return this.lastNotice;
+  private beginWork(): Work {
+    const work = { pending: 0, end: Promise.withResolvers() };
+    this.work = work;
+    if (this.responded) void this.notify('PUT');
+    this.enforceDeadline(work).catch(logException);
+    return work;
+  }
+
+  private endWork(work: Work): void {
+    if (this.work !== work) return;
+    this.work = undefined;
+    work.end.resolve(this.responded && this.notify('DELETE'));
+  }
+
+  /** workerd has no limit of its own. The time counts from the end of the response, which only the node sees. */
+  private async enforceDeadline(work: Work): Promise<void> {
+    let answer = { ms: firstQuestionMs, final: false };
+    for (;;) {
+      await wait(answer.ms);
+      if (this.work !== work) return;
+      if (answer.final) break;
+
+      answer = (await (await this.notify('GET'))?.json()) ?? answer;
+      this.responded ||= answer.final; // the client may have left without a response
+    }
+
+    console.warn('the work of waitUntil was canceled at its time limit: raise limits.timeout, or use a queue');
+    this.endWork(work);
+  }
+
+  private notify(method: string): Promise<Response | void> {
+    const send = (): Promise<Response | void> => node.fetch('http://work.node.internal/', { method, headers: { [callHeader]: this.token } }).catch(logException);
+    const sent = this.lastNotice?.then(send) ?? send();
+    this.lastNotice = sent;
+    return sent;
   }
 }
 
