@@ -77,10 +77,8 @@ func workerdFiles(program fs.FS, m *perigee.Manifest, executable *workerd.Execut
 		host = "unix:"
 	}
 
-	// workerd cannot start TLS through a proxy, so a program that may open sockets gets the network. In a sandbox, the node
-	// applies the outbound rules there.
 	outbound, network := "node", "allow = []"
-	if slices.ContainsFunc(m.Outbound, func(rule string) bool { return strings.HasPrefix(strings.ToLower(rule), "tcp://") }) {
+	if workerd.NeedsNetwork(m) {
 		outbound, network = "internet", `allow = ["0.0.0.0/0", "::/0"], tlsOptions = (trustBrowserCas = true)`
 	}
 

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
+	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
@@ -79,6 +80,10 @@ func (f *function) tryDeploy(ctx context.Context) error {
 	if err := d.checkWorkerd(m); err != nil {
 		return err
 	}
+	if m.RunsOnV8() && workerd.NeedsNetwork(m) {
+		fmt.Fprintf(d.Stderr, "note: on V8 in development, the sockets of %s can reach any host; a cluster allows only those under outbound\n", m.Name)
+	}
+
 	d.skipForeignPlacement(m)
 	if err := f.variables.apply(ctx, d.cluster.Operator(), p, d.Stderr); err != nil {
 		if unset := d.unsetSecrets(m); d.Command != nil && len(unset) > 0 {

@@ -3,6 +3,7 @@ package workerd
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
@@ -28,6 +29,12 @@ func Input(name string, env map[string]string) string {
 		text, _ = json.Marshal(env) // a map of strings always encodes
 	}
 	return name + "='" + inputEscapes.Replace(string(text)) + "'\n"
+}
+
+// NeedsNetwork reports whether a function may open TCP sockets. workerd cannot start TLS through a proxy, so it then connects by
+// itself. Only in a sandbox can the node apply the outbound rules to those connections.
+func NeedsNetwork(m *perigee.Manifest) bool {
+	return slices.ContainsFunc(m.Outbound, func(rule string) bool { return strings.HasPrefix(strings.ToLower(rule), "tcp://") })
 }
 
 // HeapFlags keeps V8 from sizing its heap for the whole machine. A full heap ends the process with all of its requests, so its
