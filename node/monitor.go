@@ -78,6 +78,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		StaleSecrets:        n.replicator.StaleSecrets(v, v.Desired.ByName()),
 		ContainerFiles:      n.replicator.ContainerFiles(),
 		SandboxError:        n.replicator.SandboxError(),
+		WorkerdError:        n.cfg.Containers.WorkerdError,
 	}
 
 	facts.ClockVerdict, facts.ClockVerdictAge = n.gossip.ClusterTime().Verdict()

@@ -397,10 +397,20 @@ func (r *nodeRunner) containerConfig() worker.ContainerConfig {
 
 	// A faulty workerd must not keep the node from serving its other functions.
 	v8, err := workerd.Find()
-	if err != nil && !errors.Is(err, workerd.ErrNotInstalled) {
+	if errors.Is(err, workerd.ErrNotInstalled) {
+		err = nil
+	}
+	if err != nil {
 		r.log.Warn("this node cannot run functions on V8", "err", err)
 	}
-	return worker.ContainerConfig{Socket: resolvePath(r.configPath, c.Socket), Memory: c.Memory, MaxImage: c.MaxImage, Workerd: v8}
+
+	return worker.ContainerConfig{
+		Socket:       resolvePath(r.configPath, c.Socket),
+		Memory:       c.Memory,
+		MaxImage:     c.MaxImage,
+		Workerd:      v8,
+		WorkerdError: err,
+	}
 }
 
 func s3Services(configPath string, cfg configs.Node) map[string]node.S3Service {

@@ -68,3 +68,15 @@ func TestInstallReplacesWorkerdOnlyWithOneThatIsVerifiedAndWorks(t *testing.T) {
 		t.Errorf("the directory has %v", left)
 	}
 }
+
+func TestWorkerdWithoutPermissionIsNotTakenForMissing(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "workerd")
+	t.Setenv(PathVariable, path)
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := Find(); err == nil || !strings.Contains(err.Error(), "not executable") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -70,6 +70,9 @@ func FindForDevelopment() (*Executable, error) {
 
 	for _, candidate := range candidates {
 		path, err := exec.LookPath(candidate)
+		if errors.Is(err, os.ErrPermission) && exists(candidate) {
+			return nil, fmt.Errorf("%s is not executable: run `perigee workerd install`", candidate)
+		}
 		if err != nil || !filepath.IsAbs(path) {
 			continue
 		}
@@ -81,6 +84,11 @@ func FindForDevelopment() (*Executable, error) {
 		return &Executable{Path: path, Release: release}, nil
 	}
 	return nil, ErrNotInstalled
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }
 
 // Find returns a workerd that runs in the sandbox service. Its files stay open, so a later installation does not change it.

@@ -25,5 +25,23 @@ func (s *Snapshot) containerWarnings() (out []admin.Problem) {
 		}
 		out = append(out, functionProblem(admin.ProblemContainerFailing, admin.SeverityWarning, f.Function, "perigee logs", message))
 	}
-	return out
+	return append(out, s.workerdProblems()...)
+}
+
+// workerdProblems reports a workerd that is installed but does not work. Its peers know only that the node has none.
+func (s *Snapshot) workerdProblems() []admin.Problem {
+	if s.WorkerdError == nil {
+		return nil
+	}
+
+	// The machine may have an old workerd for another purpose, which must not make `status --check` fail.
+	severity := admin.SeverityInfo
+	for _, fn := range s.View.Desired.Functions {
+		if fn.Live.Manifest.RunsOnV8() {
+			severity = admin.SeverityWarning
+		}
+	}
+
+	message := fmt.Sprintf("%s cannot run functions on V8: %v; after the repair, run `perigee node upgrade` on that machine", s.Self.ID, s.WorkerdError)
+	return s.ownProblems(admin.ProblemSandboxDown, severity, "", []string{message})
 }

@@ -121,6 +121,7 @@ type Local struct {
 	StaleSecrets      []worker.StaleSecrets
 	ContainerFiles    []worker.ContainerFiles
 	SandboxError      error // why the sandbox service does not respond
+	WorkerdError      error // why the node cannot use the workerd on its machine
 }
 
 // Problems returns all problems, and the messages that also belong in Status.Worries.

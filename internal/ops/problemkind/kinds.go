@@ -307,7 +307,7 @@ var All = []Kind{
 	{
 		Name:        "sandbox_down",
 		Severity:    "warning",
-		Description: "The node cannot reach the service at `containers.socket`, so its containers and functions on V8 do not run. Requests go to other replicas. Check `systemctl status perigee-sandbox`.",
+		Description: "The node cannot reach the service at `containers.socket`, so its containers and functions on V8 do not run. Requests go to other replicas. Check `systemctl status perigee-sandbox`. If the message names workerd, only functions on V8 are affected, and the severity is info while there are none.",
 	},
 	{
 		Name:        "restore",
