@@ -106,7 +106,7 @@ func (p *Project) withholdStaticFiles(entries []selection.Entry) {
 		if e.Name == dir {
 			p.staticIgnoreRules += "\n*\n"
 		} else if e.Reason != "" {
-			p.staticIgnoreRules += "\n/" + globCharacterPattern.ReplaceAllString(strings.TrimPrefix(e.Name, dir+"/"), `\$0`) + "\n"
+			p.staticIgnoreRules += ignoreRuleFor(strings.TrimPrefix(e.Name, dir+"/"))
 		}
 	}
 

@@ -15,7 +15,10 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/selection"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -123,6 +126,9 @@ func (p *Project) detectVercel() error {
 	m := p.Manifest
 	m.Name, m.Build = cmp.Or(m.Name, toDNSLabel(c.Name)), cmp.Or(m.Build, c.BuildCommand)
 	p.includeByDefault("views", "templates")
+	if p.staticDir == "." && m.Files == "" && len(c.Builds) == 0 {
+		p.withholdGitignoredFiles()
+	}
 	return p.applyVercelSettings(c)
 }
 
@@ -279,6 +285,24 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored v
 	}
 	p.Manifest.Assets.HTMLHandling = "none"
 	p.routeFilesThroughVercelRules()
+}
+
+// withholdGitignoredFiles handles a project whose whole directory is published. Vercel deploys it from the repository,
+// which lacks the author's local files.
+func (p *Project) withholdGitignoredFiles() {
+	private, _ := gitignore.Parse("", "", vercelPrivateFiles) // the rules are valid constants
+	entries := slices.DeleteFunc(selection.List(p.realDir, "."), func(e selection.Entry) bool {
+		top, _, _ := strings.Cut(e.Name, "/")
+		isPrivate, _ := private.Match(top, false)
+		return e.Reason != selection.Gitignored || isPrivate
+	})
+
+	// The files may be a build's output, or an earlier release may have served them.
+	if p.Manifest.Build == "" && defaults.VercelLayouts.AppliesTo(p.Manifest) {
+		p.withholdStaticFiles(entries)
+	} else if len(entries) > 0 {
+		p.warn("local files are served to every client: %s; list the private ones in .vercelignore", selection.Describe(entries))
+	}
 }
 
 // routeFilesThroughVercelRules keeps nodes from serving files directly if a rule has to see the request first.

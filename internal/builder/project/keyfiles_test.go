@@ -1,0 +1,38 @@
+package project
+
+import "testing"
+
+func TestKeyFilesAreNotPublished(t *testing.T) {
+	site := files{
+		"public/.assetsignore": "!demo.pem",
+		"public/account.json":  privateKey,
+		"public/[a]/id_rsa":    privateKey,
+		"public/prod.env":      "A=1",
+		"public/main.tfstate":  "{}",
+		"public/demo.pem":      privateKey,
+		"public/guide.html":    privateKey,
+		"public/sample.env":    "A=1",
+		"public/sky.env":       "\x86\x16",
+		"public/talk.key":      "PK",
+	}
+
+	for _, config := range []files{
+		{"wrangler.toml": "assets.directory = 'public'"},
+		earlierRelease.with(files{"vercel.json": "{}"}),
+	} {
+		expectPacked(t, site.with(config), "files[demo.pem guide.html sample.env sky.env talk.key]", "account.json (may contain credentials)")
+	}
+}
+
+func TestVercelProjectDoesNotPublishLocalFiles(t *testing.T) {
+	project := files{"index.html": "", "api/a.js": worker, "tokens.json": "", "yarn.lock": "", ".gitignore": "tokens.json\n*.lock"}
+
+	expectPacked(t, project, "files[index.html]", "tokens.json (listed in .gitignore)", "!yarn.lock (")
+	expectPacked(t, project.with(files{".perigeeignore": "!tokens.json"}), "files[index.html tokens.json]")
+	expectPacked(t, project.with(earlierRelease), "files[index.html tokens.json]", "served to every client: tokens.json")
+}
+
+func TestImportedKeyFileGetsWarning(t *testing.T) {
+	project := files{"index.js": "import key from './key.pem' with { type: 'text' }; export default () => key", "key.pem": privateKey}
+	expectPacked(t, project, "key.pem is imported or included")
+}
