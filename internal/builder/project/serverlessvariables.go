@@ -122,7 +122,7 @@ func (v *serverlessVariables) resolve(value any) any {
 		return value
 	}
 
-	for previous := ""; text != previous; {
+	for previous := ""; text != previous && text != ""; {
 		previous = text
 		if innermostVariablePattern.FindString(text) == text {
 			return yamlValue{v.evaluate(text)}.orElse(yamlValue{value}).value
