@@ -14,6 +14,9 @@ import (
 // gets the newest defaults with which it loads.
 func load(dir, file string, o Options) (*Project, error) {
 	p, refusal := loadAs(dir, file, o, cmp.Or(o.Compatibility, defaults.Current))
+	if refusal == nil && p.AssumesCompatibility {
+		return preferCompleteLayout(p, file, o), nil
+	}
 	if refusal == nil || o.Compatibility != "" {
 		return p, refusal
 	}
@@ -24,6 +27,21 @@ func load(dir, file string, o Options) (*Project, error) {
 		}
 	}
 	return nil, refusal
+}
+
+// preferCompleteLayout returns p, unless it lacks a part that earlier releases did not look for, such as Nitro's build.
+func preferCompleteLayout(p *Project, file string, o Options) *Project {
+	refusal := p.checkComplete()
+	if refusal == nil {
+		return p
+	}
+
+	earlier, err := loadAs(p.Dir, file, o, defaults.Previous(defaults.VercelLayouts.Release))
+	if err != nil || earlier.Manifest.Source == "" || earlier.checkComplete() != nil {
+		return p
+	}
+	earlier.refusalOfNewDefaults = refusal
+	return earlier
 }
 
 // compatibilityWarnings says why a project that names no release cannot have the newest defaults.

@@ -37,6 +37,7 @@ const fileReader = "import fs from 'node:fs'; export default (name) => fs.readFi
 
 var (
 	earlierRelease = files{"perigee.toml": "compatibility = '0.6'"}
+	thisRelease    = files{"perigee.toml": "compatibility = '0.7'"}
 	privateKey     = "-----BEGIN PRIVATE KEY-----\n" + strings.Repeat("A", 64)
 )
 
@@ -97,12 +98,22 @@ func TestProjectsWithMissingPartsAreRefusedUnlessTheFunctionIsOlder(t *testing.T
 		"services is not supported": {"vercel.json": `{"services": {"back": {"root": "back"}}}`},
 		"has no function under api": {"vercel.json": `{"rewrites": [{"source": "/(.*)", "destination": "/index.html"}]}`},
 	} {
-		expectPacked(t, project, "refused", want)
+		expectPacked(t, project, "refused", want, `compatibility = "0.6"`)
+		expectPacked(t, project.with(thisRelease), "refused", want, "!compatibility")
 		expectPacked(t, project.with(earlierRelease), want)
+
+		p, err := Load(project.write(t), Options{Dev: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if archive, err := p.Pack(nil); err != nil || !strings.Contains(fmt.Sprint(archive.Notes), want) {
+			t.Errorf("under dev: got %v, want the warning %q", err, want)
+		}
 	}
 
 	guarded := files{"vercel.json": "{}", "requirements.txt": "", "api/index.py": "app = Flask()", "middleware.ts": ""}
-	expectPacked(t, guarded, "refused", "middleware.ts cannot run")
+	expectPacked(t, guarded.with(thisRelease), "refused", "middleware.ts cannot run")
+	expectPacked(t, guarded, "a new function is refused", "middleware.ts cannot run")
 	expectPacked(t, guarded.with(earlierRelease), `"source":"api/index.py"`)
 
 	expectPacked(t, files{"requirements.txt": "", "api/index.py": "app = Flask()", "api/admin.py": "app = Flask()"}, "api/admin.py is not served")
@@ -130,11 +141,12 @@ func TestWrangler1NamesItsEntryPointUnderBuild(t *testing.T) {
 
 func TestNitroProjectRunsItsBuild(t *testing.T) {
 	project := files{"nitro.config.ts": "", "server/index.ts": "", ".gitignore": ".output"}
-	expectPacked(t, project, "refused", "build the project first")
+	expectPacked(t, project.with(thisRelease), "refused", "build the project first")
+	expectPacked(t, project.with(files{"server.js": worker}), `"source":"server.js"`, "a new function is refused", "build the project first")
 
 	built := project.with(files{nitroServer: fileReader, ".output/public/a.css": ""})
 	expectPacked(t, built, `"source":".output/server/index.mjs"`, `"/.output/public/a.css":`)
-	expectPacked(t, built.with(files{nitroBuildInfo: `{"preset": "aws-lambda"}`}), "refused", "NITRO_PRESET=node-server")
+	expectPacked(t, built.with(thisRelease).with(files{nitroBuildInfo: `{"preset": "aws-lambda"}`}), "refused", "NITRO_PRESET=node-server")
 
 	if p, err := Load(built.write(t), Options{}); err != nil || !strings.Contains(p.IsolationNotice(), "memory is reset") {
 		t.Errorf("no notice about memory: %v", err)
@@ -174,6 +186,8 @@ functions: {f: {handler: h.run, events: [httpApi: 'GET /${self:service}']}}`
 			t.Errorf("%s: got %v, want %q", expression, env, want)
 		}
 	}
+
+	expectPacked(t, files{"h.js": "", "serverless.yml": fmt.Sprintf(template, "${opt:a, ''}${opt:b, ''}")}, `"V":""`)
 
 	project := files{"h.js": "", "serverless.yml": fmt.Sprintf(template, "${sls:stage}")}
 	expectPacked(t, project.with(earlierRelease), "values of the stage dev", "!eu-west-1")

@@ -17,16 +17,32 @@ func (p *Project) lacksPart(format string, args ...any) {
 }
 
 // checkMissingParts refuses an incomplete project. A function of an earlier release gets warnings instead, because its
-// clients may rely on the parts that do work.
+// clients may rely on the parts that do work. So does `perigee dev`, unless the project names its release.
 func (p *Project) checkMissingParts() error {
-	if defaults.MissingPartsRefused.AppliesTo(p.Manifest) {
-		return errors.Join(p.missingParts...)
+	if refusal := errors.Join(p.missingParts...); refusal != nil && defaults.MissingPartsRefused.AppliesTo(p.Manifest) {
+		if !p.AssumesCompatibility {
+			return refusal
+		}
+		if !p.options.Dev {
+			return fmt.Errorf("%w; if an earlier release deployed the function like this, name that release in perigee.toml, as in compatibility = %q",
+				refusal, defaults.Previous(defaults.MissingPartsRefused.Release))
+		}
 	}
 
 	for _, err := range p.missingParts {
 		p.warn("%v", err)
 	}
 	return nil
+}
+
+// checkComplete says why a source program cannot be packed whole as it is on disk.
+func (p *Project) checkComplete() error {
+	for _, name := range []string{p.entryFile, p.staticDir} {
+		if p.Manifest.Source != "" && !exists(p.Dir, name) {
+			return fmt.Errorf("%s does not exist: %s", name, buildFirstAdvice)
+		}
+	}
+	return errors.Join(p.missingParts...)
 }
 
 // checkUnbuiltAssets handles a Wrangler configuration without an assets directory. Cloudflare's Vite plugin supplies
