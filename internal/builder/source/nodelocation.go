@@ -18,7 +18,7 @@ var moduleLocationIdentifiers = []string{"__dirname", "__filename", "import.meta
 
 // importMetaPattern matches the uses of import.meta to rewrite. The first alternative declares a local require function,
 // whose calls esbuild would not follow.
-var importMetaPattern = regexp.MustCompile(`\brequire(\s*=\s*[\w$.]*createRequire\()import\.meta\.url|\bimport\.meta\b(?:\??\.[\w$]+)?`)
+var importMetaPattern = regexp.MustCompile(`\brequire(\s*=\s*[\w$.]*[cC]reateRequire\()import\.meta\.url|\bimport\.meta\b(?:\??\.[\w$]+)?`)
 
 var scriptLoaders = map[string]esbuild.Loader{
 	"": esbuild.LoaderJS, ".js": esbuild.LoaderJS, ".mjs": esbuild.LoaderJS, ".cjs": esbuild.LoaderJS, ".jsx": esbuild.LoaderJSX,
