@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
@@ -30,7 +31,8 @@ type functionProxy struct {
 	address   string
 	transport http.RoundTripper // transport to the first node
 
-	showsRouteHost bool // see Config.RouteHost
+	showsRouteHost atomic.Bool // see Config.RouteHost and handleRefusedAddress
+	hasResponded   atomic.Bool
 
 	warmAdvisor warmAdvisor
 
@@ -49,7 +51,6 @@ func (d *session) startProxy(ctx context.Context, l net.Listener, name string) *
 		cluster:         d.cluster,
 		address:         d.Address.url(l),
 		functionName:    name,
-		showsRouteHost:  d.RouteHost,
 		cancelLogStream: func() {},
 		stderr:          d.Stderr,
 		label:           d.label,
@@ -57,6 +58,7 @@ func (d *session) startProxy(ctx context.Context, l net.Listener, name string) *
 		logLines:        map[string][]string{},
 		logUpdated:      make(chan struct{}),
 	}
+	fr.showsRouteHost.Store(d.RouteHost)
 
 	server := &http.Server{
 		Handler:           fr,
@@ -128,13 +130,14 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	pages := source.IsPython(fn.Live.Manifest.Source) // Python frameworks hide exceptions behind generic error pages
 	host := routehost.RoutedSample(m.View().Desired, routes[0].Host)
 	local, public := "http://"+r.Host, "https://"+host
+	showsRouteHost := f.showsRouteHost.Load()
 	proxy := httputil.ReverseProxy{
 		Transport:     f.transport,
 		FlushInterval: -1,
 		ErrorLog:      slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
-			if !f.showsRouteHost {
+			if !showsRouteHost {
 				p.Out.Header.Set(devorigin.Header, r.Host)
 				return
 			}
@@ -145,6 +148,9 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			replaceOrigin(p.Out.Header, "Referer", local, public)
 		},
 		ModifyResponse: func(resp *http.Response) error {
+			if !showsRouteHost {
+				f.handleRefusedAddress(r, resp, public)
+			}
 			replaceOrigin(resp.Header, "Location", public, local) // the gateway or the app's settings may name the route
 			f.warmAdvisor.observe(r, resp.StatusCode)
 			if id := receiptIDPattern.FindStringSubmatch(resp.Header.Get("Perigee-Receipt")); resp.StatusCode == http.StatusInternalServerError && (resp.ContentLength == 0 || pages) && id != nil {

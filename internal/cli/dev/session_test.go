@@ -37,6 +37,14 @@ func TestFunctionCanSeeAddressOfRoute(t *testing.T) {
 	})
 }
 
+func TestFunctionThatInsistsOnHTTPSSeesAddressOfRoute(t *testing.T) {
+	const code = `export default ({ url }) => url.startsWith('http:') ? Response.redirect(url.replace('http:', 'https:'), 301) : new Response(url);`
+	cfg := Config{Regions: []string{"fra"}, Projects: []Project{scriptProject(t, "shop", code)}}
+	withSession(t, cfg, func(functions []FunctionInfo) {
+		expectBody(t, functions[0].URL+"/a?b", "", "https://shop.localhost/a?b")
+	})
+}
+
 // The functions use each other, so one of them must be deployed twice.
 func TestFunctionsCallEachOtherAndShareStores(t *testing.T) {
 	const web = `export default async (request, env) => {
