@@ -170,3 +170,29 @@ func TestDeployProbesFirstRouteOfRevisionWithoutHealthPath(t *testing.T) {
 		})
 	}
 }
+
+func TestFirstDeployWithoutStagesWarnsIfModuleDoesNotStart(t *testing.T) {
+	var m wasmtest.Module
+	m.Memory(1, 0)
+	m.Start(m.Func(":", 0, 0x00)) // unreachable
+	f := cluster(t, "fra")
+
+	// The node waits only briefly for the probe, so a loaded machine may need another attempt.
+	attempt := 0
+	wasm := wasmtest.Handler(&m)
+	eventually(t, time.Minute, "the deploy warns", func() error {
+		attempt++
+		fn := pack(t, fmt.Sprint("shop-", attempt), wasm, perigee.Policy{})
+		body := fn.Open()
+		defer body.Close()
+
+		problem := errors.New("no warning")
+		options := node.DeployOptions{Rollout: placement.RolloutAll}
+		_, err := f.Operator().DeployWith(t.Context(), options, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, func(e node.DeployEvent) {
+			if e.Failed && strings.Contains(e.Detail, "during startup") {
+				problem = nil
+			}
+		})
+		return errors.Join(err, problem)
+	})
+}

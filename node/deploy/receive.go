@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -18,6 +19,9 @@ import (
 // firstRevisionProbeTimeout is how long a deploy waits for the probe of a function's first revision. After that, the
 // revision goes live anyway.
 const firstRevisionProbeTimeout = 5 * time.Second
+
+// startupFailureTimeout is the same wait with placement.RolloutAll, which `perigee dev` and previews use for its speed.
+const startupFailureTimeout = time.Second
 
 // checkCanStoreRevision verifies a revision sent by a peer and checks that this node may store it and has enough disk space.
 func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer []byte) (*perigee.Function, error) {
@@ -66,10 +70,14 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		if err := d.prepareStateForProbe(ctx, fn); err != nil {
 			return err
 		}
-		err = d.replicator.Ensure(ctx, fn.Live, to, "")
-		if err == nil && fn.Rollout != placement.RolloutAll { // RolloutAll ignores the probe result
-			probeResult, err = d.awaitProbe(ctx, fn)
+		if err := d.replicator.Ensure(ctx, fn.Live, to, ""); err != nil {
+			return err
 		}
+		if fn.Rollout == placement.RolloutAll {
+			probeResult = d.startupFailure(ctx, fn)
+			return nil
+		}
+		probeResult, err = d.awaitProbe(ctx, fn)
 		return err
 	})
 	if err != nil {
@@ -140,6 +148,25 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 		Detail:   answer,
 		Failed:   bad,
 	}, nil
+}
+
+// startupFailure returns a warning if the module of a new function does not start, or else nil. Loading misses that in
+// a module that restarts for each request. The revision goes live regardless, as placement.RolloutAll demands.
+func (d *Deployer) startupFailure(ctx context.Context, fn *perigee.Function) *admin.DeployEvent {
+	if m := &fn.Live.Manifest; m.Source != "" || m.Container != nil || d.gossip.View().Desired.Functions[fn.Name] != nil {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, startupFailureTimeout)
+	defer cancel()
+	answer, _, _, err := d.replicator.Answered(ctx, fn.Live.ID)
+	if err != nil {
+		answer = err.Error()
+	}
+	if !strings.Contains(answer, "during startup") || probeLackedState(d.gossip.View(), fn, answer) {
+		return nil
+	}
+	return &admin.DeployEvent{Step: admin.StepAnswered, Node: d.self, Revision: fn.Live.ID, Detail: answer, Failed: true}
 }
 
 // copyBundleFrom downloads a revision from a peer and compiles it. It is not loaded until it has passed its canary run on
