@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func TestStatusWarnsThatOutdatedNodeMayServePrivateFunctionPublicly(t *testing.T) {
@@ -56,5 +57,12 @@ func TestStatusWarnsThatOutdatedNodeIgnoresPassword(t *testing.T) {
 		if got := passwordProblems(v); len(got) != want {
 			t.Errorf("level %d: got %+v", level, got)
 		}
+	}
+}
+
+func TestSummaryNamesFunctionThatAnEarlierReleaseOpens(t *testing.T) {
+	problem := admin.Problem{Kind: admin.ProblemPrivateUnsupported, Severity: admin.SeverityCritical, Functions: []string{"shop"}}
+	if got := admin.NewHealth([]admin.Problem{problem}).Summary; got != "function shop may be open to anyone" {
+		t.Errorf("got the summary %q", got)
 	}
 }

@@ -280,6 +280,7 @@ var All = []Kind{
 		Name:        "private_unsupported",
 		Severity:    "critical",
 		Description: "A node runs a release that does not support private functions or `password_secret`.",
+		Headline:    Headline{"function %s may be open to anyone", "%d functions may be open to anyone"},
 	},
 	{
 		Name:        "manifest_unsupported",
