@@ -118,6 +118,7 @@ func (s *resident) guest() mailbox.Guest {
 		Wake:        sockets.Wake(),
 		Notify:      sockets.NotifyGuest,
 		BeginEvent:  s.beginEvent,
+		TraceEnded:  s.followTrace,
 		Exception:   s.q.exchange.Log.TakeException,
 		Calling:     s.q.outbound.Active,
 		BeforeWrite: s.q.beforeWrite,

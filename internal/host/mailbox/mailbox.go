@@ -87,10 +87,12 @@ type Guest struct {
 	Notify func()          // called from any goroutine when an event is posted
 
 	// The remaining functions are called from the guest's goroutine, and may be nil.
-	BeginEvent  func(requestID string) // the guest has taken an event
-	Exception   func() string          // returns the exception that the guest has just logged
-	Calling     func() bool            // reports whether the guest has outbound requests
-	BeforeWrite func()                 // precedes a message to an object or a server; it may block or abort the guest
+	BeginEvent func(requestID string) // the guest has taken an event
+	// TraceEnded is called when RecheckTrace drops the trace. It may be nil.
+	TraceEnded  func()
+	Exception   func() string // returns the exception that the guest has just logged
+	Calling     func() bool   // reports whether the guest has outbound requests
+	BeforeWrite func()        // precedes a message to an object or a server; it may block or abort the guest
 
 	// These are set for the instance of a Durable Object. Outbound and Objects replace those of the Config.
 	Object   *Object
@@ -251,6 +253,8 @@ func (m *Mailbox) lookLocked() *[]event {
 
 // Ready reports whether the guest can take an event. Only the guest's goroutine may call it.
 func (m *Mailbox) Ready() bool {
+	m.RecheckTrace()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.lookLocked() != nil

@@ -79,6 +79,8 @@ var streamOps = map[string]func(*stream, *hostcall.Call) (socket.SendResult, err
 // waitOp implements the event mailbox.wait(), which occurs when mailbox.next has a result.
 func (m *Mailbox) waitOp(*hostcall.Call) (any, error) {
 	return hostcall.Event(func() <-chan struct{} {
+		m.RecheckTrace()
+
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if m.lookLocked() != nil || m.failure != nil {

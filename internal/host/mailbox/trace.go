@@ -13,11 +13,16 @@ type TracedPeer interface{ Trace() *tracing.Parent }
 // RecheckTrace drops it. Only the guest's goroutine may call it.
 func (m *Mailbox) Trace() *tracing.Parent { return m.trace }
 
-// RecheckTrace must be called when the guest has waited. A timer or a response may then resume any of its requests, so
-// the trace continues only if its request is the only one.
+// RecheckTrace must be called when the guest has waited, or has polled without having to wait. A timer or a response may
+// then resume any of its requests, so the trace continues only if its request is the only one.
 func (m *Mailbox) RecheckTrace() {
-	if m.trace != nil && !m.servesOnly(m.trace) {
-		m.trace = nil
+	if m.trace == nil || m.servesOnly(m.trace) {
+		return
+	}
+
+	m.trace = nil
+	if m.guest.TraceEnded != nil {
+		m.guest.TraceEnded()
 	}
 }
 

@@ -1,9 +1,11 @@
 package mailbox
 
 import (
+	"net/http"
 	"testing"
 	"testing/synctest"
 
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
 )
 
@@ -40,4 +42,28 @@ func TestTraceSurvivesAWaitOnlyIfItsCallIsTheOnlyOne(t *testing.T) {
 		call(&tracing.Parent{})
 		afterWait("beside another call", nil)
 	})
+}
+
+// A timer of another request that is already due runs after a poll that does not wait.
+func TestPollEndsTraceWhileRequestsOverlap(t *testing.T) {
+	m, ended := New(Config{Budget: &countingBudget{}, Resident: true}), false
+	m.Attach(Guest{TraceEnded: func() { ended = true }})
+	begin := func() {
+		r := new(http.Request).WithContext(tracing.With(t.Context(), &tracing.Parent{}))
+		if _, err := m.Post(r, "/", ""); err != nil {
+			t.Fatal(err)
+		}
+		m.take()
+	}
+
+	begin()
+	wait, _ := m.waitOp(nil)
+	for name, poll := range map[string]func(){"descriptor": func() { m.Ready() }, "pollable": func() { wait.(hostcall.Event)() }} {
+		ended = false
+		begin()
+		poll()
+		if m.Trace() != nil || !ended {
+			t.Errorf("the trace outlived a poll of the %s", name)
+		}
+	}
 }
