@@ -117,6 +117,7 @@ func (n *Node) initComponents() error {
 	}
 
 	n.logBuffer = logs.NewLines()
+	n.logBuffer.NodeLog = n.log
 	n.runtime, err = runtime.New(runtime.Config{
 		Dir:          n.cfg.CodeDir,
 		Admit:        n.cfg.Admit,
@@ -378,6 +379,7 @@ func (n *Node) initGateway() error {
 	me := n.Claims()
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
 	local.ObjectCrashed = n.logBuffer.CrashedWithin
+	local.CrashedInTrace = n.logBuffer.CrashedInTrace
 	n.objects.SetRunner(local)
 
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{

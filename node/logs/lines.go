@@ -7,6 +7,8 @@ import (
 	"time"
 	"unicode"
 
+	"golang.org/x/time/rate"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -19,9 +21,17 @@ const (
 	lineOverheadBytes   = 160      // estimated memory per line in addition to its text
 )
 
+// maxCrashesPerSecond keeps a function that fails every request from flooding the node's log.
+const maxCrashesPerSecond = 100
+
 // Lines buffers the latest log lines of each function in memory. When the total limit is exceeded, the lines of the
 // function that logged least recently are evicted.
 type Lines struct {
+	// NodeLog also gets the reasons why guests failed, in the format of their own output. It is optional, and must be set
+	// before any use.
+	NodeLog   *slog.Logger
+	crashRate *rate.Limiter
+
 	mu           sync.Mutex // guards the fields below and the buffers
 	buffers      map[string]*lineBuffer
 	bytes        int
@@ -40,7 +50,11 @@ type lineBuffer struct {
 }
 
 func NewLines() *Lines {
-	return &Lines{buffers: map[string]*lineBuffer{}, maxBytes: maxBufferedLogBytes}
+	return &Lines{
+		crashRate: rate.NewLimiter(maxCrashesPerSecond, maxCrashesPerSecond),
+		buffers:   map[string]*lineBuffer{},
+		maxBytes:  maxBufferedLogBytes,
+	}
 }
 
 // Keep adds a line to its function's buffer.
@@ -75,19 +89,30 @@ func (l *Lines) Crashed(function string, rev perigee.RevisionID, request string,
 
 // CrashedWithin is like Crashed, and sets the line's Within.
 func (l *Lines) CrashedWithin(within, function string, rev perigee.RevisionID, request string, err *runtime.GuestError) {
+	l.logCrash(runtime.Line{Function: function, Revision: rev, Request: request, Within: within}, err)
+}
+
+// CrashedInTrace is like Crashed, and sets the line's Trace.
+func (l *Lines) CrashedInTrace(trace, function string, rev perigee.RevisionID, request string, err *runtime.GuestError) {
+	l.logCrash(runtime.Line{Function: function, Revision: rev, Request: request, Trace: trace}, err)
+}
+
+func (l *Lines) logCrash(line runtime.Line, err *runtime.GuestError) {
 	text := "request failed: " + string(err.Kind)
 	if err.Detail != "" {
 		text += ": " + err.Detail
 	}
-	l.Keep(runtime.Line{
-		Time:     time.Now(),
-		Level:    slog.LevelError,
-		Function: function,
-		Revision: rev,
-		Request:  request,
-		Text:     printableLine(text),
-		Within:   within,
-	})
+	line.Time, line.Level, line.Text = time.Now(), slog.LevelError, printableLine(text)
+	l.Keep(line)
+
+	if l.NodeLog == nil || !l.crashRate.Allow() {
+		return
+	}
+	log := l.NodeLog.With("function", line.Function, "revision", line.Revision, "id", line.Request)
+	if line.Trace != "" {
+		log = log.With("trace", line.Trace)
+	}
+	log.Error("guest", "line", line.Text)
 }
 
 // printableLine truncates s and replaces its non-printable characters.

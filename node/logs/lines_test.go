@@ -2,6 +2,7 @@ package logs
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
@@ -148,5 +149,19 @@ func TestLogMergerBuffersLimitedNumberOfLines(t *testing.T) {
 	lines := events[2:]
 	if !slices.IsSortedFunc(lines, func(a, b admin.LogEvent) int { return a.Line.Time.Compare(b.Line.Time) }) || lines[0].Line.Time.Unix() != 2*maxMergedLines+1 {
 		t.Errorf("the first line is of %v", lines[0].Line.Time)
+	}
+}
+
+func TestCrashReachesNodeLogWithItsTrace(t *testing.T) {
+	var out strings.Builder
+	l := NewLines()
+	l.NodeLog = slog.New(slog.NewTextHandler(&out, nil))
+	l.CrashedInTrace("0af7", "f", "a1", "7", &runtime.GuestError{Kind: runtime.GuestDeadline})
+
+	if want := `msg=guest function=f revision=a1 id=7 trace=0af7 line="request failed: deadline"`; !strings.Contains(out.String(), want) {
+		t.Errorf("got %q, want %q", out.String(), want)
+	}
+	if line := l.buffers["f"].lines[0]; line.Trace != "0af7" {
+		t.Errorf("the buffer has %+v", line)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/sys/devorigin"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
@@ -29,6 +30,8 @@ import (
 type Local struct {
 	// ObjectCrashed is called when a Durable Object with a jurisdiction fails. It is optional, and must be set before any use.
 	ObjectCrashed func(within, function string, rev perigee.RevisionID, request string, err *runtime.GuestError)
+	// CrashedInTrace is the same for a sampled request.
+	CrashedInTrace func(trace, function string, rev perigee.RevisionID, request string, err *runtime.GuestError)
 
 	replicator   *Replicator
 	usage        *usage.Table
@@ -226,7 +229,12 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 func (l *Local) recordOutcome(fn *perigee.Function, rev perigee.RevisionID, h *localRevision, r *http.Request, status int, exception string, err error) {
 	var guest *runtime.GuestError
 	if errors.As(err, &guest) {
-		l.onGuestError(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)
+		id := r.Header.Get(edgeproxy.HeaderRequestID)
+		if trace := tracing.FromHeader(r.Header); trace != nil && l.CrashedInTrace != nil {
+			l.CrashedInTrace(trace.TraceID(), fn.Name, rev, id, guest)
+		} else {
+			l.onGuestError(fn.Name, rev, id, guest)
+		}
 	}
 	if err != nil && guest == nil {
 		return
