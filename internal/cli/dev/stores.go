@@ -34,9 +34,10 @@ type keptStores struct {
 	operator *admin.UserClient // client with its key, which can connect to other nodes
 	stderr   io.Writer
 
-	mu sync.Mutex // held while files are loaded or saved; guards saved
+	mu sync.Mutex // held while files are loaded or saved; guards the fields below
 	// saved has the version in each file that has been loaded or did not exist. Other files are never overwritten.
 	saved map[string]string
+	locks dataLocks
 }
 
 func (k *keptStores) file(function, kind, name string) string {
@@ -71,11 +72,20 @@ func (k *keptStores) load(ctx context.Context, p *project.Project) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	m, before := p.Manifest, len(k.saved)
+	if len(keptOf(m)) == 0 {
+		return
+	}
+
+	dir := filepath.Join(k.dir, m.Name)
+	k.locks.claim(dir)
 	for _, s := range keptOf(m) {
 		k.loadFile(k.file(m.Name, s.Kind.Listed, s.Stored), func(f *os.File) error { return k.loadStore(ctx, p, s, f) })
 	}
-	if before == 0 && len(k.saved) > 0 {
-		fmt.Fprintf(k.stderr, "databases, blobs and objects are kept in %s; delete it between runs to start empty\n", filepath.Join(k.dir, m.Name))
+
+	if k.locks.isForeign(dir) {
+		fmt.Fprintf(k.stderr, "warning: another session was using %s, so this one works on a copy and saves nothing: to keep its changes, start it with --data DIR\n", dir)
+	} else if before == 0 && len(k.saved) > 0 {
+		fmt.Fprintf(k.stderr, "databases, blobs and objects are kept in %s; delete it between runs to start empty\n", dir)
 	}
 }
 
@@ -184,8 +194,15 @@ func (k *keptStores) savePeriodically(ctx context.Context) (stop func() error) {
 	return func() error {
 		cancel()
 		running.Wait()
+		defer k.unlock()
 		return k.save(context.WithoutCancel(ctx), true)
 	}
+}
+
+func (k *keptStores) unlock() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.locks.release()
 }
 
 // save writes the stores that have changed. An object that was replaced by one of the same size does not show as a change, so
@@ -198,6 +215,10 @@ func (k *keptStores) save(ctx context.Context, last bool) error {
 	}
 	s, err := k.client.State(ctx, "")
 	for _, store := range slices.Concat(s.Databases, s.Blobs, s.Objects) {
+		if k.locks.isForeign(filepath.Join(k.dir, store.Function)) {
+			continue
+		}
+
 		path, version := k.file(store.Function, store.Kind, store.Bucket), versionOf(s, store)
 		saved, loaded := k.saved[path]
 		if !loaded || store.Location != "" || !isAtPrimary(store) || (saved == version && !(last && store.Kind == state.KindBlob)) {

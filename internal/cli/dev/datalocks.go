@@ -1,0 +1,45 @@
+package dev
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"syscall"
+)
+
+// dataLocks lets only one session save a function's stores, because each save replaces whole files. A session that came second
+// never takes over: its copy lacks the later changes of the first. The zero value is ready to use.
+type dataLocks struct {
+	held    []*os.File
+	foreign []string // the directories that another session had locked
+}
+
+// claim locks a directory, unless it has tried before. It ignores other failures, because the file system may have no locks,
+// and a save reports an unusable directory.
+func (l *dataLocks) claim(dir string) {
+	isHeld := slices.ContainsFunc(l.held, func(f *os.File) bool { return f.Name() == dir })
+	if isHeld || l.isForeign(dir) {
+		return
+	}
+
+	_ = os.MkdirAll(dir, 0o700)
+	f, err := os.Open(dir)
+	if err != nil {
+		return
+	}
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+		f.Close()
+		l.foreign = append(l.foreign, dir)
+		return
+	}
+	l.held = append(l.held, f)
+}
+
+func (l *dataLocks) isForeign(dir string) bool { return slices.Contains(l.foreign, dir) }
+
+func (l *dataLocks) release() {
+	for _, f := range l.held {
+		f.Close()
+	}
+	l.held = nil
+}
