@@ -94,6 +94,8 @@ type Config struct {
 	// does not wait for a second copy of the bundle, or for peers to learn about its canary run. Such a cluster is for
 	// development: a client can choose the host that a function sees, and the status has no advice about machines.
 	Disposable bool
+	// Simulated leaves the advice about machines out of the status, without the other effects of Disposable.
+	Simulated bool
 
 	// Command is the argv that starts this node. In-place upgrades are disabled if it is empty. With "--check"
 	// appended, the command must report whether the node would start.

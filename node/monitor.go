@@ -30,7 +30,7 @@ func (n *Node) initMonitor(mux *http.ServeMux) {
 		Traffic:      n.traffic,
 		History:      n.history,
 		Backups:      n.backups,
-		Disposable:   n.cfg.Disposable,
+		Simulated:    n.cfg.Disposable || n.cfg.Simulated,
 		Local:        n.localFacts,
 		Ejected:      n.proxy.Ejected,
 		RestoreErr:   n.backupLoader.Err,

@@ -129,6 +129,7 @@ func (d *session) run(ctx context.Context) (err error) {
 		IP:            d.Address.ip,
 		Port:          d.Port,
 		Disposable:    !d.Tour,
+		Simulated:     true,
 		OutboundAllow: d.OutboundAllow,
 		Containers:    containers.config(),
 		Logger:        logger,

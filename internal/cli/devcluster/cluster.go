@@ -49,6 +49,7 @@ type Config struct {
 	Port       int        // HTTPS port of the first node, incremented for each further node; 0 = any free port
 	PlainHTTP  bool       // also open plain HTTP listeners, on any free port
 	Disposable bool       // see node.Config
+	Simulated  bool       // see node.Config
 	NoLatency  bool       // disables the simulated latency
 
 	OutboundAllow  []string // OutboundAllow and the fields below it are passed to node.Config
@@ -258,6 +259,7 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 		CodeDir:        f.cfg.CodeDir,
 		Admit:          f.cfg.Admit,
 		Disposable:     f.cfg.Disposable,
+		Simulated:      f.cfg.Simulated,
 		DrainTimeout:   drainTimeout,
 		Trial:          f.cfg.CanaryDuration,
 		Receipt:        f.cfg.Receipt,

@@ -39,6 +39,7 @@ type Snapshot struct {
 	Operators []perigee.KeyID
 	Ejected   []placement.EjectedReplica // by this node's gateway
 	State     *StateSurvey
+	Simulated bool // the nodes are those of `perigee dev`
 
 	Functions
 	Local

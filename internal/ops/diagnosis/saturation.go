@@ -38,7 +38,8 @@ func (s *Snapshot) cpuSaturation() []admin.Problem {
 	}
 	holders, list := largestHolders(s.CPU.ByFunction, func(used time.Duration) string { return fmt.Sprintf("%d%%", 100*used/total) })
 	return s.saturation(admin.ProblemCPUSaturated, holders, fmt.Sprintf(
-		"the CPUs of %s are saturated, mostly by %s: look for loops or excess traffic there, set limits.fuel or limits.concurrency, or add a node", s.Self.ID, list))
+		"the CPUs of %s are saturated, mostly by %s: look for loops or excess traffic there, set limits.fuel or limits.concurrency%s",
+		s.Self.ID, list, s.machineAdvice(", or add a node")))
 }
 
 func (s *Snapshot) memorySaturation() []admin.Problem {
@@ -52,7 +53,8 @@ func (s *Snapshot) memorySaturation() []admin.Problem {
 	}
 	holders, list := largestHolders(held, func(b perigee.Bytes) string { return fmt.Sprintf("%d MiB", b/perigee.MiB) })
 	return s.saturation(admin.ProblemMemorySaturated, holders, fmt.Sprintf(
-		"%s has refused work for lack of memory, which was mostly held by %s: look for slow origins or excess traffic there, set limits.concurrency, raise memory in node.toml, or add a node", s.Self.ID, list))
+		"%s has refused work for lack of memory, which was mostly held by %s: look for slow origins or excess traffic there, set limits.concurrency%s",
+		s.Self.ID, list, s.machineAdvice(", raise memory in node.toml, or add a node")))
 }
 
 func (s *Snapshot) outboundSaturation() []admin.Problem {
@@ -61,7 +63,8 @@ func (s *Snapshot) outboundSaturation() []admin.Problem {
 	}
 	holders, list := largestHolders(s.OutboundCalls, strconv.Itoa)
 	return s.saturation(admin.ProblemOutboundSaturated, holders, fmt.Sprintf(
-		"%s has refused outbound calls, because too many were open, mostly by %s: look for slow origins there, raise memory in node.toml and the limit on open files, or add a node", s.Self.ID, list))
+		"%s has refused outbound calls, because too many were open, mostly by %s: look for slow origins there%s",
+		s.Self.ID, list, s.machineAdvice(", raise memory in node.toml and the limit on open files, or add a node")))
 }
 
 // refusedConnections reports the connection limits. Any client can exceed its own, so that does not affect the verdict.
@@ -69,12 +72,21 @@ func (s *Snapshot) refusedConnections() []admin.Problem {
 	switch {
 	case s.Now.Sub(s.ConnectionsFullAt) < refusalWindow:
 		return s.ownProblems(admin.ProblemConnectionsRefused, admin.SeverityWarning, "perigee usage", []string{fmt.Sprintf(
-			"%s has refused client connections, because too many are open: raise max_connections in node.toml and the limit on open files, or add a node", s.Self.ID)})
+			"%s has refused client connections, because too many are open%s",
+			s.Self.ID, s.machineAdvice(": raise max_connections in node.toml and the limit on open files, or add a node"))})
 	case s.Now.Sub(s.ClientCrowdedAt) < refusalWindow:
 		return s.ownProblems(admin.ProblemConnectionsRefused, admin.SeverityInfo, "", []string{fmt.Sprintf(
 			"%s has refused connections from an address that reached max_connections_per_ip, which its log names: raise the limit, or list a load balancer in trusted_proxies or proxy_protocol", s.Self.ID)})
 	}
 	return nil
+}
+
+// machineAdvice returns the end of a message, unless the cluster has neither machines nor a node.toml to change.
+func (s *Snapshot) machineAdvice(text string) string {
+	if s.Simulated {
+		return ""
+	}
+	return text
 }
 
 func (s *Snapshot) saturation(kind admin.ProblemKind, holders []string, message string) []admin.Problem {

@@ -65,3 +65,18 @@ func TestRefusedCallsAndConnectionsAreReportedForAMinute(t *testing.T) {
 		t.Errorf("a minute later: %v", problems)
 	}
 }
+
+func TestSimulatedNodeGetsNoAdviceAboutMachines(t *testing.T) {
+	for simulated, want := range map[bool]int{false: 4, true: 0} {
+		s := &Snapshot{Now: time.Now(), Simulated: simulated}
+		s.CPU.Contention, s.CPU.ByFunction = 1, map[string]time.Duration{"f": time.Second}
+		s.Memory = []runtime.MemoryUse{{Function: "f", BytesAtShortage: perigee.MiB, LastRefusal: s.Now}}
+		s.OutboundRefusedAt, s.OutboundCalls = s.Now, map[string]int{"f": 9}
+		s.ConnectionsFullAt = s.Now
+
+		got := messages(s.saturationWarnings())
+		if len(got) != 4 || strings.Count(fmt.Sprint(got), "add a node") != want {
+			t.Errorf("simulated = %v: got %q", simulated, got)
+		}
+	}
+}

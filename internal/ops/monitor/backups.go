@@ -57,7 +57,7 @@ func (mon *Monitor) BackupStatusSince(ctx context.Context, since time.Time) admi
 
 // missingBackupHints reports data without a backup. The history knows when backup files were written.
 func (mon *Monitor) missingBackupHints(continuous admin.BackupStatus) []admin.Problem {
-	if mon.Disposable {
+	if mon.Simulated {
 		return nil
 	}
 

@@ -44,5 +44,5 @@ func (mon *Monitor) Hints(ctx context.Context, function string) []admin.Problem 
 
 // isIrrelevant reports whether a problem is advice about machines, in a cluster that has none.
 func (mon *Monitor) isIrrelevant(p admin.Problem) bool {
-	return mon.Disposable && problemkind.Named(string(p.Kind)).AboutMachines
+	return mon.Simulated && problemkind.Named(string(p.Kind)).AboutMachines
 }

@@ -44,7 +44,7 @@ type Monitor struct {
 	Traffic    *traffic.Service
 	History    *history.Journal
 	Backups    *upload.Service
-	Disposable bool // see node.Config
+	Simulated  bool // see node.Config
 
 	// Local reads the facts that only this node knows.
 	Local        func(v *perigee.View, now time.Time) diagnosis.Local
@@ -157,6 +157,7 @@ func (mon *Monitor) snapshot() *diagnosis.Snapshot {
 		Members:   mon.Gossip.Members(),
 		Operators: mon.Gossip.Operators(),
 		Ejected:   mon.Ejected(),
+		Simulated: mon.Simulated,
 	}
 }
 
