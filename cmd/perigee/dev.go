@@ -31,7 +31,8 @@ func newDev(t *clusterTarget) *cobra.Command {
 			"DIR contains a perigee.toml, a Workers, Vercel, Lambda, Deno, Node.js or Python project, or a Go server.\n" +
 			"It defaults to the current directory. FILE is a JavaScript, TypeScript or Python file. A file, or a project\n" +
 			"without a perigee.toml, runs on one node unless you pass --regions.\n\n" +
-			"Several projects run in one cluster, where they can call each other and share stores. Each gets its own port.\n\n" +
+			"Several projects run in one cluster, where they can call each other and share stores. Each gets its own port.\n" +
+			"With outbound = [\"fn:api\"] in its perigee.toml, a function reaches api at http://api.internal/.\n\n" +
 			"The values in .env and .dev.vars in the project's directory become the function's secrets and variables.\n\n" +
 			"Other commands reach the cluster with --context dev, or in a second session with --context dev-2.\n" +
 			"Ctrl-C stops the cluster. The project's SQL databases, blobs and Durable Objects are kept for the next run.\n" +

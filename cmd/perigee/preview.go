@@ -15,8 +15,23 @@ import (
 )
 
 func newPreview(t *clusterTarget) *cobra.Command {
-	return newCommandGroup("preview", "List and remove the previews of branches", newPreviewLs(t), newPreviewRm(t))
+	c := newCommandGroup("preview", "List and remove the previews of branches", newPreviewLs(t), newPreviewRm(t))
+	c.Long = previewHelpText
+	return c
 }
+
+const previewHelpText = `A preview is a branch's copy of a function, with its own URL and data. For a preview of each pull
+request, store the output of this command as the CI secret PERIGEE_CREDENTIAL:
+
+    perigee key create --name previews --functions 'shop-preview-*' --hosts staging.example.com --ci
+
+Run the first of these commands after each push, and the second when the pull request is closed:
+
+    perigee deploy --json --preview | jq -er '.function.urls[0]'
+    perigee preview rm shop --if-exists
+
+"perigee help websites" shows how to require a password, and docs/deploy/deploying.md has a workflow for
+GitHub Actions.`
 
 // previewListing is one entry in the output of `perigee preview ls --json`.
 type previewListing struct {
