@@ -574,8 +574,10 @@ func checkStoppedNodes(m *perigee.Manifest, v *perigee.View) error {
 // checkNewPassword refuses to add a password while a stopped node may return with a release that ignores it. Such a node could
 // serve the code that it has to anyone. A new function is safe, because its bundle is never sent to that release.
 func checkNewPassword(m *perigee.Manifest, v *perigee.View) error {
-	fn := v.Desired.Functions[m.Name]
-	if m.PasswordSecret == "" || fn == nil || fn.Live.Manifest.PasswordSecret != "" {
+	if m.PasswordSecret == "" {
+		return nil
+	}
+	if fn := v.Desired.Functions[m.Name]; fn == nil || fn.Live.Manifest.PasswordSecret != "" {
 		return nil
 	}
 
