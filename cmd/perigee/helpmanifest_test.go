@@ -12,7 +12,7 @@ import (
 )
 
 func TestManifestHelpHasValidExampleOfEveryKey(t *testing.T) {
-	optional := regexp.MustCompile(`(?m)^# (\w+ =)`)
+	optional := regexp.MustCompile(`(?m)^# ([\w.]+ =)`)
 	for _, topic := range manifestTopics() {
 		text := topic.example
 		if !slices.Contains([]string{"source", "wasm", "container"}, topic.name) {

@@ -98,7 +98,7 @@ func TestExitStatusIs0OnSuccess1OnFailure2OnUsageError(t *testing.T) {
 		{"dev --tour", 2, "directory is missing"},
 		{"dev --once", 2, "--once requires --tour"},
 		{"dev --regions=", 2, "--regions is empty"},
-		{"dev a b", 2, "unexpected argument"},
+		{"dev a b", 1, "no perigee.toml in a"},
 
 		{"cluster init --region atlantis", 1, "there is no region \"atlantis\""},
 		{"status", 1, "perigee status: no cluster is selected"},

@@ -123,7 +123,7 @@ func TestChangedSecretIsCheckedInEveryRuntime(t *testing.T) {
 		{"single", "", "app.js", pickyScript, "source = 'app.js'\nisolation = 'single'"},
 		{"python", "Python", "app.py", pickyPython, "source = 'app.py'"},
 	}
-	covered := []string{"containerExecutor"} // by testTriedSecrets in package process, which has a sandbox service
+	covered := []string{"containerExecutor", "v8Executor"} // by testTriedSecrets and testV8TriedSecrets in package process
 	for _, tt := range runtimes {
 		covered = append(covered, strings.Fields(tt.covers)...)
 	}

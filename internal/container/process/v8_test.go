@@ -157,6 +157,7 @@ func TestFunctionOnV8KeepsItsGuarantees(t *testing.T) {
 	needWorkerd(t)
 	c := cluster{Cluster: clustertest.Start(t, devcluster.Config{Regions: []perigee.Region{"fra"}}), t: t} // workerd is a child
 	c.run("large secrets arrive unchanged", testV8Secrets)
+	c.run("a changed secret is tried in another process", testV8TriedSecrets)
 	c.run("a split, a deploy and a rollback keep the data", testV8KeepsData)
 	c.run("a revision that throws never goes live", testV8Canary)
 	c.run("a stop waits for background work", testV8Drain)
@@ -174,6 +175,24 @@ func testV8Secrets(t *testing.T, c cluster) {
 
 	c.deployWorker("vault", onV8, `secrets = ["A", "B", "C", "D", "E", "F"]`)
 	c.expect("vault/secret?F", value)
+}
+
+func testV8TriedSecrets(t *testing.T, c cluster) {
+	values := func(v string) map[string][]byte { return map[string][]byte{"GREETING": []byte(v)} }
+	if _, _, err := c.Operator().SetSecrets(t.Context(), "picky", values("old"), &perigee.Policy{}); err != nil {
+		t.Fatal(err)
+	}
+	c.deployWorker("picky", onV8, `secrets = ["GREETING"]`)
+	before := c.get("fra-1", "picky").body
+
+	try := func(v string) error {
+		return c.Operator().TrySecrets(t.Context(), "picky", values(v), &perigee.Policy{})
+	}
+	wantError(t, "a value that breaks the route", try("broken"), "on purpose")
+	if err := try("new"); err != nil {
+		t.Errorf("a good value failed: %v", err)
+	}
+	c.expect("picky", before)
 }
 
 func testV8KeepsData(t *testing.T, c cluster) {
