@@ -150,8 +150,9 @@ test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed bin/pebble bin/v8
 
 # These packages are slow under the race detector, and have no concurrent code.
 sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|internal/builder/(project|pyproject)|placement|schedule
-# QUICK=1 selects the gateway, the runtimes and whole nodes, which also run the storage and cluster code.
+# QUICK=1 selects the gateway, the runtimes, the storage and cluster packages, and whole nodes.
 quickrace = ./node ./state ./edgeproxy/... ./runtime/... ./gossip ./usage $(addprefix ./node/,join webcert worker) \
+	./internal/storage/... ./internal/cluster/... \
 	./internal/container/... $(addprefix ./internal/host/,egress hostcall mailbox socket) ./internal/cli/devcluster
 racepackages = go list $(if $(QUICK),$(quickrace),$(PACKAGES)) | grep -Ev '/perigee/($(sequential))$$'
 # These packages start no goroutines and only compute, and instrumenting them costs more than the tests themselves.
