@@ -202,6 +202,8 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 	if q.rules.Cookies == perigee.CookiesStrip {
 		delete(q.header, "Cookie")
 	}
+
+	// The function's region is left empty, because no node has been chosen to run it yet.
 	q.meta.addGuestHeaders(q.header, "", q.host())
 	q.functionAllowedHere = v.mayServeHere(perigee.ExemptCache)
 	return q

@@ -316,6 +316,7 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 		return attempt.targetNode.Node, err
 	}
 
+	// If the hedged attempt has won, the receipt still names the first candidate.
 	if attempt.targetNode != c {
 		attempt.targetNode.Reason = placement.ReasonHedge
 		v.prepareReceipt(attempt.targetNode)
@@ -389,6 +390,7 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 		meta.upgradeProtocol = protocolWebSocket
 	}
 	if deadline, ok := v.responseHeaderDeadline(ctx); ok {
+		// A deadline that has passed must not become 0, which means no timeout.
 		meta.timeout = max(time.Millisecond, time.Until(deadline))
 	}
 

@@ -110,6 +110,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	}
 	set(headerHopID, m.id)
 
+	// Not every optional header is deleted here. newHopAttempt has already dropped all internal headers.
 	if m.clientIP != "" {
 		set(headerHopClient, m.clientIP)
 	}
@@ -212,6 +213,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 	}
 
 	if t := p.singleValue(headerHopTimeout, false); t != "" {
+		// With 40 bits, the conversion to nanoseconds cannot overflow.
 		ms, err := strconv.ParseUint(t, 10, 40)
 		if err != nil || ms == 0 {
 			p.fail(headerHopTimeout, "the timeout is not a positive number of milliseconds")

@@ -125,6 +125,8 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, clientH
 		timeout := time.AfterFunc(headerTimeout, cancel) // no client waits longer for a handshake
 		resp, _, err := p.cfg.Hops.RoundTrip(ctx, id, r)
 		timeout.Stop()
+
+		// Only a HopError shows that the gateway has not accepted the connection, so that another one may take it.
 		if errors.As(err, new(*perigee.HopError)) {
 			p.log.Debug("another gateway rejected a TLS passthrough connection", "peer", id, "host", host, "err", err)
 			continue

@@ -81,6 +81,7 @@ func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, know
 		}
 	}
 
+	// The list omits invalid pointers that nothing has replaced. They are not collected, so their revisions stay too.
 	for _, e := range h.byID {
 		if !h.replacedIDs[e.id] {
 			wanted[e.body.(*record.Pointer).Revision] = true

@@ -215,6 +215,7 @@ func (n *Node) Close() {
 			n.closeRuntime()
 		}
 		if n.replicator != nil {
+			// These are the guests' outbound connections, which are in use until the runtime has closed.
 			n.replicator.CloseOutlets()
 		}
 

@@ -101,6 +101,8 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 		return out
 	}
 
+	// An unmeasured distance gives a range. Allowed nodes are judged by its upper end, as in routing. Excluded nodes are
+	// judged by its lower end, so RuleCost is the most that a rule can cost.
 	timeOn := func(n *perigee.Peer) (least, most time.Duration) {
 		least, most = m.dataTime(r, n)
 		way := m.rtts.between(from, n.Region)

@@ -70,6 +70,7 @@ type LatencyChange struct {
 // WhatIf simulates a change using the production planner and router. It compares the current and the changed View,
 // assuming that all replicas in both are ready.
 func WhatIf(v *perigee.View, c Change) (Outcome, error) {
+	// Empty lists must appear in JSON as [], not as null.
 	out := Outcome{
 		Lost:      []perigee.NodeID{},
 		Added:     []perigee.NodeID{},

@@ -79,6 +79,8 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 	// The guest works on a copy, because Invoke must not modify req.
 	in := *req
 	if in.Body != nil && in.Body != http.NoBody {
+		// inputBody reports reads as inputs (see below). Its last field exempts the end of a body that is known to be empty,
+		// which tells the guest nothing new.
 		in.Body = countingBody{inputBody{in.Body, q, in.ContentLength == 0}, &q.bytesIn}
 	}
 	q.exchange = &abi.Exchange{
@@ -227,6 +229,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 		q.instanceReusable = false
 	}
 	if err != nil {
+		// classifyError would take an unrecorded error, such as a client disconnect, for a crash of the guest.
 		q.exchange.Note(err)
 		return q.classifyError(ctx, err, "")
 	}

@@ -329,6 +329,7 @@ func (s *resident) supervise() {
 
 	busyInterval, stopTime := busyRecordInterval, maxStopTime
 	if t := s.rev.timeout; t > 0 {
+		// The timeout is checked only when the timer fires, so it has to fire several times within the timeout.
 		busyInterval, stopTime = min(busyInterval, t/4), min(stopTime, t)
 	}
 

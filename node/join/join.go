@@ -109,6 +109,8 @@ func (cfg JoinConfig) attemptJoin(ctx context.Context, key ed25519.PrivateKey) (
 // new one. It retries if a response is lost.
 func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.PrivateKey) (*Membership, joinReply, error) {
 	pub := key.Public().(ed25519.PublicKey)
+
+	// If the operator has named an address that does not respond, that is a mistake, which a relay would hide.
 	s.acceptsRelay = cfg.Advertise == ""
 
 	// Over TCP, the signer cannot observe the port of this node's UDP socket.

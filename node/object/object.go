@@ -109,6 +109,8 @@ func (o *object) closeSockets() {
 // run starts an instance whenever the mailbox has events, until the term retires the object.
 func (o *object) run() {
 	defer o.meter.Release()
+
+	// No instance follows when run returns, so restart only cancels o.life.
 	defer o.restart()
 
 	t := o.term
@@ -145,6 +147,8 @@ func (o *object) run() {
 		cause := o.runInstance()
 		tookEvent := o.mailbox.Detach(cause)
 		failedToStart := !tookEvent && cause != nil
+
+		// A start that was cut short by a move or by the end of the term is no failure. The next iteration handles both.
 		if !failedToStart || o.pause.Load() != nil || !t.check() {
 			failingSince = time.Time{}
 			continue
@@ -159,6 +163,7 @@ func (o *object) run() {
 			continue
 		}
 		if cause.Code == socket.CloseRestart {
+			// resetFor records failures with other codes. A restart counts as one only now that it has not helped.
 			o.recordFailure(failureStart, cause.Reason)
 		}
 		o.mailbox.Reject(mailbox.CloseFrame(cause.Code, cause.Reason))
@@ -200,6 +205,8 @@ func (o *object) runInstance() *mailbox.Reset {
 	if o.life == nil {
 		ctx := context.WithValue(o.meter.Context(c.ctx), termContextKey{}, t)
 		o.life, o.endLife = context.WithCancel(clientregion.WithClients(ctx, &o.clients))
+
+		// The cached path contains the class name, which may differ in this revision.
 		o.code, o.path = c, ""
 	}
 	name := o.name
@@ -259,6 +266,8 @@ func (o *object) runInstance() *mailbox.Reset {
 	defer stopWaiting()
 	delivered := gate.Drain(wait)
 	durable := writes.Wait(wait) == nil
+
+	// Sleep is invisible to clients. If output or writes may have been lost, the clients must see a reset instead.
 	if errors.Is(err, mailbox.ErrAsleep) && !(delivered && durable) {
 		return restarting
 	}

@@ -145,6 +145,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 
 	resp := textResponse(in, http.StatusAccepted, "")
 	if len(list) == 1 {
+		// The sender gets the event ID in exactly the form in which the consumer will see it.
 		m := queue.Message{ID: list[0].ID, Header: list[0].Header}
 		resp.Header["Ce-Id"] = m.Event(function, name)["Ce-Id"]
 	}

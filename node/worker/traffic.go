@@ -99,6 +99,7 @@ func (m *trafficMeter) update(revisions iter.Seq2[perigee.RevisionID, *localRevi
 			out[name] = t
 			spike = spike || l.requestRate.spiking() || l.concurrency.spiking()
 		default:
+			// An idle function stays while it has a counter. Without lastRequestCount, its whole total would count as new.
 			if _, known := rate[name]; !known {
 				delete(m.byFunction, name)
 			}

@@ -140,6 +140,9 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 
 	// A guest may survive a denied allocation, but its state must not become that of all later instances.
 	err = start(ctx, i)
+
+	// The suffix tells a shortage on the node from other denials, such as by limits.memory. A shortage takes precedence
+	// over start's error, which it may have caused.
 	if strings.HasSuffix(i.memory.denialReason, ErrMemory.Error()) {
 		return ErrMemory
 	}

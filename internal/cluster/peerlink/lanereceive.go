@@ -116,6 +116,8 @@ func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool) {
 	}()
 	defer lane.closeWith(ls.parent)()
 
+	// The frame names the parent connection, the lane and the stream that wants it. A varint cannot be negative, so the
+	// stream ID is shifted by one: noStream (-1), which stands for a common lane, is sent as 0.
 	used, err = lane.attach(frameLane, func(b []byte) []byte {
 		return quicvarint.Append(quicvarint.Append(appendString(b, ls.parent.sharedID()), number), uint64(wantedBy+1))
 	})

@@ -190,11 +190,14 @@ func (l *Link) pingDirectPaths(now time.Time, conns []*conn) {
 			}
 		}
 
+		// A peer beyond the budget gets no new ping, but one that is already unanswered is followed up.
 		since, unanswered := w.conn.pings.pending()
 		*budget--
 		if *budget < 0 && unanswered == 0 {
 			continue
 		}
+
+		// The slack keeps a node that is short of CPU time from blaming the path for its own delay.
 		if w.conn.overdue(now.Add(-l.starvation.slack())) {
 			l.routes.doubt(w.conn.claims.ID, since)
 		}

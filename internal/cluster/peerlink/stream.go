@@ -244,6 +244,8 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 		return nil
 	}
 
+	// A replacement counts as a gain if it has doubled the congestion window. After replacements without a gain, isStuck
+	// observes the next lane for longer.
 	if old := s.ownLane(); old != nil {
 		window := old.quicConn.ConnectionStats().CongestionWindow
 		s.send.replacements++

@@ -198,6 +198,8 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 	}
 	if o.StartAfter != "" && token == "" {
 		after = s.prefix + escapePrefix(o.StartAfter)
+
+		// The cut may split a character. A shorter name only starts the listing earlier, and pageOf drops the extra keys.
 		after = strings.ToValidUTF8(after[:min(len(after), maxS3NameBytes)], "")
 	}
 

@@ -28,6 +28,9 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 
 	v, key, r := s.cfg.View(), c.Key(), c.Request
 	timeout, primary, election := forwardTimeout, s.primaryOf(v, key), s.latestElection(v, key)
+
+	// The full timeout is not worth waiting for if the node seems to be down, or if another replica may answer the call
+	// (hasAlternative).
 	if p := v.Observed.Nodes[node]; hasAlternative || p == nil || p.State != perigee.NodeAlive {
 		timeout = primaryDownWait
 	}

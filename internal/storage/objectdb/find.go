@@ -93,6 +93,8 @@ func (s *Service) askForOwner(ctx context.Context, ref Ref) (Owner, error) {
 	cells := slices.DeleteFunc(group.Cells(v, ref.Function), func(c group.Cell) bool {
 		return c.Key.Jurisdiction() != j && c.Cell != directory
 	})
+
+	// An ID may name the cell in which the object was created. If that cell is unknown, there is no object to find.
 	birth, _ := ref.origin()
 	_, hasBirthCell := group.FindCell(v, group.Key{Function: ref.Function, Cell: birth})
 	switch {

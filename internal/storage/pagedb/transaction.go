@@ -233,6 +233,7 @@ func (f *File) takeSnapshot() error {
 	}
 
 	if top != nil {
+		// A batch is one version, however many commits it holds, and base is the version before it.
 		f.bookmark.Version = top.base + 1
 	} else {
 		f.pages = f.stored.Pages
@@ -297,6 +298,9 @@ func (f *File) Reserve() error {
 		return ErrOutdated
 	}
 
+	// ErrNotLeader here means that a handover has begun or that this node has no term. The snapshot is still readable, and
+	// ErrBusy fails only the statement, whereas another error would abort the transaction. wantsLock stays set, so the next
+	// Begin asks for the hold again and can report ErrNotLeader before any SQL has run.
 	hold, err := d.holdLeadership()
 	if errors.Is(err, replica.ErrNotLeader) {
 		return ErrBusy

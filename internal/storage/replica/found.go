@@ -121,8 +121,10 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 		err := g.fault
 		if !errors.Is(err, store.ErrDamaged) {
 			err = db.Update(true, func(tx *store.Tx) error {
+				// The old leader may have acknowledged entries that this replica does not know to be committed.
 				last, err := applyRemainingLog(tx, tx, g.state.Applied)
 				if !complete {
+					// wasAside is false, because this copy has been in service until now.
 					h.cfg.Forking(name, group, false, tx)
 				}
 				h.fork(tx, state, number, Origin{Group: g.group, Index: last, Complete: complete})

@@ -96,6 +96,8 @@ func (g *Group) handleReady(rd raft.Ready) error {
 		}
 		if g.fault != nil && !errors.Is(g.fault, store.ErrDamaged) {
 			g.log.Info("replica recovered")
+
+			// With reconfigured set, afterChange publishes the recovery and lets a sole voter campaign again.
 			g.fault, out.reconfigured = nil, true
 		}
 	}

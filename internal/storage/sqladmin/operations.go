@@ -69,10 +69,14 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 	case EraseHistory:
 		err = f.EraseHistory(ctx)
 	case Delete:
+		// Removed is set once the stored state reflects a manifest without the database. i is valid here, because a database
+		// that is neither declared nor stored was refused above.
 		if c.Declared || summary.Databases[i].Removed.IsZero() {
 			return nil, group.Errorf(http.StatusConflict, "database %s is in use: deploy %s without it first, and wait for the rollout to finish", c.Database, c.Function)
 		}
 		drop := &store.Command{ID: store.NewRequestID(g.Now()), Ops: []store.Op{{Kind: store.OpDropDatabase, Bucket: c.Database}}}
+
+		// needsSpace is false, so that a database can be deleted while the disk is nearly full.
 		_, err = s.cfg.Groups.Write(ctx, g, drop, false)
 	default:
 		return nil, group.Errorf(http.StatusBadRequest, "%s does not know the operation %.40q: upgrade that node", s.cfg.Self, c.Operation)

@@ -125,6 +125,8 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 	}
 
 	report.Applied = names
+
+	// The bookmark is for undoing the migrations, which takes earlier contents and an undo point.
 	if start.Size > 0 && m.conn.undo != pagedb.UndoNever {
 		report.Before = start.Bookmark
 	}

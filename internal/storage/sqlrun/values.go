@@ -133,6 +133,8 @@ func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 			b = r.appendColumn(b, stmt, i)
 		}
 		b = append(b, closing)
+
+		// In both cases the call has been aborted, and its outcome is already in r.out.
 		if r.out.Discarded || !r.reserve(len(b)) {
 			return result, count
 		}
