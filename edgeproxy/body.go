@@ -205,6 +205,8 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 
 	// A read that began before the response may belong to a refused attempt, and the current attempt needs its data.
 	began, buffering, limit := time.Now(), b.bufferingForReplay.Load(), b.replayLimit()
+
+	// The first read may write a 100 Continue, which needs a deadline too. beforeRead fails once reads have been aborted.
 	if !b.stallGuard.beforeRead(b.bytesRead.Load() == 0, b.readTimeout()) {
 		return 0, os.ErrDeadlineExceeded
 	}

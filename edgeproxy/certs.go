@@ -125,6 +125,7 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 		hello = &named
 	}
 
+	// crypto/tls sends that alert when it gets neither a certificate nor an error.
 	if !c.cfg.View().Desired.HasHost(name) {
 		c.cfg.Metrics.certRequests.WithLabelValues("unknown-host").Inc()
 		return nil, nil

@@ -51,6 +51,8 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 		// A new primary is tried at once, but the one that has just failed only after an interval.
 		c, why := v.primaryCandidate()
 		if why == "" && (c.Node != tried || time.Since(triedAt) >= primaryRetryInterval) {
+			// The count stays above zero after a failure, so that a local run copies the request that an earlier hop may still
+			// use.
 			v.attempts, v.candidateStorage[0] = min(v.attempts, 1), c // waiting, not counting, limits the attempts
 			_, err := v.tryFirstCandidate(ctx, v.candidateStorage[:1], time.Now())
 			if err == nil && v.response.replaying.Load() {

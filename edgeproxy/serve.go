@@ -187,6 +187,8 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 	if r.Body != nil && r.Body != http.NoBody && r.ContentLength != 0 {
 		v.body = newReplayableBody(r, &v.stallGuard, p.cfg.MinBodyRate)
 		v.body.frameBudget = v.clientSession.BudgetOf(r)
+
+		// Without full duplex, net/http discards the unread part of an HTTP/1 body as soon as the response begins.
 		if d, ok := w.(interface{ EnableFullDuplex() error }); ok {
 			v.mustDrainBody = r.ProtoMajor == 1
 			_ = d.EnableFullDuplex() // HTTP/2 and HTTP/3 are always full duplex
@@ -296,6 +298,7 @@ func (v *requestState) validateAndRoute() *errorResponse {
 		return v.noRouteError(path)
 	}
 
+	// The scheme is the client's, so it is https if a trusted proxy has already terminated TLS.
 	if v.redirectToHTTPS && v.meta.scheme == "http" {
 		return &errorResponse{
 			status:     http.StatusPermanentRedirect,
@@ -484,6 +487,8 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 		if v.isPatient() { // the function may stay silent for as long as the client waits
 			excused = v.clientIsWaiting
 		}
+
+		// This is an idle timeout. Only its first period is shortened by the time that the request has already taken.
 		v.stallGuard.idleCtx, cancel = withExcusableTimeout(ctx, limit-time.Since(v.startedAt), limit, excused)
 		ctx = v.stallGuard.idleCtx
 	}

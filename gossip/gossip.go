@@ -172,6 +172,7 @@ func New(conf Config) (*Gossip, error) {
 	local.status.Incarnation = uint64(time.Now().UnixMilli())
 	local.status.Seq = 0
 
+	// publishDesired builds on the previous View, so there has to be one.
 	g.view.Store(&perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{}})
 	if err := g.load(conf.FS, conf.Dir, g.logger); err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)

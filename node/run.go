@@ -143,6 +143,7 @@ func (n *Node) Run(ctx context.Context) error {
 			n.finishWork(context.Background())
 			upgrades = nil // the listeners are closed
 		case program := <-upgrades:
+			// Only one process may own the data directory, so runUpgrade stops these components for the successor.
 			over, toStop := n.runUpgrade(ctx, program, slices.Concat(inner, dns))
 			if toStop != nil { // stopped during the handover; in-flight requests still use the successor's stores
 				defer toStop.Stop(n.cfg.DNSDrainTimeout + n.cfg.DrainTimeout + successorStopTimeout)
@@ -158,6 +159,7 @@ func (n *Node) Run(ctx context.Context) error {
 		case <-failed.Done():
 			running = false
 			if cause := context.Cause(failed); errors.Is(cause, ErrRemoved) || errors.Is(cause, join.ErrSuperseded) {
+				// The drain needs a new context, because the canceled one would end it at once.
 				n.drain(context.Background()) // finish in-flight requests
 			}
 		}

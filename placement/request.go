@@ -184,13 +184,13 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	if o.isSaturated() { // the node's own median says how long a request occupies a slot, and is fresh while it is busy
 		s.Wait = s.Service * time.Duration(o.usedSlots+1-o.slots) / time.Duration(o.slots)
 	}
-	s.Service = cmp.Or(f.Duration, s.Service)
+	s.Service = cmp.Or(f.Duration, s.Service) // the node's median was for the wait; the run itself takes the function's expected time
 
 	s.Way = c.estimatedRTT
 	if f.Measured && !c.isEntryNode {
 		s.Way = f.RTT
 	}
-	s.Start = c.containerStart
+	s.Start = c.containerStart // even a warm replica may have stopped its container
 	if c.warmth < perigee.Warm {
 		s.Start = cmp.Or(f.Start, c.containerStart, defaultColdStartTime)
 	}
@@ -267,6 +267,9 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 		if n.class != o.class || n.score.Start > 0 || n.score.Way >= o.score.Way {
 			continue
 		}
+
+		// The nearer node is farther from the target. Without a configured target, that is the data that the route was seen to
+		// use.
 		if n.score.Target > o.score.Target && r.nearTarget == nil {
 			return ReasonNearData
 		}

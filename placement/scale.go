@@ -114,7 +114,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			d.run()
 			if review && d.mayMove() {
 				placed = d.placeForPastDemand()
-				if !placed {
+				if !placed { // after a placement, the review stays due, so that a later step can place the next replica
 					f.reviewedAt = now
 				}
 			}

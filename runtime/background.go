@@ -135,7 +135,7 @@ func (q *invocation) continueInBackground(answered bool) {
 	if q.rev.program == nil && !exchange.Answer.Lost() {
 		exchange.Answer.Client = nil // After wait_until, a disconnect is no longer an event for the guest or its result.
 	}
-	if !answered || q.guestResponded {
+	if !answered || q.guestResponded { // a guest that has already returned has nothing left to detach
 		return
 	}
 
@@ -147,7 +147,7 @@ func (q *invocation) continueInBackground(answered bool) {
 	// Invoke is about to return, so the guest must no longer use the response writer or the request body.
 	work.delivered.Store(true)
 	exchange.Answer.Leave()
-	if q.component != nil {
+	if q.component != nil { // a component may have a read in progress while it runs
 		exchange.Await(q.interruptBodyRead)
 	}
 	exchange.Request.Body = nil

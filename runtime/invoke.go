@@ -220,7 +220,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		}
 		defer func() {
 			if err != nil {
-				r.cpuLimiter.release(rev.function, 0, 0)
+				r.cpuLimiter.release(rev.function, 0, 0) // the guest has not run, so there are no times to record
 			}
 		}()
 	}
@@ -237,7 +237,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		r.unmapIdleRevisions() // the woken code may have exceeded the budget for mapped code
 	}
 
-	i, err = r.getInstance(ctx, rev, true)
+	i, err = r.getInstance(ctx, rev, true) // true allows an instance from the pool
 	if errors.Is(err, sandbox.ErrMemory) && isAlone(w) && rev.module.ExpectsMemory() {
 		// No other node can take the request, and memory should be free soon, so it waits instead of being rejected.
 		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
@@ -254,7 +254,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 	}
 
 	if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
-		i.End(true)
+		i.End(true) // it has not run, so it is clean and can return to the pool
 		return nil, err
 	}
 	return i, nil

@@ -56,6 +56,7 @@ type residentRequest struct {
 func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.Binding, w http.ResponseWriter, req *http.Request) (usage Usage, err error) {
 	defer r.releaseRevision(rev)
 
+	// A key names an instance that requests share. Without one, the request gets an instance of its own.
 	if a, ok := w.(Accepter); ok && b.Key != "" { // No other node can serve it, and Accept must not block in post.
 		a.Accept()
 	}

@@ -79,7 +79,7 @@ func (c Change) Description() string {
 		ActionTokenCreate:     "created token " + target,
 		ActionTokenRevoke:     "revoked token " + target,
 		ActionKeyAdd:          "added key " + target,
-		ActionKeyRename:       "renamed key " + c.Target,
+		ActionKeyRename:       "renamed key " + c.Target, // Detail has the new name
 		ActionKeyRevoke:       "revoked key " + target,
 		ActionNodeJoin:        "added node " + target,
 		ActionNodeRemove:      "removed node " + target,

@@ -187,6 +187,8 @@ func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 		if err == nil {
 			r.updateStats(stats, last.runOrNil(), started)
 			run := lease.localize(last, now)
+
+			// A run with a lease may still be in progress, so its record stays until it ends.
 			if r.isFromWrongClock(run, now) && !holdsLease(run, now.Add(runClaimLeadTime)) {
 				r.log.Warn("forgetting a scheduled run that a wrong clock has started early", "function", j.function, "slot", run.Slot)
 				if err = r.runStore.forget(ctx, j.function, s.ID, last); err == nil {
@@ -221,6 +223,8 @@ func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.Schedule, scheduledAt time.Time, last *storedRun) error {
 	now := time.Now()
 	e := &storedRun{Run: schedule.Run{Slot: scheduledAt, Node: r.cfg.Self, Began: now, Seen: now, Tries: 1}}
+
+	// A retry replaces the record of the earlier attempt. Without an ETag, the write succeeds only if there is no record.
 	if last != nil && last.Slot.Equal(scheduledAt) {
 		e.Tries, e.etag = last.Tries+1, last.etag
 	}

@@ -70,7 +70,7 @@ func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on peri
 		}
 		s, err := d.answerReleaseCall(ctx, revision, pointer, at, d.selfClaims)
 		if err != nil {
-			err = command.Refusal(err.Error())
+			err = command.Refusal(err.Error()) // a local call cannot get lost, so its error is final
 		}
 		return s, err
 	}

@@ -23,7 +23,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 		Epoch:      c.Epoch,
 		Node:       c.Node,
 		Made:       c.Time.UTC(),
-		Missing:    []string{},
+		Missing:    []string{}, // [] instead of null in JSON
 		Fallbacks:  slices.Clone(c.Fallbacks),
 		Services:   slices.Clone(c.Services),
 		genesis:    c.Genesis,
@@ -59,6 +59,8 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 			b.Stranded = append(b.Stranded, name)
 			continue
 		}
+
+		// A group counts as restorable state only if the records name a primary for its function.
 		kept[name] = len(b.Desired().Homes[group.KeyNamed(name).Function]) > 0
 	}
 

@@ -40,6 +40,8 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 	if !t.admit(c, mailbox.Frame{Kind: mailbox.FrameAlarm, Text: true, Data: a.Event()}) {
 		return objectdb.ErrNotRun
 	}
+
+	// The mailbox calls Woken only for an instance that starts while the alarm is waiting.
 	if c.object.mailbox.HasInstance() {
 		c.Woken()
 	}

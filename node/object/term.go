@@ -182,7 +182,7 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	}
 
 	ref := objectdb.Ref{Function: t.key.Function, Namespace: c.head.namespace, ID: c.head.id}
-	claimable := t.isClaimable(ref, c.head)
+	claimable := t.isClaimable(ref, c.head) // reads the store, so it comes before the lock
 
 	t.mu.Lock()
 	defer t.mu.Unlock()

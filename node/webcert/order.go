@@ -192,6 +192,8 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 		return err
 	}
 	s.mu.Lock()
+
+	// Work on the account is listed among the orders, under the CA's directory URL.
 	if change := s.orders[s.acmeDirectoryURL()]; change != nil && change.Running {
 		s.mu.Unlock()
 		return errWaitingForIssuer // the account key may be rotated at any moment

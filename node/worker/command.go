@@ -28,6 +28,7 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	}
 	defer spending.End()
 
+	// The empty node ID lets the bundle come from any node that advertises it.
 	if err := r.Ensure(ctx, rev, perigee.Held, ""); err != nil {
 		return 0, err
 	}

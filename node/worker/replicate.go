@@ -352,6 +352,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	r.canaries.finishDueCanaryRuns(now)
 	r.recordGoodRevisions(view, now)
 
+	// idle is read before keepForRollback starts its downloads, which wait until the initial loads are done.
 	r.mu.Lock()
 	idle := len(r.replicationInProgress) == 0
 	r.mu.Unlock()

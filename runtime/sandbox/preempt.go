@@ -72,6 +72,8 @@ func (b *memoryBudget) chooseVictims(now time.Time) (aborts []func(), collect bo
 	missing, share := -b.free, b.totalBytes
 	for _, c := range b.queue {
 		waited := now.Sub(c.queuedAt)
+
+		// A claimant with running instances still makes progress, so it waits longer before it preempts others.
 		overdue := waited >= preemptBusyAfter || (waited >= preemptAfter && c.account.running == 0)
 		if c.owed && overdue { // only an account within its share may preempt others
 			missing += c.bytes

@@ -200,6 +200,8 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 	if err != nil {
 		return nil, err
 	}
+
+	// These rules are appended to the text of the ignore file, whose last line may lack a newline.
 	extraRules := "\n" + p.extraIgnoreRules
 	if assets {
 		extraRules += assetsIgnoreRules
@@ -224,6 +226,8 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 		if i > 0 && s.name == list[i-1].name {
 			return nil, fmt.Errorf("%s and %s are the same name after Unicode normalization: remove one", quote(list[i-1].path), quote(s.path))
 		}
+
+		// The file has no offset in the archive yet, so 0 stands in for it.
 		if err := tree.add(s.name[len(filesPrefix):], 0, s.size); err != nil {
 			return nil, fmt.Errorf("%s: %w", quote(s.path), err)
 		}

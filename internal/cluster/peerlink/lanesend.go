@@ -84,6 +84,8 @@ func (l *Link) serveLane(c *conn) {
 		return
 	}
 
+	// The type of the first frame says what the lane is for. Each payload starts with the ID of the parent connection. A
+	// stripe adds its number, and an ordinary lane adds its number and the stream that it was opened for.
 	p := payloadReader{remaining: payload}
 	parentID := p.readString()
 	if t == frameSpareLeg {
@@ -102,6 +104,7 @@ func (l *Link) serveLane(c *conn) {
 		return
 	}
 
+	// The peer adds 1 to the stream ID, because a varint cannot hold noStream, which is -1.
 	wantedBy := quic.StreamID(p.readVarint()) - 1
 	if t != frameLane || p.err != nil {
 		return

@@ -63,7 +63,7 @@ func raceTransports(ctx context.Context, first, second transportKind, attempts m
 			}
 			if won.q != nil || isHandshakeRejection(r.err) {
 				cancel()
-				begun = true
+				begun = true // the race is decided, so the second dial must not start
 			}
 		}
 		if !begun {

@@ -330,13 +330,18 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 		}
 
 		r := c.region(o.Region)
-		waited := c.results - r.triedAt + 1
+		waited := c.results - r.triedAt + 1 // at least 1, so that a region that was just tried can still be chosen
+
+		// share counts NotFound and every worse status, so all 4xx, 5xx and unanswered requests. With that many failures, even
+		// a region that is too far away to be faster may give better answers.
 		mayGain := leavesRoomToGain(o, current) || current.share(NotFound) >= excessToLeave
 		worthExploring := !o.Cold && mayExplore && mayGain
 		switch {
 		case r != c.nearest && now.Before(c.heldUntil): // a settled route has moved recently
 			continue
 		case r == c.nearest, r == c.proposed:
+			// The nearest region is the default, and the proposed one is predicted to be fastest. Both are tried even if
+			// they are not worth exploring, and their wait counts double so that their turn comes sooner.
 			waited *= 2
 		case !worthExploring || c.results < r.notBefore:
 			continue

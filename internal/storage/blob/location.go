@@ -151,7 +151,7 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 
 		err = attempt(s)
 		if sc := scope.From(ctx); sc != nil && inService { // another service has answered
-			sc.NoteInput()
+			sc.NoteInput() // the answer may have shown the guest another client's write
 		}
 		if _, moved := errors.AsType[*movedError](err); moved {
 			continue

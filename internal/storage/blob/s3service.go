@@ -119,10 +119,11 @@ func (s *s3Service) result(ctx context.Context, err error) error {
 		e.Code == "ExistingObjectIsFile", e.Code == "ExistingObjectIsDirectory":
 		err = invalid("the S3 service %s refuses the request: %v", s.name, err)
 	case errors.Is(err, errReadOnly):
-		err = errReadOnly
+		err = errReadOnly // this node has refused the write during a restore drill, so the service is not at fault
 	case errors.As(err, new(credentialsError)):
 		failure, err = err, unavailable("%v", err)
 	case isTransient(err), errors.Is(err, errS3Unresponsive):
+		// outageError matches ErrOutage, which tells callers that the failure may end by itself.
 		failure, err = err, outageError{unavailable("the S3 service %s failed: %v", s.name, err)}
 	default:
 		failure, err = err, unavailable("the S3 service %s failed: %v", s.name, err)

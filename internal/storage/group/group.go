@@ -156,6 +156,8 @@ func (s *Service) Found(ctx context.Context, function string) error {
 	if err != nil {
 		return err
 	}
+
+	// A group that exists here without a recorded primary lacks only its announcement.
 	if st.Replicas.Group(function) != nil {
 		return s.announceOnceLeader(ctx, Main(function))
 	}
@@ -165,12 +167,16 @@ func (s *Service) Found(ctx context.Context, function string) error {
 		return err
 	}
 	defer st.Replicas.Discard(db)
+
+	// Without a Chooser, the group would pass for one of an earlier release, whose primary does not follow its traffic.
 	if err := db.Update(false, func(tx *store.Tx) error {
 		tx.SetSettings(store.Settings{Chooser: store.ChosenAutomatically})
 		return nil
 	}); err != nil {
 		return err
 	}
+
+	// A function's first group has generation 1.
 	if err := s.CreateGroup(st, Main(function), 1, db); err != nil {
 		return err
 	}

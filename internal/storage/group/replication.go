@@ -156,11 +156,13 @@ func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error
 			continue
 		}
 		r.Replicas = append(r.Replicas, Replica{Node: m.Node, Voter: m.Voter, Current: m.Current})
+
+		// A silent member is not catching up, and neither is one with a full disk, which gets no entries.
 		catchingUp := !m.Current && m.SilentSince.IsZero() && !slices.Contains(target.Full, m.Node)
 		r.Changing = r.Changing || catchingUp
 
 		// A write waits only for the nearest member that can acknowledge it.
-		acknowledges := m.Current && (m.Voter || status.Voters() == 1)
+		acknowledges := m.Current && (m.Voter || status.Voters() == 1) // a sole voter's learner is its standby
 		if rtt := s.rtt(v, m.Node); acknowledges && (r.WriteLatency == 0 || rtt < r.WriteLatency) {
 			r.WriteLatency = rtt
 		}

@@ -46,7 +46,7 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 	case store.Away: // no copy is left
 		corrections[birth] = unlisted
 	case store.Sealed: // the latest copy was given away, so its cell takes it back
-		epoch = generation
+		epoch = generation // the new generation exceeds every epoch that a cell has issued
 		row.State, row.Epoch = store.Owned, epoch
 		corrections[winner] = row
 	}
@@ -61,6 +61,9 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 	if _, deleted := corrections[birth]; present.State == store.Sealed && !deleted {
 		entry.State = store.Sealed
 	}
+
+	// The birth cell has lost the move and still takes itself for the owner. Its copy is sealed just above the epoch that
+	// chooseOwner gave it, but not above the winner's.
 	if !present.HasLeft() {
 		entry = sealedAfter(min(max(present.Epoch, states[birth].Clock), epoch-1))
 	}

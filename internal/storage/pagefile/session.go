@@ -111,6 +111,8 @@ func (s *Session) connect(f *File, b beginning) error {
 	// The primary is told which version this node's cached pages belong to.
 	from := s.service.cache.positionOf(f.target)
 	b.History, b.Version = from.history, from.version
+
+	// A watched session sends heartbeats, so that the primary can tell an idle client from a dead one.
 	// The default limit frees the lock of a dead node soon enough.
 	b.Watched = f.options.IdleTimeout < 0 || f.options.IdleTimeout > pagedb.DefaultIdleTimeout
 
@@ -163,7 +165,7 @@ func (s *Session) connect(f *File, b beginning) error {
 	if resp.StatusCode == http.StatusNotFound {
 		return fmt.Errorf("the primary of the state of %s has no SQL databases: upgrade that node", f.target.function)
 	}
-	return errors.New(cmp.Or(group.ResponseError(resp).Error(), resp.Status))
+	return errors.New(cmp.Or(group.ResponseError(resp).Error(), resp.Status)) // the body may be empty
 }
 
 func (s *Session) attach(f *File, l link) {

@@ -305,6 +305,7 @@ func (g *Group) restart() error {
 	g.scheduleErasure() // the files may still contain a bucket that was deleted before the restart
 	g.applied.Store(g.state.Applied)
 
+	// A sole voter needs no other vote, so it does not wait for an election timeout.
 	if g.state.Config.isSoleVoter(g.id) {
 		if g.state.Applied == g.raftLog.last { // reads work even if the disk is too full for an election
 			g.soleVoter.Store(true)

@@ -157,7 +157,7 @@ func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name st
 			Term:     &header.Term,
 			Snapshot: state.snapshot(),
 		}) // fails only for responses
-		g.guarded(g.advance)
+		g.guarded(g.advance) // installs the snapshot if Raft has accepted it, and discards it otherwise
 	})
 	_, err = g.await(ctx, stepped)
 	return err

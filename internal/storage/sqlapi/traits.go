@@ -158,7 +158,7 @@ func tokens(sql string) iter.Seq2[string, int] {
 			case c <= ' ':
 				i++
 				continue
-			case strings.HasPrefix(sql[i:], "\ufeff"):
+			case strings.HasPrefix(sql[i:], "\ufeff"): // SQLite treats a byte order mark as a space
 				i += len("\ufeff")
 				continue
 			case strings.HasPrefix(sql[i:], "--"):

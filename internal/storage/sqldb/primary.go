@@ -156,9 +156,10 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	switch {
 	case ses == nil && expectsSession && !g.Reads():
 		return nil, replica.ErrNotLeader // a node that has just started may wrongly take itself for the primary
-	case c.Close:
+	case c.Close: // a held session was closed above, because Close never resumes one
 		return &reply{}, nil
 	case c.receiptExpired(s.cfg.Groups.Clock().Now()):
+		// The store may forget the receipt of an earlier attempt before this one has the lock, so the write could run twice.
 		if ses != nil {
 			ses.close()
 		}
@@ -217,7 +218,7 @@ func (s *Service) runInSession(ctx context.Context, g *replica.Group, ses *sessi
 	if err != nil || head.Confirmation.Leader != leading || g.Leadership() != leading {
 		head.Confirmation.Leader = replica.Leadership{}
 	} else if head.Confirmation.Proved && !head.Confirmation.Leased {
-		head.Confirmed = leading
+		head.Confirmed = leading // release 0.4 reads only this field
 	}
 	c.confirmation = head.Confirmation
 
@@ -228,6 +229,10 @@ func (s *Service) runInSession(ctx context.Context, g *replica.Group, ses *sessi
 	if err != nil {
 		ses.close()
 		e := sqlrun.FileError(err)
+
+		// The reason tells the client what it may repeat. Unavailable promises that this call alone is safe to repeat. That is
+		// untrue if its commit may still take effect, or if the earlier statements of its transaction were lost with the
+		// session.
 		switch unknown := out.Committed && !errors.Is(err, pagedb.ErrAborted); {
 		case unknown:
 			e = errUnknownOutcome(err)
@@ -303,10 +308,10 @@ func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, hea
 
 	aborted := out.Cause != nil || (out.Discarded && out.Error != nil)
 	switch {
-	case out.NeedsWrite:
+	case out.NeedsWrite: // nothing has happened, and the caller repeats the call as a write
 		return nil
 	case aborted && !out.Committed:
-		out.Results = nil
+		out.Results = nil // unconfirmed results must not leave the node
 		return out.Cause
 	case out.Error == nil && s.InTransaction() && c.request.Traits().OnlyBegins(): // the answer reveals nothing
 		return nil

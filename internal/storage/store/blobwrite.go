@@ -191,6 +191,8 @@ func (tx *Tx) writeChunk(s *BlobStore, op *Op, now time.Time) Failure {
 		if multipart == nil {
 			return NoSuchMultipart
 		}
+
+		// "parent != 0" lets SQLite use the partial index on (parent, start, part). start is 0 until the upload is completed.
 		replaced = tx.findBlob("INDEXED BY blobs_by_parent WHERE parent != 0 AND parent = ? AND start = 0 AND part = ?", multipart.id, args.Part)
 	}
 
@@ -207,6 +209,8 @@ func (tx *Tx) writeChunk(s *BlobStore, op *Op, now time.Time) Failure {
 	if b.id != 0 && tx.queryInt("SELECT 1 FROM blob_chunks WHERE id = ?", b.chunkID(args.Offset/BlobChunkBytes)) == 1 {
 		added = 0
 	}
+
+	// OpBlobPut completes the upload, so all other chunks must have arrived.
 	if op.Kind == OpBlobPut && b.Size+added != args.Size {
 		return BlobUploadMissing
 	}
@@ -236,7 +240,7 @@ func (tx *Tx) writeChunk(s *BlobStore, op *Op, now time.Time) Failure {
 		}
 		b.state, b.parent, b.Part = blobPart, multipart.id, args.Part
 		multipart.Size += b.Size
-		tx.saveBlob(b, time.Time{})
+		tx.saveBlob(b, time.Time{}) // a part has no expiry of its own
 		tx.saveBlob(multipart, now.Add(multipartLifetime))
 	}
 	return Succeeded

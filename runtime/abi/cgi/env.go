@@ -36,7 +36,7 @@ func Reserved(name string) bool {
 // that can contain a NUL byte, is truncated there.
 func (c *Call) Env(base map[string]string) []string {
 	r := c.Request
-	env := make([]string, 0, len(base)+len(r.Header)+20)
+	env := make([]string, 0, len(base)+len(r.Header)+20) // 20 is room for the meta-variables
 	for _, name := range slices.Sorted(maps.Keys(base)) {
 		if !Reserved(name) {
 			env = append(env, name+"="+base[name])
@@ -58,7 +58,7 @@ func (c *Call) Env(base map[string]string) []string {
 	set("SERVER_PROTOCOL", protocolOrDefault(r.Proto))
 	set("REQUEST_METHOD", methodOrDefault(r.Method))
 	set("REQUEST_URI", requestURI(r))
-	set("SCRIPT_NAME", "")
+	set("SCRIPT_NAME", "") // the program is at the root, so the whole path is PATH_INFO
 	set("PATH_INFO", pathInfo)
 	set("QUERY_STRING", r.URL.RawQuery)
 

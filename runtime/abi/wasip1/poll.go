@@ -42,7 +42,7 @@ func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 		return errnoFault
 	}
 	out, ok := m.Read(uint32(p[1]), n*eventSize)
-	if !ok || !m.WriteUint32Le(uint32(p[3]), 0) {
+	if !ok || !m.WriteUint32Le(uint32(p[3]), 0) { // the write detects a bad result pointer before the wait
 		return errnoFault
 	}
 
