@@ -156,6 +156,7 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool
 	}
 	list.apply(v, m.region.Choice, candidates)
 
+	// A class chooses only a region. Between two nodes of that region, the ranking still decides.
 	firstTwoShareRegion := len(candidates) > 1 && candidates[0].Region == candidates[1].Region
 	return m.region.Index == 0 && (!m.region.Decided || firstTwoShareRegion)
 }

@@ -222,6 +222,8 @@ func (p *Proxy) Run(ctx context.Context) error {
 		for _, l := range p.listeners {
 			_ = l.server.Close() // Serve reports the same errors
 		}
+
+		// A server closes only the listeners that it has begun to serve.
 		for _, l := range p.listeners {
 			_ = l.Close() // may already be closed
 		}
@@ -231,7 +233,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 	err := group.Wait()
 	cancel()
 	if p.sniRouter != nil {
-		p.cancelLifetime()
+		p.cancelLifetime() // ends the passthrough connections
 		p.sniRouter.wg.Wait()
 	}
 	if p.certs != nil {

@@ -311,6 +311,7 @@ func (s *recordSet) archiveLogins(auth *authState) *loginArchive {
 	}
 
 	// Wait for enough new logins, so that each login is recompressed only about eight times.
+	// Both thresholds count records, and a login has two: its token and its redemption.
 	if 2*len(more) < max(minRecordsToArchive, s.archivedLogins.len()/8) {
 		return s.archivedLogins
 	}

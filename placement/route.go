@@ -114,7 +114,7 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 		if fn == nil {
 			// The rollout leaves this node no revision to run. Like a draining node, it can still supply the bundle.
 			fn = d.Function
-			status = min(status, nodeDraining)
+			status = min(status, nodeDraining) // an unavailable or excluded node keeps its lower status
 		}
 		warmth := p.Revisions[fn.Live.ID]
 		if c.count(status, warmth) != nodeEligible {

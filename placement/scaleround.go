@@ -148,6 +148,8 @@ func (d *scalingRound) recomputePlan() {
 			avoided:       s.avoided,
 		})
 	}
+
+	// Map order is random, and ties between candidates must be broken the same way in every round.
 	slices.SortFunc(d.bestNodePerRegion, func(a, b replicaLocation) int { return cmp.Compare(a.region, b.region) })
 }
 

@@ -235,7 +235,7 @@ func (r *Runtime) newRevision(id perigee.RevisionID, spec Spec, rec compileRecor
 		handshakeQueue:    make(chan struct{}, 1),
 	}
 	rev.spec = spec
-	rev.spec.Wasm = nil
+	rev.spec.Wasm = nil // the module is compiled, so its bytes need not stay in memory
 
 	if spec.private {
 		rev.logger = slog.New(slog.DiscardHandler)
@@ -251,6 +251,7 @@ func (r *Runtime) newRevision(id perigee.RevisionID, spec Spec, rec compileRecor
 	case "image":
 		rev.mayShareStartupRandomness = true
 	case "single":
+		// A revision that is loaded for one command is not the function's single instance.
 		rev.single, rev.mayShareStartupRandomness = spec.command == nil, spec.Program != nil
 	}
 

@@ -52,7 +52,7 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 		return nil, "set-cookie"
 	case len(x.Request["Authorization"]) > 0 && !c.allowsSharingAuthorized():
 		return nil, "authorization"
-	case len(h["Trailer"]) > 0:
+	case len(h["Trailer"]) > 0: // an Entry has no place for trailers
 		return nil, "trailer"
 	}
 
@@ -68,6 +68,7 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 		delete(e.Header, "Set-Cookie")
 	}
 
+	// A no-cache response needs no lifetime, because it is revalidated before each use.
 	explicit := false
 	if e.freshnessLifetime, explicit = explicitLifetime(h, c, x.Answered); !explicit && !c.NoCache {
 		if e.freshnessLifetime = r.heuristicLifetime(h, c, x); e.freshnessLifetime <= 0 {
@@ -78,10 +79,11 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 	// A response that is stale on arrival is worth keeping only if it can be revalidated or served stale.
 	e.initialAge = initialAge(h, x)
 	staleOnArrival := e.freshnessLifetime <= e.initialAge || c.NoCache
-	if staleOnArrival && !e.Validators(http.Header{}) && !c.hasStaleWindow() {
+	if staleOnArrival && !e.Validators(http.Header{}) && !c.hasStaleWindow() { // asks only whether it has a validator
 		return nil, "stale"
 	}
 
+	// A cache must add a missing Date (RFC 9110, section 6.6.1).
 	if _, ok := e.Header["Date"]; !ok {
 		e.Header["Date"] = []string{x.Answered.UTC().Format(http.TimeFormat)}
 	}

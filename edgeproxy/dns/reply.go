@@ -112,7 +112,7 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 		for _, rr := range records {
 			if rr.Header().Rrtype == q.Qtype {
 				rr = dns.Copy(rr)
-				rr.Header().Name = q.Name
+				rr.Header().Name = q.Name // keep the letter case of the question
 				m.Answer = append(m.Answer, rr)
 			}
 		}

@@ -154,7 +154,7 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 		defer func() { err = afterRelease(err) }()
 	}
 
-	if !d.disposable {
+	if !d.disposable { // the nodes of a development cluster share a process, so a second copy protects nothing
 		d.copyToSecondReplica(ctx, fn, plan, first, progress, revision, pointer)
 	}
 
@@ -296,6 +296,7 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 		fn.Rollout = "" // the record's mode applies to the live revision; a candidate is always probed
 	}
 
+	// The pointer may override the manifest's placement, so check the rules that will apply.
 	m := p.Manifest
 	m.Placement = *fn.Policy()
 	if err := CheckManifest(&m, d.gossip.View().Desired.Regions); err != nil {

@@ -252,6 +252,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 			return errors.New(e.Error)
 		}
 
+		// The source comes from the request, so a peer cannot attribute lines to another node or function.
 		e.Node = p.ID
 		if e.Line != nil {
 			e.Line.Node, e.Line.Region, e.Line.Function = p.ID, p.Region, q.Function

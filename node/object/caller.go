@@ -97,6 +97,9 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	locality.CountObjectCall(ctx, func() group.Key { return r.lastCellOf(head.object()) })
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
 	head.callerTerm, _ = ctx.Value(termContextKey{}).(*term) // nil unless the caller is an object
+
+	// An object of another function does not move with the caller's primary. Nor does one with a hint, which ties it to
+	// a place even if that is now the primary's. Calls to both count as trips to a fixed region.
 	head.trip = trip{roundtrip.From(ctx).BeginObjectCall(), t.Function == c.manifest.Name && stub.Hint == ""}
 
 	spent := timeline.From(ctx)

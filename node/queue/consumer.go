@@ -99,6 +99,9 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 	from, lastErr, firstScan := uint64(1), "", true
 	var readUpTo <-chan struct{}               // the write notification channel from when the log was last read to its end
 	for ctx.Err() == nil && !c.cfg.Resting() { // Resting: a new process has taken over in an upgrade
+
+		// Get the channel before reading, so that no write in between is missed. It is nil during an upgrade and on a
+		// node without a replica, and then every round must read.
 		written := c.cfg.State.News(c.function)
 		var list []*engine.Entry
 		var err error

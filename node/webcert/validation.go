@@ -163,6 +163,7 @@ func (s *Issuer) placeOrder(ctx context.Context, account *acme.Account, name str
 		exhausted := len(o.failedValidations) >= allowance && !requested
 		s.mu.Unlock()
 
+		// The HTTP and TLS challenges both need the host's address, so if the CA cannot resolve it, the other fails too.
 		hasNoAddress := problem.Type == rfc8555.ProblemTypeDNS && challengeType != challengeDNS
 		if exhausted || hasNoAddress {
 			break

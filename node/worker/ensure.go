@@ -154,6 +154,8 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 
 	view := r.gossip.View()
 	fn := view.Desired.Functions[rev.Manifest.Name]
+
+	// A live revision that has passed its canary run on other nodes needs none here.
 	proven := func() bool {
 		return fn != nil && fn.Live.ID == rev.ID && r.rollouts.canaryPassedOnOtherNodes(view, fn, r.self().ID)
 	}
@@ -192,7 +194,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 		err = r.fetchAndLoad(ctx, rev, to, from)
 	}
 
-	if r.lifetimeCtx.Err() != nil {
+	if r.lifetimeCtx.Err() != nil { // a load that the shutdown has interrupted says nothing about the revision
 		return errStopping
 	}
 	r.recordAttempt(rev.ID, secretVersions(view.Desired, &rev.Manifest), err)

@@ -27,7 +27,7 @@ func (l *Local) serveSignedURL(ctx context.Context, fn *perigee.Function, rev pe
 	defer l.transfers.add(fn.Name, -1)
 	if running > maxSignedTransfers { // a refusal would make gateways avoid this node for the function's other requests
 		w.Header().Set("Retry-After", "1")
-		w.Header().Set("Access-Control-Allow-Origin", "*")
+		w.Header().Set("Access-Control-Allow-Origin", "*") // as in the other responses to signed URLs, so that scripts can read it
 		http.Error(w, "too many transfers are in progress: try again", http.StatusTooManyRequests)
 		return res, nil
 	}

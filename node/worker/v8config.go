@@ -77,6 +77,8 @@ func workerdFiles(program fs.FS, m *perigee.Manifest, executable *workerd.Execut
 		host = "unix:"
 	}
 
+	// Outbound traffic normally uses the node as a proxy. workerd cannot start TLS through a proxy, so with TCP sockets
+	// it connects by itself, and the node applies the outbound rules in the sandbox.
 	outbound, network := "node", "allow = []"
 	if workerd.NeedsNetwork(m) {
 		outbound, network = "internet", `allow = ["0.0.0.0/0", "::/0"], tlsOptions = (trustBrowserCas = true)`

@@ -96,6 +96,8 @@ func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 	if container.Image == "" || len(container.Image) > maxPathBytes || strings.ContainsFunc(container.Image, isInvalidPathRune) {
 		c.addProblem("container.image", `name an image in a registry, such as "node:24-slim", or write "docker-archive:FILE" or "oci:DIR"`)
 	}
+
+	// The key is optional, and may name the manifest's own directory. checkPath refuses both cases.
 	if err := checkPath(container.Add); container.Add != "" && path.Clean(container.Add) != "." && err != nil {
 		c.addProblem("container.add", "%v", err)
 	}

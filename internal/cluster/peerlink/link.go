@@ -141,7 +141,7 @@ func (l *Link) run(ctx context.Context) error {
 	}
 	defer ln.Close()
 	enableNonQUICPackets(l.udpTransport)
-	failed := make(chan error, 3)
+	failed := make(chan error, 3) // one slot for each accept loop, so that none blocks after run returns
 	l.spawn(func() { failed <- l.acceptQUIC(ln) })
 	l.spawn(func() { l.readPackets(l.udpTransport) })
 	l.spawn(l.closeIdleLoop)
@@ -158,7 +158,7 @@ func (l *Link) run(ctx context.Context) error {
 		l.spawn(l.acceptTCP)
 	}
 
-	if l.cfg.Members != nil {
+	if l.cfg.Members != nil { // relays are enabled
 		rln, err := l.relayTransport.Listen(tlsConf, l.inboundQUICConfig(relayedQUICConfig))
 		if err != nil {
 			return fmt.Errorf("listen for relayed connections: %w", err)

@@ -282,12 +282,16 @@ func (w *responder) bufferResponseHeader(status int) error {
 		}
 	}
 
+	// The stream uses the length to choose how it sends the body. There, 0 instead of -1 means unknown.
 	w.declaredLength, w.stream.send.declared = size, max(0, size)
 	head := responseHeader{status: status, bodySize: size, header: w.header}
 	w.w.writeFrame(frameResponse, func(b []byte) []byte {
 		b, w.sizeFieldOffset = head.append(b)
 		return b
 	})
+
+	// If the handler finishes before the head is sent, the actual body length is patched into it. That applies only to a
+	// body of unknown length without trailers.
 	if size >= 0 || !bodyAllowed(status) || len(w.trailers) > 0 {
 		w.sizeFieldOffset = 0
 	}

@@ -76,7 +76,7 @@ func (c *Class) fallback(options []Option, now time.Time) int {
 		if !w.done {
 			s.millis = float32(millis(now.Sub(w.sentAt)))
 		}
-		if s.status == NotFound { // a scanner's
+		if s.status == NotFound { // scanners get this status in every region, so it is no sign of a fault
 			s.status = Answered
 		}
 
@@ -84,7 +84,7 @@ func (c *Class) fallback(options []Option, now time.Time) int {
 		switch {
 		case failedOrLate && own.isUnusual(s) && nearest.isUnusual(s):
 			bad++
-		case !w.done:
+		case !w.done: // it may still turn out either way
 			continue
 		}
 		judged++

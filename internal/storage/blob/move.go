@@ -379,6 +379,8 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool, maxSize
 		return err
 	}
 	verified.beforeEnd = stillMoving
+
+	// With original, the copy keeps the object's entity tag and upload time.
 	if _, err := m.dest.Put(ctx, key, verified, o.Size, PutOptions{Metadata: o.Metadata, original: o}); err != nil {
 		return err
 	}

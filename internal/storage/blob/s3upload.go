@@ -115,6 +115,7 @@ func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64
 			return err
 		})
 
+		// S3 answers If-Match with "not found" if the object is missing, which is a failed condition too.
 		switch refused := errors.Is(err, ErrPrecondition) || errors.Is(err, ErrNotFound); {
 		case refused && exact:
 			return nil, ErrPrecondition

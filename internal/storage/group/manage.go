@@ -80,6 +80,9 @@ func (s *Service) Promote(ctx context.Context, key Key, force bool) error {
 // force.
 func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	self, h := s.cfg.Self.ID, key.LatestHome(s.cfg.View())
+
+	// For a cell without a primary, Home says why, for example that there is no such cell. Its errors about an existing
+	// primary are ignored, because a promotion is meant to replace that node.
 	if known, err := key.Home(s.cfg.View()); known == nil && key.Cell != 0 {
 		return err
 	}
@@ -121,7 +124,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 
 	// The copy becomes a new group, whose higher generation supersedes the old one.
 	generation, lostKeys := s.nextGeneration(st, key), 0
-	if g == nil {
+	if g == nil { // salvage the newest of the damaged copies
 		lostKeys, err = st.Replicas.Reinstate(abandoned[len(abandoned)-1], newGroupID(generation), generation, false, store.Restore{})
 	} else {
 		lostKeys, err = st.Replicas.Promote(key.String(), newGroupID(generation), generation)

@@ -135,6 +135,8 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 		r.Warning = damagedCopyText(key, self)
 	case h.Node == self && !IsLegacyHome(h) && opened:
 		r.Warning = s.missingPrimaryCopyText(v, key, h)
+
+		// The damaged copy matters only if it may have writes that the standby lacks.
 		r.Damaged = s.standbyMayBeBehind(v, key, h) && s.hasDamagedCopy(key)
 	case h.Standby == self && IsLegacyHome(h):
 		r.Warning = legacyReplication(v, key.Function, h).Warning
@@ -154,7 +156,7 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 	r.Async = s.replicatesAsync(v, key, status)
 	r.Origin, r.Abstains = status.Origin, status.Abstains
 	r.Restore = status.Settings.Restore
-	r.Restore.Pending = s.OnHold(v, g)
+	r.Restore.Pending = s.OnHold(v, g) // the stored flag may still be set after the restore has taken effect
 	r.Leaderless = status.Leader == "" && time.Since(status.Leaderless) > electionWait
 	for _, m := range status.Members {
 		r.Members = append(r.Members, Replica{Node: m.Node, Voter: m.Voter})

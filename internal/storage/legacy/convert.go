@@ -115,6 +115,7 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 		switch role := b.Info().Role; {
 		case slices.Contains(converted, b.ID()):
 		case role == RoleSetAside || (role == RolePrimary && !awaitsConversion):
+			// The bucket of a former primary may have writes that never reached its successor.
 			db, err := s.convertBuckets(ctx, st, []*engine.Bucket{b})
 			if err != nil {
 				return err
@@ -209,7 +210,7 @@ func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.
 		for _, e := range wire.DecodeEntries(page) {
 			tx.Import(b, *e)
 			digest.add(e)
-			size += len(e.Key) + e.Size + 64
+			size += len(e.Key) + e.Size + 64 // a rough size with overhead is enough for Load's batches and the disk check
 		}
 
 		total += size

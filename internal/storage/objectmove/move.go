@@ -163,7 +163,7 @@ func (m *move) copyRound(ctx context.Context, keepLast bool) (parts int, last *s
 
 	earlier := m.header
 	m.header = tx.CopyHeader(m.object.Object)
-	if m.header == nil {
+	if m.header == nil { // the object stores nothing, or the read has failed
 		return 0, nil, tx.Err()
 	}
 

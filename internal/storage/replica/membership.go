@@ -54,6 +54,7 @@ func (g *Group) reconfigure() {
 		if slices.Contains(config.Voters, g.id) {
 			g.proposeChange(&pb.ConfChangeV2{}) // leaves the joint configuration
 		} else {
+			// The new configuration has no vote for this leader, so its successor completes the change.
 			g.transferToAny(config.Voters)
 		}
 		return

@@ -189,6 +189,8 @@ func (g *Group) currentStatus() Status {
 		} else if s.IsLeader {
 			p := g.host.peer(m.Node)
 			m.Current, m.Lost = g.isCurrent(id), g.lost[id]
+
+			// state returns when the peer was last heard, even if it is not silent.
 			m.SilentSince, m.Leaving = p.state()
 			if p.responsive() {
 				m.SilentSince = time.Time{}

@@ -170,6 +170,7 @@ func (c *Conn) runAlone(ctx context.Context, request *sqlapi.Request, traits sql
 
 // deliver sends a request, and updates the connection from the reply.
 func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqlapi.Traits, body []byte) *reply {
+	// A client sends back the pragmas of an earlier reply, so that they outlast the connection that set them.
 	if request.Pragmas != nil && !c.inTransaction {
 		c.state.Pragmas = maps.Clone(request.Pragmas)
 	}

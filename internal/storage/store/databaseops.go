@@ -122,7 +122,7 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 	}
 
 	if d == nil {
-		if !writesPages && op.Kind != OpConfigureDatabase {
+		if !writesPages && op.Kind != OpConfigureDatabase { // there is nothing to tidy, retire, drop or erase
 			return OpResult{}, Succeeded
 		}
 		d = tx.CreateDatabase(Database{Name: op.Bucket, Created: now, Modified: now})

@@ -123,6 +123,8 @@ func (s *System) walkPath(t *resolvedPath, base, rest string, follow bool) errno
 		case info.Mode()&fs.ModeSymlink == 0 && rest != "" && !info.IsDir():
 			return errnoNotDir
 		case info.Mode()&fs.ModeSymlink == 0, rest == "" && !hasSlash && !follow:
+			// A link in the last component stays unresolved without follow. As in POSIX, a trailing slash overrides
+			// that.
 			t.info = info
 			continue
 		}
