@@ -301,6 +301,8 @@ func (f *cacheFill) WriteHeader(status int) {
 	default:
 		f.pendingEntry, f.uncacheableReason = f.checkCacheable(exchange)
 		entryIsFinal = f.pendingEntry == nil
+
+		// A server error says nothing about whether the resource is cacheable, so the stale entry stays.
 		if entryIsFinal && status < 500 {
 			// The response is uncacheable, so later requests for it should not wait for each other.
 			f.responseCache.store.Drop(f.key.Key, f.staleEntry)
@@ -314,6 +316,7 @@ func (f *cacheFill) WriteHeader(status int) {
 		f.body = make([]byte, 0, min(v.response.contentLength, cacheFillBufferBytes)) // grows as more data arrives
 	}
 	if entryIsFinal && f.entry == nil {
+		// Nothing will be cached, so even a background refresh has no reason to outlast its clients.
 		f.cancelWithoutClientsLocked()
 	}
 	f.mu.Unlock()

@@ -118,6 +118,7 @@ func (v *requestState) cleanUpAndLog() {
 		v.proxy.closeWebSocket(v.upgrade) // no other goroutine writes after this
 	}
 	if !v.body.atEOF() {
+		// Reading on for a moment lets a client that is still uploading get the response instead of a reset.
 		v.stallGuard.setFinalReadDeadline(lingerTimeout)
 	}
 	v.body.releaseReservation()

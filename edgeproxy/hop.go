@@ -168,6 +168,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 		defer w.tunnel.cancel(nil)
 		defer p.tunnels.remove(&w.tunnel)
 	case m.timeout > 0:
+		// The request starts with the time that the gateway had left. Activity renews the function's full timeout.
 		var cancel func()
 		w.idleCtx, cancel = withIdleTimeout(ctx, m.timeout, max(m.timeout, time.Duration(fn.Live.Manifest.Limits.Timeout)))
 		defer cancel()
@@ -204,6 +205,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	result, err := p.cfg.Local.Invoke(ctx, fn, m.revision, w, r)
 	w.Report(result)
 	if err == nil {
+		// As in net/http, a handler that has written nothing responds with 200. An earlier status stays.
 		w.WriteHeader(http.StatusOK)
 		w.setTrailers(result.Fuel)
 		if err = w.headerErr; err == nil {
@@ -243,6 +245,8 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 	)
 
 	clear(w.Header())
+
+	// After an invalid status from the function, WriteHeader would otherwise ignore the failure response too.
 	w.headerErr = nil
 	respondWith := func(status int, name, value string) {
 		w.extraHeaders[name] = []string{value}

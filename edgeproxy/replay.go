@@ -182,6 +182,7 @@ func (v *requestState) steerReplay(target string, earlier int) error {
 			v.regionSteering = placement.Steer{Mode: placement.SteerPrefer, Place: string(p.Region)}
 			if p.State == perigee.NodeAlive && p.Revisions[v.revisionOn(p.ID)] == perigee.Absent {
 				// A preference ranks nodes without the bundle last, so the primary's node would never fetch it.
+				// The forced region turns back into a preference if no node there can take the request.
 				v.regionSteering.Mode, v.mayRelaxSteering = placement.SteerForce, true
 			}
 			break

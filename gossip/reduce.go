@@ -52,6 +52,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 	for _, lists := range []map[string][]*recordEntry{s.revisions, s.deployPointers, s.secrets} {
 		for name := range lists {
 			if _, has := f.functions[name]; !has {
+				// The placeholder keeps a name that is in several lists from being reduced twice.
 				f.functions[name], names = nil, append(names, name)
 			}
 		}
@@ -70,6 +71,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 	// Orphans are the purges of removed functions and the expired certificates of unserved hosts. Older releases would
 	// resend them forever, so they are collected only while all nodes support that.
 	if s.collectOrphans {
+		// The first argument is the part to search, which here is the whole set.
 		ended := orphanedSharedRecords(s, s, f.functions, functions, auth.genesis.Domain)
 		web, purges = withoutEntries(web, ended), withoutEntries(purges, ended)
 		f.obsoleteRecords = append(f.obsoleteRecords, ended...)

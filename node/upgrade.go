@@ -280,6 +280,7 @@ func runningExecutablePath(path string) string {
 
 // startSuccessor starts a program, with copies of the sockets, and waits until it has read its settings.
 func (n *Node) startSuccessor(ctx context.Context, program, failureReason string) (_ *handover.Successor, siblings []net.PacketConn, err error) {
+	// The DNS port is released and not inherited. HeldPorts tells the successor not to expect it to be free yet.
 	offer := handover.Offer{
 		PredecessorPrefix: n.connIDPrefix,
 		SuccessorPrefix:   handover.NewConnIDPrefix(),
@@ -299,6 +300,8 @@ func (n *Node) startSuccessor(ctx context.Context, program, failureReason string
 			sockets[l.name] = l.listener
 		}
 	}
+
+	// The socket is closed after a failed handover to an older version, which does not inherit it.
 	if !n.adminSocket.Closed() {
 		sockets[n.socketName(socketNameAdmin, n.cfg.AdminSocket)] = n.adminSocket
 	}

@@ -87,6 +87,8 @@ func New(cfg Config) (_ *Node, err error) {
 	if err := n.listen(); err != nil {
 		return nil, err
 	}
+
+	// During an upgrade, prepareTakeover may have inherited the socket.
 	if n.adminSocket == nil {
 		if n.adminSocket, err = admin.ListenSocket(n.cfg.AdminSocket); err != nil {
 			return nil, err
@@ -99,6 +101,8 @@ func New(cfg Config) (_ *Node, err error) {
 	if n.View().Desired.Revoked[n.ID()] {
 		return nil, ErrRemoved
 	}
+
+	// Look reports only changes, so it runs after initComponents has connected the disk to gossip.
 	n.disk.Look()
 	return n, nil
 }
@@ -412,7 +416,7 @@ func (n *Node) initGateway() error {
 		Mark:               n.connIDPrefix,
 		ResetKey:           n.statelessResetKey(" http3"),
 		SignWeb:            n.webCertSigner.Sign,
-		WebRoot:            identity.WithoutExpiry(webRoot),
+		WebRoot:            identity.WithoutExpiry(webRoot), // an expired CA cannot be replaced, and must not stop the gateway
 		CertDir:            n.cfg.Dir.Path("web"),
 		Shared:             n.webCerts.ForHost,
 		TicketKeys:         n.sessionTickets.ForHost,

@@ -134,6 +134,9 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 	if fact == nil {
 		fact = func(perigee.NodeID) Fact { return Fact{} }
 	}
+
+	// A nearer node is not worth suggesting if its round trips to the route's data cancel the gain. With a near target,
+	// Score.Target is the time to that target instead, so the comparison does not apply.
 	slowerForData := func(way, data time.Duration) bool {
 		return r.nearTarget == nil && way+data >= best.Score.Way+best.Score.Target
 	}

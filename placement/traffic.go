@@ -121,6 +121,8 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 	for i := range from {
 		left[i] = from[i].rate
 		total += left[i]
+
+		// A flow that no replica may serve keeps this worst case: the longest way plus the longest time to its data.
 		nearest[i] = farthestRTT
 		if from[i].cost != nil {
 			nearest[i] += from[i].cost.worst
@@ -145,6 +147,7 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 	for k := range capacity {
 		capacity[k] = total // unlimited unless the capacity is known
 		if c.Slots > 0 && c.Busy > 0 {
+			// The total rate keeps c.Busy slots occupied, so each of a replica's slots serves total/c.Busy per second.
 			capacity[k] = targetUtilization * float64(c.Slots) / c.Busy * total
 		}
 	}

@@ -66,7 +66,7 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 	}
 	defer rev.unref()
 
-	i, err := rev.module.Wait(ctx, true)
+	i, err := rev.module.Wait(ctx, true) // true allows a pooled instance
 	if err != nil {
 		return 0, usage, err
 	}
@@ -78,13 +78,14 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 		Body:   http.NoBody,
 	})
 
-	ctx = q.bindContext(i.Begin(ctx, 0))
+	ctx = q.bindContext(i.Begin(ctx, 0)) // 0 means unlimited fuel
 	if err = i.Start(ctx); err == nil {
 		err = q.runCommand(ctx)
 	}
 
 	// A failure after a denied allocation is reported as a lack of memory, not as an exit status.
 	if exit, ok := errors.AsType[*sys.ExitError](err); ok && (exit.ExitCode() == 0 || i.Denied() == "") {
+		// As with a Unix process, only the low byte of the exit code counts.
 		status, err = int(exit.ExitCode()&0xff), nil
 	} else if err != nil && err != errNoCommands {
 		err = q.classifyError(ctx, err, "")

@@ -112,6 +112,8 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 	}
 
 	wokenByAlarm := o.Mailbox.HasOnlyAlarms()
+
+	// The callback says whether memory is too full for the instance. It is asked again after each attempt to make room.
 	i, err := r.newObjectInstance(ctx, rev, func(b residentBudget) bool {
 		if b.exceeded() {
 			return true
@@ -124,6 +126,7 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 		return nil, err
 	}
 
+	// No HTTP request starts an object, so it has no binding key, and its host name is a placeholder.
 	s := newResident(r, rev, i, "", "localhost", o.Lease)
 	s.becomeObject(o, done)
 	s.object.wokenByAlarm = wokenByAlarm

@@ -285,6 +285,8 @@ func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x
 
 	ctx, retryAfter := withRetryAfterRecorder(ctx)
 	chains, err := obtain(ctx, params)
+
+	// If the CA has answered with Retry-After, a second order would come too early.
 	if replaces != nil && isOrderError(err) && retryAfter.retryAt.IsZero() {
 		// A CA rejects every order that replaces a certificate that it has no record of, or that it issued to another
 		// account (RFC 9773, section 5).

@@ -424,6 +424,7 @@ func (p *UserClient) Promote(ctx context.Context, name string, id perigee.Revisi
 	}
 	rev := &fn.Revisions[at]
 
+	// Past names the deployments before the record's parents, so that their records can be garbage-collected.
 	ptr := &record.Pointer{Function: name, Revision: rev.Record, Rollout: opt.Rollout, Past: old.Past}
 	split := fn.SplitStatus
 	if split.Running() && split.Candidate == id {

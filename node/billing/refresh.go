@@ -19,6 +19,8 @@ func (b *Budgets) Refresh(now time.Time) {
 	b.refreshMu.Lock()
 	defer b.refreshMu.Unlock()
 	v := b.View()
+
+	// For skips Refresh once it sees this state, so it is published only after the meters.
 	defer b.desired.Store(v.Desired)
 
 	from, to := monthBounds(now)

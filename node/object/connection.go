@@ -182,12 +182,14 @@ func (s *Service) openSession(t *term, r *http.Request, query url.Values) (*http
 	}
 
 	if !t.addSession(session) {
+		// The term admits no more sessions. This error makes the router look for the primary again.
 		return nil, replica.ErrNotLeader
 	}
 
 	if isLocal {
 		local.done = true
 		if local.conn.out != nil {
+			// This pipe is left from an earlier attempt to reach a primary on another node.
 			local.conn.out.Close()
 		}
 		local.conn.out, local.conn.fromSession = newPipe(session), session.out

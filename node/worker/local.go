@@ -89,6 +89,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 
 	spent := timeline.From(ctx)
 	spent.Enter(timeline.Queue)
+
+	// If the budget's coordinator must be asked, the request is accepted first, so that the gateway does not take the wait
+	// for an unresponsive node.
 	spending, err := l.budgets.For(fn.Name).Begin(ctx, func() { signalAccepted(w) })
 	if err != nil {
 		return res, l.translateError(rev, err)

@@ -32,6 +32,8 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 	}
 	safe := r.Method == http.MethodGet || r.Method == http.MethodHead
 	if safe && perigee.DepthFrom(ctx) == 0 {
+		// Writes that are merely possible are then not reported to the client, or every page view would turn its local reads
+		// off. Only the client's own method counts, not that of a call between functions.
 		bookmark.From(ctx).MarkSafe()
 	}
 	if !safe && isSingle(m) { // such an instance writes outside the request's context
@@ -58,6 +60,8 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 	// A trigger, or a function that calls itself, expects to see the writes that led to the request.
 	ctx = group.WithSession(ctx, fn.Name, caller, isTrigger || perigee.CallerFrom(ctx) == fn.Name)
 	session := group.SessionOf(ctx, fn.Name)
+
+	// Local reads must see the revision's migrations and release command, which ended before its first request.
 	session.RequireSince(h.firstRequestTime())
 	if mayLease(ctx, m, isTrigger) {
 		session.AllowLeases()
@@ -70,6 +74,8 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 		session.ShareProofs(vote) // one proof of leadership then serves all reads until the guest's next input
 	}
 	if safe {
+		// Only safe requests read databases and blobs locally without asking. Others tend to save what they have read, which
+		// would undo the writes that the local copy lacks.
 		session.MarkSafe()
 	}
 	return ctx

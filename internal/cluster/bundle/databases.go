@@ -45,6 +45,8 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		file := d.File
 		if file != "" {
 			file = path.Clean(file)
+
+			// The program may open an absolute path, but checkPath accepts only relative ones.
 			if err := checkPath(strings.TrimPrefix(file, "/")); err != nil || file == "." {
 				c.addProblem(key+".file", "%s is not a usable file name: use the path that the program opens, such as db.sqlite3", quote(d.File))
 			}
@@ -68,6 +70,7 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 			c.addProblem(key+".history_size", "%s is too small: use %s or more", d.HistorySize, minDatabaseSize)
 		}
 
+		// The key is optional and may name the manifest's own directory. checkPath rejects both cases.
 		if err := checkPath(d.Migrations); d.Migrations != "" && cleanPath(d.Migrations) != "." && err != nil {
 			c.addProblem(key+".migrations", "%v", err)
 		}

@@ -148,6 +148,9 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	l, r, ctx := h.link, h.request, h.request.Context()
 	head, inDoubt := *h.head, c.inDoubt.Load()
+
+	// A peer in doubt has recently failed to reply. With two steps, a request that must not run twice can still be
+	// withdrawn and sent to another node if that happens again.
 	needsTwoSteps := inDoubt && h.current && !h.idempotent
 	if needsTwoSteps && !hasBody(r) { // an empty body allows two steps
 		head.flags = head.flags&^flagNoBody | flagRequireConfirm
@@ -200,6 +203,8 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	if a.supportsConfirmFrame {
 		c.supportsConfirmFrame.Store(true)
 	}
+
+	// The acceptance is void if the request was withdrawn while the reply was overdue.
 	if !x.permitStart(true) {
 		return nil, h.classifyAcceptFailure(x, seen, os.ErrDeadlineExceeded)
 	}
@@ -217,6 +222,7 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 			x.startUpload()
 		}
 	case head.flags&flagNoBody == 0:
+		// This ends the empty body that was announced only to allow two steps.
 		_ = x.stream.Close() // reading the response reports any error
 	}
 	return x, nil
@@ -301,6 +307,8 @@ func rejectionError(x *clientStream, id perigee.NodeID, a acceptDecision) error 
 // proof that the request has not started leads to anything but RefusedSilent or a plain error.
 func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) error {
 	c, id := x.conn, h.node
+
+	// A withdrawal proves nothing about an older worker, which starts without waiting for the confirm frame.
 	withdrawn := x.withdraw() && (h.current || c.supportsConfirmFrame.Load())
 	closeCode, unstarted := closedBeforeStart(cause, x.stream.StreamID())
 	err := x.fail(cause)
@@ -339,6 +347,7 @@ func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) e
 		return err
 	}
 
+	// The connection was lost, so the peer may be dead. Requests on its other connections now take two steps.
 	h.pool.doubt()
 	if withdrawn {
 		return &perigee.HopError{Node: id, Code: perigee.RefusedUnreachable, Err: se}

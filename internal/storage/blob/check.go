@@ -95,6 +95,7 @@ func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regio
 			p = &place{Location: wanted}
 		}
 
+		// The location "" is the embedded storage, which has no external service or region to check.
 		var err error
 		switch {
 		case !regionsOnly && isNew(name) && p.Location != wanted:

@@ -144,6 +144,7 @@ func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, 
 			op.Kind, op.Blob.Size, op.Blob.ETag = store.OpBlobPut, args.Offset+int64(len(data)), hex.EncodeToString(sum.Sum(nil))
 			finish(op.Blob)
 		} else if args.Offset > 0 {
+			// The first chunk checks the conditions to fail early, and the last one checks them when they count.
 			op.Blob.Conditions = Conditions{}
 			if stream == nil && (size > maxUnstreamedBytes || args.Offset >= maxUnstreamedBytes) {
 				stream = e.openChunkStream(chunksCtx)

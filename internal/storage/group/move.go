@@ -126,6 +126,7 @@ func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (
 		v := s.cfg.View()
 		g := s.CellReplica(v, key)
 		if g != nil && g.Status().Fault != nil && len(g.Status().Members) == 1 {
+			// The only copy is damaged or cannot write. No other member can take over, so a retry would not help.
 			return choice{}, g.Status().Fault
 		}
 		if g == nil || !g.Status().IsLeader {
@@ -133,6 +134,8 @@ func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (
 		}
 
 		status := g.Status()
+
+		// A move is only in s.moves while it copies. A later move that has already finished shows in the settings.
 		destination := perigee.NodeID(status.Settings.Primary)
 		if latest, ok := s.moves.Load(key); ok {
 			destination = *latest.(*perigee.NodeID)
@@ -150,6 +153,7 @@ func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (
 			return future.Leader == to && !lacksCode(v, key.Function, s.cfg.Self.ID, to) && !slices.ContainsFunc(future.Voters, lacksCopy)
 		}
 		if to == s.cfg.Self.ID || isReady() {
+			// This is the preference from before the move, which the caller restores if the takeover fails.
 			return choice{
 				Node:    perigee.NodeID(status.Settings.Primary),
 				Chooser: status.Settings.Chooser,

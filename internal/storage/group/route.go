@@ -58,6 +58,7 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 		var err error
 		switch {
 		case primaryErr != nil && primary == h.Node:
+			// The recorded primary was removed, or placement no longer allows it. Another node may soon take over.
 			err = &retryError{text: primaryErr.Error(), unreachable: v.Desired.Revoked[h.Node]}
 		case primary == s.cfg.Self.ID:
 			resp, err = s.serveLocal(c)

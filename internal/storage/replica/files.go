@@ -106,6 +106,7 @@ func (h *Host) load() error {
 		case err == nil && group == state.Group: // a crash interrupted the installation of a snapshot
 			err = h.Delete(s.Dir)
 		case err == nil:
+			// This copy is from another group, or its replacement is damaged. It may hold data that no other copy has.
 			_, err = h.move(s.Dir, dirAside, s.Name)
 		}
 		if err != nil {

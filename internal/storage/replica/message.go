@@ -119,6 +119,8 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 		return
 	}
 	node, member := g.state.Config.Nodes[e.from]
+
+	// The envelope names its sender by member ID, and a node must not speak for a member on another node.
 	if member && node != from {
 		return
 	}
@@ -126,6 +128,8 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	// A position that does not fit this history suggests a fork. kindLost has no position, and kindOutdated reports a
 	// fork that is already decided.
 	if e.kind != kindOutdated && e.kind != kindLost && g.isForeign(e.position(), e.term) {
+		// The flag says that the sender follows this leader. If the copies cannot be compared, a follower with entries that
+		// its leader lacks proves the leader outdated.
 		g.suspectFork(from, g.isLeader() && member && e.term == g.leaderTerm)
 		return
 	}
@@ -149,6 +153,7 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	case kindHello:
 		// The sender doubts that it has a leader. That wakes the leader, or a sleeping replica (one without a ticker)
 		// that still follows the sender.
+		// A replica that has applied nothing does not know the members yet, so it cannot declare the sender removed.
 		if !member && g.state.Applied > 0 {
 			g.send(from, envelope{kind: kindRemoved, to: e.from, payload: g.history().encode()})
 		} else if g.isLeader() || (g.ticker == nil && g.node.BasicStatus().Lead == e.from) {

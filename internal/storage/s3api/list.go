@@ -118,6 +118,7 @@ func (c *call) respondListing(o blob.ListOptions, page *blob.Page) (*http.Respon
 
 	last := ""
 	for _, object := range page.Objects {
+		// "STANDARD" is the default storage class of S3.
 		out.Contents = append(out.Contents, listedObject{encode(object.Key), formatTime(object.Uploaded), quote(object.ETag), object.Size, "STANDARD"})
 		last = max(last, object.Key)
 	}

@@ -72,6 +72,7 @@ func (r *run) guarded() (inTransaction bool) {
 		r.settle()
 	}
 	if r.out.Discarded {
+		// The connection is gone, and any open transaction with it.
 		return false
 	}
 
@@ -143,6 +144,9 @@ func (r *run) statements() {
 
 	// Reads share a snapshot anyway. D1 runs pragmas in a transaction, where some have no effect.
 	needsTransaction := r.locked || nested || traits.Pragma
+
+	// The D1 API may run BEGIN and COMMIT even in an atomic call, which is then not wrapped. SQLite cannot run VACUUM
+	// in a transaction.
 	allowsTransaction := !traits.Controls && traits.Verb != "VACUUM"
 	wrap := r.call.Atomic && allowsTransaction && needsTransaction
 	switch {

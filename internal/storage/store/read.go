@@ -111,6 +111,7 @@ func (tx *Tx) Scan(b *Bucket, r Range) (list []*Entry, next uint64) {
 	if rowIDs, ok := tx.indexedRows(b, r, low, high); ok {
 		for _, id := range rowIDs {
 			for row := range tx.query("SELECT "+entryColumns+" FROM entries WHERE position = ?", id) {
+				// indexedRows has already bounded the work, so these rows do not count towards maxScannedRows.
 				if !visit(row, 0) {
 					return list, next
 				}

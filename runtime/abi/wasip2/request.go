@@ -232,6 +232,7 @@ func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futur
 	}
 
 	if o.firstByteTimeout > 0 {
+		// This timer may start before there is a connection, so it also allows the time for connecting.
 		timer := time.AfterFunc(o.connectTimeout+o.firstByteTimeout, func() { stop(httpError(httpErrResponseTimeout)) })
 		go func() {
 			<-sent.Done
