@@ -51,7 +51,7 @@ func (v *requestState) waitForCacheFill(ctx context.Context, f *cacheFill, q *ca
 
 // serveAsFillLeader streams the function's response to the client whose cache miss triggered the request.
 func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan *cache.Plan) error {
-	defer f.removeClient()
+	defer f.removeClient() // the last client to leave cancels the fill, unless its response is being cached
 	gone := func() error { return v.rootCause(ctx, context.Cause(ctx)) }
 
 	for hasHeader := false; !hasHeader; {
@@ -67,6 +67,7 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 		}
 	}
 
+	// pendingEntry is set if the function's response is being cached, and status is 0 if there was no response.
 	// The fill did not send the client's conditions, so only the complete entry can answer them. If the function did not
 	// respond, a stale entry may still replace the error.
 	if (f.pendingEntry != nil && isConditional(v.clientRequest.Header)) || f.status == 0 {
@@ -78,7 +79,7 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 	}
 
 	// An entry that is ready is served like any cached response. Otherwise the body is streamed as it arrives.
-	v.copyExecutionInfo(f.executionInfoAtHeader)
+	v.copyExecutionInfo(f.executionInfoAtHeader) // for the receipt: where the function ran, and how long it took
 	status := cache.Status{Forward: plan.Why, Stored: f.pendingEntry != nil, Detail: f.uncacheableReason}
 	select {
 	case <-f.entryReady:
@@ -86,7 +87,7 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 		case f.entry != nil && f.servesStaleOnError:
 			status.Status, status.Stored = f.status, false
 			return v.serveCached(f.entry, cacheStale, status)
-		case f.entry != nil && f.pendingEntry == nil:
+		case f.entry != nil && f.pendingEntry == nil: // no new body: the function has confirmed the stored one
 			status.Status = f.status
 			return v.serveCached(f.entry, cacheRevalidated, status)
 		case f.entry != nil:

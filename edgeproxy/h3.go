@@ -93,6 +93,7 @@ func newHTTP3Server(p *Proxy, socket net.PacketConn) *http3Server {
 		MaxHeaderBytes: maxHeaderReadBytes,
 		IdleTimeout:    p.cfg.IdleTimeout,
 		ConnContext: func(ctx context.Context, c *quic.Conn) context.Context {
+			// The session counts canceled and malformed requests, and calls this function if there are too many.
 			ctx, _ = conn.WithSession(ctx, func() {
 				_ = c.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeExcessiveLoad), "too many canceled requests")
 			})
@@ -247,7 +248,7 @@ func (h *http3Server) serveConn(ctx context.Context, conn *quic.Conn) {
 		}
 		if h.isDraining() || !tryAcquire(slots) {
 			// ErrCodeRequestRejected tells the client that nothing was processed, so it may repeat the request.
-			s.ReleaseStreamCredit()
+			s.ReleaseStreamCredit() // lets the client open another stream in place of this one
 			s.CancelRead(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
 			s.CancelWrite(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
 			continue

@@ -60,6 +60,8 @@ func (v *requestState) findNearerGateway(client netip.Addr, hint bool) (n Nearer
 	}
 
 	if hint {
+		// Nearer fails unless some gateway is much nearer. This search has no filter, so its failure also rules out a
+		// redirect.
 		offer, err := p.cfg.Gateways.Nearer(v.view, v.host, client, nil)
 		if err != nil {
 			n.Not = err.Error()

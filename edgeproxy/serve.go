@@ -154,7 +154,7 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 		near = by.Region
 	}
 	v.meta.country, v.meta.clientRegion = p.locateClient(client.IP, near, v.view.Desired.Regions)
-	v.meta.authorized = target != nil && target.Authorized
+	v.meta.authorized = target != nil && target.Authorized // a user's key gives access to a private function
 	if target != nil {
 		// A call is made on behalf of the original client, whose region decides which callers rules apply.
 		v.meta.clientRegion = cmp.Or(target.Caller, clientregion.ForCall(r.Context(), v.view.Desired, target.Function), v.meta.clientRegion)
@@ -220,7 +220,7 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 		return
 	}
 
-	if v.isTrigger() {
+	if v.isTrigger() { // it names its function, and is refused only with 503, which triggers retry
 		v.serveTrigger(w)
 		return
 	}
@@ -251,6 +251,8 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 		// some.
 		p.cfg.Gateways.NoteArrival(v.host, client, cmp.Or(v.receipt.Via, p.cfg.Region), v.startedAt)
 	}
+
+	// Even if it does not redirect, redirectToNearer may advertise a nearer gateway in Alt-Svc.
 	if !v.redirectToNearer(client) && v.checkPassword(client) {
 		v.runFunction(w)
 	}
@@ -308,6 +310,7 @@ func (v *requestState) validateAndRoute() *errorResponse {
 		}
 	}
 
+	// bindFunction applies any rollout and traffic split, so it may change which revision v.fn.Live is.
 	v.bindFunction(v.fn)
 	if !v.mayCall(&v.fn.Live.Manifest) { // the rollout of a public revision failed, so a private one still serves
 		return v.privateError(v.fn.Name)
@@ -464,6 +467,8 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 	r := v.clientRequest
 	ctx, cancel := r.Context(), context.CancelFunc(func() {})
 	limit := time.Duration(v.fn.Live.Manifest.Limits.Timeout)
+
+	// NeedsSandbox means a container or V8, whose process may have to start first. V8 gets the default startup time.
 	if m := &v.fn.Live.Manifest; limit > 0 && m.NeedsSandbox() && v.isTrigger() { // the worker counts the timeout from readiness
 		limit += cmp.Or(m.Container, &perigee.Container{}).StartupTimeout()
 	}
@@ -505,9 +510,9 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 	ctx = v.prepareOutRequest(ctx, w, query)
 	for again := true; again; again = v.split != nil && v.fallBackToLive() {
 		switch d := v.decide(firstStep); d.step {
-		case stepSignedURL:
+		case stepSignedURL: // a blob transfer: it is routed as usual, but runs no code and so does not count in a split
 			v.err = v.tryCandidates(ctx)
-		case stepPublicFile:
+		case stepPublicFile: // pin_exempt lets this gateway serve its own copy
 			v.servePublicFile(d.file)
 			v.err = nil
 		case stepCache:

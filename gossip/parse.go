@@ -110,6 +110,9 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 	if rec.Cluster != p.cluster {
 		return newRefusedError(RuleShape, "the record belongs to cluster %.40q, but this node is in cluster %s", rec.Cluster, p.cluster)
 	}
+
+	// Each restore starts an epoch. checkEpoch refuses the earlier records that do not survive a restore, and ensures
+	// that rec.Epoch, which counts from 1, is in p.epochs.
 	if err := p.checkEpoch(rec); err != nil {
 		return err
 	}

@@ -72,7 +72,7 @@ func (n *Node) Run(ctx context.Context) error {
 	bill := start("billing", n.runBilling)
 	scrub := start("scrub", n.scrubLoop)
 	disk := start("disk", n.disk.Run)
-	near := start("near", worker.NewNear(n.Claims, n.gossip, n.egress, n.log).Run)
+	near := start("near", worker.NewNear(n.Claims, n.gossip, n.egress, n.log).Run) // probes the latency to near targets
 	scale := start("scale", func(ctx context.Context) error {
 		return worker.ScaleWithHistory(ctx, n.ID(), n.gossip, n.plans, n.cfg.Dir.Path("demand.json"), n.log)
 	})
@@ -106,6 +106,8 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 
 	n.readiness.markStarted(time.Now())
+
+	// During an upgrade, awaitTakeover waits until this process is ready to serve.
 	if !n.awaitTakeover(ctx, failed) { // the previous process keeps serving
 		stopComponents(slices.Concat([]runningComponent{traffic, geo, admin}, inner, []runningComponent{link}, dns))
 		return context.Cause(failed)
@@ -115,7 +117,7 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 
 	// The outer components bring in requests and triggers, so they stop first.
-	n.awaitRoutes(ctx, failed)
+	n.awaitRoutes(ctx, failed) // a restarted node first learns where the functions run
 	outer := []runningComponent{
 		start("object placement", n.objects.FollowUsers),
 		start("cron", n.cron.Run),
@@ -133,6 +135,8 @@ func (n *Node) Run(ctx context.Context) error {
 		health = append(health, start("health", func(ctx context.Context) error { return serveUntilCanceled(ctx, n.healthListener, n.healthHandler()) }))
 	}
 	n.log.Info("node running", "region", n.Claims().Region, "cluster", n.membership.Genesis.Cluster, "https", n.HTTPSAddr(), "mesh", n.cfg.Socket.LocalAddr().String())
+
+	// notifyPredecessor tells the previous process to exit, now that this one serves.
 	parts := slices.Concat(outer, []runningComponent{admin}, inner, []runningComponent{link}, dns, n.notifyPredecessor(start), health)
 
 	upgrades := n.upgradeRequests
@@ -148,7 +152,7 @@ func (n *Node) Run(ctx context.Context) error {
 			if toStop != nil { // stopped during the handover; in-flight requests still use the successor's stores
 				defer toStop.Stop(n.cfg.DNSDrainTimeout + n.cfg.DrainTimeout + successorStopTimeout)
 			}
-			if over {
+			if over { // the successor is serving or ctx was canceled; otherwise nothing has changed
 				running = false
 				n.drainAfterUpgrade(ctx, health)
 			}
@@ -293,6 +297,8 @@ func (n *Node) watchView(ctx context.Context) error {
 			n.changes.RecordAutomatic(n.View()) // adds the nodes' own decisions to the history
 		case <-tick.C:
 			load, now := n.totalLoad(), time.Now()
+
+			// Traffic turns the gateway's request totals into each function's traffic, and reports whether any has spiked.
 			traffic, sudden := n.replicator.Traffic(n.proxy.Asked(), now)
 			reportTraffic := sudden || now.Sub(lastTrafficReport) >= trafficReportInterval
 			if reportTraffic {

@@ -78,7 +78,7 @@ func New(cfg Config) (_ *Node, err error) {
 		n.cfg = n.cfg.forDrill()
 		n.log.Warn("this is a recovery drill: triggers, alarms, outbound calls, certificate orders and writes to S3 are off")
 	}
-	for name, done := range n.membership.Rotten {
+	for name, done := range n.membership.Rotten { // done says how Load has handled the file
 		n.corruptFiles.Add(1)
 		n.log.Warn("found a missing or corrupt file on disk", "file", name, "done", done)
 	}
@@ -148,7 +148,7 @@ func (n *Node) initComponents() error {
 	mux := http.NewServeMux()
 	server := join.NewServer(n.membership, join.NewMetrics(n.metricsRegistry), n.log)
 	server.Settings = n.settingsForNewNodes
-	n.initHistory(mux)
+	n.initHistory(mux) // before initMesh, in which gossip passes its stored records to the history
 
 	canariesOpened := make(chan error, 1)
 	go func() { // reads one file per revision, in parallel with loading the records
@@ -188,6 +188,7 @@ func (n *Node) initComponents() error {
 	n.initCommands()
 	n.initDeployer()
 
+	// Latest is the time of the newest record. peerAddrsFunc lists all peers, and puts the signers first.
 	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
 	web := webcert.Config{
 		Identity: n.membership.Identity,
@@ -216,7 +217,7 @@ func (n *Node) initComponents() error {
 
 	n.initBackups()
 	n.initMonitor(mux)
-	n.initAdminAPI(mux)
+	n.initAdminAPI(mux) // last, because it uses the other components
 	return nil
 }
 
@@ -310,7 +311,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Addr:               n.peerAddr,
 		NodeAt:             n.peerAt,
 		Level:              n.peerLevel,
-		Members:            n.relayMembers,
+		Members:            n.relayMembers, // the peers that can relay packets
 		DisableCompression: n.cfg.NoCompression,
 		Hops:               n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
 		// Gossip is exempt from the membership check, because it delivers the membership records.
@@ -351,10 +352,10 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Hushed:        n.cfg.Predecessor != nil, // the previous process still publishes the node's status
 		Row:           status,
 		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) },
-		Read:          n.dryRunChangedFunctions,
+		Read:          n.dryRunChangedFunctions, // a record that makes this panic is quarantined
 		Applied:       n.history.Record,
 		AppliedSince:  time.Now().Add(-history.Retention),
-		Boot:          bootID(),
+		Boot:          bootID(), // enables the quarantine of a record that crashes the process twice
 		Peer:          control.PeerOf,
 		Logger:        n.log,
 		Metrics:       gossip.NewMetrics(n.metricsRegistry),
@@ -396,17 +397,17 @@ func (n *Node) initGateway() error {
 		Split:              n.rollouts.SplitOf,
 		CountSplitClient:   n.replicator.CountSplitClientRequest,
 		ClassCost:          n.routeProfiles.RouteCost,
-		CallFree:           n.routeProfiles.CallFree,
-		Vote:               n.state.Groups().Vote,
-		Wake:               n.replicator.Wake,
+		CallFree:           n.routeProfiles.CallFree, // the request calls no function that restricts its placement
+		Vote:               n.state.Groups().Vote,    // sent with a hop, to spare the primary a round trip to a majority
+		Wake:               n.replicator.Wake,        // starts a stopped container on any node
 		Hops:               meshForwarder{n.meshLink},
 		LoadOf:             peerlink.LoadOf,
 		RelayOf:            n.relayRegion,
 		WithAccepted:       peerlink.WithAcceptCallback,
-		WithPatience:       peerlink.WithoutAcceptTimeout,
+		WithPatience:       peerlink.WithoutAcceptTimeout, // for the last candidate, which has no fallback
 		Peer:               control.PeerOf,
 		Client:             n.geoLocator.Client,
-		Measured:           n.clientLatencies.observe,
+		Measured:           n.clientLatencies.observe, // gets the round-trip times of client connections
 		NearerGateway:      n.cfg.NearerGateway,
 		Gateways:           n.gatewayChooser,
 		GatewayDomains:     n.cfg.GatewayDomains,
@@ -418,10 +419,10 @@ func (n *Node) initGateway() error {
 		SignWeb:            n.webCertSigner.Sign,
 		WebRoot:            identity.WithoutExpiry(webRoot), // an expired CA cannot be replaced, and must not stop the gateway
 		CertDir:            n.cfg.Dir.Path("web"),
-		Shared:             n.webCerts.ForHost,
+		Shared:             n.webCerts.ForHost, // cluster-wide certificates; other hosts use SignWeb
 		TicketKeys:         n.sessionTickets.ForHost,
 		Challenges:         n.certIssuer.Challenges,
-		Messages:           n.queue.AcceptKey,
+		Messages:           n.queue.AcceptKey, // queue messages from external senders, who present a key
 		PasswordDigest:     n.secrets.PasswordDigest,
 		MaxConns:           n.cfg.MaxConns,
 		MaxConnsPerIP:      n.cfg.MaxConnsPerIP,

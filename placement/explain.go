@@ -130,6 +130,7 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 		return out
 	}
 
+	// In a Score, Way is the round trip from the gateway, Start the cold start, and Wait the time until a slot is free.
 	best := report.Candidates[0]
 	if fact == nil {
 		fact = func(perigee.NodeID) Fact { return Fact{} }

@@ -217,6 +217,8 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	if !f.Probe || o.isSaturated() {
 		o.class |= classNotProbed
 	}
+
+	// Only a suspect or ejected node is probed. If it has no slot for the probe, it ranks as failing.
 	if f.Failing || (f.Probe && o.isSaturated()) {
 		o.class |= classFailing
 	}
@@ -274,7 +276,7 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 			return ReasonNearData
 		}
 		if n.score.Target > o.score.Target {
-			return ReasonThrough
+			return ReasonThrough // the way through this node to the near target is the shortest
 		}
 		if n.utilization() > o.utilization() || n.score.Wait+n.score.Service > o.score.Wait+o.score.Service {
 			return ReasonLessLoaded

@@ -131,6 +131,9 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 			if sites[k].avoided && !from[i].callFree { // a called function would refuse this replica's calls
 				continue
 			}
+
+			// This includes the time to the near target and to the data. A replica that the router would pass over gets more
+			// than the worst case, so it is filled last.
 			rtt := from[i].latencyOn(&sites[k], w)
 			nearest[i] = min(nearest[i], rtt)
 			legs = append(legs, leg{i, k, rtt})

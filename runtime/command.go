@@ -66,10 +66,13 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 	}
 	defer rev.unref()
 
+	// Wait acquires an instance, and waits briefly if there is no memory for one.
 	i, err := rev.module.Wait(ctx, true) // true allows a pooled instance
 	if err != nil {
 		return 0, usage, err
 	}
+
+	// An invocation connects the instance to the log and the network. It needs a request, so it gets a placeholder.
 	q := newInvocation(r, rev, i, discardWriter{}, &http.Request{
 		Method: http.MethodGet,
 		Host:   "localhost",
@@ -90,7 +93,7 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 	} else if err != nil && err != errNoCommands {
 		err = q.classifyError(ctx, err, "")
 	}
-	return status, q.finish(), err
+	return status, q.finish(), err // finish also releases the instance
 }
 
 func (q *invocation) runCommand(ctx context.Context) error {

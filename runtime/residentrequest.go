@@ -63,7 +63,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	if cause := context.Cause(ctx); cause != nil && !isDeadline(cause) {
 		return usage, fmt.Errorf("invoke %s: %w", rev.function, cause)
 	}
-	if rev.limitsDuration(ctx) {
+	if rev.limitsDuration(ctx) { // ctx would not end the request within the revision's timeout
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, rev.timeout, errDeadline)
 		defer cancel()
@@ -91,7 +91,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	if started {
 		q.result.Start = StartImage
 	}
-	q.metered, _ = w.(Metered)
+	q.metered, _ = w.(Metered) // such a writer reads the usage while the request runs
 
 	// A request that waits too long behind others is withdrawn before its deadline: see maxQueuedShare.
 	deadline, hasDeadline := ctx.Deadline()
@@ -107,7 +107,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	r.config.Metrics.inFlight.Inc()
 	end := interruptIOOnCancel(ctx, w, q.answer)
 	defer func() {
-		end(err == nil)
+		end(err == nil) // stops watching ctx; the argument says whether the response is complete
 
 		// The guest outlives the request, so a read of the body that is still in progress has to be interrupted.
 		q.posted.End(func() {

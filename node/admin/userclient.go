@@ -119,6 +119,8 @@ func (p *UserClient) CreateToken(ctx context.Context, spec TokenSpec) (t identit
 		return t, err
 	}
 
+	// With ProtectsContainers, a key needs Scope.Containers also to remove a container or to change its secrets. With
+	// ProtectsHosts, a key without Scope.Hosts cannot add routes on the hosts of functions outside its scope.
 	// These restrictions are explicit, because they do not apply to tokens from before release 0.6.
 	spec.Scope.ProtectsContainers = spec.Kind == record.TokenDeploy
 	spec.Scope.ProtectsHosts = spec.Kind == record.TokenDeploy
@@ -248,6 +250,7 @@ func (p *UserClient) Deploy(ctx context.Context, m *perigee.Manifest, bundle per
 // DeployWith deploys a manifest and its bundle as the function's live revision. Nothing is uploaded if they are already
 // live.
 func (p *UserClient) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.Manifest, digest perigee.Digest, size perigee.Bytes, archive io.Reader, progress func(DeployEvent)) (Deployed, error) {
+	// old lists the records that the deploy must replace. Even with ErrNotFound, it may list an earlier removal.
 	live, old, err := p.Function(ctx, m.Name)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return Deployed{}, err
@@ -297,6 +300,8 @@ func (p *UserClient) DeployWith(ctx context.Context, opt DeployOptions, m *perig
 	if err != nil {
 		return Deployed{}, err
 	}
+
+	// The signed records only authorize this upload, which is skipped if a node has the engine. Deploy submits them.
 	if opt.Engine != nil {
 		if err := p.Client.uploadEngine(ctx, m.Engine, opt.Engine, revBytes, ptrBytes); err != nil {
 			return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
@@ -435,7 +440,7 @@ func (p *UserClient) Promote(ctx context.Context, name string, id perigee.Revisi
 	}
 
 	isChange := id != fn.Live.ID || !sameJSON(fn.Placement, ptr.Placement)
-	endsConflictOrSplit := len(old.Heads) != 1 || fn.Split != nil
+	endsConflictOrSplit := len(old.Heads) != 1 || fn.Split != nil // concurrent deploys leave several heads
 	failedInSplit := split != nil && split.Candidate == id && split.State == placement.SplitRolledBack
 	switch {
 	case opt.If != "" && opt.If != fn.Live.ID:

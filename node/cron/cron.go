@@ -168,6 +168,7 @@ func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 		return
 	}
 
+	// The gateway needs the trigger in order to run only a revision that declares it.
 	runnerCtx = triggerset.WithDelivery(runnerCtx, &triggerset.Delivery{Trigger: j.trigger})
 	stats, stopTracking := r.trackStats(j)
 	defer stopTracking()

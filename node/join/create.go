@@ -116,6 +116,8 @@ func (cfg FoundConfig) createCluster(c *clusterBootstrap, regions *perigee.Regio
 	if err := fill(c); err != nil {
 		return nil, err
 	}
+
+	// Fill writes the genesis record last, which marks the directory as complete.
 	if err := cfg.Dir.Fill(c.firstNode); err != nil {
 		return nil, err
 	}
@@ -150,6 +152,9 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 	}
 	c.firstNode = &Membership{GossipKey: make([]byte, gossipKeyBytes)}
 	rand.Read(c.firstNode.GossipKey)
+
+	// The web CA is for hosts without a public name. The intermediate CA lets signers issue node certificates without
+	// the root's key.
 	if c.firstNode.Web, err = identity.NewWebRoot(c.id, now); err != nil {
 		return err
 	}
@@ -176,6 +181,7 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 		return err
 	}
 
+	// After a restore, Next dates the record after everything in the backup, even if this clock is behind.
 	_, c.firstNode.GenesisRecord, err = record.Sign(c.operatorKey, c.id, c.epoch, c.previousEpochEnd.Next(now), nil, &record.Genesis{
 		OperatorName:    c.operatorName,
 		Drill:           c.drill,

@@ -312,6 +312,9 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 
 		rev := assigned.Live
 		want := r.desiredStateOfLiveRevision(view, assigned, plan)
+
+		// A standby here is a stored replica of a single-instance container or background worker, and not a copy of state.
+		// Once relieved, it unloads the revision after only a grace period.
 		want.relieved = hasStandby(fn) && runsAsPlanned(view, fn.Live.ID, plan)
 		targets[rev.ID], serving[rev.ID] = want, true
 		have := r.replicaState(rev.ID)
@@ -347,10 +350,12 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	}
 	r.splitMeter.setReports(splitReports)
 
-	r.failCrashedCanaries()
+	r.failCrashedCanaries() // for containers only
+
+	// timeCanaryRuns restarts the timers of revisions that are not serving, so that none passes by doing nothing.
 	nextCanaryResult = r.canaries.timeCanaryRuns(serving, now)
 	r.canaries.finishDueCanaryRuns(now)
-	r.recordGoodRevisions(view, now)
+	r.recordGoodRevisions(view, now) // writes cluster records, in the background
 
 	// idle is read before keepForRollback starts its downloads, which wait until the initial loads are done.
 	r.mu.Lock()
@@ -361,7 +366,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	}
 	r.pinContainers(here) // some keep an instance even while idle
 
-	r.cancelAbandonedLoads(view, now)
+	r.cancelAbandonedLoads(view, now) // of unrecorded deploys that nobody waits for, if another load is slow
 	r.releaseUnneededRevisions(view, targets, now)
 	r.publishStatus()
 

@@ -184,6 +184,7 @@ func (c *Class) assign(options []Option, r Request, now time.Time, chance float6
 		return choice
 	}
 
+	// join returns nil while the trial waits for results, so that a burst does not go to a little-known region.
 	choice.trial, choice.entry = t, t.join(r.Client, now, chance)
 	if choice.entry != nil && choice.entry.toChallenger {
 		choice.Index, choice.Probe = readyIn(options, t.challenger), true
@@ -361,7 +362,7 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 	age := min(1, float64(c.results-c.learningSince)/learningResults)
 	c.trial = &trial{
 		challenger: challenger,
-		earlier:    challenger.record.all(),
+		earlier:    challenger.record.all(), // all its results since they last became much worse
 		isReturn:   challenger == c.nearest,
 		minResults: age * minResultsToUnsettle,
 	}

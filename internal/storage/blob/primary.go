@@ -30,6 +30,7 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 	}
 
 	if req.Read != readData { // chunks never change, and the read that found the object has passed a barrier
+		// Prove is that barrier: it confirms that this replica still leads, so that the read is not stale.
 		if err := c.Prove(ctx, g); err != nil {
 			return nil, err
 		}
@@ -53,6 +54,7 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 		}
 	} else if req.Read != readData {
 		// What was read must not vanish if the standby is promoted.
+		// A sole voter applies a write before its standby has it. The key "" waits for the writes to the whole store.
 		if err := g.AwaitLearner(ctx, c.Name, ""); err != nil {
 			return nil, err
 		}

@@ -166,9 +166,10 @@ func (s *Service) Found(ctx context.Context, function string) error {
 	if err != nil {
 		return err
 	}
-	defer st.Replicas.Discard(db)
+	defer st.Replicas.Discard(db) // deletes nothing once CreateGroup has moved the database into place
 
 	// Without a Chooser, the group would pass for one of an earlier release, whose primary does not follow its traffic.
+	// The write need not be durable, because CreateGroup syncs the database.
 	if err := db.Update(false, func(tx *store.Tx) error {
 		tx.SetSettings(store.Settings{Chooser: store.ChosenAutomatically})
 		return nil

@@ -35,7 +35,7 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 	for cell, o := range rows {
 		switch {
 		case cell == winner:
-		case o.State == store.Owned && o.Epoch < epoch && states[cell].Forked:
+		case o.State == store.Owned && o.Epoch < epoch && states[cell].Forked: // Forked: the cell may have lost commits
 			corrections[cell] = sealedAfter(o.Epoch)
 		case o.State == store.Owned || (o.State == store.Sealed && o.Epoch > epoch):
 			corrections[cell] = unlisted

@@ -141,6 +141,7 @@ func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name st
 
 	stepped := make(chan reply, 1)
 	g.enqueue(func() {
+		// A fault has stopped the Raft node, another snapshot is being installed, or this call has already returned.
 		if g.node == nil || g.incoming != nil || taken.Swap(true) {
 			stepped <- reply{err: ErrClosed}
 			return
@@ -148,7 +149,7 @@ func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name st
 		defer func() { stepped <- reply{} }()
 
 		// The route is for the reply, because an empty replica does not know the members yet.
-		g.wake()
+		g.wake() // restarts the ticker of an idle group
 		g.incoming, g.routes[header.From] = &stagedSnapshot{db, state}, from
 		_ = g.node.Step(&pb.Message{
 			Type:     pb.MsgSnap.Enum(),

@@ -224,15 +224,15 @@ func (tx *Tx) writeChunk(s *BlobStore, op *Op, now time.Time) Failure {
 	if added > 0 {
 		tx.exec("INSERT INTO blob_chunks VALUES (?, ?)", b.chunkID(args.Offset/BlobChunkBytes), op.Value)
 	}
-	b.Size, s.Pending = b.Size+added, s.Pending+added
+	b.Size, s.Pending = b.Size+added, s.Pending+added // unfinished uploads count towards the store's limit
 
 	b.ETag = args.ETag
 	switch {
 	case op.Kind == OpBlobChunk:
-		tx.saveBlob(b, now.Add(uploadLifetime))
+		tx.saveBlob(b, now.Add(uploadLifetime)) // each chunk postpones the expiry of the upload
 	case multipart == nil:
 		b.Metadata = args.Metadata
-		tx.publish(s, b, args.Uploaded, now)
+		tx.publish(s, b, args.Uploaded, now) // also discards the replaced object
 	default: // the last chunk of a part
 		if replaced != nil {
 			multipart.Size -= replaced.Size
