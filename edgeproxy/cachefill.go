@@ -141,7 +141,9 @@ func (f *cacheFill) canceled() bool { return f.upstreamRequest.clientRequest.Con
 func (f *cacheFill) start(leader *requestState, q *cacheLookup) {
 	p := leader.proxy
 
-	// Other clients may join the fill, so it does not end with the leader's request.
+	// Other clients may join the fill, so it does not end with the leader's request. Shortly after an invalidation,
+	// cacheFillContext also makes the function read at the primaries. A stale replica would put the old response back into
+	// the cache.
 	ctx, cancel := context.WithCancel(leader.cacheFillContext(q.key))
 	stop := context.AfterFunc(p.lifetimeCtx, cancel)
 	f.cancel = cancel
@@ -290,6 +292,8 @@ func (f *cacheFill) WriteHeader(status int) {
 	entryIsFinal := true
 	switch {
 	case f.staleEntry != nil && status == http.StatusNotModified:
+		// The 304 may forbid further caching, and Store refuses an entry that was purged or invalidated since the request
+		// left. The followers must then ask for themselves.
 		keep := false
 		f.entry, keep = f.rules.Freshen(f.staleEntry, exchange)
 		f.onlyForFirstClient = !keep || !f.responseCache.store.Store(f.key.Key, f.entry)

@@ -68,6 +68,8 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 				return nil
 			}
 
+			// rootCause blames the client or the timeout if either caused the failure. It also turns a node's silence into
+			// errNodeLost if the request is not idempotent.
 			err = v.rootCause(ctx, err)
 			hop, refused := errors.AsType[*perigee.HopError](err)
 			if refused && hop.Code == perigee.RefusedOverloaded {
@@ -94,6 +96,8 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 		if ctx.Err() != nil && v.clientRequest.Context().Err() != nil {
 			return errClientGone
 		}
+
+		// The function may have become private, or its residency may now forbid this gateway to see the request.
 		mayStillServe := fn != nil && v.mayCall(&fn.Live.Manifest) && v.findExcludingResidencyRule(view) == ""
 		if !mayStillServe || ctx.Err() != nil || time.Since(began) > primaryWait {
 			if lost != nil {
@@ -102,6 +106,8 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 			return v.noPrimary(why)
 		}
 
+		// The new revision may no longer be a single instance. setLiveFunction follows a rollout, but ignores a traffic
+		// split.
 		v.setLiveFunction(view, fn)
 		if !v.needsPrimary() {
 			return v.tryCandidates(ctx)

@@ -201,6 +201,8 @@ func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 		pr.responsibleRule = fmt.Sprintf("timeout = %q", fn.Live.Manifest.Limits.Timeout)
 		pr.remedy = "Raise limits.timeout, or make the function faster. If other functions slow the node down, `perigee status` names them."
 	case FaultTrap:
+		// The node lacked memory for a storage call. The worker reports that as a trap, because the handler has run and the
+		// request must not be retried.
 		if e.Limit == LimitNodeBuffers {
 			pr.status, pr.causeLabel = http.StatusServiceUnavailable, LimitNodeBuffers
 			pr.message = fmt.Sprintf("A storage call of the function %q was refused.", fn.Name)

@@ -151,6 +151,8 @@ func New(conf Config) (*Gossip, error) {
 		},
 	}
 	g.seeds.Store(&[]netip.AddrPort{})
+
+	// lost receives the addresses of members that died or left. join.go contacts them again, in case they are still alive.
 	g.members = memberTable{
 		self:     g.self,
 		byID:     map[perigee.NodeID]*memberLiveness{},

@@ -79,6 +79,8 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 
 	f.backups = reduceBackups(s.backups, auth)
 	primaries, cellPrimaries := reduceStoragePrimaryClaims(s.storagePrimaryClaims, auth)
+
+	// summarizePreviews also sets f.lastPreviewEnd and f.nextPreviewExpiry.
 	f.desired = perigee.NewDesired(perigee.Desired{
 		Cluster:       auth.genesis.Cluster,
 		Domain:        auth.genesis.Domain,
@@ -150,10 +152,14 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, go
 		}
 	}
 
+	// A pointer is a deployment record. One from a key that may only change the placement ranks by the time of its parents,
+	// so that such a key cannot bring back old code.
 	l.history = newDeployHistory(pointers, revisions, func(h *deployHistory, e *recordEntry) bool {
 		judge.findDeployPointer = func(_ string, id perigee.Digest) *recordEntry { return h.validDeploy(id) }
 		return judge.validate(e) == nil
 	}, auth.isPlacementOnly)
+
+	// Nodes have reported these revisions as having passed their canary, so they are retained even when they are old.
 	l.history.good = good
 
 	win := l.history.winningDeploy()

@@ -45,6 +45,9 @@ func (n *Node) initMonitor(mux *http.ServeMux) {
 
 // localFacts reads the condition of this node's components.
 func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
+	// RowWorry warns of more revisions than the node can advertise, and revocationCheck of a node that rejects or is
+	// rejected by all peers. Detours are the peers reached through a relay. Arrivals counts client networks that have a much
+	// nearer gateway. HasRestored finds restored state that the node has yet to start.
 	facts := diagnosis.Local{
 		Drill:               n.isDrill(),
 		HasRestored:         n.state.HasRestored,
@@ -82,6 +85,9 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 	}
 
 	facts.ClockVerdict, facts.ClockVerdictAge = n.gossip.ClusterTime().Verdict()
+
+	// These refusals are for lack of capacity. OutboundCalls is what each function held then, and "crowded" is the limit per
+	// IP address.
 	facts.OutboundRefusedAt, facts.OutboundCalls = n.egress.LastRefusal()
 	facts.ConnectionsFullAt, facts.ClientCrowdedAt = n.proxy.RefusedConnections()
 	facts.IssuerFailure, facts.IssuerFailingSince = n.certIssuer.CAProblem(now)

@@ -315,6 +315,9 @@ func (n *Node) startSuccessor(ctx context.Context, program, failureReason string
 		if c == nil {
 			continue
 		}
+
+		// The first socket is this process's. For now it keeps every packet without the successor's prefix, so also new
+		// connections.
 		sibling, err := handover.OpenSharedPort(c, handover.Steering{Prefix: offer.SuccessorPrefix, NonQUICToFirstSocket: true})
 		if err != nil {
 			return nil, siblings, err

@@ -84,6 +84,8 @@ func ChoosePrimary(in PrimaryInput) (move PrimaryMove, ok bool) {
 	if in.Sockets > 0 {
 		rest = max(rest, socketRest)
 	}
+
+	// span is the length of both windows together, or 0 if there is too little recent traffic to judge.
 	older, newer, span := in.Traffic.windows(in.Now)
 	if span == 0 || sinceMove < rest {
 		return move, false

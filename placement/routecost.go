@@ -312,6 +312,9 @@ func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *
 	prefer, _, _ := parseTerms(policy.Prefer, nil)
 	hasNearTarget := policy.Near != "" && policy.Near != perigee.NearClient
 	fixed := policy.Max > 0 || len(prefer) > 0 || hasNearTarget // only existing replicas count
+
+	// Routing avoids the nodes from which fn's own calls would be refused or would escape a callers rule. The values are the
+	// reasons, and the empty entry region stands for requests from anywhere.
 	avoided := avoidedForRequest(Demand{Function: fn, Caller: client}, "", v)
 
 	// Find the regions of the most preferred nodes that may run the function, each with its least time for data.

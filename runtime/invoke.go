@@ -139,12 +139,14 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	defer func() { end(err == nil) }()
 
 	// The guest survives a disconnect, but next should end with the client, as it would behind a native middleware.
+	// rev.program is nil unless the module is a language engine.
 	if rev.outlivesClient && rev.program == nil {
 		next = q.withClientContext(ctx, next)
 	}
 
 	// Background work continues after Invoke returns, so it needs its own goroutine. A guest that only has to survive
-	// a disconnect needs no more than its own context.
+	// a disconnect needs no more than its own context. Despite the similar names, mayOutliveClient marks the first kind of
+	// guest, and outlivesClient the second.
 	if rev.mayOutliveClient.Load() {
 		return q.serveDetached(ctx, next)
 	}
@@ -237,7 +239,9 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		r.unmapIdleRevisions() // the woken code may have exceeded the budget for mapped code
 	}
 
-	i, err = r.getInstance(ctx, rev, true) // true allows an instance from the pool
+	// true allows an instance from the pool. Before getInstance fails with ErrMemory, it has already tried to drop idle
+	// resident instances and to wait for memory.
+	i, err = r.getInstance(ctx, rev, true)
 	if errors.Is(err, sandbox.ErrMemory) && isAlone(w) && rev.module.ExpectsMemory() {
 		// No other node can take the request, and memory should be free soon, so it waits instead of being rejected.
 		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
@@ -253,6 +257,8 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		return nil, r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
 	}
 
+	// This tells the gateway that this node takes the request, so it comes as late as possible. It may be repeated, and
+	// fails only if the sender has canceled the request.
 	if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
 		i.End(true) // it has not run, so it is clean and can return to the pool
 		return nil, err

@@ -118,7 +118,10 @@ func (b *Budgets) Run(ctx context.Context) error {
 					p.requestRefill() // request more allowance now, so that the next request does not have to wait
 				}
 			}
-			if ticked && p.allowance.Look() { // Look gives up surplus allowance, and expects one call per second
+
+			// Look expects one call per second. It reports whether the coordinator needs a report: an idle node has given up
+			// its surplus, requests lack allowance, or the node has overspent. requestRefill has that report sent.
+			if ticked && p.allowance.Look() {
 				p.requestRefill()
 			}
 		}

@@ -31,7 +31,7 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 		return "", nil
 	}
 
-	// A bundle that is refused must change nothing.
+	// A bundle that is refused must change nothing. Reaching Held verifies the bundle without loading the function.
 	if err := d.replicator.Ensure(ctx, fn.Live, perigee.Held, ""); err != nil {
 		return "", err
 	}
@@ -47,7 +47,8 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 			continue
 		}
 
-		// An unreachable database is no obstacle if the live revision has already applied these migrations.
+		// An unreachable database is no obstacle if the live revision has already applied these migrations. stateObstacle
+		// checks placement, not the network: the current rules hold until the deploy is recorded, and may exclude this node.
 		v := d.gossip.View()
 		if obstacle := d.stateObstacle(v, fn.Name); obstacle != nil && err == nil {
 			if hasSameMigrations(v.Desired.Functions[fn.Name], fn.Live, name) {

@@ -39,6 +39,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 		return nil, err
 	}
 
+	// The records describe every backup destination of the cluster. Take the settings of the one that is being read.
 	for _, d := range b.metadataHistory.Backups() {
 		if d.Service == c.Service {
 			b.WithSecrets = d.Secrets
@@ -54,7 +55,8 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 	}
 	files, kept := map[perigee.Digest]bool{}, map[string]bool{}
 	for _, name := range groups {
-		// Outdated state must not be restored, because it would keep out the current state from another destination.
+		// Outdated state must not be restored, because it would keep out the current state from another destination. A copy
+		// counts as outdated if the hard rules or the group's jurisdiction exclude this destination's region (b.author).
 		if !b.MayHoldGroup(name) {
 			b.Stranded = append(b.Stranded, name)
 			continue
@@ -72,6 +74,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 		}
 	}
 
+	// summarize compares the records with these contents, and lists the functions whose code or state is missing.
 	b.summarize(files, kept)
 	return b, nil
 }

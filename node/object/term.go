@@ -201,6 +201,8 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	// A new object goes to the cell that is claiming it, unless it is already in use here; see claim.go.
 	if claimable && t.objects[ref] == nil {
 		release()
+
+		// true says that the next cell is known, so the redirect names it.
 		c.reply(redirectFrame(*c.head.claimant, true))
 		return true
 	}
@@ -212,6 +214,8 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	o.learnName(c.head.name)
 	o.clients.Enter(c.head.client)                                      // the object's own calls are subject to the regions of all its clients
 	t.service.cfg.Groups.CountObjectCall(t.group.Name(), c.head.origin) // the primary is placed by its traffic
+
+	// The meter tracks long calls, which a move of the object would interrupt. round is the argument for its End.
 	c.object, c.started, c.round, c.release = o, time.Now(), o.meter.Begin(), release
 	c.startSpan()
 	c.port = o.mailbox.Accept(first, c.head.requestID, c)

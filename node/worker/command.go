@@ -32,7 +32,10 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	if err := r.Ensure(ctx, rev, perigee.Held, ""); err != nil {
 		return 0, err
 	}
-	if err := r.Fetch(ctx, rev, ""); err != nil { // a revision that was only held for peers has not been checked
+
+	// Fetch checks each image layer's size, and the manifest's proof that the function may use it, since functions share
+	// stored layers. Ensure skips that for a container that this node could not run and only holds for its peers.
+	if err := r.Fetch(ctx, rev, ""); err != nil {
 		return 0, err
 	}
 	b, err := r.store.Load(rev.Bundle)
@@ -57,6 +60,8 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	asCaller.Author = job.Info.Key
 	spec := r.newSpec(rev, b)
 	spec.command = process.CommandOptions{Stdin: job.Stdin(), Entrypoint: job.Entrypoint, Release: job.Info.Release}
+
+	// connectGuest adds the variables, secrets and outbound transports to spec.
 	transports, err := r.bindings.connectGuest(ctx, &asCaller, b, spec)
 	defer transports.close()
 	if err != nil {

@@ -21,6 +21,9 @@ import (
 // revision that runs, and cold says that it was loaded for this request.
 func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *localRevision, r *http.Request, cold bool) context.Context {
 	m := &h.rev.Manifest
+
+	// The gateway's vote can confirm the primary without a round trip. Take removes it from the context, because it would be
+	// too old for a function that this request calls.
 	ctx, vote := gatewayvote.Take(ctx)
 	if cold { // its startup may have read something that is newer than the vote
 		vote = ""
@@ -40,6 +43,7 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 		group.NoteWrite(ctx, fn.Name, bookmark.Unknown)
 	}
 	if !safe && len(m.Objects) > 0 { // if safe requests counted, an object that limits their rate would turn all local reads off
+		// An object writes outside this context, so each call to one will count as a write that later reads must see.
 		ctx = expectObjectWrites(ctx)
 	}
 	if !safe && m.Container != nil { // its calls do not carry this context, so assume that it writes

@@ -204,6 +204,8 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 	// These rules are appended to the text of the ignore file, whose last line may lack a newline.
 	extraRules := "\n" + p.extraIgnoreRules
 	if assets {
+		// The manifest has [assets]. Server code and configuration, such as _worker.js and perigee.toml, must not be
+		// published.
 		extraRules += assetsIgnoreRules
 	}
 	ignore, err := readIgnoreList(sub, extraRules)
@@ -220,7 +222,7 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 		return nil, fmt.Errorf("%s has %d files, and the limit is %d: list unused ones in .assetsignore, or serve them from a blob store", dir, len(list), MaxStaticFiles)
 	}
 
-	// The tree applies the checks that a node makes when it reads the bundle.
+	// The tree applies the checks that a node makes when it reads the bundle. Zero limits select the defaults.
 	tree := newStaticTree(Limits{})
 	for i, s := range list {
 		if i > 0 && s.name == list[i-1].name {

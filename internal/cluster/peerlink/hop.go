@@ -100,6 +100,9 @@ type redialError struct{ error }
 // startForward sends the request's head and waits for the worker to accept it.
 func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, error) {
 	ctx := r.Context()
+
+	// With flagRequireAccept, the worker first says whether it takes the request. With flagRequireConfirm, it then waits for
+	// this node's permission to start. Until send gives that, the request can be withdrawn and go to another node.
 	flags := uint64(flagRequireAccept)
 	if strings.EqualFold(r.Header.Get("Expect"), "100-continue") && hasBody(r) {
 		flags |= flagExpectContinue
@@ -169,6 +172,8 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	repeatable := hasBody(r) && r.GetBody != nil && r.ContentLength <= earlyBodyLimit(r)
 	bodyMayLead := repeatable && head.flags&flagExpectContinue == 0
 	if bodyMayLead && h.current && !inDoubt {
+		// The first bytes of the body also permit the start. A request that may run twice need not stay withdrawable until
+		// then, so permitStart(true) sends a confirm frame at once.
 		if h.idempotent {
 			x.permitStart(true) // the body of a WebSocket begins only after the response
 		}
@@ -184,6 +189,7 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 		}()
 	}
 
+	// After a timeout, readDecision fails on the same deadline, unless noteLateReply lifts it.
 	late := x.awaitReply(sent.Add(wait), wait)
 	if late {
 		h.noteLateReply(x, seen)
@@ -217,6 +223,7 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 		close(accepted)
 		closeBody(r)
 	case hasBody(r):
+		// This only saves the body. With 100-continue, the upload starts when the worker's handler reads it.
 		x.deferUpload(r)
 		if head.flags&flagExpectContinue == 0 || !a.supportsExpectContinue {
 			x.startUpload()
@@ -310,7 +317,11 @@ func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) e
 
 	// A withdrawal proves nothing about an older worker, which starts without waiting for the confirm frame.
 	withdrawn := x.withdraw() && (h.current || c.supportsConfirmFrame.Load())
+
+	// A worker that closes the connection can name the stream from which on it has started no request.
 	closeCode, unstarted := closedBeforeStart(cause, x.stream.StreamID())
+
+	// fail resets the stream. If the request was canceled, it returns the context's cause instead.
 	err := x.fail(cause)
 	if h.request.Context().Err() != nil {
 		return err

@@ -64,6 +64,7 @@ func (s *Service) CheckPromotion(ctx context.Context, next *perigee.Function) er
 // placement rules. Unless regionsOnly is set, a new or changed store must also name the location of its objects, and its
 // service must pass a check.
 func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regionsOnly bool) error {
+	// storesOf omits the stores that belong to other functions. A store's field Store is its location.
 	v, stores := s.cfg.View(), s.storesOf(&next.Live.Manifest)
 	var live map[string]perigee.BlobStore
 	newRules := true
@@ -81,6 +82,8 @@ func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regio
 		return nil
 	}
 
+	// Only the primary knows where the objects really are. If there is none yet, or it does not answer, the loop below
+	// checks the locations in the manifest.
 	var places map[string]*place
 	if group.LatestHome(v, next.Name) != nil {
 		var err error

@@ -47,6 +47,9 @@ func (s *Server) Serve(r *http.Request, database string) (status int, body []byt
 	if e != nil {
 		return e.Response()
 	}
+
+	// A stream is a database connection that outlives the request. A baton resumes it once, and an empty one opens a new
+	// stream.
 	st, e := s.acquire(database, in.Baton)
 	if e != nil {
 		return e.Response()
@@ -57,6 +60,8 @@ func (s *Server) Serve(r *http.Request, database string) (status int, body []byt
 	st.responseRoom = maxResponseBytes
 	lines, e := answer(r.Context(), st, in)
 	if e != nil {
+		// release then issues no baton. A failed statement of a pipeline or cursor is a part of lines, and leaves the stream
+		// open.
 		st.close()
 	}
 

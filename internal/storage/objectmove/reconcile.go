@@ -97,7 +97,9 @@ func (c *Cell) reconcile(members []uint16) error {
 		states:     map[uint16]store.Ownership{},
 	}
 
-	// The new generation must exceed every generation, epoch and ticket that a cell has issued.
+	// The new generation must exceed every generation, epoch and ticket that a cell has issued. State.Clock is an upper
+	// bound of the last two. A refusal is stale if it covers tickets that the other cell has yet to issue, which would block
+	// future moves to that cell.
 	needed := hasStaleRefusals(cells)
 	for _, resp := range cells {
 		needed = needed || needsReconciliation(resp.State) || resp.State.Generation != cells[c.number].State.Generation

@@ -280,6 +280,9 @@ func (g *Group) restart() error {
 			g.state = state
 		}
 		g.raftLog, g.settings = loadLog(g, tx), tx.Settings()
+
+		// The lineage summarizes the applied entries. It outlives their compaction, and shows whether two copies have
+		// forked.
 		g.lineage = loadLineage(tx, &g.state, g.raftLog.terms)
 		return nil
 	}); err != nil {
@@ -298,6 +301,7 @@ func (g *Group) restart() error {
 	}
 	g.node = node
 
+	// A marker file records that this replica has acknowledged writes that its standby lacks, but not which ones.
 	if IsAhead(g.host.cfg.Dir, g.name, g.group) {
 		// The standby was behind before the restart, so assume that it lacks even the last entry.
 		g.aheadUpTo = g.raftLog.last

@@ -135,8 +135,10 @@ func (s *Service) runForwarded(ctx context.Context, g *replica.Group, key sqlrun
 func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (*reply, error) {
 	switch {
 	case c.Heartbeat != "":
+		// The caller of an open session is still alive. No statement runs.
 		return s.receiveHeartbeat(key, c.Heartbeat), nil
 	case c.Verify != nil:
+		// The caller got an Unconfirmed reply earlier (see confirm), and now asks whether those reads were valid.
 		return s.verify(ctx, g, key, c)
 	}
 
@@ -152,6 +154,7 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 		ses = nil
 	}
 
+	// g.Reads reports whether this replica is the leader or the sole voter.
 	expectsSession := c.Close || c.Resume
 	switch {
 	case ses == nil && expectsSession && !g.Reads():
@@ -176,6 +179,7 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 		ses.noteCall()
 	}
 
+	// The commit stores this ID, so that at most one attempt of the call commits, even across a failover.
 	ses.file.SetReceipt(c.Receipt)
 	options := fileOptions(c)
 	options.Term = term
@@ -210,6 +214,9 @@ func (s *Service) openSession(g *replica.Group, key sqlrun.Key, c *call) (*sessi
 func (s *Service) runInSession(ctx context.Context, g *replica.Group, ses *session, c *call) (*reply, error) {
 	wasOpen, leading := ses.InTransaction(), g.Leadership()
 	out := runWithTimeout(ctx, ses.Session, c)
+
+	// Discarded means that the SQLite connection is gone. Committed means only that a commit was submitted: confirm waits
+	// for its outcome.
 	head := replyHead{NeedsWrite: out.NeedsWrite, RolledBack: wasOpen && out.Discarded && !out.Committed}
 
 	// The caller may reuse the confirmation as a proof, so it names a leadership only if that has lasted for the whole call.
@@ -306,6 +313,7 @@ func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, hea
 	}
 	head.Restarted = out.Began
 
+	// Cause is a failure of the database file. An ordinary SQL error can reveal data, so it is confirmed like a result.
 	aborted := out.Cause != nil || (out.Discarded && out.Error != nil)
 	switch {
 	case out.NeedsWrite: // nothing has happened, and the caller repeats the call as a write
@@ -317,6 +325,8 @@ func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, hea
 		return nil
 	}
 
+	// An answer needs durable data, and a proof that this node still leads. Accept checks whether the caller's proof or a
+	// lease suffices, without a round trip. Below, Wait covers only durability, and Prove covers both.
 	g := s.file.Group()
 	proved := s.confirmed && g.Reads()
 	if !proved && !out.Committed { // a commit is a newer proof
