@@ -138,6 +138,8 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 	if len(hello.SupportedProtos) == 1 && hello.SupportedProtos[0] == acme.Protocol {
 		return c.alpnChallengeCert(hello, name)
 	}
+
+	// A certificate that the whole cluster shares comes first. Without one, the cluster's own CA issues one below.
 	if c.cfg.Shared != nil {
 		if cert := c.cfg.Shared(name); cert != nil {
 			return cert, nil

@@ -121,12 +121,13 @@ func (v *requestState) cleanUpAndLog() {
 		// Reading on for a moment lets a client that is still uploading get the response instead of a reset.
 		v.stallGuard.setFinalReadDeadline(lingerTimeout)
 	}
-	v.body.releaseReservation()
+	v.body.releaseReservation() // returns any memory that was borrowed for a larger replay buffer
 	v.response.releaseEncoder()
 	v.stallGuard.extendWriteDeadline() // covers net/http's final flush
 
 	p, elapsed := v.proxy, time.Since(v.startedAt)
-	v.clientSession.Ended(v.clientRequest, v.startedAt.Add(elapsed))
+	v.clientSession.Ended(v.clientRequest, v.startedAt.Add(elapsed)) // if the next HTTP/1 request follows at once, it yields the CPU
+
 	if v.response.status == 0 { // the handler is panicking
 		v.response.status = http.StatusInternalServerError
 	}

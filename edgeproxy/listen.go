@@ -53,9 +53,10 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 			WriteByteTimeout:              p.cfg.StallTimeout,
 		},
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			// The session holds the state that a connection's requests share. It closes a connection that cancels too many.
 			ctx, s := conn.WithSession(ctx, func() { c.Close() })
 			s.Conn = conn.Of(c)
-			s.By, s.Passed = passthroughSender(s.Conn)
+			s.By, s.Passed = passthroughSender(s.Conn) // the gateway that tunneled this TLS connection here, if any
 			return ctx
 		},
 		DisableGeneralOptionsHandler: true, // handle "OPTIONS *" ourselves, so that the response gets a Perigee-Receipt header
@@ -64,9 +65,11 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 	p.enforceFrameBudget(server)
 
 	if !withTLS {
+		// plainHTTPHandler redirects to HTTPS if that is configured.
 		// WatchReplies helps to tell a client that has half-closed its connection from one that is gone.
 		server.Handler, server.ConnState = plainHTTPHandler{p}, conn.WatchReplies
 	} else {
+		// The ticket keys are cluster-wide, so that a client can resume its TLS session on another gateway.
 		server.TLSConfig = p.withSessionTickets(&tls.Config{
 			MinVersion:     tls.VersionTLS12,
 			GetCertificate: p.certs.getCertificate,

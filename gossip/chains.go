@@ -43,6 +43,7 @@ func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, 
 		}
 	}
 
+	// VerifyNode rejects an expired leaf, but accepts one that is not valid yet. It does not check revocation.
 	claims, leaf, err := identity.VerifyNode(root, cluster, chain, at)
 	if err != nil {
 		return nodeSigner{}, fmt.Errorf("check the certificate of the node that signed the record: %w", err)

@@ -66,7 +66,7 @@ func NewScaler(self perigee.NodeID) *Scaler {
 func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][]perigee.Optional {
 	pl := fleet.planner
 	s.updateCoordinatedFunctions(v, pl)
-	calls := CallsOf(v, func(name string) bool { return s.coordinatedFunctions[name] })
+	calls := CallsOf(v, func(name string) bool { return s.coordinatedFunctions[name] }) // traffic; omits idle functions
 	at := &draftBuffers{policies: map[string]*compiledPolicy{}}
 
 	// Only one replica is placed for past demand in each step, so that nodes report their memory before it is overbooked.
@@ -92,7 +92,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			c, reviewInterval, f.activeAt = calls[name], busyReviewInterval, now
 		}
 		if now.Sub(f.activeAt) < idleReviewInterval {
-			c.profile = fleet.profileOf(name)
+			c.profile = fleet.profileOf(name) // the round trips that each route makes to its data
 		} else { // asking for the profile of an idle function would keep the nodes exchanging it
 			c.profile = f.traffic.profile
 		}
@@ -111,7 +111,9 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 		if review || f.needsRound(pl, c, v) {
 			f.lastPlanner, f.traffic = pl, c
 			c.divideByRoute(d.fn, v)
-			d.run()
+			d.run() // adds, moves and drops replicas for the current traffic
+
+			// mayMove reports whether replicaMoveTokens allows another change. If it does not, the round may have left work.
 			if review && d.mayMove() {
 				placed = d.placeForPastDemand()
 				if !placed { // after a placement, the review stays due, so that a later step can place the next replica

@@ -54,6 +54,8 @@ func (q *invocation) canLinger() bool { return q.background != nil && q.backgrou
 
 // serveDetached runs serve in a goroutine and returns when the response is complete. The goroutine may keep running.
 func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usage, error) {
+	// detach sets q.background. The end of ctx still cancels the guest, unless outlivesClient is set by then and the
+	// cause is not the deadline.
 	guestCtx, release := q.detach(ctx)
 	work := q.background
 	work.responseDone = make(chan Usage, 1)
@@ -132,13 +134,15 @@ func (q *invocation) continueInBackground(answered bool) {
 	work.outlivesClient.Store(true)
 	work.requested = true
 	exchange.Answer.Alone() // a disconnect now only discards the rest of the response
-	if q.rev.program == nil && !exchange.Answer.Lost() {
+
+	if q.rev.program == nil && !exchange.Answer.Lost() { // a compiled module, not a program in a language engine
 		exchange.Answer.Client = nil // After wait_until, a disconnect is no longer an event for the guest or its result.
 	}
 	if !answered || q.guestResponded { // a guest that has already returned has nothing left to detach
 		return
 	}
 
+	// Await releases the guest's CPU slot while the write blocks.
 	exchange.Await(func() { exchange.Must(exchange.Answer.Finish()) })
 	if exchange.Answer.Lost() { // Nobody waits, and the result of Invoke must say that the request was abandoned.
 		return

@@ -86,7 +86,8 @@ func (r *Runtime) RunObject(ctx context.Context, id perigee.RevisionID, o *mailb
 	}
 }
 
-// startObject starts an instance for a Durable Object. After an error, the caller must release the object's lease.
+// startObject starts an instance for a Durable Object. After an error, the caller must release the object's lease, which
+// lets an instance run outside a request and receives its usage.
 func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mailbox.Object) (*resident, error) {
 	r.mu.RLock()
 	rev, ok := r.revisions[id]
@@ -134,7 +135,7 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 		rev.alarmInstances.Add(1)
 	}
 	r.residents.add(s)
-	r.startResident(s)
+	r.startResident(s) // takes its own reference to rev and its own count in inFlightRequests
 	return s, nil
 }
 

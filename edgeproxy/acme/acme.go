@@ -240,7 +240,7 @@ func (c *Certificate) Parse(name string) (*tls.Certificate, error) {
 }
 
 // Order obtains a certificate for a name. replaces is the previous certificate, and must be nil unless the same CA
-// issued it. Errors include ErrAccountLost and *Later.
+// issued it. Errors include ErrAccountLost and *RetryAfterError.
 func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x509.Certificate) (*Certificate, error) {
 	return c.order(ctx, a, name, replaces, func(ctx context.Context, params acmez.OrderParameters) ([]rfc8555.Certificate, error) {
 		return c.obtainCertificate(ctx, name, params)

@@ -41,7 +41,7 @@ func withRetryAfterRecorder(ctx context.Context) (context.Context, *retryAfterRe
 	return context.WithValue(ctx, retryAfterKey{}, p), p
 }
 
-// wrap wraps err in a *Later if the CA sent a retry time.
+// wrap wraps err in a *RetryAfterError if the CA sent a retry time.
 func (p *retryAfterRecorder) wrap(err error) error {
 	if err == nil || p.retryAt.IsZero() {
 		return err

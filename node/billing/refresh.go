@@ -39,7 +39,7 @@ func (b *Budgets) Refresh(now time.Time) {
 			if rows == nil {
 				rows = b.recordedUsage(now, from, to)
 			}
-			p = newLocalBudget(id, terms, b.Self, rows)
+			p = newLocalBudget(id, terms, b.Self, rows) // starts with the month's usage so far, at the prices of these terms
 		}
 		pools[id] = p
 		return p

@@ -52,7 +52,8 @@ func (d *Deployer) awaitsRelease(fn *perigee.Function) bool {
 	return d.needsRelease(fn) && !(info.Release && info.Succeeded())
 }
 
-// runRelease has a replica run the release command, and then load and probe the revision.
+// runRelease has a replica run the release command, and then load and probe the revision. revision and pointer are the
+// deploy's signed records. The pointer is the one that will make the revision live.
 func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on perigee.NodeID, progress func(admin.DeployEvent), revision, pointer []byte) error {
 	// Another deploy may have finished during the upload, and the command's effects cannot be undone.
 	if err := d.checkNoConcurrentChange(fn, pointer); err != nil {
@@ -79,8 +80,10 @@ func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on peri
 		progress(admin.DeployEvent{Step: step, Node: on, Revision: fn.Live.ID, Detail: detail, Data: data})
 	}
 	handle, started := command.Info{ID: string(fn.Live.ID), Node: on}.Handle(), false
+
+	// Follow polls until the command ends. It repeats a failed call for a while, unless the error is a Refusal.
 	info, err := command.Follow(ctx, command.Cursor{Start: true}, call, func(s command.Status) {
-		d.recordCommand(s.Info)
+		d.recordCommand(s.Info) // for this node's history of changes
 		if !started {
 			event(admin.StepRelease, fn.Live.Manifest.Release, nil)
 		}

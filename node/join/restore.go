@@ -184,6 +184,8 @@ func (cfg RestoreConfig) amendRecords(c *clusterBootstrap, out *Restored) (err e
 		return true
 	})
 
+	// Redeploy only signs a record, which takes effect in writeRestoredData, so Desired does not change here. Two
+	// records for one function would conflict. RolloutAll skips the stages of a rollout.
 	redeploy := func(function string, rev perigee.RevisionID, rollout string) error {
 		return out.Backup.metadataHistory.Redeploy(c.firstNode.GenesisRecord, c.operatorKey, function, rev, rollout, cfg.Overrides[function])
 	}
@@ -230,6 +232,8 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 		return err
 	}
 
+	// Continue writes the records that remain valid in the new epoch. The directory "state" holds this cluster metadata,
+	// and the functions' state goes to "buckets".
 	desired, err := out.Backup.metadataHistory.Continue(c.firstNode.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key())
 	if err != nil {
 		return err

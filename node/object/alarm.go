@@ -37,6 +37,8 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 		taken: make(chan struct{}, 1),
 	}
 
+	// admit posts the alarm to the object's mailbox, and sets c.object. It fails if this node's term as the leader has
+	// ended, or a handover has begun.
 	if !t.admit(c, mailbox.Frame{Kind: mailbox.FrameAlarm, Text: true, Data: a.Event()}) {
 		return objectdb.ErrNotRun
 	}
@@ -53,6 +55,7 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 		case <-c.taken:
 			s.observeAlarmStart(a)
 		case <-ctx.Done():
+			// The call is closed as if its caller had left. restart only tells the instance to stop, and does not wait for that.
 			c.receive(mailbox.CloseFrame(socket.CloseAbnormal, ""))
 			c.object.restart() // a retry must not run beside the handler
 			return context.Cause(ctx)

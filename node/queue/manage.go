@@ -66,8 +66,9 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 
 	observe := func(e *engine.Entry, m *queue.Message) {
 		queueName, _, _ := strings.Cut(e.Key, "/")
-		live, dead := queue.Live(queueName)
+		live, dead := queue.Live(queueName) // the dead letters of NAME are in the queue NAME.dead
 		if byName[live] == nil {
+			// No trigger declares this queue, but one whose queue name has changed may still receive its messages.
 			if t, ok := r.triggerForMessage(queueID{fn.Name, live}, declared, m); ok {
 				of(live).Path = t.Where()
 			}

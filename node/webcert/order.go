@@ -150,6 +150,8 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	s.mu.Lock()
 	orders := slices.Clone(o.recentOrders)
 	asked := o.renewalRequested
+
+	// A certificate is also replaced early if a node that has its private key was removed, or excluded by a residency.
 	forced := asked || (e != nil && keyKnownToExcludedNode(s.gossip.View(), e))
 	s.mu.Unlock()
 
@@ -200,7 +202,8 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	}
 	s.mu.Unlock()
 
-	// The order counts toward the limits before it is placed, and is taken off again if it fails.
+	// recordOrder also enforces the limits, which reserve a share of the orders for names without a certificate. It counts
+	// the order before it is placed, and clears renewalRequested. uncountFailedOrder undoes both.
 	counted, err := s.recordOrder(ctx, name, o, old != nil)
 	if err != nil {
 		return err

@@ -107,6 +107,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if err := l.replicator.leases.confirmOverduePrimary(ctx, h.rev); err != nil {
 		return res, l.notLoadedError(err)
 	}
+
+	// The session tells the storage where the request comes from, and lets it see its own writes. A cold start discards
+	// the gateway's vote for the primary, because the startup may have read something newer.
 	ctx = l.withStateSession(ctx, fn, h, r, res.Start == edgeproxy.StartCold)
 	l.countSingleRequest(ctx, &h.rev.Manifest) // a single instance's primary follows its requests
 
@@ -138,9 +141,12 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	isUpgrade := r.Header.Get("Upgrade") != ""
 	residentCtx := ctx
 	ctx, trace := l.replicator.traceRoundTrips(ctx, fn, rev, r) // the route is placed by its round trips to data
-	if fn.Live.Manifest.HasObjects() {                          // see socketEndsAtPrimary
+	if fn.Live.Manifest.HasObjects() {                          // the trace must see whether an object accepts the socket; see socketEndsAtPrimary
 		residentCtx = ctx
 	}
+
+	// A resident instance outlives its request: it is a single instance, or it serves a WebSocket. The binding only
+	// allows the runtime to use one, and is nil if the request cannot need one.
 	resident := l.bindResident(residentCtx, fn, h, m.key, isUpgrade)
 	if resident != nil || isUpgrade {
 		ctx = mailbox.WithBinding(ctx, resident)
@@ -150,7 +156,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if isUpgrade { // data after the headers belongs to the socket or the origin, not to the request
 		c := *asked
 		c.Body, c.ContentLength = http.NoBody, 0
-		ctx, m.upgrade = egress.WithUpgrade(ctx)
+		ctx, m.upgrade = egress.WithUpgrade(ctx) // holds the connection if an origin accepts the handshake
 		asked = &c
 	}
 	defer m.closeUnusedUpgrade()
@@ -208,6 +214,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	l.replicator.recordRoundTrips(ctx, fn, rev, r, trace, m.status, err)
 	l.recordOutcome(fn, rev, h, r, m.status, used.Exception, err)
 	res.Fuel, res.Exception = used.Fuel, used.Exception
+
+	// The node had no memory for a large result or argument, and the guest did not catch that error. If explainsRefusal
+	// is set, the gateway names that limit instead of sending a bare 500.
 	if m.endedByRefusal(err) {
 		return res, errBufferRefusal
 	}
@@ -216,9 +225,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if err == nil && resident != nil && resident.Socket != nil {
 		spending.End() // the instance's lease accounts for the socket
 		spendingEnded = true
-		defer l.trackSingleSocket(ctx, &h.rev.Manifest, resident.Socket)()
+		defer l.trackSingleSocket(ctx, &h.rev.Manifest, resident.Socket)() // a single instance's primary follows messages too
 		if h.rev.Manifest.PlacesObjects() {
-			defer l.replicator.objectSockets.track(fn.Name)()
+			defer l.replicator.objectSockets.track(fn.Name)() // keeps the function warm here, also for clients that reconnect
 		}
 		l.serveSocket(ctx, resident, r.Body, w)
 	} else if err == nil {

@@ -282,6 +282,7 @@ func (a *Answer) sendHeaders(total int64, start []byte) error {
 		return a.errTooLarge()
 	}
 
+	// sanitizeHeaders always drops the guest's Content-Length, so the switch below decides which one is sent.
 	out := a.w.Header()
 	for name, values := range a.sanitizeHeaders(a.header.header, isForbiddenHeader) {
 		out[name] = values

@@ -73,7 +73,8 @@ func (b *memoryBudget) chooseVictims(now time.Time) (aborts []func(), collect bo
 	for _, c := range b.queue {
 		waited := now.Sub(c.queuedAt)
 
-		// A claimant with running instances still makes progress, so it waits longer before it preempts others.
+		// A claimant with running instances still makes progress, so it waits longer before it preempts others. Instances
+		// that wait for I/O or memory do not count as running.
 		overdue := waited >= preemptBusyAfter || (waited >= preemptAfter && c.account.running == 0)
 		if c.owed && overdue { // only an account within its share may preempt others
 			missing += c.bytes

@@ -123,6 +123,8 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	if err := perigee.CheckLabel(m.Name); err != nil {
 		c.addProblem("name", "%v", err)
 	}
+
+	// The key compatibility names a Perigee release, which this binary must know.
 	if err := defaults.Check(m.Compatibility); m.Compatibility != "" && err != nil {
 		c.addProblem("compatibility", "%v", err)
 	}

@@ -89,6 +89,7 @@ func (l *Link) serveLane(c *conn) {
 	p := payloadReader{remaining: payload}
 	parentID := p.readString()
 	if t == frameSpareLeg {
+		// A leg is one hop of a relayed path, and a spare adds capacity to a congested leg; see sparelegs.go.
 		l.relays.serveSpare(c, st, parentID)
 		return
 	}
@@ -100,6 +101,7 @@ func (l *Link) serveLane(c *conn) {
 		return
 	}
 	if t == frameStripe {
+		// On a lossy path, all streams to the peer spread their bursts over the stripes; see stripesend.go.
 		l.outStripes.serve(&sendStripe{conn: c, number: number, parent: conns[i]})
 		return
 	}

@@ -89,6 +89,8 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 		return
 	}
 
+	// If enter refuses, no reset is needed. The close reason tells the requester which streams never started,
+	// and those may be sent again.
 	if in.proto == protoPeer && !in.starts.enter(st.StreamID()) { // the connection is closing
 		fr.release()
 		return
@@ -122,6 +124,7 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 		Body:          http.NoBody,
 	}).WithContext(ctx)
 
+	// After a handover to a new process, the responder turns a refusal for draining into ResetMoved.
 	w := newResponder(st, head.flags, head.method == http.MethodHead)
 	w.expectsContinue, w.processHandedOver = head.flags&flagExpectContinue != 0, &l.processHandedOver
 	if head.flags&flagAcceptCompressed != 0 && in.quicConn.ConnectionStats().MinRTT >= minCompressedRTT {
@@ -137,6 +140,8 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 			r.Body = body
 		}
 		if head.flags&flagRequireConfirm != 0 {
+			// Before the work starts, the requester must confirm the acceptance. Any further data, or the end of the stream,
+			// counts as that.
 			w.awaitConfirm = body.awaitData
 		}
 		if head.bodySize > 0 {

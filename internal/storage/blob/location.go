@@ -130,7 +130,7 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 			}
 		}
 
-		// A service knows nothing of a move, so this node must hold its writes back itself.
+		// An external service, such as S3, knows nothing of a move, so this node must hold its writes back itself.
 		inService := p.Location != ""
 		if inService && isWrite && p.Paused {
 			if !backoff.Sleep(ctx, pausePollInterval) {

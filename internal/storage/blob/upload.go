@@ -113,8 +113,8 @@ func splitIntoChunks(op store.Op) (ops []store.Op) {
 // The first chunk is sent alone. It fails if the size or the conditions rule the upload out, before the rest is read.
 func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, size int64, args store.BlobOp, finish func(*store.BlobOp)) (err error) {
 	chunks, chunksCtx := errgroup.WithContext(ctx)
-	flight := e.newTransfer()
-	var stream *chunkStream // chunks.Wait closes it
+	flight := e.newTransfer() // an adaptive window that limits the chunks in flight
+	var stream *chunkStream   // chunks.Wait closes it
 	sum := md5.New()
 	defer func() {
 		if err != nil && args.Offset > 0 {
@@ -124,7 +124,7 @@ func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, 
 	}()
 
 	for args.Size = max(size, 0); chunksCtx.Err() == nil; args.Offset += store.BlobChunkBytes {
-		// expected only sizes the buffer.
+		// expected only sizes the buffer. end means a short read, so a body of whole chunks ends with an empty one.
 		expected := size - args.Offset
 		if size < 0 && args.Offset > 0 {
 			expected = store.BlobChunkBytes

@@ -138,7 +138,7 @@ func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error
 	}
 
 	status, self := g.Status(), s.cfg.Self
-	target := s.planWithMove(key, status)
+	target := s.planWithMove(key, status) // planned afresh, so it may differ from the status.Target that the group works towards
 	r := Replication{
 		Guarantee: GuaranteeSingle,
 		Primary:   self.ID,

@@ -50,7 +50,7 @@ func (t *term) run() {
 	t.alarms.expect(longAgo)
 	for {
 		leaderChanged := t.group.LeaderChanged() // before the check, so that no change is missed
-		if t.check() != nil {
+		if t.check() != nil {                    // also ends the term if the group has moved on
 			return
 		}
 
@@ -63,6 +63,9 @@ func (t *term) run() {
 		var later <-chan time.Time
 		if s.starting < maxStartingAlarms && t.service.runAlarm != nil && !t.isReadOnly() {
 			now, due := t.service.cfg.Now(), false
+
+			// t.alarms holds no alarms, only the time of the next scan. take clears that time once it has come, and scan sets
+			// the next one.
 			if due, later = t.alarms.take(now); due {
 				s.scan(now)
 				continue

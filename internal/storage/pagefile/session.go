@@ -148,7 +148,7 @@ func (s *Session) connect(f *File, b beginning) error {
 		if b.Watched {
 			go remote.out.sendHeartbeats()
 		}
-		return remote.start(resp.Body, from)
+		return remote.start(resp.Body, from) // waits for the result of beginning the transaction
 	}
 
 	defer cancel(nil)

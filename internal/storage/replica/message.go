@@ -115,7 +115,7 @@ func (h *Host) deliver(from perigee.NodeID, e envelope) {
 
 // receive handles an envelope in the group's goroutine.
 func (g *Group) receive(from perigee.NodeID, e envelope) {
-	if g.node == nil || g.disposition != running {
+	if g.node == nil || g.disposition != running { // the replica awaits a restart after a fault, or is ending
 		return
 	}
 	node, member := g.state.Config.Nodes[e.from]
@@ -167,7 +167,7 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 		}
 	case kindOutdated: // only the members on the sender's side of the fork follow it
 		if winner := g.decodeHistory(e.payload); member && g.isForkOf(winner) && !g.isForeign(e.position(), e.term) {
-			g.giveWay(winner, from)
+			g.giveWay(winner, from) // ends this replica, sets its files aside and sends kindOutdated in turn
 		}
 	case kindLost:
 		if g.isLeader() && member && !g.lost[e.from] {

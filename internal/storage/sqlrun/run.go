@@ -56,7 +56,9 @@ func (r *run) guarded() (inTransaction bool) {
 		}
 	}
 
-	r.pool.grantMemory(c)
+	r.pool.grantMemory(c) // raises SQLite's memory limit; stopMeter returns the unused part
+
+	// The hard stop comes shortly after the context ends, unless SQLite has returned by then.
 	disarm = c.memory.armHardStop(r.ctx)
 
 	// The connection serves many clients in turn, so each call brings its own state.
@@ -68,7 +70,7 @@ func (r *run) guarded() (inTransaction bool) {
 	if r.call.Direct == nil {
 		r.statements()
 	} else if r.ok() {
-		r.call.Direct(Direct{r})
+		r.call.Direct(Direct{r}) // the node's own statements, to which the restrictions on clients do not apply
 		r.settle()
 	}
 	if r.out.Discarded {
