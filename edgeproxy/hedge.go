@@ -182,6 +182,7 @@ func raceWithHedge(hops Hops, first *hopAttempt, after time.Duration, second fun
 		hedge.send(hops)
 		mu.Lock()
 		defer mu.Unlock()
+		// Answered means a status below 300, or 304.
 		if won == nil && hedge.err == nil && replicastats.StatusOf(hedge.resp.StatusCode) == replicastats.Answered {
 			won = hedge
 			first.cancel(errHedgeLost)

@@ -110,6 +110,8 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, clientH
 		if i == len(gateways)-1 && p.cfg.WithPatience != nil {
 			ctx = p.cfg.WithPatience(ctx) // no other gateway is left, so wait for a slow one
 		}
+		// Each reader of the offer yields the ClientHello and then waits. Only accept connects one of them to the client,
+		// so a refusal consumes nothing that the next gateway needs.
 		offer := newPassthroughOffer(ctx, body, clientHello)
 		// A ClientHello is safe to repeat. An idempotent method lets the mesh give up on a silent gateway.
 		r := (&http.Request{

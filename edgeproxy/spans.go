@@ -130,10 +130,12 @@ func (v *requestState) recordSpan(elapsed time.Duration) {
 	}
 	if v.isTrigger() {
 		s.Attributes = append(s.Attributes, slog.String("perigee.trigger", v.meta.triggerKind))
+		// A batch of messages has one sender as its parent, and links to the others.
 		s.Links = tracing.Links(v.clientRequest.Context())
 	}
 
 	if v.response.status >= http.StatusInternalServerError {
+		// The kind is "" if the function has chosen the status itself, and the span then counts as a success.
 		s.Failed = v.serverErrorKind()
 	}
 	v.proxy.cfg.Spans.Record(s)

@@ -8,6 +8,7 @@ import (
 
 // initAdminAPI gives each subject of the admin API the components that it uses, so it runs after they all exist.
 func (n *Node) initAdminAPI(mux *http.ServeMux) {
+	// TrackWrite marks the requests that an in-place upgrade cancels.
 	member := &adminapi.Member{
 		Claims:     n.Claims,
 		Gossip:     n.gossip,
@@ -17,6 +18,8 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 		TrackWrite: n.trackPendingWrite,
 	}
 
+	// n.changes adds the changes that have no signed record to n.history. n.restores finds the code and state that the
+	// cluster lacks and a backup could supply. Fallback returns the manifest of a previous revision that still serves.
 	n.adminAPI = &adminapi.API{
 		Member:  member,
 		Traffic: n.traffic,
@@ -81,6 +84,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 		Usage:    &adminapi.Usage{Member: member, Counters: n.usage, Hours: n.hourlyUsage, Budgets: n.budgets},
 	}
 
+	// mux gets the routes that other nodes call. meshAdmin is for users, who log in through the mesh port.
 	n.adminAPI.HandlePeers(mux)
 	n.meshAdmin = n.adminAPI.MeshHandler()
 }

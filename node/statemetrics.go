@@ -108,6 +108,7 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 		}
 	}
 
+	// This lists the stores of all functions on this node. Kind is "" for a key-value bucket.
 	buckets, err := n.state.KeptOfAllKinds("")
 	if err != nil {
 		n.log.Debug("failed to list buckets for the metrics", "err", err)

@@ -73,8 +73,13 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 	}
 
 	changes := f.planner.diffNodes(next.planner)
+
+	// moved has the functions whose on-demand replicas are on other nodes now. differ is also set if only the latency gain
+	// of such a replica has changed.
 	moved, differ := f.planner.diffOnDemandReplicas(next.planner)
 	sameCluster := !fresh && len(changes) == 0 && !differ
+
+	// ignoresCallees is set while a node of an earlier release is a member, and diffNodes does not compare releases.
 	if sameCluster && f.desired == v.Desired && f.planner.ignoresCallees == next.planner.ignoresCallees {
 		return f
 	}

@@ -83,6 +83,9 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		// which tells the guest nothing new.
 		in.Body = countingBody{inputBody{in.Body, q, in.ContentLength == 0}, &q.bytesIn}
 	}
+
+	// Linger is for background work, and Outlive for a guest that wants to see its client disconnect. Take reserves part of
+	// the node's memory budget for buffers that the host holds for this request.
 	q.exchange = &abi.Exchange{
 		Request: &in,
 		Answer:  abi.NewAnswer(w, req.Method, r.limits),
@@ -109,10 +112,13 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 	}
 
 	q.outbound = outbound.NewCall(q.exchange, rev.outboundTransport)
+
+	// The guest polls its outbound requests and its sockets together, so both wake it through the same channel.
 	q.outbound.Wake = func() func() { return q.requestSockets().NotifyGuest }
 
 	// sleep calls this, so that the client gets what the guest has written before a pause.
 	q.flushResponse = func() {
+		// Waits means that there is body data to flush. Must aborts the guest after an error.
 		if a := q.exchange.Answer; a.Waits() {
 			q.exchange.Must(a.Flush())
 		}
@@ -188,6 +194,9 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	if i.Used() && i.Shared() { // Its memory has what other requests have learned since this one arrived.
 		q.scope.NoteInput()
 	}
+
+	// Start only instantiates a new instance. The guest's startup code runs in hooks.start, unless module.Started says that
+	// the memory image was taken after it.
 	if err := i.Start(ctx); err != nil {
 		return q.classifyError(ctx, err, "during startup")
 	}
@@ -206,6 +215,8 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 
 	q.timeline.Enter(timeline.Compute)
 	err := q.rev.hooks.serve(ctx, q, q.asInput(next))
+
+	// A request is preempted when another function needs its memory.
 	if ctx.Err() != nil && context.Cause(ctx) == errPreempted { // Its canceled calls must not pass for a complete response.
 		return errPreempted
 	}
@@ -455,6 +466,7 @@ func (q *invocation) explainCrash(err error, when string) error {
 	case errors.Is(err, sandbox.ErrTooDeep):
 		return &GuestError{Kind: GuestTrap, Limit: LimitDepth, Detail: "stack overflow: " + sandbox.ErrTooDeep.Error()}
 	case errors.Is(err, sandbox.ErrStack):
+		// ErrStack and ErrMemory refer to the node's memory budget or the function's share of it, not to limits.memory.
 		return &GuestError{Kind: GuestMemory, Limit: LimitNodeMemory, Detail: sandbox.ErrStack.Error()}
 	case errors.Is(err, sandbox.ErrMemory):
 		return &GuestError{Kind: GuestMemory, Limit: LimitNodeMemory, Detail: "cannot continue: " + sandbox.ErrMemory.Error()}

@@ -255,6 +255,7 @@ func (r *Runtime) newRevision(id perigee.RevisionID, spec Spec, rec compileRecor
 		rev.single, rev.mayShareStartupRandomness = spec.command == nil, spec.Program != nil
 	}
 
+	// A module declares background work by this import. Otherwise, the first request that has such work sets the flag.
 	rev.mayOutliveClient.Store(slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil))
 	rev.refs.Store(1)
 	rev.lastRequestNanos.Store(time.Now().UnixNano())

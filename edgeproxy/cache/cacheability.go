@@ -35,6 +35,8 @@ const (
 // Judge decides whether the response to a GET is cacheable (RFC 9111, section 3). It returns either an entry without a
 // body or the reason for not caching.
 func (r *Rules) Judge(x Exchange) (*Entry, string) {
+	// The directives come from Perigee-Cdn-Cache-Control or CDN-Cache-Control if one is valid, and only otherwise from
+	// Cache-Control (RFC 9213).
 	h, c := x.Response, responseCacheControl(x.Response)
 	vary, variesOnAnything := varyHeaderNames(h, r.Keyed)
 	switch {

@@ -142,6 +142,9 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	// the later errors, which claim that nothing was changed.
 	progress, afterMigrations := reportMigrations(progress)
 	defer func() { err = afterMigrations(err) }()
+
+	// The node that takes the bundle also applies the SQL migrations. It then loads and probes the revision, unless a
+	// release command has to run before that.
 	first, err := d.deliverBundle(ctx, fn, plan, archive, progress, revision, pointer)
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
@@ -196,9 +199,13 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := d.checkNoConcurrentChange(fn, pointer); err != nil {
 		return fn, plan, err
 	}
+
+	// The author's scope must cover the revision's account and its hosts.
 	if err := d.CheckAccounts(revision, pointer); err != nil {
 		return fn, plan, err
 	}
+
+	// The revision must not gain access to another function's queue without that queue's consent.
 	if err := d.CheckQueueExemptions(revision); err != nil {
 		return fn, plan, err
 	}
@@ -207,23 +214,33 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := checkSplit(view, fn, revision, pointer); err != nil {
 		return fn, plan, err
 	}
+
+	// A residency must leave some gateway that may hold the key of a wildcard certificate which other hosts need.
 	if err := checkWildcardKeys(view, fn); err != nil {
 		return fn, plan, err
 	}
+
+	// Nodes of earlier releases keep only two predecessors, so a deploy could make them delete the last good revision.
 	if err := checkKeepsGoodRevision(view, fn, revision, pointer); err != nil {
 		return fn, plan, err
 	}
 
 	plan = placement.NewPlanner(view).Plan(fn)
+
+	// Besides a replica, the revision needs values for its secrets, and nodes that understand its manifest keys.
 	if err := checkCanServe(view, fn, plan); err != nil {
 		return fn, plan, err
 	}
 	if err := d.checkStores(view, fn, plan); err != nil {
 		return fn, plan, err
 	}
+
+	// The deploy must not lose Durable Objects, move them out of their jurisdiction, or bind a class without permission.
 	if err := d.checkObjects(ctx, view, fn); err != nil {
 		return fn, plan, err
 	}
+
+	// A preview with a copy of another environment's data must keep that environment's hard rules.
 	if err := d.state.CheckCopiedData(ctx, fn); err != nil {
 		return fn, plan, err
 	}
@@ -234,6 +251,7 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	}
 
 	if d.blobs != nil {
+		// This refuses an S3 service that the hard rules forbid, and a manifest that expects blobs where they are not.
 		err = d.blobs.CheckChange(ctx, fn)
 	}
 	return fn, plan, err
@@ -365,6 +383,7 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 	// The archive can be read only once, so the first node that accepts it decides the result.
 	for _, to := range d.uploadOrder(fn, plan.Holders) {
 		if to == d.self {
+			// Room checks the disk space. A container's layers are not in the archive, so they must be here already.
 			err := d.replicator.Room(fn.Live)
 			if err == nil && len(d.store.MissingLayers(&fn.Live.Manifest)) > 0 {
 				err = errLayersMissing

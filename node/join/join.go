@@ -127,6 +127,8 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 		var reply joinReply
 		err := s.post(ctx, "/name", nodeIDRequest{Token: s.tokenID(), RequestedID: cfg.ID, PublicKey: pub}, &name)
 		if err == nil {
+			// postSigned proves possession of both keys for this connection only. It reconnects if the token names another
+			// signer. RedeemSignature binds the token to this node's key and ID, which is why the ID is requested first.
 			err = s.postSigned(ctx, "/join", cfg.Token.Key(), key, joinRequest{
 				Token:           s.tokenID(),
 				ID:              name.ID,

@@ -127,6 +127,7 @@ func (o *object) run() {
 		stopping := t.admitting.Err() != nil
 		if stopping {
 			o.mailbox.Detach(restarting)
+			// FrameRefused tells the callers that no instance has seen their calls, so they may send them again.
 			o.mailbox.Reject(mailbox.Frame{Kind: mailbox.FrameRefused})
 		}
 		if _, pending := o.mailbox.Pending(); !pending || stopping {
@@ -145,6 +146,8 @@ func (o *object) run() {
 			continue
 		}
 		cause := o.runInstance()
+		// Detach closes the instance's calls and sockets. If cause is nil, hibernatable sockets stay open. Calls that the
+		// instance has not taken keep waiting.
 		tookEvent := o.mailbox.Detach(cause)
 		failedToStart := !tookEvent && cause != nil
 
@@ -193,6 +196,8 @@ func (o *object) awaitRetry() {
 // object has gone to sleep.
 func (o *object) runInstance() *mailbox.Reset {
 	t, s := o.term, o.term.service
+
+	// If the revision has changed, codeFor ends the life of every object in the namespace, including this one.
 	c, err := t.codeFor(o.ref.Namespace)
 	if err != nil {
 		return &mailbox.Reset{Code: socket.CloseRestart, Reason: err.Error()}
@@ -203,6 +208,8 @@ func (o *object) runInstance() *mailbox.Reset {
 	}
 	o.mu.Lock()
 	if o.life == nil {
+		// The guest's calls inherit these values. The meter counts the calls for the object's placement, the term
+		// recognizes them as coming from one of its own objects, and o.clients says whom the object serves.
 		ctx := context.WithValue(o.meter.Context(c.ctx), termContextKey{}, t)
 		o.life, o.endLife = context.WithCancel(clientregion.WithClients(ctx, &o.clients))
 
@@ -225,10 +232,14 @@ func (o *object) runInstance() *mailbox.Reset {
 	if err != nil {
 		return o.resetFor(err)
 	}
+
+	// Refusing a write would reset the object, so the pacer holds back calls instead if the class writes a lot. OnCommit
+	// supplies the average that it goes by.
 	o.mailbox.SetAdmission(mailbox.Admission{MaxWait: maxCallWait(m), Pacer: pacer{t, &c.writes, storage}})
 	o.setAwake(true)
 	defer o.setAwake(false)
 
+	// ctx kills the instance at once if its storage fails or this node stops leading. The end of o.life lets it finish.
 	ctx, cancel := context.WithCancelCause(storage.Context())
 	defer cancel(nil)
 	defer context.AfterFunc(t.leading, func() { cancel(context.Cause(t.leading)) })()

@@ -110,6 +110,7 @@ func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, 
 
 		tr := &canaryRun{}
 		b, err := os.ReadFile(filepath.Join(dir, f.Name()))
+		// A file without a checksum line passes too, because earlier releases wrote none.
 		b, checksumOK := digest.CutChecksumLine(b)
 		isIntact := err == nil && checksumOK && len(b) <= maxCanaryFileBytes
 		if !isIntact || json.Unmarshal(b, tr) != nil {

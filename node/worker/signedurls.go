@@ -21,6 +21,9 @@ const maxSignedTransfers = 512
 // serveSignedURL transfers a blob without loading the revision. It counts as a request without fuel or memory.
 func (l *Local) serveSignedURL(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
 	res, began := edgeproxy.Result{Start: edgeproxy.StartWarm}, time.Now()
+
+	// A gateway that has forwarded the request waits only briefly for this signal, and Begin may have to wait for the
+	// budget's coordinator.
 	signalAccepted(w)
 
 	running := l.transfers.add(fn.Name, 1)
@@ -57,6 +60,9 @@ func (l *Local) serveSignedURL(ctx context.Context, fn *perigee.Function, rev pe
 	if r.Body != nil && r.Body != http.NoBody {
 		in.ReadCloser, r.Body = r.Body, &in
 	}
+
+	// ServeSigned checks the signature, and turns every failure into a response. A timeout or a disconnect therefore has to
+	// be taken from ctx.
 	resp := l.replicator.bindings.blobs.ServeSigned(&fn.Live.Manifest, r)
 	defer resp.Body.Close()
 

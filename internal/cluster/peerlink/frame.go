@@ -161,6 +161,8 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 			return 0, 0, newFormatError("frame type %#02x of %d bytes, the limit is %d", byte(t), size, limit)
 		}
 
+		// A large body may use extra connections, called lanes. After a moved frame, the rest arrives on a lane. A piece
+		// frame stands for a few frames that were sent on a shared lane (a stripe), after which this stream continues.
 		onStream := r.stream != nil && r.outer == nil // a piece cannot redirect its stream
 		switch {
 		case t == frameMoved && onStream:
@@ -168,6 +170,7 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 		case t == framePiece && onStream:
 			err = r.enterPiece(size)
 		case t == frameFinished && onStream && r.stream.hasReadFromLanes():
+			// This also tells the sender that its lanes are free.
 			r.stream.finishReading()
 			err = io.EOF
 		case t < firstSkippableFrameType || t == frameInterimResponse:

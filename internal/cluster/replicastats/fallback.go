@@ -65,6 +65,7 @@ func (c *Class) fallback(options []Option, now time.Time) int {
 		return -1
 	}
 
+	// usual leaves out the latest results if they may be the start of a change, and all includes them.
 	own, nearest := c.current.record.usual.summary, c.nearest.record.all()
 	if f := c.current.fault; f != nil {
 		own = f.before // compare with the results from before the fault
@@ -101,6 +102,8 @@ func (c *Class) fallback(options []Option, now time.Time) int {
 	if worse, _ := nearest.evidenceOfWorseMix(own); worse >= strongEvidence {
 		return -1
 	}
+
+	// This is -1 too if no node in the nearest region is ready.
 	return readyIn(options, c.nearest)
 }
 

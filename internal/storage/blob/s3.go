@@ -101,6 +101,7 @@ func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (_ *Object, 
 	case o.Range != nil && !ok:
 		err = ErrRange
 	case wanted.Length != info.Size || info.Size < 0:
+		// result also records this as a failure of the service.
 		err = s.result(ctx, fmt.Errorf("its response has %d bytes instead of %d", info.Size, wanted.Length))
 	case o.Range != nil:
 		object.Range = &wanted
@@ -110,6 +111,8 @@ func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (_ *Object, 
 		return object, nil, err
 	}
 
+	// If the transfer is cut, the download requests the rest of the same version. It needs the service's own entity tag for
+	// that, which is Version: a moved object keeps its original ETag.
 	return object, &s3Download{
 		store:  s,
 		ctx:    ctx,

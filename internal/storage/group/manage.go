@@ -89,6 +89,8 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	if h == nil {
 		return errors.New("the function has no state")
 	}
+
+	// The placement rules do not stop a node that is already the primary or has a replica.
 	if rule, ok := key.MayStore(s.cfg.View(), s.cfg.Self); !ok && h.Node != self && s.CellReplica(s.cfg.View(), key) == nil {
 		return fmt.Errorf("node %s may not store this state: %s", self, rule)
 	}
@@ -97,9 +99,12 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	if err != nil {
 		return err
 	}
+
+	// g is also nil if a newer group has superseded this node's replica.
 	g := s.CellReplica(s.cfg.View(), key)
 	var abandoned []replica.Stored // too damaged to start
 	if g == nil && h.Node == self {
+		// true selects the damaged copies instead of those that were set aside.
 		abandoned = unusedCopies(st, key.String(), true)
 	}
 
@@ -115,6 +120,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 			return fmt.Errorf("the copy on %s is damaged: --force keeps the keys that are still readable", self)
 		}
 	case mayBeReplaced(h, g, self):
+		// This replica considers itself the leader, but the Home record names a later leader of the same group.
 		if !force {
 			return fmt.Errorf("the copy on %s may be outdated, because %s was the primary later: --force promotes it anyway", self, h.Node)
 		}
@@ -125,6 +131,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	// The copy becomes a new group, whose higher generation supersedes the old one.
 	generation, lostKeys := s.nextGeneration(st, key), 0
 	if g == nil { // salvage the newest of the damaged copies
+		// The last two arguments apply only to intact copies.
 		lostKeys, err = st.Replicas.Reinstate(abandoned[len(abandoned)-1], newGroupID(generation), generation, false, store.Restore{})
 	} else {
 		lostKeys, err = st.Replicas.Promote(key.String(), newGroupID(generation), generation)

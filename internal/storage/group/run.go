@@ -101,8 +101,10 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	fullCheck := v.Desired != r.desired || nodes != r.nodesFingerprint || now.After(r.fullCheckAt)
 	if fullCheck {
 		r.desired, r.nodesFingerprint, r.fullCheckAt = v.Desired, nodes, now.Add(fullCheckInterval)
+		// A reader serves a function's local reads from a copy on this node, and must notice a change of placement.
 		r.recheckReaders()
 		for _, k := range r.kinds {
+			// Expire drops only cached data.
 			if k.Expire != nil {
 				k.Expire(now)
 			}
@@ -119,10 +121,12 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	}
 
 	if fullCheck {
+		// The groups that this node leads choose their members again. cleanUp deletes copies that are no longer needed.
 		st.Replicas.Replan()
 		r.jobs.start("cleanup", "", func(ctx context.Context) { r.cleanUp(ctx, st) })
 	}
 	if r.legacy.Pending() && (fullCheck || ticked) {
+		// This converts the buckets of all functions from the format of an earlier release, in the background.
 		r.legacy.Convert("")
 	}
 	if ticked {
@@ -161,13 +165,17 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 
 	switch {
 	case key.isDeleted(v, status.Group), key.hasRetired(v, status.Group):
+		// The cell was deleted with its function's Durable Objects, or has closed. isDeleted never holds for cell 0.
 		delete(r.upkeep, key)
 		r.jobs.start("delete", key.String(), func(context.Context) { g.Delete() })
 	case r.isSuperseded(v, key, status):
+		// A newer group has replaced this one. The replica stops, and its data is kept for export.
 		r.jobs.start("set aside", key.String(), func(context.Context) { g.SetAside() })
 	case !key.admits(v, status.Group): // the registry in this View is out of date
 	case status.IsLeader && h != nil && IDOf(h) > status.Group:
 		// The other group has the higher ID, yet has not superseded this one; see outweighs.
+		// That happens if a lone node drew its ID in the same generation, and this group has several nodes. This group then
+		// takes an ID in the next generation.
 		r.jobs.start("supersede", key.String(), func(ctx context.Context) {
 			if err := r.supersedeLoneRival(ctx, g); err != nil && ctx.Err() == nil {
 				r.log.Warn("cannot supersede state that a lone node has founded; retrying", "function", key.String(), "err", err)
@@ -175,6 +183,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 		})
 	case status.Orphaned && h != nil && namesOnlyMembers(h, status):
 		// This learner's sole voter has turned out to be an old copy, so only a promotion revives the group.
+		// If the record named a node that is not a member here, this replica might have been removed while it was away.
 		r.jobs.start("take over", key.String(), func(ctx context.Context) {
 			if err := r.Promote(ctx, key, false); err != nil && ctx.Err() == nil {
 				r.log.Warn("cannot take over from an outdated primary; retrying", "function", key.String(), "err", err)

@@ -155,6 +155,7 @@ func (m *move) seal(ctx context.Context) ([]store.Owner, error) {
 // copyRound sends what has changed since the previous round. If keepLast is set, it returns the last part instead of sending
 // it, so that the part can travel with the reservation.
 func (m *move) copyRound(ctx context.Context, keepLast bool) (parts int, last *store.CopyPart, err error) {
+	// The transaction only reads, so the header and all parts of a round come from one snapshot.
 	tx, end, err := m.cfg.Group.Begin()
 	if err != nil {
 		return 0, nil, err
@@ -193,6 +194,7 @@ func (m *move) copyRound(ctx context.Context, keepLast bool) (parts int, last *s
 		if sending.Err() != nil {
 			break
 		}
+		// The destination refuses a delayed part of an earlier round, which would overwrite newer pages.
 		part.Round, last = m.round, part
 		parts++
 	}

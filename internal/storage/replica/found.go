@@ -120,10 +120,12 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 		db, state := store.Open(g.db.Load().Dir()), h.foundingState(group)
 		err := g.fault
 		if !errors.Is(err, store.ErrDamaged) {
+			// true makes the transaction survive a power cut.
 			err = db.Update(true, func(tx *store.Tx) error {
 				// The old leader may have acknowledged entries that this replica does not know to be committed.
 				last, err := applyRemainingLog(tx, tx, g.state.Applied)
 				if !complete {
+					// Forking lets the Host's owner adapt the copy's settings, such as its preferred primary.
 					// wasAside is false, because this copy has been in service until now.
 					h.cfg.Forking(name, group, false, tx)
 				}
@@ -142,6 +144,7 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 				if _, err := h.move(db.Dir(), dirDamaged, name); err != nil { // the next start tries again
 					h.log.Warn("cannot move a damaged replica away", "function", name, "err", err)
 				}
+				// The damaged original must not be offered for salvage again.
 				h.noteReplaced(name)
 				return nil
 			}
@@ -254,8 +257,10 @@ func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (re
 		if err != nil {
 			return err
 		}
+		// After a successful create, the files have moved and Discard finds nothing to delete.
 		defer h.Discard(db)
 		id = newID()
+		// An empty replica knows no members, so it contacts its Inviter if no leader turns up.
 		return h.create(name, db, persistentState{Group: r.Group, ID: id, Inviter: leader})
 	})
 	if err != nil {

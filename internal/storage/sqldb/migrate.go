@@ -114,10 +114,12 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 	}
 
 	// Foreign keys are not enforced during a migration; see Migrate.
+	// The check tolerates as many rows without a parent as a table had before.
 	if err := m.checkForeignKeys(pending); err != nil {
 		return report, fmt.Errorf("after %s: %w", strings.Join(names, ", "), err)
 	}
 	if _, err := m.query("COMMIT"); err != nil {
+		// The primary refuses a commit that could not be undone. Only the text identifies that error on another node.
 		if strings.Contains(err.Error(), pagedb.NoUndoText) {
 			err = fmt.Errorf("%w, or save an export and run `perigee sql migrations apply %s %s --no-undo`", err, m.conn.key.Function, m.conn.key.Database)
 		}

@@ -132,6 +132,7 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 	case OpStagePages:
 		tx.changePages(d, op.Pages, true, now)
 		d.staged, d.stagedTime = d.staged+1, now
+		// The sweep looks at the database again then, in case the writer has abandoned the transaction.
 		d.schedule(now.Add(stagedLifetime))
 	case OpCommitPages:
 		tx.commitPages(d, op.Pages, now)
@@ -156,6 +157,7 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 
 	tx.saveDatabase(d)
 	if d.object != nil && op.Kind == OpCommitPages {
+		// This stores the object's name and alarm, and deletes the object if it is now empty.
 		tx.commitObject(d, op, now)
 	}
 	return OpResult{}, Succeeded
