@@ -121,7 +121,7 @@ func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 	}
 
 	if by, passed := conn.SessionOf(r.Context()).PassedFrom(); passed {
-		line.Via = by.ID
+		line.Via = by.ID // the gateway that tunneled the client's TLS connection to this node
 	}
 	if r.TLS != nil {
 		line.TLS = tls.VersionName(r.TLS.Version)

@@ -156,6 +156,7 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 	}
 	q.meta.httpVersion = "HTTP/1.1" // the client's version is not in the cache key
 
+	// Keyed lists the request headers on which every response varies, so the function may safely see them.
 	keyed := func(name string) bool { return q.forwardsAllHeaders || slices.Contains(q.rules.Keyed, name) }
 	if q.forwardsAllHeaders {
 		q.header = maps.Clone(v.outRequest.Header)
@@ -183,7 +184,7 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 
 	// A function that may not see the client's region sees the gateway's, which is the same for all clients.
 	switch {
-	case v.dependsOnClientRegion():
+	case v.dependsOnClientRegion(): // a callers rule, of the function or of one that it calls, needs the real region
 		if !slices.Contains(q.rules.Keyed, headerClientRegion) {
 			q.rules.Keyed = append(q.rules.Keyed, headerClientRegion)
 		}

@@ -125,6 +125,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 
 	delete(h, headerHopTimeout)
 	if m.timeout > 0 {
+		// The parser rejects 0, so less than a millisecond is rounded up.
 		set(headerHopTimeout, strconv.FormatInt(max(1, m.timeout.Milliseconds()), 10))
 	}
 	delete(h, headerHopCold)
@@ -165,11 +166,11 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	}
 
 	delete(h, headerHopVote)
-	if m.vote != "" {
+	if m.vote != "" { // the entry node's vote spares the primary a round trip to confirm its leadership
 		set(headerHopVote, m.vote)
 	}
 	delete(h, headerHopBookmarks)
-	if m.bookmarks != "" {
+	if m.bookmarks != "" { // the writes that the request's reads must see
 		set(headerHopBookmarks, m.bookmarks)
 	}
 
@@ -223,6 +224,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 	m.allowColdStart, m.isLastCandidateNode = p.boolValue(headerHopCold), p.boolValue(headerHopLastCandidate)
 
 	if d := p.singleValue(headerHopDepth, false); d != "" {
+		// MaxDepth is below 10, so a valid depth has one digit.
 		if m.callDepth = int(d[0] - '0'); len(d) != 1 || m.callDepth < 1 || m.callDepth > perigee.MaxDepth {
 			p.fail(headerHopDepth, "the header value is not a valid call depth")
 		}

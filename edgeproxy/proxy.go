@@ -83,8 +83,8 @@ func New(cfg Config) (*Proxy, error) {
 	countEjected := func() int { return len(p.Ejected()) }
 	p.metrics.countEjected.Store(&countEjected)
 
-	p.uploadWindows = flow.NewBudget(uploadWindowBudget)
-	p.earlyUploads = flow.NewBudget(earlyUploadBudget)
+	p.uploadWindows = flow.NewBudget(uploadWindowBudget) // for the growth of HTTP/2 and HTTP/3 flow control windows
+	p.earlyUploads = flow.NewBudget(earlyUploadBudget)   // for enlarging the replay buffers of bodies that go to peers
 	if !cfg.DisableCompression {
 		p.encoders = newEncoderPool()
 	}
@@ -100,6 +100,8 @@ func New(cfg Config) (*Proxy, error) {
 			return ok
 		})
 	}
+
+	// Openable lowers the limit to fit the process's limit on open files.
 	p.connLimiter = conn.NewLimiter(conn.Openable(cfg.MaxConns), cfg.MaxConnsPerIP)
 	p.connLimiter.Proxies = cfg.Trusted // they carry many clients, so the limit per address does not apply
 	if cfg.AccessLog != nil {
@@ -191,8 +193,13 @@ func (p *Proxy) Run(ctx context.Context) error {
 	if p.certs != nil {
 		p.certs.start(ctx)
 		group.Go(func() error { return p.certs.deleteExpired(failed) })
+
+		// This loop deletes the keys of hosts whose TLS this node may no longer terminate.
 		group.Go(func() error { return p.certs.enforceResidency(failed) })
 	}
+
+	// This loop blocks no requests. It erases route names from the statistics of functions that were removed, or whose
+	// residency excludes this node.
 	group.Go(func() error { return p.enforceRouteResidency(failed) })
 
 	defer context.AfterFunc(ctx, p.cancelLifetime)()

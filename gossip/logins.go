@@ -284,6 +284,8 @@ func (s *recordSet) archiveLogins(auth *authState) *loginArchive {
 	}
 	bound := map[member]bool{}
 	adding := map[perigee.KeyID]bool{} // the tokens and keys of the logins in more
+
+	// authRecords is sorted, so the age is measured from the newest record.
 	until := record.HLCAt(s.authRecords[len(s.authRecords)-1].rec.HLC.Time().Add(-loginArchiveAge))
 	var more []archivedLogin
 	for _, e := range s.authRecords {

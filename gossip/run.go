@@ -30,6 +30,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 	defer cancel()
 
 	t := newMemberlistTransport(ctx, g.conf.Mesh, g.conf.Advertise, g.logger)
+
+	// The delegate only decides which members memberlist may accept. It adds no data to memberlist's messages.
 	d := &memberDelegate{
 		self: g.self,
 		lookupPeer: func(id perigee.NodeID) (*perigee.Peer, bool) {
@@ -46,19 +48,26 @@ func (g *Gossip) Run(ctx context.Context) error {
 	g.setMemberlist(list)
 
 	spawn := func(f func(context.Context)) { wg.Go(func() { f(ctx) }) }
-	spawn(g.observeLoop)
-	spawn(g.statusLoop)
-	spawn(g.tickLoop)
-	spawn(g.peersLoop)
+	spawn(g.observeLoop) // rebuilds View.Observed
+	spawn(g.statusLoop)  // publishes this node's status
+	spawn(g.tickLoop)    // fires the timers of the Core, the state machine that step drives
+	spawn(g.peersLoop)   // saves the peers' addresses in peers.json
+
+	// joinLoop keeps running after the join, to heal partitions. recheckLoop contacts members that were just declared
+	// dead, because their refutation may have missed this node.
 	spawn(func(ctx context.Context) { g.joinLoop(ctx, list) })
 	spawn(func(ctx context.Context) { g.recheckLoop(ctx, list) })
 	g.setGoroutineStarter(spawn)
-	g.step(Start{})
+	g.step(Start{}) // lets the Core call peers
 
 	<-ctx.Done()
 	g.setGoroutineStarter(nil) // no outgoing call may start once wg is being waited for
-	g.step(Stop{})
+	g.step(Stop{})             // fails the pending pushes
+
+	// shutdown compacts the log if that speeds up the next start. It is not needed for durability.
 	g.diskWriter.shutdown()
+
+	// Leave must not use a list that has been shut down.
 	g.setMemberlist(nil)
 	if err := list.Shutdown(); err != nil {
 		return fmt.Errorf("run gossip: stop membership: %w", err)

@@ -126,6 +126,7 @@ func (d *scalingRound) placeForPastDemand() bool {
 	var best []perigee.Optional
 	before, most := past.totalLatency(d.replicas, d.rtts), 0.0
 	try := func(list []perigee.Optional, minGain float64) {
+		// The whole plan is drafted again, because a new replica may displace one that only fills the minimum count.
 		sites := replicaLocations(d.draftWithOnDemandReplicas(list))
 		if len(sites) > len(d.replicas) && !d.isSmall() {
 			return
@@ -166,7 +167,7 @@ func (d *scalingRound) placeForPastDemand() bool {
 			d.onDemandReplicas[i] = onDemandReplica{Optional: o, addedAt: d.now}
 		}
 	}
-	return best != nil && d.recordMove()
+	return best != nil && d.recordMove() // recordMove charges the rate limit on moves, and always returns true
 }
 
 // servesPastDemand reports whether the i-th on-demand replica is cheap, and useful to the past requests.

@@ -95,6 +95,9 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 	if entry == "" {
 		return out
 	}
+
+	// Every node has a free slot, and Target is the route's time to its data from there. Route needs no clock because no
+	// node has failed, and 0 in place of its random number makes the report repeatable.
 	idle := func(id perigee.NodeID) Fact { return Fact{Target: cost.On(id), Load: perigee.Load{Slots: 1}} }
 	d := Route(Demand{Function: fn, Entry: entry, Caller: from}, v, idle, time.Time{}, 0)
 	if d.Refusal != nil {
@@ -125,6 +128,9 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 	nearest, bestAllowed := chosen, out.Time
 	var bestExcluded time.Duration
 	var excludedBy string
+
+	// The router also skips nodes whose calls another function would refuse, or whose calls would escape its callers rule.
+	// Those nodes count as excluded, as do nodes that cannot run the function's container (formatRuleFor).
 	avoided := avoidedForRequest(Demand{Function: fn, Entry: entry, Caller: from}, from, v)
 	for _, n := range v.Observed.ByID() {
 		if !n.Routable() || v.Desired.Revoked[n.ID] {

@@ -68,7 +68,7 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 	}
 
 	module := digest.Sum(wasm)
-	if rec, err := r.readCompileRecord(module); err == nil {
+	if rec, err := r.readCompileRecord(module); err == nil { // also verifies that the code is intact and suits this engine and CPU
 		return rec, nil
 	}
 
@@ -99,7 +99,7 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 		return compileRecord{}, err
 	}
 
-	// Components that differ only in their data can share compiled code.
+	// Components that differ only in their data can share compiled code. linked is nil for a core module.
 	if linked != nil {
 		if rec, ok := r.reuseCompiledCode(module, rep, linked); ok {
 			r.storeLinkedComponent(rec, linked)
@@ -163,6 +163,8 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	if result.Refused != nil {
 		return compileRecord{}, result.Refused
 	}
+
+	// Config.Admit may name a program on disk that has been replaced since this process started.
 	if result.Engine != compilerFingerprint(r.wazeroVersionDir) || result.Report == nil {
 		return compileRecord{}, fmt.Errorf("the compiler process uses engine version %s, but this process uses %s: restart the node after an upgrade", result.Engine, compilerFingerprint(r.wazeroVersionDir))
 	}

@@ -65,9 +65,9 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 	}
 
 	view := s.conf.View()
-	routeHost := s.routeHostFor(view.Desired, name)
+	routeHost := s.routeHostFor(view.Desired, name) // the name itself, its wildcard, or a host whose CNAME target it is
 	isHost, isNameServer := routeHost != "", slices.Contains(s.conf.Servers, name)
-	records, exists := s.recordsAt(view, name)
+	records, exists := s.recordsAt(view, name) // configured records and pending ACME challenges
 	exists = exists || isHost || s.isApexOrAncestor(view.Desired, name, zone)
 	hasGeneratedRecords := isHost || isNameServer || name == zone
 	wantsAddress := q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA
@@ -89,7 +89,7 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 			// The scope tells the resolver which other clients may share this answer (RFC 7871).
 			subnet.SourceScope = min(subnet.SourceNetmask, clientSubnetBits(client))
 		}
-		list := s.conf.Choose(view, routeHost, client.Unmap())
+		list := s.conf.Choose(view, routeHost, client.Unmap()) // empty if no permitted gateway is available
 		for _, a := range list {
 			addAddress(a, addressTTL)
 		}

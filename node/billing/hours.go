@@ -80,6 +80,8 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 		report.Missing[p.ID] = err.Error()
 	}
 
+	// The empty node ID selects all members. AskAll passes errors and members that are down to failed, and itself fails
+	// only if there are no members.
 	members := h.Members()
 	err := control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
 		a, err := h.fetchNodeUsage(ctx, p.ID, query, from, to, byHour)

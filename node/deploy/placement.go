@@ -33,6 +33,7 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 	}
 	defer func() {
 		if err != nil {
+			// OrRestarts substitutes control.ErrRestarts if an in-place upgrade caused the error.
 			err = fmt.Errorf("change the placement of %s: nothing was changed: %w", ptr.Function, control.OrRestarts(ctx, err))
 		}
 	}()
@@ -46,7 +47,7 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 		return out, fmt.Errorf("the record of revision %s is not known here yet: try again in a moment", live.Live.ID)
 	}
 
-	fn, plan, err := d.validateAndPlan(ctx, revision, pointer)
+	fn, plan, err := d.validateAndPlan(ctx, revision, pointer) // fn is the function with the new rules
 	if err != nil {
 		return out, err
 	}
@@ -63,6 +64,7 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 		out.Brought = first
 	}
 
+	// The commit is refused if first has gone down, or the function was changed meanwhile.
 	ack, err := d.commitRecords(ctx, fn, first, revision, pointer)
 	if err != nil {
 		return out, err

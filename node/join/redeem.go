@@ -24,12 +24,15 @@ const maxSeedPeers = 32
 // handleJoin handles POST /join, which admits a new node.
 func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	var req joinRequest
-	p, err := decodeSigned(r, raw, &req)
+	p, err := decodeSigned(r, raw, &req) // verifies nothing: verifyTokenProofs checks p once the token is known
 	if err != nil {
 		return nil, err
 	}
 
 	ctx := r.Context()
+
+	// again means that the same key has redeemed the token before. Only the signer that the token names may redeem it, so
+	// the error may be a redirect.
 	t, again, err := s.checkToken(ctx, req.Token, req.PublicKey, isNodeToken)
 	if err != nil {
 		return nil, err
@@ -49,7 +52,7 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 		}
 	}
 
-	if err := checkRegion(t.Token.Region, desired.Regions); err != nil {
+	if err := checkRegion(t.Token.Region, desired.Regions); err != nil { // it must be in the cluster's catalogue
 		return nil, newRequestError(http.StatusConflict, "%v", err)
 	}
 	if err := checkLevel(s.gossip.View(), s.membership.Genesis.Drill, r.Header.Get(levelHeader)); err != nil {
@@ -59,6 +62,7 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	advertise, err := s.checkReachable(ctx, r.RemoteAddr, req.Advertise)
 	unreachable := err != nil
 	if unreachable {
+		// The error is dropped only if the node accepts relays and all members can reach it through them.
 		err = s.reachability.admitBehindNAT(err, req.ID, advertise, r.Header.Get(acceptsRelayHeader) != "")
 		if err == nil {
 			s.log.Info("a joining node accepts no connections, so its peers will use relays", "peer", req.ID, "addr", advertise)

@@ -77,6 +77,7 @@ func newConsumer(r *Runner, j queueID, f *functionQueues) *consumer {
 // The next consumer of the queue, in any process, reads all remaining messages again.
 func (c *consumer) run(ctx, runnerCtx context.Context) {
 	// A stale read can at worst repeat a delivery, which any failover may do.
+	// WithLoopProof therefore lets reads share a proof of leadership for a second, instead of each waiting for a quorum.
 	ctx, stop := context.WithCancel(group.WithLoopProof(ctx))
 
 	// The deliveries end before their channel is closed, and the writer of their results ends last.
@@ -125,7 +126,7 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 			case strings.HasPrefix(e.Key, live):
 				c.scheduleMessage(ctx, e, firstScan && upgrading)
 			case strings.HasPrefix(e.Key, dead):
-				c.trackUndeliveredMessage(c.deadLetterKeys, c.queueID, e.Key)
+				c.trackUndeliveredMessage(c.deadLetterKeys, c.queueID, e.Key) // only for the operator's warnings
 			}
 			c.sendDueMessage(ctx) // new and due messages take turns
 		}

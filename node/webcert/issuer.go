@@ -155,7 +155,7 @@ func (s *Issuer) awaitClockCheck(ctx context.Context) {
 func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) time.Duration {
 	again := issuerCheckInterval
 	view := s.gossip.View()
-	s.followSharedSettings(view)
+	s.followSharedSettings(view) // adopts the cluster's ACME settings where this node has none, and sets settingsUnshared
 
 	begin := func(name string, e *perigee.WebEntry, f func(ctx context.Context, o *certOrder) error) {
 		s.mu.Lock()
@@ -167,6 +167,8 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 		if e != nil && keyKnownToExcludedNode(view, e) { // a node that was removed or excluded knows the key, so it is replaced early
 			o.certVersion = 0 // discard the cached renewal time
 		}
+
+		// A result of 0 also marks the order as running, so that it starts only once. runOrderAttempt clears the mark.
 		wait := s.timeUntilDueLocked(o, e, now)
 		s.mu.Unlock()
 
@@ -180,7 +182,7 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 	// Work on the ACME account is tracked like an order, under the CA's URL. Issuers take turns to create a missing account.
 	names := s.namesNeedingCerts(view)
 	switch {
-	case s.accountKeyRotationDue(view):
+	case s.accountKeyRotationDue(view): // not by age: a removed node knows the key, or a rotation was interrupted
 		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.rotateAccountKey(ctx) })
 	case s.settingsUnshared && s.hasAccount(view):
 		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.shareOwnSettings(ctx) })
@@ -188,6 +190,8 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 		s.accountMissingSince = time.Time{}
 	case s.accountMissingSince.IsZero():
 		s.accountMissingSince, again = now, 0
+
+	// The issuers ahead in line may have no CA configured, so each one tries after its own delay.
 	case now.Sub(s.accountMissingSince) >= time.Duration(s.indexAmongIssuers(view))*accountCreationDelayPerIssuer:
 		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.registerAccount(ctx) })
 	default:
@@ -196,7 +200,7 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 
 	inCharge := map[string]bool{}
 	for _, name := range names {
-		if !s.isInCharge(view, name) {
+		if !s.isInCharge(view, name) { // neither assigned to this issuer, nor taken over from one that cannot reach the CA
 			continue
 		}
 		e := view.Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]

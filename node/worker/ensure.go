@@ -163,7 +163,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 		return err
 	}
 
-	if err := r.checkCanRun(rev); err != nil {
+	if err := r.checkCanRun(rev); err != nil { // this node cannot run the revision's container or V8 process
 		if to != perigee.Held || !r.store.HasRevision(rev) {
 			return err
 		}
@@ -171,6 +171,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 		return nil
 	}
 
+	// cancelAbandonedLoads may cancel a foreground load once nobody waits for it. Shutdown cancels any load.
 	ctx, done := r.trackLoad(rev, queue == r.foregroundLoads)
 	defer done()
 	priority := 0.0 // Callers are served in order of arrival.
@@ -252,7 +253,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	start := time.Now()
 	b, err := r.store.Load(rev.Bundle)
 	if err == nil {
-		err = b.CheckContainer(&rev.Manifest)
+		err = b.CheckContainer(&rev.Manifest) // a container's bundle must have been packed for this function and its images
 	}
 	if err != nil {
 		return fmt.Errorf("read the bundle of %s %s: %w", name, rev.ID, err)
@@ -279,11 +280,14 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	}
 
 	if to == perigee.Warm {
+		// connectGuest also fills in spec: its variables, its transports and its secrets, whose keys may come from peers.
 		if h.transports, err = r.bindings.connectGuest(ctx, rev, b, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 
 		// A container that was idle before a restart is loaded without an instance, so that not all start at once.
+		// TrialNone means that the canary run has passed. Such a proven revision on V8 is also loaded without an instance if
+		// the node lacks the memory or the sandbox service for one.
 		canary, _ := r.canaries.state(rev.ID)
 		spec.lazy, spec.proven = r.takeDormant(rev.ID), canary == perigee.TrialNone
 		load := r.loadAsCanary

@@ -77,6 +77,8 @@ func (m *trafficMeter) update(revisions iter.Seq2[perigee.RevisionID, *localRevi
 	for name, total := range requestCounts {
 		l := m.forFunction(name)
 		rate[name] = 0
+
+		// The count may restart if a function is deleted and deployed again.
 		if total >= l.lastRequestCount && elapsed > 0 && !first {
 			rate[name] = float64(total-l.lastRequestCount) / elapsed.Seconds()
 		}
@@ -93,6 +95,8 @@ func (m *trafficMeter) update(revisions iter.Seq2[perigee.RevisionID, *localRevi
 			l.requestRate.add(rate[name], elapsed)
 			l.concurrency.add(busy[name], elapsed)
 		}
+
+		// Asked counts the requests that enter at this node, wherever they run. Busy counts those that run here.
 		t := perigee.Traffic{Asked: l.requestRate.hundredths(), Busy: l.concurrency.hundredths(), Slots: capacity[name]}
 		switch {
 		case t.Asked > 0 || t.Busy > 0:

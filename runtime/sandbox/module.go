@@ -82,7 +82,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		mutableGlobalNames: w.State,
 		restorable:         w.Restorable(),
 	}
-	m.memoryAccount = e.memoryBudget.newAccount(m.pool.evictAll)
+	m.memoryAccount = e.memoryBudget.newAccount(m.pool.evictAll) // the callback frees idle instances when memory is short
 
 	// The last idle instance is kept for longer, because a new one costs several times as much as a short request.
 	m.pool.keepsLast = o.Isolation == Shared || o.Isolation == Request
@@ -132,9 +132,9 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 		return err
 	}
 	defer i.destroy()
-	ctx = i.Begin(ctx, 0)
+	ctx = i.Begin(ctx, 0) // no fuel limit
 	defer i.releaseTimeSlice()
-	if err := i.Start(ctx); err != nil {
+	if err := i.Start(ctx); err != nil { // only instantiates: start runs the guest's initialization
 		return err
 	}
 
@@ -157,7 +157,7 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	if memory := i.mod.Memory(); memory != nil {
 		b, _ = memory.Read(0, memory.Size())
 	}
-	img, err := newImage(b, m.base)
+	img, err := newImage(b, m.base) // long runs that match the base are shared, and not counted in storedBytes
 	if err != nil {
 		return err
 	}

@@ -80,7 +80,7 @@ func (ls *laneSet) requestCommon() {
 
 // run opens a lane and accepts its streams until it closes. It reports whether the lane carried a body.
 func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool) {
-	account := ls.link.windows.Open()
+	account := ls.link.windows.Open() // the lane's share of the memory for receive windows
 	defer account.Close()
 	lane, err := ls.dial(wantedBy == noStream, account)
 	defer func() {
@@ -114,7 +114,7 @@ func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool) {
 		defer ls.mu.Unlock()
 		delete(ls.receiving, number)
 	}()
-	defer lane.closeWith(ls.parent)()
+	defer lane.closeWith(ls.parent)() // from now on, the lane closes with its parent; the deferred call ends that watch
 
 	// The frame names the parent connection, the lane and the stream that wants it. A varint cannot be negative, so the
 	// stream ID is shifted by one: noStream (-1), which stands for a common lane, is sent as 0.

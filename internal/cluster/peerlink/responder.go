@@ -266,7 +266,7 @@ func (w *responder) bufferResponseHeader(status int) error {
 	w.status = status
 	size, err := contentLength(w.header)
 	if err == nil {
-		err = validateHeaders(w.header, 0)
+		err = validateHeaders(w.header, 0) // also checks that they fit in a frame, with 0 extra bytes set aside
 	}
 	if err != nil {
 		w.w.discard()

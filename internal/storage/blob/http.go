@@ -137,9 +137,9 @@ func (l *located) serve(r *http.Request, m *perigee.Manifest, name string) (*htt
 			result, err = l.CompleteUpload(ctx, key, q.Get("uploadId"), parts)
 		}
 	case actionSign:
-		result, err = l.sign(ctx, m, name, in)
+		result, err = l.sign(ctx, m, name, in) // the signed URL is on a route of the function, so it needs m
 	case actionRevokeURLs:
-		err = l.revokeURLs(ctx)
+		err = l.revokeURLs(ctx) // replaces the store's signing key, and waits until no node uses the old one
 	case actionAbortUpload:
 		err = l.AbortUpload(ctx, key, q.Get("uploadId"))
 	}

@@ -78,12 +78,12 @@ func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64
 	conditional := isConditional(o.OnlyIf)
 	repeatable := isTransient
 	if conditional { // a repetition would fail because of the first attempt
-		repeatable = isThrottled
+		repeatable = isThrottled // a throttled attempt has had no effect
 	}
 
 	// Some services ignore conditions, and would let every client win a race for a key.
 	if conditional && !s.verified.Load() {
-		if err := s.check(ctx); err != nil {
+		if err := s.check(ctx); err != nil { // tries conditional writes on the service, and sets verified
 			return nil, err
 		}
 	}

@@ -45,6 +45,8 @@ func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
 // serveLocal makes one attempt to serve a call as the primary.
 func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	key, r := c.Key(), c.Request
+
+	// ErrLocked means that the other process of an in-place upgrade has the state directory.
 	if _, err := s.Open(); errors.Is(err, ErrLocked) {
 		return s.forwardToOtherProcess(c)
 	} else if err != nil {
@@ -61,16 +63,24 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	if g == nil {
 		return s.serveWithoutReplica(v, c)
 	}
+
+	// This replica may still lead although the Home record, which announces the primary, names a later leader. It then
+	// serves nothing until checkRivals has compared the copies.
 	if h := key.LatestHome(v); mayBeReplaced(h, g, s.cfg.Self.ID) {
 		return nil, &retryError{text: replacedPrimaryText(key, s.cfg.Self.ID, h), primary: h.Node}
 	}
+
+	// A restore from a backup holds calls back while it runs, and afterwards refuses the revisions that it replaced.
 	if err := s.checkRestore(v, g, c); err != nil {
 		return nil, err
 	}
 
 	ctx, cancel := context.WithTimeout(r.Context(), failoverWait)
 	defer cancel()
-	c.started = true
+	c.started = true // the call may have an effect from here on
+
+	// This runs the kind's handler once and sets c.confirmation. A change of leadership meanwhile does not interrupt the
+	// handler. It voids the confirmation's leader, and can fail a read whose sender offered a proof of leadership.
 	resp, err := serveInOneTerm(ctx, g, c)
 	if _, final := errors.AsType[*StatusError](err); err == nil || final {
 		s.count(c) // the primary is placed by its traffic

@@ -97,14 +97,14 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 		return nil
 	}
 
-	converted, err := s.cfg.Converted(st, function)
+	converted, err := s.cfg.Converted(st, function) // the IDs of old buckets that have a copy here, in service or set aside
 	if err != nil {
 		return err
 	}
 
 	_, allowed := group.MayStore(v, function, s.cfg.Self)
 	awaitsConversion := g == nil && h.Node == s.cfg.Self.ID
-	isLegacyStandby := group.IsLegacyHome(h) && h.Standby == s.cfg.Self.ID
+	isLegacyStandby := group.IsLegacyHome(h) && h.Standby == s.cfg.Self.ID // the primary has announced no conversion yet
 	copyOutdated := false
 	if !awaitsConversion && !isLegacyStandby {
 		replaced := g != nil && g.Status().HasData
@@ -121,7 +121,7 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 				return err
 			}
 			err = st.Replicas.KeepAside(function, db)
-			st.Replicas.Discard(db)
+			st.Replicas.Discard(db) // removes only what is left in staging, not the copy that was set aside
 			if err != nil {
 				return err
 			}

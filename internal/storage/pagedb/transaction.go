@@ -34,14 +34,17 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 	defer func() { err = unlessWritten(written, err) }()
 	t := transaction{active: true}
 	if f.set != nil { // a read-only copy has neither locks nor batches
+
+		// acquire takes no write lock. It counts a user of the database's shared state, which is replaced in a new term.
 		if t.db, err = f.set.acquire(f.key); err != nil {
 			return err
 		}
 
-		// A reader must see the file's own commits, and a batch of another term would hide their failure from Wait.
+		// A Durable Object's file is bound to one Raft term. Term 0 means any term, unless Unelected makes it literal.
 		if term := f.options.Term; (term != 0 || f.options.Unelected) && term != t.db.term {
 			err = replica.ErrNotLeader
-		} else if seen != nil && (!write || t.db != last) {
+		} else if seen != nil && (!write || t.db != last) { // seen is the latest batch that Wait has not reported
+			// A reader must see the file's own commits, and a batch of another term would hide their failure from Wait.
 			err = f.outcome(ctx)
 		}
 		if err == nil && write {
@@ -245,6 +248,8 @@ func (f *File) takeSnapshot() error {
 	if f.db != nil && !f.db.isCurrent() { // the view may have the writes of another leader
 		return replica.ErrNotLeader
 	}
+
+	// Wait must cover the batch that this snapshot reads. lockedPages is the size that a rollback returns to.
 	f.seen, f.lockedPages = cmp.Or(top, f.seen), f.pages
 	return f.view.Err()
 }

@@ -46,7 +46,7 @@ const (
 // reconfigure takes the next step towards the target.
 func (g *Group) reconfigure() {
 	config := g.state.Config
-	if g.changing || g.node.BasicStatus().LeadTransferee != raft.None {
+	if g.changing || g.node.BasicStatus().LeadTransferee != raft.None { // an earlier step is still in progress
 		return
 	}
 
@@ -75,7 +75,7 @@ func (g *Group) reconfigure() {
 
 	for _, id := range config.Learners {
 		replaced := complete && !slices.Contains(wanted, config.Nodes[id])
-		if g.lost[id] || g.mustEvictLearner(id) || replaced {
+		if g.lost[id] || g.mustEvictLearner(id) || replaced { // lost: its node no longer has the replica
 			cutsOverlapShort := g.target.Overlap && g.isForbidden(id)
 			if cutsOverlapShort && config.isSoleVoter(g.id) && g.isCopying() {
 				g.reduced = true // the status reports that this member left before its replacement was complete

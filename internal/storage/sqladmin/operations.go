@@ -42,7 +42,7 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 		return nil, errNoDatabase(c)
 	}
 
-	f := s.cfg.Pages.Open(g, c.Database, fileOptions(v, c))
+	f := s.cfg.Pages.Open(g, c.Database, fileOptions(v, c)) // only a handle: it reads nothing yet and needs no closing
 	point, err := parsePoint(c)
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 		if c.At == "" {
 			b, err = pagedb.Position(g, c.Database)
 		} else {
-			b, err = f.Resolve(ctx, point)
+			b, err = f.Resolve(ctx, point) // fails unless the point can still be restored
 		}
 		result = b.String()
 	case Import, Restore:
@@ -65,7 +65,7 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 	case History:
 		result, err = history(ctx, f)
 	case KeepUndoPoint:
-		err = f.KeepUndoPoint(ctx)
+		err = f.KeepUndoPoint(ctx) // keeps the current version restorable; does nothing while some nodes are too old
 	case EraseHistory:
 		err = f.EraseHistory(ctx)
 	case Delete:

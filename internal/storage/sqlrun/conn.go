@@ -132,19 +132,20 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	text = strings.Clone(text) // the statement keeps it, and must not keep a large script alive
 	c.denial, c.substitute = "", ""
 	c.run.out.Fuel += int64(len(text)) * fuelPerSQLByte
-	c.run.stepping = true // the meter charges the next check as a step
+	c.run.stepping = true // the meter's next check costs one step instead of a tick of 1,000 instructions
 	stmt, tail, err := c.sqlite.Prepare(text)
 
 	// The library is built without the grammar for UPDATE and DELETE with a LIMIT, which D1 accepts.
 	if errors.Is(err, sqlite3.ERROR) {
 		if change := sqlapi.ParseLimitedChange(text); change != nil {
-			return p, c.prepareLimited(p, change)
+			return p, c.prepareLimited(p, change) // rewrites it with a subquery on the table's key, so it is not cached
 		}
 	}
 	if err != nil || stmt == nil {
 		return p, err
 	}
 
+	// Traits judges by keywords alone, so SQLite's own verdict is consulted too.
 	var traits sqlapi.Traits
 	p.length -= len(tail)
 	traits.Add(text[:p.length])

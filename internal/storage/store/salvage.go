@@ -53,6 +53,7 @@ func salvageBucket(from, to *DB, source *Bucket) (target *Bucket, err error) {
 	limit := maxEntriesPerRead
 	gap := uint64(1) // grows with each unreadable position in a row
 
+	// Load calls this function again and again, until it returns io.EOF or fails.
 	err = to.Load(func(tx *Tx) (size int, err error) {
 		if target = tx.Bucket(source.Name); target == nil {
 			target = tx.CreateBucket(Bucket{
@@ -82,6 +83,9 @@ func salvageBucket(from, to *DB, source *Bucket) (target *Bucket, err error) {
 		position, limit, gap = 0, min(2*limit, maxEntriesPerRead), 1
 		for _, e := range page {
 			tx.Import(target, *e.Entry)
+
+			// Import stores each entry as the latest of its key. The original flag lets deleteOrphanedHistory find the keys
+			// whose later entry was lost.
 			if e.superseded {
 				tx.exec("UPDATE entries SET flags = flags | ? WHERE position = ?", flagSuperseded, target.rowID(e.Position))
 			}

@@ -20,7 +20,7 @@ func parseRequestHead(text string, maxFields int) (r *http.Request, length int64
 	if !abi.Token(method) {
 		return nil, 0, fmt.Errorf("invalid method %.40q", method)
 	}
-	u, err := origin.ParseURL(target)
+	u, err := origin.ParseURL(target) // unlike url.Parse, accepts a stray percent sign, as fetch does
 	absolute := err == nil && u.Scheme != "" && u.Host != ""
 	if !absolute || strings.ContainsFunc(target, unicode.IsSpace) {
 		return nil, 0, fmt.Errorf("%.80q is not an absolute URL", target)
