@@ -116,7 +116,8 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool
 	stats.mu.Lock()
 	defer stats.mu.Unlock()
 
-	// An explanation only previews the choice.
+	// An explanation must not change the statistics. Its challenger is the candidate to which a running trial diverts a
+	// share of the requests.
 	if e := m.explanation; e != nil {
 		choice, challenger, share := e.previewClass(stats, key, options, stays)
 		e.challenger, e.challengerShare = candidates[list.candidate[challenger]], share
@@ -141,7 +142,7 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool
 	case stays && follows:
 		m.region = regionChoice{}
 	case stays:
-		class.Guard(options, now)
+		class.Guard(options, now) // called only for its effects: it finds the nearest region, and ends any move or trial
 	case follows:
 		m.region = regionChoice{Choice: class.Follow(options, now)}
 	case v.routeCost.Sequential():

@@ -310,7 +310,7 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 		v.timing.unanswered = time.Since(attempt.sentAt)
 		err := v.handleHopError(ctx, attempt.err, attempt.peerRequest)
 		if !isExplicitRejection(err) { // the function may have run and written
-			v.noteHopWrites(ctx, nil)
+			v.noteHopWrites(ctx, nil) // without a header, an unsafe method counts as a write
 		}
 		v.endChildSpan(attempt.span, attempt.targetNode.Node, err)
 		return attempt.targetNode.Node, err
@@ -321,13 +321,16 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 		attempt.targetNode.Reason = placement.ReasonHedge
 		v.prepareReceipt(attempt.targetNode)
 	}
+
+	// A response proves that the peer has accepted the request, even if WithAccepted has not reported that.
 	attempt.peerRequest.ensureAccepted(attempt.reportedLoad, time.Now())
 	v.receipt.Hop, v.timing = time.Since(attempt.sentAt), serverTiming{attemptStart: attempt.sentAt}
 	if v.proxy.cfg.RelayOf != nil {
 		v.receipt.Relay = v.proxy.cfg.RelayOf(attempt.resp)
 	}
 
-	// Latencies are recorded without the network time, which a candidate's score counts separately.
+	// The latency sets the delay before a hedge, and the cold start goes into later scores. Both are recorded without the
+	// network round trip (Score.Way). The cold start also omits the expected run time (Score.Service).
 	v.readRunTimeHeader(attempt.resp.Header)
 	if !v.isSignedURL() { // a blob transfer runs none of the function's code
 		v.functionRouting.recordLatency(v.receipt.Hop - attempt.targetNode.Score.Way)
@@ -345,7 +348,7 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 	if err == nil {
 		bookmark.From(ctx).AddText(bookmark.Written, attempt.resp.Trailer.Get(headerHopBookmarks))
 		v.timing.readParts(attempt.resp.Trailer)
-		v.timing.relayed = true
+		v.timing.relayed = true // the response was complete; unrelated to receipt.Relay
 	} else if v.response.headerWritten() { // the trailer is lost
 		v.noteHopWrites(ctx, nil)
 	}
@@ -394,6 +397,7 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 		meta.timeout = max(time.Millisecond, time.Until(deadline))
 	}
 
+	// The deadline can slide, but the mesh would treat it as fixed. Cancellation still passes through.
 	ctx = noDeadlineContext{ctx} // the worker gets the timeout in a header and enforces it itself
 	if cfg.WithAccepted != nil {
 		ctx = cfg.WithAccepted(ctx, func(l perigee.Load) {
@@ -409,7 +413,8 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	attempt.request.Header = v.outRequest.Header.Clone()
 	dropInternalHeaders(attempt.request.Header) // an earlier local attempt may have added internal headers
 
-	// GetBody lets the mesh send the body before the peer has accepted the request.
+	// GetBody lets the mesh send a copy of the body before the peer has accepted the request. If that connection fails,
+	// the mesh may use the original on a new one. attempt.release closes the copies.
 	v.setAttemptBody(attempt.request)
 	attempt.request.GetBody = nil
 	if attempt.request.Body != http.NoBody && v.maySendBodyEarly(c.Node) {

@@ -92,7 +92,7 @@ func (a *responseWriter) WriteHeader(status int) {
 
 	a.headerAt = time.Now()
 	if a.onHeader != nil {
-		a.onHeader(status, h)
+		a.onHeader(status, h) // the cache saves the directives for the gateway, or adds Cache-Status
 	}
 	stripResponseHeaders(h)
 	if a.isUpgrade(status) {

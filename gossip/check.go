@@ -21,11 +21,11 @@ func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntr
 	var entries, unknown []*recordEntry
 	seen := map[perigee.Digest]bool{}
 	for _, raw := range raws {
-		e, err := c.parser.parse(raw)
+		e, err := c.parser.parse(raw) // checks only the form, and not the signature
 		if err != nil {
 			return nil, err
 		}
-		if err := c.quarantineErr(e.id); err != nil {
+		if err := c.quarantineErr(e.id); err != nil { // processing this record has crashed the node before
 			return nil, err
 		}
 		if seen[e.id] {
@@ -38,7 +38,9 @@ func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntr
 		}
 	}
 
-	// These checks use the state before the batch, and those below the state with it.
+	// These checks use the state before the batch, and those below the state with it. checkTimestamp refuses future
+	// timestamps, and most records while this node's own clock is skewed. checkNotRevoked refuses a revoked author even if
+	// the record is dated before the revocation, and also non-members and records from before a restore.
 	for _, e := range unknown {
 		if err := cmp.Or(c.clock.checkTimestamp(e, now), c.state.auth.checkNotRevoked(e)); err != nil {
 			return nil, err.withRecord(e.id)
@@ -50,7 +52,7 @@ func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntr
 		if err := j.validate(e); err != nil {
 			return nil, c.explainEarlyTimestamp(j.auth, e, err).withRecord(e.id)
 		}
-		if err := checkOperatorLockout(j.auth, e); err != nil {
+		if err := checkOperatorLockout(j.auth, e); err != nil { // an operator revokes their own key, or the last one
 			return nil, err.withRecord(e.id)
 		}
 		if err := checkRedemptionConflict(c.state.auth, j.auth, e); err != nil {

@@ -19,6 +19,7 @@ const (
 func (g *Gossip) refreshObserved(now time.Time) {
 	size, onlyMember := len(g.currentObserved().Nodes), g.isOnlyMember()
 
+	// rows has the latest status of each other member. dropped lists the nodes that are revoked or have long been down.
 	g.mu.Lock()
 	states, rows, dropped := g.core.statuses.pruneAndGetNodeStates(now, func(s *verifiedStatus) perigee.NodeState {
 		return peerLiveness(now, s, g.members.get(s.status.Node), heartbeatInterval(size), deathGracePeriod)
@@ -32,7 +33,10 @@ func (g *Gossip) refreshObserved(now time.Time) {
 	off := g.core.clock.skew()
 	known := g.core.clock.hasEnoughSamples(max(len(g.core.peers), g.previouslyAlivePeers))
 	g.core.clock.judge(now, onlyMember)
-	defer g.clusterTime.Set(g.core.clock.verdict, g.core.clock.correction, now) // the step below first revives previews
+
+	// Other packages delete expired data once the clock is trusted. They get the verdict only after g.step, which applies
+	// the correction and restores the previews that a fast clock has expired too early.
+	defer g.clusterTime.Set(g.core.clock.verdict, g.core.clock.correction, now)
 	g.mu.Unlock()
 
 	// ClockKnown vouches for the offset in the View, so it changes only after the View is published.

@@ -128,7 +128,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Listen = defaultMeshAddr
 	}
 	if c.AdminSocket == "" {
-		c.AdminSocket = admin.SocketPath(c.Dir.Socket())
+		c.AdminSocket = admin.SocketPath(c.Dir.Socket()) // in the temporary directory if the path is too long for a socket
 	}
 	if c.CodeDir == "" {
 		c.CodeDir = c.Dir.Path("code")

@@ -110,6 +110,8 @@ func (d *scalingRound) recomputePlan() {
 	d.replicas = replicaLocations(dr)
 	d.totalLatency = d.traffic.totalLatency(d.replicas, d.rtts)
 
+	// With these reasons, the planner has chosen the node only to fill a minimum. An on-demand replica may displace such a
+	// filler, so its node stays a candidate below, unlike the other nodes in the plan (selected).
 	d.minimumReplicas = d.minimumReplicas[:0]
 	filler := map[*eligibleNode]bool{}
 	for _, h := range dr.replicas {
@@ -144,7 +146,7 @@ func (d *scalingRound) recomputePlan() {
 		d.bestNodePerRegion = append(d.bestNodePerRegion, replicaLocation{
 			id:            s.ID,
 			region:        s.Region,
-			nearTargetRTT: dr.nearTarget.rttFrom(s.Peer),
+			nearTargetRTT: dr.nearTarget.rttFrom(s.Peer), // to the target of placement.near; 0 without one
 			avoided:       s.avoided,
 		})
 	}

@@ -356,6 +356,8 @@ func (s *resident) supervise() {
 			busy = nil
 			timer.Reset(busyInterval)
 		case <-timer.C:
+			// enforce kills a guest that has computed without a pause, or has ignored waiting events, for limits.timeout.
+			// working says that either is going on.
 			working := watch.enforce(busyInterval)
 			if err := meter.record(); err != nil {
 				s.stop(websocket.CloseOverloaded, "the function's budget is spent")

@@ -201,10 +201,12 @@ func (b *Backup) summarize(bundles map[perigee.Digest]bool, kept map[string]bool
 
 		// Data is expected in the backup only if the placement rules let it be there.
 		allowed := b.MayHold(fn)
-		expectsState := fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0
+		expectsState := fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0 // a recorded primary also implies state
 		if allowed && expectsState && !kept[fn.Name] {
 			b.Unreached = append(b.Unreached, fn.Name)
 		}
+
+		// kept[fn.Name] covers only cell 0. Further cells that are missing are added to Stateless and Unreached.
 		if kept[fn.Name] {
 			b.summarizeCells(fn.Name)
 		}

@@ -57,13 +57,15 @@ func (c caller) LocalizeID(ctx context.Context, class, id string) (string, error
 // Find implements mailbox.Objects.
 func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, error) {
 	s, v := c.service, c.service.cfg.View()
-	t, err := objectaccess.Resolve(v, c.manifest, stub.Class, stub.ID)
+	t, err := objectaccess.Resolve(v, c.manifest, stub.Class, stub.ID) // fails unless the class's owner consents
 	if err != nil {
 		return nil, err
 	}
 
+	// A location hint matters only if each object is placed by itself. Other functions have always accepted any hint, so
+	// theirs is dropped before the check.
 	r := s.routerOf(t.Function)
-	if stub.Hint != "" && !r.placesObjects(v) { // any hint has always been accepted there
+	if stub.Hint != "" && !r.placesObjects(v) {
 		stub.Hint = ""
 	}
 	if err := locality.CheckHint(stub.Hint); err != nil {
@@ -72,7 +74,7 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 
 	// The first object of a jurisdiction needs a function that may keep objects there. A jurisdiction whose empty cell
 	// has retired does not count as new.
-	if _, exists := r.birthCell(v, objectdb.ID(t.ID)); !exists {
+	if _, exists := r.birthCell(v, objectdb.ID(t.ID)); !exists { // the jurisdiction has no directory cell yet
 		_, existed := group.DormantDirectory(v, t.Function, t.ID.Jurisdiction())
 		if err := objectaccess.CheckNewJurisdiction(v, c.manifest, t); err != nil && !existed {
 			return nil, err
@@ -89,13 +91,16 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 		id:        objectdb.ID(t.ID),
 		name:      stub.Name,
 		hint:      stub.Hint,
-		origin:    s.locality.Origin(ctx, c.manifest.Name, t.Function),
+		origin:    s.locality.Origin(ctx, c.manifest.Name, t.Function), // the region from which the call counts as traffic
 		trace:     tracing.From(ctx),
 	}
 
-	// An object's own calls count toward its placement.
+	// If the caller is an object, this call counts toward the caller's placement.
 	locality.CountObjectCall(ctx, func() group.Key { return r.lastCellOf(head.object()) })
-	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
+	head.client = clientregion.ForCall(ctx, v.Desired, t.Function) // the region to which placement.callers applies
+
+	// The term identifies a call between two objects of one cell. A handover of that cell admits such a call for longer,
+	// because it may be waiting for the caller to finish.
 	head.callerTerm, _ = ctx.Value(termContextKey{}).(*term) // nil unless the caller is an object
 
 	// An object of another function does not move with the caller's primary. Nor does one with a hint, which ties it to

@@ -130,7 +130,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	}
 
 	if err == nil {
-		err = r.Send(senderContext(in), function, name, list...)
+		err = r.Send(senderContext(in), function, name, list...) // the context has the sender's traceparent, if any
 	}
 	if err != nil {
 		status := httpStatusForError(err)

@@ -114,6 +114,8 @@ func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeRe
 
 	if err == nil {
 		got := probeResult{summary: fmt.Sprintf("GET %s: %d", at, code)}
+
+		// A 5xx status counts only against a container with compatibility 0.6 or later (ProbesAsClient).
 		if code < http.StatusInternalServerError || !defaults.ProbesAsClient(&rev.Manifest) {
 			return got
 		}
@@ -121,7 +123,10 @@ func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeRe
 			return probeResult{summary: got.summary + "; the serving revision gives the same status"}
 		}
 		got.failed, got.retryable = true, true
-		got.neverStarted = process.IsStarting(code) && defaults.IsServerOrWorker(&rev.Manifest) && !rev.Manifest.KeepsState() // a new function has no stores yet
+
+		// 502 to 504 (IsStarting) come from a proxy in the container whose app is not up. IsServerOrWorker excludes Lambda
+		// handlers. A function with state is excused, because a new one has no stores yet.
+		got.neverStarted = process.IsStarting(code) && defaults.IsServerOrWorker(&rev.Manifest) && !rev.Manifest.KeepsState()
 		return got
 	}
 

@@ -122,6 +122,8 @@ func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 	for i, arch := range container.Architectures {
 		c.checkOneOf(fmt.Sprintf("container.architectures[%d]", i), arch, Architectures()...)
 	}
+
+	// The protocol may be omitted: checkOneOf also accepts "".
 	c.checkOneOf("container.protocol", container.Protocol, perigee.ProtocolHTTP, perigee.ProtocolH2C, perigee.ProtocolLambda, perigee.ProtocolNone)
 	if m.IsBackgroundWorker() {
 		c.checkBackgroundWorker(m)
@@ -131,6 +133,7 @@ func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 	c.checkContainerTime("container.idle", container.Idle, 30*24*time.Hour)
 	c.refuseKeysBesideContainer(m)
 
+	// Images is not a key of perigee.toml. The build fills it in, so its problems are reported under container.image.
 	for _, image := range container.Images {
 		c.checkImage(image)
 	}

@@ -140,6 +140,9 @@ func (l *Link) run(ctx context.Context) error {
 		return fmt.Errorf("listen on mesh port %s: %w", l.cfg.Socket.LocalAddr(), err)
 	}
 	defer ln.Close()
+
+	// The port also carries membership packets and reachability probes, which are not QUIC. readPackets handles those.
+	// quic-go does not queue them until it is first asked for one.
 	enableNonQUICPackets(l.udpTransport)
 	failed := make(chan error, 3) // one slot for each accept loop, so that none blocks after run returns
 	l.spawn(func() { failed <- l.acceptQUIC(ln) })
@@ -155,7 +158,7 @@ func (l *Link) run(ctx context.Context) error {
 		enableNonQUICPackets(l.tcpTransport)
 		l.spawn(func() { failed <- l.acceptQUIC(tln) })
 		l.spawn(func() { l.readPackets(l.tcpTransport) })
-		l.spawn(l.acceptTCP)
+		l.spawn(l.acceptTCP) // accepts the tunnels whose packets feed tcpTransport
 	}
 
 	if l.cfg.Members != nil { // relays are enabled
@@ -165,7 +168,7 @@ func (l *Link) run(ctx context.Context) error {
 		}
 		defer rln.Close()
 		l.spawn(func() { failed <- l.acceptQUIC(rln) })
-		l.spawn(l.watchPathsLoop)
+		l.spawn(l.watchPathsLoop) // pings the direct paths, and maintains the routes through relays
 	}
 
 	close(l.listening)

@@ -233,14 +233,16 @@ func (s *stream) ownLane() *sendLane {
 	return s.moves[len(s.moves)-1].lane
 }
 
-// moveTo continues the sending direction on a lane. If the lane is nil or unusable, the direction stays where it is.
+// moveTo continues the sending direction on a lane, which is a further QUIC connection that the receiver has opened. The
+// common lane is shared by all bodies without one of their own. If the lane is nil or unusable, the direction stays where
+// it is.
 func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 	if lane == nil {
 		return nil
 	}
 	out, err := lane.quicConn.OpenUniStream()
 	if err != nil {
-		s.conn.lanes.release(lane, false)
+		s.conn.lanes.release(lane, false) // not reusable, so it is closed unless it is the common lane
 		return nil
 	}
 
@@ -267,17 +269,18 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 	}
 	if err != nil {
 		out.CancelWrite(quic.StreamErrorCode(ResetCanceled))
-		go s.conn.lanes.release(lane, true)
+		go s.conn.lanes.release(lane, true) // only this stream has failed, so another body may use the lane
 		return err
 	}
 
+	// Only the common lane needs a release here. The receiver closes any other lane that the stream leaves; see follow.
 	if last := len(s.moves) - 1; last >= 0 && s.moves[last].lane.common {
 		s.releaseWhenRead(s.moves[last])
 	}
 	s.send.lane, s.send.arrivedAt = lane, now
 	s.out, s.moves = out, append(s.moves, move{lane, out, stats.BytesSent})
 	if !lane.common {
-		s.watchForQuiet()
+		s.watchForQuiet() // a body of unknown length moves to the common lane once it sends little
 	}
 	return out.SetWriteDeadline(s.writeDeadline)
 }

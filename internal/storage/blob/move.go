@@ -143,6 +143,8 @@ func (m *mover) moveTo(ctx context.Context, to string) (err error) {
 		return err
 	}
 
+	// From this commit on, the primary collects the written keys for catchUp, and m.id replaces any earlier mover. Epoch
+	// makes the step fail if the store has changed its location since m.from was read.
 	if err := m.step(ctx, store.OpBlobMove, store.BlobOp{
 		Step:     store.BeginMove,
 		Location: to,
@@ -290,11 +292,11 @@ func (m *mover) catchUp(ctx context.Context) error {
 			}
 		case len(keys) > 0:
 			if err = m.copyKeys(ctx, keys, false); err == nil {
-				err = step(store.ClearChanges, ids...)
+				err = step(store.ClearChanges, ids...) // a key that was written again has a new ID, and so stays listed
 			}
 		default:
 			if err = m.checkUploads(ctx); err == nil {
-				err = step(store.SwitchOver)
+				err = step(store.SwitchOver) // fails with errChangesLeft if a write has come in since the read
 			}
 			if !errors.Is(err, errChangesLeft) {
 				return err
@@ -343,7 +345,7 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool, maxSize
 		if _, ok := m.dest.(embedded); ok {
 			return nil
 		}
-		p, err := m.locate(ctx)
+		p, err := m.locate(ctx) // always asks the primary
 		if err == nil && (p.Phase != store.Copying || p.Mover != m.id) {
 			return errMoveConflict
 		}

@@ -46,7 +46,9 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 			current := s.primaryOf(v, key)
 			movedElsewhere := current != primary && current != node
 			if election != 0 && (movedElsewhere || s.latestElection(v, key) > election) {
-				if c.RepeatIfRefused && (!c.Repeatable || !c.ReadOnly) { // the node probably still answers, and nothing else has the result
+				// Such a call relies on this node's answer to learn whether it has had an effect. The node probably still
+				// answers, so it gets a little more time.
+				if c.RepeatIfRefused && (!c.Repeatable || !c.ReadOnly) {
 					select {
 					case <-answered:
 					case <-time.After(primaryDownWait):
@@ -79,6 +81,9 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		if r.Context().Err() != nil {
 			return nil, context.Cause(r.Context())
 		}
+
+		// unreachable can shorten the time for retries. unanswered says that the outcome is unknown, so that only a
+		// Repeatable call is sent again.
 		return nil, &retryError{
 			text:        fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", key, node, s.cfg.Self.ID, err),
 			unreachable: !errors.Is(err, errNewElection),

@@ -118,6 +118,8 @@ func (s *Service) claimWarnings(v *perigee.View, function string) (warnings []st
 
 // describeReplica describes one function. opened is false while another process has the state directory.
 func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r LocalReplica) {
+	// h is the cluster's record of the primary, or nil if there is no state. g is the local replica, or nil if that is
+	// missing or superseded. Legacy state is in an earlier release's embedded NATS, and has to be converted.
 	self, h, g := s.cfg.Self.ID, key.LatestHome(v), s.CellReplica(v, key)
 	conversionWarning := s.legacy.Warning(key.String())
 	r.Lost = s.LostHere(key)
@@ -125,7 +127,7 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 	switch {
 	case h == nil:
 		return r
-	case g != nil && mayBeReplaced(h, g, self):
+	case g != nil && mayBeReplaced(h, g, self): // g still leads, but h names a later leader
 		r.Warning, r.Outdated = replacedPrimaryText(key, self, h), true
 	case g != nil:
 		r.Warning = s.replicaWarning(v, key, g.Status())
@@ -147,7 +149,7 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 
 	status := g.Status()
 	r.Faulty, r.Damaged = status.Fault != nil, errors.Is(status.Fault, store.ErrDamaged)
-	if !status.HasData && !r.Damaged {
+	if !status.HasData && !r.Damaged { // a new member that awaits its first snapshot
 		return r
 	}
 

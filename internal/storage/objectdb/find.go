@@ -88,6 +88,8 @@ func AtOwner[T any](ctx context.Context, s *Service, ref Ref, run func(Owner) (T
 
 // askForOwner asks the directory and all cells of the object's jurisdiction at once, and returns the first that owns it.
 func (s *Service) askForOwner(ctx context.Context, ref Ref) (Owner, error) {
+	// The directory is the cell that records where a jurisdiction's named objects are. Here it is only one more possible
+	// owner, because each cell answers "owner" for itself, with an error unless it owns the object.
 	v, j := s.view(), ref.Jurisdiction()
 	directory, hasDirectory := group.Directory(v, ref.Function, j)
 	cells := slices.DeleteFunc(group.Cells(v, ref.Function), func(c group.Cell) bool {

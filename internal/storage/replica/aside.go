@@ -94,17 +94,18 @@ func (h *Host) DeleteUnused(s Stored) error {
 
 // Reinstate starts a new group from a database that Unused has listed, as Promote does from a replica. Any present replica
 // is set aside. Of a damaged database, it keeps the readable part and returns the number of lost keys. An intact original is
-// deleted unless keep is set, and its copy gets restore as its Settings.Restore.
+// deleted unless keep is set, and its copy gets restore as its Settings.Restore. group is the ID of the new group. number
+// is its lowest possible Settings.Number, which begins the version of every new write, so that no ETag is used twice.
 func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore store.Restore) (lostKeys int, err error) {
 	err = h.withUnused(s, func() error {
 		if old := h.Group(s.Name); old != nil && old.group >= group {
 			return fmt.Errorf("the state of %s was replaced in the meantime", s.Name)
 		}
 
-		db, state := store.Open(s.Dir), h.foundingState(group)
+		db, state := store.Open(s.Dir), h.foundingState(group) // this node is the only member
 		defer db.Close()
 		if s.Damaged {
-			lostKeys, err = h.salvage(s.Name, db, state, number)
+			lostKeys, err = h.salvage(s.Name, db, state, number) // also starts the group
 			return err
 		}
 
@@ -113,12 +114,13 @@ func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore stor
 		if err != nil {
 			return err
 		}
-		defer h.Discard(staged)
+		defer h.Discard(staged) // deletes nothing once create has moved the files
 		if err := store.Copy(db, staged); err != nil {
 			return err
 		}
 
-		// As in Promote, any entry in the log may have been acknowledged.
+		// Copy omits the log. As in Promote, any entry in it may have been acknowledged, so the remaining ones are
+		// applied. The update need not be durable, because create syncs the database.
 		if err := db.View(func(original *store.Tx) error {
 			return staged.Update(false, func(tx *store.Tx) error {
 				var old persistentState
@@ -126,7 +128,7 @@ func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore stor
 				_, err := applyRemainingLog(original, tx, old.Applied)
 				tx.SetRestore(restore)
 				h.cfg.Forking(s.Name, group, true, tx) // lets the caller edit the copy, which has been out of service
-				h.fork(tx, state, number, Origin{})
+				h.fork(tx, state, number, Origin{})    // unlike a promotion, this records no Origin
 				return err
 			})
 		}); err != nil {

@@ -68,13 +68,13 @@ func (g *Group) handleReady(rd raft.Ready) error {
 
 	out := outcome{reconfigured: !raft.IsEmptySnap(rd.Snapshot)}
 	if out.reconfigured {
-		if err := g.installSnapshot(&next); err != nil {
+		if err := g.installSnapshot(&next); err != nil { // the data is in g.incoming, and not in rd.Snapshot
 			return err
 		}
 	}
 
 	settings := g.settings
-	out.lineage = g.lineage
+	out.lineage = g.lineage // the history of terms and voters, which apply extends
 	if len(rd.Entries) > 0 || len(rd.CommittedEntries) > 0 || rd.MustSync {
 		// An applied change of membership must not be forgotten, or the replica could count votes with an old one.
 		durable := rd.MustSync || slices.ContainsFunc(rd.CommittedEntries, func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal })
@@ -119,9 +119,9 @@ func (g *Group) handleReady(rd raft.Ready) error {
 	g.node.Advance(rd)
 
 	g.scheduleErasure()
-	g.recordOutcome(out.results, rd.ReadStates)
+	g.recordOutcome(out.results, rd.ReadStates) // also answers the writes and reads that need not wait any longer
 	if len(rd.CommittedEntries) > 0 {
-		g.notifyWatches(append(out.written, anyEntry))
+		g.notifyWatches(append(out.written, anyEntry)) // anyEntry stands for the watchers of every applied entry
 	}
 	if out.reconfigured && g.isLeader() {
 		g.dismissRemoved(previous) // Raft sends them nothing more

@@ -175,6 +175,8 @@ func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqla
 		c.state.Pragmas = maps.Clone(request.Pragmas)
 	}
 
+	// A write may leave a session open, so it names one in advance with a token. Held in the reply says that the primary
+	// has kept that session, and Resume continues it.
 	head := callHead{State: c.state, Write: traits.Writes || c.inTransaction, Token: c.token, Resume: c.token != ""}
 	for {
 		if head.Write && head.Token == "" {
@@ -334,6 +336,8 @@ type unansweredError struct{ error }
 // exchange routes a call to the primary, or to a local replica.
 func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply, error) {
 	s := c.service
+
+	// The data passes through this node, so the function's placement rules must allow it.
 	if err := group.Allows(s.cfg.View(), c.key.Function, s.cfg.Self); err != nil {
 		return nil, err
 	}
@@ -353,7 +357,8 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 		defer done()
 	}
 
-	// A primary that stops in the middle of a response must not be waited for until its connection times out.
+	// A primary that stops in the middle of a response must not be waited for until its connection times out. A working
+	// primary enforces timeLimit itself, so this timeout is longer.
 	ctx, cancel := context.WithTimeout(ctx, 2*message.timeLimit())
 	defer cancel()
 	groupCall := s.newGroupCall(ctx, c.key, message, append(encodeHead(message.callHead), body...))
@@ -370,10 +375,14 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 		return local.reply, nil
 	}
 
-	if message.MayCommit && resp.ContentLength < 0 { // the response to a slow call gets its bookmark before the commit
+	// The response to a slow call begins before the commit, so it has no length, and its bookmark lacks the write. The
+	// request's later reads must still see that write, whose position is unknown.
+	if message.MayCommit && resp.ContentLength < 0 {
 		defer group.NoteWrite(ctx, c.key.Function, bookmark.Unknown)
 	}
-	if message.MayCommit { // a refusal would lose the outcome
+
+	// An urgent call has higher limits for buffers. Refusing the memory for this reply would lose the commit's outcome.
+	if message.MayCommit {
 		buffers.From(ctx).MarkUrgent()
 	}
 

@@ -134,7 +134,8 @@ func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 		}
 		b = append(b, closing)
 
-		// In both cases the call has been aborted, and its outcome is already in r.out.
+		// reserve charges the bytes, with partsBytes, to the node's budget for buffers. If that fails, here or in
+		// appendColumn (Discarded), the call has been aborted, and its outcome is already in r.out.
 		if r.out.Discarded || !r.reserve(len(b)) {
 			return result, count
 		}
@@ -147,7 +148,9 @@ func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 	}
 
 	r.out.Fuel += int64(r.partsBytes+len(b)) * fuelPerByte
-	if len(b) > room { // A reset would commit the changes of a statement with RETURNING.
+
+	// abort has the connection discarded. Merely resetting a statement with RETURNING would commit its changes.
+	if len(b) > room {
 		r.abort(sqlapi.Errorf(sqlapi.CodeTooBig, sqlapi.Limit, "the result is larger than %d MiB: select fewer rows, for example with LIMIT", maxResultBytes>>20))
 		return result, count
 	}

@@ -49,6 +49,9 @@ func pathOpen(s *System, m api.Memory, p []uint64) errno {
 	if unknownFlags || createsDirectory {
 		return errnoInval
 	}
+
+	// Only /tmp is writable. Has tests where the path lies, and not whether it exists. target.info is nil for a missing
+	// file, which checkOpenable accepts only if it is to be created there.
 	writable := s.tempDir.Has(target.path)
 	if e := checkOpenable(target, oflags, rights, writable); e != errnoSuccess {
 		return e
