@@ -231,6 +231,8 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := checkCanServe(view, fn, plan); err != nil {
 		return fn, plan, err
 	}
+
+	// A shared store's owner must consent and allow the planned replicas. A new store must not reuse another store's ID.
 	if err := d.checkStores(view, fn, plan); err != nil {
 		return fn, plan, err
 	}

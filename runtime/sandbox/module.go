@@ -170,7 +170,9 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	for _, g := range i.mutableGlobals {
 		img.globals = append(img.globals, g.Get())
 	}
-	img.globals[len(img.globals)-1] = wasmbin.DepthIncrement // reset the depth allowance, which is the last global
+	// Reset the depth allowance, which is the last global. Instances would otherwise inherit what the start was granted,
+	// without reserving stack memory for it.
+	img.globals[len(img.globals)-1] = wasmbin.DepthIncrement
 
 	m.releaseImage()
 	m.image = img
