@@ -31,7 +31,7 @@ func TestReadmeCommandsGiveDocumentedOutput(t *testing.T) {
 		readme = append(readme, text...)
 	}
 	dir := checkout(t)
-	typed := 0
+	typed, stopDev := 0, func() {}
 	for _, block := range regexp.MustCompile("(?s)```(sh|toml)\n(.*?)```").FindAllStringSubmatch(string(readme), -1) {
 		if block[1] == "toml" {
 			if err := os.WriteFile(filepath.Join(dir, "shop", "perigee.toml"), []byte(block[2]), 0o644); err != nil {
@@ -46,7 +46,8 @@ func TestReadmeCommandsGiveDocumentedOutput(t *testing.T) {
 			case strings.HasPrefix(command, "make "): // CI runs these commands itself
 				continue
 			case strings.HasPrefix(command, "bin/perigee dev "):
-				typeDev(t, dir, command+" --port 0")
+				stopDev() // as the quick start says
+				stopDev = typeDev(t, dir, command+" --port 0")
 			case strings.Contains(command, " invoke "):
 				answer, _, _ := strings.Cut(says, ",")
 				typeUntil(t, dir, command, strings.TrimSpace(answer))
@@ -103,8 +104,9 @@ func checkout(t *testing.T) string {
 }
 
 // typeDev starts `perigee dev` and waits until it prints its suggested commands.
-func typeDev(t *testing.T, dir, command string) {
-	c := shell(t.Context(), dir, "exec "+command)
+func typeDev(t *testing.T, dir, command string) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	c := shell(ctx, dir, "exec "+command)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGINT) }
 	c.WaitDelay = time.Minute
 	var out log
@@ -114,12 +116,18 @@ func typeDev(t *testing.T, dir, command string) {
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- c.Wait() }()
-	t.Cleanup(func() { <-ended }) // the test's context has ended
+	stop = sync.OnceFunc(func() {
+		cancel()
+		<-ended
+	})
+	t.Cleanup(stop)
+
 	for deadline := time.Now().Add(5 * time.Minute); !strings.Contains(out.String(), "try it:"); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) || len(ended) > 0 {
 			t.Fatalf("%s: no function to try:\n%s", command, out.String())
 		}
 	}
+	return stop
 }
 
 // typeUntil repeats a command until it succeeds and prints want, because changes take a moment to spread.
