@@ -386,3 +386,13 @@ func TestRefusalMessageExplainsKeyScope(t *testing.T) {
 		t.Errorf("got %q, want %q", err, want)
 	}
 }
+
+// replayLog derives the permissions again after it has removed the records that it rejects.
+func TestRemovedRecordLeavesTheAuthorizationRecords(t *testing.T) {
+	s, entries := newRecordSet(), newWorld(t).geneses()
+	s.add(entries...)
+	s.remove(entries)
+	if len(s.authRecords) != 0 {
+		t.Errorf("%d authorization records remain", len(s.authRecords))
+	}
+}

@@ -210,6 +210,9 @@ func (s *recordSet) remove(entries []*recordEntry) {
 		}
 	}
 
+	if slices.ContainsFunc(entries, (*recordEntry).isAuthRecord) {
+		s.authRecords = dropFrom(s.authRecords, gone)
+	}
 	s.regions = dropFrom(s.regions, gone)
 	s.backups = dropFrom(s.backups, gone)
 	for name := range functions {
