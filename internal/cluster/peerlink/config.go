@@ -156,7 +156,7 @@ func (c Config) withDefaults() (Config, error) {
 		{"IdleTimeout", &c.IdleTimeout, 15 * time.Second},
 		{"KeepAlive", &c.KeepAlive, 5 * time.Second},
 		{"UnusedTimeout", &c.UnusedTimeout, 5 * time.Minute},
-		{"RetryUDP", &c.UDPRetryInterval, 5 * time.Second},
+		{"UDPRetryInterval", &c.UDPRetryInterval, 5 * time.Second},
 	} {
 		if *d.value < 0 {
 			return c, fmt.Errorf("peerlink config: %s is %v: use a positive duration, or 0 for %v", d.name, *d.value, d.def)
@@ -175,7 +175,7 @@ func (c Config) withDefaults() (Config, error) {
 		{"MaxStreams", &c.MaxStreams, 10000},
 		{"MaxPeers", &c.MaxPeers, 8192},
 		{"MaxNonMemberConns", &c.MaxNonMemberConns, 64},
-		{"RetryAbove", &c.AddressValidationRate, 200},
+		{"AddressValidationRate", &c.AddressValidationRate, 200},
 		{"PacketQueue", &c.PacketQueue, 1024},
 		{"RawQueue", &c.RawQueue, 64},
 	} {
