@@ -24,7 +24,7 @@ const (
 
 // primer is implemented by peerlink.Link.
 type primer interface {
-	RTT(perigee.NodeID) (time.Duration, bool)
+	MinRTT(perigee.NodeID) (time.Duration, bool)
 	PrimeHops(context.Context, perigee.NodeID) error
 	PrimeControl(context.Context, perigee.NodeID) error
 }
@@ -51,7 +51,7 @@ func primeLinks(ctx context.Context, self perigee.NodeID, view func() *perigee.V
 			if primed[l] || len(primed) >= maxPrimedLinks {
 				continue
 			}
-			if rtt, ok := link.RTT(l.to); !ok || rtt < minPrimedRTT {
+			if rtt, ok := link.MinRTT(l.to); !ok || rtt < minPrimedRTT {
 				continue
 			}
 			primed[l] = true

@@ -15,7 +15,7 @@ import (
 // recordingPrimer is near only to lon-1.
 type recordingPrimer chan primedLink
 
-func (recordingPrimer) RTT(id perigee.NodeID) (time.Duration, bool) {
+func (recordingPrimer) MinRTT(id perigee.NodeID) (time.Duration, bool) {
 	if id == "lon-1" {
 		return 13 * time.Millisecond, true
 	}

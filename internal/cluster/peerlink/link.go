@@ -417,6 +417,19 @@ func (l *Link) RTT(id perigee.NodeID) (time.Duration, bool) {
 	return best.rtt(), true
 }
 
+// MinRTT returns the shortest round trip time that any connection to a node has seen, false without a live connection.
+// Unlike RTT, it does not grow while either node is busy.
+func (l *Link) MinRTT(id perigee.NodeID) (shortest time.Duration, ok bool) {
+	for _, c := range l.conns.connsToNode(id) {
+		stats := c.quicConn.ConnectionStats()
+		hasSample := stats.MeanDeviation != 0
+		if hasSample && (!ok || stats.MinRTT < shortest) {
+			shortest, ok = stats.MinRTT, true
+		}
+	}
+	return shortest, ok
+}
+
 // Connected reports whether an inbound or outbound connection to the node exists.
 func (l *Link) Connected(id perigee.NodeID) bool { return len(l.conns.connsToNode(id)) > 0 }
 

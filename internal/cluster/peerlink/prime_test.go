@@ -41,3 +41,21 @@ func TestPrimedConnectionNeedsNeitherHandshakeNorSlowStart(t *testing.T) {
 		}
 	})
 }
+
+func TestMinRTTIsThatOfThePathAfterABurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t)
+		gateway, _ := w.start("a")
+		w.start("b")
+		if rtt, ok := gateway.MinRTT("b"); ok {
+			t.Errorf("got %v without a connection", rtt)
+		}
+
+		if err := gateway.PrimeHops(t.Context(), "b"); err != nil {
+			t.Fatal(err)
+		}
+		if rtt, ok := gateway.MinRTT("b"); !ok || (rtt-2*oneWay).Abs() > 5*time.Millisecond {
+			t.Errorf("got %v, %t, want %v", rtt, ok, 2*oneWay)
+		}
+	})
+}
