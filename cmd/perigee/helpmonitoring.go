@@ -41,6 +41,8 @@ configures the OpenTelemetry Collector (otelcol-contrib), whose user must be in 
       pipelines:
         logs: { receivers: [journald], exporters: [otlphttp] }
 
+Without systemd, run "perigee node run 2>>node.log", and let the agent read that file.
+
 Perigee cannot enforce residency for these copies, so choose a permitted destination for each node.`
 
 const alertsHelpText = `A function can receive an event when a problem in "perigee status" starts or ends, such as a failed
