@@ -49,6 +49,7 @@ export default {
 
 export const unsupported = {
   'writing outside the temporary folder': [() => fs.writeFileSync('data.json', ''), /EROFS.*only \/tmp is writable/],
-  'a file that is not included': [() => fs.readFileSync('app.toml'), /ENOENT.*"include"/],
+  // The name is computed, because a deploy bundles the files that the code names.
+  'a file that is not included': [() => fs.readFileSync('APP.TOML'.toLowerCase()), /ENOENT.*"include"/],
   'file handles': [async () => fsPromises.open('/tmp/a', 'w'), /fs.promises.open is not supported/],
 };
