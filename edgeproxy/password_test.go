@@ -45,7 +45,7 @@ func (w *world) setPassword(value string) {
 type protectedSite struct {
 	*world
 	gateway, worker *Proxy
-	runs            atomic.Int64 // of the function's code
+	runs            atomic.Int64 // how often the function's code has run
 	seen            http.Header  // in the last run
 }
 

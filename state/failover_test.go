@@ -100,7 +100,8 @@ func TestUnansweredRequestIsRetriedAfterElection(t *testing.T) {
 	}
 	w.loseResponse.Store(&swallow)
 	w.want("ams-1", "POST", cartURL+"n?add=1", "", 200, "1")
-	if w.want("ams-1", "GET", cartURL+"n", "", 200, "1"); !swallowed.Load() {
+	w.want("ams-1", "GET", cartURL+"n", "", 200, "1")
+	if !swallowed.Load() {
 		t.Error("the request was not forwarded")
 	}
 }
@@ -118,7 +119,8 @@ func TestResponseToCancelledAttemptIsDiscardedAndWriteAppliesOnce(t *testing.T) 
 	}
 	w.loseResponse.Store(&delay)
 	w.want("ams-1", "POST", cartURL+"n?add=1", "", 200, "1")
-	if w.want("ams-1", "GET", cartURL+"n", "", 200, "1"); attempts.Load() == 0 {
+	w.want("ams-1", "GET", cartURL+"n", "", 200, "1")
+	if attempts.Load() == 0 {
 		t.Error("the request was not forwarded")
 	}
 }
@@ -136,7 +138,8 @@ func TestRetriedWriteAppliesOnce(t *testing.T) {
 	w.loseResponse.Store(&lose)
 	w.want("ams-1", "POST", cartURL+"n?add=5", "", 200, "5")
 	w.want("ams-1", "PUT", cartURL+"new", "x", 204, "", "If-None-Match", "*")
-	if w.want("ams-1", "GET", cartURL+"n", "", 200, "5"); responses.Load() != 4 {
+	w.want("ams-1", "GET", cartURL+"n", "", 200, "5")
+	if responses.Load() != 4 {
 		t.Errorf("%d attempts for two writes", responses.Load())
 	}
 }
@@ -169,7 +172,8 @@ func TestPromotingSurvivorRestoresServiceAfterMajorityIsLost(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.copied("par-1", "one")
 	id := group.IDOf(w.primaryClaim())
-	if w.must(w.node["par-1"].Promote(t.Context(), function, false)); group.IDOf(w.primaryClaim()) != id {
+	w.must(w.node["par-1"].Promote(t.Context(), function, false))
+	if group.IDOf(w.primaryClaim()) != id {
 		t.Fatal("a working group was replaced without force")
 	}
 	w.cutOff("fra-1", true)

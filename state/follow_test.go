@@ -58,7 +58,8 @@ func TestPrimaryFollowsItsClientsWithoutLosingAWrite(t *testing.T) {
 					}
 					// Write rarely until the first copy is made, and then throughout the move.
 					for range 500 {
-						if time.Sleep(20 * time.Millisecond); w.service("syd-1").groups.ReplicaOf(w.View(), function) != nil {
+						time.Sleep(20 * time.Millisecond)
+						if w.service("syd-1").groups.ReplicaOf(w.View(), function) != nil {
 							break
 						}
 					}
@@ -170,7 +171,8 @@ func TestPrimaryFollowsMessagesOnceTheDestinationHasLoadedTheCode(t *testing.T) 
 				w.t.Fatal("no move has begun")
 			}
 		}
-		if time.Sleep(20 * time.Second); w.primaryClaim().Node != "fra-1" {
+		time.Sleep(20 * time.Second)
+		if w.primaryClaim().Node != "fra-1" {
 			w.t.Fatalf("%s has taken over without the code", w.primaryClaim().Node)
 		}
 		load("syd-1", "syd-2", "syd-3")
@@ -187,7 +189,8 @@ func TestLeadershipReturnsAfterAFailoverOnlyWhenNoSocketIsOpen(t *testing.T) {
 		time.Sleep(5 * time.Second) // the winner of the election may hand over to a member that ranks higher
 		closed := w.chatFrom("fra")
 		w.cutOff("fra-1", false)
-		if time.Sleep(40 * time.Second); w.primaryClaim().Node == "fra-1" {
+		time.Sleep(40 * time.Second)
+		if w.primaryClaim().Node == "fra-1" {
 			w.t.Error("the leadership has returned although a socket is open")
 		}
 		closed()
@@ -200,7 +203,8 @@ func TestReleasedProcessKnowsTheNewPrimaryOfASingleInstance(t *testing.T) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Isolation = "single" })
 		w.settled(GuaranteeMajority)
 		old := w.service("fra-1")
-		if old.Release(); w.primaryClaim().Node == "fra-1" || old.groups.Leads(function) {
+		old.Release()
+		if w.primaryClaim().Node == "fra-1" || old.groups.Leads(function) {
 			w.t.Errorf("the View names %s", w.primaryClaim().Node)
 		}
 	})

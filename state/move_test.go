@@ -29,7 +29,8 @@ func TestFailedStateMoveDoesNotTakeEffectLater(t *testing.T) {
 					primary, result := w.service("fra-1"), make(chan error)
 					go func() { result <- primary.Move(ctx, function, to) }()
 					time.Sleep(time.Second)
-					if interrupt(w, to, cancel); <-result == nil {
+					interrupt(w, to, cancel)
+					if <-result == nil {
 						w.t.Fatal("the state has moved to an unreachable node")
 					}
 					w.cutOff("fra-1", false)
@@ -56,7 +57,8 @@ func TestStateMoveThatIsInterruptedDuringHandoverIsUndone(t *testing.T) {
 			w.t.Fatal("the move was not interrupted")
 		}
 		w.refuseClaims.Store(false)
-		if time.Sleep(30 * time.Second); w.primaryClaim().Node != "fra-1" {
+		time.Sleep(30 * time.Second)
+		if w.primaryClaim().Node != "fra-1" {
 			w.t.Error("the state has moved after the command failed")
 		}
 	})
@@ -74,7 +76,8 @@ func TestStateMoveFollowsChangeOfPrimary(t *testing.T) {
 			w.warns("fra-1", "cannot announce")
 			time.AfterFunc(time.Second, func() { w.refuseClaims.Store(false) })
 			w.must(w.service(w.primaryClaim().Node).Move(w.t.Context(), function, to))
-			if time.Sleep(15 * time.Second); w.primaryClaim().Node != to {
+			time.Sleep(15 * time.Second)
+			if w.primaryClaim().Node != to {
 				w.t.Errorf("the primary is %s, want %s", w.primaryClaim().Node, to)
 			}
 		})

@@ -63,7 +63,7 @@ func TestPollEndsTraceWhileRequestsOverlap(t *testing.T) {
 		begin()
 		poll()
 		if m.Trace() != nil || !ended {
-			t.Errorf("the trace outlived a poll of the %s", name)
+			t.Errorf("the trace is still set after a poll of the %s", name)
 		}
 	}
 }

@@ -119,7 +119,8 @@ func TestWriterThatWaitsForTheLockFollowsThePrimary(t *testing.T) {
 	poll.NoError(t, time.Minute, "another primary", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if g.Resign(ctx); len(result) == 0 {
+		g.Resign(ctx)
+		if len(result) == 0 {
 			return errors.New("the writer still waits")
 		}
 		return nil
@@ -280,7 +281,8 @@ func TestMigrationsApplyOnceAndCompletelyOrNotAtAll(t *testing.T) {
 	for _, n := range w.nodes {
 		deploys.Go(func() {
 			report, err := n.Migrate(t.Context(), "shop", "main", "", all)
-			if applied.Add(int64(len(report.Applied))); err != nil || (len(report.Applied) > 0 && report.Before == "") {
+			applied.Add(int64(len(report.Applied)))
+			if err != nil || (len(report.Applied) > 0 && report.Before == "") {
 				t.Errorf("report = %+v, %v", report, err)
 			}
 		})
