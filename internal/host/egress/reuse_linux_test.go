@@ -15,7 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// droppingOrigin is an HTTPS origin that can lose its latest connection.
+// droppingOrigin is an HTTPS origin that can lose its latest connection. It counts only the connections that carry a
+// request, because package http may dial one that it then does not need.
 type droppingOrigin struct {
 	transport       *Transport
 	url             string
@@ -26,21 +27,25 @@ type droppingOrigin struct {
 // newDroppingOrigin returns an origin to which the transport has one idle connection. The path /reset closes the
 // connection instead of responding, if it is the first. The path /slow responds after two seconds.
 func newDroppingOrigin(t *testing.T, http2 bool) *droppingOrigin {
+	type connKey struct{}
 	o := &droppingOrigin{}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn := r.Context().Value(connKey{}).(*net.TCPConn)
+		if o.latest.Swap(conn) != conn {
+			o.conns.Add(1)
+		}
 		o.requests.Add(1)
+
 		switch {
 		case r.URL.Path == "/reset" && o.conns.Load() == 1:
-			o.latest.Load().Close()
+			conn.Close()
 		case r.URL.Path == "/slow":
 			time.Sleep(2 * repeatableAckTimeout)
 		}
 	}))
 	server.EnableHTTP2 = http2
 	server.Config.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
-		o.conns.Add(1)
-		o.latest.Store(c.(*tls.Conn).NetConn().(*net.TCPConn))
-		return ctx
+		return context.WithValue(ctx, connKey{}, c.(*tls.Conn).NetConn())
 	}
 	server.StartTLS()
 	t.Cleanup(server.Close)
