@@ -54,6 +54,9 @@ const (
 	// maxDataFrameBytes is the maximum payload of a data frame, and the amount of a response buffered before a flush.
 	// It is slightly below the 20 KiB that quic-go passes to the kernel in one call.
 	maxDataFrameBytes = 16 << 10
+
+	// eagerBodyBytes is how much of a body is passed on packet by packet, so that a lost one delays nothing before it.
+	eagerBodyBytes = 64 << 10
 )
 
 // formatError is a wire format violation by the peer. The stream is reset with its code.
@@ -94,6 +97,7 @@ type frameReader struct {
 	outer         *bufio.Reader // the stream's own reader while br reads a piece; otherwise nil
 	stream        *stream       // the source, if it can move to a lane
 	dataRemaining uint64        // unread bytes of the current data frame
+	dataRead      uint64        // bytes read from all uncompressed data frames
 
 	codec        *frameCodec // nil unless the request had flagAcceptCompressed
 	decompressed *[]byte     // from bufferPool; nil unless the current data frame was compressed
@@ -269,7 +273,15 @@ func (r *frameReader) readData(p []byte) (int, error) {
 	if uint64(len(p)) > r.dataRemaining {
 		p = p[:r.dataRemaining]
 	}
-	n, err := r.br.Read(p)
+
+	// Callers pass each read on with a system call. A frame is sent whole, so the rest of it is worth waiting for.
+	atLeast := min(1, len(p))
+	if r.dataRead >= eagerBodyBytes {
+		atLeast = len(p)
+	}
+
+	n, err := io.ReadAtLeast(r.br, p, atLeast)
+	r.dataRead += uint64(n)
 	r.dataRemaining -= uint64(n)
 	if r.dataRemaining > 0 || n == 0 {
 		err = unexpectedEOF(err)

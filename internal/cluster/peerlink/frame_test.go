@@ -251,3 +251,30 @@ func BenchmarkRequestHead(b *testing.B) {
 	}
 	b.ReportMetric(float64(len(buf)), "bytes")
 }
+
+func TestOnlyTheStartOfABodyIsReadInPartsOfFrames(t *testing.T) {
+	var wire bytes.Buffer
+	w := frameWriter{w: &wire}
+	if _, err := w.writeData(make([]byte, eagerBodyBytes+2*maxDataFrameBytes)); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.flush(); err != nil {
+		t.Fatal(err)
+	}
+	wire.Truncate(wire.Len() - 1)
+
+	body := clientStream{frames: newFrameReader(iotest.OneByteReader(&wire))}
+	buf := make([]byte, 2*maxDataFrameBytes)
+	expectRead := func(want int, wantErr error) {
+		t.Helper()
+		if n, err := body.read(buf); n != want || err != wantErr {
+			t.Fatalf("read %d bytes with error %v, want %d with %v", n, err, want, wantErr)
+		}
+	}
+
+	for range eagerBodyBytes {
+		expectRead(1, nil)
+	}
+	expectRead(maxDataFrameBytes, nil)
+	expectRead(maxDataFrameBytes-1, io.ErrUnexpectedEOF)
+}
