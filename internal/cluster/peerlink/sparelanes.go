@@ -107,6 +107,8 @@ func (ls *laneSet) rejoinFirst(current *sendLane, now time.Time) *sendLane {
 // releaseWhenRead gives up a common lane that the stream has left, once the receiver has followed.
 func (s *stream) releaseWhenRead(left move) {
 	context.AfterFunc(left.out.Context(), func() {
+		left.out.CancelWrite(s.resetCode()) // quic-go keeps a stopped stream until this side has ended it too
+
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if i := slices.Index(s.moves, left); i >= 0 { // otherwise releaseLanes has released it

@@ -300,6 +300,11 @@ func (s *stream) Close() error {
 // releaseLanes gives up the stream's lanes once the sending direction of the original stream has ended, and passes its
 // reset on to them.
 func (s *stream) releaseLanes() {
+	// quic-go keeps a stopped stream until this side has ended it too. Until then it counts against Config.MaxStreams.
+	if stopped, ok := context.Cause(s.Context()).(*quic.StreamError); ok {
+		s.CancelWrite(stopped.ErrorCode)
+	}
+
 	s.mu.Lock()
 	moves := s.moves
 	s.moves = nil

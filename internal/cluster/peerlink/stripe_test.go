@@ -192,6 +192,21 @@ func TestCancellationEndsTheWaitForAPiece(t *testing.T) {
 	})
 }
 
+func TestResponsesOnLanesAndStripesReturnTheirStreamCredit(t *testing.T) {
+	for name, loss := range map[string]float64{"lanes": 0, "stripes": 0.01} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const limit = 4
+				w := newWAN(t)
+				a, _ := w.start("a", func(c *Config) { c.DataConns = 1 })
+				w.start("b", servesTransfers, func(c *Config) { c.MaxStreams = limit })
+				w.loseFrom(loss, "b")
+				meanTime(6*limit, func() { download(t, a, 2*photoBytes) })
+			})
+		})
+	}
+}
+
 func TestInvalidPieceFramesAreRejected(t *testing.T) {
 	l := &Link{}
 	l.inStripes = newReceiveStripes(l)
