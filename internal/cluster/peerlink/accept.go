@@ -195,6 +195,7 @@ func (l *Link) identifyRemote(q *quic.Conn) (*inboundConn, error) {
 	}
 	if in.proto.isShared() {
 		in.lanes = &laneSet{link: l, parent: in.conn}
+		in.stripes = l.inStripes
 		in.fixedWindows = l.supports(l.presumedNode(in.remote, tunnelOf(q)), feature.Lanes)
 	}
 	return in, nil

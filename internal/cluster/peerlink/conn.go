@@ -55,11 +55,12 @@ type conn struct {
 	watchable bool // a direct shared connection whose peer answers pings
 	pings     pingState
 
-	handshakeDuration time.Duration // handshake duration; 0 for inbound connections
-	fixedWindows      bool          // the stream windows do not grow, because the peer is expected to use lanes
-	lanes             *laneSet      // nil unless bodies can move to lanes
-	outdated          atomic.Bool   // the dialer should replace this inbound connection
-	starts            startGate     // used only on inbound peer connections
+	handshakeDuration time.Duration   // handshake duration; 0 for inbound connections
+	fixedWindows      bool            // the stream windows do not grow, because the peer is expected to use lanes
+	lanes             *laneSet        // nil unless bodies can move to lanes
+	stripes           *receiveStripes // nil unless the connection is shared
+	outdated          atomic.Bool     // the dialer should replace this inbound connection
+	starts            startGate       // used only on inbound peer connections
 
 	streams              atomic.Int64 // number of open streams
 	lastUse              atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds

@@ -192,15 +192,16 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 // readOptionalFrame acts on a frame about the state of the connection, and skips any other.
 func (r *frameReader) readOptionalFrame(t frameType, size uint64) error {
 	switch s := r.stream; {
-	case s == nil || s.conn.lanes == nil:
+	case s == nil:
+	case t == frameBurst && s.conn.stripes != nil:
+		s.conn.stripes.replenish(s.conn)
+	case s.conn.lanes == nil:
 	case t == frameBacklog:
 		s.noteBacklog()
 	case t == frameQuiet:
 		s.conn.lanes.requestCommon()
 	case t == frameCongested:
 		s.conn.lanes.requestSpare()
-	case t == frameBurst:
-		s.conn.lanes.link.inStripes.replenish(s.conn)
 	case t == frameWindow && s.conn.outbound:
 		payload, err := r.readPayload(size)
 		if err != nil {

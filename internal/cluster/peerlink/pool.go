@@ -284,6 +284,9 @@ func (l *Link) dialWith(key poolKey, rtt time.Duration, fixedWindows bool, conne
 		return nil, fmt.Errorf("connect to %s at %s: peer presented no node certificate", key, addr)
 	}
 	c.claims, c.fixedWindows = claims, fixedWindows
+	if key.proto.isShared() {
+		c.stripes = l.inStripes // also for bulk transfers, which the peer cannot tell from other control calls
+	}
 	if key.proto.isShared() && !key.forBulkTransfers {
 		c.lanes = &laneSet{link: l, parent: c}
 	}

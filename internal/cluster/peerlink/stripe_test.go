@@ -207,10 +207,26 @@ func TestResponsesOnLanesAndStripesReturnTheirStreamCredit(t *testing.T) {
 	}
 }
 
+func TestBulkResponseMayUseStripes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, a, _ := stripedPair(t)
+		want, _ := sum(noise(photoBytes))
+		meanTime(3, func() {
+			resp, err := a.Bulk("b").RoundTrip(request(t, "GET", "http://b/down?300000", ""))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got, err := sum(resp.Body); err != nil || !bytes.Equal(got, want) {
+				t.Fatalf("the download is damaged: %v", err)
+			}
+		})
+	})
+}
+
 func TestInvalidPieceFramesAreRejected(t *testing.T) {
 	l := &Link{}
 	l.inStripes = newReceiveStripes(l)
-	member, stranger := &conn{lanes: &laneSet{link: l}}, &conn{}
+	member, stranger := &conn{stripes: l.inStripes}, &conn{}
 	for name, test := range map[string]struct {
 		from   *conn
 		fields []uint64

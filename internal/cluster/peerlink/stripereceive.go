@@ -131,8 +131,8 @@ func (s *stream) readPiece(payload string) ([]byte, error) {
 	switch {
 	case p.err != nil:
 		return nil, p.err
-	case s.conn.lanes == nil:
-		return nil, newFormatError("piece frame on a connection without lanes")
+	case s.conn.stripes == nil:
+		return nil, newFormatError("piece frame on a connection without stripes")
 	case size > maxPieceBytes:
 		return nil, newFormatError("piece of %d bytes, the limit is %d", size, maxPieceBytes)
 	}
@@ -141,7 +141,7 @@ func (s *stream) readPiece(payload string) ([]byte, error) {
 
 	ctx, cancel := s.claimContext()
 	defer cancel()
-	in, err := s.conn.lanes.link.inStripes.find(s.conn.claims.ID, number).claim(ctx, id)
+	in, err := s.conn.stripes.find(s.conn.claims.ID, number).claim(ctx, id)
 	if err != nil {
 		return nil, err
 	}
