@@ -223,6 +223,21 @@ func TestBulkResponseMayUseStripes(t *testing.T) {
 	})
 }
 
+func TestNewProcessGetsStripesWhileTheOldOneDrains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, a, old := stripedPair(t)
+		defer startDownload(t, a, photoBytes).Close()
+		young, _ := w.start("b", servesTransfers)
+		old.AnnounceHandover()
+
+		w.loseFrom(0.01, "b")
+		meanTime(6, func() { download(t, a, photoBytes) })
+		if n, _ := countStripes(young); n < stripesPerPeer/2 {
+			t.Errorf("only %d stripes", n)
+		}
+	})
+}
+
 func TestInvalidPieceFramesAreRejected(t *testing.T) {
 	l := &Link{}
 	l.inStripes = newReceiveStripes(l)

@@ -22,17 +22,23 @@ type receiveStripes struct {
 
 	mu         sync.Mutex // guards the rest
 	byNumber   map[uint64]*receiveLane
-	owned      map[perigee.NodeID]int // open or being opened
+	owned      map[nodeProcess]int // open or being opened
 	lastNumber uint64
 }
 
 func newReceiveStripes(l *Link) *receiveStripes {
-	return &receiveStripes{link: l, byNumber: map[uint64]*receiveLane{}, owned: map[perigee.NodeID]int{}}
+	return &receiveStripes{link: l, byNumber: map[uint64]*receiveLane{}, owned: map[nodeProcess]int{}}
 }
 
 // replenish handles a burst frame. It opens the stripes that the peer of a shared connection lacks, in the background.
 func (rs *receiveStripes) replenish(parent *conn) {
-	l, peer := rs.link, parent.claims.ID
+	l := rs.link
+	peer, known := parent.peerProcess()
+	if !known {
+		l.sendPing(parent, datagramPing) // the pong names the process, and a later burst asks again
+		return
+	}
+
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 
@@ -79,7 +85,7 @@ func (rs *receiveStripes) run(parent *conn, number uint64) {
 	})
 }
 
-func (rs *receiveStripes) forget(peer perigee.NodeID, number uint64) {
+func (rs *receiveStripes) forget(peer nodeProcess, number uint64) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 
