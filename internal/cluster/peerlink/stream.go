@@ -3,6 +3,7 @@ package peerlink
 import (
 	"context"
 	"io"
+	"math"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -48,7 +49,8 @@ type stream struct {
 	inLane                      *receiveLane
 	readDeadline, writeDeadline time.Time
 	readCanceled                bool
-	interruptClaim              func() // ends the reader's wait for a lane's stream; may be nil
+	interruptClaim              func()      // ends the reader's wait for a lane's stream; may be nil
+	claimTimer                  *time.Timer // ends that wait at readDeadline; nil unless the reader is waiting
 }
 
 // move is a stream's use of a lane.
@@ -412,8 +414,9 @@ func (s *stream) follow(payload string) error {
 }
 
 // claimContext returns the context in which the reader waits for a lane. It ends with the error that a read of the original
-// stream would return after CancelRead, at the deadline, or when the connection closes.
-func (s *stream) claimContext() (context.Context, context.CancelFunc) {
+// stream would return after CancelRead, at the deadline, or when the connection closes. The reader must call done once,
+// without holding mu.
+func (s *stream) claimContext() (_ context.Context, done func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -423,14 +426,27 @@ func (s *stream) claimContext() (context.Context, context.CancelFunc) {
 	if s.readCanceled {
 		interrupt()
 	}
-	if s.readDeadline.IsZero() {
-		return ctx, interrupt
-	}
 
-	timer := time.AfterFunc(time.Until(s.readDeadline), func() { cancel(os.ErrDeadlineExceeded) })
+	s.claimTimer = time.AfterFunc(math.MaxInt64, func() { cancel(os.ErrDeadlineExceeded) })
+	s.resetClaimTimer()
 	return ctx, func() {
-		timer.Stop()
 		interrupt()
+
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.claimTimer.Stop()
+		s.claimTimer = nil
+	}
+}
+
+// resetClaimTimer applies the read deadline to the reader's wait for a lane, if it is waiting. The caller must hold mu.
+func (s *stream) resetClaimTimer() {
+	switch {
+	case s.claimTimer == nil:
+	case s.readDeadline.IsZero():
+		s.claimTimer.Stop()
+	default:
+		s.claimTimer.Reset(time.Until(s.readDeadline))
 	}
 }
 
@@ -457,6 +473,7 @@ func (s *stream) SetReadDeadline(t time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.readDeadline = t
+	s.resetClaimTimer()
 	if s.in != nil {
 		return s.in.SetReadDeadline(t)
 	}

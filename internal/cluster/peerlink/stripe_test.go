@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -171,13 +172,7 @@ func TestPiecesReachTheProcessOfTheirStreamDuringUpgrade(t *testing.T) {
 func TestCancellationEndsTheWaitForAPiece(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, a, _ := stripedPair(t)
-		passed := 0
-		w.locked(func() {
-			w.drop = func(_ perigee.NodeID, size int) bool { // the piece frames are small, and still arrive
-				passed += size
-				return passed > photoBytes/2 && size > 1000
-			}
-		})
+		losePieces(w)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
 
@@ -236,6 +231,37 @@ func TestNewProcessGetsStripesWhileTheOldOneDrains(t *testing.T) {
 			t.Errorf("only %d stripes", n)
 		}
 	})
+}
+
+// losePieces drops the large packets of the last part of a photo. The piece frames are small, and still arrive.
+func losePieces(w *wan) {
+	passed := 0
+	w.locked(func() {
+		w.drop = func(_ perigee.NodeID, size int) bool {
+			passed += size
+			return passed > photoBytes*9/10 && size > 1000
+		}
+	})
+}
+
+func TestChangedReadDeadlineAppliesToTheWaitForAPiece(t *testing.T) {
+	for name, first := range map[string]time.Duration{"shortened": time.Hour, "extended": time.Second} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, a, _ := stripedPair(t)
+				losePieces(w)
+				body := startDownload(t, a, photoBytes)
+				st, began := body.(*clientStream).stream, time.Now()
+				_ = st.SetReadDeadline(began.Add(first))
+				time.AfterFunc(time.Second/2, func() { _ = st.SetReadDeadline(began.Add(2 * time.Second)) })
+
+				_, err := sum(body)
+				if took := time.Since(began); !errors.Is(err, os.ErrDeadlineExceeded) || took != 2*time.Second {
+					t.Errorf("got %v after %v, want a timeout after two seconds", err, took)
+				}
+			})
+		})
+	}
 }
 
 func TestInvalidPieceFramesAreRejected(t *testing.T) {
