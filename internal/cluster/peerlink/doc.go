@@ -58,6 +58,7 @@
 // On a direct UDP path that loses packets, a stream also spreads a burst of up to 1 MiB over stripes. These are lanes that all
 // streams between two processes share. A burst frame, which older releases skip, asks the receiver to dial them. A piece is
 // a unidirectional stream of a stripe that holds whole frames, and the receiver stops it once it has read them.
+// The bursts of a control request of unknown length, such as a replication stream, may have any size.
 //
 // # TCP fallback
 //

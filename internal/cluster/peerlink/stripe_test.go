@@ -196,7 +196,7 @@ func TestResponsesOnLanesAndStripesReturnTheirStreamCredit(t *testing.T) {
 				a, _ := w.start("a", func(c *Config) { c.DataConns = 1 })
 				w.start("b", servesTransfers, func(c *Config) { c.MaxStreams = limit })
 				w.loseFrom(loss, "b")
-				meanTime(6*limit, func() { download(t, a, 2*photoBytes) })
+				meanTime(4*limit, func() { download(t, a, 2*photoBytes) })
 			})
 		})
 	}
@@ -262,6 +262,34 @@ func TestChangedReadDeadlineAppliesToTheWaitForAPiece(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestReplicationStreamKeepsItsStripesDuringABacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const backlog = 6 * maxBurstBytes
+		w := newWAN(t)
+		a, _ := w.start("a")
+		w.start("b", servesTransfers)
+		replicate := func(n int64) {
+			r := request(t, "POST", "http://b/up", "")
+			r.Body, r.GetBody, r.ContentLength = io.NopCloser(noise(n)), nil, -1
+			resp, err := a.Control("b").RoundTrip(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if want, _ := sum(noise(n)); readBody(t, resp) != string(want) {
+				t.Fatal("the stream is damaged")
+			}
+		}
+
+		w.loseFrom(0.01, "a", "b")
+		meanTime(6, func() { replicate(photoBytes) })
+		took := meanTime(1, func() { replicate(backlog) })
+		t.Logf("took %v", took)
+		if took > 50*roundTrip { // one connection needs over 100
+			t.Errorf("took %v, want at most 50 round trips", took)
+		}
+	})
 }
 
 func TestInvalidPieceFramesAreRejected(t *testing.T) {

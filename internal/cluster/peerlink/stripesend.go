@@ -20,7 +20,7 @@ const (
 	stripesPerPeer = 16 // together they carry about 500 KB in a round trip
 
 	// A shorter burst gains too little to be worth the handshakes. A longer one continues on one connection, so that a
-	// large transfer takes no more than its share of the path.
+	// large transfer takes no more than its share of the path. See carriesWrites for the exception.
 	minBurstBytes = 64 << 10
 	maxBurstBytes = 1 << 20
 
@@ -97,12 +97,21 @@ func (s *stream) suitsStripes() bool {
 		return false
 	case p.declared > 0 && p.declared <= minBurstBytes:
 		return false
-	case max(p.declared, p.burst.bytes, s.unreadPieceBytes.Load()) > maxBurstBytes:
+	case max(p.declared, s.unreadPieceBytes.Load()) > maxBurstBytes:
+		return false
+	case p.burst.bytes > maxBurstBytes && !s.carriesWrites():
 		return false
 	}
 
 	// A tunnel or a leg has a congestion window of its own, which all stripes would share.
 	return c.watchable && tunnelOf(c.quicConn) == nil
+}
+
+// carriesWrites reports whether this side sends a control request of unknown length, as replication does. Such a stream
+// holds many writes, each with a timeout. If a backlog confined it to one connection, it would fall further behind, and
+// never have the pause that ends a burst.
+func (s *stream) carriesWrites() bool {
+	return s.conn.proto == protoControl && s.conn.outbound && s.send.declared == 0
 }
 
 // isHeldBackByLoss reports whether the stream's connection has a small window because the path loses packets. If a queue
