@@ -23,6 +23,7 @@ var (
 
 	// relativeLink matches the target of a link up to its fragment. A target with a colon is on another site.
 	relativeLink = regexp.MustCompile(`\]\(([^)\s:#]+)([)#])`)
+	titleLine    = regexp.MustCompile(`(?m)^# .*\n`)
 	indexEntry   = regexp.MustCompile(`(?m)^- \[[^]]+\]\([^)#]+\.md\)`)
 )
 
@@ -63,7 +64,7 @@ func (s site) write(dir string) error {
 
 		text := string(data)
 		if path.Ext(file) == ".md" {
-			text = s.adjustLinks(file, text)
+			text = s.addSourceLink(file, s.adjustLinks(file, text))
 		}
 		contents[sitePath(file)] = text
 	}
@@ -93,6 +94,13 @@ func (s site) adjustLinks(page, text string) string {
 	})
 }
 
+// addSourceLink puts the page's path below its title. Messages name pages by that path, so the search must find it.
+func (s site) addSourceLink(page, text string) string {
+	heading := titleLine.FindString(text)
+	link := "\n<small>[" + page + "](" + s.sourceURL + "/" + page + ")</small>\n"
+	return strings.Replace(text, heading, heading+link, 1)
+}
+
 // navigation returns mdBook's table of contents, with a part for each section of the index that lists pages.
 func (s site) navigation(contents map[string]string) string {
 	summary := "# Summary\n\n[The Perigee manual](index.md)\n"
@@ -106,9 +114,16 @@ func (s site) navigation(contents map[string]string) string {
 	summary += "\n# More\n\n"
 	for _, file := range s.files {
 		page := sitePath(file)
-		if path.Ext(page) == ".md" && !strings.Contains(summary, "]("+page+")") {
-			summary += "- [" + title(contents[page]) + "](" + page + ")\n"
+		if path.Ext(page) != ".md" || strings.Contains(summary, "]("+page+")") {
+			continue
 		}
+
+		// Some benchmarks have the same title as a guide.
+		label := title(contents[page])
+		if strings.HasPrefix(file, "bench/") {
+			label = "Benchmarks: " + label
+		}
+		summary += "- [" + label + "](" + page + ")\n"
 	}
 	return summary
 }

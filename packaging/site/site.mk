@@ -5,6 +5,9 @@ MDBOOK ?= bin/mdbook/bin/mdbook
 # Links to source files and examples lead here.
 SOURCE_URL ?= https://github.com/perigee-edge/perigee/blob/main
 
+# The path at which the site is published. Only the 404 page needs it, because the other pages have relative links.
+SITE_PATH ?= /
+
 bin/mdbook/bin/mdbook:
 	micromamba create -y -q -p $(CURDIR)/bin/mdbook -c conda-forge mdbook=0.5.2
 
@@ -13,7 +16,7 @@ site: $(MDBOOK) ## build the manual with navigation and search into bin/site (ne
 	rm -rf bin/book
 	go run -C packaging -trimpath ./site -root $(CURDIR) -out $(CURDIR)/bin/book/src -source-url $(SOURCE_URL)
 	cp packaging/site/book.toml bin/book
-	$(MDBOOK) build --dest-dir $(CURDIR)/bin/site bin/book
+	MDBOOK_OUTPUT__HTML__SITE_URL=$(SITE_PATH) $(MDBOOK) build --dest-dir $(CURDIR)/bin/site bin/book
 
 .PHONY: test-site
 test-site: site $(DASHBOARDTOOLS) ## search the manual's site and check its links in a browser (needs chromium and npm)
