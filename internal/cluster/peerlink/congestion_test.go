@@ -233,6 +233,60 @@ func TestUnreadStreamsDoNotFillAWindowOnEverySpareLane(t *testing.T) {
 	})
 }
 
+func TestLargeBodiesGetSpareLanesOnLossyPathButNotOnFullOne(t *testing.T) {
+	for name, test := range map[string]struct {
+		queueDelay time.Duration
+		wantSpares bool
+	}{
+		"lossy": {0, true},
+		"full":  {roundTrip, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWAN(t)
+				a, _ := w.start("a", func(c *Config) { c.DataConns = 1 })
+				w.start("b", func(c *Config) { c.Hops = transfers(new(atomic.Int64)) })
+
+				// The readers are too slow to get lanes of their own, so most of the bodies share the common lane.
+				var readers sync.WaitGroup
+				defer readers.Wait()
+				for range 12 {
+					body := startDownload(t, a, 1<<30)
+					defer body.Close()
+					readers.Go(func() {
+						for ; ; time.Sleep(100 * time.Millisecond) {
+							if _, err := io.CopyN(io.Discard, body, 5000); err != nil {
+								return
+							}
+						}
+					})
+				}
+				time.Sleep(3 * time.Second)
+
+				w.setRTT("a", "b", roundTrip+test.queueDelay)
+				time.Sleep(time.Second)
+				w.loseFrom(0.03, "b")
+				time.Sleep(8 * time.Second)
+
+				if n := countSpareLanes(a); (n > 0) != test.wantSpares {
+					t.Errorf("%d spare lanes, want some: %t", n, test.wantSpares)
+				}
+			})
+		})
+	}
+}
+
+func countSpareLanes(l *Link) (n int) {
+	for _, c := range l.conns.snapshot() {
+		if c.lanes != nil {
+			c.lanes.mu.Lock()
+			n += c.lanes.spares
+			c.lanes.mu.Unlock()
+		}
+	}
+	return n
+}
+
 func TestLossDoesNotStallDetour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWAN(t)

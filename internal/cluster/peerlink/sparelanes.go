@@ -34,11 +34,16 @@ func (s *stream) avoidCongestion(n int, now time.Time) (report []byte, err error
 		return report, nil
 	}
 
+	isBulk := s.send.enlisted && n >= minPieceBytes
+
 	var target *sendLane
 	var wantsLane bool
 	switch {
 	case lane != nil && s.readerIsOnEarlierLane():
 		// Each move brings a new receive window, so a slow reader would hold ever more memory.
+	case congested && isBulk && !s.isHeldBackByLoss():
+		// Large bodies fill any window, so spreading them would only fill the path's queue and the receiver's memory. One
+		// whose reader keeps up gets a lane of its own instead; see noteBacklog.
 	case congested && carrier.streams.Load() > 1:
 		target, wantsLane = ls.joinRoomiest(now)
 	case lane != nil && !ls.congestion.recent():
