@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
-// outlastDNS takes this gateway out of the DNS answers, and waits while clients may know no other address. The node
+// outlastDNS takes this gateway out of the DNS answers, and waits while clients may still use its address. The node
 // does all its usual work meanwhile, so functions that can run only here are not down for any longer.
 func (n *Node) outlastDNS(ctx context.Context) {
 	v := n.View()

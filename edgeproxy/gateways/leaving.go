@@ -1,7 +1,6 @@
 package gateways
 
 import (
-	"net/netip"
 	"slices"
 	"time"
 
@@ -24,10 +23,11 @@ func (c *Chooser) noteRequest(now time.Time) {
 }
 
 // ExpectsClients reports whether this node, which left the DNS answers at leftAt, should keep serving: some client may
-// know only its address, and will learn a better one.
+// still know its address, and will learn a better one. A second address in the same answer is not enough. Closing a
+// listener resets the handshakes in progress, and a client that has already connected tries no other address.
 func (c *Chooser) ExpectsClients(v *perigee.View, leftAt, now time.Time) bool {
 	self := v.Observed.Nodes[c.conf.Self]
-	if self == nil || !ingress.HasNameServer(v) {
+	if self == nil || len(ingress.GatewayAddrs(self)) == 0 || !ingress.HasNameServer(v) {
 		return false
 	}
 
@@ -43,30 +43,17 @@ func (c *Chooser) ExpectsClients(v *perigee.View, leftAt, now time.Time) bool {
 	before := *self
 	before.Draining = false
 	for host := range v.Desired.Hosts() {
-		if mayServe(v, &before, host) && c.isReplacedFromAfar(v, self, host, now) {
+		if mayServe(v, &before, host) && c.hasOtherGateway(v, host) {
 			return true
 		}
 	}
 	return false
 }
 
-// isReplacedFromAfar reports whether another gateway serves a host, but cached answers may name only self.
-func (c *Chooser) isReplacedFromAfar(v *perigee.View, self *perigee.Peer, host string, now time.Time) bool {
+// hasOtherGateway reports whether another gateway serves a host.
+func (c *Chooser) hasOtherGateway(v *perigee.View, host string) bool {
 	serving := c.cachedGateways(v, host)
-	others := slices.Concat(serving.ipv4.workingExcept(self.ID), serving.ipv6.workingExcept(self.ID))
-	if len(others) == 0 {
-		return false
-	}
-
-	// Only the gateways of one region are always named together, because measurements can separate near regions.
-	// During a rolling restart, a neighbour has not been back long enough to be in every cached answer.
-	namedAlone := func(addr netip.AddrPort) bool {
-		return !slices.ContainsFunc(others, func(g Gateway) bool {
-			uptime := now.Sub(time.UnixMilli(int64(v.Observed.Nodes[g.ID].Incarnation)))
-			return g.Region == self.Region && g.Addr.Addr().Is4() == addr.Addr().Is4() && uptime > resolverCacheTime+browserCacheTime
-		})
-	}
-	return slices.ContainsFunc(ingress.GatewayAddrs(self), namedAlone)
+	return len(serving.ipv4.workingExcept(c.conf.Self)) > 0 || len(serving.ipv6.workingExcept(c.conf.Self)) > 0
 }
 
 // workingExcept returns the gateways that pass their checks and are staying, without one node's.

@@ -70,13 +70,7 @@ func TestLeavingGatewayWaitsOnlyIfThatHelpsClients(t *testing.T) {
 		"last gateway":          {change: func(n nodes) { n["fra-1"].Gateway.Leaving, n["ams-1"].State = true, perigee.NodeDead }},
 		"last in the residency": {residency: []string{"wdc"}},
 		"outside the residency": {residency: []string{"eu"}},
-		"has a neighbour":       {change: func(n nodes) { n["ams-1"].Region = "wdc" }},
-		"neighbour has just restarted": {want: true, change: func(n nodes) {
-			n["ams-1"].Region, n["ams-1"].Incarnation = "wdc", uint64(now.UnixMilli())
-		}},
-		"neighbour lacks IPv6": {want: true, change: func(n nodes) {
-			n["ams-1"].Region, n["wdc-1"].Addr = "wdc", netip.MustParseAddrPort("[2001:db8::1]:7443")
-		}},
+		"has a neighbour":       {want: true, change: func(n nodes) { n["ams-1"].Region = "wdc" }},
 	} {
 		v, c := leavingWashington(test.residency...)
 		if test.change != nil {
