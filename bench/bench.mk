@@ -26,7 +26,7 @@ bin/front: bin/perigee bin/pebble bin/caddy
 
 .PHONY: bench-readme
 bench-readme: ## the figures of the README and the manual, in one run (Debian, root; needs wrk, etcd, runc, tini, npm, pip and micromamba)
-	@$(MAKE) -s -j1 bench-http BENCH="-only go,hello,hono,react,flask,express,django -skip warm,shared,wasmtime,v8,caddy_workerd"
+	@$(MAKE) -s -j1 bench-http BENCH="-only go,hello,hono,react,flask,express,django -skip warm,shared,wasmtime,caddy_workerd"
 	@$(MAKE) -s -j1 bench BENCH=-hop
 	@$(MAKE) -s -j1 bench-containers BENCH="-only express,react,django,start"
 	@$(MAKE) -s -j1 bench-journeys ONLY=defaults,local,five
