@@ -115,3 +115,28 @@ func claimed(r *rand.Rand, nodes map[perigee.NodeID]*perigee.Peer, functions ...
 	}
 	return out
 }
+
+func TestReturningNodeGetsItsDemandReplicaBack(t *testing.T) {
+	ids := []string{"fra-1", "fra-2", "fra-3", "fra-4", "fra-5", "fra-6"}
+	fn := function(perigee.Policy{})
+	desired := cluster(t, ids...).Desired
+	desired.Functions = map[string]*perigee.Function{fn.Name: fn}
+
+	for _, id := range ids {
+		wanted := perigee.NodeID(id)
+		view := func(draining bool) *perigee.View {
+			v := cluster(t, ids...)
+			v.Desired = desired
+			v.Observed.Nodes[wanted].Draining = draining
+			for _, p := range v.Observed.Nodes {
+				p.Optional = map[string][]perigee.Optional{fn.Name: {{Node: wanted}}}
+			}
+			return v
+		}
+
+		holders := NewFleet(view(true)).Next(view(false)).Plan(fn).Holders
+		if !slices.Contains(holders, wanted) {
+			t.Errorf("after %s has returned, the holders are %v", wanted, holders)
+		}
+	}
+}
