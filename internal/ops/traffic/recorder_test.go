@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -49,10 +50,9 @@ func TestObserveDoesNotAllocate(t *testing.T) {
 			r.Observe(s)
 		}
 	}
-	// The count covers the whole process and is rounded down, so many runs hide the strays of other goroutines.
-	if n := testing.AllocsPerRun(30, observe); n > 0 {
-		t.Errorf("%v allocations", n)
-	}
+
+	// The count covers the whole process. Other goroutines can only add to it, so one run without allocations is enough.
+	poll.Until(t, "a run without allocations", func() bool { return testing.AllocsPerRun(1, observe) == 0 })
 }
 
 func BenchmarkObserve(b *testing.B) {

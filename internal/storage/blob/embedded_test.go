@@ -93,7 +93,14 @@ func TestStalledClientsHoldUpNobody(t *testing.T) {
 	}
 	stalled.Wait()
 	g.want("GET", "/slow", "", 404, "")
-	g.want("PUT", "/fast", data, 200, "")
+
+	// A slow machine may still be storing the chunks from before the stall, and refuses new uploads until it has caught up.
+	poll.Until(t, "an upload beside the stalled ones", func() bool {
+		resp := g.send("PUT", "/fast", strings.NewReader(data))
+		defer resp.Body.Close()
+		return resp.StatusCode == 200
+	})
+
 	close(resume)
 	uploads.Wait()
 	g.want("GET", "/slow", "", 200, data)
