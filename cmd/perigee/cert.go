@@ -65,7 +65,7 @@ func describeCertStatus(c *admin.CertStatus) string {
 		return "being ordered by " + string(c.Issuer)
 	case c.Error != "":
 		s := c.Issuer
-		return fmt.Sprintf("%s failed: %s; next attempt %s", s, c.Error, c.Next.Local().Format(time.TimeOnly))
+		return fmt.Sprintf("%s failed: %s; next attempt %s", s, c.Error, c.Next.Local().Format(secondLayout))
 	case c.From == "public" && !c.Here:
 		return "shared by " + string(c.By) + ", not available on the queried node"
 	case c.From == "public":
