@@ -82,8 +82,20 @@ func (r *run) problems() []admin.Problem {
 		return err
 	})
 	return filter(s.Problems, func(p admin.Problem) bool {
-		return p.Severity != admin.SeverityInfo && !slices.Contains(passingProblems, p.Kind) && !r.unresolved[p.Kind]
+		needsRemedy := p.Severity != admin.SeverityInfo && !slices.Contains(passingProblems, p.Kind)
+		return needsRemedy && !r.unresolved[p.Kind] && !r.awaitsWeeklyLimit(p)
 	})
+}
+
+// awaitsWeeklyLimit reports whether a problem is a private key that cannot be replaced this week. Each removal of a node
+// costs a certificate, so this warning rightly remains after the fifth.
+func (r *run) awaitsWeeklyLimit(p admin.Problem) bool {
+	if p.Kind != admin.ProblemCertificate || !strings.Contains(p.Message, "may no longer hold it") {
+		return false
+	}
+
+	out, err := r.tryOn(r.fleet.console(), "cert", "ls")
+	return err == nil && strings.Contains(out, "certificates in a week")
 }
 
 // remedy returns the command that a problem advises, or "". The operator knows which machines are lost, and gives up no other.
