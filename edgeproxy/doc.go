@@ -9,11 +9,13 @@
 //
 // # Request lifecycle
 //
-//  1. serve.go canonicalizes the host, looks up the function, strips reserved headers and reads steering options.
+//  1. serve.go canonicalizes the host, strips reserved headers and reads steering options. validate.go checks the
+//     request and looks up the function.
 //     With caching, cachelookup.go serves hits and cachefill.go collapses concurrent misses into one request.
 //  2. steps.go has the routing steps, which explain.go follows too. They end with the candidate nodes, best first, or
 //     with a refusal that names the responsible rule.
-//  3. forward.go tries the candidates in order. retry.go decides whether a failure may be retried.
+//  3. forward.go tries the candidates in order, and remote.go sends the request to a peer. retry.go decides whether a
+//     failure may be retried.
 //  4. On the worker, hop.go repeats all checks against the worker's View and calls Local. A hop is never
 //     forwarded again.
 //  5. responsewriter.go strips reserved headers, adds the receipt and streams the body.
