@@ -19,7 +19,6 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/command"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
@@ -27,7 +26,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
-	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -374,141 +372,6 @@ func (d *Deployer) checkNoConcurrentChange(fn *perigee.Function, pointer []byte)
 	return nil
 }
 
-// deliverBundle delivers the archive and the records to the first node in uploadOrder that accepts them, and returns its ID.
-func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), records ...[]byte) (perigee.NodeID, error) {
-	var errs []error
-	noteRejection := func(node perigee.NodeID, err error) {
-		errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", node, err))
-		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: node, Revision: fn.Live.ID, Detail: err.Error()})
-	}
-
-	// The archive can be read only once, so the first node that accepts it decides the result.
-	for _, to := range d.uploadOrder(fn, plan.Holders) {
-		if to == d.self {
-			// Room checks the disk space. A container's layers are not in the archive, so they must be here already.
-			err := d.replicator.Room(fn.Live)
-			if err == nil && len(d.store.MissingLayers(&fn.Live.Manifest)) > 0 {
-				err = errLayersMissing
-			}
-			if err != nil {
-				noteRejection(to, err)
-				continue
-			}
-			if err := d.deliverToSelf(ctx, fn, archive, progress); err != nil {
-				return "", err
-			}
-			return d.self, nil
-		}
-
-		// This node does not store the bundle, so the upload is streamed directly to a replica.
-		send, err := d.offerBundle(ctx, to, records...)
-		if ctx.Err() != nil {
-			return "", context.Cause(ctx)
-		}
-		if err != nil {
-			noteRejection(to, err)
-			continue
-		}
-
-		var rest io.Reader = http.NoBody
-		if send {
-			rest = io.LimitReader(archive, int64(fn.Live.Size))
-		} else if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil { // knowing a digest must not give access to a bundle outside the author's scope
-			return "", err
-		}
-		answer, err := d.postRecords(ctx, to, "/bundles", rest, records...)
-		if err != nil {
-			return "", fmt.Errorf("send the bundle to %s: %w", to, err) // the upload is consumed, so no retry is possible
-		}
-
-		progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: to, Revision: fn.Live.ID})
-		if e := (admin.DeployEvent{}); json.Unmarshal(answer, &e) == nil { // older versions send no probe result
-			progress(e)
-		}
-		return to, nil
-	}
-	return "", errors.Join(errs...)
-}
-
-// deliverToSelf receives the archive on this node, and reports the result of the revision's probe, if there is one.
-func (d *Deployer) deliverToSelf(ctx context.Context, fn *perigee.Function, archive io.Reader, progress func(admin.DeployEvent)) error {
-	if d.store.Has(fn.Live.Bundle) {
-		if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil {
-			return err
-		}
-	}
-
-	answered, err := d.receiveBundle(ctx, fn, archive)
-	if err != nil {
-		return err
-	}
-
-	progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: d.self, Revision: fn.Live.ID})
-	if answered != nil {
-		progress(*answered)
-	}
-	return nil
-}
-
-// offerBundle asks a replica to accept a bundle and reports whether it needs the archive.
-func (d *Deployer) offerBundle(ctx context.Context, to perigee.NodeID, records ...[]byte) (send bool, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, bundleOfferTimeout, fmt.Errorf("no response within %v", bundleOfferTimeout))
-	defer cancel()
-	var head bytes.Buffer
-	if err := admin.WriteFrames(&head, records...); err != nil {
-		return false, err
-	}
-	answer, err := control.Post(ctx, d.controlTransport(to), "/bundles/offer", head.Bytes())
-	if string(answer) == bundleOfferReplyLacksLayers {
-		return false, errLayersMissing
-	}
-	return string(answer) == bundleOfferReplySend, err
-}
-
-// copyToSecondReplica copies the bundle to a second replica so that it survives the loss of the first. Failure is not
-// an error, because background replication keeps retrying.
-func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function, plan placement.Plan, first perigee.NodeID, progress func(admin.DeployEvent), records ...[]byte) {
-	if fn.Live.Manifest.Container != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, secondImageCopyWait)
-		defer cancel()
-	}
-	for _, id := range d.replicator.Nearest(plan.Holders) {
-		if id == first || id == d.self {
-			continue
-		}
-		_, err := d.offerBundle(ctx, id, records...)
-		if errors.Is(err, errLayersMissing) {
-			progress(admin.DeployEvent{Step: admin.StepCopying, Node: id, Revision: fn.Live.ID})
-			err = nil
-		}
-		if err == nil {
-			_, err = d.postRecords(ctx, id, "/bundles/fetch/"+string(first), http.NoBody, records...)
-		}
-		switch {
-		case err == nil:
-			progress(admin.DeployEvent{Step: admin.StepCopied, Node: id, Revision: fn.Live.ID})
-			return
-		case ctx.Err() != nil:
-			return
-		}
-		d.log.Warn("failed to copy a new bundle to a second replica", "function", fn.Name, "peer", id, "err", err)
-		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: id, Revision: fn.Live.ID, Detail: err.Error()})
-	}
-}
-
-// awaitReplicaState waits until gossip shows that a replica has reached the given state, then gives other nodes time to
-// learn it too.
-func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, holder perigee.NodeID, to perigee.Warmth) {
-	control.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool {
-		p := d.gossip.View().Observed.Nodes[holder]
-		return p != nil && p.Revisions[fn.Live.ID] >= to
-	})
-	if !d.disposable || holder != d.self {
-		backoff.Sleep(ctx, worker.HeadStart)
-	}
-}
-
 // commitRecords commits the deploy by writing its records. It repeats the initial checks, because an upload can take
 // minutes. Once the write starts, it completes even if the client disconnects.
 func (d *Deployer) commitRecords(ctx context.Context, fn *perigee.Function, first perigee.NodeID, revision, pointer []byte) (gossip.Ack, error) {
@@ -545,69 +408,4 @@ func (d *Deployer) postRecords(ctx context.Context, to perigee.NodeID, path stri
 		return nil, peerError(resp)
 	}
 	return io.ReadAll(io.LimitReader(resp.Body, control.MaxAnswer))
-}
-
-// CheckManifest validates a manifest, including its placement, against the given regions.
-func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
-	if err := bundle.CheckManifest(m, regions); err != nil {
-		return err
-	}
-	return placement.Check(m.Name, &m.Placement, regions)
-}
-
-// checkManifestKeysSupported rejects a manifest with a key that an older running node would ignore.
-func checkManifestKeysSupported(m *perigee.Manifest, v *perigee.View) error {
-	key, old := "", []string(nil)
-	for _, p := range v.Observed.ByID() {
-		checked := *m
-		if p.Version == "" { // every manifest has this key, so a joining node of unknown release would stop all deploys
-			checked.Compatibility = ""
-		}
-		if k := bundle.UnsupportedManifestKey(&checked, p.Manifests); k != "" && (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) {
-			key, old = k, append(old, string(p.ID))
-		}
-	}
-	if key == "" {
-		return errors.Join(checkStoppedNodes(m, v), checkNewPassword(m, v))
-	}
-	return bundle.ErrUnknownKey(key, old...)
-}
-
-// checkStoppedNodes rejects a manifest whose data an older node would put at risk when it returns. For example, it would
-// write to an empty store instead of a renamed one, and as the primary schedule the renamed one for deletion.
-//
-// A restart forgets the releases of stopped nodes. Those only stop a function from adding a key, so that the usual deploys
-// go on during an outage.
-func checkStoppedNodes(m *perigee.Manifest, v *perigee.View) error {
-	for _, p := range v.Observed.ByID() {
-		key := bundle.UnsupportedStorageKey(m, p.Manifests)
-		if key == "" || v.Desired.Revoked[p.ID] {
-			continue
-		}
-		fn := v.Desired.Functions[m.Name]
-		if p.Manifests > 0 || (fn != nil && bundle.UnsupportedStorageKey(&fn.Live.Manifest, 0) != key) {
-			return fmt.Errorf("%s is down, and could lose data if it returns with a release that does not know the manifest key %s: "+
-				"start that node with this release, or remove it with `perigee node rm %[1]s`", p.ID, key)
-		}
-	}
-	return nil
-}
-
-// checkNewPassword refuses to add a password while a stopped node may return with a release that ignores it. Such a node could
-// serve the code that it has to anyone. A new function is safe, because its bundle is never sent to that release.
-func checkNewPassword(m *perigee.Manifest, v *perigee.View) error {
-	if m.PasswordSecret == "" {
-		return nil
-	}
-	if fn := v.Desired.Functions[m.Name]; fn == nil || fn.Live.Manifest.PasswordSecret != "" {
-		return nil
-	}
-
-	for _, p := range v.Observed.ByID() {
-		if !feature.Supports(p, feature.Passwords) && !v.Desired.Revoked[p.ID] {
-			return fmt.Errorf("%s is down, and would ignore password_secret if it returns with an earlier release: "+
-				"start that node with this release, or remove it with `perigee node rm %[1]s`", p.ID)
-		}
-	}
-	return nil
 }

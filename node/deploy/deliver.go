@@ -1,0 +1,153 @@
+package deploy
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/worker"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// deliverBundle delivers the archive and the records to the first node in uploadOrder that accepts them, and returns its ID.
+func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), records ...[]byte) (perigee.NodeID, error) {
+	var errs []error
+	noteRejection := func(node perigee.NodeID, err error) {
+		errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", node, err))
+		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: node, Revision: fn.Live.ID, Detail: err.Error()})
+	}
+
+	// The archive can be read only once, so the first node that accepts it decides the result.
+	for _, to := range d.uploadOrder(fn, plan.Holders) {
+		if to == d.self {
+			// Room checks the disk space. A container's layers are not in the archive, so they must be here already.
+			err := d.replicator.Room(fn.Live)
+			if err == nil && len(d.store.MissingLayers(&fn.Live.Manifest)) > 0 {
+				err = errLayersMissing
+			}
+			if err != nil {
+				noteRejection(to, err)
+				continue
+			}
+			if err := d.deliverToSelf(ctx, fn, archive, progress); err != nil {
+				return "", err
+			}
+			return d.self, nil
+		}
+
+		// This node does not store the bundle, so the upload is streamed directly to a replica.
+		send, err := d.offerBundle(ctx, to, records...)
+		if ctx.Err() != nil {
+			return "", context.Cause(ctx)
+		}
+		if err != nil {
+			noteRejection(to, err)
+			continue
+		}
+
+		var rest io.Reader = http.NoBody
+		if send {
+			rest = io.LimitReader(archive, int64(fn.Live.Size))
+		} else if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil { // knowing a digest must not give access to a bundle outside the author's scope
+			return "", err
+		}
+		answer, err := d.postRecords(ctx, to, "/bundles", rest, records...)
+		if err != nil {
+			return "", fmt.Errorf("send the bundle to %s: %w", to, err) // the upload is consumed, so no retry is possible
+		}
+
+		progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: to, Revision: fn.Live.ID})
+		if e := (admin.DeployEvent{}); json.Unmarshal(answer, &e) == nil { // older versions send no probe result
+			progress(e)
+		}
+		return to, nil
+	}
+	return "", errors.Join(errs...)
+}
+
+// deliverToSelf receives the archive on this node, and reports the result of the revision's probe, if there is one.
+func (d *Deployer) deliverToSelf(ctx context.Context, fn *perigee.Function, archive io.Reader, progress func(admin.DeployEvent)) error {
+	if d.store.Has(fn.Live.Bundle) {
+		if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil {
+			return err
+		}
+	}
+
+	answered, err := d.receiveBundle(ctx, fn, archive)
+	if err != nil {
+		return err
+	}
+
+	progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: d.self, Revision: fn.Live.ID})
+	if answered != nil {
+		progress(*answered)
+	}
+	return nil
+}
+
+// offerBundle asks a replica to accept a bundle and reports whether it needs the archive.
+func (d *Deployer) offerBundle(ctx context.Context, to perigee.NodeID, records ...[]byte) (send bool, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, bundleOfferTimeout, fmt.Errorf("no response within %v", bundleOfferTimeout))
+	defer cancel()
+	var head bytes.Buffer
+	if err := admin.WriteFrames(&head, records...); err != nil {
+		return false, err
+	}
+	answer, err := control.Post(ctx, d.controlTransport(to), "/bundles/offer", head.Bytes())
+	if string(answer) == bundleOfferReplyLacksLayers {
+		return false, errLayersMissing
+	}
+	return string(answer) == bundleOfferReplySend, err
+}
+
+// copyToSecondReplica copies the bundle to a second replica so that it survives the loss of the first. Failure is not
+// an error, because background replication keeps retrying.
+func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function, plan placement.Plan, first perigee.NodeID, progress func(admin.DeployEvent), records ...[]byte) {
+	if fn.Live.Manifest.Container != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, secondImageCopyWait)
+		defer cancel()
+	}
+	for _, id := range d.replicator.Nearest(plan.Holders) {
+		if id == first || id == d.self {
+			continue
+		}
+		_, err := d.offerBundle(ctx, id, records...)
+		if errors.Is(err, errLayersMissing) {
+			progress(admin.DeployEvent{Step: admin.StepCopying, Node: id, Revision: fn.Live.ID})
+			err = nil
+		}
+		if err == nil {
+			_, err = d.postRecords(ctx, id, "/bundles/fetch/"+string(first), http.NoBody, records...)
+		}
+		switch {
+		case err == nil:
+			progress(admin.DeployEvent{Step: admin.StepCopied, Node: id, Revision: fn.Live.ID})
+			return
+		case ctx.Err() != nil:
+			return
+		}
+		d.log.Warn("failed to copy a new bundle to a second replica", "function", fn.Name, "peer", id, "err", err)
+		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: id, Revision: fn.Live.ID, Detail: err.Error()})
+	}
+}
+
+// awaitReplicaState waits until gossip shows that a replica has reached the given state, then gives other nodes time to
+// learn it too.
+func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, holder perigee.NodeID, to perigee.Warmth) {
+	control.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool {
+		p := d.gossip.View().Observed.Nodes[holder]
+		return p != nil && p.Revisions[fn.Live.ID] >= to
+	})
+	if !d.disposable || holder != d.self {
+		backoff.Sleep(ctx, worker.HeadStart)
+	}
+}
