@@ -147,10 +147,17 @@ func (c *conn) alive() bool { return c.quicConn.Context().Err() == nil && !c.ret
 // 200 ms retransmits its first packet and yields no sample, so quic-go would report its default of 100 ms.
 func (c *conn) rtt() time.Duration {
 	stats := c.quicConn.ConnectionStats()
-	if stats.MeanDeviation == 0 { // zero only before the first sample
+	if !hasRTTSample(stats) {
 		return max(stats.SmoothedRTT, c.handshakeDuration)
 	}
 	return stats.SmoothedRTT
+}
+
+// hasRTTSample reports whether QUIC has measured a round trip. The deviation alone does not tell, because it returns to
+// zero on a steady path.
+func hasRTTSample(stats quic.ConnectionStats) bool {
+	const assumedRTT = 100 * time.Millisecond // what quic-go reports before the first sample
+	return stats.MeanDeviation != 0 || stats.MinRTT != assumedRTT
 }
 
 // packetsReceived returns how many packets came from the peer so far.

@@ -420,12 +420,9 @@ func (l *Link) RTT(id perigee.NodeID) (time.Duration, bool) {
 // MinRTT returns the shortest round trip time that any connection to a node has seen, false without a live connection.
 // Unlike RTT, it does not grow while either node is busy.
 func (l *Link) MinRTT(id perigee.NodeID) (shortest time.Duration, ok bool) {
-	const assumedRTT = 100 * time.Millisecond // what quic-go reports before the first sample
-
 	for _, c := range l.conns.connsToNode(id) {
 		stats := c.quicConn.ConnectionStats()
-		hasSample := stats.MeanDeviation != 0 || stats.MinRTT != assumedRTT // on a steady path, the deviation falls to 0
-		if hasSample && (!ok || stats.MinRTT < shortest) {
+		if hasRTTSample(stats) && (!ok || stats.MinRTT < shortest) {
 			shortest, ok = stats.MinRTT, true
 		}
 	}

@@ -115,6 +115,25 @@ func TestOnlyFirstForwardedRequestWaitsForHandshake(t *testing.T) {
 	})
 }
 
+func TestRTTOfSteadyPathIgnoresSlowHandshake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		a, _ := w.pair(t, accepting)
+		w.cut.Store(true) // the handshake loses its first packet
+		time.AfterFunc(2*oneWay, func() { w.cut.Store(false) })
+
+		// The deviation needs dozens of equal samples to reach zero.
+		for i := range 200 {
+			if code, _ := hopCode(t, a, "b"); code != "" {
+				t.Fatalf("hop %d has the outcome %q", i, code)
+			}
+			if rtt, ok := a.RTT("b"); !ok || rtt > 3*oneWay {
+				t.Fatalf("after hop %d: got %v, %t, want about %v", i, rtt, ok, 2*oneWay)
+			}
+		}
+	})
+}
+
 // The round trip exceeds the minimum accept timeout, and QUIC has no RTT sample from the handshake.
 func TestFirstForwardedRequestSucceedsAtHighLatency(t *testing.T) {
 	for _, latency := range []time.Duration{110 * time.Millisecond, 160 * time.Millisecond, 300 * time.Millisecond} {
