@@ -187,11 +187,7 @@ race-guests: ## run Durable Objects in JavaScript on a cluster under the race de
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME
-	@git grep -o '^func Fuzz[A-Za-z0-9]*' -- '*_test.go' ':!guest' ':!bench' ':!examples' | { failed=; while IFS=: read -r file target; do \
-		pkg=./$$(dirname $$file) target=$${target#func }; \
-		echo "$$pkg $$target"; \
-		go test -trimpath -vet=off -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 1x $$pkg </dev/null || failed="$$failed $$pkg.$$target"; \
-	done; [ -z "$$failed" ] || { echo "Failed:$$failed"; exit 1; }; }
+	@internal/test/fuzz.sh $(FUZZTIME)
 
 .PHONY: mutants
 mutants: ## remove each safeguard listed in a mutants.txt and check that its test fails
