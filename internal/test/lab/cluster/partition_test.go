@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
@@ -17,20 +18,22 @@ import (
 func TestNodesAgreeOnMetadataAfterPartitionHeals(t *testing.T) {
 	s := begin(t, six...)
 	west, east := s.members("fra", "wdc", "mad"), s.members("syd", "tok", "sao")
+	const replicasInEast = "[placement]\nprefer = [\"syd\", \"sao\"]\nmax = 2\n"
 	for _, kind := range []struct {
-		name  string
-		split func()
+		name     string
+		manifest string
+		split    func()
 	}{
-		{"two-way", func() { s.lab.Partition(machines(west), machines(east)) }},
-		{"one-way", func() { s.lab.PartitionOneWay(machines(west), machines(east)) }},
-		{"flapping", func() { s.lab.Flap(machines(west), machines(east), 700*time.Millisecond) }},
+		{"two-way", "", func() { s.lab.Partition(machines(west), machines(east)) }},
+		{"one-way", replicasInEast, func() { s.lab.PartitionOneWay(machines(west), machines(east)) }},
+		{"flapping", "", func() { s.lab.Flap(machines(west), machines(east), 700*time.Millisecond) }},
 	} {
 		t.Run(kind.name, func(t *testing.T) {
 			if testing.Short() && kind.name != "two-way" {
 				t.Skip("not in the short form")
 			}
 			s := &story{T: t, lab: s.lab, Cluster: s.Cluster}
-			s.deploy(west[0], "hello", "before "+kind.name, "")
+			s.deploy(west[0], "hello", "before "+kind.name, kind.manifest)
 			for _, m := range s.Members() {
 				s.answers(time.Minute, m, "hello", "before "+kind.name)
 			}
@@ -40,8 +43,8 @@ func TestNodesAgreeOnMetadataAfterPartitionHeals(t *testing.T) {
 				s.settle(time.Minute, west...)
 				s.settle(time.Minute, east...)
 			}
-			left := s.deploy(west[1], "hello", "west "+kind.name, "")
-			right := s.deploy(east[1], "hello", "east "+kind.name, "")
+			left := s.deployInPartition(west[1], "west "+kind.name, kind.manifest)
+			right := s.deployInPartition(east[1], "east "+kind.name, kind.manifest)
 			if kind.name == "two-way" {
 				for _, m := range west {
 					s.answers(time.Minute, m, "hello", "west two-way")
@@ -75,6 +78,22 @@ func TestNodesAgreeOnMetadataAfterPartitionHeals(t *testing.T) {
 			s.oneText(west[0], s.Members())
 			s.settle(time.Minute, s.Members()...)
 		})
+	}
+}
+
+// deployInPartition deploys hello. If all its replicas are on the other side, the deploy is refused until this side has
+// detected their failure.
+func (s *story) deployInPartition(via *cluster.Member, text, manifest string) perigee.RevisionID {
+	s.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for {
+		id, err := s.tryDeploy(via, "hello", text, manifest)
+		if err == nil || !strings.Contains(err.Error(), "rejected the bundle") || time.Now().After(deadline) {
+			s.must(err)
+			return id
+		}
+		s.Logf("deploying again after: %v", err)
+		time.Sleep(time.Second) // a refusal can be immediate
 	}
 }
 
