@@ -39,12 +39,14 @@ func TestNodesAgreeOnMetadataAfterPartitionHeals(t *testing.T) {
 			}
 			kind.split()
 			defer s.lab.Heal()
+			deploy := s.deployInPartition
 			if kind.name == "two-way" {
 				s.settle(time.Minute, west...)
 				s.settle(time.Minute, east...)
+				deploy = s.deploy // both sides have detected the partition
 			}
-			left := s.deployInPartition(west[1], "west "+kind.name, kind.manifest)
-			right := s.deployInPartition(east[1], "east "+kind.name, kind.manifest)
+			left := deploy(west[1], "hello", "west "+kind.name, kind.manifest)
+			right := deploy(east[1], "hello", "east "+kind.name, kind.manifest)
 			if kind.name == "two-way" {
 				for _, m := range west {
 					s.answers(time.Minute, m, "hello", "west two-way")
@@ -81,13 +83,13 @@ func TestNodesAgreeOnMetadataAfterPartitionHeals(t *testing.T) {
 	}
 }
 
-// deployInPartition deploys hello. If all its replicas are on the other side, the deploy is refused until this side has
+// deployInPartition deploys a function. If all its replicas are on the other side, the deploy is refused until this side has
 // detected their failure.
-func (s *story) deployInPartition(via *cluster.Member, text, manifest string) perigee.RevisionID {
+func (s *story) deployInPartition(via *cluster.Member, name, text, manifest string) perigee.RevisionID {
 	s.Helper()
 	deadline := time.Now().Add(time.Minute)
 	for {
-		id, err := s.tryDeploy(via, "hello", text, manifest)
+		id, err := s.tryDeploy(via, name, text, manifest)
 		if err == nil || !strings.Contains(err.Error(), "rejected the bundle") || time.Now().After(deadline) {
 			s.must(err)
 			return id
