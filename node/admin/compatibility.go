@@ -110,5 +110,6 @@ func hasManifest(rev *perigee.Revision, m *perigee.Manifest) bool {
 	a, b := bundle.WithoutCompatibilityComment(rev.Manifest), bundle.WithoutCompatibilityComment(*m)
 	a.Compatibility = cmp.Or(bundle.CompatibilityOf(rev), defaults.Oldest)
 	a.QueueExemptions, b.QueueExemptions = nil, nil
+	a, b = bundle.WithStatedLevel(a), bundle.WithStatedLevel(b)
 	return sameJSON(&a, &b) && !queueaccess.ClosesQueues(&rev.Manifest, m)
 }

@@ -353,7 +353,7 @@ func (p *UserClient) signDeploy(ctx context.Context, opt DeployOptions, m *perig
 		return nil, nil, err
 	}
 	rev, revBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Revision{
-		Manifest: *m,
+		Manifest: bundle.WithStatedLevel(*m),
 		Bundle:   d.bundle,
 		Size:     d.size,
 		Commit:   record.OneLine(opt.Commit),

@@ -25,6 +25,9 @@ func checkManifestKeysSupported(m *perigee.Manifest, v *perigee.View) error {
 		checked := *m
 		if p.Version == "" { // every manifest has this key, so a joining node of unknown release would stop all deploys
 			checked.Compatibility = ""
+			if feature.StatedLevels.InLevel(m.FeatureLevel) { // the stated level includes that of the defaults
+				checked.FeatureLevel = 0
+			}
 		}
 		if k := bundle.UnsupportedManifestKey(&checked, p.Manifests); k != "" && (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) {
 			key, old = k, append(old, string(p.ID))

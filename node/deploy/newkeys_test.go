@@ -94,3 +94,17 @@ func TestStoppedNodeOfEarlierReleaseBlocksOnlyAddingPassword(t *testing.T) {
 		t.Errorf("redeploy: %v", err)
 	}
 }
+
+func TestStatedLevelDoesNotWaitForAJoiningNode(t *testing.T) {
+	peer := &perigee.Peer{State: perigee.NodeAlive}
+	v := &perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"fra-1": peer}}}
+	m := &perigee.Manifest{Compatibility: "0.8", FeatureLevel: 11}
+	if err := checkManifestKeysSupported(m, v); err != nil {
+		t.Errorf("before the node's status has arrived: %v", err)
+	}
+
+	peer.Version, peer.Manifests = "0.6.0", 9
+	if err := checkManifestKeysSupported(m, v); err == nil || !strings.Contains(err.Error(), `compatibility = "0.8"`) {
+		t.Errorf("with an earlier release: %v", err)
+	}
+}

@@ -75,7 +75,7 @@ var manifestKeyLevels = []struct {
 	}},
 	{7, "allowed_senders", func(m *perigee.Manifest) bool { return len(m.AllowedSenders) > 0 }},
 	{7, "assets (the defaults of Cloudflare Pages)", func(m *perigee.Manifest) bool { return m.Assets.Pages }},
-	{7, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 7 }},
+	{7, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel == 7 }},
 	{uint32(feature.Containers), "container", func(m *perigee.Manifest) bool { return m.Container != nil }},
 	{8, storedAsManifestKey, renamesStore},
 	{8, historyManifestKey, limitsHistory},
@@ -90,8 +90,8 @@ var manifestKeyLevels = []struct {
 	}},
 	{8, `object_placement = "users"`, func(m *perigee.Manifest) bool { return m.ObjectPlacement == perigee.ObjectsNearUsers }},
 	{8, "placement.pin_exempt", func(m *perigee.Manifest) bool { return len(m.Placement.PinExempt) > 0 }},
-	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 8 }},
-	{9, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 9 }},
+	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel == 8 }},
+	{9, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel == 9 }},
 	// state.*.id is not listed. Only deploys read it, and existing Workers must remain deployable during an upgrade.
 	{9, sharedBucketManifestKey, func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(storekind.Bucket.All(m), func(s storekind.Store) bool { return s.Owner != "" })
@@ -113,7 +113,7 @@ var manifestKeyLevels = []struct {
 		isLocal := func(d perigee.Database) bool { return d.Reads == "local" }
 		return m.Source != "" && !strings.HasSuffix(m.Source, ".py") && slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), isLocal)
 	}},
-	{uint32(feature.LargeSites), largeSiteManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= uint32(feature.LargeSites) }},
+	{uint32(feature.LargeSites), largeSiteManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel == uint32(feature.LargeSites) }},
 	{uint32(feature.V8), "runtime", (*perigee.Manifest).RunsOnV8},
 	{10, "trace_outbound", func(m *perigee.Manifest) bool { return m.TraceOutbound }},
 	{10, "on[].concurrency", func(m *perigee.Manifest) bool {
@@ -151,6 +151,9 @@ func UnsupportedManifestKey(m *perigee.Manifest, level uint32) string {
 	}
 	if !defaults.IsProvidedAt(m.Compatibility, level) {
 		return fmt.Sprintf("compatibility = %q", m.Compatibility)
+	}
+	if m.FeatureLevel > level { // a later release has deployed it
+		return fmt.Sprintf("feature_level = %d", m.FeatureLevel)
 	}
 	return ""
 }

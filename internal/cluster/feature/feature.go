@@ -98,6 +98,8 @@ const (
 
 	// Compatibility reports the release whose defaults a revision has.
 	Compatibility Feature = 8
+	// StatedLevels refuses a function whose Manifest.FeatureLevel is above the node's level.
+	StatedLevels Feature = 11
 
 	// Argon2 provides all variants and inputs of Argon2 as a host call.
 	Argon2 Feature = 7
