@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // containerRule names the hard rule that a container runs only on nodes that support its image.
@@ -13,9 +14,17 @@ const containerRule = "[container]"
 // v8Rule names the hard rule that a function on V8 runs only on nodes that have workerd.
 const v8Rule = `runtime = "v8"`
 
-// CanRun reports whether a node is able to run the code of a manifest, whatever its placement rules are. Every node can
-// run WebAssembly. If the image has not been built yet, its size and architecture are assumed to fit.
+// levelRule names the hard rule that a function runs only on releases that can read its manifest.
+const levelRule = "feature_level"
+
+const releaseTooOld = "the node's release is too old"
+
+// CanRun reports whether a node is able to run the code of a manifest, whatever its placement rules are. WebAssembly
+// needs only a release that is new enough. If an image has not been built yet, its size and architecture are assumed to fit.
 func CanRun(m *perigee.Manifest, p *perigee.Peer) (why string, ok bool) {
+	if feature.IsBelow(p, m.FeatureLevel) {
+		return releaseTooOld, false
+	}
 	if m.RunsOnV8() {
 		return canRunV8(m, p)
 	}
@@ -84,9 +93,12 @@ func isContainer(fn *perigee.Function) bool {
 	return fn != nil && fn.Live != nil && fn.Live.Manifest.NeedsSandbox()
 }
 
-// runtimeRule returns the setting that excludedByContainer stands for.
+// runtimeRule returns the setting that excludedAsUnable stands for.
 func runtimeRule(fn *perigee.Function) string {
-	if isContainer(fn) && fn.Live.Manifest.RunsOnV8() {
+	if !isContainer(fn) {
+		return levelRule
+	}
+	if fn.Live.Manifest.RunsOnV8() {
 		return v8Rule
 	}
 	return containerRule
@@ -95,6 +107,9 @@ func runtimeRule(fn *perigee.Function) string {
 // cannotRun reports whether a node is unable to run the live revision of fn. A stopped node whose status is unknown
 // counts as able, so that it is reported as down.
 func cannotRun(fn *perigee.Function, p *perigee.Peer) bool {
+	if feature.IsBelow(p, feature.NeededBy(fn)) {
+		return true
+	}
 	if !isContainer(fn) || (p.Version == "" && !p.Routable()) {
 		return false
 	}
@@ -106,19 +121,28 @@ func cannotRun(fn *perigee.Function, p *perigee.Peer) bool {
 func (r *hardRules) excludingRuleFor(fn *perigee.Function, p *perigee.Peer) exclusion {
 	ex := r.excludingRule(p.NodeClaims)
 	if ex == notExcluded && cannotRun(fn, p) {
-		return excludedByContainer
+		return excludedAsUnable
 	}
 	return ex
 }
 
-// formatRuleFor formats the result of excludingRuleFor, with the reason why the node cannot run a container.
+// formatRuleFor formats the result of excludingRuleFor, with the reason why the node cannot run the code.
 func (r *hardRules) formatRuleFor(fn *perigee.Function, p *perigee.Peer) string {
 	ex := r.excludingRuleFor(fn, p)
-	if ex != excludedByContainer {
+	if ex != excludedAsUnable {
 		return r.formatRule(ex)
 	}
-	why, _ := CanRun(&fn.Live.Manifest, p)
+	why, _ := whyCannotRun(fn, p)
 	return runtimeRule(fn) + ": " + why
+}
+
+// whyCannotRun explains a true result of cannotRun.
+func whyCannotRun(fn *perigee.Function, p *perigee.Peer) (why, remedy string) {
+	if feature.IsBelow(p, feature.NeededBy(fn)) {
+		return releaseTooOld, fmt.Sprintf("upgrade %s", p.ID)
+	}
+	why, _ = CanRun(&fn.Live.Manifest, p)
+	return why, containerRemedy(&fn.Live.Manifest, p)
 }
 
 // containerRemedy says how a node that cannot run a container could be made to.

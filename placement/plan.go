@@ -31,6 +31,7 @@ type Planner struct {
 	regionCount      int              // number of distinct regions
 	zoneCount        int              // number of distinct zones
 	anyDiskFull      bool             // some node's disk is full
+	lowestLevel      uint32           // the lowest feature level that a node advertises; 0 if none does
 
 	desired *perigee.Desired // has the rules of called functions; may be nil
 	// ignoresCallees is set while a node of an earlier release is a member, because all nodes must reach the same plans.
@@ -89,6 +90,9 @@ func newPlanner(nodes map[perigee.NodeID]*perigee.Peer, revoked map[perigee.Node
 	for _, id := range slices.Sorted(maps.Keys(nodes)) {
 		p := nodes[id]
 		pl.anyDiskFull = pl.anyDiskFull || p.Full
+		if pl.lowestLevel == 0 || feature.IsBelow(p, pl.lowestLevel) {
+			pl.lowestLevel = p.Manifests
+		}
 		pl.allNodes = append(pl.allNodes, indexedNode{
 			Peer:        p,
 			revoked:     revoked[id],

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // Fleet holds the plans of all functions in a View, without verdicts. It is immutable and safe for concurrent use.
@@ -79,7 +80,7 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 	moved, differ := f.planner.diffOnDemandReplicas(next.planner)
 	sameCluster := !fresh && len(changes) == 0 && !differ
 
-	// ignoresCallees is set while a node of an earlier release is a member, and diffNodes does not compare releases.
+	// ignoresCallees is set while a node of an earlier release is a member, which may advertise no level for diffNodes to compare.
 	if sameCluster && f.desired == v.Desired && f.planner.ignoresCallees == next.planner.ignoresCallees {
 		return f
 	}
@@ -90,7 +91,8 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 	// carry keeps the old plan k if it is still valid, and otherwise plans fn again.
 	carry := func(name string, fn *perigee.Function, k *cachedPlan) {
 		samePolicy := !fresh && k != nil && k.matches(fn)
-		if samePolicy && !moved[name] && !next.planner.revisionAffectsPlan(k.fn, fn) {
+		levelsMatter := len(changes) > 0 && next.planner.hasNodeTooOldFor(fn)
+		if samePolicy && !moved[name] && !levelsMatter && !next.planner.revisionAffectsPlan(k.fn, fn) {
 			e := seen[k.compiledPolicy]
 			if e == nil {
 				e = newNodeChangeImpact(k.compiledPolicy, changes, f.eligibleCounts[k.compiledPolicy])
@@ -196,12 +198,19 @@ func (k *cachedPlan) matches(fn *perigee.Function) bool {
 }
 
 // revisionAffectsPlan reports whether a change of live revision requires replanning. It does if some disk is full,
-// because that node can host only the revisions it already has, and for a container, which not every node can run.
+// because that node can host only the revisions it already has, and if not every node can run the code.
 func (pl *Planner) revisionAffectsPlan(a, b *perigee.Function) bool {
 	if a.Live != b.Live && (isContainer(a) || isContainer(b)) {
 		return true
 	}
+	if feature.NeededBy(a) != feature.NeededBy(b) && (pl.hasNodeTooOldFor(a) || pl.hasNodeTooOldFor(b)) {
+		return true
+	}
 	return pl.anyDiskFull && a != b && liveRevisionID(a) != liveRevisionID(b)
+}
+
+func (pl *Planner) hasNodeTooOldFor(fn *perigee.Function) bool {
+	return pl.lowestLevel > 0 && pl.lowestLevel < feature.NeededBy(fn)
 }
 
 func liveRevisionID(fn *perigee.Function) perigee.RevisionID {
@@ -250,6 +259,7 @@ func equalForPlanning(a, b *indexedNode) bool {
 		a.Region == b.Region &&
 		a.Zone == b.Zone &&
 		a.Containers == b.Containers &&
+		a.Manifests == b.Manifests &&
 		a.Full == b.Full &&
 		(!a.Full || maps.Equal(a.Revisions, b.Revisions)) && // a full node can host only the bundles that it has
 		a.weight == b.weight &&

@@ -63,7 +63,7 @@ const (
 	excludedByPin
 	excludedByForbid
 	excludedByCallers
-	excludedByContainer
+	excludedAsUnable
 	numExclusions // number of exclusion values
 )
 
@@ -248,7 +248,7 @@ func (r *hardRules) formatRule(ex exclusion) string {
 		return formatList("pin", r.policy.Pin)
 	case excludedByForbid:
 		return formatList("forbid", r.policy.Forbid)
-	case excludedByContainer:
+	case excludedAsUnable:
 		return containerRule
 	case excludedByCallers:
 		var list []string

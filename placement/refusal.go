@@ -140,7 +140,7 @@ func (r *routeRequest) summarizeUnavailable(facts func(perigee.NodeID) Fact) *re
 	for ex, does := range excluding {
 		switch {
 		case !does:
-		case exclusion(ex) == excludedByContainer: // no placement rule: the node cannot run this container or V8 function
+		case exclusion(ex) == excludedAsUnable: // no placement rule: the node cannot run this function's code
 			c.excludingRules = append(c.excludingRules, runtimeRule(r.Function))
 		default:
 			c.excludingRules = append(c.excludingRules, r.rules.formatRule(exclusion(ex)))

@@ -21,8 +21,8 @@ func (d *planDraft) reportUnmetRequirement(req *replicaRequirement, have int) {
 		if d.rules.matchesAny(req.terms, m.NodeClaims) && !d.isEligible(m) {
 			v := d.ineligibleVerdict(m)
 			absent, full = append(absent, fmt.Sprintf("%s is %s", m.ID, ineligibleReason(v))), full || v.Reason == ReasonDiskFull
-			if d.rules.excludingRuleFor(d.fn, m.Peer) == excludedByContainer {
-				remedy = containerRemedy(&d.fn.Live.Manifest, m.Peer)
+			if d.rules.excludingRuleFor(d.fn, m.Peer) == excludedAsUnable {
+				_, remedy = whyCannotRun(d.fn, m.Peer)
 			}
 		}
 	}
@@ -95,17 +95,17 @@ func (d *planDraft) reportNoNodes() {
 	d.unmetRequirements = append(d.unmetRequirements, rule+parenthesizeList(down))
 }
 
-// nodesUnableToRun describes the allowed nodes that cannot run the function's container. The remedy is for one that has
+// nodesUnableToRun describes the allowed nodes that cannot run the function's code. The remedy is for one that has
 // containers enabled, if there is any.
 func (d *planDraft) nodesUnableToRun() (unable []string, remedy string) {
 	for _, m := range d.allNodes {
-		if m.revoked || d.rules.excludingRuleFor(d.fn, m.Peer) != excludedByContainer {
+		if m.revoked || d.rules.excludingRuleFor(d.fn, m.Peer) != excludedAsUnable {
 			continue
 		}
-		why, _ := CanRun(&d.fn.Live.Manifest, m.Peer)
+		why, fix := whyCannotRun(d.fn, m.Peer)
 		unable = append(unable, fmt.Sprintf("%s: %s", m.ID, why))
 		if remedy == "" || m.Containers.Arch != "" {
-			remedy = containerRemedy(&d.fn.Live.Manifest, m.Peer)
+			remedy = fix
 		}
 	}
 	return unable, remedy

@@ -2,11 +2,13 @@ package placement
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // Terminates reports whether a node may terminate TLS for a host, which gives it the private key and the plaintext. The
@@ -46,6 +48,7 @@ func Terminators(v *perigee.View, from perigee.NodeClaims, host string, rtt func
 		rtt time.Duration
 	}
 	var list []gateway
+	level := feature.NeededAt(v.Desired, host)
 	for id, p := range v.Observed.Nodes {
 		isOtherGateway := id != from.ID && p.HTTPS != ""
 		if !isOtherGateway || !p.Routable() || v.Desired.Revoked[id] {
@@ -58,6 +61,9 @@ func Terminators(v *perigee.View, from perigee.NodeClaims, host string, rtt func
 		rtt, measured := rtt(id)
 		if !measured {
 			rtt = estimateRTT(v.Desired.Regions, from.Region, p.Region)
+		}
+		if feature.IsBelow(p, level) { // it comes last, because it refuses some of the host's requests
+			rtt = math.MaxInt64
 		}
 		list = append(list, gateway{id, rtt})
 	}

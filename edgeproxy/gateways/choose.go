@@ -17,6 +17,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -65,8 +66,8 @@ const (
 // nearest region and from regions within 10 ms or 25% of its round-trip time. Gateways within a region are shuffled to
 // spread the load. A client with an unknown location is assumed to be near this node.
 //
-// Addresses that other nodes cannot reach are omitted, as are gateways that are about to stop, unless that leaves none
-// of that version. The result is empty if no permitted gateway is available.
+// Addresses that other nodes cannot reach are omitted, as are gateways that are about to stop or too old for the host,
+// unless that leaves none of that version. The result is empty if no permitted gateway is available.
 func (c *Chooser) Addrs(v *perigee.View, host string, client netip.Addr) []netip.Addr {
 	var out []netip.Addr
 	place, measured := c.conf.Locate(client), c.conf.Measured(client)
@@ -144,12 +145,13 @@ func (c *Chooser) cachedGateways(v *perigee.View, host string) hostGateways {
 }
 
 func (t *hostGatewayCache) findGateways(host string, inFamily func(netip.Addr) bool) familyGateways {
+	level := feature.NeededAt(t.view.Desired, host)
 	var working, leaving, failing []Gateway
 	for _, p := range t.view.Observed.Nodes {
 		for _, addr := range ingress.GatewayAddrs(p) {
 			switch {
 			case !inFamily(addr.Addr()) || !mayServe(t.view, p, host):
-			case t.failing[addr] != nil:
+			case t.failing[addr] != nil, feature.IsBelow(p, level):
 				failing = append(failing, Gateway{p.ID, p.Region, addr})
 			case p.Gateway.Leaving:
 				leaving = append(leaving, Gateway{p.ID, p.Region, addr})

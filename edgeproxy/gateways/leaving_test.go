@@ -3,6 +3,7 @@ package gateways
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -78,6 +79,18 @@ func TestLeavingGatewayWaitsOnlyIfThatHelpsClients(t *testing.T) {
 		}
 		if got := c.ExpectsClients(v, now, now); got != test.want {
 			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func TestGatewayThatIsTooOldIsNamedOnlyIfNoOtherMayServe(t *testing.T) {
+	for residency, wantNamed := range map[string]bool{"eu": false, "fra": true} {
+		v, c := leavingWashington(residency)
+		v.Desired.Functions["shop"].Live.Manifest.FeatureLevel, v.Observed.Nodes["fra-1"].Manifests = 12, 11
+
+		got := c.Addrs(v, "shop.example", netip.Addr{})
+		if named := slices.Contains(got, netip.MustParseAddr("192.0.2.2")); named != wantNamed {
+			t.Errorf("residency %s: got %v", residency, got)
 		}
 	}
 }
