@@ -34,7 +34,7 @@ var groups = map[string][]string{
 	"internal/cluster/swarm":        nil,
 	"internal/cluster/replicastats": {"internal/sys/backoff", "placement"},
 	"internal/cluster/routestats":   {"placement"},
-	"internal/ops/triggerset":       {"placement"},
+	"internal/ops/triggerset":       {"internal/cluster/feature", "placement"},
 
 	// Foundations know nothing about gateways or nodes.
 	"internal/sys":     nil,

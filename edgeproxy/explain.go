@@ -59,6 +59,10 @@ func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks St
 // requestToExplain returns the state that r would have before its first routing step.
 func (p *Proxy) requestToExplain(fn *perigee.Function, caller perigee.Region, asks SteeringOptions, r *http.Request) (v *requestState, pr *errorResponse) {
 	view := p.cfg.View()
+	if pr = p.checkLevel(view, fn); pr != nil {
+		return nil, pr
+	}
+
 	v = &requestState{proxy: p, clientRequest: r, host: canonicalHost(r.Host)}
 	v.meta = requestMeta{
 		entryRegion:  p.cfg.Region,

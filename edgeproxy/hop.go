@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
@@ -106,7 +107,7 @@ func (p *Proxy) validateHop(r *http.Request, m *hopMeta, load perigee.Load) (*pe
 		return nil, perigee.RefusedNotAllowed
 	case p.draining.Load() || (self != nil && self.Draining):
 		return nil, perigee.RefusedDraining
-	case self == nil, fn == nil: // reject, because the placement rules are unknown
+	case self == nil, fn == nil, feature.TooNew(fn): // reject, because the placement rules are unknown
 		return nil, perigee.RefusedNotHere
 	}
 

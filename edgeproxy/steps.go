@@ -10,7 +10,7 @@ import (
 
 // This file has the routing steps in their order. They decide, but send nothing: runFunction carries a decision out, and
 // ExplainHTTP reports it. A rule that is added anywhere else would be missing from `perigee explain route`.
-// Only a route's redirect and a function's password come before the steps, in both handle and ExplainHTTP.
+// Only checkLevel, a route's redirect and a function's password come before the steps, in both handle and ExplainHTTP.
 
 // routingStep is one way to handle a request. The first that applies decides.
 type routingStep uint8

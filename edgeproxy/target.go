@@ -78,6 +78,8 @@ func (v *requestState) serveTrigger(w http.ResponseWriter) {
 			message:         fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, fn.Name),
 			remedy:          "Send the request through a node that the function's residency allows.",
 		})
+	case v.proxy.needsLaterRelease(v.view, fn):
+		v.writeError(v.proxy.checkLevel(v.view, fn))
 	default:
 		v.bindFunction(fn)
 		v.runFunction(w)

@@ -48,6 +48,9 @@ func (v *requestState) validateAndRoute() *errorResponse {
 	if v.fn == nil {
 		return v.noRouteError(path)
 	}
+	if pr := v.proxy.checkLevel(v.view, v.fn); pr != nil {
+		return pr
+	}
 
 	// The scheme is the client's, so it is https if a trusted proxy has already terminated TLS.
 	if v.redirectToHTTPS && v.meta.scheme == "http" {

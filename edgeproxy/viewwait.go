@@ -68,6 +68,9 @@ func (v *requestState) awaitView(ctx context.Context, arrived func(*perigee.View
 		if fn == nil || !v.mayCall(&fn.Live.Manifest) {
 			return false
 		}
+		if v.proxy.needsLaterRelease(view, fn) {
+			return false
+		}
 		if fn != was || (view != v.view && arrived(view)) {
 			if v.excludingResidencyRule = v.findExcludingResidencyRule(view); v.excludingResidencyRule != "" {
 				return false

@@ -52,6 +52,9 @@ func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntr
 		if err := j.validate(e); err != nil {
 			return nil, c.explainEarlyTimestamp(j.auth, e, err).withRecord(e.id)
 		}
+		if err := j.checkLevel(e); err != nil { // only a node that can validate such a record may introduce it
+			return nil, err.withRecord(e.id)
+		}
 		if err := checkOperatorLockout(j.auth, e); err != nil { // an operator revokes their own key, or the last one
 			return nil, err.withRecord(e.id)
 		}

@@ -15,6 +15,7 @@ type diskWriter struct {
 	crashMarker       *crashMarker
 	metrics           *Metrics
 	unreadableRecords [][]byte // log entries that this release cannot read, preserved for a release that can
+	unknownRecords    int      // how many of them have an unknown format or kind; constant after the start
 
 	queueMu sync.Mutex // guards queue
 	queue   []*pendingWrite

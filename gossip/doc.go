@@ -20,6 +20,9 @@
 // until a new pointer replaces them all. If two functions claim the same route, the older uninterrupted claim wins.
 // Only previews depend on the clock: each node drops them when they expire (previews.go).
 //
+// A revision that needs a later release (see feature.NeededBy) takes effect without a check of its manifest, so that it
+// keeps its routes and replaces its predecessors. A node accepts it from its disk and its peers, but not from a user.
+//
 // # Garbage collection
 //
 // A record is removed only when it is obsolete, meaning that no future record could make it relevant again. This

@@ -35,6 +35,7 @@ func (g *Gossip) load(fsys vfs.FS, dir string, logger *slog.Logger) error {
 	if g.unreadableRecords, err = g.core.load(time.Now(), f.archivedLogins, sealed, records); err != nil {
 		return fmt.Errorf("open state in %s: %w", dir, err)
 	}
+	g.unknownRecords = countUndecodable(g.unreadableRecords)
 	g.loadCrashSuspects(append(held, more...))
 	g.core.expirePreviews(time.Now())
 	for _, a := range g.core.effects.Aside {
@@ -49,6 +50,23 @@ func (g *Gossip) load(fsys vfs.FS, dir string, logger *slog.Logger) error {
 	}
 	return nil
 }
+
+func countUndecodable(raws [][]byte) (n int) {
+	for _, raw := range raws {
+		rec, err := record.Decode(raw)
+		if err == nil {
+			_, err = rec.Open()
+		}
+		if err != nil {
+			n++
+		}
+	}
+	return n
+}
+
+// UnknownRecords returns the number of stored records whose format or kind this release does not know. A later release has
+// written them. It is safe for concurrent use.
+func (g *Gossip) UnknownRecords() int { return g.unknownRecords }
 
 // recordsToPersist returns all records that must stay on disk, split into verified and unverified.
 func (g *Gossip) recordsToPersist() (verified, others [][]byte) {

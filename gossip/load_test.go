@@ -336,6 +336,19 @@ func TestNodeStartsDespiteUnreadableFiles(t *testing.T) {
 	}
 }
 
+func TestStartCountsRecordsOfAnUnknownKind(t *testing.T) {
+	w := newWorld(t)
+	n := w.node("fra-1", "fra")
+	rev, ptr := w.deploy("operator", manifest("hello"))
+	w.must(n.log.append([][]byte{rev, bytes.Replace(ptr, []byte("pointer"), []byte("painter"), 1)}))
+
+	g, err := New(n.conf)
+	w.must(err)
+	if got := g.UnknownRecords(); got != 1 {
+		t.Errorf("got %d", got)
+	}
+}
+
 func BenchmarkStart(b *testing.B) {
 	for _, sealed := range []bool{true, false} {
 		b.Run(fmt.Sprintf("sealed=%v", sealed), func(b *testing.B) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
@@ -324,7 +325,11 @@ func (p *recordParser) parseRevision(e *recordEntry, r *record.Revision) error {
 	if r.Size < 0 || r.Bundle.IsZero() {
 		return fmt.Errorf("invalid bundle digest (%s) or size (%d bytes)", r.Bundle, r.Size)
 	}
-	e.validationErr = p.checkManifest(&r.Manifest)
+
+	// This release cannot judge the manifest of a later one. If it counted as invalid, the previous revision would serve.
+	if r.Manifest.FeatureLevel <= feature.Level {
+		e.validationErr = p.checkManifest(&r.Manifest)
+	}
 	e.revision = &perigee.Revision{
 		ID:       record.RevisionID(e.id),
 		Manifest: r.Manifest,

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
@@ -445,10 +446,24 @@ func (j recordValidator) validate(e *recordEntry) *RefusedError {
 			return newRefusedError(RuleManifest, "invalid manifest for function %s", body.Manifest.Name).withCause(e.validationErr)
 		}
 	case *record.Pointer:
-		if e.validationErr != nil {
+		if e.validationErr != nil && j.checkLevel(e) == nil { // as in parseRevision, a later release may allow more
 			return newRefusedError(RuleManifest, "invalid placement for function %s", body.Function).withCause(e.validationErr)
 		}
 		return j.validateDeployPointer(e, body)
+	}
+	return nil
+}
+
+// checkLevel returns an error if a record is, or deploys, a revision that needs a later release.
+func (j recordValidator) checkLevel(e *recordEntry) *RefusedError {
+	if p, ok := e.body.(*record.Pointer); ok {
+		e = j.findRevision(p.Function, p.Revision)
+	}
+	if e == nil || e.revision == nil {
+		return nil
+	}
+	if err := feature.CheckReadable(&e.revision.Manifest); err != nil {
+		return newRefusedError(RuleManifest, "%v", err)
 	}
 	return nil
 }

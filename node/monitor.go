@@ -56,6 +56,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		UpgradeFailure:      n.upgrade.failureReason(),
 		Disk:                n.disk.Trouble(),
 		CorruptFiles:        int(n.corruptFiles.Load()),
+		UnknownRecords:      n.gossip.UnknownRecords(),
 		Quarantined:         n.gossip.Asides(),
 		OverfullWarnings:    n.replicator.RowWorry(),
 		CPU:                 n.runtime.CPUUse(),

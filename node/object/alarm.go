@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -18,6 +19,10 @@ const lateAlarm = 10 * time.Second
 
 // runAlarm delivers an alarm as a call, whose answer is empty or the handler's exception. See objectdb.Service.HandleAlarms.
 func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
+	if feature.TooNew(s.cfg.View().Desired.Functions[group.KeyOf(a.Group).Function]) {
+		return fmt.Errorf("%w: the function needs a later release", objectdb.ErrNotRun)
+	}
+
 	t, err := s.ledTerm(group.KeyOf(a.Group))
 	if err != nil {
 		return fmt.Errorf("%w: %w", objectdb.ErrNotRun, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/host/zoneinfo"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
@@ -150,6 +151,9 @@ func (r *Replicator) Use(d perigee.Digest) (release func()) {
 
 // replicate does the work of Ensure after acquiring a slot in the given queue.
 func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID, queue *loadQueue) error {
+	if err := feature.CheckReadable(&rev.Manifest); err != nil {
+		return err
+	}
 	defer r.UseRevision(rev)() // keeps garbage collection away from its bundle and layers
 
 	view := r.gossip.View()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -185,15 +186,19 @@ func (r *Replicator) dropLocked(id perigee.RevisionID, h *localRevision) {
 func knownRevisions(view *perigee.View) map[perigee.RevisionID]bool {
 	known := make(map[perigee.RevisionID]bool, 2*len(view.Desired.Functions))
 	for _, fn := range view.Desired.Functions {
-		known[fn.Live.ID] = true
-		for _, rev := range fn.Kept {
+		for _, rev := range revisionsOf(fn) {
 			known[rev.ID] = true
-		}
-		if fn.Split != nil {
-			known[fn.Split.Candidate.ID] = true
 		}
 	}
 	return known
+}
+
+func revisionsOf(fn *perigee.Function) []*perigee.Revision {
+	revisions := slices.Concat([]*perigee.Revision{fn.Live}, fn.Kept)
+	if fn.Split != nil {
+		revisions = append(revisions, fn.Split.Candidate)
+	}
+	return revisions
 }
 
 // placementAllows reports whether the current hard placement rules allow this node to store a revision.
@@ -223,33 +228,43 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 	for lease := range r.layerLeases {
 		layers[lease.layer] = true
 	}
+
+	// Data of a later release may refer to files in ways that this one cannot see. While there is any, a file is deleted only
+	// if a function that this release can read accounts for it.
+	hasNewerData := r.gossip.UnknownRecords() > 0
+	accounted := map[perigee.Digest]bool{}
 	for _, fn := range view.Desired.Functions {
-		if targets[fn.Live.ID].keepBundle || (settling && r.placementAllows(view, &localRevision{rev: fn.Live})) {
-			need(fn.Live)
-		}
-		others := fn.Kept
-		if fn.Split != nil {
-			others = append(slices.Clip(others), fn.Split.Candidate)
-		}
-		for _, rev := range others {
-			if targets[rev.ID].keepBundle || (settling && r.placementAllows(view, &localRevision{rev: rev})) {
+		hasNewerData = hasNewerData || feature.TooNew(fn)
+		for _, rev := range revisionsOf(fn) {
+			isNewer := rev.Manifest.FeatureLevel > feature.Level
+			mayBeNeeded := (settling || isNewer) && r.placementAllows(view, &localRevision{rev: rev})
+			if targets[rev.ID].keepBundle || mayBeNeeded || feature.TooNew(fn) {
 				need(rev)
+				continue
+			}
+
+			accounted[rev.Bundle] = true
+			for _, l := range rev.Manifest.Layers() {
+				accounted[l.Digest] = true
 			}
 		}
 	}
+
 	for _, h := range r.revisions.all() {
 		need(h.rev)
 	}
 	for _, c := range r.pendingDeploys {
 		need(c.fn.Live)
 	}
+
 	r.needsBundleGC, r.lastBundleGC = settling, now
-	r.sweepLocked(r.store, needed)
-	r.sweepLocked(r.store.Layers, layers)
+	inDoubt := func(d perigee.Digest) bool { return hasNewerData && !accounted[d] }
+	r.sweepLocked(r.store, func(d perigee.Digest) bool { return needed[d] || inDoubt(d) })
+	r.sweepLocked(r.store.Layers, func(d perigee.Digest) bool { return layers[d] || inDoubt(d) })
 }
 
 // sweepLocked deletes the files of a store that are neither needed nor in use. The caller holds mu.
-func (r *Replicator) sweepLocked(store *bundle.Store, needed map[perigee.Digest]bool) {
+func (r *Replicator) sweepLocked(store *bundle.Store, isNeeded func(perigee.Digest) bool) {
 	list, err := store.List()
 	if err != nil {
 		r.log.Warn("failed to list bundles", "err", err)
@@ -257,7 +272,7 @@ func (r *Replicator) sweepLocked(store *bundle.Store, needed map[perigee.Digest]
 		return
 	}
 	for _, d := range list {
-		if needed[d] || r.bundleRefCounts[d] > 0 {
+		if isNeeded(d) || r.bundleRefCounts[d] > 0 {
 			continue
 		}
 		if err := store.Delete(d); err != nil {
@@ -267,7 +282,7 @@ func (r *Replicator) sweepLocked(store *bundle.Store, needed map[perigee.Digest]
 		}
 		r.log.Info("bundle deleted", "digest", d)
 	}
-	if err := store.PrunePartialDownloads(func(d perigee.Digest) bool { return needed[d] || r.bundleRefCounts[d] > 0 }); err != nil {
+	if err := store.PrunePartialDownloads(func(d perigee.Digest) bool { return isNeeded(d) || r.bundleRefCounts[d] > 0 }); err != nil {
 		r.log.Warn("failed to delete incomplete downloads", "err", err)
 		r.needsBundleGC = true
 	}

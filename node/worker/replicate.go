@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
@@ -482,6 +483,10 @@ func (r *Replicator) NeededHere(view *perigee.View) bool {
 // replicateInBackground starts replicating a revision in the background, unless that is in progress, is in backoff, or
 // no node has the bundle.
 func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.Warmth, now time.Time) {
+	if feature.CheckReadable(&rev.Manifest) != nil {
+		return
+	}
+
 	onDisk := r.store.HasRevision(rev)
 	if (!onDisk || to == perigee.Warm) && r.checkCanRun(rev) != nil {
 		return

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -97,7 +98,12 @@ func (r *Rollouts) On(v *perigee.View, fn *perigee.Function, id perigee.NodeID) 
 	if p == nil {
 		return fn
 	}
-	return r.Of(v, fn).On(fn, p)
+
+	assigned := r.Of(v, fn).On(fn, p)
+	if feature.IsBelow(p, max(feature.NeededBy(fn), feature.NeededBy(assigned))) {
+		return nil
+	}
+	return assigned
 }
 
 // canaryPassedOnOtherNodes reports whether the live revision has passed on other nodes, so that this node can skip the

@@ -27,6 +27,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // Version is the format that this release writes, and the only one it reads.
@@ -184,7 +185,14 @@ func (r *Record) Open() (Payload, error) {
 	if p == nil {
 		return nil, fmt.Errorf("decode record payload: unknown kind %.40q", r.Kind)
 	}
-	if err := payloadDecMode.Unmarshal(r.Payload, p); err != nil {
+
+	// A later release may change the type of a key, which the decoder then skips. Without the rest of such a revision,
+	// a node would serve the one that it has replaced.
+	err := payloadDecMode.Unmarshal(r.Payload, p)
+	if rev, ok := p.(*Revision); ok && rev.Manifest.FeatureLevel > feature.Level {
+		return p, nil
+	}
+	if err != nil {
 		return nil, fmt.Errorf("open %s record: %w", r.Kind, err)
 	}
 	return p, nil

@@ -71,6 +71,7 @@ type Local struct {
 	UpgradeFailure   string
 	Disk             string // "" if the disk is fine
 	CorruptFiles     int
+	UnknownRecords   int
 	Quarantined      []gossip.QuarantinedRecord
 	OverfullWarnings []string
 

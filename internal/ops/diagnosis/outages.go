@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -107,9 +108,10 @@ func (s *Snapshot) functionUnavailableWarning(fn *perigee.Function, bundleMissin
 	return nil
 }
 
-// whyNoNodeCanRun returns the cause and the remedy if fn needs the sandbox service and has no replica, and otherwise "".
+// whyNoNodeCanRun returns the cause and the remedy if fn needs the sandbox service or a later release and has no
+// replica, and otherwise "".
 func whyNoNodeCanRun(v *perigee.View, fn *perigee.Function) string {
-	if !fn.Live.Manifest.NeedsSandbox() {
+	if !fn.Live.Manifest.NeedsSandbox() && !feature.TooNew(fn) {
 		return ""
 	}
 	plan := placement.NewPlanner(v).Plan(fn)

@@ -133,7 +133,7 @@ func (s *Snapshot) deployProblems() (out []admin.Problem) {
 				fmt.Sprintf("the traffic split of %s is paused because %s", fn.Name, split.Reason)))
 		}
 	}
-	return slices.Concat(out, refusedStoreProblems(s.View), privateFunctionProblems(s.View), passwordProblems(s.View), unsupportedManifestProblems(s.View), s.queueExemptionProblems())
+	return slices.Concat(out, refusedStoreProblems(s.View), privateFunctionProblems(s.View), passwordProblems(s.View), unsupportedManifestProblems(s.View), s.refusedFunctionProblems(), s.queueExemptionProblems())
 }
 
 // unsupportedManifestProblems reports the running nodes that have joined, or were downgraded, after the deploy of a function that
@@ -144,6 +144,9 @@ func unsupportedManifestProblems(v *perigee.View) (out []admin.Problem) {
 		var names []string
 		var key string
 		if p.State != perigee.NodeAlive || p.Manifests == 0 { // its level may not have arrived yet
+			continue
+		}
+		if feature.Supports(p, feature.StatedLevels) { // see refusedFunctionProblems
 			continue
 		}
 		if len(withCells) > 0 && !feature.Supports(p, feature.Cells) {

@@ -161,6 +161,9 @@ func (s *Snapshot) quarantineWarnings() (out []string) {
 	for _, a := range s.Quarantined {
 		out = append(out, "record "+a.Record.Short()+" is quarantined on "+string(s.Self.ID)+" because this release fails to read it ("+a.Why+"): report a bug and attach the file from state/aside")
 	}
+	if s.UnknownRecords > 0 {
+		out = append(out, fmt.Sprintf("%s cannot read %d of its metadata records, which a later release has written, so it keeps all code that they may need: upgrade it", s.Self.ID, s.UnknownRecords))
+	}
 	return out
 }
 

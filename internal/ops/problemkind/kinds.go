@@ -284,8 +284,8 @@ var All = []Kind{
 	},
 	{
 		Name:        "manifest_unsupported",
-		Severity:    "warning",
-		Description: "A node's release is too old for a deployed function, so requests through that node may fail.",
+		Severity:    "critical or warning",
+		Description: "A node's release is too old for a deployed function. From 0.8, the node refuses that function, which is critical. Requests through an earlier release may fail.",
 	},
 	{
 		Name:        "instance_failing",

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -87,9 +88,10 @@ func ForFunction(v *perigee.View, fn *perigee.Function, rollout func(*perigee.Vi
 }
 
 // Active returns the triggers that fire now. A trigger that the canary adds, changes or removes is paused
-// until the canary run is decided, because the canary may be the only running instance.
+// until the canary run is decided, because the canary may be the only running instance. The triggers of a
+// revision that needs a later release never fire.
 func (s FunctionTriggers) Active() []Trigger {
-	if s.ServingRevision == nil {
+	if s.ServingRevision == nil || s.ServingRevision.Manifest.FeatureLevel > feature.Level {
 		return nil
 	}
 	return slices.DeleteFunc(FromManifest(&s.ServingRevision.Manifest), func(t Trigger) bool {

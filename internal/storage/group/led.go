@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // Led returns the functions whose state this node serves as the primary, each with the ID of its group. The ID changes when
@@ -109,7 +110,8 @@ type LedTracker struct {
 }
 
 // Functions returns the functions whose primary is this node. It omits a function once after its database was replaced, so
-// that the caller restarts its work and forgets its positions in the old database.
+// that the caller restarts its work and forgets its positions in the old database. It also omits those that need a later
+// release, whose queues could otherwise be taken for removed ones.
 func (t *LedTracker) Functions(v *perigee.View) (functions []string) {
 	led := map[string]uint64{}
 	if t.Led != nil {
@@ -122,6 +124,9 @@ func (t *LedTracker) Functions(v *perigee.View) (functions []string) {
 		}
 	}
 	for function, id := range led {
+		if feature.TooNew(v.Desired.Functions[function]) {
+			continue
+		}
 		if before, ok := t.last[function]; !ok || before == id {
 			functions = append(functions, function)
 		}

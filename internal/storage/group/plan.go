@@ -93,6 +93,10 @@ func (p memberPlanner) targetMembership() replica.Target {
 		t.Forbidden = nil
 		return t
 	}
+	if feature.TooNew(fn) {
+		return p.handOverOnly(candidates)
+	}
+
 	// A removed node can no longer vote, so nothing is gained by keeping it.
 	t.Overlap = len(t.Forbidden) > 0 && !slices.ContainsFunc(t.Forbidden, func(id perigee.NodeID) bool { return p.view.Desired.Revoked[id] })
 	size := min(len(candidates), 3)
@@ -109,6 +113,28 @@ func (p memberPlanner) targetMembership() replica.Target {
 			t.Voters = append(t.Voters, c.ID)
 		} else {
 			t.Learners = append(t.Learners, c.ID)
+		}
+	}
+	return t
+}
+
+// handOverOnly is the target of a leader whose release is too old for the function. It may misread the placement, so it
+// neither adds nor removes a member, and only passes the leadership to one that can decide.
+func (p memberPlanner) handOverOnly(candidates []replicaCandidate) replica.Target {
+	t := replica.Target{WaitForLearner: !p.asyncReplication}
+	i := slices.IndexFunc(candidates, func(c replicaCandidate) bool { return c.isMember && c.canLead })
+	if i < 0 {
+		return t
+	}
+
+	t.Leader = candidates[i].ID
+	for j := range p.status.Members {
+		switch m := &p.status.Members[j]; {
+		case p.status.Member(m.Node) != m: // a lost replica whose replacement is on the same node
+		case m.Node == t.Leader, m.Voter && p.status.Voters() > 1:
+			t.Voters = append(t.Voters, m.Node)
+		default:
+			t.Learners = append(t.Learners, m.Node)
 		}
 	}
 	return t
@@ -156,8 +182,14 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 		}
 	}
 
+	level := feature.NeededBy(p.view.Desired.Functions[p.key.Function])
 	for i := range list {
-		list[i].clockDiffers = clockDiffers(p.view.Observed.Nodes[list[i].ID])
+		peer := p.view.Observed.Nodes[list[i].ID]
+		list[i].clockDiffers = clockDiffers(peer)
+
+		if feature.IsBelow(peer, level) { // the primary runs the triggers
+			list[i].canLead = false
+		}
 	}
 	p.markAvoided(list)
 	return list

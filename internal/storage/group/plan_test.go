@@ -43,6 +43,9 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 		{name: "an operator overrules a callee", nodes: "fra-1:member mad-1:member", preferred: "fra-1", chooser: store.ChosenByOperator, single: true, callee: "mad", want: "fra-1 [fra-1] [mad-1]"},
 		{name: "a callee does not bind other state", nodes: "fra-1:member mad-1:member", callee: "mad", want: "fra-1 [fra-1] [mad-1]"},
 		{name: "a forbidden leader", nodes: "wdc-1:member mad-1:member", want: "mad-1 [mad-1] []"},
+		{name: "a leader that is too old only hands over", nodes: "fra-1:member ams-1:member mad-1:member:later fra-2:later", want: "mad-1 [ams-1 fra-1 mad-1] []"},
+		{name: "a leader that is too old adds no member", nodes: "fra-1:member fra-2:later", want: " [] []"},
+		{name: "a node that is too old does not get the lead back", nodes: "ams-1:member:current fra-1:member", preferred: "fra-1", want: "ams-1 [ams-1] [fra-1]"},
 		{name: "nowhere to go", nodes: "wdc-1:member", want: " [] []"},
 	} {
 		policy := perigee.Policy{Residency: []string{"eu"}, Survive: tt.survive, Callers: []perigee.CallerRule{{From: []string{"syd"}, Run: []string{"fra", "ams", "mad"}}}}
@@ -58,7 +61,7 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 			flags := strings.Split(node, ":")
 			has := func(flag string) bool { return slices.Contains(flags, flag) }
 			peer := &perigee.Peer{NodeClaims: claims(perigee.NodeID(flags[0])), State: perigee.NodeAlive, Row: perigee.Row{Full: has("full"), Version: "x", Manifests: uint32(feature.RaftGroups)}}
-			m := replica.Member{Node: peer.ID}
+			m := replica.Member{Node: peer.ID, Voter: true}
 			switch {
 			case has("b"):
 				peer.Zone = "b"
@@ -66,6 +69,10 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 				peer.Revisions = map[perigee.RevisionID]perigee.Warmth{live.ID: perigee.Warm}
 			case has("old"):
 				peer.Manifests--
+			case has("current"):
+				peer.Manifests, live.Manifest.FeatureLevel = feature.Level, feature.Level
+			case has("later"):
+				peer.Manifests, live.Manifest.FeatureLevel = feature.Level+1, feature.Level+1
 			case has("dead"):
 				peer.State = perigee.NodeDead
 			case has("silent"):

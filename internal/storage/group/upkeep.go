@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
@@ -35,6 +36,10 @@ func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Tim
 		}
 	}
 
+	if r.needsLaterRelease(v, KeyOf(g)) { // a store may only seem to be undeclared
+		return next
+	}
+
 	if g.Status().Settings.Restore.Pending {
 		if !r.OnHold(v, g) {
 			r.finishRestore(g)
@@ -60,11 +65,21 @@ func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Tim
 	return next
 }
 
+// needsLaterRelease reports whether this release cannot read one of the manifests that apply to a group's data.
+func (s *Service) needsLaterRelease(v *perigee.View, key Key) bool {
+	fn := v.Desired.Functions[key.Function]
+	fallback := s.cfg.Fallback(v, fn)
+	return feature.TooNew(fn) || (fallback != nil && fallback.FeatureLevel > feature.Level)
+}
+
 // cleanUp deletes damaged copies that are no longer needed, and lets each Kind clean up.
 func (s *Service) cleanUp(ctx context.Context, st *Storage) {
 	unused, err := st.Replicas.Unused()
 	v := s.cfg.View()
 	for _, stored := range unused {
+		if s.needsLaterRelease(v, KeyNamed(stored.Name)) {
+			continue
+		}
 		if s.isExpiredDamagedCopy(v, stored) || s.isRedundant(v, stored) ||
 			isAbandonedAttempt(stored) || isVacantPredecessor(v, stored) {
 			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
