@@ -30,8 +30,3 @@ func (n *Node) runRestore(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
-
-// bundleAwaitsRestore reports whether a revision's bundle may still have to come from a backup, which can take days.
-func (n *Node) bundleAwaitsRestore(v *perigee.View, rev *perigee.Revision) bool {
-	return n.membership.Epoch > 1 && !n.restores.BundleAvailable(v, rev)
-}

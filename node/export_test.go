@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/state"
@@ -47,3 +48,6 @@ func FilesOf(n *Node) *pagefile.Service { return n.files }
 
 // SetHandedOver makes a node refuse requests as it does during an upgrade.
 func SetHandedOver(n *Node, handedOver bool) { n.handedOver.Store(handedOver) }
+
+// GossipOf returns a node's replica of the cluster metadata.
+func GossipOf(n *Node) *gossip.Gossip { return n.gossip }

@@ -111,8 +111,8 @@ func (r *readiness) markDraining() time.Time {
 // checkReady returns an error if the node should not receive traffic.
 //
 // The node must load all its planned functions once, at startup. Later deploys do not affect readiness, because a new
-// revision is warm on some node before it goes live and requests are routed there. A revision that fails to load does
-// not affect readiness either, since that would take the node's other functions out of service.
+// revision is warm on some node before it goes live and requests are routed there. A revision that fails to load, or
+// that no node has, does not affect readiness either, since that would take the node's other functions out of service.
 func (n *Node) checkReady() error {
 	v := n.View()
 	n.readiness.mu.Lock()
@@ -211,13 +211,20 @@ func (n *Node) countLoadedFunctions(v *perigee.View) (loaded, total int, missing
 			continue
 		}
 		total++
-		if shown[id] < want && n.replicator.LastError(id) == nil && !n.bundleAwaitsRestore(v, fn.Live) {
+		if shown[id] < want && n.replicator.LastError(id) == nil && !n.isCodeMissing(v, fn.Live) {
 			missing = fmt.Errorf("function %s is not %s here yet", name, want)
 		} else {
 			loaded++
 		}
 	}
 	return loaded, total, missing
+}
+
+// isCodeMissing reports whether no running node has a revision's bundle. It may be lost, or take days to come from a backup.
+// Except after a restore, the peers first get time to say what they have.
+func (n *Node) isCodeMissing(v *perigee.View, rev *perigee.Revision) bool {
+	peersAreKnown := n.membership.Epoch > 1 || time.Since(n.readiness.startedAt) >= startupSyncTimeout
+	return peersAreKnown && !n.restores.BundleAvailable(v, rev)
 }
 
 // hasMembershipRecord reports whether this node has received its own membership record.
