@@ -1,21 +1,17 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
@@ -155,29 +151,6 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 	case <-time.After(upgradeProgramCheckTimeout):
 		return errors.New("upgrade: another upgrade is in progress, or the node is stopping")
 	}
-}
-
-// checkUpgradeProgram runs a program with --check to verify that it would start with this node's settings and data.
-func (n *Node) checkUpgradeProgram(ctx context.Context, program string) error {
-	ctx, cancel := context.WithTimeout(ctx, upgradeProgramCheckTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, program, append(n.cfg.Command[1:len(n.cfg.Command):len(n.cfg.Command)], "--check")...)
-	cmd.Args[0] = os.Args[0]
-	withCells := feature.FunctionsWithCells(n.View())
-	if len(withCells) > 0 {
-		cmd.Args = append(cmd.Args, fmt.Sprint("--min-level=", feature.Cells))
-	}
-	out, err := cmd.CombinedOutput()
-	if err == nil {
-		return nil
-	}
-	if len(withCells) > 0 && bytes.Contains(out, []byte("--min-level")) { // earlier releases reject the flag itself
-		return fmt.Errorf("upgrade: %s is too old for the cluster, because %s has placed Durable Objects in several cells, so nothing was changed: use release %s or later", program, withCells[0], perigee.Version)
-	}
-	if output := bytes.TrimSpace(out[:min(len(out), maxErrorOutputBytes)]); len(output) > 0 {
-		err = fmt.Errorf("%w: %s", err, output)
-	}
-	return fmt.Errorf("upgrade: %s would not start, so nothing was changed: %w", program, err)
 }
 
 // rejectAfterHandover rejects requests once the data directory has been handed over to a new process.
