@@ -107,7 +107,7 @@ bin/clients/package.json: internal/test/protocols/testdata/package.json
 	cd $(@D) && PATH="$$PWD/tools/bin:$$PATH" npm install --ignore-scripts --no-audit --no-fund || { rm $(CURDIR)/$@; false; }
 
 .PHONY: test-compat
-test-compat: bin/perigee bin/seaweedfs/bin/weed ## check that the APIs and data of earlier releases still work (Linux; needs curl, jq, openssl, python3, runc, tini and micromamba)
+test-compat: bin/perigee bin/seaweedfs/bin/weed bin/v8/workerd ## check that the APIs and data of earlier releases still work (Linux; needs curl, jq, openssl, python3, runc, tini, npm and micromamba)
 	internal/test/compat/run.sh
 
 .PHONY: test-releases

@@ -62,13 +62,13 @@ D=$(mktemp -d); "$P" cluster init --region fra --dir "$D" --listen $NET.5:7443 >
 sed 's,^data_dir = .*,data_dir = "data",' "$HERE/testdata/fn/node.toml" > "$D/node.toml"
 if out=$("$P" node run --check --config "$D/node.toml" 2>&1); then fine "a node.toml with every key is accepted"; else fault "a node.toml with every key: $out"; fi
 printf '[default]\naws_access_key_id = dummy\naws_secret_access_key = dummy\n' > "$D/media.credentials"
-for r in ${COMMIT[0.2]} ${COMMIT[0.4]} ${COMMIT[0.5]}; do
+for r in ${COMMIT[0.2]} ${COMMIT[0.4]} ${COMMIT[0.5]} ${COMMIT[0.7]}; do
 	cat "$HERE/testdata/fn/$r/node.toml" > "$D/node.toml"
 	if out=$("$P" node run --check --config "$D/node.toml" 2>&1); then fine "$r: its keys of node.toml are accepted"; else fault "$r: its keys of node.toml: $out"; fi
 done
 # Some keys are mutually exclusive, so there are several manifests. A tariff with every key was read by surface.sh.
 for m in ${COMMIT[0.2]}/{stateful,site,source} ${COMMIT[0.3]}/{private,assets,lambda,worker} ${COMMIT[0.4]}/{module,source} ${COMMIT[0.5]}/{container,source} \
-	${COMMIT[0.6]}/{container,background,source}; do
+	${COMMIT[0.6]}/{container,background,source} ${COMMIT[0.7]}/source; do
 	mkdir -p "$D/$m/public"; cp "$HERE/testdata/fn/env.wasm" "$D/$m/f.wasm"; cp "$HERE/testdata/fn/keeper.ts" "$D/$m/"; echo . > "$D/$m/public/index.html"; cp "$HERE/testdata/fn/$m.toml" "$D/$m/perigee.toml"
 	case $m in
 	*/lambda) cp "$HERE/testdata/fn/${COMMIT[0.3]}/lambda.js" "$D/$m/" ;;
@@ -77,5 +77,6 @@ for m in ${COMMIT[0.2]}/{stateful,site,source} ${COMMIT[0.3]}/{private,assets,la
 	esac
 	if out=$("$P" check "$D/$m" 2>&1); then fine "the manifest $m.toml is accepted"; else fault "the manifest $m.toml: $out"; fi
 done
+if out=$("$P" check "$HERE/testdata/fn/${COMMIT[0.7]}/inbox" 2>&1); then fine "the keys for mail and bindings are accepted"; else fault "the keys for mail and bindings: $out"; fi
 rm -rf "$D"
 echo "$FAILED faults"; [ "$FAILED" -eq 0 ]

@@ -4,18 +4,8 @@
 # that both versions have written. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
 old=$(release_program "${COMMIT[0.5]}" "$SRC") || exit 2
-WEED=${WEED:-$SRC/bin/seaweedfs/bin/weed} FUNCTIONS=(shop chat) SHARE_CODE=1 SANDBOX=
-for tool in "$WEED" runc tini-static; do type -P "$tool" > /dev/null || die "$tool is not installed"; done
-
-# start_sandbox BINARY starts the service that all nodes share, and fails if it exits.
-start_sandbox() {
-	mkdir -p sandbox
-	"$1" sandbox --development --dir "$WORK/sandbox/layers" --socket "$WORK/sandbox/socket" > sandbox/log 2>&1 &
-	PIDS+=($!); echo $! > sandbox/pid
-	retry is_sandbox_ready_or_gone
-	grep -q 'is ready' sandbox/log
-}
-is_sandbox_ready_or_gone() { grep -q 'is ready' sandbox/log || has_exited "$(cat sandbox/pid)"; }
+WEED=${WEED:-$SRC/bin/seaweedfs/bin/weed} FUNCTIONS=(shop chat) SHARE_CODE=1
+[ -x "$WEED" ] || die "$WEED is not installed"
 
 make_box() {
 	mkdir -p box/app image; cp "$HERE/testdata/fn/${COMMIT[0.5]}/box/perigee.toml" box; echo added > box/app/file
@@ -54,27 +44,11 @@ lost() { call "$1" shop /read | sort > stored && sort -u expected | comm -23 - s
 deploy_all() { local function; for function in "${FUNCTIONS[@]}"; do retry cli "$1" deploy "$function" --rollout all --timeout 9m; done; }
 sign() { retry query "$1" .path blob sign shop files "${@:2}" --expires 24h; }
 await_backup() { becomes '["vault",null]' query "$1" '[.destinations[].service, .uncovered]' backup status --wait 2m; }
-await_replicas() {
-	becomes true query ams 'all(.homes[], .cells[]; .replication | .changing != true and (.replicas | length > 1 and all(.current)))' state ls
-}
 
 # verify BINARY SOURCE [FLAG…] requires that a backup has intact data of the functions with cells.
 verify() {
 	retry run_program "$1" --config ams/node.toml --key operator.key backup verify "${@:2}" --region ams
 	grep -q "^$CELL " <<< "$OUT" && grep -q '^chat@1001 ' <<< "$OUT" || fail "the backup lacks a cell: $OUT"
-}
-
-# during_writes LABEL COMMAND… runs a command while every node writes.
-during_writes() {
-	local writer node n=0
-	rm -f stop
-	until [ -e stop ]; do
-		for node in "${NODES[@]}"; do write "$node" "during-$1-$((n += 1))" > /dev/null 2>&1 || true; done
-		sleep 0.5
-	done & writer=$!; PIDS+=("$writer")
-	retry has_lines expected $(($(wc -l < expected) + 1))
-	"${@:2}"
-	touch stop; wait "$writer"
 }
 
 # check_data LETTER writes through every node, and compares everything. The letters must ascend.
@@ -137,13 +111,8 @@ check_undo_point() {
 step "the old release creates three nodes and deploys the functions"
 mkdir s3; compile s3/server s3.go
 s3/server "$WEED" "$WORK/s3" > s3/endpoint & PIDS+=($!)
-if start_sandbox "$old"; then
-	SANDBOX=1; FUNCTIONS+=(box); make_box
-elif grep -qE 'modprobe|need Linux' sandbox/log || ! unshare --map-root-user --net --pid --fork --mount-proc true; then
-	echo "note: containers are not checked, because the kernel cannot run them: $(tail -1 sandbox/log)"
-else
-	fail "the sandbox service does not start: $(tail -3 sandbox/log)"
-fi
+start_sandbox_if_supported "$old"
+if [ -n "$SANDBOX" ]; then FUNCTIONS+=(box); make_box; fi
 cp -r "$HERE/testdata/fn/${COMMIT[0.4]}/shop" .; cp -r "$HERE/testdata/fn/${COMMIT[0.4]}/cells" chat
 printf 'name = "chat"\nsource = "index.js"\n[objects.Room]\nbindings = ["ROOMS"]\n' > chat/perigee.toml
 for function in "${FUNCTIONS[@]}"; do printf '[placement]\nwarm = { fra = 1, ams = 1, lon = 1 }\n' >> "$function/perigee.toml"; done
@@ -175,14 +144,14 @@ await_replicas
 
 JUDGING=1
 step "ams, the primary, is upgraded with \`node upgrade\` during writes: each version continues the backup of the other"
-during_writes ams upgrade_in_place ams
+writing_everywhere ams upgrade_in_place ams
 check_on ams b; check_undo_point
 check_on fra c; verify "$old" s3:vault
 step "the new release deploys the unchanged projects to the old nodes"
 deploy_all ams
 step "fra, the primary, is killed during writes, and lon, which leads a cell, is stopped"
-await_replicas; during_writes fra upgrade_after KILL fra
-await_replicas; during_writes lon upgrade_after TERM lon
+await_replicas; writing_everywhere fra upgrade_after KILL fra
+await_replicas; writing_everywhere lon upgrade_after TERM lon
 if [ -n "$SANDBOX" ]; then
 	end sandbox; start_sandbox "$NEW" || fail "the new sandbox service does not start: $(tail -3 sandbox/log)"
 	expect '[]' query ams '["runtime", "limits", "users"] - keys' sandbox --check --socket "$WORK/sandbox/socket"

@@ -46,6 +46,17 @@ deploy_all() {
 	RELEASE_RUNS=$(grep -c /seed origin.log || true)
 }
 
+# add_site_and_v8 gives the project "rules" the release's own module for sites, and copies the Worker to run it on V8.
+add_site_and_v8() {
+	run_program "$old" new template --lang site > /dev/null; cp template/site.wasm projects/rules/
+	start_v8 "$old"
+	[ -n "$SANDBOX" ] || return 0
+	cp -r projects/worker projects/v8
+	sed -i 's/"worker"/"v8"/; s/"notes"/"v8-notes"/' projects/v8/*.toml
+	sed -i '1a runtime = "v8"' projects/v8/perigee.toml
+	sed -i 's/++count/count/' projects/v8/index.ts # requests share their globals, so a retry would change the count
+}
+
 record() { # DIRECTORY
 	local project
 	mkdir "$1"; echo "the release line ran $RELEASE_RUNS times" > "$1/deploy"
@@ -57,11 +68,13 @@ step "$RELEASE deploys the projects, and they answer"
 cp -r "$HERE/testdata/projects" .
 [ ! -d "$HERE/testdata/fn/$RELEASE/projects" ] || cp -r "$HERE/testdata/fn/$RELEASE/projects" . # these need that release
 cp "$SRC/internal/cli/devcluster/testdata/spin.wasm" projects/rust/; cp "$SRC/runtime/abi/cgi/testdata/upper.wasm" projects/cgi/
+[ "$RELEASE" != "${COMMIT[0.7]}" ] || add_site_and_v8
 sed -i "s/ORIGIN/$ORIGIN/" projects/*/perigee.toml
 HOME=$REAL_HOME python3 "$HERE/testdata/origin.py" "${IP[ams]}" 9000 2>> origin.log & PIDS+=($!)
 "$old" cluster init --region ams --dir ams --domain fn.example.com $(flags ams) > /dev/null || fail "cluster init failed"
 cp ams/operator.key .
 printf 'outbound_allow = ["%s"]\ntrusted_proxies = ["%s"]\ntrial_time = "100ms"\n' "$ORIGIN" "${IP[ams]}" >> ams/node.toml
+[ -z "$SANDBOX" ] || echo "containers.socket = '$WORK/sandbox/socket'" >> ams/node.toml
 run_node ams "$old"; retry curl -sf "http://$ORIGIN/"
 deploy_all released; record released
 for project in worker server lambda wsgi go; do grep -q 'the origin got GET' released/$project || fail "$project does not reach its origin"; done

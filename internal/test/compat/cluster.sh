@@ -2,7 +2,7 @@
 # The script's first argument is the checkout. Sourcing this file changes to a scratch directory.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 SRC=$(cd "${1:-$PWD}" && pwd); NEW=${BIN:-$SRC/bin/perigee}; [ -x "$NEW" ] || die "$NEW does not exist: run make build"
-NODES=(fra ams lon) RETRY_TIMEOUT=${RETRY_TIMEOUT:-300} STEP= JUDGING= SHARE_CODE=
+NODES=(fra ams lon) RETRY_TIMEOUT=${RETRY_TIMEOUT:-300} STEP= JUDGING= SHARE_CODE= SANDBOX=
 declare -A IP=([fra]=$NET.21 [ams]=$NET.22 [lon]=$NET.23) PROGRAM=()
 TMPDIR=/tmp scratch # in a long path, a node puts its admin socket elsewhere
 trap end_all EXIT
@@ -46,18 +46,66 @@ join_others() { # BINARY: joins fra and lon to ams
 	for node in fra lon; do retry query ams .token token create --region $node; run_node $node "$1" --join "$OUT" $(flags $node); done
 }
 
-upgrade_in_place() {
-	local before pid; before=$(cat "$1/pid")
-	link_code "$1" "$NEW"
-	pid=$(query "$1" .pid node upgrade "$NEW") || fail "node upgrade failed"
-	PIDS+=("$pid"); echo "$pid" > "$1/pid"; PROGRAM[$1]=$NEW
+upgrade_in_place() { # NODE [BINARY]
+	local binary=${2:-$NEW} before pid; before=$(cat "$1/pid")
+	link_code "$1" "$binary"
+	pid=$(query "$1" .pid node upgrade "$binary") || fail "node upgrade failed"
+	PIDS+=("$pid"); echo "$pid" > "$1/pid"; PROGRAM[$1]=$binary
 	retry has_exited "$before" # until then, it may still serve requests
 }
 has_exited() { ! kill -0 "$1"; }
-upgrade_after() { end "$WORK/$2" "$1" 2> /dev/null; run_node "$2" "$NEW"; } # SIGNAL NODE
+upgrade_after() { end "$WORK/$2" "$1" 2> /dev/null; run_node "$2" "${3:-$NEW}"; } # SIGNAL NODE [BINARY]
 
 is_primary_or_moves() { prints "$2-1" query "$2" ".homes.$1.replication.primary" state ls "$1" || { cli "$2" state move "$1" "$2-1"; false; }; }
 has_lines() { [ "$(wc -l < "$1")" -ge "$2" ]; }
+
+await_replicas() {
+	becomes true query ams 'all(.homes[], .cells[]; .replication | .changing != true and (.replicas | length > 1 and all(.current)))' state ls
+}
+
+# writing_everywhere LABEL COMMAND… runs a command while the check's function `write NODE KEY` runs on every node.
+# That function appends each acknowledged key to the file "expected".
+writing_everywhere() {
+	local writer node n=0
+	rm -f stop
+	until [ -e stop ]; do
+		for node in "${NODES[@]}"; do write "$node" "during-$1-$((n += 1))" > /dev/null 2>&1 || true; done
+		sleep 0.5
+	done & writer=$!; PIDS+=("$writer")
+	retry has_lines expected $(($(wc -l < expected) + 1))
+	"${@:2}"
+	touch stop; wait "$writer"
+}
+
+# start_sandbox BINARY starts the service that all nodes share, and fails if it exits.
+start_sandbox() {
+	mkdir -p sandbox
+	"$1" sandbox --development --dir "$WORK/sandbox/layers" --socket "$WORK/sandbox/socket" > sandbox/log 2>&1 &
+	PIDS+=($!); echo $! > sandbox/pid
+	retry is_sandbox_ready_or_gone
+	grep -q 'is ready' sandbox/log
+}
+is_sandbox_ready_or_gone() { grep -q 'is ready' sandbox/log || has_exited "$(cat sandbox/pid)"; }
+
+# start_sandbox_if_supported BINARY sets SANDBOX, unless the kernel cannot run containers.
+start_sandbox_if_supported() {
+	local tool
+	for tool in runc tini-static; do type -P "$tool" > /dev/null || die "$tool is not installed"; done
+	if start_sandbox "$1"; then
+		SANDBOX=1
+	elif grep -qE 'modprobe|need Linux' sandbox/log || ! unshare --map-root-user --net --pid --fork --mount-proc true; then
+		echo "note: containers and V8 are not checked, because the kernel cannot run them: $(tail -1 sandbox/log)"
+	else
+		fail "the sandbox service does not start: $(tail -3 sandbox/log)"
+	fi
+}
+
+# start_v8 BINARY provides workerd and the sandbox service to the nodes that start afterwards.
+start_v8() {
+	export PERIGEE_WORKERD=${PERIGEE_WORKERD:-$SRC/bin/v8/workerd}
+	[ -x "$PERIGEE_WORKERD" ] || die "$PERIGEE_WORKERD is not installed"
+	start_sandbox_if_supported "$1"
+}
 
 # link_code NODE BINARY spares the node from compiling the language engines, if the check has set SHARE_CODE.
 link_code() { [ -z "$SHARE_CODE" ] || share_code "$2" "$WORK/$1"; }

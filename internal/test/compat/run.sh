@@ -31,6 +31,8 @@ backup=$!
 behaviour=$!
 RELEASE=${COMMIT[0.6]} check 127.0.39 forks-kept behaviour-kept &
 forks=$!
+RELEASE=${COMMIT[0.7]} check 127.0.40 way-back behaviour-kept &
+back=$!
 check 127.0.34 usage-upgrade mixed api-kept old-data-opens || FAILED=1
-for pid in $state $cluster $stores $backup $behaviour $forks; do wait "$pid" || FAILED=1; done
+for pid in $state $cluster $stores $backup $behaviour $forks $back; do wait "$pid" || FAILED=1; done
 exit $FAILED

@@ -1,0 +1,3 @@
+export default {
+  email: (message) => message.forward('team@example.org'),
+};

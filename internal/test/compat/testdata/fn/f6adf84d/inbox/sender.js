@@ -1,0 +1,3 @@
+export default {
+  send: (message) => console.log(message.to),
+};

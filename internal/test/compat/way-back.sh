@@ -1,0 +1,113 @@
+#!/bin/bash
+# way-back.sh [CHECKOUT] gives three nodes of release 0.7 every kind of store, a cell, a continuous backup, an open incident,
+# and a function on V8 with a password, a wildcard and a redirect. It takes them to CHECKOUT/bin/perigee and back, one at a
+# time and during writes. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
+. "$(dirname "$0")/cluster.sh"
+old=$(release_program "${COMMIT[0.7]}" "$SRC") || exit 2
+too_old=$(release_program "${COMMIT[0.6]}" "$SRC") || exit 2
+WEED=${WEED:-$SRC/bin/seaweedfs/bin/weed} FUNCTIONS=(shop club pager) SHARE_CODE=1 PASSWORD=correct-horse-battery LETTERS=
+[ -x "$WEED" ] || die "$WEED is not installed"
+
+call() { curl -sSf -m 60 -H "Host: $2.fn.example.com" "http://${IP[$1]}:8080$3"; } # NODE FUNCTION PATH
+visit() { curl -sSk -m 60 --resolve "$2:8443:${IP[$1]}" "${@:4}" "https://$2:8443$3"; } # NODE HOST PATH [CURL_FLAG…]
+status_of() { visit "$@" / -o /dev/null -w '%{http_code}'; }
+as_member() { visit "$1" www.club.example.org "$2" -f -u "member:$PASSWORD"; }
+write() { prints ok call "$1" shop "/write?key=$2" && echo "$2" >> expected; } # NODE KEY
+lost() { call "$1" shop /read | sort > stored && sort -u expected | comm -23 - stored; }
+deploy() { retry cli ams deploy "$1" --rollout all --timeout 9m; }
+deploy_all() { local function; for function in "${FUNCTIONS[@]}"; do deploy "$function"; done; }
+await_backup() { retry cli ams backup status --wait 2m; }
+incidents() { call ams pager / | sed -n "s/^secret_missing $1 //p" | grep .; } # STATE
+
+configure() { # NODE
+	cat >> "$1/node.toml" <<- END
+		trial_time = "100ms"
+		s3_services = [{ name = "vault", region = "fra", endpoint = "$ENDPOINT", bucket = "media", prefix = "perigee", credentials = "$WORK/s3/credentials" }]
+		${SANDBOX:+containers.socket = '$WORK/sandbox/socket'}
+	END
+}
+
+# check_on NODE LETTER makes the node the primary, writes through every node, and compares everything. The letters must ascend.
+check_on() {
+	local node
+	await_replicas; retry is_primary_or_moves shop "$1"; retry is_primary_or_moves club "$1"
+	LETTERS+=$2; retry as_member "$1" "/send?key=$2"
+	for node in "${NODES[@]}"; do
+		retry write "$node" "$2-$node"
+		expect "" lost "$node"
+		becomes "$LETTERS" as_member "$node" /done
+		expect 401 status_of "$node" www.club.example.org
+		expect 308 status_of "$node" old.example.org
+	done
+	expect "$DUE" call "$1" shop '/due?key=lobby'
+}
+
+# check_refusal BINARY FUNCTION requires that ams refuses to change to a binary, and names the function as the reason.
+check_refusal() {
+	if cli ams node upgrade "$1" > out 2>&1; then fail "the node has changed to a binary that is too old for $2"; fi
+	grep -qw "$2" out || fail "the refusal does not name $2: $(cat out)"
+}
+
+step "the old release creates three nodes and deploys the functions"
+mkdir s3; compile s3/server s3.go
+s3/server "$WEED" "$WORK/s3" > s3/endpoint & PIDS+=($!)
+cp -r "$HERE/testdata/fn/${COMMIT[0.4]}/shop" "$HERE/testdata/fn/${COMMIT[0.7]}/"{club,pager} .
+start_v8 "$old"
+[ -n "$SANDBOX" ] || sed -i '/^runtime/d' club/perigee.toml
+"$old" cluster init --region ams --dir ams --domain fn.example.com $(flags ams) > /dev/null || fail "cluster init failed"
+cp ams/operator.key .
+retry grep http s3/endpoint; ENDPOINT=$OUT
+configure ams; run_node ams "$old"
+for node in fra lon; do
+	retry query ams .token token create --region $node
+	retry "$old" cluster join "$OUT" --dir $node $(flags $node)
+	configure $node; run_node $node "$old"
+done
+becomes 3 query ams length node ls
+retry cli ams backup enable vault --secrets
+cli ams secret set club PASSWORD --dir club <<< "$PASSWORD" > out 2>&1 || fail "secret set: $(cat out)"
+deploy_all
+
+step "the old release fills the stores, and reports an incident"
+mkdir broken; cp "$HERE/testdata/fn/env.wasm" broken/
+printf 'name = "broken"\nwasm = "env.wasm"\nsecrets = ["KEY"]\n' > broken/perigee.toml
+cli ams secret set broken KEY --dir broken <<< value > out 2>&1 || fail "secret set: $(cat out)"
+deploy broken; retry cli ams secret rm broken KEY --yes
+retry is_primary_or_moves shop ams; retry write ams earlier
+retry cli ams objects move shop Room lobby lon-1
+retry call ams shop '/remind?key=lobby&ms=86400000'
+retry call ams shop '/due?key=lobby'; DUE=$OUT; [ -n "$DUE" ] || fail "the alarm was not set"
+check_on ams a
+retry incidents started; INCIDENT=$OUT
+
+JUDGING=1
+step "the nodes are upgraded one at a time, and each version is the primary of the other"
+writing_everywhere up-ams upgrade_in_place ams
+check_on ams b; check_on fra c
+writing_everywhere up-fra upgrade_after KILL fra
+await_replicas; writing_everywhere up-lon upgrade_in_place lon
+check_on lon d
+
+step "the new release deploys each project again, and refuses release 0.6"
+for function in "${FUNCTIONS[@]}"; do printf '[env]\nDEPLOY = "second"\n' >> "$function/perigee.toml"; done
+deploy_all; check_on ams e; await_backup
+check_refusal "$too_old" club
+cli ams secret set broken KEY --dir broken <<< value > out 2>&1 || fail "secret set: $(cat out)"
+expect "$INCIDENT" incidents ended
+retry query ams 'map([.name, .head])' ls; REVISIONS=$OUT
+
+step "the nodes go back one at a time"
+writing_everywhere back-ams upgrade_in_place ams "$old"
+check_on ams f; check_on fra g
+writing_everywhere back-fra upgrade_after KILL fra "$old"
+await_replicas; writing_everywhere back-lon upgrade_in_place lon "$old"
+check_on fra h; check_on lon i
+expect "$REVISIONS" query ams 'map([.name, .head])' ls
+expect "$INCIDENT" incidents started
+
+step "the old release rolls back, and restores the backup that both versions have written"
+retry cli ams rollback club
+await_backup
+retry cli ams restore s3:vault --function shop --yes
+check_on ams j
+finish
