@@ -301,6 +301,11 @@ func dialH2(t *testing.T, p *Proxy, ca *testCA, read bool) *h2 {
 	}
 	t.Cleanup(func() { conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
+	return startH2(conn, read)
+}
+
+// startH2 sends the preface on an open connection.
+func startH2(conn net.Conn, read bool) *h2 {
 	c := &h2{Framer: http2.NewFramer(conn, conn), conn: conn, ended: make(chan struct{})}
 	var b bytes.Buffer
 	enc := hpack.NewEncoder(&b)

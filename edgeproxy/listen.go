@@ -10,8 +10,6 @@ import (
 	"net/http"
 	"time"
 
-	"golang.org/x/net/http2"
-
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 	_ "github.com/perigee-edge/perigee/edgeproxy/xconnect" // WebSockets over HTTP/2
@@ -62,7 +60,7 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 		DisableGeneralOptionsHandler: true, // handle "OPTIONS *" ourselves, so that the response gets a Perigee-Receipt header
 		ErrorLog:                     slog.NewLogLogger(p.log.Handler(), slog.LevelDebug),
 	}
-	p.enforceFrameBudget(server)
+	p.limitHTTP2(server)
 
 	if !withTLS {
 		// plainHTTPHandler redirects to HTTPS if that is configured.
@@ -77,27 +75,6 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 		})
 	}
 	return server
-}
-
-// enforceFrameBudget protects the server against HTTP/2 frame floods; see conn.FrameBudget.
-func (p *Proxy) enforceFrameBudget(server *http.Server) {
-	//lint:ignore SA1019 http.Server does not expose frames
-	h2 := &http2.Server{}
-	//lint:ignore SA1019 as above
-	if err := http2.ConfigureServer(server, h2); err != nil {
-		panic(err) // only an invalid TLS configuration fails, and none is set yet
-	}
-	serve := func(s *http.Server, c net.Conn, h http.Handler, prefaced bool) {
-		ctx := h.(interface{ BaseContext() context.Context }).BaseContext() // as in http2.ConfigureServer
-		limited := conn.NewBudgetConn(c, p.cfg.StallTimeout, &conn.SessionOf(ctx).Budget, p.metrics.connsClosedForFrameFlood.Inc, prefaced)
-		limited = flow.NewHTTP2Conn(limited, p.uploadWindows.Open(), prefaced)
-		//lint:ignore SA1019 as above
-		h2.ServeConn(limited, &http2.ServeConnOpts{Context: ctx, Handler: h, BaseConfig: s, SawClientPreface: prefaced})
-	}
-	server.TLSNextProto["h2"] = func(s *http.Server, c *tls.Conn, h http.Handler) { serve(s, c, h, false) }
-	server.TLSNextProto["unencrypted_http2"] = func(s *http.Server, c *tls.Conn, h http.Handler) {
-		serve(s, c.NetConn().(interface{ UnencryptedNetConn() net.Conn }).UnencryptedNetConn(), h, true)
-	}
 }
 
 // serveListener serves one listener until it is closed.

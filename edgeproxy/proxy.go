@@ -54,6 +54,7 @@ type Proxy struct {
 	tunnels           tunnelRegistry
 	primaries         primaryWatches
 	draining          atomic.Bool
+	lacksHTTP2Limits  atomic.Bool
 }
 
 // listener pairs a socket with its HTTP server.

@@ -136,6 +136,7 @@ func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bo
 		v.clientSession = session
 	}
 	v.clientSession.GiveWay(r, v.startedAt) // a very fast HTTP/1 client would starve other connections
+	p.checkHTTP2Limits(r, v.clientSession)
 
 	v.meta = requestMeta{
 		id:          newRequestID(),

@@ -91,6 +91,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 	// IP address.
 	facts.OutboundRefusedAt, facts.OutboundCalls = n.egress.LastRefusal()
 	facts.ConnectionsFullAt, facts.ClientCrowdedAt = n.proxy.RefusedConnections()
+	facts.LacksHTTP2Limits = n.proxy.LacksHTTP2Limits()
 	facts.IssuerFailure, facts.IssuerFailingSince = n.certIssuer.CAProblem(now)
 
 	if n.HTTPSAddr() != "" && !facts.Drill { // a drill orders no certificates

@@ -33,12 +33,17 @@ var errFrameBudgetExhausted = errors.New("the client sent too many HTTP/2 frames
 type FrameBudget struct {
 	tokens     atomic.Int64
 	lastRefill time.Time // time of the last refill; used only by the goroutine that calls spend
+	enforced   bool      // set before the connection's first request
 }
 
 func (t *FrameBudget) init(now time.Time) {
 	t.tokens.Store(frameBudgetBurst)
 	t.lastRefill = now
+	t.enforced = true
 }
+
+// Enforced reports whether a connection from NewBudgetConn charges its frames to the budget.
+func (t *FrameBudget) Enforced() bool { return t.enforced }
 
 // spend deducts n and reports whether the budget covered it.
 func (t *FrameBudget) spend(n int64) bool {

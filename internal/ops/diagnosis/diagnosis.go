@@ -85,6 +85,8 @@ type Local struct {
 	ConnectionsFullAt time.Time      // max_connections or the limit on open files
 	ClientCrowdedAt   time.Time      // max_connections_per_ip
 
+	LacksHTTP2Limits bool // see edgeproxy.Proxy.LacksHTTP2Limits
+
 	// Connections to other nodes
 	Clocks            gossip.Clocks
 	ClockVerdict      clustertime.Verdict

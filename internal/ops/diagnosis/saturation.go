@@ -25,7 +25,7 @@ const (
 
 // saturationWarnings reports the resources that this node is short of, and the functions that hold them.
 func (s *Snapshot) saturationWarnings() []admin.Problem {
-	return slices.Concat(s.cpuSaturation(), s.memorySaturation(), s.outboundSaturation(), s.refusedConnections())
+	return slices.Concat(s.cpuSaturation(), s.memorySaturation(), s.outboundSaturation(), s.refusedConnections(), s.missingHTTP2Limits())
 }
 
 func (s *Snapshot) cpuSaturation() []admin.Problem {
@@ -79,6 +79,15 @@ func (s *Snapshot) refusedConnections() []admin.Problem {
 			"%s has refused connections from an address that reached max_connections_per_ip, which its log names: raise the limit, or list a load balancer in trusted_proxies or proxy_protocol", s.Self.ID)})
 	}
 	return nil
+}
+
+// missingHTTP2Limits reports a gateway whose clients could exhaust its CPUs and memory.
+func (s *Snapshot) missingHTTP2Limits() []admin.Problem {
+	if !s.LacksHTTP2Limits {
+		return nil
+	}
+	return s.ownProblems(admin.ProblemHTTP2Unlimited, admin.SeverityWarning, "perigee node ls", []string{fmt.Sprintf(
+		"%s does not limit the frames and upload buffers of HTTP/2 clients, because the Go release that built it bypasses those limits: build Perigee with a Go release that docs/start/install.md names, and upgrade the node", s.Self.ID)})
 }
 
 // machineAdvice returns the end of a message, unless the cluster has neither machines nor a node.toml to change.

@@ -66,6 +66,14 @@ func TestRefusedCallsAndConnectionsAreReportedForAMinute(t *testing.T) {
 	}
 }
 
+func TestGatewayWithoutHTTP2LimitsIsReported(t *testing.T) {
+	s := &Snapshot{Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
+	s.LacksHTTP2Limits = true
+	if p := s.localWarnings(); len(p) != 1 || p[0].Kind != admin.ProblemHTTP2Unlimited || p[0].Subject.Node != "fra-1" {
+		t.Errorf("got %v", p)
+	}
+}
+
 func TestSimulatedNodeGetsNoAdviceAboutMachines(t *testing.T) {
 	for simulated, want := range map[bool]int{false: 4, true: 0} {
 		s := &Snapshot{Now: time.Now(), Simulated: simulated}

@@ -64,6 +64,11 @@ var All = []Kind{
 		Headline:    Headline{"node %s refuses connections", "%d nodes refuse connections"},
 	},
 	{
+		Name:        "http2_unlimited",
+		Severity:    "warning",
+		Description: "A gateway has served HTTP/2 without its limits on frames and upload buffers, because the Go release that built it bypasses them.",
+	},
+	{
 		Name:        "function_unavailable",
 		Severity:    "critical",
 		Description: "All allowed nodes are down or draining, no node has the code, or the only revision failed.",
