@@ -62,6 +62,7 @@ const ManualAdapterAdvice = `add these two lines to the program instead, and bui
 
 const (
 	minGoVersion     = "go1.26" // the guest package's language version
+	testedGoVersion  = "go1.27" // the newest release that the adapter is tested with; see NEWESTGO in the Makefile
 	guestImportPath  = "github.com/perigee-edge/perigee/guest"
 	lambdaImportPath = "github.com/aws/aws-lambda-go/lambda"
 )
@@ -142,7 +143,7 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	m.UsesSQL = len(drivers) > 0 || b.imports(sqlImportPath)
 	if m.UsesAdapter {
 		if err := b.addStdlibHooks(); err != nil {
-			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.goVersion, err, minGoVersion, ManualAdapterAdvice)
+			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.goVersion, err, testedGoVersion, ManualAdapterAdvice)
 		}
 		if err := b.addAdapter(source); err != nil {
 			return nil, err
@@ -320,8 +321,8 @@ func (b *builder) compile(ctx context.Context) ([]byte, error) {
 	}
 	args := []string{"build", "-buildmode=c-shared", "-trimpath", "-buildvcs=false", "-overlay", overlay, "-o", wasm}
 	if _, err := b.runGo(ctx, slices.Concat(args, b.Flags, []string{"--", b.Package})...); err != nil {
-		if version.Lang(b.goVersion) != minGoVersion {
-			err = fmt.Errorf("%w\nthe adapter for main functions is tested with %s; if the error is not in your code, use that version, or %s", err, minGoVersion, ManualAdapterAdvice)
+		if !version.IsValid(b.goVersion) || version.Compare(version.Lang(b.goVersion), testedGoVersion) > 0 {
+			err = fmt.Errorf("%w\nthe adapter for main functions is tested with %s; if the error is not in your code, use that version, or %s", err, testedGoVersion, ManualAdapterAdvice)
 		}
 		return nil, err
 	}
