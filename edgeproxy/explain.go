@@ -45,7 +45,7 @@ func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks St
 		return e.RouteReport, nil
 	}
 
-	if m := v.protectingManifest(); m != nil && !v.claimsSignature() {
+	if m := protectingManifest(v.view, v.fn, v.rollout); m != nil && !v.claimsSignature() {
 		e.notef("A client needs the password in the secret %s.", m.PasswordSecret)
 	}
 	if v.onCandidate() {

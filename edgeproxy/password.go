@@ -1,6 +1,7 @@
 package edgeproxy
 
 import (
+	"context"
 	"crypto/hmac"
 	"fmt"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/password"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // The gateway checks password_secret before the first routing step, so no step has to know about it. The node that runs the
@@ -21,8 +23,9 @@ import (
 //
 //go:noinline
 func (v *requestState) checkPassword(client netip.Addr) bool {
-	m := v.protectingManifest()
+	m := protectingManifest(v.view, v.fn, v.rollout)
 	if m == nil || v.meta.comesFromCluster(perigee.CallerFrom(v.clientRequest.Context())) || v.claimsSignature() {
+		v.hideHostLogins()
 		return true
 	}
 
@@ -35,17 +38,17 @@ func (v *requestState) checkPassword(client netip.Addr) bool {
 
 // protectingManifest returns the manifest whose password the function's clients need, or nil. A new password applies at once,
 // and a removed one for as long as its revision serves on any node.
-func (v *requestState) protectingManifest() *perigee.Manifest {
-	if m := v.newestManifest(); m.PasswordSecret != "" {
-		return m
+func protectingManifest(view *perigee.View, serving *perigee.Function, rollout *placement.Rollout) *perigee.Manifest {
+	if newest := view.Desired.Functions[serving.Name]; newest != nil && newest.Live.Manifest.PasswordSecret != "" {
+		return &newest.Live.Manifest
 	}
-	if m := &v.fn.Live.Manifest; m.PasswordSecret != "" {
+	if m := &serving.Live.Manifest; m.PasswordSecret != "" {
 		return m
 	}
 
-	if v.rollout != nil {
-		for _, p := range v.view.Observed.Nodes {
-			if fn := v.rollout.On(v.fn, p); fn != nil && fn.Live.Manifest.PasswordSecret != "" {
+	if rollout != nil {
+		for _, p := range view.Observed.Nodes {
+			if fn := rollout.On(serving, p); fn != nil && fn.Live.Manifest.PasswordSecret != "" {
 				return &fn.Live.Manifest
 			}
 		}
@@ -80,33 +83,60 @@ func (v *requestState) logIn(m *perigee.Manifest, client netip.Addr) *errorRespo
 	}
 
 	_, guess, hasGuess := r.BasicAuth()
-	cookies := r.CookiesNamed(loginCookiePrefix + m.Name)
-	if !hasGuess && len(cookies) == 0 {
+	if !hasGuess && len(r.CookiesNamed(loginCookiePrefix+m.Name)) == 0 {
 		return v.askForPassword(client)
 	}
 
-	digest, err := p.cfg.PasswordDigest(r.Context(), owner, secret)
+	// A client that leaves must not count as a failure of the gateway.
+	digest, err := p.cfg.PasswordDigest(context.WithoutCancel(r.Context()), owner, secret)
 	if err != nil {
 		return passwordUnavailableError(m.Name, "Try again. The gateway's log has the cause.")
 	}
-	session := password.Cookie(digest, m.Name)
-	hasSession := slices.ContainsFunc(cookies, func(c *http.Cookie) bool { return hmac.Equal([]byte(c.Value), []byte(session)) })
-	hasPassword := hasGuess && hmac.Equal(password.Digest(secret, guess), digest)
+	login := functionLogin{function: m.Name, secret: secret, digest: digest}
+	hasPassword := hasGuess && login.accepts(guess)
 
 	// With a session, any other Authorization header is meant for the function.
-	if !hasSession {
+	if !login.hasSession(r) {
 		if hasGuess && !p.guesses.allow(owner, client, guess, hasPassword, time.Now()) {
 			return tooManyGuessesError()
 		}
 		if !hasPassword {
 			return v.askForPassword(client)
 		}
-		v.response.loginCookie = formatLoginCookie(m.Name, session, v.meta.scheme)
+		v.startSession(login)
 	}
 
-	v.clientRequest = withoutLogin(r, hasPassword)
+	// Browsers repeat the password during a session, so a reload also covers a function that was deployed after the login.
+	if hasPassword {
+		v.logInToNeighbors(guess, client)
+	}
+
+	v.clientRequest = withoutLogin(r, hasPassword || v.hasNeighborPassword())
 	v.meta.loggedIn, v.response.isPrivate = true, true
 	return nil
+}
+
+// functionLogin checks credentials against the password of one function.
+type functionLogin struct {
+	function string
+	secret   *perigee.Secret
+	digest   []byte
+}
+
+func (l functionLogin) accepts(guess string) bool {
+	return hmac.Equal(password.Digest(l.secret, guess), l.digest)
+}
+
+func (l functionLogin) hasSession(r *http.Request) bool {
+	session := []byte(password.Cookie(l.digest, l.function))
+	return slices.ContainsFunc(r.CookiesNamed(loginCookiePrefix+l.function), func(c *http.Cookie) bool {
+		return hmac.Equal([]byte(c.Value), session)
+	})
+}
+
+func (v *requestState) startSession(l functionLogin) {
+	cookie := formatLoginCookie(l.function, password.Cookie(l.digest, l.function), v.meta.scheme)
+	v.response.loginCookies = append(v.response.loginCookies, cookie)
 }
 
 // askForPassword returns the challenge, or a redirect if the answer would cross the internet without encryption.
@@ -122,6 +152,12 @@ func (v *requestState) askForPassword(client netip.Addr) *errorResponse {
 	isExposed := v.meta.scheme == "http" && v.targetFunction == nil && !isLocalAddr(client)
 	if isExposed && v.proxy.certs != nil {
 		pr.status, pr.location = http.StatusTemporaryRedirect, v.proxy.httpsURL(v.clientRequest, v.host)
+		return pr
+	}
+
+	// The browser would prompt forever, because the script's header replaces the password.
+	if hasTokenFromScript(v.clientRequest) {
+		pr.remedy = "Open this URL in the browser to log in, because this request has its own Authorization header."
 		return pr
 	}
 	pr.challenge = `Basic realm="` + v.fn.Name + `", charset="UTF-8"`

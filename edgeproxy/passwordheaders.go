@@ -24,6 +24,19 @@ func formatLoginCookie(function, session, scheme string) string {
 	return c.String()
 }
 
+// mayHaveLoginCookie is a quick test that allocates nothing.
+func mayHaveLoginCookie(r *http.Request) bool {
+	return slices.ContainsFunc(r.Header["Cookie"], func(line string) bool { return strings.Contains(line, loginCookiePrefix) })
+}
+
+// hasTokenFromScript reports whether a script in a browser has set an Authorization header with a scheme other than Basic.
+func hasTokenFromScript(r *http.Request) bool {
+	_, _, isBasic := r.BasicAuth()
+	mode := r.Header.Get("Sec-Fetch-Mode")
+	isFromScript := mode != "" && mode != "navigate"
+	return isFromScript && !isBasic && r.Header.Get("Authorization") != ""
+}
+
 // withoutLogin returns a copy of r without the gateway's credentials. The function, the cache and the routing statistics then
 // see the request that a public function would get.
 func withoutLogin(r *http.Request, hasPassword bool) *http.Request {

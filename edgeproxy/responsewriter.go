@@ -26,8 +26,8 @@ type responseWriter struct {
 
 	closeConn bool // close the HTTP/1 connection after this response
 
-	isPrivate   bool   // the client needed a password
-	loginCookie string // value of a Set-Cookie header, if any
+	isPrivate    bool     // the client needed a password
+	loginCookies []string // values of Set-Cookie headers
 
 	upgrade *webSocketUpgrade // nil unless the client requested a WebSocket
 	tunnels *tunnelRegistry
@@ -140,8 +140,8 @@ func (a *responseWriter) addGatewayHeaders(h http.Header) {
 	if a.isPrivate {
 		markPrivate(h)
 	}
-	if a.loginCookie != "" {
-		h["Set-Cookie"] = append(slices.Clip(h["Set-Cookie"]), a.loginCookie)
+	if len(a.loginCookies) > 0 {
+		h["Set-Cookie"] = append(slices.Clip(h["Set-Cookie"]), a.loginCookies...)
 	}
 
 	if a.altSvc != "" {

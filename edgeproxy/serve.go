@@ -277,10 +277,17 @@ func (v *requestState) setFunction(view *perigee.View, fn *perigee.Function) {
 
 // setLiveFunction is like setFunction, but ignores any traffic split.
 func (v *requestState) setLiveFunction(view *perigee.View, fn *perigee.Function) {
-	v.view, v.fn, v.rollout = view, fn, v.proxy.rollout(view, fn)
-	if serving := v.rollout.Function(fn); serving != fn {
-		v.fn, v.rollout = serving, nil
+	v.view = view
+	v.fn, v.rollout = v.proxy.servingFunction(view, fn)
+}
+
+// servingFunction returns fn with its rollout, if any, or else the earlier revision that serves in its place.
+func (p *Proxy) servingFunction(view *perigee.View, fn *perigee.Function) (*perigee.Function, *placement.Rollout) {
+	rollout := p.rollout(view, fn)
+	if serving := rollout.Function(fn); serving != fn {
+		return serving, nil
 	}
+	return fn, rollout
 }
 
 // acmeChallengePath is the path prefix of ACME http-01 challenges.

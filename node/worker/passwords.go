@@ -47,7 +47,18 @@ func (s *Secrets) PasswordDigest(ctx context.Context, owner string, e *perigee.S
 	}
 
 	// Other requests share the result, so the first client's departure must not end the load.
-	loaded, err, _ := p.loads.Do(fmt.Sprint(id), func() (any, error) { return s.loadDigest(context.WithoutCancel(ctx), owner, e) })
+	load := p.loads.DoChan(fmt.Sprint(id), func() (any, error) { return s.loadAndKeepDigest(context.WithoutCancel(ctx), owner, e) })
+	select {
+	case result := <-load:
+		return result.Val.([]byte), result.Err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (s *Secrets) loadAndKeepDigest(ctx context.Context, owner string, e *perigee.Secret) ([]byte, error) {
+	p := s.passwords
+	digest, err := s.loadDigest(ctx, owner, e)
 	if err != nil {
 		p.warnings.Do(func() {
 			s.log.Warn("cannot check a function's password", "function", owner, "secret", e.Name, "err", err)
@@ -57,8 +68,8 @@ func (s *Secrets) PasswordDigest(ctx context.Context, owner string, e *perigee.S
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.known[id] = loaded.([]byte)
-	return p.known[id], nil
+	p.known[secretVersionID{owner, e.Name, e.Version}] = digest
+	return digest, nil
 }
 
 func (s *Secrets) loadDigest(ctx context.Context, owner string, e *perigee.Secret) ([]byte, error) {
