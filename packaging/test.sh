@@ -156,6 +156,7 @@ test_archive() {
 	expect "commit $COMMIT" "$archived" --version
 	expect "$(sha256sum <"$archived" | cut -d ' ' -f 1)" jq '.metadata.properties' "$files".cdx.json
 	expect 'github.com/tetratelabs/wazero' jq '.components[].name' "$files".cdx.json
+	expect 'CC-BY-4.0' jq '.components[] | select(.name | endswith(".mmdb.gz")) | .licenses' "$files".cdx.json
 	expect created "$archived" cluster init --dir node --region fra --listen 127.0.0.1:7444 --https 127.0.0.1:8443 --http '' --admin-http ''
 	share_engines node/data/code root
 	"$archived" node run --config node/node.toml >/tmp/archive.log 2>&1 &

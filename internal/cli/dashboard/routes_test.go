@@ -27,3 +27,8 @@ func TestPlacementTabShowsRoutesAndCostOfRule(t *testing.T) {
 	serve(t, newFakeCluster(3, 2), Config{}).expect("/functions/checkout/placement?lose=fra", "POST /checkout", "5 to host:db.example.com:5432", "581 ms", "costs up to 410 ms", "from Sydney",
 		"669 ms on the network, predicted", "12 ms measured for shop.example.com", "642 ms predicted")
 }
+
+// The license of the table of countries requires the credit wherever clients' regions appear.
+func TestPagesCreditTheTableOfCountries(t *testing.T) {
+	serve(t, newFakeCluster(3, 2), Config{}).expect("/functions/checkout/placement", "Clients in", "IP Geolocation by DB-IP")
+}
