@@ -48,7 +48,7 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.UserClie
 	if source == "" {
 		return nil, fmt.Errorf("--copy-data: %s is not deployed: `perigee ls` lists all functions", wanted)
 	}
-	if !m.Private && !m.Unpublished && m.PasswordSecret == "" {
+	if isOpenToAnyone(m) {
 		fmt.Fprintf(stderr, "warning: anyone can open this preview, which gets the data of %s: set password_secret in [environments.preview], as `perigee help websites` shows\n", source)
 	}
 	if p, err = d.target.nodeForCopy(ctx, p, source, m); err != nil {

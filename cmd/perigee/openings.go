@@ -26,6 +26,10 @@ func confirmDeploy(cmd *cobra.Command, p *admin.UserClient, opt admin.DeployOpti
 	if err != nil && !errors.Is(err, admin.ErrNotFound) {
 		return err
 	}
+	if live == nil {
+		warnOfPublicPreview(cmd, p, m)
+	}
+
 	before, override, err := p.Predecessor(ctx, opt, m, live)
 	if err != nil || before == nil {
 		return err
@@ -41,6 +45,28 @@ func confirmDeploy(cmd *cobra.Command, p *admin.UserClient, opt admin.DeployOpti
 		warnings = append(warnings, storeWarnings(cmd, p, live, m)...)
 	}
 	return confirmWarnings(cmd, warnings)
+}
+
+// warnOfPublicPreview warns of a new preview that lacks the password of production or of another preview. Its branch may be
+// older than that password.
+func warnOfPublicPreview(cmd *cobra.Command, p *admin.UserClient, m *perigee.Manifest) {
+	if !m.Environment.IsPreview() || !isOpenToAnyone(m) {
+		return
+	}
+
+	functions, _ := p.Functions(cmd.Context()) // the deploy reports a node that does not answer
+	for _, f := range functions {
+		other := &f.Live.Manifest
+		isSibling := other.Environment.IsPreview() && other.Environment.Of == m.Environment.Of
+		if other.PasswordSecret != "" && (isSibling || f.Name == m.Environment.Of) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: anyone can open this preview, although %s has a password: set password_secret in [environments.preview] on this branch, and deploy again\n", f.Name)
+			return
+		}
+	}
+}
+
+func isOpenToAnyone(m *perigee.Manifest) bool {
+	return !m.Private && !m.Unpublished && m.PasswordSecret == ""
 }
 
 // confirmSwitch asks before a rollback or a promotion that drops data or lifts any restriction.

@@ -122,6 +122,7 @@ func checkPasswordRecipe(r *recipe) {
 	r.saveManifest()
 	r.expect("perigee deploy --env staging", "prints: removes password_secret", r.env)
 	r.visit("shop-staging.localhost/fonts/a.woff2", "200 ")
+	r.expect("perigee deploy --preview old-branch", "prints: anyone can open this preview, although shop-", r.env)
 }
 
 // recipe is a project named shop, with the files of one recipe. Each other static file contains its own name.
