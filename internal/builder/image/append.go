@@ -22,6 +22,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
 // appendFolder adds a folder's layers to the images, and makes it their working directory.
@@ -65,7 +66,7 @@ func (p *packer) noteFiles(f *folder, target string) {
 		}
 		name := path.Join(target, e.path)
 		p.added[name] = perigee.Bytes(e.contentSize())
-		if slices.Contains([]string{".sqlite", ".sqlite3", ".db"}, path.Ext(name)) && !isInPackage(name) {
+		if slices.Contains([]string{".sqlite", ".sqlite3", ".db"}, path.Ext(name)) && !selection.IsInPackage(name) {
 			p.notes = append(p.notes, LossWarning(p.container, "container.add has the database", name)...)
 		}
 	}
@@ -183,7 +184,7 @@ func (w *folderWriter) copyFile(out io.Writer, e entry) error {
 	}
 	n, err := w.buffer.WriteTo(out)
 	if errors.Is(err, tar.ErrWriteTooLong) || (err == nil && n != e.Size()) {
-		return fmt.Errorf("%s changed while it was packed: try again, or list it in %s", e.path, ignoreFile)
+		return fmt.Errorf("%s changed while it was packed: try again, or list it in %s", e.path, selection.IgnoreFile)
 	}
 	return err
 }

@@ -1,7 +1,6 @@
 package image
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +12,7 @@ import (
 	"github.com/moby/patternmatcher"
 	"github.com/moby/patternmatcher/ignorefile"
 
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -39,7 +39,7 @@ func readDockerIgnore(dir, add string, enforced bool) (*dockerIgnore, error) {
 	}
 	var lines []string
 	if err == nil {
-		lines, err = ignorefile.ReadAll(bytes.NewReader(text))
+		lines, err = ignorefile.ReadAll(strings.NewReader(gitignore.Normalize(string(text))))
 	}
 	if err == nil {
 		d.patterns, err = patternmatcher.New(lines)
@@ -97,17 +97,7 @@ func (d *dockerIgnore) notes() []string {
 		names += fmt.Sprintf(" and %d more", len(d.matched)-most)
 	}
 	if !d.enforced {
-		return []string{fmt.Sprintf(`container.add ships what %s lists (%s): set compatibility = "0.6", or list the paths in %s`, dockerIgnoreFile, names, ignoreFile)}
+		return []string{fmt.Sprintf(`container.add ships what %s lists (%s): set compatibility = "0.6", or list the paths in %s`, dockerIgnoreFile, names, selection.IgnoreFile)}
 	}
-	return []string{fmt.Sprintf("%s leaves out %s: if the program needs one, write !PATH in %s", dockerIgnoreFile, names, ignoreFile)}
-}
-
-// includesParent reports whether a rule with "!" names a directory above a path.
-func includesParent(rules gitignore.Rules, name string) bool {
-	for dir := path.Dir(name); dir != "." && dir != "/"; dir = path.Dir(dir) {
-		if ignored, matched := rules.Match(dir, true); matched {
-			return !ignored
-		}
-	}
-	return false
+	return []string{fmt.Sprintf("%s leaves out %s: if the program needs one, write !PATH in %s", dockerIgnoreFile, names, selection.IgnoreFile)}
 }

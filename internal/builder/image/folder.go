@@ -2,7 +2,6 @@ package image
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -13,21 +12,11 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/builder/credentials"
-	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
-	"github.com/perigee-edge/perigee/internal/sys/gitignore"
-	"github.com/perigee-edge/perigee/internal/sys/strict"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
 const (
-	ignoreFile = ".perigeeignore"
-
-	// These names are left out at any depth, unless ignoreFile has a rule with "!" for them.
-	clutterNames = ".git .hg .svn .jj .ds_store"
-
-	// maxKeyBytes limits the files that are searched for a private key.
-	maxKeyBytes = 64 << 10
-
 	// An entry at the top of the folder becomes a layer of its own from this weight, so that changing the program does not
 	// send and unpack its dependencies again. A file weighs its size plus entryWeight.
 	ownLayerWeight = 2 << 20
@@ -49,7 +38,7 @@ type entry struct {
 }
 
 // listFolder lists the entries to append, with each directory before its contents.
-func (p *packer) listFolder(obeyDockerIgnore bool) (*folder, error) {
+func (p *packer) listFolder(m *perigee.Manifest) (*folder, error) {
 	root, err := filepath.Abs(filepath.Join(p.dir, p.container.Add))
 	if err == nil {
 		root, err = filepath.EvalSymlinks(root)
@@ -57,92 +46,42 @@ func (p *packer) listFolder(obeyDockerIgnore bool) (*folder, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: build the directory first, or correct the path", err)
 	}
-	if credentials.IsNodeDataDir(root) {
+	if selection.IsNodeDataDir(root) {
 		return nil, fmt.Errorf("%s is a node's data directory, which holds its keys: move the app to a directory of its own", root)
 	}
-	docker, err := readDockerIgnore(p.dir, p.container.Add, obeyDockerIgnore)
+	docker, err := readDockerIgnore(p.dir, p.container.Add, defaults.DockerIgnore.AppliesTo(m))
 	if err != nil {
 		return nil, err
 	}
-	skips, err := p.newFilter(root, docker)
+	filter, err := p.newFilter(m, docker)
 	if err != nil {
 		return nil, err
 	}
 	f := &folder{root: root}
 	err = filepath.Walk(root, func(file string, info fs.FileInfo, err error) error {
-		if file == root || info == nil {
+		if info == nil || (file == root && !info.IsDir()) {
 			return err
 		}
-		e := entry{FileInfo: info, path: filepath.ToSlash(file[len(root)+1:])}
-		switch {
-		case !skips(e):
-			return cmp.Or(err, f.add(e))
-		case e.IsDir():
-			return filepath.SkipDir
+		if file == root {
+			return cmp.Or(err, filter.enter(file, "."))
 		}
-		return nil
+
+		e := entry{FileInfo: info, path: filepath.ToSlash(file[len(root)+1:])}
+		switch skips := filter.skips(file, e); {
+		case skips && e.IsDir():
+			return filepath.SkipDir
+		case skips:
+			return nil
+		case e.IsDir() && err == nil:
+			err = filter.enter(file, e.path)
+		}
+		return cmp.Or(err, f.add(e))
 	})
-	f.entries, p.notes = docker.prune(f.entries), append(p.notes, docker.notes()...)
+	f.entries, p.notes = docker.prune(f.entries), slices.Concat(p.notes, filter.notes(), docker.notes())
 	if err == nil && len(f.entries) == 0 {
-		err = fmt.Errorf("%s is not a directory with files to add: check the path, %s and %s", p.container.Add, ignoreFile, dockerIgnoreFile)
+		err = fmt.Errorf("%s is not a directory with files to add: check the path, %s and %s", p.container.Add, selection.IgnoreFile, dockerIgnoreFile)
 	}
 	return f, err
-}
-
-// newFilter returns a function that reports whether an entry is left out.
-func (p *packer) newFilter(root string, docker *dockerIgnore) (func(entry) bool, error) {
-	text, err := strict.ReadThirdPartyConfig(filepath.Join(p.dir, ignoreFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	rules, err := gitignore.Parse(ignoreFile, "", string(text))
-	local, _ := LocalPath(p.dir, p.container.Image)
-	base, _ := os.Stat(local) // nil for an image in a registry
-	layers, _ := os.Stat(string(p.cache))
-	return func(e entry) bool {
-		name := path.Join(p.container.Add, e.path)
-		ignored, matched := rules.Match(name, e.IsDir())
-		inPackage := isInPackage(name)
-		switch {
-		case os.SameFile(e.FileInfo, base), os.SameFile(e.FileInfo, layers):
-			return true
-		case !ignored && !inPackage && e.Mode().IsRegular() && backupscan.File(filepath.Join(root, e.path)):
-			p.notes = append(p.notes, fmt.Sprintf("%s is left out, because it %s: %s", name, backupscan.Reason, backupscan.Advice))
-			return true
-		case matched:
-			return ignored
-		case slices.Contains(strings.Fields(clutterNames), strings.ToLower(e.Name())):
-			return true
-		case inPackage && e.Name()[0] == '.' && credentials.IsKnownName(e.Name()): // a package may need the keys that it has published
-			return true
-		case !inPackage && holdsCredentials(filepath.Join(root, e.path), e):
-			p.notes = append(p.notes, fmt.Sprintf("%s is left out, because it may contain credentials: use secrets, or write !%[1]s in %s", name, ignoreFile))
-			return true
-		}
-		return !includesParent(rules, name) && docker.skips(e)
-	}, err
-}
-
-func isInPackage(name string) bool {
-	return strings.Contains(name, "node_modules/") || strings.Contains(name, "site-packages/")
-}
-
-// holdsCredentials also finds the keys that `perigee cluster init` writes into the current directory.
-func holdsCredentials(file string, info fs.FileInfo) bool {
-	switch {
-	case credentials.IsKnownName(info.Name()):
-		return true
-	case info.IsDir():
-		return credentials.IsNodeDataDir(file)
-	case !info.Mode().IsRegular() || info.Size() > maxKeyBytes:
-		return false
-	}
-	switch strings.ToLower(filepath.Ext(file)) {
-	case "", ".key", ".pem", ".der", ".p8", ".json", ".txt", ".bak", ".old": // code that contains a key is still needed
-		content, _ := os.ReadFile(file) // packing reports an unreadable file
-		return credentials.IsPrivateKey(info.Name(), content)
-	}
-	return false
 }
 
 func (f *folder) add(e entry) (err error) {
@@ -152,7 +91,7 @@ func (f *folder) add(e entry) (err error) {
 	case e.Mode()&fs.ModeSymlink != 0:
 		e.link, err = f.linkTarget(e.path)
 	case !e.IsDir() && !e.Mode().IsRegular():
-		return fmt.Errorf("%s is a socket, a pipe or a device: list it in %s", e.path, ignoreFile)
+		return fmt.Errorf("%s is a socket, a pipe or a device: list it in %s", e.path, selection.IgnoreFile)
 	}
 	f.entries = append(f.entries, e)
 	return err
@@ -169,7 +108,7 @@ func (f *folder) linkTarget(name string) (string, error) {
 	case strings.HasPrefix(target+"/", f.root+"/"):
 		return filepath.Rel(filepath.Dir(file), target)
 	case !path.IsAbs(target) && leavesRoot(path.Join(path.Dir(name), target)):
-		return "", fmt.Errorf("%s is a symbolic link to %s, which leaves the directory: copy its target, or list it in %s", name, target, ignoreFile)
+		return "", fmt.Errorf("%s is a symbolic link to %s, which leaves the directory: copy its target, or list it in %s", name, target, selection.IgnoreFile)
 	}
 	return target, nil
 }

@@ -64,7 +64,7 @@ func Pack(ctx context.Context, dir string, m *perigee.Manifest, o Options) (*bun
 	p := &packer{Options: o, dir: dir, container: m.Container, cache: c}
 	var added *folder
 	if m.Container.Add != "" { // a mistake here should not wait for a download
-		added, err = p.listFolder(defaults.DockerIgnore.AppliesTo(m))
+		added, err = p.listFolder(m)
 		if err != nil {
 			return nil, fmt.Errorf("container.add: %w", err)
 		}

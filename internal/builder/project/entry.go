@@ -68,20 +68,7 @@ func (p *Project) detectEntry() error {
 }
 
 func (p *Project) findEntry(pkg packageFile) string {
-	var candidates []string
-	for _, script := range []string{"start:prod", "start", "serve", "dev"} {
-		candidates = slices.Concat(candidates, scriptArguments(pkg.Scripts[script]), scriptArguments(pkg.Tasks[script]))
-	}
-	if main, ok := pkg.Main.(string); ok && main != "" {
-		candidates = append(candidates, main)
-	}
-	for _, dir := range []string{"", "src/"} {
-		for _, name := range []string{"server", "index", "main", "app", "handler", "lambda", "worker"} {
-			candidates = append(candidates, dir+name+".js")
-		}
-	}
-
-	for _, candidate := range candidates {
+	for _, candidate := range pkg.entryCandidates() {
 		if file := p.findScript(candidate); file != "" && !p.isBrowserScript(pkg, file) {
 			return file
 		}
@@ -89,13 +76,29 @@ func (p *Project) findEntry(pkg packageFile) string {
 	return ""
 }
 
+// entryCandidates lists the paths that may be the entry point, the most likely first.
+func (f packageFile) entryCandidates() (candidates []string) {
+	for _, script := range []string{"start:prod", "start", "serve", "dev"} {
+		candidates = slices.Concat(candidates, scriptArguments(f.Scripts[script]), scriptArguments(f.Tasks[script]))
+	}
+	if main, ok := f.Main.(string); ok && main != "" {
+		candidates = append(candidates, main)
+	}
+	for _, dir := range []string{"", "src/"} {
+		for _, name := range []string{"server", "index", "main", "app", "handler", "lambda", "worker"} {
+			candidates = append(candidates, dir+name+".js")
+		}
+	}
+	return candidates
+}
+
 // isBrowserScript reports whether a file starts the front end of a Vite app. Its usual name, src/main.tsx, is also
 // that of a server.
 func (p *Project) isBrowserScript(pkg packageFile, file string) bool {
-	if !pkg.dependsOn("vite") {
-		return false
-	}
+	return pkg.dependsOn("vite") && p.isLoadedByIndexPage(file)
+}
 
+func (p *Project) isLoadedByIndexPage(file string) bool {
 	page, _ := strict.ReadSource(filepath.Join(p.Dir, "index.html")) // the file is optional
 	return regexp.MustCompile(`<script[^>]* src=["']?\.?/?` + regexp.QuoteMeta(filepath.ToSlash(file))).Match(page)
 }

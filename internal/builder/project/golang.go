@@ -92,7 +92,7 @@ func (p *Project) packModule(ctx context.Context, progress io.Writer) (*bundle.A
 		}
 		return p.packGo(ctx, progress, gobuild.Config{Package: "./" + filepath.Dir(p.entryFile)})
 	}
-	archive, err := bundle.Pack(p.Dir, p.Manifest)
+	archive, err := p.packBundle(p.Dir, p.Manifest, bundle.Contents{Selector: p.moduleSelector(p.readModule(), false)})
 	if err != nil {
 		return nil, err
 	}
@@ -154,16 +154,16 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 	}
 	// Included files are packed in place of the static files. They stay private, because the Go adapter never passes a
 	// request on to the static file server.
-	packed, rules := *m, ""
+	packed, selector := *m, p.moduleSelector(module.Wasm, module.UsesAdapter)
 	if module.UsesAdapter && m.Files == "" {
-		if rules, err = p.goIncludeRules(); err != nil {
+		if selector.Rules, err = p.goIncludeRules(); err != nil {
 			return nil, err
 		}
 		packed.Files = "."
 	} else if len(m.Include) > 0 {
 		return nil, fmt.Errorf("in a Go program, the key include cannot be combined with the key files or with guest.Serve: put the files into %s", cmp.Or(m.Files, "the static files directory (the key files in perigee.toml)"))
 	}
-	archive, err := bundle.PackModule(p.Dir, &packed, module.Wasm, rules)
+	archive, err := p.packBundle(p.Dir, &packed, bundle.Contents{Wasm: module.Wasm, Selector: selector})
 	if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -45,14 +46,15 @@ type Project struct {
 	Omitted map[string]string // after Pack: why each file of a Python project was left out
 
 	options             Options
-	selectedEnvironment string   // the name given to Load, which options lacks if that environment is production
-	realDir             string   // Dir, absolute and without symbolic links
-	entryFile           string   // the program's entry point, relative to Dir; empty if there is none or platform.Functions lists several
-	pythonAppAttribute  string   // name of the Python application object in entryFile; empty means detect it
-	pythonImportRoot    string   // the code directory of the Python handlers in a Lambda template
-	pythonLayers        []string // the directories of that template's layers
-	staticDir           string   // the static files, relative to Dir; "" = none
-	staticIgnoreRules   string   // rules in addition to .assetsignore
+	selectedEnvironment string        // the name given to Load, which options lacks if that environment is production
+	realDir             string        // Dir, absolute and without symbolic links
+	entryFile           string        // the program's entry point, relative to Dir; empty if there is none or platform.Functions lists several
+	pythonAppAttribute  string        // name of the Python application object in entryFile; empty means detect it
+	pythonImportRoot    string        // the code directory of the Python handlers in a Lambda template
+	pythonLayers        []string      // the directories of that template's layers
+	staticDir           string        // the static files, relative to Dir; "" = none
+	staticIgnoreRules   string        // rules in addition to .assetsignore
+	staticUse           selection.Use // how staticDir was chosen; 0 = by the configuration
 	platform            source.Platform
 	jsRuntimeConfig     runtimeConfig
 	webSocketBinaryType string // the default in a Worker; "" for other programs

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/builder/selection"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -67,7 +67,13 @@ func (p *Project) publishUnlessRead(code map[string][]byte, suitsVercel bool) bo
 		return false
 	}
 
-	entries := selection.List(p.realDir, publicDir)
+	use := p.guessedStaticUse(publicDir, false)
+	entries, err := selection.For(p.realDir, p.Manifest, use).List(publicDir)
+	if err != nil {
+		p.warn("public/ is not served: %v", err)
+		return false
+	}
+
 	hasFiles := slices.ContainsFunc(entries, func(e selection.Entry) bool { return e.Reason == "" })
 	if !hasFiles && selection.Describe(entries) == "" {
 		return false
@@ -83,7 +89,7 @@ func (p *Project) publishUnlessRead(code map[string][]byte, suitsVercel bool) bo
 
 	p.warn("public/ is served to every client, as on Vercel, because no code reads it: list any private files in .perigeeignore")
 	p.staticDir, m.Files = publicDir, publicDir
-	p.withholdStaticFiles(entries)
+	p.staticUse = use
 	m.Assets.HTMLHandling = p.htmlHandlingFor(entries)
 	return true
 }
@@ -97,22 +103,6 @@ func (p *Project) htmlHandlingFor(entries []selection.Entry) string {
 		return defaultHTMLHandling
 	}
 	return "none"
-}
-
-// withholdStaticFiles keeps the entries that have a reason out of the static files.
-func (p *Project) withholdStaticFiles(entries []selection.Entry) {
-	dir := path.Clean(p.staticDir)
-	for _, e := range entries {
-		if e.Name == dir {
-			p.staticIgnoreRules += "\n*\n"
-		} else if e.Reason != "" {
-			p.staticIgnoreRules += ignoreRuleFor(strings.TrimPrefix(e.Name, dir+"/"))
-		}
-	}
-
-	if list := selection.Describe(entries); list != "" {
-		p.warn("static files are left out: %s; to publish a file that Git ignores, list it in .perigeeignore with a leading !", list)
-	}
 }
 
 // hasVercelMarker reports whether the project has been set up for Vercel, whose CLI adds .vercel to .gitignore.

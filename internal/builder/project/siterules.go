@@ -1,6 +1,7 @@
 package project
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,24 +11,32 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/assets"
 )
 
-// checkSiteRules validates _redirects and _headers of a site without [assets], or warns that its defaults ignore them.
-func (p *Project) checkSiteRules() (warnings []string, _ error) {
+// prepareSiteRules validates _redirects and _headers and returns their texts for the bundle, or warns that the
+// function's defaults ignore them.
+func (p *Project) prepareSiteRules() (_ assets.RuleTexts, warnings []string, _ error) {
 	m := p.Manifest
-	if !defaults.IsPlainSite(m) {
-		return nil, nil
-	}
-	dir := filepath.Join(p.Dir, m.Files)
-	names := assets.RuleFiles(os.DirFS(dir))
-	if len(names) == 0 {
-		return nil, nil
+	if m.Assets.IsZero() && !defaults.IsPlainSite(m) {
+		return nil, nil, nil
 	}
 
-	if !defaults.SiteRules.AppliesTo(m) {
-		return []string{fmt.Sprintf("the rules in %s have no effect, and are published like other files: to apply them, set compatibility = %q in perigee.toml",
+	files := os.DirFS(filepath.Join(p.realDir, p.staticDir))
+	names := assets.RuleFiles(files)
+	if len(names) == 0 {
+		return nil, nil, nil
+	}
+
+	texts, err := assets.PrepareRules(files)
+	ignoresRules := m.Assets.IsZero() && !defaults.SiteRules.AppliesTo(m)
+	if ignoresRules && !errors.Is(err, assets.ErrBasicAuth) {
+		return nil, []string{fmt.Sprintf("the rules in %s have no effect, and are published like other files: to apply them, set compatibility = %q in perigee.toml",
 			strings.Join(names, " and "), defaults.SiteRules.Release)}, nil
 	}
-	if _, err := assets.NewSiteRules(os.DirFS(dir), m.Fallback); err != nil {
-		return nil, fmt.Errorf("%s: %w", dir, err)
+
+	if err == nil {
+		err = texts.Check(m)
 	}
-	return nil, nil
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", filepath.Join(p.Dir, p.staticDir), err)
+	}
+	return texts, nil, nil
 }

@@ -15,10 +15,9 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/builder/selection"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/sys/gitignore"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -109,6 +108,8 @@ func (p *Project) detectVercel() error {
 		}
 		functions, routing["app"], p.entryFile = []string{p.entryFile}, p.entryFile, ""
 	}
+	handlers := slices.Clone(functions)
+
 	// Beside an app's own entry point, a file of this name is more likely to be part of that app.
 	if middleware := p.findScript("middleware.js"); middleware != "" && routing["app"] == nil && len(c.Builds) == 0 {
 		functions, routing["middleware"] = append(functions, middleware), middleware
@@ -117,6 +118,9 @@ func (p *Project) detectVercel() error {
 	p.platform.Functions, p.platform.Modules = append([]string{}, functions...), []string{"vercel"}
 	p.platform.Node = slices.ContainsFunc(functions, func(file string) bool { return file != routing["middleware"] && !p.isEdgeFunction(file) })
 	p.findVercelStaticFiles(c, pkg, ignored)
+	if err := p.checkVercelServer(c, pkg, handlers); err != nil {
+		return err
+	}
 
 	isEmpty := len(functions) == 0 && p.staticDir == "" && !vercelRulesRespond(routing)
 	if isEmpty && len(p.missingParts) == 0 {
@@ -271,6 +275,8 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored v
 		p.staticDir = "build"
 	case isDir(p.Dir, "public"):
 		p.staticDir = "public"
+	case p.jsRuntimeConfig.Vercel["app"] != nil && defaults.ServerIsNoSite.AppliesTo(p.Manifest):
+		// The project's directory is the app's source code.
 	case exists(p.Dir, "index.html"):
 		p.staticDir = "."
 	}
@@ -290,17 +296,17 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored v
 // withholdGitignoredFiles handles a project whose whole directory is published. Vercel deploys it from the repository,
 // which lacks the author's local files.
 func (p *Project) withholdGitignoredFiles() {
-	private, _ := gitignore.Parse("", "", vercelPrivateFiles) // the rules are valid constants
-	entries := slices.DeleteFunc(selection.List(p.realDir, "."), func(e selection.Entry) bool {
-		top, _, _ := strings.Cut(e.Name, "/")
-		isPrivate, _ := private.Match(top, false)
-		return e.Reason != selection.Gitignored || isPrivate
-	})
+	if p.Manifest.Build == "" && defaults.VercelLayouts.AppliesTo(p.Manifest) {
+		p.staticUse = selection.Tracked
+		return
+	}
 
 	// The files may be a build's output, or an earlier release may have served them.
-	if p.Manifest.Build == "" && defaults.VercelLayouts.AppliesTo(p.Manifest) {
-		p.withholdStaticFiles(entries)
-	} else if len(entries) > 0 {
+	selector := p.staticSelector()
+	selector.Use |= selection.Tracked
+	entries, _ := selector.List(".") // packing reports the error
+	entries = slices.DeleteFunc(entries, func(e selection.Entry) bool { return e.Reason != selection.Gitignored })
+	if len(entries) > 0 {
 		p.warn("local files are served to every client: %s; list the private ones in .vercelignore", selection.Describe(entries))
 	}
 }

@@ -20,7 +20,7 @@ type vercelIgnore struct {
 }
 
 // trailingBackslashPattern matches the end of a directory as Windows writes it. The backslash has nothing to escape there.
-var trailingBackslashPattern = regexp.MustCompile(`(?m)^([^\\\n]+)\\\r?$`)
+var trailingBackslashPattern = regexp.MustCompile(`(?m)^([^\\\n]+)\\$`)
 
 func (p *Project) readVercelIgnore() (vercelIgnore, error) {
 	file := filepath.Join(p.Dir, ".vercelignore")
@@ -28,7 +28,7 @@ func (p *Project) readVercelIgnore() (vercelIgnore, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return vercelIgnore{}, err
 	}
-	text = trailingBackslashPattern.ReplaceAll(text, []byte("$1/"))
+	text = trailingBackslashPattern.ReplaceAll([]byte(gitignore.Normalize(string(text))), []byte("$1/"))
 	rules, err := gitignore.Parse(file, "", string(text))
 	return vercelIgnore{string(text), rules}, err
 }

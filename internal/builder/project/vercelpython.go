@@ -12,7 +12,6 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
-	"github.com/perigee-edge/perigee/internal/builder/selection"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -208,7 +207,7 @@ func (p *Project) findVercelPythonFiles(c vercelFile, code vercelPythonCode, pkg
 	// Git usually ignores the other directories, because they are the output of a build.
 	p.staticIgnoreRules += pythonPrivateFiles
 	if dir := path.Clean(p.staticDir); dir == "." || dir == publicDir {
-		p.withholdStaticFiles(selection.List(p.realDir, dir))
+		p.staticUse = p.guessedStaticUse(dir, c.OutputDirectory != "")
 	}
 	return nil
 }

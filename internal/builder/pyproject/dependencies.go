@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/builder/selection"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -96,15 +95,15 @@ func sitePackages(dir string) string {
 
 // addInstalledPackages adds a directory of installed packages as LibDir.
 func (c *collector) addInstalledPackages(site string, skip []string) error {
-	rules, err := selection.ReadIgnoreRules(filepath.Join(c.Dir, ".perigeeignore"), "")
+	selector, err := newSelector(c.Dir).Enter(c.Dir, ".")
 	if err != nil {
 		return err
 	}
 	if err := c.walk(walkState{
-		diskPath:           site,
-		bundlePath:         LibDir,
-		perigeeignoreRules: rules.UnderDir(LibDir),
-		skipPatterns:       skip,
+		diskPath:     site,
+		bundlePath:   LibDir,
+		selector:     selector.Under(LibDir),
+		skipPatterns: skip,
 	}); err != nil {
 		return err
 	}
@@ -150,8 +149,7 @@ func (c *collector) addEditablePackage(dir string) error {
 	name := fmt.Sprintf(".editable/%d", len(c.Path))
 	c.addToPath(name)
 	c.warn("the editable package in %s is bundled from outside the project", dir)
-	git, _ := selection.InheritedGitRules(dir)
-	return c.walk(walkState{root: dir, diskPath: dir, bundlePath: name, gitignoreRules: git})
+	return c.walk(walkState{root: dir, diskPath: dir, bundlePath: name, selector: newSelector(dir)})
 }
 
 // packageVersions maps the normalized names of distributions to their versions.

@@ -6,12 +6,10 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/builder/credentials"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
 var (
-	versionControlNames = strings.Fields(`.git .hg .svn .bzr .jj`)
-
 	// toolingFilePatterns are left out unless the project asks for them.
 	toolingFilePatterns = strings.Fields(`__pycache__ *.pyc node_modules .*_cache .cache .tox .nox .hypothesis .coverage htmlcov
 		.ipynb_checkpoints .idea .vscode .github .aws-sam .serverless .terraform .vercel .python_packages .ds_store ._*
@@ -22,15 +20,11 @@ var (
 
 // forbiddenReason returns why no configuration can add a file or directory to the bundle, or "".
 func forbiddenReason(file string, isDir bool) string {
-	switch name := filepath.Base(file); {
-	case matchesAny(versionControlNames, name), isDir && IsEnvironment(file):
+	reason := selection.Selector{Use: selection.Python}.PrivateReason(file, filepath.Base(file), isDir)
+	if reason == selection.VersionControl || (isDir && IsEnvironment(file)) {
 		return reasonTooling
-	case credentials.IsKnownName(name):
-		return reasonCredentials
-	case isDir && credentials.IsNodeDataDir(file):
-		return reasonNodeData
 	}
-	return ""
+	return reason
 }
 
 // IsEnvironment reports whether a directory is a virtual environment or a conda environment.

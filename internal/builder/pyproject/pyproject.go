@@ -18,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
 // LibDir is the directory of Contents.Files that holds the dependencies.
@@ -107,12 +108,8 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 	return &c.Contents, nil
 }
 
-// Reasons for leaving out a file.
+// Reasons for leaving out a file, besides those of package selection.
 const (
-	reasonGitignore     = "listed in .gitignore"
-	reasonPerigeeignore = "listed in .perigeeignore"
-	reasonCredentials   = "may contain credentials"
-	reasonNodeData      = "data of a Perigee node"
 	reasonTooling       = "used only by development tools"
 	reasonBadSymlink    = "link that is broken, circular or leaves the project"
 	reasonSpecialFile   = "not a regular file"
@@ -123,8 +120,8 @@ const (
 
 // omissionAdvice lists the reasons that get a warning, because the app may behave differently without the files.
 var omissionAdvice = []struct{ reason, advice string }{
-	{reasonGitignore, "if the app needs one of these files, list it under include in perigee.toml; otherwise list it in .perigeeignore to silence this warning"},
-	{reasonCredentials, "the app cannot read these files, so pass their values with secrets or [env] in perigee.toml"},
+	{selection.Gitignored, "if the app needs one of these files, list it under include in perigee.toml; otherwise list it in .perigeeignore to silence this warning"},
+	{selection.Credentials, "the app cannot read these files, so pass their values with secrets or [env] in perigee.toml"},
 	{backupscan.Reason, backupscan.Advice},
 	{reasonBadSymlink, "copy the link's target into the project if the app needs it"},
 	{reasonHomeOrTempDir, "move the app to its own directory to deploy all of its files"},

@@ -11,10 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/builder/credentials"
-	"github.com/perigee-edge/perigee/internal/builder/selection"
 	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
-	"github.com/perigee-edge/perigee/internal/sys/gitignore"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -29,18 +27,17 @@ var generatedDirs = []string{LibDir, "static", "staticfiles", "templates"}
 
 // walkState is the state of the walk in one directory.
 type walkState struct {
-	root               string          // the directory that symbolic links may not leave; empty means no restriction
-	diskPath           string          // the path on disk
-	bundlePath         string          // the path in the bundle
-	gitignoreRules     gitignore.Rules // rules from .gitignore, matched against paths on disk
-	perigeeignoreRules gitignore.Rules // rules from .perigeeignore, matched against bundle paths so that they also apply to installed packages
-	omitReason         string          // why this directory is left out, if it is entered only to reach an included file
-	ancestorDirs       []string        // disk paths of the enclosing directories, to detect symbolic link cycles
-	skipPatterns       []string        // patterns of entries to leave out of this directory
+	root         string             // the directory that symbolic links may not leave; empty means no restriction
+	diskPath     string             // the path on disk
+	bundlePath   string             // the path in the bundle
+	selector     selection.Selector // gets bundle paths, so that .perigeeignore also applies to installed packages
+	omitReason   string             // why this directory is left out, if it is entered only to reach an included file
+	ancestorDirs []string           // disk paths of the enclosing directories, to detect symbolic link cycles
+	skipPatterns []string           // patterns of entries to leave out of this directory
 }
 
 func (c *collector) addProject() error {
-	if credentials.IsNodeDataDir(c.Dir) {
+	if selection.IsNodeDataDir(c.Dir) {
 		return fmt.Errorf("%s is the data directory of a node: move the app to its own directory", c.Dir)
 	}
 	for _, name := range c.Include {
@@ -48,8 +45,11 @@ func (c *collector) addProject() error {
 			return fmt.Errorf("include: %s does not exist in %s", name, c.Dir)
 		}
 	}
-	git, _ := selection.InheritedGitRules(c.Dir)
-	return c.walk(walkState{root: c.Dir, diskPath: c.Dir, bundlePath: ".", gitignoreRules: git})
+	return c.walk(walkState{root: c.Dir, diskPath: c.Dir, bundlePath: ".", selector: newSelector(c.Dir)})
+}
+
+func newSelector(dir string) selection.Selector {
+	return selection.Selector{Dir: dir, Use: selection.Python | selection.Tracked}.InRepository()
 }
 
 func (c *collector) walk(d walkState) error {
@@ -57,12 +57,13 @@ func (c *collector) walk(d walkState) error {
 	if err != nil {
 		return fmt.Errorf("%w: make it readable, or list it in .perigeeignore", err)
 	}
-	git, _ := selection.ReadIgnoreRules(filepath.Join(d.diskPath, ".gitignore"), d.diskPath+"/") // Git skips invalid patterns too
-	own, err := selection.ReadIgnoreRules(filepath.Join(d.diskPath, ".perigeeignore"), strings.TrimPrefix(d.bundlePath+"/", "./"))
+
+	d.selector, err = d.selector.Enter(d.diskPath, d.bundlePath)
 	if err != nil {
 		return err
 	}
-	d.gitignoreRules, d.perigeeignoreRules, d.ancestorDirs = slices.Concat(d.gitignoreRules, git), slices.Concat(d.perigeeignoreRules, own), append(d.ancestorDirs, d.diskPath)
+	d.ancestorDirs = append(d.ancestorDirs, d.diskPath)
+
 	for _, entry := range entries {
 		if err := c.visit(d, entry); err != nil {
 			return err
@@ -89,7 +90,7 @@ func (c *collector) visit(d walkState, entry fs.DirEntry) error {
 	}
 	leadsToIncluded := isDir && slices.ContainsFunc(c.Include, func(included string) bool { return isWithinDir(path.Clean(included), name) })
 	switch {
-	case forbidden != "" && ignored != reasonPerigeeignore:
+	case forbidden != "" && ignored != selection.Ignored:
 		c.Omitted[name] = forbidden
 	case forbidden != "" || (ignored != "" && !leadsToIncluded):
 		c.Omitted[name] = ignored
@@ -111,12 +112,12 @@ func (c *collector) visit(d walkState, entry fs.DirEntry) error {
 // ignoreReason applies the rules that a project can override, in order of precedence.
 func (c *collector) ignoreReason(d walkState, file, name string, isDir bool) string {
 	isIncluded := func(included string) bool { return isWithinDir(name, path.Clean(included)) }
-	ignored, matched := d.perigeeignoreRules.Match(name, isDir)
+	ignored, requested := d.selector.IgnoreReason(file, name, isDir)
 	switch base := path.Base(name); {
-	case isWithinDir(c.Entry, name), slices.ContainsFunc(c.Include, isIncluded) && base != "__pycache__", matched && !ignored:
+	case isWithinDir(c.Entry, name), slices.ContainsFunc(c.Include, isIncluded) && base != "__pycache__", requested:
 		return ""
-	case ignored:
-		return reasonPerigeeignore
+	case ignored == selection.Ignored:
+		return ignored
 	case matchesAny(toolingFilePatterns, base) && (base != "node_modules" || !strings.Contains(name, "static/")), matchesAny(d.skipPatterns, base):
 		return reasonTooling
 	case d.omitReason != "":
@@ -126,10 +127,7 @@ func (c *collector) ignoreReason(d walkState, file, name string, isDir bool) str
 	case d.bundlePath == "." && path.Ext(name) != ".py" && !exists(file, "__init__.py") && isHomeOrTempDir(d.diskPath):
 		return reasonHomeOrTempDir
 	}
-	if ignored, _ := d.gitignoreRules.Match(file, isDir); ignored {
-		return reasonGitignore
-	}
-	return ""
+	return ignored
 }
 
 // resolveLink returns the target of a symbolic link, or the reason why it must not be followed.
@@ -165,8 +163,8 @@ func (c *collector) addFile(name string, size int64, read func() ([]byte, error)
 		if err := c.addWheel(content); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-	case credentials.IsPrivateKey(name, content):
-		c.Omitted[name] = reasonCredentials
+	case selection.IsPrivateKey(name, content):
+		c.Omitted[name] = selection.Credentials
 	default:
 		c.Files[name] = content
 	}

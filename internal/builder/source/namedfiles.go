@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/builder/selection"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
 // NamedFiles says what happens to the project's files whose paths its own code spells out, as in
@@ -109,7 +109,7 @@ func (p *resolver) addNamedPath(program *Program, name string, mode NamedFiles) 
 
 	var files []string
 	var size int64
-	for _, e := range selection.List(p.dir, name) {
+	for _, e := range selection.Find(p.dir, name) {
 		file := filepath.Join(p.dir, e.Name)
 		_, isInput := slices.BinarySearch(program.Inputs, file)
 		switch {

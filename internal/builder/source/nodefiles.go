@@ -3,14 +3,13 @@ package source
 import (
 	"encoding/json"
 	"fmt"
-	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
 // maxIncludedBytes bounds the files that node:fs can read, because they are held in the function's memory.
@@ -28,28 +27,26 @@ func (p *resolver) guestPath(file string) string {
 	return path.Join("/", filepath.ToSlash(rel))
 }
 
-// listIncluded expands Options.Include to files. Hidden files are left out unless they are listed themselves.
-func listIncluded(dir string, names []string) (files []string, err error) {
-	for _, name := range names {
-		top := filepath.Join(dir, name)
-		err := filepath.WalkDir(top, func(file string, e fs.DirEntry, err error) error {
-			if err != nil {
-				return err
-			}
-			hidden := file != top && strings.HasPrefix(e.Name(), ".") && e.Name() != ".well-known"
-			if hidden && e.IsDir() {
-				return fs.SkipDir
-			}
-			if !hidden && !e.IsDir() {
-				files = append(files, file)
-			}
-			return nil
-		})
+// listIncluded expands Options.Include to files. Hidden files and credentials are left out unless the manifest names them.
+func listIncluded(dir string, o Options) (files, warnings []string, _ error) {
+	selector := o.Selector
+	selector.Dir, selector.Use = dir, selection.Included
+
+	var entries []selection.Entry
+	for _, name := range o.Include {
+		found, err := selector.List(path.Clean(name))
 		if err != nil {
-			return nil, fmt.Errorf("include %s: %w", name, err)
+			return nil, nil, fmt.Errorf("include %s: %w", name, err)
+		}
+		entries = append(entries, found...)
+	}
+
+	for _, e := range entries {
+		if e.Reason == "" {
+			files = append(files, filepath.Join(dir, e.Name))
 		}
 	}
-	return files, nil
+	return files, selector.Warnings(entries), nil
 }
 
 // includedFilesModule returns the module that holds the contents of the included files.

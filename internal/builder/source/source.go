@@ -17,6 +17,7 @@ import (
 	esbuild "github.com/evanw/esbuild/pkg/api"
 
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 )
 
@@ -61,6 +62,7 @@ type Options struct {
 	Platform Platform
 	V8       *Compatibility // nil unless workerd serves the requests
 
+	Selector   selection.Selector // chooses among the files below Include; Bundle sets its Dir and Use
 	NamedFiles NamedFiles
 
 	NoStartupHooks    bool // leave out all startup code that is specific to a library
@@ -85,7 +87,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	included, err := listIncluded(dir, o.Include)
+	included, warnings, err := listIncluded(dir, o)
 	if err != nil {
 		return nil, err
 	}
@@ -111,6 +113,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	}
 	program.ServiceWorker = p.isServiceWorker(entry, slices.DeleteFunc(slices.Clone(program.Inputs), func(file string) bool { return slices.Contains(p.foundFiles, file) }))
 	program.Inputs = slices.Concat(program.Inputs, p.includedFiles, p.foundFiles)
+	program.Notes = append(program.Notes, warnings...)
 	if program.hasModule(argon2Module) {
 		program.FeatureLevel = uint32(feature.Argon2)
 	}

@@ -1,17 +1,12 @@
 package bundle
 
 import (
-	"errors"
-	"io/fs"
-	"strings"
+	"path"
 
-	"github.com/perigee-edge/perigee/internal/sys/gitignore"
-	"github.com/perigee-edge/perigee/internal/sys/strict"
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
-
-// ignoreFile lists static files that must not be published. It is at the top of the files directory and has the
-// syntax of .gitignore.
-const ignoreFile = ".assetsignore"
 
 // assetsIgnoreRules follow the user's rules if the manifest has [assets]. They keep server code and configuration
 // out of the bundle.
@@ -20,29 +15,21 @@ const assetsIgnoreRules = `
 /_routes.json
 /perigee.toml
 /.wrangler
-` + keepRuleFiles
-
-// keepRuleFiles keeps _headers and _redirects in the bundle of a site that applies them. Such a site never serves them.
-const keepRuleFiles = `
-!/_headers
-!/_redirects
 `
 
-// ignoreList holds the rules of an ignore file. As in Wrangler, matching ignores case.
-type ignoreList struct{ rules gitignore.Rules }
-
-// readIgnoreList reads the ignore file of a directory, if it has one, and appends extra rules.
-func readIgnoreList(dir fs.FS, extra string) (ignoreList, error) {
-	text, err := strict.ReadThirdPartyConfigFS(dir, ignoreFile)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return ignoreList{}, err
+// withManifestRules adds the rules that follow from the manifest to the selector of the static files in dir.
+func withManifestRules(s selection.Selector, m *perigee.Manifest, dir string) selection.Selector {
+	s.Rules += migrationIgnoreRules(m)
+	if !m.Assets.IsZero() {
+		s.Rules += assetsIgnoreRules
 	}
-	rules, err := gitignore.Parse(ignoreFile, "", strings.ToLower(string(text)+extra))
-	return ignoreList{rules}, err
-}
 
-func (l ignoreList) ignores(name string, isDir bool) bool {
-	name = strings.ToLower(name)
-	ignored, matched := l.rules.Match(name, isDir)
-	return ignored || (!matched && name == ignoreFile)
+	// A site that applies its rule files needs them in the bundle, and never serves them.
+	if !m.Assets.IsZero() || (defaults.IsPlainSite(m) && defaults.SiteRules.AppliesTo(m)) {
+		for _, name := range []string{"_headers", "_redirects"} {
+			s.Rules += "\n!/" + name
+			s.Named = append(s.Named, path.Join(dir, name))
+		}
+	}
+	return s
 }

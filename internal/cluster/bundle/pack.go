@@ -8,16 +8,16 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"slices"
 	"strings"
 
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
 // Archive is a packed bundle, in memory.
@@ -49,38 +49,40 @@ func (a *Archive) WriteTo(w io.Writer) (int64, error) {
 func Pack(dir string, m *perigee.Manifest) (*Archive, error) { return PackSource(dir, m, nil) }
 
 // PackSource is like Pack for a function deployed as source code. program maps paths to the files that the engine
-// reads. ignore adds rules to those in .assetsignore.
-func PackSource(dir string, m *perigee.Manifest, program map[string][]byte, ignore ...string) (*Archive, error) {
-	p := packer{programFiles: program, extraIgnoreRules: strings.Join(ignore, "\n")}
-	return p.buildArchive(dir, m)
+// reads.
+func PackSource(dir string, m *perigee.Manifest, program map[string][]byte) (*Archive, error) {
+	return PackContents(dir, m, Contents{Program: program, Selector: selection.For(dir, m, selection.Public), StaticDir: m.Files})
 }
 
-// PackModule is like Pack for a module that is in memory. ignore adds rules to those in .assetsignore.
-func PackModule(dir string, m *perigee.Manifest, wasm []byte, ignore string) (*Archive, error) {
-	if len(wasm) > int(MaxWasm) {
-		return nil, fmt.Errorf("pack %s: the module has %d bytes, and the limit is %s: remove dependencies or embedded files", m.Name, len(wasm), MaxWasm)
+// Contents is what a builder has prepared for an archive.
+type Contents struct {
+	Program map[string][]byte // source files, used instead of a Wasm module
+	Wasm    []byte            // the module, used instead of its file
+
+	Selector  selection.Selector // chooses among the files in Manifest.Files
+	StaticDir string             // that directory, relative to Selector.Dir
+	RuleFiles map[string][]byte  // used instead of the static files with these names
+}
+
+// PackContents is like Pack with prepared contents.
+func PackContents(dir string, m *perigee.Manifest, c Contents) (*Archive, error) {
+	if len(c.Wasm) > int(MaxWasm) {
+		return nil, fmt.Errorf("pack %s: the module has %d bytes, and the limit is %s: remove dependencies or embedded files", m.Name, len(c.Wasm), MaxWasm)
 	}
-	p := packer{wasmModule: wasm, extraIgnoreRules: ignore}
-	return p.buildArchive(dir, m)
-}
 
-func (p *packer) buildArchive(dir string, m *perigee.Manifest) (*Archive, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, fmt.Errorf("pack %s: %w", m.Name, err)
 	}
 	defer root.Close()
-	p.root = root
+
+	p := packer{Contents: c, root: root}
 	if err := p.pack(m); err != nil {
 		return nil, fmt.Errorf("pack %s: %w", m.Name, err)
 	}
 	content := p.out.Bytes()
-	var notes []string
-	for _, l := range p.exclusions {
-		notes = append(notes, l.String())
-	}
 	return &Archive{
-		Notes:        notes,
+		Notes:        p.notes,
 		Digest:       digest.Sum(content),
 		Size:         int64(len(content)),
 		Wasm:         content[tarBlockSize : tarBlockSize+p.wasmSize : tarBlockSize+p.wasmSize],
@@ -90,28 +92,31 @@ func (p *packer) buildArchive(dir string, m *perigee.Manifest) (*Archive, error)
 }
 
 type packer struct {
-	root             *os.Root
-	programFiles     map[string][]byte // source files, used instead of a Wasm module
-	wasmModule       []byte            // the module, used instead of its file
-	extraIgnoreRules string
-	out              bytes.Buffer
-	wasmSize         int64 // size of the module
-	featureLevel     uint32
-	exclusions       []exclusion
+	Contents
+	root         *os.Root
+	out          bytes.Buffer
+	wasmSize     int64 // size of the module
+	featureLevel uint32
+	notes        []string
 }
 
 // sourceFile is a file to be packed.
 type sourceFile struct {
-	path string // relative to the root; "" for packer.wasmModule or an entry of packer.program
-	name string // entry name in the archive
-	size int64
+	path    string // relative to the root; "" if the file is in memory
+	name    string // entry name in the archive
+	size    int64
+	content []byte // only without a path
+}
+
+func inMemory(name string, content []byte) sourceFile {
+	return sourceFile{name: name, size: int64(len(content)), content: content}
 }
 
 func (p *packer) pack(m *perigee.Manifest) error {
 	var sources []sourceFile
 	var err error
-	for _, name := range slices.Sorted(maps.Keys(p.programFiles)) {
-		sources = append(sources, sourceFile{name: sourcePrefix + name, size: int64(len(p.programFiles[name]))})
+	for _, name := range slices.Sorted(maps.Keys(p.Program)) {
+		sources = append(sources, inMemory(sourcePrefix+name, p.Program[name]))
 	}
 	if err := checkProgram(m, sources); err != nil {
 		return err
@@ -123,11 +128,7 @@ func (p *packer) pack(m *perigee.Manifest) error {
 	}
 
 	if m.Files != "" {
-		p.extraIgnoreRules += migrationIgnoreRules(m)
-		if defaults.IsPlainSite(m) && defaults.SiteRules.AppliesTo(m) {
-			p.extraIgnoreRules += keepRuleFiles
-		}
-		list, err := p.listStaticFiles(cleanPath(m.Files), !m.Assets.IsZero())
+		list, err := p.listStaticFiles(m)
 		if err != nil {
 			return fmt.Errorf("files: %w", err)
 		}
@@ -156,15 +157,15 @@ func (p *packer) writeArchive(sources []sourceFile) error {
 	p.writeZeros(2 * tarBlockSize)
 
 	if size := int64(p.out.Len()); size > maxArchiveBytes {
-		return fmt.Errorf("the program and the static files have %d MiB together, and the limit is %d MiB: remove files, or list the static files in .perigeeignore so that they are sent only once", size>>20, maxArchiveBytes>>20)
+		return fmt.Errorf("the program and the static files have %d MiB together, and the limit is %d MiB: remove files, or serve the large ones from a blob store", size>>20, maxArchiveBytes>>20)
 	}
 	return nil
 }
 
 func (p *packer) findModule(m *perigee.Manifest) ([]sourceFile, error) {
-	if p.wasmModule != nil {
-		p.wasmSize = int64(len(p.wasmModule))
-		return []sourceFile{{name: wasmEntryName, size: p.wasmSize}}, nil
+	if p.Wasm != nil {
+		p.wasmSize = int64(len(p.Wasm))
+		return []sourceFile{inMemory(wasmEntryName, p.Wasm)}, nil
 	}
 	at := cleanPath(m.Wasm)
 	info, err := p.root.Lstat(at)
@@ -183,11 +184,12 @@ func (p *packer) findModule(m *perigee.Manifest) ([]sourceFile, error) {
 		return nil, fmt.Errorf("wasm: %s has %d bytes: the limit is %s; build without debug information (for Go: -ldflags='-s -w')", at, info.Size(), MaxWasm)
 	}
 	p.wasmSize = info.Size()
-	return []sourceFile{{at, wasmEntryName, info.Size()}}, nil
+	return []sourceFile{{path: at, name: wasmEntryName, size: info.Size()}}, nil
 }
 
-// listStaticFiles lists the static files under dir in archive order.
-func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) {
+// listStaticFiles lists the static files in archive order.
+func (p *packer) listStaticFiles(m *perigee.Manifest) ([]sourceFile, error) {
+	dir := cleanPath(m.Files)
 	info, err := p.root.Lstat(dir)
 	if err != nil {
 		return nil, err
@@ -196,24 +198,7 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 		return nil, fmt.Errorf("%s is %s: name a directory", dir, describeFileType(info.Mode()))
 	}
 
-	sub, err := fs.Sub(p.root.FS(), dir)
-	if err != nil {
-		return nil, err
-	}
-
-	// These rules are appended to the text of the ignore file, whose last line may lack a newline.
-	extraRules := "\n" + p.extraIgnoreRules
-	if assets {
-		// The manifest has [assets]. Server code and configuration, such as _worker.js and perigee.toml, must not be
-		// published.
-		extraRules += assetsIgnoreRules
-	}
-	ignore, err := readIgnoreList(sub, extraRules)
-	if err != nil {
-		return nil, err
-	}
-
-	list, err := p.walkStaticFiles(dir, ignore)
+	list, err := p.selectStaticFiles(m)
 	if err != nil {
 		return nil, err
 	}
@@ -242,44 +227,30 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 	return list, nil
 }
 
-// walkStaticFiles lists the files under dir that may be published. It records why it omits a file, unless an ignore
-// rule asked for that.
-func (p *packer) walkStaticFiles(dir string, ignore ignoreList) (list []sourceFile, err error) {
-	err = fs.WalkDir(p.root.FS(), dir, func(name string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
+// selectStaticFiles lists the files that the selector allows, and records its warnings.
+func (p *packer) selectStaticFiles(m *perigee.Manifest) (list []sourceFile, _ error) {
+	top := path.Clean(p.StaticDir)
+	selector := withManifestRules(p.Selector, m, top)
+	entries, err := selector.List(top)
+	if err != nil {
+		return nil, err
+	}
+	p.notes = selector.Warnings(entries)
 
-		ignored := ignore.ignores(strings.TrimPrefix(name, dir+"/"), d.IsDir())
-		if why := exclusionReason(d.Name()); (ignored || why != "") && name != dir {
-			if !ignored {
-				p.recordExclusion(name, why)
-			}
-			if d.IsDir() {
-				return fs.SkipDir
-			}
-			return nil
+	for _, e := range entries {
+		name := strings.TrimPrefix(e.Name, top+"/")
+		text, isRuleFile := p.RuleFiles[name]
+		switch {
+		case e.Reason != "":
+		case !e.Mode.IsRegular():
+			return nil, fmt.Errorf("%s is %s: a bundle holds only regular files, so copy or remove it", e.Name, describeFileType(e.Mode))
+		case isRuleFile:
+			list = append(list, inMemory(filesPrefix+name, text))
+		default:
+			list = append(list, sourceFile{path: path.Join(cleanPath(m.Files), name), name: filesPrefix + norm.NFC.String(name), size: e.Size})
 		}
-
-		if d.IsDir() {
-			return nil
-		}
-		if !d.Type().IsRegular() {
-			return fmt.Errorf("%s is %s: a bundle holds only regular files, so copy or remove it", name, describeFileType(d.Type()))
-		}
-		if backupscan.FS(p.root.FS(), name) {
-			p.recordExclusion(name, "such a file "+backupscan.Reason+"; "+backupscan.Advice)
-			return nil
-		}
-
-		info, err := d.Info()
-		if err != nil {
-			return err
-		}
-		list = append(list, sourceFile{name, filesPrefix + norm.NFC.String(strings.TrimPrefix(name, dir+"/")), info.Size()})
-		return nil
-	})
-	return list, err
+	}
+	return list, nil
 }
 
 // checkFallbackPagesExist checks that the fallback and not_found pages are among the static files.
@@ -300,11 +271,7 @@ func (p *packer) writeEntry(s sourceFile) error {
 	}
 	p.out.Write(h)
 	if s.path == "" {
-		content := p.wasmModule
-		if s.name != wasmEntryName {
-			content = p.programFiles[strings.TrimPrefix(s.name, sourcePrefix)]
-		}
-		p.out.Write(content)
+		p.out.Write(s.content)
 		p.writeZeros(int(roundUpToBlock(s.size) - s.size))
 		return nil
 	}

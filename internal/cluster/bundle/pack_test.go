@@ -338,7 +338,7 @@ func TestPackLeavesOutSensitiveFilesAndTellsUser(t *testing.T) {
 		}
 	}
 	notes := strings.Join(a.Notes, "\n")
-	for _, want := range []string{"public/.env and 3 more like it are left out: such files may contain passwords", "public/.git and 1 more like it", "public/.DS_Store and 3 more", "public/.a.html.swp is left out: editor files"} {
+	for _, want := range []string{"public/.env (may contain credentials), public/.env.local (", "public/.ssh (", "public/a/.ENV (", "public/.git and 1 more like it", "public/.DS_Store and 3 more", "public/.a.html.swp is left out: editor files"} {
 		if !strings.Contains(notes, want) {
 			t.Errorf("the notes do not say %q:\n%s", want, notes)
 		}

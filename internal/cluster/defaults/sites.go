@@ -6,3 +6,11 @@ import "github.com/perigee-edge/perigee"
 func IsPlainSite(m *perigee.Manifest) bool {
 	return m.Files != "" && m.Assets.IsZero() && (m.Next == "" || m.Next == "files")
 }
+
+// mayPackFiles is true for every module, because the manifest does not list the default directories of a Go program.
+func mayPackFiles(m *perigee.Manifest) bool {
+	if hasImage(m) {
+		return addsFolder(m)
+	}
+	return m.Files != "" || len(m.Include) > 0 || isModule(m)
+}

@@ -113,3 +113,16 @@ func FuzzRules(f *testing.F) {
 		}
 	})
 }
+
+func TestDeployedRulesKeepLoadingAndSendNoPassword(t *testing.T) {
+	rt := newRouter(t, fstest.MapFS{
+		"_headers":   {Data: []byte("/*\n  basic-auth: team:sesame\n  X-A: b")},
+		"_redirects": {Data: []byte("# earlier releases saw only a comment\r/a /b 301!")},
+	}, perigee.Assets{})
+
+	h := http.Header{}
+	rt.SetHeaders(h, httptest.NewRequest("GET", "/a", nil))
+	if len(h) != 1 || h.Get("X-A") != "b" {
+		t.Errorf("got %v", h)
+	}
+}

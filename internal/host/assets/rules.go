@@ -34,27 +34,51 @@ type ruleSet struct {
 type catchAllCheck func() (redundant bool, _ error)
 
 func (s *ruleSet) read(files fs.FS, checkCatchAll catchAllCheck) error {
-	err := forEachRuleLine(files, redirectsFile, func(line string) error { return s.parseRedirectsLine(line, checkCatchAll) })
+	texts, err := readRuleTexts(files)
 	if err != nil {
 		return err
 	}
-	return forEachRuleLine(files, headersFile, s.parseHeadersLine)
+	return s.parse(texts, checkCatchAll)
 }
 
-// forEachRuleLine calls add for each line of a rules file that is not empty or a comment. The file is optional.
-func forEachRuleLine(files fs.FS, name string, add func(line string) error) error {
-	info, err := fs.Stat(files, name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+func readRuleTexts(files fs.FS) (RuleTexts, error) {
+	texts := RuleTexts{}
+	for _, name := range []string{redirectsFile, headersFile} {
+		info, err := fs.Stat(files, name)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err == nil {
+			err = checkRulesSize(name, info.Size())
+		}
+		if err == nil {
+			texts[name], err = fs.ReadFile(files, name)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
-	if err == nil && info.Size() > maxRulesFileBytes {
+	return texts, nil
+}
+
+func checkRulesSize(name string, size int64) error {
+	if size > maxRulesFileBytes {
 		return fmt.Errorf("%s is larger than %d MiB", name, maxRulesFileBytes>>20)
 	}
-	text, err := fs.ReadFile(files, name)
+	return nil
+}
+
+func (s *ruleSet) parse(texts RuleTexts, checkCatchAll catchAllCheck) error {
+	err := texts.forEachLine(redirectsFile, func(line string) error { return s.parseRedirectsLine(line, checkCatchAll) })
 	if err != nil {
 		return err
 	}
-	for i, line := range strings.Split(strings.TrimPrefix(string(text), "\ufeff"), "\n") {
+	return texts.forEachLine(headersFile, s.parseHeadersLine)
+}
+
+// forEachLine calls add for each line of a rules file that is not empty or a comment.
+func (t RuleTexts) forEachLine(name string, add func(line string) error) error {
+	for i, line := range strings.Split(strings.TrimPrefix(string(t[name]), "\ufeff"), "\n") {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}
@@ -210,6 +234,9 @@ func (s *ruleSet) parseHeadersLine(line string) error {
 	name = http.CanonicalHeaderKey(strings.TrimSpace(name))
 	if !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
 		return errors.New(`expected a path, "Name: value" or "! Name"`)
+	}
+	if name == basicAuthHeader {
+		return nil // earlier releases deployed this line, and its value is a password
 	}
 	rule.setHeaders = append(rule.setHeaders, [2]string{name, strings.TrimSpace(value)})
 	return nil

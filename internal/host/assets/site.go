@@ -18,13 +18,17 @@ func NewSiteRules(files fs.FS, fallback string) (*SiteRules, error) {
 	}
 
 	rules := &SiteRules{}
-	err := rules.read(files, func() (bool, error) {
+	err := rules.read(files, siteCatchAllCheck(fallback))
+	return rules, err
+}
+
+func siteCatchAllCheck(fallback string) catchAllCheck {
+	return func() (bool, error) {
 		if path.Clean(fallback) == "index.html" {
 			return true, nil
 		}
 		return false, errors.New(`this rule would replace every file, including scripts and images: set fallback = "index.html" in perigee.toml`)
-	})
-	return rules, err
+	}
 }
 
 // RuleFiles returns those of _redirects and _headers that exist.

@@ -3,6 +3,7 @@ package gitignore
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/bmatcuk/doublestar/v4"
@@ -14,6 +15,19 @@ type Rules []rule
 type rule struct {
 	prefix, pattern  string
 	negated, dirOnly bool
+}
+
+var (
+	// Templates for macOS have the pattern "Icon[\r]".
+	lineEnds          = strings.NewReplacer("[\r]", "[\r]", "\r\n", "\n", "\r", "\n")
+	tabCommentPattern = regexp.MustCompile(`\t *#.*`)
+	escapePattern     = regexp.MustCompile(`\\.`)
+)
+
+// Normalize converts CR line ends and removes comments after a tab. Git takes both for parts of a name, so such a rule
+// would silently match nothing.
+func Normalize(text string) string {
+	return tabCommentPattern.ReplaceAllString(lineEnds.Replace(text), "")
 }
 
 // Parse reads the text of an ignore file. Its rules apply to paths that start with prefix, which is empty or ends with
@@ -46,11 +60,31 @@ func Parse(file, prefix, text string) (rules Rules, err error) {
 // Match reports whether a path is ignored, and whether any rule matched it. It does not test the path's parents.
 func (rules Rules) Match(path string, isDir bool) (ignored, matched bool) {
 	for _, r := range rules {
-		if name, below := strings.CutPrefix(path, r.prefix); below && (isDir || !r.dirOnly) && doublestar.MatchUnvalidated(r.pattern, name) {
+		if r.matches(path, isDir) {
 			ignored, matched = !r.negated, true
 		}
 	}
 	return ignored, matched
+}
+
+// ExceptsByName reports whether a rule with "!" spells out the last element of a path, and no later rule ignores it.
+func (rules Rules) ExceptsByName(path string, isDir bool) (excepted bool) {
+	for _, r := range rules {
+		if r.matches(path, isDir) {
+			excepted = r.negated && (excepted || r.hasLiteralName())
+		}
+	}
+	return excepted
+}
+
+func (r rule) matches(path string, isDir bool) bool {
+	name, below := strings.CutPrefix(path, r.prefix)
+	return below && (isDir || !r.dirOnly) && doublestar.MatchUnvalidated(r.pattern, name)
+}
+
+func (r rule) hasLiteralName() bool {
+	name := r.pattern[strings.LastIndex(r.pattern, "/")+1:]
+	return !strings.ContainsAny(escapePattern.ReplaceAllString(name, ""), "*?[")
 }
 
 // UnderDir returns the rules whose patterns start with dir. The rules must have been parsed without a prefix.

@@ -1,0 +1,103 @@
+package project
+
+import (
+	"bytes"
+	"cmp"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
+)
+
+// staticSelector selects the files that clients can request.
+func (p *Project) staticSelector() selection.Selector {
+	s := selection.For(p.realDir, p.Manifest, selection.Public|p.staticUse)
+	s.Rules = p.staticIgnoreRules
+	return s
+}
+
+// privateSelector selects the files that only the program reads.
+func (p *Project) privateSelector(use selection.Use) selection.Selector {
+	s := selection.For(p.realDir, p.Manifest, use)
+	for _, name := range p.Manifest.Include {
+		if p.choosesInclude || name == nitroPublicDir {
+			s.Named = append(s.Named, path.Clean(name))
+		}
+	}
+	return s
+}
+
+// componentPreamble starts a WASI component.
+const componentPreamble = "\x00asm\x0d\x00\x01\x00"
+
+// moduleSelector selects the files of a WebAssembly module. They are public if a request can reach the node's file server.
+func (p *Project) moduleSelector(module []byte, usesGoAdapter bool) selection.Selector {
+	m := p.Manifest
+	hasOrigin := m.Next != "" && m.Next != "files"
+	answersItself := usesGoAdapter || bytes.HasPrefix(module, []byte(componentPreamble))
+	if hasOrigin || (answersItself && m.Assets.IsZero()) {
+		return p.privateSelector(selection.Mounted)
+	}
+
+	// Any other module decides at run time whether it passes a request on. That of a site does.
+	s := p.staticSelector()
+	isSite := exists(p.Dir, m.Files, "index.html") || m.Fallback != "" || m.NotFound != "" || !m.Assets.IsZero()
+	if !isSite {
+		s.Module = module
+	}
+	return s
+}
+
+// readModule returns the module that the manifest names, or nil. Packing reports the errors.
+func (p *Project) readModule() []byte {
+	file := filepath.Join(p.Dir, p.Manifest.Wasm)
+	if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() || info.Size() > int64(bundle.MaxWasm) {
+		return nil
+	}
+
+	module, _ := os.ReadFile(file)
+	return module
+}
+
+// guessedStaticUse returns the stricter rules for static files that the manifest does not name.
+func (p *Project) guessedStaticUse(dir string, isOutputDirectory bool) selection.Use {
+	// If Git ignores only some of the files, nothing tells a build's output from the author's local files.
+	isGenerated := p.Manifest.Build != "" && slices.ContainsFunc(selection.Find(p.realDir, dir), func(e selection.Entry) bool {
+		return e.Name == dir && e.Reason == selection.Gitignored
+	})
+
+	if dir != "." && (isOutputDirectory || isGenerated) && !p.staticSelector().Legacy {
+		return selection.Guessed
+	}
+	return selection.Guessed | selection.Tracked
+}
+
+// packBundle packs the code with the selected files. The paths in m are relative to dir.
+func (p *Project) packBundle(dir string, m *perigee.Manifest, c bundle.Contents) (*bundle.Archive, error) {
+	rules, warnings, err := p.prepareSiteRules()
+	if err != nil {
+		return nil, err
+	}
+
+	c.StaticDir, c.RuleFiles = filepath.ToSlash(cmp.Or(p.staticDir, m.Files)), rules
+	archive, err := bundle.PackContents(dir, m, c)
+	if err != nil {
+		return nil, err
+	}
+	archive.Notes = append(archive.Notes, warnings...)
+	return archive, nil
+}
+
+// warnAboutBundledKeys names the key files among a program's inputs. They stay, because the program may need them.
+func (p *Project) warnAboutBundledKeys(inputs []string) {
+	for _, file := range inputs {
+		name, _ := filepath.Rel(p.realDir, file) // cannot fail: both paths are absolute
+		if !selection.IsInPackage(name) && selection.IsKeyFile(file) {
+			p.warn("%s is imported or included, so its credentials are stored unencrypted on the nodes: pass them with `perigee secret set` instead", name)
+		}
+	}
+}

@@ -1,0 +1,236 @@
+package project
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io/fs"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/test/imagetest"
+	"github.com/perigee-edge/perigee/internal/test/need"
+)
+
+const (
+	emptyModule = "\x00asm\x01\x00\x00\x00"
+	siteKeys    = "name = 'a'\nwasm = 'a.wasm'\nfiles = 'public'\n"
+	honoPackage = `{"dependencies": {"hono": "4"}}`
+)
+
+var plainSite = files{"perigee.toml": siteKeys, "a.wasm": emptyModule, "public/index.html": ""}
+
+// packAs packs a project for a function of a release, and reads the bundle as a node does.
+func packAs(t *testing.T, project files, release string) (*bundle.Archive, *bundle.Bundle) {
+	t.Helper()
+
+	p, err := Load(project.write(t), Options{Compatibility: release})
+	if err != nil {
+		t.Fatal(err)
+	}
+	archive, err := p.Pack(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := bundle.Read(archive.Open(), bundle.Limits{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return archive, b
+}
+
+func TestSameFolderInEveryKindOfProject(t *testing.T) {
+	folder := files{
+		"index.html":        "",
+		"generated.css":     "", // in .gitignore
+		"listed.csv":        "", // in .perigeeignore
+		"both.csv":          "", // in both
+		"demo.pem":          privateKey,
+		"server.key":        privateKey,
+		"key.pem.bak":       privateKey,
+		"prod.env":          "A=1",
+		"terraform.tfstate": "{}",
+		"node/genesis.rec":  "",
+		".env":              "A=1",
+		".git/config":       "",
+	}
+	const (
+		chosen  = "generated.css demo.pem "
+		ignored = "listed.csv both.csv "
+		keys    = "server.key key.pem.bak prod.env terraform.tfstate node/genesis.rec "
+
+		goServer = "package main\nimport \"net/http\"\nfunc main() { http.ListenAndServe(\":80\", nil) }"
+	)
+
+	// These report whether a file of the folder has been packed.
+	type lookup func(a *bundle.Archive, b *bundle.Bundle, name string) bool
+	inFiles := func(_ *bundle.Archive, b *bundle.Bundle, name string) bool {
+		_, err := fs.Stat(b.Files, name)
+		return err == nil
+	}
+	inGo := func(a *bundle.Archive, b *bundle.Bundle, name string) bool { return inFiles(a, b, "public/"+name) }
+	inScript := func(_ *bundle.Archive, b *bundle.Bundle, name string) bool {
+		script, _ := fs.ReadFile(b.Source, "source.js")
+		return strings.Contains(string(script), `"/public/`+name+`":`)
+	}
+	inPython := func(_ *bundle.Archive, b *bundle.Bundle, name string) bool {
+		_, err := fs.Stat(b.Source, "source/public/"+name)
+		return err == nil
+	}
+	inImage := func(a *bundle.Archive, _ *bundle.Bundle, name string) bool {
+		_, ok := a.Added["/app/"+name]
+		return ok
+	}
+
+	base := imagetest.Layout(t, imagetest.FromFiles(t, map[string]string{"server": "code"}, "/server"))
+	hono := files{"package.json": honoPackage, "index.js": worker}
+	explicit := files{"perigee.toml": "files = 'public'"}
+
+	for kind, c := range map[string]struct {
+		project     files
+		dir         string
+		has         lookup
+		now, before string // the files besides index.html, for a new function and for one of 0.7
+	}{
+		"site":             {plainSite, "public/", inFiles, chosen, chosen + ignored},
+		"JavaScript files": {hono.with(explicit), "public/", inFiles, chosen, chosen + ignored},
+		"Python files":     {explicit.with(files{"app.py": ""}), "public/", inFiles, chosen, chosen + ignored},
+		"Wrangler":         {files{"wrangler.toml": "assets.directory = 'public'"}, "public/", inFiles, chosen, chosen + ignored},
+		"Pages":            {files{"wrangler.toml": "pages_build_output_dir = 'dist'"}, "dist/", inFiles, chosen, chosen + ignored},
+		"Vercel output":    {files{"vercel.json": `{"outputDirectory": "out"}`}, "out/", inFiles, chosen, chosen + ignored},
+		"Vercel root":      {files{"vercel.json": "{}"}, "", inFiles, "demo.pem", "demo.pem listed.csv"},
+		"Vercel Python":    {files{"api/a.py": "class handler(Base): pass"}, "public/", inFiles, "demo.pem", ""},
+		"Hono":             {hono, "public/", inFiles, "demo.pem", ""},
+		"Node.js":          {files{"index.js": fileReader}, "public/", inScript, chosen, chosen + ignored + keys},
+		"Go":               {files{"go.mod": "module a\ngo 1.24", "main.go": goServer}, "public/", inGo, chosen, chosen + ignored + keys},
+		"module with next": {plainSite.with(files{"perigee.toml": siteKeys + "next = 'https://example.com'"}), "public/", inFiles, chosen, chosen + ignored + keys},
+		"component":        {plainSite.with(files{"a.wasm": componentPreamble}), "public/", inFiles, chosen, chosen + ignored + keys},
+		"Python":           {files{"app.py": ""}, "public/", inPython, "", ""},
+		"container":        {files{"perigee.toml": fmt.Sprintf("name = 'a'\ncontainer = {image = %q, add = 'public'}", base)}, "public/", inImage, chosen, chosen + "server.key"},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			if kind == "Go" {
+				need.LongOrRace(t)
+			} else {
+				t.Setenv("XDG_CACHE_HOME", t.TempDir())
+			}
+
+			project := c.project.with(files{
+				".gitignore":            "generated.css\nboth.csv",
+				".perigeeignore":        "listed.csv\nboth.csv\n!demo.pem\n!*.key",
+				c.dir + ".assetsignore": "!demo.pem\n!*.key\n!.env",
+			})
+			for name, text := range folder {
+				project[c.dir+name] = text
+			}
+
+			for release, want := range map[string]string{"0.8": c.now, "0.7": c.before} {
+				archive, b := packAs(t, project, release)
+				notes := strings.Join(archive.Notes, "\n")
+				for name := range folder {
+					isWanted := strings.Contains(" index.html "+want, " "+name)
+					if got := c.has(archive, b, name); got != isWanted {
+						t.Errorf("%s: %s is packed: %t", release, name, got)
+					}
+
+					needsWarning := name == "server.key" || (isWanted && strings.Contains(ignored, name))
+					if needsWarning && !strings.Contains(notes, name) {
+						t.Errorf("%s: no warning names %s:\n%s", release, name, notes)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestIgnoredDirectories(t *testing.T) {
+	expectPacked(t, plainSite.with(files{".gitignore": "public"}), "files[index.html]")
+	expectPacked(t, plainSite.with(files{".perigeeignore": "public/\n!*.html"}), "files[]", "hides all static files")
+	expectPacked(t, plainSite.with(files{"public/a/.perigeeignore": "/b", "public/a/b": "", "public/b": ""}), "files[b index.html]")
+	expectPacked(t, plainSite.with(files{".perigeeignore": "_*", "public/_headers": ""}), "files[_headers index.html]")
+	expectPacked(t, plainSite.with(files{".perigeeignore": "["}), "refused", ".perigeeignore:1")
+
+	built := files{"package.json": honoPackage, "index.js": worker, "perigee.toml": "build = 'make'", ".gitignore": "public", "public/a.css": ""}
+	expectPacked(t, built, "files[a.css]")
+	expectPacked(t, built.with(files{"perigee.toml": "build = 'make'\ncompatibility = '0.7'"}), "files[]")
+}
+
+func TestProgramKeepsTheKeyThatItNames(t *testing.T) {
+	script := files{"index.js": fileReader, "perigee.toml": "include = ['tls/a.pem']", ".perigeeignore": "tls", "tls/a.pem": privateKey}
+	expectPacked(t, script, `"/tls/a.pem":`)
+
+	module := files{"perigee.toml": siteKeys + "compatibility = '0.7'", "a.wasm": emptyModule + "/a.pem", "public/a.pem": privateKey, "public/b.pem": privateKey}
+	expectPacked(t, module, "files[a.pem]", "the module passes on: public/a.pem")
+	expectPacked(t, module.with(files{"public/index.html": ""}), "files[index.html]")
+	expectPacked(t, module.with(files{"perigee.toml": siteKeys}), "files[]")
+}
+
+func TestRuleFilesFromAnyEditor(t *testing.T) {
+	for variant, convert := range map[string]func(string) string{
+		"CR":   strings.NewReplacer("\n", "\r").Replace,
+		"CRLF": strings.NewReplacer("\n", "\r\n").Replace,
+		"tab":  strings.NewReplacer("old\n", "old\t# why\n").Replace,
+		"UTF-16": func(text string) string {
+			var encoded []byte
+			for _, r := range "\ufeff" + text {
+				encoded = binary.LittleEndian.AppendUint16(encoded, uint16(r))
+			}
+			return string(encoded)
+		},
+	} {
+		t.Run(variant, func(t *testing.T) {
+			for name, text := range (files{"_redirects": "# first\n/a /old\n", "_headers": "# first\n/old\n  Color:\t#fff\n"}) {
+				_, b := packAs(t, plainSite.with(files{"public/" + name: convert(text)}), "0.7")
+				if got, _ := fs.ReadFile(b.Files, name); string(got) != text {
+					t.Errorf("nodes get %s as %q", name, got)
+				}
+			}
+
+			project := files{"vercel.json": "{}", "index.html": ""}
+			for _, tool := range []string{"perigee", "assets", "vercel", "git"} {
+				project["."+tool+"ignore"] = convert("# first\n" + tool + ".old\n")
+				project[tool+".old"] = ""
+			}
+			expectPacked(t, project, "files[index.html]")
+
+			login := files{"public/_headers": convert("/a/*\n  basic-auth: team:sesame\n")}
+			for _, site := range []files{
+				plainSite,
+				plainSite.with(files{"perigee.toml": siteKeys + "compatibility = '0.6'"}),
+				{"wrangler.toml": "assets.directory = 'public'"},
+			} {
+				expectPacked(t, site.with(login), "refused", "_headers:2", "password_secret", "!sesame")
+			}
+		})
+	}
+}
+
+func TestServerDoesNotBecomeStaticFiles(t *testing.T) {
+	const server = "require('node:http').createServer(() => {}).listen(3000)"
+	site := files{"vercel.json": "{}", "index.html": "", "perigee.toml": "compatibility = '0.8'"}
+	starts := func(command string) files { return files{"package.json": `{"scripts": {"start": "` + command + `"}}`} }
+
+	for want, project := range map[string]files{
+		"server.js":          {"server.js": server},
+		"src/index.ts":       {"src/index.ts": "Bun.serve({})", "public/a.css": ""},
+		"server.ts":          {"server.ts": "export default app"},
+		"index.js":           {"index.js": worker},
+		"index.php":          {"index.php": ""},
+		"web.js":             starts("node web.js").with(files{"web.js": "", "middleware.js": worker}),
+		"react-router-serve": starts("react-router-serve build/index.js"),
+	} {
+		expectPacked(t, site.with(project), "refused", "server ("+want, "set source")
+	}
+
+	withServer := site.with(files{"server.js": server})
+	expectPacked(t, withServer.with(thisRelease), "files[index.html]", "(server.js) does not run")
+	expectPacked(t, withServer.with(files{"api/a.js": worker}), "files[index.html]", "(server.js) does not run")
+	expectPacked(t, withServer.with(files{"vercel.json": `{"outputDirectory": "."}`}), "files[index.html]", "!(server.js) does not run")
+	expectPacked(t, withServer.with(files{"perigee.toml": "source = 'server.js'"}), "files[]")
+
+	app := site.with(files{"package.json": honoPackage, "index.js": worker, "db.js": ""})
+	expectPacked(t, app, "files[]")
+	expectPacked(t, app.with(thisRelease), "files[db.js index.html]", "the server index.js is not published")
+
+	expectPacked(t, site.with(starts("npx serve .")).with(files{"main.js": "history.listen(render)"}), "[]\nfiles[index.html main.js]")
+}

@@ -1,0 +1,92 @@
+package project
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/perigee-edge/perigee/internal/builder/advice"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+// Whatever is not a function in a Vercel project becomes static files. This file keeps a server from ending up there.
+
+var (
+	serverCodePattern = regexp.MustCompile(`\bcreate(Secure)?Server\(|\b(Bun|Deno)\.serve\b|\bnew Elysia\(|\.listen\(\s*(\d|(?i:[^()\n]*\bport\b))` +
+		`|export\s+default\s*\{[^}]*\bfetch\s*(:|\([^)]*\)\s*[:{])`)
+
+	// previewCommandPattern matches a start script that only shows static files on the author's machine.
+	previewCommandPattern = regexp.MustCompile(`(^|[&;]\s*)((npx|-y|cross-env|\w+=\S*)\s+)*(vite|react-scripts|craco|react-app-rewired|parcel|` +
+		`webpack(-dev-server)?|eleventy|serve|(http|live|lite)-server|browser-sync|vercel dev|python3? -m http\.server)(\s[^&;]*)?$`)
+
+	foreignServerFiles = []string{"server.py", "app.py", "server.go", "server.rb", "config.ru", "index.php", "Procfile"}
+)
+
+// checkVercelServer refuses a project that would be deployed as static files in place of its server. In the other cases,
+// it keeps the server's file private. functions lacks the middleware.
+func (p *Project) checkVercelServer(c vercelFile, pkg packageFile, functions []string) error {
+	if len(c.Builds) > 0 {
+		return nil // the project lists its functions and its files
+	}
+
+	app, _ := p.jsRuntimeConfig.Vercel["app"].(string)
+	file := cmp.Or(app, p.findServerFile(pkg, functions))
+	if file != "" && p.staticDir != "" && filepath.Clean(p.staticDir) == "." {
+		p.staticIgnoreRules += "\n/" + globCharacterPattern.ReplaceAllString(filepath.ToSlash(file), `\$0`) + "\n"
+		p.warn("the server %s is not published, but the files beside it are, including those that it imports: move the public files to public/", file)
+	}
+
+	server := cmp.Or(file, pkg.serverCommand())
+	choosesFiles := p.Manifest.Files != "" || c.OutputDirectory != ""
+	if server == "" || choosesFiles || app != "" || (len(functions) > 0 && file == "") {
+		return nil
+	}
+
+	problem := fmt.Errorf("%s: the project's server (%s) does not run with this configuration: set source in perigee.toml to its entry point, or %s; "+
+		"if the site needs no server, set outputDirectory in vercel.json", c.file, server, advice.Container)
+
+	// Beside functions, a server usually stands in for Vercel during development.
+	if len(functions) > 0 || !defaults.ServerIsNoSite.AppliesTo(p.Manifest) {
+		p.warn("%v", problem)
+		return nil
+	}
+	return problem
+}
+
+// findServerFile returns the file of a server other than the functions, or "". A name such as main.js is not enough,
+// because scripts for browsers have it too.
+func (p *Project) findServerFile(pkg packageFile, functions []string) string {
+	started := slices.Concat(scriptArguments(pkg.Scripts["start"]), scriptArguments(pkg.Tasks["start"]))
+	for _, candidate := range pkg.entryCandidates() {
+		file := p.findScript(candidate)
+		if file == "" || slices.Contains(functions, file) || p.isLoadedByIndexPage(file) {
+			continue
+		}
+
+		code, _ := strict.ReadSource(filepath.Join(p.Dir, file)) // an unreadable file is no evidence
+		exportsServer := filepath.Base(candidate) == "server.js" && exportsAppPattern.Match(code)
+		if slices.Contains(started, candidate) || exportsServer || serverCodePattern.Match(code) {
+			return file
+		}
+	}
+
+	for _, file := range foreignServerFiles {
+		if exists(p.Dir, file) && !p.isLoadedByIndexPage(file) {
+			return file
+		}
+	}
+	return ""
+}
+
+// serverCommand returns the start script, unless it is known to serve only static files.
+func (f packageFile) serverCommand() string {
+	script, _ := f.Scripts["start"].(string)
+	task, _ := f.Tasks["start"].(string)
+	if command := cmp.Or(script, task); !previewCommandPattern.MatchString(command) {
+		return command
+	}
+	return ""
+}

@@ -1,0 +1,159 @@
+package selection
+
+import (
+	"bytes"
+	"crypto/x509"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+// The names of credentials.
+var (
+	// No rule makes these static files.
+	reservedNames patterns = strings.Fields(`.env .env.* .dev.vars .dev.vars.* .netrc .npmrc .pypirc .htpasswd .git-credentials
+		.ssh .gnupg .aws .azure .kube .docker`)
+
+	keyStoreNames patterns = strings.Fields(`.envrc .pgpass local.settings.json *.p12 *.pfx *.jks *.keystore *.ppk *.tfstate *.tfstate.*`)
+
+	// Examples and textures have these names too.
+	variableNames patterns = strings.Fields(`*.env .env-* .env_*`)
+	exampleNames  patterns = strings.Fields(`*example* *sample* *template*`)
+
+	// These files, and those without an extension, are credentials if they contain a private key.
+	keyFileNames patterns = strings.Fields(`*.key *.pem *.der *.p8 *.asc *.json *.txt *.bak *.old`)
+)
+
+const (
+	maxKeyFileBytes  = 64 << 10 // tells a key from a site's data, such as a search index that quotes one
+	maxSearchedBytes = 16 << 20 // bounds the other files that are searched for a key
+)
+
+// credentialReason returns Credentials, NodeData or "".
+func (s Selector) credentialReason(file, name string, isDir bool) string {
+	switch {
+	case s.is(Public|Mounted) && reservedNames.match(file):
+		return Credentials
+	case s.allowsCredential(name, isDir):
+		return ""
+	case s.is(Image|Included) && IsInPackage(name):
+		// A package may need the keys that it has published.
+		if strings.HasPrefix(path.Base(name), ".") && hasCredentialName(file) {
+			return Unwanted
+		}
+		return ""
+	case isDir && IsNodeDataDir(file):
+		return NodeData
+	case s.suspects(file) && !s.isReadByLegacyModule(name):
+		return Credentials
+	}
+	return ""
+}
+
+// allowsCredential reports whether the project wants a file even if it is a credential. A pattern such as !* is not
+// enough, because it was written without that file in mind.
+func (s Selector) allowsCredential(name string, isDir bool) bool {
+	switch {
+	case s.is(Guessed) && s.Legacy, s.is(Python):
+		return false
+	case s.is(Public):
+		return s.assets.names(name, isDir)
+	case s.is(Guessed):
+		return false
+	case s.Legacy && s.is(Image):
+		return s.isRequested(name, isDir) || (patterns{"*.asc"}.match(name) && !hasCredentialName(name))
+	case s.Legacy:
+		return true
+	}
+	return slices.Contains(s.Named, name) || s.deployRules.ExceptsByName(name, isDir)
+}
+
+func (s Selector) isReadByLegacyModule(name string) bool {
+	base := path.Base(name)
+	isDistinctive := strings.ContainsAny(base, "._-") // a word such as "key" is in every module
+	return s.Legacy && isDistinctive && bytes.Contains(s.Module, []byte(base))
+}
+
+// suspects reports whether a file counts as a credential. The less the author has chosen it, the less evidence is needed.
+func (s Selector) suspects(file string) bool {
+	switch {
+	case s.is(Python):
+		return hasCredentialName(file)
+	case s.is(Guessed):
+		return hasCredentialName(file) || containsKey(file, file, maxSearchedBytes) || IsKeyFile(file)
+	case s.is(Image): // code that contains a key is still needed
+		return hasCredentialName(file) || (hasKeyFileName(file) && containsKey(file, file, maxKeyFileBytes))
+	}
+	return IsKeyFile(file)
+}
+
+// IsKeyFile reports whether a file exists to hold credentials. A name alone is often not enough: a page may quote a key,
+// a presentation may end in .key, and a texture in .env.
+func IsKeyFile(file string) bool {
+	if keyStoreNames.match(file) {
+		return true
+	}
+	if variableNames.match(file) && !exampleNames.match(file) {
+		content, ok := readRegular(file, maxKeyFileBytes)
+		return ok && (utf8.Valid(strict.NormalizeEncoding(content)) || IsPrivateKey("", content))
+	}
+	return hasKeyFileName(file) && containsKey(file, "", maxKeyFileBytes)
+}
+
+func hasCredentialName(file string) bool {
+	return reservedNames.match(file) || keyStoreNames.match(file) || variableNames.match(file)
+}
+
+func hasKeyFileName(file string) bool { return filepath.Ext(file) == "" || keyFileNames.match(file) }
+
+// containsKey applies IsPrivateKey to a file of up to limit bytes. With an empty name, only its content counts.
+func containsKey(file, name string, limit int64) bool {
+	content, ok := readRegular(file, limit)
+	return ok && IsPrivateKey(name, content)
+}
+
+func readRegular(file string, limit int64) (content []byte, ok bool) {
+	info, err := os.Stat(file)
+	if err != nil || !info.Mode().IsRegular() || info.Size() > limit {
+		return nil, false
+	}
+
+	content, err = os.ReadFile(file)
+	return content, err == nil // an unreadable file cannot be packed either
+}
+
+// IsNodeDataDir recognizes a node's data directory by its contents, because its name is configurable.
+func IsNodeDataDir(dir string) bool {
+	return slices.ContainsFunc([]string{"genesis.rec", "gossip.key"}, func(name string) bool {
+		_, err := os.Stat(filepath.Join(dir, name))
+		return err == nil
+	})
+}
+
+// pemPrivateKey also matches a key in a JSON string, as in a service account file. It requires key material, so that
+// documentation with a placeholder does not match.
+var pemPrivateKey = regexp.MustCompile(`-----BEGIN [A-Z0-9 ]*PRIVATE KEY( BLOCK)?-----(\s|\\[rn]|[\w-]+: .*\n)*[A-Za-z0-9+/]{40}`)
+
+// IsPrivateKey reports whether a file holds a private key. Code and package descriptions are never taken for keys.
+func IsPrivateKey(name string, content []byte) bool {
+	switch extension := strings.ToLower(path.Ext(name)); {
+	case extension == ".py" || path.Base(name) == "METADATA":
+		return false
+	case bytes.Contains(content, []byte("PRIVATE KEY")) && pemPrivateKey.Match(content):
+		return true
+	case extension == ".key":
+		return !bytes.Contains(content, []byte("PUBLIC KEY"))
+	case len(content) == 0 || content[0] != 0x30: // DER keys start with an ASN.1 sequence
+		return false
+	}
+	_, pkcs8 := x509.ParsePKCS8PrivateKey(content)
+	_, pkcs1 := x509.ParsePKCS1PrivateKey(content)
+	_, sec1 := x509.ParseECPrivateKey(content)
+	return pkcs8 == nil || pkcs1 == nil || sec1 == nil
+}

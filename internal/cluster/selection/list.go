@@ -1,0 +1,108 @@
+package selection
+
+import (
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Find lists a path that no configuration names, such as one in a program's code. dir is the project, and is absolute.
+// A path that is missing or outside the project has no entries.
+func Find(dir, top string) []Entry {
+	if !filepath.IsLocal(top) {
+		return nil
+	}
+
+	// For this use, Legacy only tolerates an invalid ignore file.
+	entries, _ := Selector{Dir: dir, Use: Guessed | Tracked, Legacy: true}.List(top)
+	return entries
+}
+
+// List returns the files at or below a clean path of the project, and the directories that are left out. It follows no
+// link below the path. If a parent of a guessed path is left out, that parent is the only entry.
+func (s Selector) List(top string) (_ []Entry, err error) {
+	if _, err := os.Lstat(filepath.Join(s.Dir, top)); err != nil {
+		return nil, err
+	}
+
+	if s.is(Public) && IsNodeDataDir(filepath.Join(s.Dir, top)) {
+		return nil, fmt.Errorf("%s is a node's data directory, which holds its keys: move the site to a directory of its own", top)
+	}
+	if s.is(Public | Mounted) {
+		if s.assets, err = s.readAssetRules(top); err != nil {
+			return nil, err
+		}
+	}
+
+	w := walker{top: top}
+	err = w.visitDir(s.InRepository(), ".")
+	return w.entries, err
+}
+
+// walker descends from the project to top, because the ignore files on the way apply too, and then lists everything.
+type walker struct {
+	top     string
+	entries []Entry
+}
+
+func (w *walker) visitDir(s Selector, dir string) error {
+	onDisk := filepath.Join(s.Dir, dir)
+	s, err := s.Enter(onDisk, dir)
+	if err != nil {
+		return err
+	}
+
+	if !isWithin(dir, w.top) {
+		next, _, _ := strings.Cut(strings.TrimPrefix(w.top, prefixOf(dir)), "/")
+		return w.visit(s, prefixOf(dir)+next)
+	}
+
+	children, err := os.ReadDir(onDisk)
+	if err != nil {
+		return err
+	}
+	for _, child := range children {
+		if err := w.visit(s, prefixOf(dir)+child.Name()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *walker) visit(s Selector, name string) error {
+	// A directory that the configuration names may be hidden or behind a link.
+	leadsToTop := isWithin(w.top, name)
+	if leadsToTop && !s.is(Guessed) && (name != w.top || s.is(Public|Mounted)) {
+		s.inIgnoredDir = path.Base(name) != ".." && s.isListed(name, true)
+		return w.visitDir(s, name)
+	}
+
+	file := filepath.Join(s.Dir, name)
+	info, err := os.Lstat(file)
+	if os.IsNotExist(err) {
+		return nil // the file has just been removed
+	}
+	if err != nil {
+		return err
+	}
+
+	e := s.Decide(file, name, info)
+	if e.Reason == Hidden && !leadsToTop {
+		e.Reason = Unwanted // nobody has asked for it, so it needs no warning
+	}
+
+	leadsToNamed := e.Reason == Ignored && slices.ContainsFunc(s.Named, func(named string) bool { return isWithin(named, name) })
+	if info.IsDir() && (e.Reason == "" || leadsToNamed) {
+		s.inIgnoredDir = s.isListed(name, true)
+		return w.visitDir(s, name)
+	}
+	w.entries = append(w.entries, e)
+	return nil
+}
+
+func isWithin(name, dir string) bool {
+	return name == dir || strings.HasPrefix(name, prefixOf(dir))
+}

@@ -1,0 +1,170 @@
+// Package selection decides which of a project's files are packed and which are public, for every kind of function. It
+// applies the project's ignore files and recognizes credentials. It runs on the author's machine.
+package selection
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/sys/gitignore"
+)
+
+// Selector selects files for one use. It is passed by value, so the rules of a directory apply only below it.
+type Selector struct {
+	Dir    string // the project; absolute if Use has Tracked
+	Use    Use
+	Legacy bool     // the function predates defaults.IgnoredFiles
+	Named  []string // clean paths that the manifest lists, which .perigeeignore and .gitignore do not hide
+	Rules  string   // ignore rules that follow those of .assetsignore, such as a platform's private files
+
+	// Module is the code of a function that may only read its Public files. With Legacy, it keeps the keys that it names.
+	Module []byte
+
+	gitRules, deployRules gitignore.Rules
+	assets                assetRules
+	inIgnoredDir          bool // .perigeeignore lists a parent directory
+}
+
+// Use says where files go, and how they were chosen. It is a set of flags.
+type Use uint
+
+// The flags of Use.
+const (
+	Public   Use = 1 << iota // static files, which clients can request
+	Mounted                  // the files of a WebAssembly module that the node never serves
+	Included                 // the files that JavaScript reads with node:fs
+	Python                   // a Python project and its packages
+	Image                    // the folder of container.add
+
+	Guessed // no configuration names the files, so hidden and doubtful ones are left out too
+	Tracked // .gitignore applies, which is wrong for an explicit directory and for a build's output
+)
+
+// Reasons for leaving out a file or a directory. The table in clutter.go has more.
+const (
+	Unwanted    = "not meant to be deployed"
+	Ignored     = "listed in " + IgnoreFile
+	Gitignored  = "listed in .gitignore"
+	Credentials = "may contain credentials"
+	NodeData    = "data of a Perigee node"
+	Backup      = backupscan.Reason
+	Hidden      = "hidden"
+	Irregular   = "a link, or not a readable file"
+)
+
+// Entry is the decision about a file or a directory.
+type Entry struct {
+	Name string // relative to the project, with slashes
+	Size int64
+	Mode fs.FileMode
+
+	Reason    string // why it is left out; "" if it is packed
+	Concern   string // why it would be left out, if it is packed only because of Selector.Legacy
+	Requested bool   // the manifest or a rule with "!" asks for it
+}
+
+// For returns the selector of a function whose project is in dir.
+func For(dir string, m *perigee.Manifest, use Use) Selector {
+	return Selector{Dir: dir, Use: use, Legacy: !defaults.IgnoredFiles.AppliesTo(m)}
+}
+
+// is reports whether the use has any of the flags.
+func (s Selector) is(flags Use) bool { return s.Use&flags != 0 }
+
+// Decide decides about an entry of the directory that s has entered. file is its path on disk.
+func (s Selector) Decide(file, name string, info fs.FileInfo) Entry {
+	e := Entry{Name: name, Size: info.Size(), Mode: info.Mode()}
+	e.Reason, e.Requested = s.reason(file, name, info)
+
+	if s.Legacy && e.Reason == "" {
+		s.Legacy = false
+		if s.isListed(name, info.IsDir()) {
+			e.Concern = Ignored
+		} else if s.Module != nil || !s.is(Public|Guessed) { // otherwise Legacy allows no credential
+			e.Concern = s.credentialReason(file, name, info.IsDir())
+		}
+	}
+	return e
+}
+
+// reason applies the rules in their order of precedence.
+func (s Selector) reason(file, name string, info fs.FileInfo) (reason string, requested bool) {
+	if s.assets.ignores(name, info.IsDir()) {
+		return Unwanted, false
+	}
+
+	ignored, requested := s.IgnoreReason(file, name, info.IsDir())
+	if ignored == Ignored {
+		return Ignored, false
+	}
+	if private := s.PrivateReason(file, name, info.IsDir()); private != "" {
+		return private, false
+	}
+
+	isHidden := strings.HasPrefix(info.Name(), ".") && info.Name() != ".well-known"
+	// A backup fails the deploy of JavaScript that includes it, and the packages in an image are too many to search.
+	searchesBackups := !s.is(Included) && !(s.is(Image) && IsInPackage(name))
+
+	switch {
+	case isHidden && s.is(Guessed|Included) && !slices.Contains(s.Named, name):
+		return Hidden, false
+	case s.is(Guessed) && exists(file, "pyvenv.cfg"):
+		return Unwanted, false
+	case ignored != "":
+		return ignored, false
+	case s.is(Guessed) && !isReadable(file, info):
+		return Irregular, false
+	case searchesBackups && info.Mode().IsRegular() && backupscan.File(file):
+		return Backup, false
+	}
+	return "", requested
+}
+
+// IgnoreReason is the part of Decide that applies .perigeeignore and .gitignore. It returns Ignored, Gitignored or "".
+func (s Selector) IgnoreReason(file, name string, isDir bool) (reason string, requested bool) {
+	packsListed := s.Legacy && !s.is(Guessed|Python|Image)
+	if !packsListed && s.isListed(name, isDir) {
+		return Ignored, false
+	}
+	if s.isRequested(name, isDir) {
+		return "", true
+	}
+	if ignored, _ := s.gitRules.Match(file, isDir); ignored {
+		return Gitignored, false
+	}
+	return "", false
+}
+
+// PrivateReason is the part of Decide that recognizes credentials and the files of tools. For Python it reads no file,
+// so the caller passes the contents to IsPrivateKey, including those from wheels.
+func (s Selector) PrivateReason(file, name string, isDir bool) string {
+	if reason := s.clutterReason(file); reason != "" && !(s.is(Image) && s.isRequested(name, isDir)) {
+		return reason
+	}
+	return s.credentialReason(file, name, isDir)
+}
+
+// IsInPackage reports whether a path is in an installed package.
+func IsInPackage(name string) bool {
+	return strings.Contains(name, "node_modules/") || strings.Contains(name, "site-packages/")
+}
+
+func isReadable(file string, info fs.FileInfo) bool {
+	if !info.IsDir() && !info.Mode().IsRegular() {
+		return false
+	}
+
+	f, err := os.Open(file)
+	return err == nil && f.Close() == nil
+}
+
+func exists(elem ...string) bool {
+	_, err := os.Stat(filepath.Join(elem...))
+	return err == nil
+}

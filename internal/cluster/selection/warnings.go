@@ -1,0 +1,100 @@
+package selection
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+)
+
+// Warnings explains the decisions that the author may not expect.
+func (s Selector) Warnings(entries []Entry) (warnings []string) {
+	byReason := map[string][]Entry{}
+	for _, e := range entries {
+		byReason[e.Reason] = append(byReason[e.Reason], e)
+	}
+
+	subject, credentialAdvice := "files", "use secrets, or write !NAME in "+IgnoreFile+" for a key file that the program reads"
+	if s.is(Public) {
+		subject = "static files"
+		credentialAdvice = "replace any key that an earlier deploy has published, and pass it as a secret if the code reads it; " +
+			"to publish a key file, write !NAME in " + assetsIgnoreFile + " at the top of the static files"
+	}
+
+	report := func(omitted []Entry, advice string) {
+		if len(omitted) > 0 {
+			warnings = append(warnings, fmt.Sprintf("%s are left out: %s; %s", subject, Describe(omitted), advice))
+		}
+	}
+	report(slices.Concat(byReason[Credentials], byReason[NodeData]), credentialAdvice)
+	report(byReason[Gitignored], "to publish a file that Git ignores, list it in "+IgnoreFile+" with a leading !")
+	report(byReason[Irregular], "replace them with readable copies")
+
+	for _, reason := range []string{VersionControl, desktopFile, editorFile} {
+		warnings = append(warnings, summarize(byReason[reason], reason)...)
+	}
+	warnings = append(warnings, summarize(byReason[Backup], "such a file "+Backup+"; "+backupscan.Advice)...)
+
+	hasContent := slices.ContainsFunc(byReason[""], func(e Entry) bool { return !slices.Contains(s.Named, e.Name) })
+	if s.is(Public) && !hasContent && len(byReason[Ignored]) > 0 {
+		warnings = append(warnings, IgnoreFile+" hides all static files: remove the lines for those that clients need")
+	}
+	return append(warnings, s.LegacyWarnings(entries)...)
+}
+
+// LegacyWarnings is the part of Warnings that names the files which a new function would leave out.
+func (s Selector) LegacyWarnings(entries []Entry) []string {
+	var list []string
+	for _, e := range entries {
+		if e.Concern != "" && e.Concern != Unwanted {
+			list = append(list, e.Name+" ("+e.Concern+")")
+		}
+	}
+	if len(list) == 0 {
+		return nil
+	}
+
+	fate := "deployed, and the program could send them to clients"
+	if s.is(Public) {
+		fate = "served to every client"
+	}
+	if s.Module != nil {
+		fate += " whose request the module passes on"
+	}
+	return []string{fmt.Sprintf("these files are %s: %s; to leave them out, set compatibility = %q in perigee.toml",
+		fate, join(list), defaults.IgnoredFiles.Release)}
+}
+
+func summarize(entries []Entry, reason string) []string {
+	switch len(entries) {
+	case 0:
+		return nil
+	case 1:
+		return []string{fmt.Sprintf("%s is left out: %s", entries[0].Name, reason)}
+	}
+	return []string{fmt.Sprintf("%s and %d more like it are left out: %s", entries[0].Name, len(entries)-1, reason)}
+}
+
+// Describe lists the omissions that deserve a warning with their reasons, or returns "".
+func Describe(entries []Entry) string {
+	var list []string
+	for _, e := range entries {
+		if e.Reason != "" && e.Reason != Unwanted && e.Reason != Ignored {
+			list = append(list, e.Name+" ("+e.Reason+")")
+		}
+	}
+	return join(list)
+}
+
+func join(list []string) string {
+	const maxListed = 20
+
+	slices.Sort(list)
+	list = slices.Compact(list)
+	if more := len(list) - maxListed; more > 0 {
+		list = append(list[:maxListed], fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(list, ", ")
+}
