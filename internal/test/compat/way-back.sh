@@ -94,6 +94,12 @@ deploy_all; check_on ams e; await_backup
 check_refusal "$too_old" club
 cli ams secret set broken KEY --dir broken <<< value > out 2>&1 || fail "secret set: $(cat out)"
 expect "$INCIDENT" incidents ended
+
+step "a function with the new defaults closes the way back, until it is deployed with the earlier ones"
+mkdir newcomer; cp broken/env.wasm newcomer/
+printf 'name = "newcomer"\nwasm = "env.wasm"\n' > newcomer/perigee.toml
+deploy newcomer; check_refusal "$old" newcomer
+echo 'compatibility = "0.7"' >> newcomer/perigee.toml; deploy newcomer
 retry query ams 'map([.name, .head])' ls; REVISIONS=$OUT
 
 step "the nodes go back one at a time"
@@ -104,6 +110,7 @@ await_replicas; writing_everywhere back-lon upgrade_in_place lon "$old"
 check_on fra h; check_on lon i
 expect "$REVISIONS" query ams 'map([.name, .head])' ls
 expect "$INCIDENT" incidents started
+retry call ams newcomer /
 
 step "the old release rolls back, and restores the backup that both versions have written"
 retry cli ams rollback club
