@@ -245,11 +245,8 @@ func (v *requestState) recordRegion(first *placement.Candidate, res replicastats
 		}
 	}
 
-	// The time until a hedge won is what the first region cost the client. Without it, hedges would hide a slow region.
-	outrun := v.receipt.Reason == string(placement.ReasonHedge) && status == replicastats.Answered
-	ranElsewhere := res.Diverted && !outrun
 	atypical := res.Canary || v.receipt.Start == StartCold || first.Score.Wait > 0
-	if !known || ranElsewhere || atypical { // the result says nothing about the region
+	if !known || res.Diverted || atypical { // the result says nothing about the region
 		choice.class.Finish(choice.Choice, now)
 		return
 	}

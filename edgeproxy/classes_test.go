@@ -215,18 +215,6 @@ func TestSlowReplicaKeepsItsTrafficIfTheOtherIsRefused(t *testing.T) {
 	})
 }
 
-func TestQuickRefusalDoesNotWinAHedge(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		hops := newHops().on("lhr-1", respondsAfter(20*time.Millisecond, 200)).on("wdc-1", respondsAfter(0, 403))
-		p := newProxy(t, newWorld("fra-1:absent", "lhr-1", "wdc-1"), "fra-1", failing(nil), hops, withoutLog)
-		sendFor(p, 20*time.Second, nil)
-		hops.on("lhr-1", respondsAfter(time.Second, 200))
-		rec, _ := send(p, request("GET", "/", nil))
-		equal(t, "last node tried", hops.tried()[len(hops.tried())-1], "wdc-1")
-		equal(t, "status", rec.Code, 200)
-	})
-}
-
 func TestClassesAreBoundedAndIdleOnesMakeRoom(t *testing.T) {
 	var s revisionStats
 	now := time.Unix(1e9, 0)

@@ -51,27 +51,6 @@ func TestBusyRouteFallsBackWhileItsRequestsHang(t *testing.T) {
 	}
 }
 
-func TestHedgesDoNotHideASlowRegion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("syd-1", "fra-1", "wdc-1")
-		hops := newHops().on("fra-1", respondsAfter(9*time.Second, 200)).on("wdc-1", respondsAfter(2*time.Second, 200))
-		p := newProxy(t, w, "syd-1", localAfter(oneSecond), hops, withoutLog, withQueries(w, 250*time.Millisecond))
-		routing := p.functionRouting.getOrCreate(w.view.Load().Desired.Functions["hello"], w.view.Load().Desired.Functions)
-		local := 0
-		for range 60 {
-			for range minSamplesForHedging { // the function's other routes are quick, and earn a hedge for each of these requests
-				routing.recordLatency(time.Millisecond)
-			}
-			if rec, _ := send(p, request("GET", "/", nil)); rec.Code == 204 {
-				local++
-			}
-		}
-		if local < 40 {
-			t.Errorf("%d of 60 requests ran in Sydney, where they are fastest", local)
-		}
-	})
-}
-
 func TestRushOnOneRouteLeavesPagesAtTheEdge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("syd-1", "wdc-1")

@@ -28,9 +28,8 @@
 // # Goroutines
 //
 // [Proxy.Run] owns the goroutines of the listeners, their connections and the certificate cache, and waits for them to
-// exit. Each HTTP/2 connection has a writer goroutine (conn/batchwriter.go). [Proxy.ServeHTTP] starts a goroutine for a
-// hedged request (hedge.go) and waits for it. It also starts one for each cache fill (cachefill.go), which may outlive
-// the request but not Run. The hop handler starts none.
+// exit. Each HTTP/2 connection has a writer goroutine (conn/batchwriter.go). [Proxy.ServeHTTP] starts a goroutine for
+// each cache fill (cachefill.go), which may outlive the request but not Run. The hop handler starts none.
 //
 // # Hop metadata
 //

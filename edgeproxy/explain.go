@@ -143,14 +143,14 @@ func (e *explanation) answerAtGateway() {
 
 func (e *explanation) keepOnly(c placement.Ranked) {
 	c.Score.Chance = 1
-	e.Candidates, e.Changes, e.Refusal, e.Hedge, e.Result = []placement.Ranked{c}, []string{}, nil, nil, nil
+	e.Candidates, e.Changes, e.Refusal, e.Result = []placement.Ranked{c}, []string{}, nil, nil
 	e.Others = slices.DeleteFunc(e.Others, func(o placement.Verdict) bool { return o.Node == c.Node })
 }
 
 func (e *explanation) keepOnlyPrimary() {
 	c, why := e.request.primaryCandidate()
 	if why != "" {
-		e.Candidates, e.Changes, e.Hedge = []placement.Ranked{}, []string{}, nil
+		e.Candidates, e.Changes = []placement.Ranked{}, []string{}
 		e.Refusal = &placement.Refusal{
 			Status: http.StatusServiceUnavailable,
 			Cause:  placement.CauseAllowedDown,
@@ -227,7 +227,6 @@ func (e *explanation) addOutcome(ranked []placement.Candidate, demand placement.
 		for _, c := range candidates {
 			e.addShare(c, 0)
 		}
-		e.planHedge(candidates)
 	}
 	e.addShare(candidates[0], share*(1-e.challengerShare))
 	if e.challengerShare > 0 {
@@ -268,14 +267,6 @@ func (e *explanation) previewClass(s *revisionStats, key classKey, options []rep
 		return class.Follow(options, e.now), 0, 0
 	}
 	return class.Preview(options, e.now)
-}
-
-// planHedge reports when and where a request to the first candidate would be hedged.
-func (e *explanation) planHedge(list []placement.Candidate) {
-	hedgeDelay, known := e.request.functionRouting.hedgeDelay()
-	if to := e.request.hedgeCandidate(list[1:], e.now); to != nil && known && list[0].Node != e.Entry {
-		e.Hedge = &placement.Hedge{Node: to.Node, Region: to.Region, After: perigee.Duration(list[0].Score.Way + hedgeDelay)}
-	}
 }
 
 func (e *explanation) noteSuspicion(s *replicastats.Suspicion) {

@@ -81,28 +81,6 @@ func TestReceiptNamesNodeAndReasonThatExplainPredicts(t *testing.T) {
 	}
 }
 
-func TestExplainPredictsNodeAndDelayOfHedgedRequest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		fresh := newProxy(t, near(), "wdc-1", failing(nil), newHops())
-		w := near()
-		fn := w.view.Load().Desired.Functions["hello"]
-		if e, err := fresh.Explain(fn, "", SteeringOptions{}); err != nil || e.Hedge != nil {
-			t.Errorf("before anything is usual: %+v, %v", e.Hedge, err)
-		}
-		p, _, _ := hedged(t, w)
-		e, err := p.Explain(fn, "", SteeringOptions{})
-		if err != nil || e.Hedge == nil {
-			t.Fatalf("no hedge: %v", err)
-		}
-		began := time.Now()
-		rec, _ := send(p, request("GET", "/", nil))
-		rc := receiptOf(t, rec.Header())
-		if took := time.Since(began); rc.Reason != "hedge" || rc.Node != e.Hedge.Node || took < time.Duration(e.Hedge.After) || took > time.Duration(e.Hedge.After)+10*time.Millisecond {
-			t.Errorf("%s by %s after %v, explained %+v", rc.Reason, rc.Node, took, *e.Hedge)
-		}
-	})
-}
-
 // sendAsExplained explains a request and then sends it. Unless it becomes a probe, the two must agree.
 func sendAsExplained(t *testing.T, p *Proxy, r *http.Request) (placement.RouteReport, Receipt) {
 	t.Helper()

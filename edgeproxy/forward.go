@@ -161,7 +161,7 @@ func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []place
 		if v.mustWatchPrimary() {
 			return c.Node, v.runWatched(ctx, c, &tr)
 		}
-		return v.runRemote(ctx, c, &tr, candidates[i+1:])
+		return c.Node, v.runRemote(ctx, c, &tr)
 	}
 	return "", errors.New("no candidate node for the request") // unreachable: Route returns a candidate or a refusal
 }

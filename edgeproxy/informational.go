@@ -9,26 +9,12 @@ import (
 	"sync"
 )
 
-// earlyHintsRelay forwards informational responses from other nodes to the client until the final response arrives. For
-// a hedged request, it forwards only those of the node that sends one first.
-type earlyHintsRelay struct {
-	mu             sync.Mutex // guards the rest
-	response       *responseWriter
-	relayedAttempt *hopAttempt
-}
-
-// contextFor returns a context that relays the informational responses of an attempt.
-func (e *earlyHintsRelay) contextFor(ctx context.Context, f *hopAttempt) context.Context {
+// withEarlyHints returns a context that forwards the informational responses of a hop to the client.
+func withEarlyHints(ctx context.Context, w *responseWriter) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{Got1xxResponse: func(status int, h textproto.MIMEHeader) error {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		if e.relayedAttempt != nil && e.relayedAttempt != f {
-			return nil
-		}
-		e.relayedAttempt = f
-		out := e.response.Header()
+		out := w.Header()
 		maps.Copy(out, h)
-		e.response.WriteHeader(status)
+		w.WriteHeader(status)
 		clear(out)
 		return nil
 	}})

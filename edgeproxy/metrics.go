@@ -65,7 +65,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			"Label status: 1xx (WebSocket), 2xx, 3xx, 4xx, 5xx, gone (the client disconnected). "+
 			"Label start: none, warm, image, cold.", "status", "start"),
 		requestsForwardedToPeers: counter("hops_total", "Requests forwarded to other nodes. "+
-			"Label outcome: ok, fault, lost, given-up, outrun (the slower copy of a hedged request), or a rejection "+
+			"Label outcome: ok, fault, lost, given-up, or a rejection "+
 			"(overloaded, draining, not-here, not-allowed, deadline, unreachable, silent).", "outcome"),
 		requestsServedForPeers: counter("served_hops_total", "Requests that other nodes forwarded to this node. "+
 			"Label outcome: ok, fault, given-up, internal, cut-off, or the reason for a rejection.", "outcome"),
@@ -89,7 +89,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}),
 		hedgedRequests: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "perigee_edgeproxy_hedges_total",
-			Help: "Hedged requests: second copies sent because the first was unusually slow.",
+			Help: "Always 0. Releases before 0.8 sent second copies of slow requests.",
 		}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_edgeproxy_inflight_requests",

@@ -32,7 +32,7 @@ func (v *requestState) runWatched(ctx context.Context, c *placement.Candidate, t
 	ctx, done := v.proxy.primaries.watch(ctx, v.proxy.cfg.View, primaryKey{v.fn.Name, c.Node, len(claims) > 0 && claims[0].Node == c.Node})
 	defer done()
 
-	_, err := v.runRemote(ctx, c, tr, nil)
+	err := v.runRemote(ctx, c, tr)
 	canceled := errors.Is(context.Cause(ctx), errNodeLost)
 	if err != nil && canceled {
 		err = errNodeLost

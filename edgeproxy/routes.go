@@ -41,10 +41,8 @@ type routingState struct {
 	replays         replayCache
 	requestCount    atomic.Uint64 // requests routed by this node
 
-	mu           sync.Mutex // guards the fields below
-	retryBudget  float64    // remaining retry budget
-	hedgeBudget  float64    // remaining hedge budget
-	latency      latencyEstimator
+	mu           sync.Mutex    // guards the fields below
+	retryBudget  float64       // remaining retry budget
 	avgColdStart time.Duration // moving average of cold start time, biased towards slow starts
 	coldStartAt  time.Time     // time of the latest cold start
 }

@@ -62,8 +62,7 @@ type requestState struct {
 	stallGuard          stallGuard
 	receipt             Receipt
 	timing              serverTiming
-	publishesParts      bool // Server-Timing has the parts of the request
-	earlyHints          *earlyHintsRelay
+	publishesParts      bool       // Server-Timing has the parts of the request
 	fileFill            *cacheFill // set if this request fetches a public file for the cache
 	cacheResult         string     // cache result; empty if the cache was not consulted
 	receiptLevel        string

@@ -181,7 +181,7 @@ func ConflictsWithCallees(fn *perigee.Function, v *perigee.View) bool {
 }
 
 // avoidedForRequest returns the nodes that could serve a request, but whose calls would be refused or would escape a
-// callers rule. It disregards load and d.Tried, so that no retry, probe or hedge goes to such a node. d.Caller is not
+// callers rule. It disregards load and d.Tried, so that no retry or probe goes to such a node. d.Caller is not
 // defaulted, and an empty entry region stands for requests from anywhere.
 func avoidedForRequest(d Demand, entry perigee.Region, v *perigee.View) map[perigee.NodeID]string {
 	rules := calleeRulesOf(d.Function, v.Desired)

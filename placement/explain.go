@@ -19,7 +19,7 @@ type RouteReport struct {
 	Candidates []Ranked       `json:"candidates"`
 	Others     []Verdict      `json:"others"`            // nodes that are not candidates, with reasons
 	Refusal    *Refusal       `json:"refusal,omitempty"` // set if no node can serve the request
-	Hedge      *Hedge         `json:"hedge,omitempty"`   // target of a hedged request, if any
+	Hedge      *Hedge         `json:"hedge,omitempty"`   // set only by releases before 0.8
 	Changes    []string       `json:"changes"`           // suggested changes that would alter the result
 	Split      *Split         `json:"split,omitempty"`   // the function's traffic split, if any; the entry node fills it in
 
@@ -45,8 +45,8 @@ type Ranked struct {
 	Score  Score          `json:"score"`
 }
 
-// Hedge describes a hedged request. If the best node does not respond in time, a request that is safe to repeat is also
-// sent to a second node, and the first response wins. The entry node fills it in; ExplainRoute does not.
+// Hedge describes where and when an entry node of a release before 0.8 sends a second copy of a slow request. Later
+// releases send none.
 type Hedge struct {
 	Node   perigee.NodeID   `json:"node"`
 	Region perigee.Region   `json:"region"`

@@ -87,7 +87,7 @@ func (r Reason) Text() string {
 	case ReasonNext:
 		return "higher-ranked nodes rejected the request or did not respond"
 	case ReasonHedge:
-		return "the first node exceeded the 95th percentile latency, and this node answered the hedged request first"
+		return "the gateway runs a release before 0.8, and this node answered its second copy of a slow request first"
 	case ReasonLastResort:
 		return "all nodes that have the bundle failed recently, including this one"
 	case ReasonHealthier:

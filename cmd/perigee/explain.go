@@ -296,10 +296,6 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 		for _, x := range e.Ejected {
 			fmt.Fprintf(w, "\n%s is ejected: %s.\nIt gets only probes until it recovers. To find the cause: perigee logs %s --node %[1]s\n", x.Node, x.Cause, x.Function)
 		}
-		if h := e.Hedge; h != nil {
-			fmt.Fprintf(w, "\nAn idempotent request without a body is also sent to %s if %s has not responded after "+
-				"%s (hedge; at most 3 of 100).\n", h.Node, best.Node, display.MillisRounded(time.Duration(h.After)))
-		}
 	}
 	if len(e.Notes) > 0 {
 		fmt.Fprintf(w, "\n%s\n", strings.Join(e.Notes, "\n"))

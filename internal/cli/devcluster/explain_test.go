@@ -148,9 +148,6 @@ func gist(e node.RouteExplanation) []string {
 	if e.Refusal != nil {
 		out = append(out, fmt.Sprint(e.Refusal.Status))
 	}
-	if e.Hedge != nil {
-		out = append(out, "hedge at "+string(e.Hedge.Node))
-	}
 	for _, c := range e.Candidates {
 		drawn := ""
 		if c.Score.Chance > 0 {
@@ -180,7 +177,6 @@ func agrees(e node.RouteExplanation, status int, r edgeproxy.Receipt) (at int, e
 	switch {
 	case status != http.StatusOK || at < 0:
 		return 0, fmt.Errorf("%d by %q", status, r.Node)
-	case r.Reason == string(placement.ReasonHedge) && e.Hedge != nil && e.Hedge.Node == r.Node:
 	case r.Reason != string(e.Candidates[at].Reason):
 		return 0, fmt.Errorf("%s by %s", r.Reason, r.Node)
 	case r.Reason != string(placement.ReasonNext) && e.Candidates[at].Score.Chance <= 0:

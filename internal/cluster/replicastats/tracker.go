@@ -104,7 +104,7 @@ type Result struct {
 	Status   Status
 	Cause    string        // why it failed, for operators
 	Duration time.Duration // time on the node until the response header; 0 if it says nothing about the node
-	Diverted bool          // the node was not the first candidate, as after a hedge
+	Diverted bool          // the node was not the first candidate
 	Canary   bool          // the revision is in its canary run on the node, which must see the failures itself
 }
 

@@ -2,7 +2,7 @@
 //
 // The predictions (placement.Profile), the ranking (placement.Route) and the decisions (replicastats.Class) are the real
 // code. The counts are averaged over all hosts and entry regions, so that many proposals are wrong. Every node is an idle,
-// warm replica: the autoscaler, ejections and hedges take no part.
+// warm replica: the autoscaler and ejections take no part.
 package locality
 
 import (

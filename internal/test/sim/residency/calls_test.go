@@ -26,7 +26,7 @@ import (
 )
 
 // TestHardRulesHoldThroughRandomCallGraphs runs the real planner, gateways and outbound transports on random functions
-// that call each other. Slow, failing and overloaded nodes provoke probes, hedges and retries, and both clients and guests
+// that call each other. Slow, failing and overloaded nodes provoke probes and retries, and both clients and guests
 // claim other regions. Set SEED to try other graphs.
 func TestHardRulesHoldThroughRandomCallGraphs(t *testing.T) {
 	seed, _ := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
@@ -38,11 +38,11 @@ func TestHardRulesHoldThroughRandomCallGraphs(t *testing.T) {
 			for i := 0; i < 500 && !t.Failed(); i++ {
 				w.sendClientRequest(i)
 			}
-			time.Sleep(time.Minute) // lets canceled hedges end
+			time.Sleep(time.Minute) // lets canceled calls end
 		})
 	}
 	t.Log(seen)
-	for _, event := range []string{"hedge", "probe", "next-candidate", "restricted run", "nested callers rule"} {
+	for _, event := range []string{"probe", "next-candidate", "restricted run", "nested callers rule"} {
 		if seen[event] == 0 {
 			t.Errorf("no %s occurred: the test tries too little", event)
 		}
@@ -153,7 +153,7 @@ func (w *callWorld) count(event string) {
 }
 
 // sendClientRequest puts the client's true region into the query, which only the checks read. Most requests take one way,
-// so that its gateways learn enough to hedge.
+// so that its gateways learn enough to probe.
 func (w *callWorld) sendClientRequest(i int) {
 	client, entry, fn := w.random(len(nodeRegions)), w.view.Observed.ByID()[0], w.view.Desired.Functions["f0"]
 	if i%3 == 0 {
@@ -263,7 +263,7 @@ func (n *callNode) call(ctx context.Context, fn *perigee.Function, callee, query
 	w.claimRandomRegion(r.Header)
 	resp, err := transport.RoundTrip(r)
 	if err != nil {
-		return // a hedge has won
+		return // the caller was canceled
 	}
 	defer resp.Body.Close()
 	_, _ = io.Copy(io.Discard, resp.Body)
