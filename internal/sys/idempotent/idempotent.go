@@ -1,7 +1,10 @@
 // Package idempotent decides whether a request may run twice. The gateway and the mesh must agree on this.
 package idempotent
 
-import "net/http"
+import (
+	"context"
+	"net/http"
+)
 
 // Request reports whether r has an idempotent method (RFC 9110, section 9.2.2) or an Idempotency-Key.
 func Request(r *http.Request) bool {
@@ -11,3 +14,12 @@ func Request(r *http.Request) bool {
 	}
 	return r.Header.Get("Idempotency-Key") != ""
 }
+
+type retryKey struct{}
+
+// WithRetry marks a call between nodes that its caller repeats safely after a failure. The mesh fails such a call early if its
+// path is broken and another one works. Any other call waits for the path to recover.
+func WithRetry(ctx context.Context) context.Context { return context.WithValue(ctx, retryKey{}, true) }
+
+// WillRetry reports whether ctx comes from WithRetry.
+func WillRetry(ctx context.Context) bool { return ctx.Value(retryKey{}) != nil }
