@@ -268,7 +268,7 @@ func (l *Link) closeIdleTunnels(now time.Time) {
 			if t.proto == protoJoin && now.Sub(t.openedAt) >= maxJoinDuration {
 				t.close()
 			}
-		case t.retired.Load():
+		case t.retired.Load() && !used[t]:
 			limit = min(limit, l.cfg.DialTimeout) // a handshake on it may be under way
 		}
 

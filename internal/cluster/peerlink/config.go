@@ -57,6 +57,10 @@ type Config struct {
 	// relay packets, and only for each other. It is called a few times per second. Nil disables detours.
 	Members func() map[perigee.NodeID]bool
 
+	// Down reports whether membership has declared a node dead, or the node has left; see Link.Gone. It needs Members. Nil
+	// means that no node is down.
+	Down func(perigee.NodeID) bool
+
 	// The handlers of the four protocols. A protocol whose handler is nil is refused at the handshake,
 	// except that control also carries raw streams and is always offered.
 	Hops, Control, Join, Admin http.Handler
@@ -67,18 +71,16 @@ type Config struct {
 	// DisableCompression keeps workers from compressing their responses to this node; see Responder.Compress.
 	DisableCompression bool
 
-	// MinAcceptTimeout is how long a worker has to accept a request before it fails over to the next node. The effective
-	// timeout is at least three round trips. The default is 300 ms. With all CPUs busy, a node's p99 accept latency is
-	// 120 ms with one guest per CPU and 250 ms with three (its queue decides after overload.Patience, 150 ms). A lower
-	// value would run requests twice on busy nodes, and a higher one delays failover after a crash.
+	// MinAcceptTimeout is how long a worker has to accept a request, or at least to send a packet; see Link.RoundTripHop.
+	// The effective timeout is at least three round trips. The default is 300 ms. With all CPUs busy, a node's p99 accept
+	// latency is 120 ms with one guest per CPU and 250 ms with three. A lower value would take busy nodes for silent ones,
+	// and a higher one delays failover after a crash.
 	MinAcceptTimeout time.Duration
 
 	DialTimeout time.Duration // handshake timeout, capped at 3 RTTs + 1 s if the RTT is known; default 3 s
 	HeadTimeout time.Duration // timeout for request headers and for TCP handshakes; default 10 s
 
 	// IdleTimeout closes a connection that receives no packets, not even acknowledgements. The default is 15 s.
-	// Accepted requests can wait on a dead peer for IdleTimeout plus KeepAlive, unless a new request detects the
-	// failure first.
 	IdleTimeout time.Duration
 
 	// KeepAlive is the interval at which the dialing side pings an idle connection. The default of 5 s fits three pings
@@ -134,6 +136,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.NodeAt == nil {
 		c.NodeAt = func(netip.AddrPort) perigee.NodeID { return "" }
+	}
+	if c.Down == nil {
+		c.Down = func(perigee.NodeID) bool { return false }
 	}
 	if c.Level == nil {
 		c.Level = func(perigee.NodeID) uint32 { return feature.Level }

@@ -344,7 +344,7 @@ func TestDeadPeerWithSpareConnectionsLeavesOneRequestUnanswered(t *testing.T) {
 
 func TestRequestsOnSpareConnectionsFailSoonOnlyIfThePeerIsDead(t *testing.T) {
 	const requests = 12
-	for outage, want := range map[time.Duration]int{600 * time.Millisecond: 0, time.Hour: requests} {
+	for outage, want := range map[time.Duration]int{3 * time.Second: 0, time.Hour: requests} {
 		synctest.Test(t, func(t *testing.T) {
 			w, a, _ := congestedPool(t)
 			ended := make(chan struct{}, requests)
@@ -366,7 +366,8 @@ func TestRequestsOnSpareConnectionsFailSoonOnlyIfThePeerIsDead(t *testing.T) {
 			w.loseFrom(1, "a", "b")
 			defer time.AfterFunc(outage, func() { w.loseFrom(0) }).Stop()
 			hopCode(t, a, "b")
-			time.Sleep(2 * unresponsiveGracePeriod)
+			w.declareDead("b")
+			time.Sleep(SilenceLimit + time.Second)
 			if len(ended) != want {
 				t.Errorf("outage of %v: %d requests have failed, want %d", outage, len(ended), want)
 			}

@@ -54,6 +54,10 @@ type conn struct {
 	relayed   bool // the packets take a detour
 	watchable bool // a direct shared connection whose peer answers pings
 	pings     pingState
+	arrivals  arrivals
+
+	bypassed     context.Context // done once the connection's path has failed while another one reaches the peer
+	markBypassed context.CancelFunc
 
 	handshakeDuration time.Duration   // handshake duration; 0 for inbound connections
 	fixedWindows      bool            // the stream windows do not grow, because the peer is expected to use lanes
@@ -85,6 +89,7 @@ func newConn(q *quic.Conn, p protocol, outbound bool) *conn {
 	}
 	_, c.relayed = q.RemoteAddr().(relayAddr)
 	c.watchable = p.isShared() && !c.relayed && q.ConnectionState().SupportsDatagrams.Remote
+	c.bypassed, c.markBypassed = context.WithCancel(context.Background())
 	c.responseWindow.Store(initialWindow)
 	c.lastUse.Store(c.openedAt.UnixNano())
 	return c

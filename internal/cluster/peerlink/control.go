@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 )
 
 // Control returns a round tripper to a node's control handler. Bodies stream both ways. It closes
@@ -52,12 +53,29 @@ func (t controlRoundTripper) RoundTrip(r *http.Request) (*http.Response, error) 
 		return nil, err
 	}
 	x.sendBody(r)
-	resp, err := x.readResponse(r)
+	resp, err := x.readControlResponse(r)
 	if isHandoverReset(err) {
 		x.conn.retire()
 	}
 	return resp, err
 }
+
+// readControlResponse is like readResponse, but does not keep a caller that will retry waiting on a bypassed connection.
+func (x *clientStream) readControlResponse(r *http.Request) (*http.Response, error) {
+	if !idempotent.WillRetry(r.Context()) {
+		return x.readResponse(r)
+	}
+
+	stop := context.AfterFunc(x.conn.bypassed, func() { x.reset(ResetCanceled) })
+	resp, err := x.readResponse(r)
+	if !stop() {
+		x.abort(ResetCanceled)
+		return nil, errBypassed
+	}
+	return resp, err
+}
+
+var errBypassed = errors.New("the connection's path is broken, but another one reaches the peer")
 
 func closeBody(r *http.Request) {
 	if r.Body != nil {

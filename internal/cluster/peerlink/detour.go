@@ -95,6 +95,10 @@ func (l *Link) dial(key poolKey, rtt time.Duration) (*conn, error) {
 	if peer == "" {
 		peer = l.cfg.NodeAt(key.addr)
 	}
+	if peer != "" && l.cfg.Members != nil && !l.cfg.Down(peer) {
+		l.silence.note(peer, false, time.Now())
+	}
+
 	if _, active := l.routes.detourTo(peer); !active {
 		c, err := l.dialDirect(key, peer, rtt)
 		if _, active = l.routes.detourTo(peer); err == nil || !active {
@@ -251,7 +255,6 @@ func (t *routeTable) startDetour(r *route, now time.Time) {
 	if now.Sub(r.since) > flapMemory {
 		r.retryBackoff = 0
 	}
-	troubleSince := r.doubtSince.Add(-idlePingInterval)
 	r.active, r.since, r.doubtSince, r.lastUsed = true, now, time.Time{}, now
 	l.metrics.detours.Inc()
 	l.log.Info("peer is unreachable directly, taking a detour", "peer", string(r.peer), "relay", string(r.via), "rtt", r.rtt)
@@ -259,11 +262,9 @@ func (t *routeTable) startDetour(r *route, now time.Time) {
 		if !c.outbound || c.relayed {
 			continue
 		}
-		// Callers repeat control calls, and recent requests, on a new connection. Older requests such as WebSockets
-		// cannot be repeated, so they get the idle timeout to see the path recover.
 		c.retire()
-		if c.watchable && (c.proto == protoControl || c.lastUse.Load() > troubleSince.UnixNano()) {
-			l.spawn(func() { l.closeUnlessAnswered(c) })
+		if c.watchable {
+			l.spawn(func() { l.bypassUnlessAnswered(c) })
 		}
 	}
 	l.spawn(func() { l.clearDialBackoff(r.peer) })

@@ -30,6 +30,17 @@
 // one that has had no streams for Config.UnusedTimeout, except for one peer connection to each recently used node
 // (standby.go). Only the dialer sends keep-alives, so an untrusted client cannot make a node keep a connection alive.
 //
+// # Silence
+//
+// Silence diverts new exchanges and does not end open ones. A connection that receives nothing within an accept timeout is
+// retired, so that the next exchange dials and tries the other paths. Its open exchanges end only when the peer has
+// restarted, when the peer is down and has sent nothing on any connection for [SilenceLimit], or at Config.IdleTimeout.
+// A dial fails much sooner, so a caller without an alternative repeats it until [Link.Gone].
+//
+// A connection cannot change its path. If it stays silent while a detour or a tunnel reaches the peer, it is bypassed.
+// That interrupts only the exchanges that can start again: hops that the worker has not accepted and that are safe to
+// repeat, and control calls with [idempotent.WithRetry] that have no response yet.
+//
 // # Flow control and lanes
 //
 // Peer and control connections are shared by many streams. They have a small window per stream and none per connection,
@@ -83,7 +94,7 @@
 //
 // These are the QUIC datagrams (RFC 9221). Pings and pongs also appear on peer and control connections.
 //
-//	1 ping, 2 pong        type(1) flags(1) process(4)
+//	1 ping, 2 pong        type(1) flags(1) process(4) padding?
 //	3 forward, 4 deliver  type(1) node(8) source-process(4) destination-process(4) packet(1 to 1200)
 //
 //	flags    1 = handed over, 2 = behind NAT, 16 = open streams; in probes also 4 = detour in use, 8 = the receiver cannot be dialed

@@ -168,9 +168,11 @@ func TestPostWaitsForBusyWorkerInsteadOfFailingOver(t *testing.T) {
 	}
 }
 
-func TestIdempotentRequestStopsWaitingIfWorkerIsSlowToAccept(t *testing.T) {
-	connected(t, 0, func(t *testing.T, _ *lossyWorld, a, _ *Link) {
-		(&post{method: "PUT", path: "/busy", body: "{}"}).expect(t, a, perigee.RefusedSilent, 300*time.Millisecond)
+func TestIdempotentRequestWaitsForBusyWorker(t *testing.T) {
+	connected(t, 3, func(t *testing.T, _ *lossyWorld, a, _ *Link) {
+		(&post{method: "PUT", path: "/busy", body: "{}"}).expect(t, a, "", 5*time.Second+2*oneWay)
+		(&post{method: "GET", path: "/busy"}).expect(t, a, "", 5*time.Second+2*oneWay)
+		(&post{method: "GET"}).expect(t, a, "", 2*oneWay)
 	})
 }
 
@@ -180,6 +182,7 @@ func TestUnansweredPostIsNotReportedAsSafeToRetry(t *testing.T) {
 		go (&post{body: "{}"}).expect(t, a, perigee.RefusedSilent, 0)
 		time.Sleep(301 * time.Millisecond)
 		(&post{body: "{}"}).expect(t, a, perigee.RefusedUnreachable, 0)
+		time.Sleep(a.cfg.IdleTimeout) // ends the first request
 	})
 }
 

@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -170,27 +169,6 @@ func (h *requestHeader) setTimeout(ctx context.Context) error {
 }
 
 func hasBody(r *http.Request) bool { return r.Body != nil && r.Body != http.NoBody }
-
-// A timeout that fires lateTimerThreshold or more after its deadline means that this process was suspended or starved
-// of CPU. The reply may already be in the socket buffer, so the wait is extended, up to maxDeadlineExtensions times.
-const (
-	lateTimerThreshold    = 50 * time.Millisecond
-	maxDeadlineExtensions = 3
-)
-
-// awaitReply waits for the worker's first byte until the deadline passed to startRequest, and reports whether that
-// expired.
-func (x *clientStream) awaitReply(deadline time.Time, wait time.Duration) (timedOut bool) {
-	for extensions := 0; ; extensions++ {
-		_, err := x.frames.br.Peek(1)
-		timedOut = errors.Is(err, os.ErrDeadlineExceeded)
-		if !timedOut || time.Since(deadline) < lateTimerThreshold || extensions == maxDeadlineExtensions {
-			return timedOut // readDecision reports any error again
-		}
-		deadline = time.Now().Add(wait)
-		_ = x.stream.SetReadDeadline(deadline) // never fails
-	}
-}
 
 // readDecision reads the frame with which the worker accepts or rejects the request.
 func (x *clientStream) readDecision() (acceptDecision, error) {

@@ -270,8 +270,8 @@ func tunnelOf(q *quic.Conn) *tunnel {
 	return t
 }
 
-// switchPeerToTCP routes new traffic for a peer through t. Existing UDP connections may still work, so they are closed
-// only if a keep-alive goes unanswered.
+// switchPeerToTCP routes new traffic for a peer through t. Existing UDP connections may still work, so their
+// exchanges continue.
 func (l *Link) switchPeerToTCP(addr netip.AddrPort, t *tunnel) {
 	if !l.tcpFallbacks.markUDPBlocked(addr, t, time.Now()) {
 		return
@@ -281,8 +281,12 @@ func (l *Link) switchPeerToTCP(addr netip.AddrPort, t *tunnel) {
 	l.log.Info("peer is unreachable over UDP, falling back to TCP", "addr", addr.String())
 	for _, c := range l.conns.snapshot() {
 		dialedOverUDP := c.outbound && c.remote == addr && tunnelOf(c.quicConn) == nil
-		if dialedOverUDP && c.retireAlone() {
-			l.closeIfSilent(c, c.packetsReceived(), l.cfg.KeepAlive+unresponsiveGracePeriod)
+		if !dialedOverUDP {
+			continue
+		}
+		c.retireAlone()
+		if c.watchable {
+			l.spawn(func() { l.bypassUnlessAnswered(c) })
 		}
 	}
 }

@@ -16,10 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 )
 
-// unresponsiveGracePeriod is how long an unresponsive connection has to deliver a packet before it is closed. It allows
-// about three QUIC retransmissions, which start after two round trips and back off exponentially.
-const unresponsiveGracePeriod = time.Second
-
 // RoundTripHop sends a request to another node's hop handler and returns the head of its response.
 //
 // There are four possible outcomes:
@@ -30,9 +26,8 @@ const unresponsiveGracePeriod = time.Second
 //  3. A *StreamError. The exchange failed after the request was accepted.
 //  4. The cause of r's context, or an error about r itself.
 //
-// A worker has max(Config.MinAcceptTimeout, 3 round trips) to reply. After that the call gives up if another node can
-// safely take the request. It keeps waiting, as with WithoutAcceptTimeout, for a request that is not idempotent and may
-// be running.
+// A worker has max(Config.MinAcceptTimeout, 3 round trips) to reply. After that the call gives up if the request cannot
+// have started, or if it is idempotent and no packet has arrived. Otherwise it waits as if the request had been accepted.
 //
 // If r has GetBody and declares at most 64 KiB, a copy of its body follows the head immediately, which saves a round trip.
 // If r.Body has a method RepeatableBytes() int64, that raises the limit. A copy that the worker does not accept is closed
@@ -71,8 +66,8 @@ type (
 )
 
 // WithoutAcceptTimeout disables RoundTripHop's accept timeout, for requests that cannot fail over to another node. Like a
-// reverse proxy with a single upstream, the call then waits until the context is done or the connection fails. A peer
-// that is already dead is detected within max(Config.MinAcceptTimeout, 3 round trips) plus one second.
+// reverse proxy with a single upstream, the call then waits until the context is done or the connection fails. It gives up
+// earlier only if another path reaches the peer and the request may be sent again. It does not repeat a failed dial.
 func WithoutAcceptTimeout(ctx context.Context) context.Context {
 	return context.WithValue(ctx, noAcceptTimeoutKey{}, true)
 }
@@ -189,10 +184,11 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 		}()
 	}
 
-	// After a timeout, readDecision fails on the same deadline, unless noteLateReply lifts it.
+	// After a timeout, readDecision fails on the same deadline, unless awaitLateReply sees the reply begin.
+	seen = x.skipPacketsInFlight(seen, sent)
 	late := x.awaitReply(sent.Add(wait), wait)
 	if late {
-		h.noteLateReply(x, seen)
+		h.awaitLateReply(x, seen)
 	}
 	a, err := x.readDecision()
 	h.recordWait(x, sent, seen, err)
@@ -233,21 +229,6 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 		_ = x.stream.Close() // reading the response reports any error
 	}
 	return x, nil
-}
-
-// noteLateReply handles an expired accept timeout. It lifts the stream's deadline if no other node can take the request.
-func (h *hop) noteLateReply(x *clientStream, seen uint64) {
-	c := x.conn
-	c.inDoubt.Store(true)
-	if !c.lossExplainsDelay() {
-		h.pool.doubt()
-	}
-
-	isOnlyCandidate := h.request.Context().Value(noAcceptTimeoutKey{}) != nil
-	if isOnlyCandidate || (!h.idempotent && !x.withdraw()) {
-		h.link.retireIfSilent(c, seen)
-		_ = x.stream.SetDeadline(time.Time{}) // never fails
-	}
 }
 
 // recordWait records how long the worker took to decide. err is the result of readDecision.
@@ -315,8 +296,7 @@ func rejectionError(x *clientStream, id perigee.NodeID, a acceptDecision) error 
 func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) error {
 	c, id := x.conn, h.node
 
-	// A withdrawal proves nothing about an older worker, which starts without waiting for the confirm frame.
-	withdrawn := x.withdraw() && (h.current || c.supportsConfirmFrame.Load())
+	withdrawn := h.withdraw(x)
 
 	// A worker that closes the connection can name the stream from which on it has started no request.
 	closeCode, unstarted := closedBeforeStart(cause, x.stream.StreamID())
@@ -364,31 +344,4 @@ func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) e
 		return &perigee.HopError{Node: id, Code: perigee.RefusedUnreachable, Err: se}
 	}
 	return &perigee.HopError{Node: id, Code: perigee.RefusedSilent, Err: se}
-}
-
-// retireIfSilent retires a connection whose received packet count still equals seen, so that the next request redials.
-// If no packet arrives within unresponsiveGracePeriod, the connection is closed and its other requests fail well before
-// the idle timeout. A worker that is merely slow still acknowledges packets and keeps its connection.
-func (l *Link) retireIfSilent(c *conn, seen uint64) {
-	if c.packetsReceived() != seen || c.lossExplainsDelay() || !c.retire() {
-		return
-	}
-	l.log.Info("peer is unresponsive", "peer", string(c.claims.ID))
-	l.closeIfSilent(c, seen, unresponsiveGracePeriod)
-	l.closeSiblingsIfSilent(c)
-}
-
-// closeIfSilent closes the connection after a delay if its received packet count still equals seen.
-func (l *Link) closeIfSilent(c *conn, seen uint64, after time.Duration) {
-	l.spawn(func() {
-		grace := time.NewTimer(after + l.starvation.slack())
-		defer grace.Stop()
-		select {
-		case <-grace.C:
-			if c.packetsReceived() == seen {
-				c.close(closeCodeUnresponsive, "the peer stopped sending packets")
-			}
-		case <-c.quicConn.Context().Done():
-		}
-	})
 }

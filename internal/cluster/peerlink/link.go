@@ -34,6 +34,7 @@ type Link struct {
 	routes         *routeTable
 
 	starvation         starvation
+	silence            silenceTable
 	conns              *connRegistry
 	windows            *flow.Budget // memory for the receive windows of lanes
 	spares             atomic.Int64 // spare connections that this node has dialed or is dialing
@@ -79,6 +80,7 @@ func New(cfg Config) (*Link, error) {
 		cfg:               cfg,
 		log:               cfg.Logger,
 		metrics:           cfg.Metrics,
+		silence:           silenceTable{byPeer: map[perigee.NodeID]peerSilence{}},
 		conns:             newConnRegistry(),
 		windows:           flow.NewBudget(int64(cfg.WindowBudget)),
 		codec:             newFrameCodec(),

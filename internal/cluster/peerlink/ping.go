@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // A broken path must be noticed before a request is sent into it, so nodes ping their connections. Received packets prove
@@ -23,6 +22,9 @@ const (
 	maxWatchedIdlePeers = 16 // peers that have neither a connection for requests nor an open stream
 
 	maxBlockedPings = 4 // pings and pongs that wait for one connection's congestion window
+
+	// resetPadding makes a ping large enough for a peer that has restarted to answer it with a stateless reset.
+	resetPadding = 32
 )
 
 // pingState tracks the pings of one connection. It is safe for concurrent use.
@@ -69,12 +71,12 @@ func (l *Link) ping(c *conn, now time.Time, interval time.Duration) {
 	}
 	p.mu.Unlock()
 	if due {
-		l.sendPing(c, datagramPing)
+		l.sendPing(c, datagramPing, 0)
 	}
 }
 
 // sendPing sends a ping or a pong without blocking.
-func (l *Link) sendPing(c *conn, kind byte) {
+func (l *Link) sendPing(c *conn, kind byte, padding int) {
 	p := &c.pings
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -87,7 +89,8 @@ func (l *Link) sendPing(c *conn, kind byte) {
 		if c.streams.Load() > 0 {
 			flags |= flagOpenStreams
 		}
-		_ = c.quicConn.SendDatagram(pingMessage{kind, flags, l.cfg.ConnIDPrefix}.encode()) // same as a lost packet
+		message := pingMessage{kind, flags, l.cfg.ConnIDPrefix}.encode()
+		_ = c.quicConn.SendDatagram(append(message, make([]byte, padding)...)) // same as a lost packet
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.blocked--
@@ -114,7 +117,7 @@ func (l *Link) handlePing(c *conn, m pingMessage) {
 		if c.proto == protoPeer && c.outbound && m.flags&flagHandedOver != 0 { // see Flush
 			c.retire()
 		}
-		l.sendPing(c, datagramPong)
+		l.sendPing(c, datagramPong, 0)
 		return
 	}
 	c.peerHasStreams.Store(m.flags&flagOpenStreams != 0)
@@ -151,6 +154,7 @@ func (l *Link) watchPathsLoop() {
 			l.starvation.observe(time.Since(due))
 		}
 		now, conns := time.Now(), l.conns.snapshot()
+		l.watchSilence(now, conns)
 		l.relays.maintain(now)
 		l.pingDirectPaths(now, conns)
 		l.routes.maintain(now, conns)
@@ -212,18 +216,4 @@ func pingsBefore(a, b *conn) bool {
 	_, owedA := a.pings.pending()
 	_, owedB := b.pings.pending()
 	return cmp.Or(cmp.Compare(owedA, owedB), cmp.Compare(a.lastUse.Load(), b.lastUse.Load())) > 0
-}
-
-// closeUnlessAnswered closes a connection that answers no ping within unresponsiveGracePeriod plus a round trip.
-func (l *Link) closeUnlessAnswered(c *conn) {
-	for end := time.Now().Add(unresponsiveGracePeriod + c.rtt() + l.starvation.slack()); time.Now().Before(end); {
-		l.ping(c, time.Now(), 0)
-		if !backoff.Sleep(l.runCtx, pathTick) {
-			return
-		}
-		if _, unanswered := c.pings.pending(); unanswered == 0 {
-			return
-		}
-	}
-	c.close(closeCodeUnresponsive, "the direct path to the peer is broken")
 }

@@ -77,12 +77,8 @@ func (l *Link) getConn(ctx context.Context, p *connPool) (*conn, error) {
 		if c != nil && p.congestion.recent() && tunnelOf(c.quicConn) == nil {
 			c, more = cmp.Or(p.widestConn(), c), false // growPool dials instead
 		}
-		if more && p.dialDone == nil && !time.Now().Before(p.retryAt) {
-			p.dialDone = make(chan struct{})
-			if !l.spawn(func() { l.dialForPool(p) }) {
-				close(p.dialDone)
-				p.dialDone, p.lastDialErr = nil, ErrClosed
-			}
+		if more {
+			l.startDial(p)
 		}
 		dialing, err := p.dialDone, p.lastDialErr
 		p.mu.Unlock()
@@ -99,6 +95,27 @@ func (l *Link) getConn(ctx context.Context, p *connPool) (*conn, error) {
 		}
 	}
 	return nil, fmt.Errorf("connect to %s: connections keep closing immediately after opening", p.key)
+}
+
+// dialInBackground starts a dial if the pool has no live connection.
+func (l *Link) dialInBackground(p *connPool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c, _ := p.leastLoadedConn(); c == nil {
+		l.startDial(p)
+	}
+}
+
+// startDial dials unless the pool is already dialing or backing off. The caller must hold mu.
+func (l *Link) startDial(p *connPool) {
+	if p.dialDone != nil || time.Now().Before(p.retryAt) {
+		return
+	}
+	p.dialDone = make(chan struct{})
+	if !l.spawn(func() { l.dialForPool(p) }) {
+		close(p.dialDone)
+		p.dialDone, p.lastDialErr = nil, ErrClosed
+	}
 }
 
 // leastLoadedConn returns the live connection with the fewest streams, nil if there is none, and the number of
@@ -194,7 +211,6 @@ func (l *Link) removeWhenClosed(c *conn, pools []*connPool) {
 	peerRestarted := errors.As(context.Cause(c.quicConn.Context()), new(*quic.StatelessResetError))
 	if peerRestarted && !c.retired.Load() {
 		c.retireSiblings()
-		l.closeSiblingsIfSilent(c)
 	}
 	for _, p := range pools {
 		p.removeConn(c, context.Cause(c.quicConn.Context()), time.Since(c.openedAt))

@@ -41,7 +41,10 @@ func TestQualityCountsResponsesThatPileUp(t *testing.T) {
 func TestQualityCountsTimeoutsOfLivePeersOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		a, _ := w.pair(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+		a, _ := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {
+			time.Sleep(2 * time.Second)
+			accepting(rw, r)
+		})
 		for _, dead := range []bool{false, true} {
 			w.cut.Store(dead)
 			time.Sleep(time.Second)

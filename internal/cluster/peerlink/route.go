@@ -45,11 +45,12 @@ type routeTable struct {
 
 // route is the state of a peer whose direct path is or was in doubt, or that sends packets through a relay.
 type route struct {
-	peer     perigee.NodeID
-	active   bool          // new connections and membership packets take the detour
-	since    time.Time     // when active last changed
-	lastUsed time.Time     // last packet other than a probe
-	slack    time.Duration // starvation.slack at the last tick
+	peer         perigee.NodeID
+	active       bool          // new connections and membership packets take the detour
+	since        time.Time     // when active last changed
+	lastUsed     time.Time     // last packet other than a probe
+	lastReceived time.Time     // last such packet from the peer
+	slack        time.Duration // starvation.slack at the last tick
 
 	// The direct path.
 	doubtSince   time.Time // when it fell silent; zero if it is not in doubt
@@ -148,6 +149,7 @@ func (t *routeTable) receive(peer, via perigee.NodeID, e envelope) {
 	t.mu.Lock()
 	r := t.route(peer)
 	r.lastUsed = time.Now()
+	r.lastReceived = r.lastUsed
 	r.noteReturnPath(returnPath{e.from, via})
 	t.mu.Unlock()
 	t.link.deliverRelayed(relayAddr{peer, addr}, e.packet)
@@ -163,6 +165,7 @@ func (r *route) noteReturnPath(p returnPath) {
 
 func (t *routeTable) handleProbe(peer, via perigee.NodeID, process processID, p routeProbe) {
 	l, now := t.link, time.Now()
+	l.silence.note(peer, true, now) // relayed connections carry no pings
 	if p.kind == routeProbeReply {
 		if rtt := now.Sub(t.epoch) - p.sentAt; rtt >= 0 && rtt < routeLifetime {
 			t.with(peer, func(r *route) { t.recordAnswer(r, via, process, p.flags, rtt, now) })
@@ -240,7 +243,7 @@ func (t *routeTable) maintain(now time.Time, conns []*conn) {
 
 		inDoubt, unused := !r.doubtSince.IsZero(), now.Sub(r.lastUsed) > t.link.cfg.UnusedTimeout
 		switch {
-		case r.active && (unused || now.Sub(r.answeredAt) > routeLifetime):
+		case r.active && (unused || r.isSilent(now)):
 			t.endDetour(r, "ended the detour to a peer, because it is unused or no relay reaches the peer")
 		case !r.active && inDoubt && r.onlyRelayAnswers(now):
 			t.startDetour(r, now)
@@ -257,6 +260,12 @@ func (t *routeTable) maintain(now time.Time, conns []*conn) {
 		}
 	}
 	t.exist.Store(len(t.byPeer) > 0)
+}
+
+// isSilent reports whether nothing has come back over the detour for routeLifetime. Probes alone do not tell, because on a
+// busy detour they may be late or dropped.
+func (r *route) isSilent(now time.Time) bool {
+	return min(now.Sub(r.answeredAt), now.Sub(r.lastReceived)) > routeLifetime+r.slack
 }
 
 // proven reports whether the peer has answered through a relay since the doubt began, and still does.

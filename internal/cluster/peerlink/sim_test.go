@@ -65,6 +65,12 @@ func (w *world) config(h http.HandlerFunc) func(*Config) {
 	}
 }
 
+// downWhileCut stands in for the membership protocol.
+func (w *world) downWhileCut(c *Config) {
+	c.Members = func() map[perigee.NodeID]bool { return nil }
+	c.Down = func(perigee.NodeID) bool { return w.cut.Load() }
+}
+
 func (w *world) pair(t *testing.T, h http.HandlerFunc) (a, b *Link) {
 	configA, configB := w.config(nil), w.config(h)
 	if err := w.net.Start(); err != nil {
@@ -156,8 +162,7 @@ func TestConnectionToSlowWorkerStaysOpenAfterTimeout(t *testing.T) {
 		var hold atomic.Bool
 		a, _ := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {
 			if hold.Load() {
-				<-r.Context().Done()
-				return
+				time.Sleep(time.Second)
 			}
 			accepting(rw, r)
 		})
@@ -165,8 +170,8 @@ func TestConnectionToSlowWorkerStaysOpenAfterTimeout(t *testing.T) {
 			t.Fatal(code)
 		}
 		hold.Store(true)
-		if code, took := hopCode(t, a, "b"); code != perigee.RefusedSilent || took != 300*time.Millisecond {
-			t.Errorf("got %q after %v, want silent after 300ms", code, took)
+		if code, took := hopCode(t, a, "b"); code != "" || took < time.Second {
+			t.Errorf("got %q after %v, want a response after 1s", code, took)
 		}
 		hold.Store(false)
 		if code, took := hopCode(t, a, "b"); code != "" || took > 3*oneWay {
@@ -179,6 +184,7 @@ func TestConnectionToSlowWorkerStaysOpenAfterTimeout(t *testing.T) {
 func TestRequestWithNoFallbackWaitsForSlowWorkerButNotDeadOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
+		w.change = w.downWhileCut
 		a, _ := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/slow" {
 				time.Sleep(20 * time.Second)
@@ -203,8 +209,8 @@ func TestRequestWithNoFallbackWaitsForSlowWorkerButNotDeadOne(t *testing.T) {
 		}
 		w.cut.Store(true)
 		var he *perigee.HopError
-		if took, err := send("/", time.Minute); !errors.As(err, &he) || he.Code != perigee.RefusedSilent || took > 1500*time.Millisecond {
-			t.Errorf("a dead worker: %v after %v, want silent within 1.5s", err, took)
+		if took, err := send("/", time.Minute); !errors.As(err, &he) || he.Code != perigee.RefusedSilent || took > 8*time.Second {
+			t.Errorf("a dead worker: %v after %v, want silent within 8s", err, took)
 		}
 	})
 }
@@ -212,6 +218,7 @@ func TestRequestWithNoFallbackWaitsForSlowWorkerButNotDeadOne(t *testing.T) {
 func TestRequestsToDeadPeerFailQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
+		w.change = w.downWhileCut
 		a, _ := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/long" {
 				rw.WriteHeader(200)
@@ -245,7 +252,7 @@ func TestRequestsToDeadPeerFailQuickly(t *testing.T) {
 		if _, err := io.ReadAll(long.Body); !errors.As(err, &se) || se.Code != ResetLost {
 			t.Errorf("accepted request: %v", err)
 		}
-		if took := time.Since(died); took > 3*time.Second {
+		if took := time.Since(died); took > SilenceLimit {
 			t.Errorf("accepted request hung for %v", took)
 		}
 		w.cut.Store(false)

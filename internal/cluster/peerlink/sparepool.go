@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
-
-	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // This file adds spare connections to a congested pool; see congestion.go. Only the dialer can do that, so the other side
@@ -214,38 +212,6 @@ func (c *conn) siblings() []*conn {
 	}
 	return slices.DeleteFunc(slices.Clone(p.conns), func(o *conn) bool {
 		return o.relayed != c.relayed || tunnelOf(o.quicConn) != nil
-	})
-}
-
-// closeSiblingsIfSilent fails the requests on the retired siblings of a connection whose peer seems to have gone. No new
-// request tests those connections, so their requests would wait for the idle timeout. Loss can silence a few of them, so a
-// packet on any one keeps all open.
-func (l *Link) closeSiblingsIfSilent(c *conn) {
-	siblings := c.siblings()
-	if len(siblings) == 0 || !c.watchable { // without pings, silence proves nothing
-		return
-	}
-	received := func() (packets uint64) {
-		for _, o := range siblings {
-			packets += o.packetsReceived()
-		}
-		return packets
-	}
-
-	seen := received()
-	end := time.Now().Add(unresponsiveGracePeriod + c.rtt() + l.starvation.slack())
-	l.spawn(func() {
-		for time.Now().Before(end) {
-			for _, o := range siblings {
-				l.sendPing(o, datagramPing)
-			}
-			if !backoff.Sleep(l.runCtx, pathTick) || received() != seen {
-				return
-			}
-		}
-		for _, o := range siblings {
-			o.close(closeCodeUnresponsive, "the peer stopped sending packets")
-		}
 	})
 }
 

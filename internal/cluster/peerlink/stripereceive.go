@@ -35,7 +35,7 @@ func (rs *receiveStripes) replenish(parent *conn) {
 	l := rs.link
 	peer, known := parent.peerProcess()
 	if !known {
-		l.sendPing(parent, datagramPing) // the pong names the process, and a later burst asks again
+		l.sendPing(parent, datagramPing, 0) // the pong names the process, and a later burst asks again
 		return
 	}
 

@@ -65,7 +65,7 @@ func (s *stream) writeStriped(p []byte, now time.Time) (sent bool, err error) {
 	l := s.conn.lanes.link
 	peer, known := s.conn.peerProcess()
 	if !known {
-		l.sendPing(s.conn, datagramPing) // the pong names the process
+		l.sendPing(s.conn, datagramPing, 0) // the pong names the process
 		return false, nil
 	}
 

@@ -92,6 +92,8 @@ func (w *wan) cut(a perigee.NodeID, others ...perigee.NodeID) {
 
 func (w *wan) heal() { w.locked(func() { clear(w.broken) }) }
 
+func (w *wan) declareDead(id perigee.NodeID) { w.locked(func() { w.members[id] = false }) }
+
 // start starts a process of a node. If the node has one already, the new one takes over its socket.
 func (w *wan) start(id perigee.NodeID, changes ...func(*Config)) (l *Link, stop func()) {
 	w.mu.Lock()
@@ -114,6 +116,10 @@ func (w *wan) start(id perigee.NodeID, changes ...func(*Config)) (l *Link, stop 
 			w.locked(func() { members = maps.Clone(w.members) })
 			delete(members, id)
 			return members
+		}
+		c.Down = func(id perigee.NodeID) (down bool) {
+			w.locked(func() { running, known := w.members[id]; down = known && !running })
+			return down
 		}
 		for _, change := range changes {
 			change(c)

@@ -30,6 +30,7 @@ const (
 	drainTime      = 5 * time.Second // time to wait for responses after the last request
 
 	acceptTimeout = 300 * time.Millisecond // fail over if a request is not accepted within this time or 3 round trips, whichever is longer
+	silenceLimit  = 7 * time.Second        // how long the requests that a dead worker has accepted wait for it
 )
 
 // Regions returns the simulated regions, starting with the busiest.
@@ -146,7 +147,7 @@ func (w *world) setRegionDown(dead bool) {
 		wk.dead, wk.running, wk.queue, wk.accepted = dead, 0, nil, nil
 		wk.incarnation++
 		for _, t := range has {
-			w.after(t.acceptTimeout(), func() { w.failOver(t) })
+			w.after(silenceLimit, func() { w.failOver(t) })
 		}
 	}
 }
