@@ -16,6 +16,8 @@ type candidateSearch struct {
 	excluded       bool  // a node rejected the request under a hard placement rule
 	awaitedReplica bool  // the request has already waited for a node to get the bundle
 	lost           error // the function may have run, so this is reported rather than a later refusal
+	metOutage      bool  // a node in demand.Tried was unreachable, but may return
+	outage         outageWait
 }
 
 // noteFailure excludes a node from further attempts.
@@ -63,8 +65,8 @@ func (v *requestState) mayRunInAnyRegion() bool {
 	return v.routeCost.Sequential() || v.routeCost.StaysAt() != "" || v.routeCost.TrialRegion() != ""
 }
 
-// awaitCandidates waits if a refusal may only be due to a stale View or to a bundle in transit. It reports whether the
-// search should start over.
+// awaitCandidates waits if a refusal may only be due to a stale View, a bundle in transit or a short outage. It reports
+// whether the search should start over.
 func (v *requestState) awaitCandidates(ctx context.Context, s *candidateSearch, refusal *placement.Refusal) bool {
 	switch {
 	case s.lost != nil:
@@ -74,7 +76,7 @@ func (v *requestState) awaitCandidates(ctx context.Context, s *candidateSearch, 
 	case refusal.Cause == placement.CauseNoCopy && !s.awaitedReplica && v.awaitReplica(ctx, s.demand):
 		s.awaitedReplica = true
 	default:
-		return false
+		return v.awaitUnreachable(ctx, s)
 	}
 
 	s.demand = v.placementInput()

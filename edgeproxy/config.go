@@ -87,6 +87,10 @@ type Config struct {
 	// for the last candidate, where giving up would fail the request. It may be nil.
 	WithPatience func(context.Context) context.Context
 
+	// Gone reports whether a node has been unreachable for so long that a request without another candidate should stop
+	// waiting for it. If it is nil, requests do not wait for unreachable nodes.
+	Gone func(perigee.NodeID) bool
+
 	// WarmUp loads a function on this node in the background. It is called whenever a request is forwarded only because
 	// the function is cold here, and must not block. It may be nil.
 	WarmUp func(*perigee.Function)

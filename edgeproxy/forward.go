@@ -33,6 +33,9 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 				continue
 			}
 			v.measurement.cancel()
+			if v.clientRequest.Context().Err() != nil {
+				return errClientGone
+			}
 			return cmp.Or(search.lost, error(&placementRefusalError{refusal}))
 		}
 
@@ -48,23 +51,39 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 			err = v.rootCause(ctx, err)
 		}
 		v.endMeasurement(&candidates[0], node, err)
-		if err == nil || !v.allowFailover(err) {
+		if err == nil {
+			return nil
+		}
+
+		outage := v.proxy.isShortOutage(err)
+		if !v.allowFailover(err, outage) {
 			return err
 		}
 
 		search.noteFailure(node, err)
 		v.response.discardHeaders()
 		v.resetReceipt()
+		search.metOutage = search.metOutage || outage
+		if v.attempts >= maxAttemptsPerRequest && !v.awaitUnreachable(ctx, &search) {
+			return err
+		}
 		v.proxy.metrics.retries.Inc()
 	}
 }
 
 // allowFailover reports whether another node may be tried after a failed attempt, and charges the retry budget for it.
-func (v *requestState) allowFailover(err error) bool {
-	if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {
+func (v *requestState) allowFailover(err error, outage bool) bool {
+	attempts := v.attempts
+	if outage {
+		attempts = 1 // waiting, not counting, limits the attempts
+	}
+	if !mayRetry(failedAttempt{err, attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {
 		return false
 	}
-	if !isExplicitRejection(err) && !v.functionRouting.allowRetry() {
+
+	// The budget limits the load that retries add. An attempt that cannot have started has added none.
+	unstarted := isExplicitRejection(err) || (outage && !isUnresponsive(err))
+	if !unstarted && !v.functionRouting.allowRetry() {
 		v.proxy.metrics.retryBudgetExhausted.Inc()
 		return false
 	}

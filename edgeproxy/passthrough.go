@@ -105,8 +105,9 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, clientH
 	}
 	gateways = gateways[:min(len(gateways), maxPassthroughAttempts)]
 
-	for i, id := range gateways {
-		ctx := ctx
+	var outage outageWait
+	for i := 0; i < len(gateways); i++ {
+		ctx, id := ctx, gateways[i]
 		if i == len(gateways)-1 && p.cfg.WithPatience != nil {
 			ctx = p.cfg.WithPatience(ctx) // no other gateway is left, so wait for a slow one
 		}
@@ -131,6 +132,9 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, clientH
 		// Only a HopError shows that the gateway has not accepted the connection, so that another one may take it.
 		if errors.As(err, new(*perigee.HopError)) {
 			p.log.Debug("another gateway rejected a TLS passthrough connection", "peer", id, "host", host, "err", err)
+			if i == len(gateways)-1 && p.isShortOutage(err) && outage.pause(ctx, p) {
+				gateways = append(gateways, id)
+			}
 			continue
 		}
 		if err != nil {

@@ -135,7 +135,10 @@ func TestSuspicionAloneKeepsSocketsOfNodeThatWasNotPrimary(t *testing.T) {
 	w := near()
 	w.setPrimary("fra-1")
 	w.changeNode("syd-1", func(p *perigee.Peer) { p.State = perigee.NodeSuspect })
-	equal(t, "lost", primaryKey{function: "hello", node: "syd-1"}.isLost(w.view.Load()), false)
+	equal(t, "lost", primaryKey{function: "hello", node: "syd-1"}.isLost(w.view.Load(), false), false)
+
+	w.changeNode("syd-1", func(p *perigee.Peer) { p.State = perigee.NodeDead })
+	equal(t, "lost while it may return", primaryKey{function: "hello", node: "syd-1"}.isLost(w.view.Load(), true), false)
 }
 
 func TestExplainNamesThePrimaryOfASingleInstance(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 const primaryWatchInterval = 100 * time.Millisecond
 
 // primaryWatches ends the requests and sockets on a failed primary once another node has taken over, and the sockets to Durable
-// Objects that pass through a dead node. The mesh would take about 15 seconds to notice the failure. The zero value is ready to use.
+// Objects that pass through a node that is gone. The zero value is ready to use.
 type primaryWatches struct {
 	mu    sync.Mutex // guards the map and its values
 	byKey map[primaryKey]map[*context.CancelCauseFunc]struct{}
@@ -29,7 +29,7 @@ type primaryKey struct {
 // runWatched is like runRemote, but gives up as soon as the node is lost. It then closes an open WebSocket with the code 1012.
 func (v *requestState) runWatched(ctx context.Context, c *placement.Candidate, tr *peerRequest) error {
 	claims := v.view.Desired.Homes[v.fn.Name]
-	ctx, done := v.proxy.primaries.watch(ctx, v.proxy.cfg.View, primaryKey{v.fn.Name, c.Node, len(claims) > 0 && claims[0].Node == c.Node})
+	ctx, done := v.proxy.primaries.watch(ctx, v.proxy, primaryKey{v.fn.Name, c.Node, len(claims) > 0 && claims[0].Node == c.Node})
 	defer done()
 
 	err := v.runRemote(ctx, c, tr)
@@ -47,7 +47,7 @@ func (v *requestState) runWatched(ctx context.Context, c *placement.Candidate, t
 }
 
 // watch returns a context for an attempt, which may be canceled with errNodeLost. The caller must call done.
-func (w *primaryWatches) watch(ctx context.Context, view func() *perigee.View, key primaryKey) (_ context.Context, done func()) {
+func (w *primaryWatches) watch(ctx context.Context, p *Proxy, key primaryKey) (_ context.Context, done func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -58,7 +58,7 @@ func (w *primaryWatches) watch(ctx context.Context, view func() *perigee.View, k
 	if attempts == nil {
 		attempts = map[*context.CancelCauseFunc]struct{}{}
 		w.byKey[key] = attempts
-		w.checkLater(view, key)
+		w.checkLater(p, key)
 	}
 	attempts[&cancel] = struct{}{}
 	return ctx, func() {
@@ -70,13 +70,13 @@ func (w *primaryWatches) watch(ctx context.Context, view func() *perigee.View, k
 }
 
 // checkLater runs one timer for all attempts with one key, until there are none.
-func (w *primaryWatches) checkLater(view func() *perigee.View, key primaryKey) {
+func (w *primaryWatches) checkLater(p *Proxy, key primaryKey) {
 	time.AfterFunc(primaryWatchInterval, func() {
-		lost := key.isLost(view())
+		lost := key.isLost(p.cfg.View(), p.mayReturn(key.node))
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if !lost && len(w.byKey[key]) > 0 {
-			w.checkLater(view, key)
+			w.checkLater(p, key)
 			return
 		}
 		for cancel := range w.byKey[key] {
@@ -87,8 +87,8 @@ func (w *primaryWatches) checkLater(view func() *perigee.View, key primaryKey) {
 }
 
 // isLost reports whether another node is the primary, and this one does not respond. After a planned move, a node finishes its
-// requests and closes its sockets itself. A suspicion is enough only if a failover confirms it.
-func (k primaryKey) isLost(v *perigee.View) bool {
+// requests and closes its sockets itself. A node that may still return is given up only after a failover.
+func (k primaryKey) isLost(v *perigee.View, mayReturn bool) bool {
 	claims, p := v.Desired.Homes[k.function], v.Observed.Nodes[k.node]
 	anotherIsPrimary := len(claims) > 0 && claims[0].Node != k.node
 	if !anotherIsPrimary {
@@ -96,5 +96,8 @@ func (k primaryKey) isLost(v *perigee.View) bool {
 	}
 
 	dead := p == nil || p.State == perigee.NodeDead
-	return dead || (k.wasPrimary && p.State == perigee.NodeSuspect)
+	if k.wasPrimary {
+		return dead || p.State == perigee.NodeSuspect
+	}
+	return dead && !mayReturn
 }

@@ -53,6 +53,7 @@ type Proxy struct {
 	cacheFillGate     drainGate // tracks requests that the cache sends to functions
 	tunnels           tunnelRegistry
 	primaries         primaryWatches
+	outageWaits       atomic.Int64 // requests that began to wait for an unreachable node within maxOutageWait
 	draining          atomic.Bool
 	lacksHTTP2Limits  atomic.Bool
 }

@@ -81,6 +81,12 @@ func (n *Node) relayMembers() map[perigee.NodeID]bool {
 	return members
 }
 
+// peerIsDown reports whether a node has been declared dead or has left.
+func (n *Node) peerIsDown(id perigee.NodeID) bool {
+	p := n.View().Observed.Nodes[id]
+	return p != nil && (p.State == perigee.NodeDead || p.State == perigee.NodeLeft)
+}
+
 // relayRegion returns the region of the node that relays a peer's response, or "".
 func (n *Node) relayRegion(resp *http.Response) perigee.Region {
 	if id := n.meshLink.RelayOf(resp); id != "" {

@@ -312,6 +312,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		NodeAt:             n.peerAt,
 		Level:              n.peerLevel,
 		Members:            n.relayMembers, // the peers that can relay packets
+		Down:               n.peerIsDown,
 		DisableCompression: n.cfg.NoCompression,
 		Hops:               n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
 		// Gossip is exempt from the membership check, because it delivers the membership records.
@@ -405,6 +406,7 @@ func (n *Node) initGateway() error {
 		RelayOf:            n.relayRegion,
 		WithAccepted:       peerlink.WithAcceptCallback,
 		WithPatience:       peerlink.WithoutAcceptTimeout, // for the last candidate, which has no fallback
+		Gone:               n.meshLink.Gone,
 		Peer:               control.PeerOf,
 		Client:             n.geoLocator.Client,
 		Measured:           n.clientLatencies.observe, // gets the round-trip times of client connections

@@ -1,0 +1,97 @@
+package edgeproxy
+
+import (
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// inOutage returns a gateway whose peers are unreachable for a time, and gone after seven seconds of that.
+func inOutage(t *testing.T, w *world, length time.Duration) (*Proxy, *fakeHops) {
+	began, hops := time.Now(), newHops()
+	for id := range w.view.Load().Observed.Nodes {
+		hops.on(id, func(r *http.Request) (*http.Response, perigee.Load, error) {
+			if time.Since(began) < length {
+				return refuses(id, perigee.RefusedUnreachable)(r)
+			}
+			return answers("done")(r)
+		})
+	}
+	w.change(func(m *perigee.Manifest) { m.Placement.Forbid = []string{"wdc"} })
+	return newProxy(t, w, "wdc-1", failing(nil), hops, withoutLog, func(cfg *Config) {
+		cfg.Gone = func(perigee.NodeID) bool { return min(time.Since(began), length) >= 7*time.Second }
+	}), hops
+}
+
+func expectPost(t *testing.T, p *Proxy, status int, after time.Duration) {
+	t.Helper()
+	began := time.Now()
+	rec, _ := send(p, request("POST", "/", strings.NewReader("pay")))
+	if took := time.Since(began); rec.Code != status || took < after || took > after+outageRetryInterval {
+		t.Errorf("got %d after %v, want %d after %v", rec.Code, took, status, after)
+	}
+}
+
+func TestRequestsWaitWhileAllCandidatesAreUnreachable(t *testing.T) {
+	for _, workers := range [][]string{{"fra-1"}, {"fra-1", "fra-2", "lhr-1", "lhr-2", "syd-1"}} {
+		synctest.Test(t, func(t *testing.T) {
+			p, _ := inOutage(t, newWorld(append([]string{"wdc-1:absent"}, workers...)...), 3*time.Second)
+			var all sync.WaitGroup
+			for range 2 * initialRetryBudget {
+				all.Go(func() { expectPost(t, p, 200, 3*time.Second) })
+			}
+			all.Wait()
+		})
+	}
+}
+
+func TestWaitForOnlyCandidate(t *testing.T) {
+	setState := func(w *world, id perigee.NodeID, state perigee.NodeState) {
+		w.changeNode(id, func(p *perigee.Peer) { p.State = state })
+	}
+	for name, c := range map[string]struct {
+		outage time.Duration
+		setUp  func(*world, *Proxy)
+		status int
+		after  time.Duration
+	}{
+		"ends when it is gone": {time.Hour, func(*world, *Proxy) {}, 503, 7 * time.Second},
+		"has a time limit": {time.Hour, func(_ *world, p *Proxy) {
+			p.cfg.Gone = func(perigee.NodeID) bool { return false }
+		}, 503, maxOutageWait},
+		"is bounded in number":     {time.Second, func(_ *world, p *Proxy) { p.outageWaits.Store(maxOutageWaits) }, 503, 0},
+		"does not follow its exit": {0, func(w *world, _ *Proxy) { setState(w, "fra-1", perigee.NodeLeft) }, 503, 0},
+		"outlasts a false death": {0, func(w *world, _ *Proxy) {
+			setState(w, "fra-1", perigee.NodeDead)
+			time.AfterFunc(time.Second, func() { setState(w, "fra-1", perigee.NodeAlive) })
+		}, 200, time.Second},
+		"obeys a new hard rule": {3 * time.Second, func(w *world, _ *Proxy) {
+			time.AfterFunc(time.Second, func() {
+				w.change(func(m *perigee.Manifest) { m.Placement.Forbid = []string{"wdc", "fra"} })
+			})
+		}, 503, time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld("wdc-1:absent", "fra-1")
+				p, _ := inOutage(t, w, c.outage)
+				c.setUp(w, p)
+				expectPost(t, p, c.status, c.after)
+			})
+		})
+	}
+}
+
+func TestPostThatMayHaveRunIsNotRepeatedAfterOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, hops := inOutage(t, newWorld("wdc-1:absent", "fra-1"), time.Second)
+		hops.on("fra-1", refuses("fra-1", perigee.RefusedSilent))
+		expectPost(t, p, 502, 0)
+		equal(t, "attempts", len(hops.tried()), 1)
+	})
+}
