@@ -278,6 +278,33 @@ func TestConcurrentDeploysConvergeOnOneRevision(t *testing.T) {
 	}
 }
 
+// The only planned replica is on the other side, and still counts as alive when the deploys begin.
+func TestDeployInNewPartitionPlansAgain(t *testing.T) {
+	t.Parallel()
+	f := cluster(t, "fra", "wdc", "syd")
+	preferring := pack(t, "preferring", nil, perigee.Policy{Prefer: []string{"syd"}, Max: 1})
+	pinned := pack(t, "pinned", nil, perigee.Policy{Pin: []string{"syd"}})
+
+	f.SetPartitioned("syd", true)
+	defer f.SetPartitioned("syd", false)
+	refusal := make(chan error, 1)
+	go func() {
+		_, _, err := deployAs(t.Context(), f.Operator(), pinned)
+		refusal <- err
+	}()
+	_, _, err := deployAs(t.Context(), f.Operator(), preferring)
+	noError(t, err)
+
+	eventually(t, time.Minute, "a response from this side", func() error {
+		a, err := get(t.Context(), f, f.Member("fra-1"), "preferring")
+		if err == nil && a.body != "preferring" {
+			return fmt.Errorf("got %+v", a)
+		}
+		return err
+	})
+	wantError(t, "a hard rule that allows only the other side", <-refusal, "nothing was changed", "syd")
+}
+
 // First a replica that the planner chose is down, and then one that the policy requires.
 func TestDeployWorksWhileReplicaIsDown(t *testing.T) {
 	t.Parallel()

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,66 +10,70 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// deliverBundle delivers the archive and the records to the first node in uploadOrder that accepts them, and returns its ID.
-func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), records ...[]byte) (perigee.NodeID, error) {
-	var errs []error
-	noteRejection := func(node perigee.NodeID, err error) {
-		errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", node, err))
-		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: node, Revision: fn.Live.ID, Detail: err.Error()})
+// deliverBundle delivers the archive and the records to the first replica that accepts them.
+func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), revision, pointer []byte) (recipient, error) {
+	var needsArchive bool
+	reported := map[perigee.NodeID]bool{}
+	to, err := d.findRecipient(ctx, fn, plan, revision, pointer, func(node perigee.NodeID) (err error) {
+		if node == d.self {
+			err = d.checkCanTakeBundle(fn.Live)
+		} else {
+			needsArchive, err = d.offerBundle(ctx, node, revision, pointer)
+		}
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+
+		if !reported[node] {
+			reported[node] = true
+			progress(admin.DeployEvent{Step: admin.StepWaiting, Node: node, Revision: fn.Live.ID, Detail: err.Error()})
+		}
+		return fmt.Errorf("%s rejected the bundle: %w", node, err)
+	})
+	if err != nil {
+		return to, err
 	}
 
-	// The archive can be read only once, so the first node that accepts it decides the result.
-	for _, to := range d.uploadOrder(fn, plan.Holders) {
-		if to == d.self {
-			// Room checks the disk space. A container's layers are not in the archive, so they must be here already.
-			err := d.replicator.Room(fn.Live)
-			if err == nil && len(d.store.MissingLayers(&fn.Live.Manifest)) > 0 {
-				err = errLayersMissing
-			}
-			if err != nil {
-				noteRejection(to, err)
-				continue
-			}
-			if err := d.deliverToSelf(ctx, fn, archive, progress); err != nil {
-				return "", err
-			}
-			return d.self, nil
-		}
-
-		// This node does not store the bundle, so the upload is streamed directly to a replica.
-		send, err := d.offerBundle(ctx, to, records...)
-		if ctx.Err() != nil {
-			return "", context.Cause(ctx)
-		}
-		if err != nil {
-			noteRejection(to, err)
-			continue
-		}
-
-		var rest io.Reader = http.NoBody
-		if send {
-			rest = io.LimitReader(archive, int64(fn.Live.Size))
-		} else if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil { // knowing a digest must not give access to a bundle outside the author's scope
-			return "", err
-		}
-		answer, err := d.postRecords(ctx, to, "/bundles", rest, records...)
-		if err != nil {
-			return "", fmt.Errorf("send the bundle to %s: %w", to, err) // the upload is consumed, so no retry is possible
-		}
-
-		progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: to, Revision: fn.Live.ID})
-		if e := (admin.DeployEvent{}); json.Unmarshal(answer, &e) == nil { // older versions send no probe result
-			progress(e)
-		}
-		return to, nil
+	// The archive can be read only once, so the node that has accepted it decides the result.
+	if to.node == d.self {
+		return to, d.deliverToSelf(ctx, fn, archive, progress)
 	}
-	return "", errors.Join(errs...)
+
+	// This node does not store the bundle, so the upload is streamed directly to the replica.
+	var rest io.Reader = http.NoBody
+	if needsArchive {
+		rest = io.LimitReader(archive, int64(fn.Live.Size))
+	} else if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil { // knowing a digest must not give access to a bundle outside the author's scope
+		return to, err
+	}
+	answer, err := d.postRecords(ctx, to.node, "/bundles", rest, revision, pointer)
+	if err != nil {
+		return to, fmt.Errorf("send the bundle to %s: %w", to.node, err)
+	}
+
+	progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: to.node, Revision: fn.Live.ID})
+	if e := (admin.DeployEvent{}); json.Unmarshal(answer, &e) == nil { // older versions send no probe result
+		progress(e)
+	}
+	return to, nil
+}
+
+// checkCanTakeBundle checks this node's disk space. A container's layers are not in the archive, so they must be here already.
+func (d *Deployer) checkCanTakeBundle(rev *perigee.Revision) error {
+	if err := d.replicator.Room(rev); err != nil {
+		return err
+	}
+	if len(d.store.MissingLayers(&rev.Manifest)) > 0 {
+		return errLayersMissing
+	}
+	return nil
 }
 
 // deliverToSelf receives the archive on this node, and reports the result of the revision's probe, if there is one.
@@ -97,11 +100,8 @@ func (d *Deployer) deliverToSelf(ctx context.Context, fn *perigee.Function, arch
 func (d *Deployer) offerBundle(ctx context.Context, to perigee.NodeID, records ...[]byte) (send bool, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, bundleOfferTimeout, fmt.Errorf("no response within %v", bundleOfferTimeout))
 	defer cancel()
-	var head bytes.Buffer
-	if err := admin.WriteFrames(&head, records...); err != nil {
-		return false, err
-	}
-	answer, err := control.Post(ctx, d.controlTransport(to), "/bundles/offer", head.Bytes())
+
+	answer, err := d.postRecords(idempotent.WithRetry(ctx), to, "/bundles/offer", http.NoBody, records...)
 	if string(answer) == bundleOfferReplyLacksLayers {
 		return false, errLayersMissing
 	}

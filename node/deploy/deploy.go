@@ -143,10 +143,11 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 
 	// The node that takes the bundle also applies the SQL migrations. It then loads and probes the revision, unless a
 	// release command has to run before that.
-	first, err := d.deliverBundle(ctx, fn, plan, archive, progress, revision, pointer)
+	to, err := d.deliverBundle(ctx, fn, plan, archive, progress, revision, pointer)
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
+	first, plan := to.node, to.plan
 
 	if d.needsRelease(fn) {
 		if err := d.runRelease(ctx, fn, first, progress, revision, pointer); err != nil {
@@ -401,7 +402,7 @@ func (d *Deployer) postRecords(ctx context.Context, to perigee.NodeID, path stri
 	}
 	resp, err := d.controlTransport(to).RoundTrip(r)
 	if err != nil {
-		return nil, err
+		return nil, noResponseError{err}
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode/100 != 2 {

@@ -90,15 +90,14 @@ func (d *Deployer) servePeerLayers(w http.ResponseWriter, r *http.Request) {
 
 // offerLayers finds the first replica that accepts a revision's layers.
 func (d *Deployer) offerLayers(ctx context.Context, fn *perigee.Function, plan placement.Plan, req layerRequest) (admin.MissingLayers, error) {
-	var errs []error
-	for _, to := range d.uploadOrder(fn, plan.Holders) {
-		missing, err := d.missingLayers(ctx, to, req)
-		if err == nil {
-			return admin.MissingLayers{Node: to, FirstSlice: missing}, nil
+	var missing map[perigee.Digest]int
+	to, err := d.findRecipient(ctx, fn, plan, req.revision, req.pointer, func(node perigee.NodeID) (err error) {
+		if missing, err = d.missingLayers(ctx, node, req); err != nil {
+			return fmt.Errorf("%s rejected the image: %w", node, err)
 		}
-		errs = append(errs, fmt.Errorf("%s rejected the image: %w", to, err))
-	}
-	return admin.MissingLayers{}, errors.Join(errs...)
+		return nil
+	})
+	return admin.MissingLayers{Node: to.node, FirstSlice: missing}, err
 }
 
 // sortByRegion sorts nodes by the distance of their regions. Unlike measured times, that gives the upload, its next attempt

@@ -96,12 +96,12 @@ func (d *Deployer) sendStoredBundle(ctx context.Context, fn *perigee.Function, p
 		return "", err
 	}
 	defer archive.Close()
-	first, err := d.deliverBundle(ctx, fn, plan, archive, func(admin.DeployEvent) {}, revision, pointer)
+	to, err := d.deliverBundle(ctx, fn, plan, archive, func(admin.DeployEvent) {}, revision, pointer)
 	if err != nil {
 		return "", err
 	}
-	d.awaitReplicaState(ctx, fn, first, perigee.Held)
-	return first, nil
+	d.awaitReplicaState(ctx, fn, to.node, perigee.Held)
+	return to.node, nil
 }
 
 // forwardPlacement forwards a placement change to the nearest node that has the bundle.

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
@@ -39,14 +38,12 @@ func TestNodesAgreeOnMetadataAfterPartitionHeals(t *testing.T) {
 			}
 			kind.split()
 			defer s.lab.Heal()
-			deploy := s.deployInPartition
 			if kind.name == "two-way" {
 				s.settle(time.Minute, west...)
 				s.settle(time.Minute, east...)
-				deploy = s.deploy // both sides have detected the partition
 			}
-			left := deploy(west[1], "hello", "west "+kind.name, kind.manifest)
-			right := deploy(east[1], "hello", "east "+kind.name, kind.manifest)
+			left := s.deploy(west[1], "hello", "west "+kind.name, kind.manifest)
+			right := s.deploy(east[1], "hello", "east "+kind.name, kind.manifest)
 			if kind.name == "two-way" {
 				for _, m := range west {
 					s.answers(time.Minute, m, "hello", "west two-way")
@@ -80,22 +77,6 @@ func TestNodesAgreeOnMetadataAfterPartitionHeals(t *testing.T) {
 			s.oneText(west[0], s.Members())
 			s.settle(time.Minute, s.Members()...)
 		})
-	}
-}
-
-// deployInPartition deploys a function. If all its replicas are on the other side, the deploy is refused until this side has
-// detected their failure.
-func (s *story) deployInPartition(via *cluster.Member, name, text, manifest string) perigee.RevisionID {
-	s.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for {
-		id, err := s.tryDeploy(via, name, text, manifest)
-		if err == nil || !strings.Contains(err.Error(), "rejected the bundle") || time.Now().After(deadline) {
-			s.must(err)
-			return id
-		}
-		s.Logf("deploying again after: %v", err)
-		time.Sleep(time.Second) // a refusal can be immediate
 	}
 }
 

@@ -142,13 +142,6 @@ func machines(members []*cluster.Member) (all []*lab.Node) {
 // deploy deploys a function that responds with a text, through the given node.
 func (s *story) deploy(via *cluster.Member, name, text, manifest string) perigee.RevisionID {
 	s.Helper()
-	id, err := s.tryDeploy(via, name, text, manifest)
-	s.must(err)
-	return id
-}
-
-func (s *story) tryDeploy(via *cluster.Member, name, text, manifest string) (perigee.RevisionID, error) {
-	s.Helper()
 	f, err := cluster.NewFunction(filepath.Join(s.TempDir(), name), name, wasmtest.Answer(text), manifest, nil)
 	s.must(err)
 	p, err := s.Operator(s.Context(), via)
@@ -157,10 +150,8 @@ func (s *story) tryDeploy(via *cluster.Member, name, text, manifest string) (per
 	for try := 0; err != nil && strings.Contains(err.Error(), "somebody else changed") && try < 5; try++ {
 		d, err = f.Deploy(s.Context(), p) // retry, because the two sides may be in occasional contact
 	}
-	if err != nil {
-		return "", err
-	}
-	return d.Revision, nil
+	s.must(err)
+	return d.Revision
 }
 
 // get calls a function through a node's gateway.
