@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
@@ -30,8 +31,8 @@ const (
 type server struct {
 	instance  *instance
 	port      int
-	transport *http.Transport
-	http1     *http.Transport // WebSockets use this transport, also with h2c
+	transport egress.Pool
+	http1     egress.Pool // WebSockets use this transport, also with h2c
 	direct    directClient
 
 	watchdog     watchdog
@@ -55,14 +56,14 @@ func newServer(in *instance) *server {
 	return s
 }
 
-func (s *server) newTransport() *http.Transport {
-	return &http.Transport{
+func (s *server) newTransport() egress.Pool {
+	return egress.NewPool(&http.Transport{
 		DialContext:            s.dial,
 		DisableCompression:     true,
 		IdleConnTimeout:        idleConnTimeout,
 		MaxIdleConnsPerHost:    maxInFlight,
 		MaxResponseHeaderBytes: maxResponseHeaderBytes,
-	}
+	})
 }
 
 // dial connects to the server. It waits for one that reopens its port, as some do when they replace a worker.

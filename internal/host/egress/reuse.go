@@ -27,8 +27,8 @@ const (
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: 5 * time.Second, Count: 4}
 
 // roundTripPooled sends a request over one of pool's connections. If a reused connection fails before the response
-// begins, a repeatable request is sent once more. Package http does that itself only for HTTP/1.
-func (t *Transport) roundTripPooled(pool *http.Transport, r *http.Request) (*http.Response, error) {
+// begins, a repeatable request is sent once more. The pool does that itself only for HTTP/1.
+func (t *Transport) roundTripPooled(pool Pool, r *http.Request) (*http.Response, error) {
 	t.lastRequest.Store(int64(time.Since(t.egress.createdAt)))
 	repeatable := isRepeatable(r)
 	var mayBeStale atomic.Bool

@@ -43,10 +43,10 @@ type Transport struct {
 	function          string
 	outboundRules     []origin.Rule
 	keepsHost         bool // a request's Host may differ from its URL, as in Go's client
-	http              *http.Transport
-	cleartextHTTP2    *http.Transport // for cleartext HTTP/2
-	lastDenialLogUnix atomic.Int64    // when a denied request was last logged, in Unix seconds
-	lastRequest       atomic.Int64    // when the last HTTP request began, as a time.Duration since Egress.createdAt
+	http              Pool
+	cleartextHTTP2    Pool         // for cleartext HTTP/2
+	lastDenialLogUnix atomic.Int64 // when a denied request was last logged, in Unix seconds
+	lastRequest       atomic.Int64 // when the last HTTP request began, as a time.Duration since Egress.createdAt
 }
 
 // Transport returns a transport restricted to the origins in a function's outbound list. It fails if an entry is
@@ -66,8 +66,7 @@ const maxIdleConnsPerHost = 256
 
 func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 	t := &Transport{egress: e, function: function, outboundRules: rules}
-	t.http = &http.Transport{
-		Proxy:                  nil, // ignore proxy environment variables
+	t.http = NewPool(&http.Transport{
 		DialContext:            t.dialHTTP,
 		ForceAttemptHTTP2:      true,
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},
@@ -78,8 +77,8 @@ func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 		ResponseHeaderTimeout:  e.limits.HeaderTimeout,
 		ExpectContinueTimeout:  time.Second,
 		MaxResponseHeaderBytes: e.limits.MaxHeaderBytes,
-	}
-	t.cleartextHTTP2 = t.http.Clone()
+	})
+	t.cleartextHTTP2 = NewPool(t.http.Clone())
 	t.cleartextHTTP2.Protocols = new(http.Protocols)
 	t.cleartextHTTP2.Protocols.SetUnencryptedHTTP2(true)
 	return t
