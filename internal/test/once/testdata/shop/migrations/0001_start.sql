@@ -1,0 +1,2 @@
+CREATE TABLE tokens (id TEXT PRIMARY KEY);
+CREATE TABLE effects (id TEXT);
