@@ -109,7 +109,7 @@ func generateLoad(ctx context.Context, name string, through []*cluster.Member, r
 	for _, m := range through {
 		client := m.Gateway()
 		client.Transport.(*http.Transport).MaxIdleConnsPerHost = 200
-		client.Timeout = 10 * time.Second
+		client.Timeout = 20 * time.Second // beyond the wait of a request that a crashed node had accepted
 		defer client.CloseIdleConnections()
 		clients = append(clients, client)
 	}
@@ -183,6 +183,7 @@ func measureReplicaKill(ctx context.Context, b *benchEnv) error {
 			stats.NearestRank(after, 0.5).Round(time.Millisecond), stats.NearestRank(after, 0.99).Round(time.Millisecond))
 	}
 	printCount("lab_kill_failed", failed, total)
+	printResult("lab_kill_slowest_ms", ms(maxLatencyAfter(responses, killed)))
 	printResult("lab_kill_p99_back_ms", ms(killRecoveryTime(responses, killed)))
 	return ctx.Err()
 }
@@ -209,7 +210,7 @@ func killRecoveryTime(responses []response, killed time.Time) time.Duration {
 			last = max(last, time.Duration(i+1)*slot)
 		}
 	}
-	logf("kill: p99 latency before the kill was %v, and the slowest request after it took %v", stats.NearestRank(before, 0.99).Round(time.Millisecond), maxLatencyAfter(responses, killed).Round(time.Millisecond))
+	logf("kill: p99 latency before the kill was %v", stats.NearestRank(before, 0.99).Round(time.Millisecond))
 	return last
 }
 
