@@ -43,6 +43,8 @@ var (
 		{name: "residency", do: func(r *run) { r.restrict("--residency") }, minNodes: 2},
 		{name: "buggy-route", do: (*run).callBuggyRoute, minNodes: 3},
 
+		{name: "short-outage", do: (*run).cutLinksBriefly, minNodes: 3, disrupts: true, recovery: inEachRegion},
+		{name: "short-pause", do: (*run).pauseBriefly, minNodes: 3, disrupts: true, recovery: inEachRegion},
 		{name: "reboot-all", do: (*run).rebootAll, disrupts: true, recovery: inEachRegion},
 		{name: "power-cut", do: (*run).cutPower, disrupts: true, recovery: inEachRegion},
 		{name: "new-address", do: (*run).changeAddress, disrupts: true, recovery: inEachRegion},

@@ -182,11 +182,16 @@ func (f *fleet) stop(machines ...*machine) {
 	f.setImpaired(machines...)
 	for _, m := range machines {
 		f.r.logf("stopping %s", m.ID)
-		s, err := m.Client.Status(f.r.ctx) // an upgrade changes the process
-		f.r.must(cmp.Or(err, errorIf(s.PID <= 0, "%s reports no process", m.ID)))
-		f.r.must(syscall.Kill(s.PID, syscall.SIGTERM))
+		f.r.must(syscall.Kill(f.processOf(m), syscall.SIGTERM))
 	}
 	f.awaitExit(machines...)
+}
+
+// processOf asks a node for its process ID, which an upgrade changes.
+func (f *fleet) processOf(m *machine) int {
+	s, err := m.Client.Status(f.r.ctx)
+	f.r.must(cmp.Or(err, errorIf(s.PID <= 0, "%s reports no process", m.ID)))
+	return s.PID
 }
 
 // cutPower makes machines silent until the lab is healed. Their unsynced writes survive.

@@ -149,15 +149,20 @@ func (r *run) observe(e event) []request {
 
 	from, until := r.judged, time.Now()
 	r.judged = until
-	var requests []request
-	r.await("the last responses", func() error {
-		requests = filter(r.journal.since(from), func(q request) bool { return q.began.Before(until) })
-		return errorIf(slices.ContainsFunc(requests, request.pending), "a request is running")
-	})
+	requests := r.awaitResponses(from, until)
 	r.logf("%d of %d requests failed", len(failures(requests)), len(requests))
 	r.check("replaced_revision_answers", len(requests), describe(filter(requests, func(q request) bool { return q.outdated })))
 	r.check("unreported_failures", 1, unreportedFailures(requests, r.journal.alarmTimes()))
 	r.checkWrites(requests)
+	return requests
+}
+
+// awaitResponses returns the requests that began in a period, once they have ended.
+func (r *run) awaitResponses(from, until time.Time) (requests []request) {
+	r.await("the last responses", func() error {
+		requests = filter(r.journal.since(from), func(q request) bool { return q.began.Before(until) })
+		return errorIf(slices.ContainsFunc(requests, request.pending), "a request is running")
+	})
 	return requests
 }
 

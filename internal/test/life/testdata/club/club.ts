@@ -72,6 +72,17 @@ const archive = Array.from({ length: 800 }, (_, i) => {
   return `<li class=meeting><a href=/minutes/${id}>Minutes of meeting ${i}</a></li>`;
 }).join('');
 
+// One event a second.
+function countdown(left: number): ReadableStream<Uint8Array> {
+  return new ReadableStream({
+    async pull(controller) {
+      controller.enqueue(new TextEncoder().encode(`data: ${left}\n\n`));
+      if (left-- === 0) return controller.close();
+      await new Promise((resolve) => setTimeout(resolve, 1000));
+    },
+  });
+}
+
 async function handle(request: Request, env: Env): Promise<Response> {
   const [, section, name, room] = new URL(request.url).pathname.split('/');
   const id = request.method === 'POST' ? await request.text() : '';
@@ -81,6 +92,8 @@ async function handle(request: Request, env: Env): Promise<Response> {
       return Response.json(await stored(env, name, room));
     case 'GET /rooms':
       return env.ROOMS.getByName(name).fetch(request);
+    case 'GET /live':
+      return new Response(countdown(Number(name)), { headers: { 'content-type': 'text/event-stream' } });
     case 'GET /about':
       break;
     case 'GET /home':
@@ -129,7 +142,7 @@ async function handle(request: Request, env: Env): Promise<Response> {
 export default {
   fetch(request: Request, env: Env): Promise<Response> {
     if (request.url.includes('/invoices/')) throw new Error('this route has a bug');
-    return handle(request, env).catch((error) => new Response(`club: ${error}`, { status: 500 }));
+    return handle(request, env).catch((error) => new Response(`club: ${error}${error.retryable ? ' (retryable)' : ''}`, { status: 500 }));
   },
   async queue(batch: MessageBatch<string>, env: Env): Promise<void> {
     await env.DB.batch(batch.messages.map((message) => insert(env, 'mails', message.body)));
