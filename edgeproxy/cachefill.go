@@ -231,8 +231,6 @@ func (f *cacheFill) forward(ctx context.Context) (err error) {
 	defer func() {
 		switch r := recover(); r {
 		case nil:
-		case http.ErrAbortHandler:
-			err = errNodeLost
 		default:
 			err = fmt.Errorf("%w: panic: %v", errNodeLost, r)
 			v.proxy.log.Error("cache fill panicked", "function", v.fn.Name, "id", v.meta.id, "err", err, "stack", string(debug.Stack()))
@@ -247,7 +245,7 @@ func (f *cacheFill) forward(ctx context.Context) (err error) {
 	case v.response.headerErr != nil:
 		return v.response.headerErr
 	case v.response.isBodyTruncated():
-		return errNodeLost
+		return errShortBody
 	case f.canceled():
 		return context.Cause(ctx)
 	}

@@ -99,7 +99,7 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 	if f.status == 0 {
 		v.setCacheStatus(cacheMiss, status)
 		v.lastOverload = f.upstreamRequest.lastOverload // the error response names the limit that was exceeded
-		return f.errorWithoutResponse()
+		return f.failure()
 	}
 
 	if f.pendingEntry != nil {
@@ -109,11 +109,11 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 	return v.streamCacheFill(ctx, f)
 }
 
-// errorWithoutResponse returns the error of a fill that produced no response.
-func (f *cacheFill) errorWithoutResponse() error {
+// failure returns the error of a fill that produced no complete response.
+func (f *cacheFill) failure() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if errors.Is(f.err, errClientGone) { // the cache canceled the fill, not the client
+	if errors.Is(f.err, errClientGone) || errors.Is(f.err, context.Canceled) { // the cache canceled the fill, not the client
 		return errNodeLost
 	}
 	return f.err
@@ -135,15 +135,13 @@ func (v *requestState) streamCacheFill(ctx context.Context, f *cacheFill) error 
 	for {
 		part, over, err := f.nextBodyChunk(ctx)
 		switch {
-		case over && err != nil:
-			return errNodeLost
 		case over:
 			f.mu.Lock()
 			maps.Copy(h, f.trailer)
 			last := f.finalExecutionInfo
 			f.mu.Unlock()
 			v.copyExecutionInfo(last)
-			return nil
+			return f.failure()
 		case err != nil:
 			return v.rootCause(ctx, err)
 		}

@@ -59,6 +59,7 @@
 //	Perigee-Hop-Replayed   the region in which the function asked for a replay; absent if it has not
 //	Perigee-Hop-Vote       the term of the entry node's replica of the function's state; absent unless it is a voter
 //	Perigee-Hop-Bookmarks  the writes that local reads must see, or "none"; absent unless the entry node keeps track of writes
+//	Perigee-Hop-Late       "1" if the entry node reads a fault in the trailer
 //
 // The Host header is unchanged. The worker's response carries these headers for the entry node only:
 //
@@ -79,6 +80,9 @@
 //
 // If the fuel in the header is partial and the response has no Content-Length, a Perigee-Hop-Fuel trailer carries the
 // final value.
+//
+// If the function fails after its header, the trailer has Fault, Detail, Limit and Exception, and the entry node aborts the
+// response. Without Perigee-Hop-Late, the worker resets the stream instead.
 //
 // # TLS passthrough
 //

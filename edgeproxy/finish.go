@@ -28,7 +28,7 @@ func (v *requestState) finishResponse() {
 		problem := errorResponseFor(v.err, v.fn)
 		v.writeError(&problem)
 	case v.response.isBodyTruncated():
-		v.err = errNodeLost
+		v.err = errShortBody
 		v.abortResponse()
 	case v.response.closeEncoder() != nil:
 		v.err = errClientGone

@@ -266,7 +266,7 @@ func (v *requestState) resetReceipt() {
 }
 
 // runLocal runs the function on this node.
-func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) error {
+func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) (err error) {
 	rev := v.revisionOn(c.Node)
 	if !v.proxy.mayInvoke(v.view, &v.meta, perigee.CallerFrom(ctx), v.fn, rev, v.outRequest) {
 		return &perigee.HopError{Node: c.Node, Code: perigee.RefusedNotAllowed}
@@ -291,6 +291,7 @@ func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) err
 	}
 	v.timing.local = timeline.New(v.timing.attemptStart)
 	defer v.timing.local.Stop()
+	defer recoverAbort(ctx, &err)
 	result, err := v.proxy.cfg.Local.Invoke(timeline.With(ctx, v.timing.local), v.fn, rev, &v.response, out)
 	v.endChildSpan(span, c.Node, err)
 	var hop *perigee.HopError

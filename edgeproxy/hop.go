@@ -79,7 +79,9 @@ func (p *Proxy) serveHop(w http.ResponseWriter, r *http.Request) {
 	outcome := p.runHop(hw, r, &m, fn)
 	p.endHopSpan(span, &m, outcome)
 	p.metrics.requestsServedForPeers.WithLabelValues(outcome).Inc()
-	if outcome == outcomeAborted || outcome == outcomeCanceled {
+
+	// Unless a trailer explains an incomplete response, only a reset keeps the gateway from taking it for complete.
+	if outcome == outcomeCanceled || (outcome == outcomeAborted && !hasFaultTrailer(hw.Header())) {
 		panic(http.ErrAbortHandler)
 	}
 	hw.SetLoad(p.cfg.Local.Load(m.revision))
@@ -151,7 +153,7 @@ const (
 )
 
 // runHop runs a function for a peer and returns the outcome.
-func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee.Function) string {
+func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee.Function) (outcome string) {
 	ctx := r.Context()
 	w := &hopResponseWriter{
 		w:                   hw,
@@ -203,6 +205,11 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 
 	r = r.WithContext(ctx)
 	m.restoreClientRequest(r, p.cfg.Region)
+	defer func() {
+		if panicked := recover(); panicked != nil {
+			outcome = p.writeHopFailure(ctx, w, m, causeOfAbort(ctx, panicked))
+		}
+	}()
 	result, err := p.cfg.Local.Invoke(ctx, fn, m.revision, w, r)
 	w.Report(result)
 	if err == nil {
@@ -212,10 +219,6 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 		if err = w.headerErr; err == nil {
 			return outcomeServed
 		}
-	}
-
-	if w.wroteHeader {
-		return outcomeAborted
 	}
 	return p.writeHopFailure(ctx, w, m, err)
 }
@@ -238,14 +241,21 @@ func (m *hopMeta) restoreClientRequest(r *http.Request, region perigee.Region) {
 	}
 }
 
-// writeHopFailure tells the entry node why there is no response.
+// writeHopFailure tells the entry node why there is no complete response.
 func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *hopMeta, err error) string {
 	var (
 		hop   *perigee.HopError
 		guest *GuestError
 	)
 
+	// One invalid trailer of the function would make the link drop all, and the response would look complete.
 	clear(w.Header())
+	if w.wroteHeader {
+		if m.readsLateFaults {
+			w.setFaultTrailer(err)
+		}
+		return outcomeAborted
+	}
 
 	// After an invalid status from the function, WriteHeader would otherwise ignore the failure response too.
 	w.headerErr = nil

@@ -39,6 +39,7 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 		visitedNodes:        []perigee.NodeID{cfg.Self},
 		allowColdStart:      v.isLastCandidate || !c.Warm,
 		isLastCandidateNode: v.mustQueue(),
+		readsLateFaults:     true,
 		callDepth:           perigee.DepthFrom(ctx),
 		callingFunction:     perigee.CallerFrom(ctx),
 	}

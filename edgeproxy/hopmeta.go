@@ -37,6 +37,7 @@ const (
 	headerHopReplayedFrom    = "Perigee-Hop-Replayed"
 	headerHopVote            = "Perigee-Hop-Vote"
 	headerHopBookmarks       = "Perigee-Hop-Bookmarks"
+	headerHopLateFaults      = "Perigee-Hop-Late"
 
 	headerHopStartKind  = "Perigee-Hop-Start"
 	headerHopFuel       = "Perigee-Hop-Fuel"
@@ -89,11 +90,12 @@ type hopMeta struct {
 	upgradeProtocol     string // protocolWebSocket, or "" = none
 	vote                string // see Config.Vote; "" = none
 	bookmarks           string // see bookmark.Set.Format; "" if the entry node has no use for them
+	readsLateFaults     bool   // the entry node looks for a fault in the trailer; one before 0.8 would take the response for complete
 }
 
 // writeHeaders adds the metadata to the headers of a forwarded request, replacing those of an earlier attempt.
 func (m *hopMeta) writeHeaders(h http.Header) {
-	values := make([]string, 0, 17) // one allocation for all values
+	values := make([]string, 0, 18) // one allocation for all values
 	set := func(name, value string) {
 		values = append(values, value)
 		h[name] = values[len(values)-1 : len(values) : len(values)]
@@ -160,6 +162,9 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	}
 	if m.loggedIn {
 		set(headerHopLoggedIn, "1")
+	}
+	if m.readsLateFaults {
+		set(headerHopLateFaults, "1")
 	}
 	if m.replayedFrom != "" {
 		set(headerHopReplayedFrom, string(m.replayedFrom))
@@ -241,6 +246,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 
 	m.vote = p.singleValue(headerHopVote, false)
 	m.bookmarks = p.singleValue(headerHopBookmarks, false)
+	m.readsLateFaults = p.boolValue(headerHopLateFaults)
 	m.visitedNodes = p.nodeList(headerHopPath)
 	return m, p.err
 }

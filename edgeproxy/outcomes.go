@@ -195,20 +195,20 @@ func (v *requestState) outcomeOf(err error) (_ replicastats.Outcome, cause strin
 	if err == nil {
 		err = v.response.headerErr
 	}
-	if err != nil {
-		var guest *GuestError
-		switch {
-		case errors.As(err, &guest) && guest.Kind != FaultBudget:
-			return replicastats.Failed, "fault " + truncateBytes(string(guest.Kind), 40)
-		case exceededLimit(err, nil) == LimitTimeout && !v.response.headerWritten():
-			return replicastats.Failed, "fault " + string(FaultDeadline)
-		}
-		return replicastats.Unknown, ""
-	}
-	if v.response.status >= http.StatusInternalServerError {
+	failed := v.classify(err).IsFailure()
+	guest, isFault := errors.AsType[*GuestError](err)
+
+	switch {
+	case err == nil && failed:
 		return replicastats.Failed, "status " + strconv.Itoa(v.response.status)
+	case err == nil:
+		return replicastats.Succeeded, ""
+	case failed && isFault && guest.Kind != FaultBudget:
+		return replicastats.Failed, "fault " + truncateBytes(string(guest.Kind), 40)
+	case failed && exceededLimit(err, nil) == LimitTimeout && !v.response.headerWritten():
+		return replicastats.Failed, "fault " + string(FaultDeadline)
 	}
-	return replicastats.Succeeded, ""
+	return replicastats.Unknown, "" // the cause lies with the client, the network or a limit
 }
 
 // durationOn returns the time that the attempt spent on the node until the response header, or until it was given up.

@@ -25,10 +25,10 @@ func (v *requestState) isPatient() bool {
 	return true
 }
 
-// hasHung reports whether only patience has kept a request from timing out before its response began.
-func (v *requestState) hasHung() bool {
+// outlastedTimeout reports whether only patience has kept a request from timing out.
+func (v *requestState) outlastedTimeout() bool {
 	idle := v.stallGuard.idleCtx
-	return idle != nil && idle.wasExcused.Load() && !v.response.headerWritten()
+	return idle != nil && idle.wasExcused.Load()
 }
 
 // clientIsWaiting reports whether the client is present and has done its part. Any goroutine may call it.

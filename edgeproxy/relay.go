@@ -62,6 +62,11 @@ func (v *requestState) copyBody(resp *http.Response) error {
 				}
 			}
 		}
+		if err != nil { // the trailer has arrived, if there is one
+			if fault := v.readFault(resp.Trailer); fault != nil {
+				return fault
+			}
+		}
 		switch {
 		case err == io.EOF && v.response.isBodyTruncated():
 			return errNodeLost

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -171,23 +170,10 @@ func (v *requestState) readHopHeader(node perigee.NodeID, h http.Header) error {
 		v.receipt.Start = start
 	}
 	v.readFuelHeader(h)
-	if text := h[headerHopException]; len(text) > 0 {
-		decoded, _ := url.PathUnescape(text[0]) // empty if invalid
-		v.exception = strings.Clone(truncateBytes(decoded, maxFaultDetailBytes))
-	}
-	switch fault := h.Get(headerHopFault); fault {
-	case "":
-	case faultInternal:
+	if h.Get(headerHopFault) == faultInternal {
 		return errNodeLost
-	default:
-		detail := h.Get(headerHopDetail)
-		limit := h.Get(headerHopLimit)
-		if !isKnownLimit(limit) {
-			limit = ""
-		}
-		return &GuestError{Kind: Fault(fault), Detail: detail[:min(len(detail), maxFaultDetailBytes)], Limit: limit}
 	}
-	return nil
+	return v.readFault(h)
 }
 
 // isKnownRefuseCode reports whether a worker of this release uses the code.

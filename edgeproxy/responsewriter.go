@@ -40,7 +40,8 @@ type responseWriter struct {
 	compressor    compressor  // nil until the encoder needs one
 	cached        storedBody  // set if the response is served from the cache
 
-	replaying atomic.Bool // the response asks for a replay, so it is discarded
+	replaying   atomic.Bool // the response asks for a replay, so it is discarded
+	writeFailed atomic.Bool // the client has disconnected or stopped reading
 
 	headerAt time.Time // when the function produced its final header
 
@@ -259,8 +260,16 @@ func (a *responseWriter) writeChunks(p []byte) (int, error) {
 		n, err := a.w.Write(piece)
 		a.stallGuard.afterWrite(false)
 		a.wireBytes += int64(n)
-		return n, err
+		return n, a.noteWriteError(err)
 	})
+}
+
+// noteWriteError returns err, and remembers that whatever fails next is a consequence of the client's failure.
+func (a *responseWriter) noteWriteError(err error) error {
+	if err != nil {
+		a.writeFailed.Store(true)
+	}
+	return err
 }
 
 // Flush sends what was written so far.
@@ -287,7 +296,7 @@ func (a *responseWriter) flush() error {
 	defer a.stallGuard.afterWrite(true)
 	switch f := a.w.(type) {
 	case interface{ FlushError() error }:
-		return f.FlushError()
+		return a.noteWriteError(f.FlushError())
 	case http.Flusher:
 		f.Flush()
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -104,17 +105,10 @@ func (v *requestState) forwardAs(ctx context.Context, d *routingDecision) error 
 		return err
 	}
 
-	status := v.response.status
-	if err != nil {
-		status = errorResponseFor(err, v.fn).status
-	}
-	if status == statusClientClosedRequest && v.hasHung() {
-		status = http.StatusGatewayTimeout
-	}
-
-	failed := status >= http.StatusInternalServerError || v.response.headerErr != nil
+	result := v.classify(err)
+	failed := result.IsFailure() || (result == outcome.Abandoned && v.outlastedTimeout())
 	switch cfg := &v.proxy.cfg; {
-	case status == statusClientClosedRequest:
+	case result.ClientLeft() && !failed:
 	case cfg.CountSplitClient != nil:
 		cfg.CountSplitClient(v.split, v.splitClient(v.split.Key), v.onCandidate(), failed)
 	case cfg.CountSplit != nil:

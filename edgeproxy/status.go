@@ -230,6 +230,9 @@ func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 		pr.status, pr.retryAfter = http.StatusServiceUnavailable, time.Minute
 		pr.message = fmt.Sprintf("The function %q has exhausted its monthly budget.", fn.Name)
 		pr.remedy = "Raise budget.amount, or wait until next month."
+	case faultAborted:
+		pr.message = fmt.Sprintf("The function %q or its origin broke off the response.", fn.Name)
+		pr.remedy = "Check `perigee logs " + fn.Name + "`, and the log of the origin if there is one."
 	case FaultNoResponse:
 		pr.message = fmt.Sprintf("The function %q ended without a response.", fn.Name)
 		pr.remedy = "Make sure that the handler always writes a status or a body."

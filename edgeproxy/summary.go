@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
@@ -21,6 +22,9 @@ type RequestSummary struct {
 	Path     string // escaped
 	Status   int    // 499 if the client left before the response
 	Bytes    int64  // size of the response body as sent
+
+	Outcome outcome.Kind  // how the request has ended for its client
+	Wait    time.Duration // until the response began; Duration if none did
 
 	Trigger string // kind of trigger that sent the request, if any
 	Caller  string // function that sent the request, if any
@@ -71,8 +75,13 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 		Host:      v.host,
 		Status:    v.response.status,
 		Bytes:     v.response.wireBytes,
+		Outcome:   v.classify(v.err),
+		Wait:      elapsed,
 		Trigger:   v.meta.triggerKind,
 		breakdown: v.breakdown(elapsed),
+	}
+	if at := v.response.headerAt; !at.IsZero() {
+		s.Wait = at.Sub(v.startedAt)
 	}
 
 	// A node outside the host's residency must not record what was asked for.
@@ -92,7 +101,7 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 	} else if fn := v.privateTarget(v.view); fn != nil && v.excludingResidencyRule == "" {
 		s.Function, s.Caller = fn.Name, perigee.CallerFrom(r.Context()) // the call was refused before it was routed
 	}
-	if v.err != nil || v.exception != "" {
+	if (v.err != nil && !s.Outcome.ClientLeft()) || v.exception != "" {
 		s.Failure = v.failure()
 	}
 
@@ -108,7 +117,7 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 	return s
 }
 
-// failure explains the request's error or exception. It returns nil for redirects and for clients that disconnected.
+// failure explains the request's error or exception. It returns nil for redirects.
 func (v *requestState) failure() *RequestFailure {
 	if v.exception != "" {
 		return &RequestFailure{
@@ -118,11 +127,7 @@ func (v *requestState) failure() *RequestFailure {
 			Remedy:    "`perigee logs " + v.fn.Name + "` shows the function's output.",
 		}
 	}
-	pr := v.sentError
-	if pr == nil { // the response was aborted after its header
-		problem := errorResponseFor(v.err, v.fn)
-		pr = &problem
-	}
+	pr := v.errorResponse(v.err)
 	if pr.status < http.StatusBadRequest || pr.status == statusClientClosedRequest {
 		return nil
 	}

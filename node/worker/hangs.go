@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 )
 
 // A request that hangs produces no error unless it has a timeout that expires before its client leaves. This file makes
@@ -15,8 +16,6 @@ import (
 const (
 	// hangTime is how long a request without a timeout may take to begin its response.
 	hangTime = time.Duration(perigee.DefaultTimeout)
-	// minAbandonedWait separates a client that gave up from one that has changed its mind.
-	minAbandonedWait = 900 * time.Millisecond
 	// maxWatchedBody exempts the requests that may be waiting for their own upload.
 	maxWatchedBody = 1 << 20
 )
@@ -31,7 +30,7 @@ func (t *Trials) watchForHang(ctx context.Context, rev *perigee.Revision, r *htt
 	}
 	began := time.Now()
 	ignoreClient := context.AfterFunc(ctx, func() {
-		if time.Since(began) >= minAbandonedWait {
+		if outcome.Of(outcome.Facts{ClientLeft: true, Wait: time.Since(began)}) == outcome.Abandoned {
 			t.update(rev.ID, func(tr *canaryRun) { tr.abandoned++ })
 		}
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
+	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
 	"github.com/perigee-edge/perigee/internal/container/process"
@@ -257,7 +258,7 @@ func (l *Local) recordOutcome(fn *perigee.Function, rev perigee.RevisionID, h *l
 	if l.replicator.canaries.recordRequest(rev, failed && !l.replicator.isSplitCandidate(h.rev)) {
 		l.replicator.requestRound()
 	}
-	l.countResponse(h, guest != nil || status >= http.StatusInternalServerError)
+	l.countResponse(h, outcome.Of(outcome.Facts{Status: status, Interrupted: guest != nil}).IsFailure())
 }
 
 // countResponse counts a response if it may be one of the revision's first. Later ones take no lock.

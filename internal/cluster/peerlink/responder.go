@@ -360,7 +360,10 @@ func (w *responder) finish() error {
 	if err := w.bufferResponseHeader(http.StatusOK); err != nil {
 		return err
 	}
-	if w.declaredLength > w.bodyBytesWritten && !w.isHEAD && bodyAllowed(w.status) {
+
+	// Trailers may say why a body is short. The receiver gets them together with io.ErrUnexpectedEOF.
+	isShort := w.declaredLength > w.bodyBytesWritten && !w.isHEAD && bodyAllowed(w.status)
+	if isShort && w.trailer() == nil {
 		return fmt.Errorf("handler wrote %d body bytes, but Content-Length is %d", w.bodyBytesWritten, w.declaredLength)
 	}
 	w.writeEnd()
