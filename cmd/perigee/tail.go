@@ -58,7 +58,7 @@ func newTail(t *clusterTarget) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringSliceVar(&q.Status, "status", nil, "comma-separated `STATUSES`: codes like 404, classes like 5xx, refused, exception, or error for 5xx, refused and exception together")
+	f.StringSliceVar(&q.Status, "status", nil, "comma-separated `STATUSES`: codes like 404, classes like 5xx, refused, exception, or error for 5xx, refused, exception, broken off and abandoned together")
 	f.StringSliceVar(&q.Method, "method", nil, "comma-separated HTTP `METHODS`")
 	f.StringVar(&q.Path, "path", "", "path prefix, or a `PATTERN` for the whole path in which * matches any text")
 	f.Var((*regionFlag)(&q.Region), "region", "show only requests that entered or ran in this `REGION`")

@@ -114,6 +114,11 @@ const (
 
 	ProblemFunctionUnavailable ProblemKind = "function_unavailable" // no node can run a function
 	ProblemFunctionErrors      ProblemKind = "function_errors"      // too many requests to a function get a 5xx response
+	ProblemRouteErrors         ProblemKind = "route_errors"         // many requests to one route get a 5xx response
+	ProblemResponsesBroken     ProblemKind = "responses_broken"     // many responses break off after their header
+	ProblemRequestsAbandoned   ProblemKind = "requests_abandoned"   // many clients give up waiting
+	ProblemRequestsSlow        ProblemKind = "requests_slow"        // requests take much longer than usual
+	ProblemRequestsRefused     ProblemKind = "requests_refused"     // many requests get 429, or an unusual 4xx or redirect
 	ProblemSplitErrors         ProblemKind = "split_errors"         // too many requests to the candidate of a traffic split get a 5xx response
 	ProblemBudgetSpent         ProblemKind = "budget_spent"         // a monthly budget of a function or its account is spent
 	ProblemCertificateMissing  ProblemKind = "certificate_missing"  // a host's certificate could not be ordered or has expired

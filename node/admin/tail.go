@@ -29,6 +29,9 @@ type Request struct {
 	Millis   float64   `json:"ms"`             // until the end of the response, including forwarding to another node
 	Bytes    int64     `json:"sent_bytes"`
 
+	// Outcome is "served", "failed", "broken_off", "abandoned", "refused" or "canceled". Gateways before 0.8 leave it empty.
+	Outcome string `json:"outcome,omitempty"`
+
 	Trigger   string             `json:"trigger,omitempty"` // such as "cron" or "queue"; "" for other requests
 	Caller    string             `json:"caller,omitempty"`  // the function that made the request, if any
 	Entry     perigee.Region     `json:"entry"`             // region of the gateway that received the request
@@ -67,7 +70,7 @@ type RequestPart struct {
 type TailQuery struct {
 	Function string // "" = all functions that the key may see
 	// Status lists alternatives: a code such as "404", a class such as "5xx", "refused", "exception", or "error", which
-	// matches all 5xx responses, refusals and exceptions.
+	// matches all 5xx responses, refusals and exceptions, and the requests that broke off or were abandoned.
 	Status      []string
 	Method      []string       // alternatives, in any letter case
 	Path        string         // a path prefix, or a pattern for the whole path in which * matches any text

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -41,7 +42,12 @@ func RequestNotes(r *admin.Request) (notes []string) {
 	if r.CacheHit {
 		notes = append(notes, "cached")
 	}
-	if r.Status == 499 {
+	switch {
+	case r.Outcome == outcome.BrokenOff.String():
+		notes = append(notes, "broke off")
+	case r.Outcome == outcome.Abandoned.String():
+		notes = append(notes, "client disconnected", "gave up waiting")
+	case r.Status == 499, r.Outcome == outcome.Canceled.String():
 		notes = append(notes, "client disconnected")
 	}
 	return notes

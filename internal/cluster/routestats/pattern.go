@@ -21,13 +21,31 @@ const (
 	wildcard        = "*"
 	maxSegments     = 5
 	maxSegmentBytes = 32
+
+	// MaxNameBytes is the length of the longest name of a route.
+	MaxNameBytes = len("OPTIONS ") + maxSegments*(1+maxSegmentBytes)
 )
 
 // pattern is a route's name in parts: the method, and then the path segments.
 type pattern []string
 
 // RouteOf returns the name of a request's route, as far as that one request shows it.
-func RouteOf(method, path string) string { return appendPattern(nil, method, path).String() }
+func RouteOf(method, path string) string { return string(AppendRoute(nil, method, path)) }
+
+// AppendRoute appends the result of RouteOf to b. It does not allocate if b has room for MaxNameBytes.
+func AppendRoute(b []byte, method, path string) []byte {
+	var parts [1 + maxSegments]string
+	p := appendPattern(parts[:0], method, path)
+
+	b = append(append(b, p[0]...), " /"...)
+	for i, segment := range p[1:] {
+		if i > 0 {
+			b = append(b, '/')
+		}
+		b = append(b, segment...)
+	}
+	return b
+}
 
 // appendPattern appends the parts of a request to p. Segments that look like identifiers become wildcards.
 func appendPattern(p pattern, method, path string) pattern {

@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/problemkind"
@@ -56,6 +57,7 @@ func confine(v *perigee.View, p admin.Problem, isWithin func(residency *perigee.
 		fn := v.Desired.Functions[name] // the residency of a removed function is unknown
 		if fn == nil || slices.ContainsFunc(residencies(v, fn), func(r *perigee.Policy) bool { return !isWithin(r) }) {
 			p.Message = fmt.Sprintf("function %s has the problem %s, whose details must stay within its residency: see `perigee logs %[1]s`", name, p.Kind)
+			p.Command, _, _ = strings.Cut(p.Command, pathFlag)
 			break
 		}
 	}

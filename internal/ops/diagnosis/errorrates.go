@@ -104,10 +104,15 @@ func (r *ErrorRates) Problems(latest []*admin.Request, complete bool, lastChange
 		// A guest chooses this text, so it must not look like a suggested command.
 		p.Message += "; most often: " + strings.ReplaceAll(strings.TrimSuffix(causes[0].Text(), "."), "`", "'")
 	}
-	if lastChange != nil {
-		p.Message += fmt.Sprintf("; last change: %s %s at %s", lastChange.Author(), lastChange.Description(), changed.UTC().Format(time.RFC3339))
-	}
+	p.Message += describeLastChange(lastChange)
 	return []admin.Problem{p}
+}
+
+func describeLastChange(c *admin.Change) string {
+	if c == nil {
+		return ""
+	}
+	return fmt.Sprintf("; last change: %s %s at %s", c.Author(), c.Description(), c.Time.UTC().Format(time.RFC3339))
 }
 
 func describeErrors(c failures.Counts) string {
@@ -115,15 +120,21 @@ func describeErrors(c failures.Counts) string {
 }
 
 // withoutExplainedErrors drops the error rate of a function if another problem already says why its requests fail.
+// It drops the errors of a route if the whole function fails.
 func withoutExplainedErrors(problems []admin.Problem) []admin.Problem {
-	explained := map[string]bool{}
+	explained, failing := map[string]bool{}, map[string]bool{}
 	for _, p := range problems {
 		switch p.Kind {
+		case admin.ProblemFunctionErrors:
+			failing[p.Subject.Function] = true
 		case admin.ProblemBudgetSpent, admin.ProblemFunctionUnavailable, admin.ProblemSecretMissing, admin.ProblemRestore:
 			explained[p.Subject.Function] = explained[p.Subject.Function] || (p.Severity == admin.SeverityCritical && p.Subject.Function != "")
 		}
 	}
 	return slices.DeleteFunc(problems, func(p admin.Problem) bool {
+		if p.Kind == admin.ProblemRouteErrors {
+			return explained[p.Subject.Function] || failing[p.Subject.Function]
+		}
 		return p.Kind == admin.ProblemFunctionErrors && explained[p.Subject.Function]
 	})
 }

@@ -1,7 +1,10 @@
 // Package failures decides whether a function's requests are failing, and summarizes why. It does no I/O.
 //
-// `perigee status` and the dashboard both use it. The alert PerigeeFunctionErrors in configs/prometheus-alerts.yml has the
-// same thresholds, and a test in package node compares the two.
+// Routes compares each request's outcome with what is normal for its route, and Findings judges the resulting symptoms.
+//
+// Minutes judges the share of 5xx responses of a whole function, for `perigee status` and the dashboard.
+// The alert PerigeeFunctionErrors in configs/prometheus-alerts.yml has the same thresholds, and a test in package node
+// compares the two.
 package failures
 
 import (

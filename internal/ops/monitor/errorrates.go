@@ -14,8 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// This file finds the functions whose clients get errors. It reads the statistics that gateways keep anyway, so it adds
-// nothing to the cost of a request.
+// This file finds the functions whose clients get errors or wait in vain, from the counts that the gateways keep.
 
 const (
 	// sampledRequests is the number of a failing function's latest requests in which its causes are looked for.
@@ -55,12 +54,32 @@ func (mon *Monitor) errorRateProblems(ctx context.Context, key perigee.KeyID) []
 // examine reads a function's latest requests, which tell the cause of its failures and whether they have ended.
 func (mon *Monitor) examine(ctx context.Context, survey *traffic.Survey, rates *diagnosis.ErrorRates, now time.Time) []admin.Problem {
 	latest, complete := survey.Latest(ctx, rates.Function(), sampledRequests)
-	var lastChange *admin.Change
-	if h := mon.History.Query(admin.HistoryQuery{Function: rates.Function(), Limit: 1}, func(c *admin.Change) bool {
-		return c.Key != "" && c.Action != admin.ActionCachePurge
-	}); len(h.Changes) > 0 {
-		lastChange = &h.Changes[0]
-		lastChange.KeyName = mon.Gossip.KeyName(lastChange.Key)
-	}
+	lastChange := mon.lastChange(rates.Function(), func(c *admin.Change) bool { return c.Key != "" })
 	return rates.Problems(rates.Relevant(latest, now), complete, lastChange)
+}
+
+// symptomProblems reports what else the visitors suffer, for the functions that a key may see.
+func (mon *Monitor) symptomProblems(ctx context.Context, key perigee.KeyID) (problems []admin.Problem) {
+	routes := mon.Traffic.TroubledRoutes(ctx, key, peerProblemsTimeout)
+	for _, fn := range mon.Gossip.View().Desired.ByName() {
+		if counts := routes[fn.Name]; len(counts) > 0 {
+			// Routes are not counted by revision, so an automatic rollback has to count as a change.
+			lastChange := mon.lastChange(fn.Name, func(*admin.Change) bool { return true })
+			problems = append(problems, diagnosis.SymptomProblems(fn.Name, counts, lastChange)...)
+		}
+	}
+	return problems
+}
+
+// lastChange returns the latest matching change that may have broken or repaired a function, or nil.
+func (mon *Monitor) lastChange(function string, matches func(*admin.Change) bool) *admin.Change {
+	h := mon.History.Query(admin.HistoryQuery{Function: function, Limit: 1}, func(c *admin.Change) bool {
+		return matches(c) && c.Action != admin.ActionCachePurge
+	})
+	if len(h.Changes) == 0 {
+		return nil
+	}
+	change := &h.Changes[0]
+	change.KeyName = mon.Gossip.KeyName(change.Key)
+	return change
 }

@@ -65,10 +65,11 @@ func (mon *Monitor) Status(key perigee.KeyID) admin.Status {
 func (mon *Monitor) ClusterStatus(ctx context.Context, key perigee.KeyID) admin.Status {
 	limited, cancel := context.WithTimeout(ctx, peerProblemsTimeout)
 	defer cancel()
-	var errorRates, budgets, certificates, fromPeers []admin.Problem
+	var errorRates, symptoms, budgets, certificates, fromPeers []admin.Problem
 	var backups admin.BackupStatus
 	var all sync.WaitGroup
 	all.Go(func() { errorRates = mon.errorRateProblems(ctx, key) })
+	all.Go(func() { symptoms = mon.symptomProblems(ctx, key) })
 	all.Go(func() { budgets = mon.budgetProblems(limited, key) })
 	all.Go(func() { certificates = mon.missingCertificateProblems(limited) })
 	all.Go(func() { fromPeers = mon.peerProblems(ctx) })
@@ -76,7 +77,7 @@ func (mon *Monitor) ClusterStatus(ctx context.Context, key perigee.KeyID) admin.
 	survey := mon.States.Survey(ctx, "")
 	all.Wait()
 	s := mon.statusWith(survey)
-	s.Problems = slices.Concat(s.Problems, errorRates, budgets, certificates, fromPeers, diagnosis.BackupProblems(backups))
+	s.Problems = slices.Concat(s.Problems, errorRates, symptoms, budgets, certificates, fromPeers, diagnosis.BackupProblems(backups))
 	s.Problems = append(s.Problems, mon.missingBackupHints(backups)...)
 	for _, d := range backups.Destinations {
 		d.Functions, d.Error = nil, "" // the key may have a scope

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 )
 
 const (
@@ -13,8 +15,9 @@ const (
 	maxSlowRequests = 1000
 	slowRequest     = 100 * time.Millisecond
 
-	// Failed requests are kept in two lists for each function, so that neither successful requests, nor a flood of
-	// refusals, nor another function's errors displace them. The lists share maxFailedRequests equally.
+	// Failed requests are kept in three lists for each function, so that neither successful requests, nor a flood of
+	// refusals or long polls, nor another function's errors displace them.
+	// The lists share maxFailedRequests equally.
 	maxFailedRequests = 8000
 	minFailedPerList  = 8
 	maxFailedPerList  = 1000
@@ -51,11 +54,13 @@ func (g *ring) deleteFunc(drop func(request) bool) {
 }
 
 type failureList struct {
-	function string
-	refused  bool
+	function           string
+	refused, abandoned bool
 }
 
-func isError(r *request) bool { return r.Failure != nil || r.Status >= 500 }
+func isError(r *request) bool {
+	return r.Failure != nil || r.Outcome.IsFailure() || r.Outcome == outcome.Abandoned
+}
 
 func (b *recentRequests) add(r *request) {
 	switch {
@@ -63,7 +68,7 @@ func (b *recentRequests) add(r *request) {
 		if b.failed == nil {
 			b.failed = map[failureList][]request{}
 		}
-		name := failureList{r.Function, r.Failure != nil && r.Failure.Refused}
+		name := failureList{r.Function, r.Failure != nil && r.Failure.Refused, r.Outcome == outcome.Abandoned}
 		_, known := b.failed[name]
 		b.failed[name] = append(b.failed[name], *r)
 		b.trim(name)

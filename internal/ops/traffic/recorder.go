@@ -1,15 +1,17 @@
 // Package traffic records the requests that a gateway receives, and answers questions about them for the whole cluster.
 //
-// A Recorder keeps three things: totals per function for Prometheus, a day of statistics per minute, and a bounded
-// number of recent requests. Statistics contain only counts and names from the cluster's configuration, so they are
-// saved to disk (files.go) and may pass through any node. Recent requests contain paths and error messages. They stay
-// in memory, and are sent only to nodes within their function's residency and their object's jurisdiction.
+// A Recorder keeps four things: totals per function for Prometheus, a day of statistics per minute, a bounded number of
+// recent requests, and a bounded table of routes. Statistics contain only counts and names from the cluster's
+// configuration, so they are saved to disk (files.go) and may pass through any node. Recent requests and the names of
+// routes contain paths or error messages. They stay in memory, and are sent only to nodes within their function's
+// residency and their object's jurisdiction.
 //
 // A Service combines the Recorders of all nodes for the admin API. Nodes use these routes on the control connection:
 //
 //	GET /traffic        ?q= a selection as JSON -> tables in the encoding of table.go
 //	GET /requests       lines of admin.TailEvent, with empty lines as heartbeats
 //	GET /requests/{id}  an admin.RequestLookup
+//	GET /symptoms       ?function= those whose routes are wanted -> a symptomReport as JSON
 //
 // The asking node names the user's key, and the answering node applies that key's scope. Service.Run owns the only
 // goroutine that outlives a call.
@@ -22,6 +24,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/ops/failures"
 )
 
 // request is a finished request.
@@ -38,6 +42,7 @@ type Recorder struct {
 	openMinutes map[int64]table
 	totals      functionTotals
 	recent      recentRequests
+	routes      failures.Routes
 	followers   []*follower
 
 	history history
@@ -57,11 +62,13 @@ func NewRecorder() *Recorder {
 		batches:     make([]batch, 2*runtime.GOMAXPROCS(0)),
 		openMinutes: map[int64]table{},
 		totals:      functionTotals{},
+		routes:      failures.Routes{},
 		history:     history{maxBytes: maxHistoryBytes, since: minuteOf(time.Now())},
 	}
 }
 
-// Observe records a request. It does not allocate, except for the first requests of a function in each minute.
+// Observe records a request. It does not allocate, except for the first requests of a function in each minute, and
+// for new routes.
 func (r *Recorder) Observe(s edgeproxy.RequestSummary) {
 	b := r.lockBatch()
 	if b.requests = append(b.requests, s); len(b.requests) >= batchSize {
@@ -73,6 +80,8 @@ func (r *Recorder) Observe(s edgeproxy.RequestSummary) {
 // ObserveEvent shows an event of a Durable Object to the clients that follow requests, and keeps it if it has failed. It is
 // no request, so the statistics do not count it.
 func (r *Recorder) ObserveEvent(s edgeproxy.RequestSummary) {
+	s.Outcome = outcome.Of(outcome.Facts{Status: s.Status, Interrupted: s.Failure != nil})
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s.Failure != nil {
@@ -121,6 +130,7 @@ func (r *Recorder) flushBatchLocked(b *batch) {
 		}
 		open.at(key{function: s.Function, region: string(s.Region), revision: string(s.Revision)}).observe(s)
 		r.totals.observe(s)
+		r.countRouteLocked(s)
 		r.recent.add(s)
 		for _, f := range r.followers {
 			f.offer(s)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -44,7 +45,7 @@ func TestQuantilesAreWithinFivePercent(t *testing.T) {
 }
 
 func TestObserveDoesNotAllocate(t *testing.T) {
-	r, s := NewRecorder(), request{Function: "shop", Status: 200, Started: time.Now()}
+	r, s := NewRecorder(), request{Function: "shop", Method: "GET", Path: "/orders/7/items", Status: 200, Started: time.Now()}
 	observe := func() {
 		for range maxRecentRequests + batchSize*len(r.batches) {
 			r.Observe(s)
@@ -56,7 +57,7 @@ func TestObserveDoesNotAllocate(t *testing.T) {
 }
 
 func BenchmarkObserve(b *testing.B) {
-	r, s := NewRecorder(), request{Function: "shop", Region: "fra", Revision: "0123456789ab", Status: 200, Started: time.Now()}
+	r, s := NewRecorder(), request{Function: "shop", Method: "GET", Path: "/orders/7/items", Region: "fra", Revision: "0123456789ab", Status: 200, Started: time.Now()}
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
 			r.Observe(s)
@@ -99,11 +100,11 @@ func TestFailedRequestsAreKeptLongerThanSuccessfulOnes(t *testing.T) {
 	var b recentRequests
 	refusal := &edgeproxy.RequestFailure{Refused: true}
 	b.add(&request{ID: "ok", Function: "shop", Status: 200})
-	b.add(&request{ID: "failed", Function: "shop", Status: 500})
+	b.add(&request{ID: "failed", Function: "shop", Status: 500, Outcome: outcome.Failed})
 	for i := range 50_000 {
 		b.add(&request{Function: "shop", Status: 200})
 		b.add(&request{Function: "shop", Status: 429, Failure: refusal})
-		b.add(&request{Function: fmt.Sprint("f", i/100), Status: 500})
+		b.add(&request{Function: fmt.Sprint("f", i/100), Status: 500, Outcome: outcome.Failed})
 	}
 	if found := b.find(func(r *request) bool { return r.ID != "" }); len(found) != 1 || found[0].ID != "failed" {
 		t.Errorf("got %+v, want only the failed request", found)
@@ -131,6 +132,9 @@ func TestNodeDeletesRecordedRequestsWhenNewResidencyExcludesIt(t *testing.T) {
 	s.applyConfiguration(d)
 	if kept := s.cfg.Recorder.recent.find(func(*request) bool { return true }); len(kept) != 2 || kept[0].Function != "here" || kept[1].Function != "here" {
 		t.Errorf("kept %+v", kept)
+	}
+	if routes := s.cfg.Recorder.routes; len(routes) != 1 || routes["here"] == nil {
+		t.Errorf("kept the routes %v", routes)
 	}
 }
 

@@ -58,6 +58,7 @@ func (s *Service) Handle(mux *http.ServeMux) {
 	mux.Handle("GET /traffic", control.MembersOnly(s.serveNodeTraffic))
 	mux.Handle("GET /requests", control.MembersOnly(s.serveNodeTail))
 	mux.Handle("GET /requests/{id}", control.MembersOnly(s.serveNodeLookup))
+	mux.Handle("GET /symptoms", control.MembersOnly(s.serveNodeSymptoms))
 }
 
 const maintenanceInterval = time.Second
@@ -94,6 +95,7 @@ func (s *Service) Run(ctx context.Context) error {
 		}
 		minute := minuteOf(time.Now())
 		save(r.closeMinutes(minute))
+		r.pruneRoutes()
 		if minute != lastMinute {
 			lastMinute = minute
 			s.cache.clear()
@@ -140,6 +142,11 @@ func (s *Service) applyConfiguration(d *perigee.Desired) {
 	defer r.mu.Unlock()
 	r.totals.update(d.Functions)
 	r.recent.retain(here.allows)
+	for function := range r.routes {
+		if !here.allows(&request{Function: function}) {
+			delete(r.routes, function)
+		}
+	}
 }
 
 // residencyCheck decides whether the details of a request may be on all of some nodes. It is not safe for concurrent

@@ -122,6 +122,7 @@ func (s *Service) describe(r *request) *admin.Request {
 		Status:    r.Status,
 		Millis:    float64(r.Duration.Microseconds()) / 1000,
 		Bytes:     r.Bytes,
+		Outcome:   r.Outcome.String(),
 		Trigger:   r.Trigger,
 		Caller:    r.Caller,
 		Entry:     s.cfg.Self.Region,

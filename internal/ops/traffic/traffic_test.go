@@ -19,6 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -64,10 +65,13 @@ func (c *testCluster) transport(id perigee.NodeID) http.RoundTripper {
 	return transportFunc(func(r *http.Request) (*http.Response, error) {
 		c.asked.Add(1)
 		w := httptest.NewRecorder()
-		if s := c.services[id]; s != nil {
-			s.serveNodeTraffic(w, r)
-		} else {
+		switch s := c.services[id]; {
+		case s == nil:
 			http.NotFound(w, r)
+		case r.URL.Path == "/symptoms":
+			s.serveNodeSymptoms(w, r)
+		default:
+			s.serveNodeTraffic(w, r)
 		}
 		return w.Result(), nil
 	})
@@ -82,7 +86,7 @@ func (s *Service) client() *admin.Client {
 }
 
 func (s *Service) observe(function string, status int, d time.Duration) {
-	s.cfg.Recorder.Observe(request{Function: function, Status: status, Started: time.Now().Add(-d), Duration: d, Region: "ams", Revision: "0123456789ab"})
+	s.cfg.Recorder.Observe(request{Function: function, Status: status, Outcome: outcome.Of(outcome.Facts{Status: status}), Started: time.Now().Add(-d), Duration: d, Region: "ams", Revision: "0123456789ab"})
 }
 
 func mustQuery(t testing.TB, s *Service, q admin.TrafficQuery) *admin.Traffic {

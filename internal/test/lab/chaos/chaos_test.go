@@ -251,8 +251,9 @@ func (r *run) movePrimary(function string, to *cluster.Member) {
 // cause and which a busy machine can trigger too. It omits repairs unless they are among the wanted kinds.
 func (r *run) problems(via *cluster.Member, wanted ...admin.ProblemKind) ([]admin.Problem, error) {
 	health, err := via.Client.Health(r.Context())
+	pastRequests := []admin.ProblemKind{admin.ProblemFunctionErrors, admin.ProblemRouteErrors, admin.ProblemResponsesBroken, admin.ProblemRequestsAbandoned}
 	return slices.DeleteFunc(health.Problems, func(p admin.Problem) bool {
-		return p.Severity == admin.SeverityInfo || p.Kind == admin.ProblemFunctionErrors || p.Kind == admin.ProblemReplicaEjected || p.Kind == admin.ProblemTransport ||
+		return p.Severity == admin.SeverityInfo || slices.Contains(pastRequests, p.Kind) || p.Kind == admin.ProblemReplicaEjected || p.Kind == admin.ProblemTransport ||
 			(p.Kind == admin.ProblemStateRepaired && !slices.Contains(wanted, p.Kind))
 	}), err
 }

@@ -1,0 +1,171 @@
+package traffic
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/ops/failures"
+	"github.com/perigee-edge/perigee/node/control"
+)
+
+// maxExaminedFunctions limits the functions whose routes one survey fetches.
+const maxExaminedFunctions = 100
+
+// symptomReport is a node's response to GET /symptoms. Both maps are keyed by function.
+type symptomReport struct {
+	Symptoms map[string]uint64                 `json:"symptoms"` // requests that had a symptom
+	Routes   map[string][]failures.RouteCounts `json:"routes"`   // only for the functions that were asked for
+}
+
+// countRouteLocked adds a request to the table of routes. No visitor waits for a trigger, which has its own problems.
+func (r *Recorder) countRouteLocked(s *request) {
+	if s.Function == "" || s.Trigger != "" {
+		return
+	}
+
+	counted := failures.Request{
+		Function: s.Function,
+		Method:   s.Method,
+		Path:     s.Path,
+		Outcome:  s.Outcome,
+		Status:   s.Status,
+		Ended:    finishTime(s),
+		Wait:     s.Wait,
+		Duration: s.Duration,
+		Untimed:  s.ColdStart || s.CacheHit,
+	}
+	if s.Status == http.StatusSwitchingProtocols {
+		counted.Ended = time.Now() // the duration covers only the handshake
+
+		// Many WebSockets end without a closing handshake, so only a crash counts.
+		if s.Failure == nil || !s.Failure.Exception {
+			counted.Outcome = outcome.Served
+		}
+	}
+	r.routes.Add(&counted)
+}
+
+func (r *Recorder) pruneRoutes() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.routes.Prune(time.Now())
+}
+
+// TroubledRoutes returns every gateway's counts for the functions that a key may see, and that have enough symptoms for a
+// finding. It asks for those functions first, so a healthy cluster exchanges no routes.
+func (s *Service) TroubledRoutes(ctx context.Context, key perigee.KeyID, timeout time.Duration) map[string][]failures.RouteCounts {
+	symptoms := map[string]uint64{}
+	responded := s.askForSymptoms(ctx, s.cfg.Members(), url.Values{"key": {string(key)}}, timeout, func(report *symptomReport) {
+		for function, n := range report.Symptoms {
+			symptoms[function] += n
+		}
+	})
+	maps.DeleteFunc(symptoms, func(_ string, n uint64) bool { return n < failures.MinErrors })
+	if len(symptoms) == 0 {
+		return nil
+	}
+
+	worst := slices.SortedFunc(maps.Keys(symptoms), func(a, b string) int { return cmp.Compare(symptoms[b], symptoms[a]) })
+	query := url.Values{"key": {string(key)}, "function": worst[:min(len(worst), maxExaminedFunctions)]}
+	routes := map[string][]failures.RouteCounts{}
+	s.askForSymptoms(ctx, responded, query, timeout, func(report *symptomReport) {
+		for function, list := range report.Routes {
+			routes[function] = append(routes[function], list...)
+		}
+	})
+	return routes
+}
+
+// askForSymptoms passes each member's report to add, one at a time. It leaves out the nodes before 0.8, and those that do
+// not respond, which the status reports anyway.
+func (s *Service) askForSymptoms(ctx context.Context, members []gossip.Member, query url.Values, timeout time.Duration, add func(*symptomReport)) (responded []gossip.Member) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	var mu sync.Mutex // guards responded and the calls to add
+	// AskAll fails only if there are no members to ask.
+	_ = control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
+		report, err := s.symptomsOf(ctx, p.ID, query)
+		if err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		add(report)
+		responded = append(responded, gossip.Member{Peer: p})
+		return nil
+	}, func(*perigee.Peer, error) {})
+	return responded
+}
+
+func (s *Service) symptomsOf(ctx context.Context, id perigee.NodeID, query url.Values) (*symptomReport, error) {
+	if id == s.cfg.Self.ID {
+		return s.localSymptoms(ctx, query, s.cfg.Self)
+	}
+	b, err := control.Fetch(ctx, s.cfg.Control(id), "/symptoms?"+query.Encode())
+	if err != nil {
+		return nil, err
+	}
+	report := &symptomReport{}
+	return report, json.Unmarshal(b, report)
+}
+
+// serveNodeSymptoms handles GET /symptoms on the control connection.
+func (s *Service) serveNodeSymptoms(w http.ResponseWriter, r *http.Request) {
+	asker, _ := control.PeerOf(r)
+	report, err := s.localSymptoms(r.Context(), r.URL.Query(), asker)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusConflict)
+		return
+	}
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(control.StallTime)) // mesh streams support deadlines
+	_ = json.NewEncoder(w).Encode(report)                                                 // the peer may have disconnected
+}
+
+func (s *Service) localSymptoms(ctx context.Context, query url.Values, asker perigee.NodeClaims) (*symptomReport, error) {
+	visible, err := s.scope(ctx, perigee.KeyID(query.Get("key")))
+	if err != nil {
+		return nil, err
+	}
+	report := s.cfg.Recorder.symptoms(query["function"])
+	maps.DeleteFunc(report.Symptoms, func(function string, _ uint64) bool { return !visible(function) })
+	maps.DeleteFunc(report.Routes, func(function string, _ []failures.RouteCounts) bool { return !visible(function) })
+
+	residency := residencyCheck{view: s.cfg.View, nodes: []perigee.NodeClaims{s.cfg.Self, asker}}
+	for function, routes := range report.Routes {
+		if !residency.allows(&request{Function: function}) {
+			for i := range routes {
+				routes[i].Withhold()
+			}
+		}
+	}
+	return report, nil
+}
+
+func (r *Recorder) symptoms(withRoutes []string) *symptomReport {
+	r.flush()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	now := time.Now()
+	report := &symptomReport{Symptoms: map[string]uint64{}, Routes: map[string][]failures.RouteCounts{}}
+	for function := range r.routes {
+		if n := r.routes.Symptoms(function, now); n > 0 {
+			report.Symptoms[function] = n
+		}
+	}
+	for _, function := range withRoutes {
+		report.Routes[function] = r.routes.Counts(function, now)
+	}
+	return report
+}
