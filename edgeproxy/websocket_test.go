@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/h2test"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
@@ -103,7 +104,7 @@ func openWS(t *testing.T, p *Proxy, ca *testCA, version int) (io.ReadWriteCloser
 	cl := client3(t, p, ca)
 	if version == 2 {
 		cl = &http.Client{Transport: extended(t, p, ca)}
-		r.Header[":protocol"] = []string{"websocket"}
+		r = h2test.WithProtocol(r, "websocket")
 	} else {
 		r.Proto = "websocket"
 	}
@@ -121,9 +122,9 @@ func openWS(t *testing.T, p *Proxy, ca *testCA, version int) (io.ReadWriteCloser
 	}{resp.Body, pw}, resp
 }
 
-// extended returns an HTTP/2 client that supports extended CONNECT, unlike the client of net/http.
+// extended returns an HTTP/2 client for extended CONNECT.
 func extended(t *testing.T, p *Proxy, ca *testCA) http.RoundTripper {
-	//lint:ignore SA1019 net/http's client refuses the field :protocol
+	//lint:ignore SA1019 this client never falls back to HTTP/1
 	tr := &http2.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.pool()}, DialTLSContext: func(ctx context.Context, _, _ string, conf *tls.Config) (net.Conn, error) {
 		addr, _ := p.Addrs()
 		return (&tls.Dialer{Config: conf}).DialContext(ctx, "tcp", addr.String())
@@ -372,7 +373,7 @@ func TestExtendedConnectRejectsUnknownProtocol(t *testing.T) {
 	for version, cl := range map[int]http.RoundTripper{2: extended(t, p, ca), 3: client3(t, p, ca).Transport} {
 		r, _ := http.NewRequest("CONNECT", "https://"+testHost+"/", http.NoBody)
 		if version == 2 {
-			r.Header[":protocol"] = []string{"connect-udp"}
+			r = h2test.WithProtocol(r, "connect-udp")
 		} else {
 			r.Proto = "connect-udp"
 		}

@@ -26,6 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/test/h2test"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node"
@@ -282,7 +283,7 @@ func (c *chatClient) expect(want string) *chatClient {
 // checkExtendedConnect exchanges a message with the server "pair" over HTTP/2 and HTTP/3.
 func (s *session) checkExtendedConnect(m *devcluster.Member) {
 	config := &tls.Config{RootCAs: s.cluster.Roots()}
-	//lint:ignore SA1019 net/http's client refuses the field :protocol
+	//lint:ignore SA1019 this client never falls back to HTTP/1
 	h2 := &http2.Transport{TLSClientConfig: config, DialTLSContext: func(ctx context.Context, network, _ string, c *tls.Config) (net.Conn, error) {
 		return (&tls.Dialer{Config: c}).DialContext(ctx, network, m.HTTPS())
 	}}
@@ -295,7 +296,7 @@ func (s *session) checkExtendedConnect(m *devcluster.Member) {
 		r, err := http.NewRequestWithContext(s.t.Context(), http.MethodConnect, "https://pair.localhost/", body)
 		s.check(err)
 		if r.Header.Set("Sec-WebSocket-Version", "13"); version == 2 {
-			r.Header[":protocol"] = []string{"websocket"}
+			r = h2test.WithProtocol(r, "websocket")
 		} else {
 			r.Proto = "websocket"
 		}
