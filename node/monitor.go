@@ -54,7 +54,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		NotReady:            n.checkReady(),
 		TakingOver:          n.upgrade.checkPredecessorNotified(),
 		UpgradeFailure:      n.upgrade.failureReason(),
-		Disk:                n.disk.Trouble(),
+		Disk:                n.diskTrouble(),
 		CorruptFiles:        int(n.corruptFiles.Load()),
 		UnknownRecords:      n.gossip.UnknownRecords(),
 		Quarantined:         n.gossip.Asides(),

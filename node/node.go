@@ -47,6 +47,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
+	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -77,6 +78,7 @@ type Node struct {
 	metricsRegistry *prometheus.Registry
 	seedFile        join.SeedFile
 	disk            *worker.Disk
+	diskSpeed       diskspeed.Monitor
 	bundleStore     *bundle.Store
 	dataDirLease    *vfs.Lease // revocable access to the metadata and bundle files
 

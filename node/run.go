@@ -72,6 +72,7 @@ func (n *Node) Run(ctx context.Context) error {
 	bill := start("billing", n.runBilling)
 	scrub := start("scrub", n.scrubLoop)
 	disk := start("disk", n.disk.Run)
+	diskSpeed := start("disk speed", n.measureDisk)
 	near := start("near", worker.NewNear(n.Claims, n.gossip, n.egress, n.log).Run) // probes the latency to near targets
 	scale := start("scale", func(ctx context.Context) error {
 		return worker.ScaleWithHistory(ctx, n.ID(), n.gossip, n.plans, n.cfg.Dir.Path("demand.json"), n.log)
@@ -94,7 +95,7 @@ func (n *Node) Run(ctx context.Context) error {
 		start("gateway checks", n.checkGateways),
 		start("visitor probes", n.probeAsVisitor),
 		start("membership", func(ctx context.Context) error { return n.revocationCheck.Run(ctx, n.gossip) }),
-		scale, near, disk, scrub, bill, usage, state, issue, replicate, renew, viewWatch, gossip,
+		scale, near, disk, diskSpeed, scrub, bill, usage, state, issue, replicate, renew, viewWatch, gossip,
 	}
 
 	var dns []runningComponent

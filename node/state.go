@@ -29,6 +29,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 		Logger:    n.log,
 		Full:      n.disk.Full,
 		Room:      n.disk.Room,
+		Disk:      n.diskSpeed.Speed,
 		Stuck:     n.replaceProcess,
 		NATS:      n.cfg.NATS,
 		Rollout:   n.rollouts.Of,

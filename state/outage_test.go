@@ -23,6 +23,7 @@ import (
 //	The placement changes     TestStateMovesToAllowedNodesAfterPlacementChange, TestBucketWithOneOrTwoReplicasMovesWhenResidencyChanges
 //	Free space is low         TestPrimaryWithFullDiskHandsOverAndIsReplaced, TestFullDisksOnMajorityRefuseWritesButAllowDeletes,
 //	                          and TestSoleVoterWithFullDiskServesOnlyReads in package replica
+//	A disk is slow or hangs   slowdisk_test.go, here and in package replica
 //	A page is corrupted       TestPrimaryWithLostOrDamagedDataIsReplacedByAnotherReplica, TestDamageThatNoRequestReadsIsFoundAndRepaired
 //	The log is damaged        TestDamagedLogOfPrimaryIsRecoveredFromPeers, TestStandbyThatIsBehindDoesNotReplaceDamagedPrimary,
 //	                          and commits_test.go in package store

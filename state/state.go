@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
+	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state/engine"
 )
@@ -47,6 +48,8 @@ type Config struct {
 	Clock *clustertime.Clock
 	// Room returns the bytes that can be written before the disk counts as full. It is optional.
 	Room func() int64
+	// Disk returns the speed of the disk. It is optional.
+	Disk func() diskspeed.Speed
 	// RTT returns the measured round-trip time to a node. It is optional.
 	RTT func(perigee.NodeID) (time.Duration, bool)
 	// Upgrading reports that the process that this one replaces is still running. It is optional.
@@ -96,6 +99,7 @@ func New(c Config) *Service {
 		ClaimCell: c.ClaimCell,
 		Full:      c.Full,
 		Room:      c.Room,
+		Disk:      c.Disk,
 		RTT:       c.RTT,
 		Upgrading: c.Upgrading,
 		Moved:     c.Moved,

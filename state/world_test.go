@@ -23,6 +23,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
+	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/placement"
@@ -45,6 +46,7 @@ type world struct {
 	feedsStalled atomic.Bool
 	moves        sync.Map // the reasons of the automatic moves, by time
 	ownViews     sync.Map // by node; see isolate
+	disks        sync.Map // by node: its diskspeed.Speed
 	simulated    bool     // time is fake, which rules out sockets
 }
 
@@ -106,6 +108,10 @@ func (w *world) start(id perigee.NodeID) *Service {
 			}
 			w.Claim(function, h)
 			return nil
+		},
+		Disk: func() diskspeed.Speed {
+			speed, _ := w.disks.LoadOrStore(id, diskspeed.Speed{})
+			return speed.(diskspeed.Speed)
 		},
 		Full: func() error {
 			w.mu.Lock()

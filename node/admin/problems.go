@@ -96,7 +96,7 @@ const (
 	ProblemOutboundSaturated  ProblemKind = "outbound_saturated"  // a node refuses outbound calls; Functions lists those with the most
 	ProblemConnectionsRefused ProblemKind = "connections_refused" // a gateway closes new client connections
 	ProblemHTTP2Unlimited     ProblemKind = "http2_unlimited"     // a gateway was built with a Go release that bypasses its HTTP/2 limits
-	ProblemDisk               ProblemKind = "disk"                // a disk is full, failing or corrupting files
+	ProblemDisk               ProblemKind = "disk"                // a disk is full, slow, failing or corrupting files
 	ProblemClock              ProblemKind = "clock"               // a clock is wrong
 	ProblemTransport          ProblemKind = "transport"           // UDP or the TCP fallback is unavailable
 	ProblemDetour             ProblemKind = "detour"              // a node cannot connect to a peer directly

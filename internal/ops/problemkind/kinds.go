@@ -247,7 +247,7 @@ var All = []Kind{
 	{
 		Name:        "disk",
 		Severity:    "warning",
-		Description: "A disk is full, fails or corrupts files.",
+		Description: "A disk is full, fails, corrupts files, is slow or hangs.",
 		AlsoAlerts:  []string{"PerigeeDiskFull", "PerigeeDiskErrors"},
 	},
 	{

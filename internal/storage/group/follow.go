@@ -170,11 +170,12 @@ func (s *Service) primaryInput(v *perigee.View, function string, status replica.
 		key:              Main(function),
 		self:             s.cfg.Self,
 		status:           status,
+		disks:            s.disksOf(status),
 		now:              now,
 		asyncReplication: s.replicatesAsync(v, Main(function), status),
 	}
 	nodes := slices.DeleteFunc(planner.candidates(&replica.Target{}), func(c replicaCandidate) bool {
-		lastResort := c.avoided || c.clockDiffers
+		lastResort := c.avoided || c.clockDiffers || planner.disks[c.ID].Unreliable
 		return !c.canLead || c.unreachableOrDiskFull || lastResort
 	})
 

@@ -36,6 +36,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
+	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
 )
 
 // Config holds the dependencies of a Service.
@@ -64,6 +65,8 @@ type Config struct {
 	Clock *clustertime.Clock
 	// Room returns the bytes that can be written before the disk counts as full. It is optional.
 	Room func() int64
+	// Disk returns the speed of the disk. It is optional.
+	Disk func() diskspeed.Speed
 	// RTT returns the measured round-trip time to a node. It is optional.
 	RTT func(perigee.NodeID) (time.Duration, bool)
 	// Upgrading reports that the process that this one replaces is still running. It is optional.

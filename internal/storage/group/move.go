@@ -144,6 +144,10 @@ func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (
 			return choice{}, errors.New("another move has replaced this one")
 		}
 
+		if err := s.checkDisk(status, to); err != nil && to != s.cfg.Self.ID {
+			return choice{}, err
+		}
+
 		// This loop only waits: planWithMove causes the copying. Apart from the destination, a member that already votes may
 		// lag. lacksCode holds only for code that runs at the primary and that this node has loaded itself.
 		future := s.planAfterMove(key, status, to)

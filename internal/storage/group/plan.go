@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
+	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -34,6 +35,7 @@ func (s *Service) planMembers(key Key, status replica.Status) replica.Target {
 		anchorRegion:     region,
 		self:             s.cfg.Self,
 		status:           status,
+		disks:            s.disksOf(status),
 		now:              time.Now(),
 		asyncReplication: s.replicatesAsync(v, key, status),
 		leaderIsStopping: s.shuttingDown.Load(),
@@ -67,6 +69,7 @@ type memberPlanner struct {
 	anchorRegion     perigee.Region
 	self             perigee.NodeClaims // this node, which leads the group
 	status           replica.Status
+	disks            map[perigee.NodeID]diskspeed.Speed // of the members
 	now              time.Time
 	asyncReplication bool
 	leaderIsStopping bool // the leader is about to stop
@@ -307,7 +310,7 @@ func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 	isSelf := func(c replicaCandidate) bool { return c.ID == p.self.ID }
 	isReady := func(c replicaCandidate) bool { return c.canLead && !lacksCode(p.view, p.key.Function, p.self.ID, c.ID) }
 	canStay := func(c replicaCandidate) bool { return c.canLead && isSelf(c) }
-	chosen = p.withoutWrongClocks(chosen)
+	chosen = p.withoutSlowDisks(p.withoutWrongClocks(chosen))
 	standIn := p.nearerStandIn(chosen, isReady)
 
 	// The first rule that any candidate meets decides. chosen[0] is the preferred primary.
@@ -333,15 +336,19 @@ func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 // withoutWrongClocks clears canLead of the nodes whose clock may be wrong, unless no other node can lead. If the clocks have
 // no majority, the present leader stays until an operator moves it.
 func (p memberPlanner) withoutWrongClocks(chosen []replicaCandidate) []replicaCandidate {
+	return restrictLeaders(chosen, func(c replicaCandidate) bool {
+		if p.clockDisputed {
+			return c.ID == p.self.ID || p.moving
+		}
+		return !c.clockDiffers
+	})
+}
+
+// restrictLeaders clears canLead of the unsuitable candidates, unless no other one can lead.
+func restrictLeaders(chosen []replicaCandidate, suitable func(replicaCandidate) bool) []replicaCandidate {
 	rest := slices.Clone(chosen)
 	for i, c := range rest {
-		excluded := c.clockDiffers
-		if p.clockDisputed {
-			excluded = c.ID != p.self.ID && !p.moving
-		}
-		if excluded {
-			rest[i].canLead = false
-		}
+		rest[i].canLead = c.canLead && suitable(c)
 	}
 
 	if slices.ContainsFunc(rest, func(c replicaCandidate) bool { return c.canLead }) {

@@ -93,6 +93,7 @@ func (s *Service) replicaConfig() replica.Config {
 		Call:    s.callReplica,
 		Changed: s.changedFunctions.add,
 		Full:    s.cfg.Full,
+		Disk:    s.cfg.Disk,
 		Logger:  s.log,
 		Plan:    func(name string, status replica.Status) replica.Target { return s.planWithMove(KeyNamed(name), status) },
 		Allows: func(name string, node perigee.NodeID) bool {

@@ -32,7 +32,7 @@ type envelopeKind uint64
 
 // The kinds of envelope. A receiver ignores kinds that it does not know.
 const (
-	kindPing    envelopeKind = 1 // between Hosts: from is the incarnation; for term and applied, see echo; for payload, marksFor and leasePing
+	kindPing    envelopeKind = 1 // between Hosts: from is the incarnation; for term and applied, see echo; for payload, marksFor, leasePing and diskPing
 	kindRaft    envelopeKind = 2 // payload is a Raft message
 	kindSleep   envelopeKind = 3 // the leader stops its heartbeats; payload is a uvarint, the index that all members have
 	kindHello   envelopeKind = 4 // the sender has no leader or doubts that it has one

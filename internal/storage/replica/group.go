@@ -52,6 +52,8 @@ type Group struct {
 	signal      chan struct{} // has a value when there are tasks
 	done        chan struct{} // closed when the replica has stopped
 	unwatchHost func() bool   // cancels the task that stops the replica with its Host
+	// replaced is closed and renewed when another leader is elected while the goroutine is stalled.
+	replaced atomic.Pointer[chan struct{}]
 
 	mu      sync.Mutex // guards the fields below
 	tasks   []func()
@@ -118,6 +120,7 @@ func (h *Host) start(name string, db *store.DB, state persistentState) {
 		comparedAt: map[perigee.NodeID]time.Time{},
 	}
 	g.db.Store(db)
+	g.replaced.Store(new(make(chan struct{})))
 	g.verification.pending.Store(state.Config.isSoleVoter(g.id) && len(state.Config.Learners) > 0)
 	g.verification.starting.Store(true)
 	g.abstention.pointless.Store(state.Applied == 0 || !g.isDispensable())

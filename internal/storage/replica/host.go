@@ -33,6 +33,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
+	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
 )
 
 // Config holds the dependencies of a Host.
@@ -63,6 +64,8 @@ type Config struct {
 	Clock *clustertime.Clock
 	// Full returns an error while the disk is short of space. Optional.
 	Full func() error
+	// Disk returns the speed of the disk, which pings pass on to the peers. It must not block. Optional.
+	Disk func() diskspeed.Speed
 	// Leases reports whether the leader of a database keeps a lease for reads. It is called like Plan, and for each leased read.
 	// Optional.
 	Leases func(name string) bool

@@ -104,6 +104,7 @@ func (h *Host) deliver(from perigee.NodeID, e envelope) {
 		}
 		g.undelivered.Add(1)
 		g.enqueue(func() { defer g.undelivered.Add(-1); g.receive(from, e) })
+		g.noticeLeaderWhileStalled(from, e)
 		return
 	}
 

@@ -37,6 +37,7 @@ type peer struct {
 	leaving     bool
 	incarnation uint64
 	echo        echo
+	disk        diskPing
 }
 
 func (h *Host) peer(node perigee.NodeID) *peer {
@@ -113,6 +114,7 @@ func (p *peer) noteMessage(e envelope) {
 	p.heard, p.silent = time.Now(), false
 	if e.kind == kindPing {
 		p.echo.note(e)
+		p.disk = decodeDiskPing(e.payload)
 		changed = changed || restarted || p.leaving != (e.flags&flagLeaving != 0)
 		p.incarnation, p.leaving = e.from, e.flags&flagLeaving != 0
 		if e.flags&flagAnswer == 0 {
@@ -194,7 +196,7 @@ func (p *peer) ping(flags uint64) {
 		payload: p.host.witness.marksFor(p.node),
 	}
 	p.mu.Lock()
-	e.payload = p.lease.appendPing(e.payload)
+	e.payload = p.host.appendDiskPing(p.lease.appendPing(e.payload))
 	p.echo.stamp(&e)
 	p.mu.Unlock()
 	p.send(e)

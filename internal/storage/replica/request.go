@@ -228,6 +228,8 @@ func (g *Group) await(ctx context.Context, answer <-chan reply) (store.Result, e
 	select {
 	case r := <-answer:
 		return r.result, r.err
+	case <-*g.replaced.Load():
+		return store.Result{}, ErrNotLeader
 	case <-g.done:
 		return store.Result{}, ErrNotLeader
 	case <-ctx.Done():

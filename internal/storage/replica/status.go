@@ -233,10 +233,7 @@ func (g *Group) publish() {
 
 	newLeader := s.Leader != old.Leader || s.IsLeader != old.IsLeader
 	if newLeader {
-		g.mu.Lock()
-		close(g.changed)
-		g.changed = make(chan struct{})
-		g.mu.Unlock()
+		g.signalLeaderChange()
 	}
 	if s.IsLeader && !old.IsLeader && len(s.Members) > 1 {
 		g.log.Info("this node is now the primary of the function's state", "term", s.Term)
@@ -246,6 +243,13 @@ func (g *Group) publish() {
 	if leadershipChanged || s.Settings != old.Settings || !slices.Equal(s.Members, old.Members) {
 		g.host.cfg.Changed(g.name)
 	}
+}
+
+func (g *Group) signalLeaderChange() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	close(g.changed)
+	g.changed = make(chan struct{})
 }
 
 // Summary describes the contents of a database.

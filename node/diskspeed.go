@@ -1,0 +1,26 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"os"
+)
+
+// measureDisk measures the speed of the disk that holds the state, until ctx is canceled.
+func (n *Node) measureDisk(ctx context.Context) error {
+	if n.cfg.Disposable || n.cfg.Simulated { // the nodes of `perigee dev` share a disk with their author's builds
+		return nil
+	}
+
+	dir := n.cfg.Dir.Path("buckets") // it may be a mount point
+	if _, err := os.Stat(dir); err != nil {
+		dir = string(n.cfg.Dir)
+	}
+	n.diskSpeed.Run(ctx, dir)
+	return nil
+}
+
+// diskTrouble describes a full or slow disk, or returns "".
+func (n *Node) diskTrouble() string {
+	return cmp.Or(n.disk.Trouble(), n.diskSpeed.Speed().Trouble())
+}
