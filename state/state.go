@@ -52,6 +52,8 @@ type Config struct {
 	Disk func() diskspeed.Speed
 	// RTT returns the measured round-trip time to a node. It is optional.
 	RTT func(perigee.NodeID) (time.Duration, bool)
+	// Gone reports that a node has been silent for too long to wait for it. Without it, a node is gone once it is declared dead.
+	Gone func(perigee.NodeID) bool
 	// Upgrading reports that the process that this one replaces is still running. It is optional.
 	Upgrading func() bool
 	// Moved is called when an automatic move, decided at a time, has made this node a primary. It may be called for the same
@@ -101,6 +103,7 @@ func New(c Config) *Service {
 		Room:      c.Room,
 		Disk:      c.Disk,
 		RTT:       c.RTT,
+		Gone:      c.Gone,
 		Upgrading: c.Upgrading,
 		Moved:     c.Moved,
 		Logger:    s.log,

@@ -21,7 +21,7 @@ const (
 	// suspectAfter keeps new calls back, so that they survive a failover. It also ends the link if there is another primary.
 	suspectAfter = 3 * heartbeatInterval
 	// lostAfter ends the link.
-	lostAfter = 5 * time.Second
+	lostAfter = group.SilenceLimit
 )
 
 // linkIdleTime is how long a link between nodes stays open without calls. Opening it again takes a round trip.

@@ -190,7 +190,7 @@ func (s *session) end() {
 
 // watch ends a session with another node when its request ends, or that node has become silent.
 func (s *session) watch(ctx context.Context) {
-	for backoff.Sleep(ctx, lostAfter/5) && s.in.silence() < lostAfter {
+	for backoff.Sleep(ctx, time.Second) && s.in.silence() < lostAfter {
 	}
 	s.end()
 }

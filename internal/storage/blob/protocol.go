@@ -153,6 +153,7 @@ func (s *Service) newCall(id storeID, r *http.Request, req *request, body []byte
 		Name:            id.name,
 		Request:         r,
 		Repeatable:      true,
+		EndsAtFailover:  req.Stream,
 		ReadOnly:        req.Op == nil,
 		LocalRead:       req.isLocal(r.Context()),
 		Strict:          req.Read == readPlace || req.Read == readSigningKey,

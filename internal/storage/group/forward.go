@@ -18,6 +18,9 @@ import (
 // be repeated.
 var errNewElection = errors.New("an election took place before the node responded")
 
+// onePacketBytes is the size up to which a body normally arrives together with its head, and is not worth a timer.
+const onePacketBytes = 1 << 10
+
 // forward sends a request to another node. It stops waiting after an election, even one that the same node has won:
 // that node may have restarted without the request.
 func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*http.Response, error) {
@@ -29,9 +32,9 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 	v, key, r := s.cfg.View(), c.Key(), c.Request
 	timeout, primary, election := forwardTimeout, s.primaryOf(v, key), s.latestElection(v, key)
 
-	// The full timeout is not worth waiting for if the node seems to be down, or if another replica may answer the call
-	// (hasAlternative).
-	if p := v.Observed.Nodes[node]; hasAlternative || p == nil || p.State != perigee.NodeAlive {
+	// The full timeout is not worth waiting for if the node is gone, or if another replica may answer the call.
+	isDoubtfulRedirect := node != primary && isUnresponsive(v, node)
+	if hasAlternative || isDoubtfulRedirect || s.isGone(v, node) {
 		timeout = primaryDownWait
 	}
 
@@ -67,8 +70,15 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		decided.Do(func() { cancel(errors.New("the node did not respond in time")) })
 	})
 
+	out := forwardedRequest(ctx, c.Kind.PeerPath+"/"+key.String()+"/"+c.Name, c)
+	var body *withdrawableBody
+	if c.RepeatIfRefused && !c.Repeatable && out.ContentLength > 0 {
+		body = &withdrawableBody{ReadCloser: out.Body}
+		out.Body = body
+	}
+
 	c.started = true // from here on, the call may have had an effect
-	resp, err := s.cfg.Control(node).RoundTrip(forwardedRequest(ctx, c.Kind.PeerPath+"/"+key.String()+"/"+c.Name, c))
+	resp, err := s.cfg.Control(node).RoundTrip(out)
 	decided.Do(func() { close(answered) })
 	watch.Stop()
 
@@ -87,11 +97,14 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		return nil, &retryError{
 			text:        fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", key, node, s.cfg.Self.ID, err),
 			unreachable: !errors.Is(err, errNewElection),
-			unanswered:  true,
+			unanswered:  body == nil || !body.withdraw(),
 		}
 	}
 
-	resp.Request, resp.Body = r, &cancelingBody{resp.Body, cancel}
+	if c.EndsAtFailover && (resp.ContentLength < 0 || resp.ContentLength > onePacketBytes) {
+		s.cancelAtFailover(ctx, cancel, key, node)
+	}
+	resp.Request, resp.Body = r, &cancelingBody{resp.Body, ctx, cancel}
 	return checkRedirect(resp)
 }
 
@@ -162,7 +175,16 @@ func checkRedirect(resp *http.Response) (*http.Response, error) {
 // cancelingBody ends a request's context when the response body is closed.
 type cancelingBody struct {
 	io.ReadCloser
+	ctx    context.Context
 	cancel context.CancelCauseFunc
+}
+
+func (b *cancelingBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err != nil && err != io.EOF && errors.Is(context.Cause(b.ctx), ErrFailedOver) {
+		err = ErrFailedOver
+	}
+	return n, err
 }
 
 func (b *cancelingBody) Close() error {

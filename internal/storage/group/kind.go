@@ -94,6 +94,9 @@ type Call struct {
 	// RepeatIfRefused repeats a call that is not Repeatable if it is known to have had no effect. Kind.Serve must then return
 	// an error of the replica only before any effect, and the body must be available from Request.GetBody.
 	RepeatIfRefused bool
+	// EndsAtFailover makes the response body fail with ErrFailedOver as soon as an unresponsive primary has been replaced. It is
+	// for callers that can continue at the new one. Other responses wait until the node is gone.
+	EndsAtFailover bool
 	// Stream returns a new body for each attempt to forward a repeatable call. That body may stay open while the response is
 	// read. It is optional.
 	Stream func() io.ReadCloser

@@ -19,7 +19,7 @@ import (
 const (
 	failoverWait   = 8 * time.Second  // how long a request waits for a new primary
 	forwardTimeout = 10 * time.Second // how long the primary may take to start its response
-	// primaryDownWait replaces failoverWait and forwardTimeout if the primary is known to be down and no other node is
+	// primaryDownWait replaces failoverWait and forwardTimeout if the primary is gone, and no other node is
 	// about to take over.
 	primaryDownWait = time.Second
 	// newCellWait is how long a call waits for the records of a cell that another node has named.
@@ -165,15 +165,13 @@ func (s *Service) retryTimeLimit(key Key, failure *retryError) time.Duration {
 	if g := s.CellReplica(v, key); g != nil {
 		status = g.Status()
 	}
-	primary := v.Observed.Nodes[h.Node]
-	primaryIsGone := primary == nil || primary.State == perigee.NodeDead || primary.State == perigee.NodeLeft
 
 	switch {
 	case status.Voters() > 1 && status.Leader == "" && time.Since(status.Leaderless) > failoverWait:
 		return primaryDownWait // no majority is reachable
 	case !failure.unreachable || status.Voters() > 1 || s.Upgrading(): // a new process has not heard from its peers yet
 		return failoverWait
-	case status.HasData || h.Standby == "" || primaryIsGone:
+	case s.isGone(v, h.Node):
 		return primaryDownWait
 	}
 	return failoverWait
@@ -236,19 +234,20 @@ func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
 // FetchCell posts a repeatable request to one of the primary's routes over the bulk link, and returns the response body. If
 // this node is the primary, it calls local instead. It repeats the request during a failover.
 func (s *Service) FetchCell(ctx context.Context, key Key, path string, request []byte, local func() ([]byte, error)) ([]byte, error) {
-	return askPrimary(ctx, s, key, local, func(link http.RoundTripper) ([]byte, error) {
+	return askPrimary(ctx, s, key, local, func(primary perigee.NodeID) ([]byte, error) {
+		link := primaryLink{s, key, primary, s.cfg.Bulk(primary)}
 		return RequestFromPeer(ctx, link, http.MethodPost, path, bytes.NewReader(request))
 	})
 }
 
 // StreamCell is like FetchCell for a response of any size. A failover after the response has begun makes its reads fail.
 func (s *Service) StreamCell(ctx context.Context, key Key, path string, local func() (io.ReadCloser, error)) (io.ReadCloser, error) {
-	return askPrimary(ctx, s, key, local, func(link http.RoundTripper) (io.ReadCloser, error) {
+	return askPrimary(ctx, s, key, local, func(primary perigee.NodeID) (io.ReadCloser, error) {
 		r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, http.NoBody)
 		if err != nil {
 			return nil, err
 		}
-		return SuccessfulBody(link.RoundTrip(r))
+		return SuccessfulBody(s.cfg.Bulk(primary).RoundTrip(r))
 	})
 }
 
@@ -264,11 +263,11 @@ func (s *Service) LinkToCell(key Key) (link http.RoundTripper, isCurrent func() 
 	if primary == s.cfg.Self.ID || !isCurrent() {
 		return nil, isCurrent
 	}
-	return s.cfg.Control(primary), isCurrent
+	return primaryLink{s, key, primary, s.cfg.Control(primary)}, isCurrent
 }
 
 // askPrimary calls local if this node is the primary, and otherwise remote. It repeats the call during a failover.
-func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T, error), remote func(http.RoundTripper) (T, error)) (body T, err error) {
+func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T, error), remote func(perigee.NodeID) (T, error)) (body T, err error) {
 	for began := time.Now(); ; {
 		v := s.cfg.View()
 		h, primaryErr := key.Home(v)
@@ -281,7 +280,7 @@ func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T
 		case primary == s.cfg.Self.ID:
 			body, err = local()
 		default:
-			body, err = remote(s.cfg.Bulk(primary))
+			body, err = remote(primary)
 		}
 
 		refusal, answered := errors.AsType[*StatusError](err)

@@ -22,10 +22,11 @@ const (
 )
 
 // A client on another node sends a sign of life every HeartbeatInterval; see File.KeepAlive. SilenceTimeout is below
-// DefaultLockTimeout, so that a writer which arrives after that node's death still gets the lock.
+// DefaultLockTimeout, so that a writer which arrives after that node's death still gets the lock. Within that bound, it leaves
+// a client a second to reconnect after an outage of three.
 const (
-	HeartbeatInterval = time.Second
-	SilenceTimeout    = 4 * time.Second
+	HeartbeatInterval = 500 * time.Millisecond
+	SilenceTimeout    = 4500 * time.Millisecond
 )
 
 // Options holds the limits of a File's transactions. Zero means the default, and a negative duration means no limit.

@@ -23,7 +23,7 @@ const (
 
 	// The primary sends a sign of life this often while it works on a request. A client gives up after stallTimeout without one.
 	heartbeatInterval = time.Second
-	stallTimeout      = 5 * time.Second
+	stallTimeout      = heartbeatInterval + group.SilenceLimit
 
 	maxReadPages = 128
 	// maxPushedPages bounds the recently changed pages that accompany the reply to opBegin.

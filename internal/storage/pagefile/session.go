@@ -133,6 +133,7 @@ func (s *Session) connect(f *File, b beginning) error {
 
 	remote := &remoteFile{target: f.target, cache: &s.service.cache, cancel: cancel}
 	call := s.service.newCall(f.target.function, f.target.name, local.request)
+	call.EndsAtFailover = true
 
 	// Route may make several attempts, and each needs a request body of its own.
 	call.Stream = func() io.ReadCloser {

@@ -308,7 +308,11 @@ func (c *Conn) send(ctx context.Context, head callHead, request *sqlapi.Request,
 	done := c.guest.prepare(ctx, c.service.cfg.Groups, c.key, &head)
 	var err error
 	for range maxRefusals {
-		if r, err = c.exchange(ctx, &call{callHead: head, request: request}, body); err != nil || r.Refused == "" {
+		r, err = c.exchange(ctx, &call{callHead: head, request: request}, body)
+		if lost, ok := errors.AsType[unansweredError](err); ok && errors.Is(lost.error, group.ErrFailedOver) && head.leavesNoEffect() {
+			continue
+		}
+		if err != nil || r.Refused == "" {
 			break
 		}
 		err = errors.New(r.Refused)

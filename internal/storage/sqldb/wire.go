@@ -137,19 +137,22 @@ func (s *Service) newGroupCall(ctx context.Context, key sqlrun.Key, c *call, bod
 		GetBody:       func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil },
 	}
 
-	leavesNoEffect := !c.MayCommit && !c.Resume
 	isPlainRead := !c.Write && !c.Resume
 	return &group.Call{
 		Kind:            s.kind,
 		Function:        key.Function,
 		Name:            key.Database,
 		Request:         r.WithContext(context.WithValue(ctx, callKey{}, c)),
-		Repeatable:      c.Close || c.Repeated || leavesNoEffect,
+		Repeatable:      c.Close || c.Repeated || c.leavesNoEffect(),
 		RepeatIfRefused: true,
+		EndsAtFailover:  true,
 		ReadOnly:        !c.MayCommit,
 		LocalRead:       c.request.Replica && isPlainRead && !c.forwarded,
 	}
 }
+
+// leavesNoEffect reports whether a call neither commits nor continues a session.
+func (c *callHead) leavesNoEffect() bool { return !c.MayCommit && !c.Resume }
 
 // reply is the answer to a call.
 type reply struct {
