@@ -18,6 +18,9 @@ func (l *DueQueue) Add(key string, due time.Time) {
 	heap.Push(&l.items, scheduledKey{due.UnixMilli(), key})
 }
 
+// Len returns the number of scheduled keys.
+func (l *DueQueue) Len() int { return len(l.items) }
+
 // Next returns the earliest due time, or the zero time if the queue is empty.
 func (l *DueQueue) Next() time.Time {
 	if len(l.items) == 0 {

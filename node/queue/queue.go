@@ -67,6 +67,7 @@ type Runner struct {
 	functions                 map[string]*functionQueues
 	deadLetterKeys            map[queueID][]string // keys of recent dead letters; the slices are append-only
 	messageKeysWithoutTrigger map[queueID][]string // keys of recent messages that no trigger receives; also append-only
+	progress                  map[queueID]progress
 }
 
 // New returns a Runner. It starts nothing.
@@ -78,6 +79,7 @@ func New(c Config) *Runner {
 		cfg:                       c,
 		log:                       cmp.Or(c.Logger, slog.Default()),
 		led:                       group.LedTracker{Self: c.Self, Led: c.Led},
+		progress:                  map[queueID]progress{},
 		deadLetterKeys:            map[queueID][]string{},
 		messageKeysWithoutTrigger: map[queueID][]string{},
 	}
