@@ -74,6 +74,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		QueueWarnings:       n.queue.Warnings(),
 		Schedules:           n.cron.Stats(),
 		WriteOverloads:      n.state.Groups().Overloads(now),
+		FailingStores:       n.state.Groups().WriteOutcomes().Failing(now),
 		BufferRefusals:      n.state.Groups().Buffers().Refused(now),
 		LockedDatabases:     n.files.Set().Contended(now),
 		ObjectFailures:      n.objects.Failures(),

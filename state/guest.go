@@ -75,6 +75,9 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		resp = errorResponse(r, group.UnavailableError(&group.Call{Kind: &group.Kind{}, ReadOnly: isRead(r)}, cause)) // an earlier attempt may have been applied
 	}
 
+	if !isRead(r) {
+		g.service.recordWrite(m.Name, bucket, r, resp)
+	}
 	if observe := g.service.cfg.Observe; observe != nil {
 		observe(!isRead(r), resp.StatusCode, time.Since(began))
 	}

@@ -186,6 +186,9 @@ func (s *Service) requestMessages(ctx context.Context, method, function string, 
 	r.URL = u
 	r.Header.Set("Content-Type", entriesMediaType)
 	resp, _ := s.Do(function, Messages, r) // the response describes the error
+	if !isRead(r) {
+		s.recordWrite(function, Messages, r, resp)
+	}
 	defer resp.Body.Close()
 	answer, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode >= http.StatusMultipleChoices {

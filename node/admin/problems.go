@@ -150,6 +150,7 @@ const (
 	ProblemStateFull         ProblemKind = "state_full"          // a bucket, SQL database or blob store is at or near its size limit
 	ProblemStateRemoved      ProblemKind = "state_removed"       // a store with data is no longer declared, and will be deleted
 	ProblemWritesRefused     ProblemKind = "writes_refused"      // a function writes faster than its replicas can store
+	ProblemWritesFailing     ProblemKind = "writes_failing"      // most writes to a store fail
 	ProblemBuffersExhausted  ProblemKind = "buffers_exhausted"   // storage calls have waited in vain for memory
 	ProblemDatabaseLocked    ProblemKind = "database_locked"     // writers have waited in vain for the write lock of a SQL database
 	ProblemObjectsFailing    ProblemKind = "objects_failing"     // Durable Objects were reset, are overloaded, cannot start or have lost an alarm

@@ -116,6 +116,7 @@ type Local struct {
 	QueueWarnings    []queue.Warning
 	Schedules        []cron.Stats
 	WriteOverloads   []group.Overload
+	FailingStores    []group.FailingStore
 	BufferRefusals   []string // function names
 	LockedDatabases  []pagedb.Contention
 	ObjectFailures   []object.Failure

@@ -371,7 +371,7 @@ var All = []Kind{
 	{
 		Name:        "queue",
 		Severity:    "warning",
-		Description: "A queue has dead letters, or messages without a trigger.",
+		Description: "A queue has dead letters, or messages without a trigger. Or it is behind: at least 10 messages wait, and the next one has been due for a minute.",
 		AlsoAlerts:  []string{"PerigeeQueueDeadLetters"},
 	},
 	{
@@ -398,6 +398,12 @@ var All = []Kind{
 		Name:        "writes_refused",
 		Severity:    "warning",
 		Description: "In the last minute, a function has written faster than its replicas could store, and the excess was refused.",
+	},
+	{
+		Name:        "writes_failing",
+		Severity:    "warning",
+		Description: "At least 3 and at least half of a node's last 16 writes to a bucket, queue, SQL database or blob store have failed, over 10 seconds or more. Failed conditions, violated constraints and invalid requests do not count. The warning ends a minute after the last failure.",
+		QuotesGuest: true,
 	},
 	{
 		Name:        "buffers_exhausted",

@@ -123,6 +123,10 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 	}
 
 	isWrite := written != nil
+	if isWrite {
+		defer func() { l.recordWrite(ctx, written, err) }()
+	}
+
 	for p, began := l.knownPlace(), time.Now(); time.Since(began) < maxPauseWait; p = nil {
 		if p == nil {
 			if p, err = l.locate(ctx); err != nil {
@@ -171,6 +175,15 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 		}
 	}
 	return errPaused
+}
+
+// recordWrite notes the outcome of a write for `perigee status`. A multipart upload succeeds only with its last step.
+func (l *located) recordWrite(ctx context.Context, written []string, err error) {
+	succeeded := err == nil && len(written) > 0
+	failed := err != nil && ErrorOf(err).Status >= http.StatusInternalServerError
+	if succeeded || failed {
+		l.cfg.Groups.WriteOutcomes().Record(ctx, group.StoreName{Function: l.function, Kind: "blob store", Name: l.name}, err)
+	}
 }
 
 // confirmWrite makes sure that a move takes along a write to a service.

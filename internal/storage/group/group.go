@@ -101,6 +101,7 @@ type Service struct {
 	resigned         sync.Map // the functions with a single instance that Release has left to another primary
 	sockets          openSockets
 	admission        admission
+	writeOutcomes    WriteOutcomes
 
 	unappliedEntryBytes atomic.Int64 // the size of the commands in proposeWithoutEviction
 

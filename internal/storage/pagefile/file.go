@@ -57,6 +57,7 @@ type File struct {
 	locked    bool      // the transaction has the write lock
 	wantsLock bool      // Reserve has failed, so the next Begin waits for the lock
 	wrote     bool      // since the last commit
+	failed    bool      // recordWrite has counted the transaction as failed
 	unsettled bool      // the transaction may have read writes that are not committed yet
 	counter   uint32    // the change counter in the header, as the transaction has read or committed it
 	written   uint32    // the same as it has written it; SQLite raises it for a commit, but not for a rollback
@@ -74,6 +75,7 @@ func (f *File) Begin(write bool) (pages uint32, err error) {
 		return 0, fmt.Errorf("%w: a transaction is already running, or the request has ended", pagedb.ErrInvalid)
 	}
 	write, f.wantsLock, f.shown = write || f.wantsLock, false, 0
+	f.failed = false
 	if !write && f.mayBeLocal && !s.atPrimary {
 		defer f.beginLocally()()
 		if f.snapshot != nil {
@@ -92,6 +94,9 @@ func (f *File) beginAtPrimary(write bool) (pages uint32, err error) {
 		f.leaseEnds = time.Time{}
 		before := group.Observations(s.ctx)
 		if err := f.withProof(true, func(p replica.Proof) error { return f.begin(write, p) }); err != nil {
+			if write {
+				f.recordWrite(err)
+			}
 			return 0, err
 		}
 
@@ -183,8 +188,25 @@ func (f *File) change(operation func() error) error {
 			return pagedb.ErrReadOnly
 		}
 		f.leaseEnds = time.Time{}
-		return operation()
+
+		err := operation()
+		if err != nil {
+			f.recordWrite(err)
+		}
+		return err
 	})
+}
+
+// recordWrite notes the outcome of a transaction for `perigee status`. Only its first failure counts, because the rollback
+// tends to fail too. Contention for the lock has a warning of its own.
+func (f *File) recordWrite(err error) {
+	if f.failed || errors.Is(err, pagedb.ErrBusy) {
+		return
+	}
+	f.failed = err != nil
+
+	store := group.StoreName{Function: f.target.function, Kind: "database", Name: f.target.name}
+	f.session.service.cfg.Groups.WriteOutcomes().Record(f.session.ctx, store, err)
 }
 
 // Pages returns the size of the database in the transaction.
@@ -273,6 +295,7 @@ func (f *File) Commit() error {
 			at := bookmark.Unknown
 			if err == nil {
 				at = cmp.Or(f.link.reached(), at)
+				f.recordWrite(nil)
 			}
 			group.NoteWrite(f.session.ctx, f.target.function, at)
 		}

@@ -160,6 +160,9 @@ func (t *Transport) runObserved(ctx context.Context, conn *Conn, request *sqlapi
 		t.Locked(ctx, owner.Function)
 	}
 
+	if traits.Writes || traits.Commits {
+		conn.recordWrite(ctx, answer)
+	}
 	if s.cfg.Observe != nil {
 		outcome := "ok"
 		if answer.Failed {
@@ -168,6 +171,25 @@ func (t *Transport) runObserved(ctx context.Context, conn *Conn, request *sqlapi
 		s.cfg.Observe(traits.Writes || traits.Commits, outcome, time.Since(began))
 	}
 	return answer
+}
+
+// recordWrite notes the outcome of a write for `perigee status`. A transaction succeeds only with its commit. The ordinary
+// errors of SQLite, such as a violated constraint, are the app's business.
+func (c *Conn) recordWrite(ctx context.Context, answer *reply) {
+	outcomes := c.service.cfg.Groups.WriteOutcomes()
+	store := group.StoreName{Function: c.key.Function, Kind: "database", Name: c.key.Database}
+
+	switch answer.Reason {
+	case sqlapi.Limit, sqlapi.Unavailable, sqlapi.UnknownOutcome, sqlapi.TransactionLost:
+		var resp sqlapi.Response
+		if json.Unmarshal(answer.body, &resp) == nil && resp.Error != nil {
+			outcomes.Record(ctx, store, resp.Error)
+		}
+	default:
+		if !answer.Failed && !answer.Transaction {
+			outcomes.Record(ctx, store, nil)
+		}
+	}
 }
 
 func decodeRequest(body []byte, request *guestRequest) error {

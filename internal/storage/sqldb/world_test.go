@@ -62,7 +62,11 @@ func newView(nodes ...perigee.NodeID) *perigee.View {
 // newWorld starts nodes, of which the first is the primary of shop.
 func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 	t.Parallel()
-	w := &world{Cluster: storagetest.New(t, shop, ids...), t: t, nodes: map[perigee.NodeID]*node{}}
+	return startWorld(t, storagetest.New(t, shop, ids...), ids...)
+}
+
+func startWorld(t *testing.T, cluster *storagetest.Cluster, ids ...perigee.NodeID) *world {
+	w := &world{Cluster: cluster, t: t, nodes: map[perigee.NodeID]*node{}}
 	w.Send = w.send
 	for _, id := range ids {
 		w.nodes[id] = w.newNode(id)
