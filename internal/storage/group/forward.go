@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 )
 
 // errNewElection ends the wait for a response. It is no sign that the node is down, so the request gets the full time to
@@ -71,6 +72,9 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 	})
 
 	out := forwardedRequest(ctx, c.Kind.PeerPath+"/"+key.String()+"/"+c.Name, c)
+	if c.Repeatable {
+		out = out.WithContext(idempotent.WithRetry(ctx))
+	}
 	var body *withdrawableBody
 	if c.RepeatIfRefused && !c.Repeatable && out.ContentLength > 0 {
 		body = &withdrawableBody{ReadCloser: out.Body}

@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 )
 
 // Another node must read each part of a response within peerReadStallTimeout.
@@ -172,7 +173,7 @@ func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind repli
 	if link == nil {
 		return nil, errors.New("the state service is configured without peers")
 	}
-	return RequestFromPeer(ctx, link(to), http.MethodPost, "/state/raft/"+string(kind)+"/"+name, body)
+	return RequestFromPeer(idempotent.WithRetry(ctx), link(to), http.MethodPost, "/state/raft/"+string(kind)+"/"+name, body)
 }
 
 func (s *Service) serveReplica(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 )
 
 // A call outlasts a short silence of the primary. It stops waiting when there is another primary, or when the node is gone.
@@ -65,7 +66,7 @@ type primaryLink struct {
 
 // RoundTrip implements http.RoundTripper.
 func (l primaryLink) RoundTrip(r *http.Request) (*http.Response, error) {
-	ctx, cancel := context.WithCancelCause(r.Context())
+	ctx, cancel := context.WithCancelCause(idempotent.WithRetry(r.Context()))
 	l.service.cancelAtFailover(ctx, cancel, l.key, l.primary)
 
 	resp, err := l.link.RoundTrip(r.WithContext(ctx))
