@@ -36,6 +36,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 		Moved:     n.changes.RecordStateMove,
 		Clock:     n.gossip.ClusterTime(),
 		RTT:       n.meshLink.RTT,
+		Gone:      n.meshLink.Gone,
 		Upgrading: n.upgrade.overlapsPredecessor,
 		Observe:   newBucketRequestMetrics(n.metricsRegistry),
 	})

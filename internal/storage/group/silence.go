@@ -32,7 +32,7 @@ func (s *Service) isGone(v *perigee.View, node perigee.NodeID) bool {
 	case p == nil || p.State == perigee.NodeLeft || v.Desired.Revoked[node]:
 		return true
 	case s.cfg.Gone != nil:
-		return s.cfg.Gone(node)
+		return p.State != perigee.NodeAlive && s.cfg.Gone(node)
 	}
 	return p.State == perigee.NodeDead
 }

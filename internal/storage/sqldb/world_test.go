@@ -107,7 +107,7 @@ func (w *world) newNode(id perigee.NodeID) *node {
 			}
 			return groups.Write(ctx, g, c, needsSpace)
 		}
-		n.Service = New(Config{Self: viewtest.Claims(id), View: w.View, Groups: groups, Files: pagedb.NewSet(pagedb.Config{Write: write})})
+		n.Service = New(Config{Self: viewtest.Claims(id), View: w.View, Groups: groups, Files: pagedb.NewSet(pagedb.Config{Write: write, CheckSpace: groups.CheckSpace})})
 		return n.Close
 	})
 	return n
