@@ -310,7 +310,8 @@ func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 	isSelf := func(c replicaCandidate) bool { return c.ID == p.self.ID }
 	isReady := func(c replicaCandidate) bool { return c.canLead && !lacksCode(p.view, p.key.Function, p.self.ID, c.ID) }
 	canStay := func(c replicaCandidate) bool { return c.canLead && isSelf(c) }
-	chosen = p.withoutSlowDisks(p.withoutWrongClocks(chosen))
+	chosen = p.withoutWrongClocks(chosen)
+	chosen = p.withoutSlowDisks(chosen)
 	standIn := p.nearerStandIn(chosen, isReady)
 
 	// The first rule that any candidate meets decides. chosen[0] is the preferred primary.
