@@ -45,19 +45,38 @@ func (v *requestState) logInToNeighbors(password string, client netip.Addr) {
 
 // hideHostLogins removes the credentials of the host's protected functions from a request that needs no login. On a host
 // without such functions the cookies stay, because its function may be a proxy for a protected site.
-func (v *requestState) hideHostLogins() {
-	if mayHaveLoginCookie(v.clientRequest) && len(v.protectedOnHost()) > 0 {
-		v.clientRequest = withoutLogin(v.clientRequest, v.hasNeighborPassword())
+func (v *requestState) hideHostLogins(client netip.Addr) {
+	hasPassword := v.hasNeighborPassword(client)
+	if hasPassword || (mayHaveLoginCookie(v.clientRequest) && len(v.protectedOnHost()) > 0) {
+		v.clientRequest = withoutLogin(v.clientRequest, hasPassword)
 	}
 }
 
-// hasNeighborPassword reports whether the Authorization header has the password of a neighbor with which the client has a
-// session. Without that condition, anyone could test guesses by watching whether the header arrives.
-func (v *requestState) hasNeighborPassword() bool {
+// hasNeighborPassword reports whether the Authorization header repeats the login to a neighbor.
+func (v *requestState) hasNeighborPassword(client netip.Addr) bool {
 	r := v.clientRequest
 	_, guess, hasGuess := r.BasicAuth()
-	return hasGuess && slices.ContainsFunc(v.neighborLogins(), func(login functionLogin) bool {
-		return login.hasSession(r) && login.accepts(guess)
+	if !hasGuess {
+		return false
+	}
+
+	// A browser also repeats the password without a session: in a form that another site posts, or after the secret was set
+	// again. Other clients without a session mean the header for this function.
+	isBrowser := hasBrowserHeaders(r) && !v.meta.comesFromCluster(perigee.CallerFrom(r.Context()))
+	if !isBrowser && !mayHaveLoginCookie(r) {
+		return false
+	}
+
+	return slices.ContainsFunc(v.neighborLogins(), func(login functionLogin) bool {
+		isCorrect := login.accepts(guess)
+		if login.hasSession(r) {
+			return isCorrect
+		}
+
+		// Anyone could test guesses by watching whether the header arrives. This limit is apart from the neighbor's own, so
+		// that the users of an app's Basic login lock nobody out.
+		mayLearn := isBrowser && v.proxy.guesses.allow("* "+login.owner, client, guess, isCorrect, time.Now())
+		return mayLearn && isCorrect
 	})
 }
 
@@ -76,7 +95,7 @@ func (v *requestState) neighborLogins() (logins []functionLogin) {
 			continue
 		}
 		if digest, err := v.proxy.cfg.PasswordDigest(ctx, owner, secret); err == nil {
-			logins = append(logins, functionLogin{function: m.Name, secret: secret, digest: digest})
+			logins = append(logins, functionLogin{function: m.Name, owner: owner, secret: secret, digest: digest})
 		}
 	}
 	return logins

@@ -89,6 +89,33 @@ func TestNeighborsDoNotSeeTheLogin(t *testing.T) {
 	})
 }
 
+func TestNeighborsDoNotSeePasswordOfBrowserWithoutSession(t *testing.T) {
+	for name, header := range map[string][]string{
+		"a form from another site": {"Origin", "https://other.test"},
+		"an ended session":         {"Sec-Fetch-Site", "same-origin", "Cookie", loginCookiePrefix + "hello=ended"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newProtectedSite(t, nil)
+			s.addFunction("blog", testHost, "")
+			arrives := func(guess string) bool {
+				rec := fetched(s.gateway, "POST", "/blog", append(basic(guess), header...)...)
+				equal(t, name+": status", rec.Code, http.StatusOK)
+				return s.seen.Get("Authorization") != ""
+			}
+			equal(t, name+": the password arrives", arrives(testPassword), false)
+
+			for i := range 2 * guessBurst {
+				equal(t, name+": the app's own login arrives", arrives(fmt.Sprint(i)), true)
+			}
+			equal(t, name+": above the limit, a correct guess arrives like any other", arrives(testPassword), true)
+			equal(t, name+": login", fetched(s.gateway, "GET", "/", basic(testPassword)...).Code, http.StatusOK)
+
+			time.Sleep(guessInterval)
+			equal(t, name+": the password arrives later", arrives(testPassword), false)
+		})
+	}
+}
+
 func TestLoginDoesNotBypassCacheOfPublicNeighbor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newProtectedSite(t, func(m *perigee.Manifest) { m.Cache.Enabled = true })

@@ -25,7 +25,7 @@ import (
 func (v *requestState) checkPassword(client netip.Addr) bool {
 	m := protectingManifest(v.view, v.fn, v.rollout)
 	if m == nil || v.meta.comesFromCluster(perigee.CallerFrom(v.clientRequest.Context())) || v.claimsSignature() {
-		v.hideHostLogins()
+		v.hideHostLogins(client)
 		return true
 	}
 
@@ -92,7 +92,7 @@ func (v *requestState) logIn(m *perigee.Manifest, client netip.Addr) *errorRespo
 	if err != nil {
 		return passwordUnavailableError(m.Name, "Try again. The gateway's log has the cause.")
 	}
-	login := functionLogin{function: m.Name, secret: secret, digest: digest}
+	login := functionLogin{function: m.Name, owner: owner, secret: secret, digest: digest}
 	hasPassword := hasGuess && login.accepts(guess)
 
 	// With a session, any other Authorization header is meant for the function.
@@ -111,7 +111,7 @@ func (v *requestState) logIn(m *perigee.Manifest, client netip.Addr) *errorRespo
 		v.logInToNeighbors(guess, client)
 	}
 
-	v.clientRequest = withoutLogin(r, hasPassword || v.hasNeighborPassword())
+	v.clientRequest = withoutLogin(r, hasPassword || v.hasNeighborPassword(client))
 	v.meta.loggedIn, v.response.isPrivate = true, true
 	return nil
 }
@@ -119,6 +119,7 @@ func (v *requestState) logIn(m *perigee.Manifest, client netip.Addr) *errorRespo
 // functionLogin checks credentials against the password of one function.
 type functionLogin struct {
 	function string
+	owner    string // of the secret, which previews may share
 	secret   *perigee.Secret
 	digest   []byte
 }

@@ -29,6 +29,11 @@ func mayHaveLoginCookie(r *http.Request) bool {
 	return slices.ContainsFunc(r.Header["Cookie"], func(line string) bool { return strings.Contains(line, loginCookiePrefix) })
 }
 
+// hasBrowserHeaders also tests Origin, because some browsers send no Sec-Fetch-Site in a WebSocket handshake.
+func hasBrowserHeaders(r *http.Request) bool {
+	return r.Header.Get("Sec-Fetch-Site") != "" || r.Header.Get("Origin") != ""
+}
+
 // hasTokenFromScript reports whether a script in a browser has set an Authorization header with a scheme other than Basic.
 func hasTokenFromScript(r *http.Request) bool {
 	_, _, isBasic := r.BasicAuth()
