@@ -1,6 +1,9 @@
 package project
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestKeyFilesAreNotPublished(t *testing.T) {
 	site := files{
@@ -35,4 +38,24 @@ func TestVercelProjectDoesNotPublishLocalFiles(t *testing.T) {
 func TestImportedKeyFileGetsWarning(t *testing.T) {
 	project := files{"index.js": "import key from './key.pem' with { type: 'text' }; export default () => key", "key.pem": privateKey}
 	expectPacked(t, project, "key.pem is imported or included")
+}
+
+func TestCopiesOfCredentialsAreNotPublished(t *testing.T) {
+	site := plainSite.with(files{"public/utf16.pem": "\xff\xfe" + strings.Join(strings.Split(privateKey, ""), "\x00") + "\x00"})
+	for _, name := range []string{".env~", "#.env#", ".env copy", "prod.env.bak", ".npmrc.old", "a.p12.orig", "a.tfstate.17.backup"} {
+		site["public/"+name] = "A=1"
+	}
+	for _, name := range []string{"a.key~", "id_rsa.backup", "both.crt", "office.ovpn", ".deploy_key"} {
+		site["public/"+name] = privateKey
+	}
+	expectPacked(t, site, "files[index.html]")
+}
+
+func TestDocumentationAboutCredentialsIsPublished(t *testing.T) {
+	site := plainSite.with(files{
+		"public/a.keystore/b.html": "",
+		"public/a.tfstate.png":     "",
+		"public/search.json":       strings.Repeat("word ", 8000) + privateKey,
+	})
+	expectPacked(t, site, "files[a.keystore/b.html a.tfstate.png index.html search.json]")
 }

@@ -20,7 +20,7 @@ var (
 	reservedNames patterns = strings.Fields(`.env .env.* .dev.vars .dev.vars.* .netrc .npmrc .pypirc .htpasswd .git-credentials
 		.ssh .gnupg .aws .azure .kube .docker`)
 
-	keyStoreNames patterns = strings.Fields(`.envrc .pgpass local.settings.json *.p12 *.pfx *.jks *.keystore *.ppk *.tfstate *.tfstate.*`)
+	keyStoreNames patterns = strings.Fields(`.envrc .pgpass local.settings.json *.p12 *.pfx *.jks *.keystore *.ppk *.tfstate *.tfstate.*backup *.tfstate.json`)
 
 	// Examples and textures have these names too.
 	variableNames patterns = strings.Fields(`*.env .env-* .env_*`)
@@ -28,10 +28,17 @@ var (
 
 	// These files, and those without an extension, are credentials if they contain a private key.
 	keyFileNames patterns = strings.Fields(`*.key *.pem *.der *.p8 *.asc *.json *.txt *.bak *.old`)
+
+	// So are these, except in an image, whose programs read them.
+	otherKeyFileNames patterns = strings.Fields(`*.crt *.cer *.ovpn *.priv *.pk8 .*`)
+
+	// copyMarkPattern matches what editors, file managers and people add to the name of a copy.
+	copyMarkPattern = regexp.MustCompile(`(?i)^#|([~#]|\.(bak|old|orig|backup|save)| copy( \d+)?)+$`)
 )
 
 const (
-	maxKeyFileBytes  = 64 << 10 // tells a key from a site's data, such as a search index that quotes one
+	maxKeyFileBytes  = 32 << 10 // tells a key from a site's data, such as a search index that quotes one
+	maxImageKeyBytes = 64 << 10 // the same for the files of an image
 	maxSearchedBytes = 16 << 20 // bounds the other files that are searched for a key
 )
 
@@ -86,9 +93,9 @@ func (s Selector) suspects(file string) bool {
 	case s.is(Python):
 		return hasCredentialName(file)
 	case s.is(Guessed):
-		return hasCredentialName(file) || containsKey(file, file, maxSearchedBytes) || IsKeyFile(file)
+		return hasCredentialName(file) || containsKey(file, maxSearchedBytes) || IsKeyFile(file)
 	case s.is(Image): // code that contains a key is still needed
-		return hasCredentialName(file) || (hasKeyFileName(file) && containsKey(file, file, maxKeyFileBytes))
+		return hasCredentialName(file) || (hasKeyFileName(file) && containsKey(file, maxImageKeyBytes))
 	}
 	return IsKeyFile(file)
 }
@@ -96,26 +103,34 @@ func (s Selector) suspects(file string) bool {
 // IsKeyFile reports whether a file exists to hold credentials. A name alone is often not enough: a page may quote a key,
 // a presentation may end in .key, and a texture in .env.
 func IsKeyFile(file string) bool {
-	if keyStoreNames.match(file) {
-		return true
+	original := copyMarkPattern.ReplaceAllString(filepath.Base(file), "")
+	isCopy := original != filepath.Base(file)
+	if keyStoreNames.match(file) || keyStoreNames.match(original) || (isCopy && reservedNames.match(original)) {
+		info, err := os.Stat(file)
+		return err == nil && !info.IsDir() // API documentation has directories such as android.security.keystore
 	}
-	if variableNames.match(file) && !exampleNames.match(file) {
-		content, ok := readRegular(file, maxKeyFileBytes)
-		return ok && (utf8.Valid(strict.NormalizeEncoding(content)) || IsPrivateKey("", content))
+
+	mayHaveVariables := variableNames.match(original) && !exampleNames.match(original)
+	mayHaveKey := isCopy || hasKeyFileName(file) || otherKeyFileNames.match(file)
+	if !mayHaveVariables && !mayHaveKey {
+		return false
 	}
-	return hasKeyFileName(file) && containsKey(file, "", maxKeyFileBytes)
+
+	content, ok := readRegular(file, maxKeyFileBytes)
+	content = strict.NormalizeEncoding(content)
+	return ok && ((mayHaveVariables && utf8.Valid(content)) || IsPrivateKey("", content))
 }
 
 func hasCredentialName(file string) bool {
-	return reservedNames.match(file) || keyStoreNames.match(file) || variableNames.match(file)
+	return reservedNames.match(file) || keyStoreNames.match(file) || variableNames.match(file) || patterns{"*.tfstate.*"}.match(file)
 }
 
 func hasKeyFileName(file string) bool { return filepath.Ext(file) == "" || keyFileNames.match(file) }
 
-// containsKey applies IsPrivateKey to a file of up to limit bytes. With an empty name, only its content counts.
-func containsKey(file, name string, limit int64) bool {
+// containsKey applies IsPrivateKey to a file of up to limit bytes.
+func containsKey(file string, limit int64) bool {
 	content, ok := readRegular(file, limit)
-	return ok && IsPrivateKey(name, content)
+	return ok && IsPrivateKey(file, content)
 }
 
 func readRegular(file string, limit int64) (content []byte, ok bool) {
