@@ -1,4 +1,6 @@
 // Package gitignore matches paths against rules in the syntax of .gitignore. It does no I/O.
+//
+// Names are compared in Unicode NFC, because macOS often stores decomposed names, and editors write composed ones.
 package gitignore
 
 import (
@@ -7,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/bmatcuk/doublestar/v4"
+	"golang.org/x/text/unicode/norm"
 )
 
 // Rules is a list of rules, in which the last match decides. The rules of nested files can be appended.
@@ -33,6 +36,7 @@ func Normalize(text string) string {
 // Parse reads the text of an ignore file. Its rules apply to paths that start with prefix, which is empty or ends with
 // a slash. If a pattern is invalid, Parse returns the other rules and an error that names file.
 func Parse(file, prefix, text string) (rules Rules, err error) {
+	prefix, text = norm.NFC.String(prefix), norm.NFC.String(text)
 	literalBraces := strings.NewReplacer("{", `\{`, "}", `\}`)
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimRight(line, " \t\r")
@@ -59,6 +63,7 @@ func Parse(file, prefix, text string) (rules Rules, err error) {
 
 // Match reports whether a path is ignored, and whether any rule matched it. It does not test the path's parents.
 func (rules Rules) Match(path string, isDir bool) (ignored, matched bool) {
+	path = norm.NFC.String(path)
 	for _, r := range rules {
 		if r.matches(path, isDir) {
 			ignored, matched = !r.negated, true
@@ -69,6 +74,7 @@ func (rules Rules) Match(path string, isDir bool) (ignored, matched bool) {
 
 // ExceptsByName reports whether a rule with "!" spells out the last element of a path, and no later rule ignores it.
 func (rules Rules) ExceptsByName(path string, isDir bool) (excepted bool) {
+	path = norm.NFC.String(path)
 	for _, r := range rules {
 		if r.matches(path, isDir) {
 			excepted = r.negated && (excepted || r.hasLiteralName())
