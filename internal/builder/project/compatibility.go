@@ -52,3 +52,11 @@ func (p *Project) compatibilityWarnings() []string {
 	return []string{fmt.Sprintf("this project needs the defaults of release %s, so a new function is refused without compatibility = %[1]q in %s: %v",
 		p.Manifest.Compatibility, bundle.ManifestName, p.refusalOfNewDefaults)}
 }
+
+// warnAboutEarlierFunction says what a real deploy may publish, if the function's release is unknown as in a dry run.
+func (p *Project) warnAboutEarlierFunction(change *defaults.Change, files string) {
+	if p.AssumesCompatibility {
+		p.warn("a function that was created before release %s still publishes %s: to leave them out in every case, set compatibility = %[1]q in perigee.toml",
+			change.Release, files)
+	}
+}

@@ -100,7 +100,7 @@ func (p *Project) isBrowserScript(pkg packageFile, file string) bool {
 
 func (p *Project) isLoadedByIndexPage(file string) bool {
 	page, _ := strict.ReadSource(filepath.Join(p.Dir, "index.html")) // the file is optional
-	return regexp.MustCompile(`<script[^>]* src=["']?\.?/?` + regexp.QuoteMeta(filepath.ToSlash(file))).Match(page)
+	return regexp.MustCompile(`<script[^>]*\ssrc=["']?\.?/?` + regexp.QuoteMeta(filepath.ToSlash(file))).Match(page)
 }
 
 // includeByDefault lets the program read those of the paths that exist, unless the manifest has its own include list.

@@ -7,8 +7,10 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
@@ -16,13 +18,14 @@ import (
 // staticSelector selects the files that clients can request.
 func (p *Project) staticSelector() selection.Selector {
 	s := selection.For(p.realDir, p.Manifest, selection.Public|p.staticUse)
-	s.Rules = p.staticIgnoreRules
+	s.Rules, s.MayBeLegacy = p.staticIgnoreRules, p.AssumesCompatibility
 	return s
 }
 
 // privateSelector selects the files that only the program reads.
 func (p *Project) privateSelector(use selection.Use) selection.Selector {
 	s := selection.For(p.realDir, p.Manifest, use)
+	s.MayBeLegacy = p.AssumesCompatibility
 	for _, name := range p.Manifest.Include {
 		if p.choosesInclude || name == nitroPublicDir {
 			s.Named = append(s.Named, path.Clean(name))
@@ -99,5 +102,27 @@ func (p *Project) warnAboutBundledKeys(inputs []string) {
 		if !selection.IsInPackage(name) && selection.IsKeyFile(file) {
 			p.warn("%s is imported or included, so its credentials are stored unencrypted on the nodes: pass them with `perigee secret set` instead", name)
 		}
+	}
+}
+
+// warnAboutPublishedCode names the program's source files in a project whose whole directory is published. They stay,
+// because a page may load the same module.
+func (p *Project) warnAboutPublishedCode(inputs []string) {
+	if p.staticDir != "." {
+		return
+	}
+
+	selector := p.staticSelector()
+	selector.Rules += "\n/_worker.js\nnode_modules" // the first is never published, and packages are no secret
+	entries, _ := selector.List(".")                // packing reports the error
+
+	var names []string
+	for _, e := range entries {
+		if e.Reason == "" && source.IsJavaScript(e.Name) && slices.Contains(inputs, filepath.Join(p.realDir, e.Name)) {
+			names = append(names, e.Name)
+		}
+	}
+	if len(names) > 0 {
+		p.warn("the program's source code is served to every client: %s; list the files that no page loads in .assetsignore", strings.Join(names, ", "))
 	}
 }

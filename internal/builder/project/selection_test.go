@@ -234,3 +234,49 @@ func TestServerDoesNotBecomeStaticFiles(t *testing.T) {
 
 	expectPacked(t, site.with(starts("npx serve .")).with(files{"main.js": "history.listen(render)"}), "[]\nfiles[index.html main.js]")
 }
+
+func TestPythonForBrowsersIsPublished(t *testing.T) {
+	for _, page := range []string{`<py-script src="app.py">`, `<script src="/pyodide.js">`, "<script\n\tsrc=app.py>"} {
+		site := files{"vercel.json": "{}", "index.html": page, "app.py": "print(1)"}
+		expectPacked(t, site.with(thisRelease), "files[app.py index.html]")
+	}
+}
+
+func TestIgnoreRulesMatchDecomposedNames(t *testing.T) {
+	for _, file := range []string{".perigeeignore", "public/.assetsignore"} {
+		site := plainSite.with(files{file: "caf\u00e9\nthe\u0301", "public/cafe\u0301": "", "public/th\u00e9": ""})
+		expectPacked(t, site, "files[index.html]")
+	}
+}
+
+func TestSpellingsOfOutputDirectory(t *testing.T) {
+	output := func(dir string) files { return files{"vercel.json": `{"outputDirectory": "` + dir + `"}`} }
+
+	site := files{"index.html": "", "api/a.js": worker, ".gitignore": "g.csv", "g.csv": "", ".vercelignore": "v.csv", "v.csv": ""}
+	for _, dir := range []string{"./", "/"} {
+		expectPacked(t, site.with(output(dir)), "files[index.html]", "still publishes the files that Git ignores")
+		expectPacked(t, site.with(output(dir)).with(thisRelease), "files[g.csv index.html]", "served to every client: g.csv")
+	}
+
+	site = site.with(files{".perigeeignore": "/public/p.csv", "public/p.csv": "", "public/v.csv": "", "public/a.css": ""})
+	expectPacked(t, site.with(output("/public")), "files[a.css]")
+}
+
+func TestUnknownReleaseWarnsOfWhatAnEarlierFunctionPublishes(t *testing.T) {
+	site := plainSite.with(files{".perigeeignore": "*.csv\n.env", "public/a.csv": "", "public/.env": ""})
+	expectPacked(t, site, "files[index.html]", "before release 0.8 still deploys these static files: public/a.csv;")
+	expectPacked(t, site.with(files{"perigee.toml": siteKeys + "compatibility = '0.8'"}), "files[index.html]", "!a.csv")
+
+	app := files{"vercel.json": "{}", "index.html": "", "package.json": honoPackage, "index.js": worker}
+	expectPacked(t, app, "files[]", "still publishes the files beside index.html")
+}
+
+func TestPublishedSourceCodeAndLocalFilesAreNamed(t *testing.T) {
+	site := files{"index.html": "", "page.js": "", "api/a.js": "import '../db.js';" + worker, "db.js": "globalThis.password = 1"}
+	expectPacked(t, site, "source code is served to every client: db.js;")
+	expectPacked(t, site.with(files{".assetsignore": "db.js"}), "files[index.html page.js]", "!source code is served")
+	expectPacked(t, site.with(files{"wrangler.toml": "main = 'api/a.js'\nassets.directory = './'"}), "every client: api/a.js, db.js;")
+
+	builds := files{"vercel.json": `{"builds": [{"src": "**", "use": "@vercel/static"}]}`, ".gitignore": "g.csv", "g.csv": ""}
+	expectPacked(t, builds, "served to every client: g.csv")
+}

@@ -130,8 +130,8 @@ func (p *Project) detectVercel() error {
 	m := p.Manifest
 	m.Name, m.Build = cmp.Or(m.Name, toDNSLabel(c.Name)), cmp.Or(m.Build, c.BuildCommand)
 	p.includeByDefault("views", "templates")
-	if p.staticDir == "." && m.Files == "" && len(c.Builds) == 0 {
-		p.withholdGitignoredFiles()
+	if p.staticDir == "." && m.Files == "" {
+		p.withholdGitignoredFiles(c)
 	}
 	return p.applyVercelSettings(c)
 }
@@ -263,6 +263,7 @@ func isHiddenFromVercel(file string) bool {
 func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored vercelIgnore) {
 	switch p.staticDir = cmp.Or(p.staticDir, c.OutputDirectory); {
 	case p.staticDir != "":
+		p.staticDir = path.Clean("./" + p.staticDir) // a leading slash stands for the project
 	case len(c.Builds) > 0: // only the listed files are published, under their own paths
 		for _, build := range c.Builds {
 			if build.Use == "@vercel/static" {
@@ -277,6 +278,9 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored v
 		p.staticDir = "public"
 	case p.jsRuntimeConfig.Vercel["app"] != nil && defaults.ServerIsNoSite.AppliesTo(p.Manifest):
 		// The project's directory is the app's source code.
+		if exists(p.Dir, "index.html") {
+			p.warnAboutEarlierFunction(defaults.ServerIsNoSite, "the files beside index.html")
+		}
 	case exists(p.Dir, "index.html"):
 		p.staticDir = "."
 	}
@@ -295,8 +299,16 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored v
 
 // withholdGitignoredFiles handles a project whose whole directory is published. Vercel deploys it from the repository,
 // which lacks the author's local files.
-func (p *Project) withholdGitignoredFiles() {
-	if p.Manifest.Build == "" && defaults.VercelLayouts.AppliesTo(p.Manifest) {
+func (p *Project) withholdGitignoredFiles(c vercelFile) {
+	change := defaults.VercelLayouts
+	if c.OutputDirectory != "" && c.OutputDirectory != "." {
+		change = defaults.IgnoredFiles // release 0.7 did not recognize other spellings, such as "./"
+	}
+
+	if p.Manifest.Build == "" && len(c.Builds) == 0 && change.AppliesTo(p.Manifest) {
+		if change == defaults.IgnoredFiles {
+			p.warnAboutEarlierFunction(change, "the files that Git ignores")
+		}
 		p.staticUse = selection.Tracked
 		return
 	}

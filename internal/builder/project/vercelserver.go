@@ -22,6 +22,8 @@ var (
 	previewCommandPattern = regexp.MustCompile(`(^|[&;]\s*)((npx|-y|cross-env|\w+=\S*)\s+)*(vite|react-scripts|craco|react-app-rewired|parcel|` +
 		`webpack(-dev-server)?|eleventy|serve|(http|live|lite)-server|browser-sync|vercel dev|python3? -m http\.server)(\s[^&;]*)?$`)
 
+	browserPythonPattern = regexp.MustCompile(`(?i)<py-script|\b(src=|from |import\()["']?[^\s>]*(pyscript|pyodide|stlite|brython)`)
+
 	foreignServerFiles = []string{"server.py", "app.py", "server.go", "server.rb", "config.ru", "index.php", "Procfile"}
 )
 
@@ -73,8 +75,10 @@ func (p *Project) findServerFile(pkg packageFile, functions []string) string {
 		}
 	}
 
+	page, _ := strict.ReadSource(filepath.Join(p.Dir, "index.html")) // the file is optional
 	for _, file := range foreignServerFiles {
-		if exists(p.Dir, file) && !p.isLoadedByIndexPage(file) {
+		runsInBrowser := file == "app.py" && browserPythonPattern.Match(page)
+		if exists(p.Dir, file) && !runsInBrowser && !p.isLoadedByIndexPage(file) {
 			return file
 		}
 	}

@@ -23,6 +23,9 @@ type Selector struct {
 	Named  []string // clean paths that the manifest lists, which .perigeeignore and .gitignore do not hide
 	Rules  string   // ignore rules that follow those of .assetsignore, such as a platform's private files
 
+	// MayBeLegacy says that the function's release is unknown, as in a dry run of a project that names none.
+	MayBeLegacy bool
+
 	// Module is the code of a function that may only read its Public files. With Legacy, it keeps the keys that it names.
 	Module []byte
 
@@ -67,6 +70,8 @@ type Entry struct {
 	Reason    string // why it is left out; "" if it is packed
 	Concern   string // why it would be left out, if it is packed only because of Selector.Legacy
 	Requested bool   // the manifest or a rule with "!" asks for it
+
+	packedIfLegacy bool // it is left out only because the newest defaults are assumed
 }
 
 // For returns the selector of a function whose project is in dir.
@@ -81,6 +86,13 @@ func (s Selector) is(flags Use) bool { return s.Use&flags != 0 }
 func (s Selector) Decide(file, name string, info fs.FileInfo) Entry {
 	e := Entry{Name: name, Size: info.Size(), Mode: info.Mode()}
 	e.Reason, e.Requested = s.reason(file, name, info)
+
+	if s.MayBeLegacy && e.Reason != "" {
+		legacy := s
+		legacy.Legacy = true
+		reason, _ := legacy.reason(file, name, info)
+		e.packedIfLegacy = reason == ""
+	}
 
 	if s.Legacy && e.Reason == "" {
 		s.Legacy = false

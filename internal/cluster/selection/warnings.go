@@ -41,7 +41,23 @@ func (s Selector) Warnings(entries []Entry) (warnings []string) {
 	if s.is(Public) && !hasContent && len(byReason[Ignored]) > 0 {
 		warnings = append(warnings, IgnoreFile+" hides all static files: remove the lines for those that clients need")
 	}
-	return append(warnings, s.LegacyWarnings(entries)...)
+	return slices.Concat(warnings, assumptionWarnings(subject, entries), s.LegacyWarnings(entries))
+}
+
+// assumptionWarnings names the files that a dry run leaves out, but a real deploy may not.
+func assumptionWarnings(subject string, entries []Entry) []string {
+	var list []string
+	for _, e := range entries {
+		if e.packedIfLegacy {
+			list = append(list, e.Name)
+		}
+	}
+	if len(list) == 0 {
+		return nil
+	}
+
+	return []string{fmt.Sprintf("a function that was created before release %s still deploys these %s: %s; "+
+		"to leave them out in every case, set compatibility = %[1]q in perigee.toml", defaults.IgnoredFiles.Release, subject, join(list))}
 }
 
 // LegacyWarnings is the part of Warnings that names the files which a new function would leave out.
