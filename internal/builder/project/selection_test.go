@@ -249,6 +249,23 @@ func TestIgnoreRulesMatchDecomposedNames(t *testing.T) {
 	}
 }
 
+func TestIgnoreRulesAcceptPathsFromShells(t *testing.T) {
+	site := plainSite.with(files{"public/drafts/a.csv": ""})
+	for _, rule := range []string{"./public/drafts/a.csv", `public\drafts\a.csv`, `.\public\drafts`} {
+		expectPacked(t, site.with(files{".perigeeignore": rule}), "files[index.html]")
+	}
+	expectPacked(t, site.with(files{"public/.assetsignore": "./drafts"}), "files[index.html]")
+}
+
+func TestKeysInYAMLAndRailsKeysAreWithheld(t *testing.T) {
+	site := plainSite.with(files{
+		"public/master.key":   strings.Repeat("0f", 16),
+		"public/secrets.yml":  "key: |\n  -----BEGIN PRIVATE KEY-----\n  " + strings.Repeat("A", 64),
+		"public/openapi.yaml": "openapi: 3.1.0",
+	})
+	expectPacked(t, site, "files[index.html openapi.yaml]", "master.key", "secrets.yml")
+}
+
 func TestSpellingsOfOutputDirectory(t *testing.T) {
 	output := func(dir string) files { return files{"vercel.json": `{"outputDirectory": "` + dir + `"}`} }
 

@@ -20,7 +20,8 @@ var (
 	reservedNames patterns = strings.Fields(`.env .env.* .dev.vars .dev.vars.* .netrc .npmrc .pypirc .htpasswd .git-credentials
 		.ssh .gnupg .aws .azure .kube .docker`)
 
-	keyStoreNames patterns = strings.Fields(`.envrc .pgpass local.settings.json *.p12 *.pfx *.jks *.keystore *.ppk *.tfstate *.tfstate.*backup *.tfstate.json`)
+	keyStoreNames patterns = strings.Fields(`.envrc .pgpass local.settings.json master.key
+		*.p12 *.pfx *.jks *.keystore *.ppk *.tfstate *.tfstate.*backup *.tfstate.json`)
 
 	// Examples and textures have these names too.
 	variableNames patterns = strings.Fields(`*.env .env-* .env_*`)
@@ -30,7 +31,7 @@ var (
 	keyFileNames patterns = strings.Fields(`*.key *.pem *.der *.p8 *.asc *.json *.txt *.bak *.old`)
 
 	// So are these, except in an image, whose programs read them.
-	otherKeyFileNames patterns = strings.Fields(`*.crt *.cer *.ovpn *.priv *.pk8 .*`)
+	otherKeyFileNames patterns = strings.Fields(`*.crt *.cer *.ovpn *.priv *.pk8 *.yaml *.yml .*`)
 
 	// copyMarkPattern matches what editors, file managers and people add to the name of a copy.
 	copyMarkPattern = regexp.MustCompile(`(?i)^#|([~#]|\.(bak|old|orig|backup|save)| copy( \d+)?)+$`)

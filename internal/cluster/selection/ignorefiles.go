@@ -67,11 +67,11 @@ func (s Selector) Enter(dir, name string) (Selector, error) {
 		s.gitRules = slices.Concat(s.gitRules, s.readGitRules(dir, ".gitignore"))
 	}
 	if s.is(Guessed|Tracked) && !s.is(Python) {
-		rules, _ := readRules(filepath.Join(dir, ".vercelignore"), name) // loading a Vercel project reports the error
+		rules, _ := s.readRules(filepath.Join(dir, ".vercelignore"), name) // loading a Vercel project reports the error
 		s.deployRules = slices.Concat(s.deployRules, rules)
 	}
 
-	rules, err := readRules(filepath.Join(dir, IgnoreFile), name)
+	rules, err := s.readRules(filepath.Join(dir, IgnoreFile), name)
 	s.deployRules = slices.Concat(s.deployRules, rules)
 	if s.Legacy && !s.is(Python|Image) {
 		return s, nil // earlier releases deployed such a function in spite of an invalid file
@@ -86,12 +86,18 @@ func (s Selector) Under(dir string) Selector {
 }
 
 // readRules reads an optional ignore file, whose rules apply below dir.
-func readRules(file, dir string) (gitignore.Rules, error) {
-	text, err := strict.ReadThirdPartyConfig(file)
+func (s Selector) readRules(file, dir string) (gitignore.Rules, error) {
+	content, err := strict.ReadThirdPartyConfig(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	return gitignore.Parse(file, prefixOf(dir), gitignore.Normalize(string(text)))
+
+	// An earlier program may read a file that its author only tried to ignore.
+	text := gitignore.Normalize(string(content))
+	if s.is(Public) || !s.Legacy {
+		text = gitignore.NormalizePaths(text)
+	}
+	return gitignore.Parse(file, prefixOf(dir), text)
 }
 
 // prefixOf returns the start of all paths below dir.
@@ -135,7 +141,7 @@ func (s Selector) readAssetRules(top string) (assetRules, error) {
 		errs = append(errs, err)
 		return rules
 	}
-	own := parse(gitignore.Normalize(string(content)))
+	own := parse(gitignore.NormalizePaths(gitignore.Normalize(string(content))))
 	all := slices.Concat(parse("/"+assetsIgnoreFile), own, parse(s.Rules))
 	return assetRules{own, all}, errors.Join(errs...)
 }

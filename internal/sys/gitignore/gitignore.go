@@ -25,12 +25,20 @@ var (
 	lineEnds          = strings.NewReplacer("[\r]", "[\r]", "\r\n", "\n", "\r", "\n")
 	tabCommentPattern = regexp.MustCompile(`\t *#.*`)
 	escapePattern     = regexp.MustCompile(`\\.`)
+
+	currentDirPattern       = regexp.MustCompile(`(?m)^\./`)
+	windowsSeparatorPattern = regexp.MustCompile(`\\([\pL\pN_])`) // these characters never need an escape
 )
 
 // Normalize converts CR line ends and removes comments after a tab. Git takes both for parts of a name, so such a rule
 // would silently match nothing.
 func Normalize(text string) string {
 	return tabCommentPattern.ReplaceAllString(lineEnds.Replace(text), "")
+}
+
+// NormalizePaths converts paths as a shell prints them, such as ./dir/file and dir\file. In Git, they match nothing.
+func NormalizePaths(text string) string {
+	return currentDirPattern.ReplaceAllString(windowsSeparatorPattern.ReplaceAllString(text, "/$1"), "/")
 }
 
 // Parse reads the text of an ignore file. Its rules apply to paths that start with prefix, which is empty or ends with
