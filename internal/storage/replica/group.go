@@ -52,7 +52,7 @@ type Group struct {
 	signal      chan struct{} // has a value when there are tasks
 	done        chan struct{} // closed when the replica has stopped
 	unwatchHost func() bool   // cancels the task that stops the replica with its Host
-	// replaced is closed and renewed when another leader is elected while the goroutine is stalled.
+	// replaced is closed when another leader is elected while the goroutine is stalled, and renewed when that runs again.
 	replaced atomic.Pointer[chan struct{}]
 
 	mu      sync.Mutex // guards the fields below

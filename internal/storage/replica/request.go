@@ -79,6 +79,9 @@ func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, er
 		return store.Result{}, fmt.Errorf("%w: it has %d bytes, but the limit is %d", ErrInvalidCommand, len(data), store.MaxCommandBytes)
 	}
 
+	if g.isReplaced() {
+		return store.Result{}, ErrNotProposed
+	}
 	g.enqueue(func() {
 		refusesWrites := !g.isLeader() || g.holdsWrites || g.isUnverified()
 		wrongTerm := term != 0 && term != g.leaderTerm

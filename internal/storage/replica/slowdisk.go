@@ -65,14 +65,40 @@ func (g *Group) noticeLeaderWhileStalled(from perigee.NodeID, e envelope) {
 		return // the goroutine is running again
 	}
 	g.signalLeaderChange()
-	close(*g.replaced.Swap(new(make(chan struct{}))))
+	g.setReplaced(true)
 	g.host.cfg.Changed(g.name)
 
 	// The status is the goroutine's own again once it has handled the message, even if it rejects it.
 	g.enqueue(func() {
+		g.setReplaced(false)
 		if g.node != nil {
 			g.guarded(g.advance)
 		}
 		g.publish()
 	})
+}
+
+// setReplaced starts or stops turning requests away. Waking those that wait is not enough, because a read whose vote or lease
+// has failed goes on to a Barrier.
+func (g *Group) setReplaced(replaced bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if replaced == g.isReplaced() {
+		return
+	}
+
+	if replaced {
+		close(*g.replaced.Load())
+	} else {
+		g.replaced.Store(new(make(chan struct{})))
+	}
+}
+
+func (g *Group) isReplaced() bool {
+	select {
+	case <-*g.replaced.Load():
+		return true
+	default:
+		return false
+	}
 }
