@@ -54,6 +54,7 @@ func (c *consumer) deliver(ctx, runnerCtx context.Context, r deliveryRequest) {
 		}
 	}
 	limit, after := cmp.Or(r.Trigger.Retry, perigee.DefaultRetry), retryAfter(a.Header())
+	c.noteResponse(r, status, after)
 	if !succeeded && len(r.messages) > 1 {
 		limit = max(limit, 1) // any message may be the cause, so each gets an attempt of its own
 	}

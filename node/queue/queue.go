@@ -68,6 +68,7 @@ type Runner struct {
 	deadLetterKeys            map[queueID][]string // keys of recent dead letters; the slices are append-only
 	messageKeysWithoutTrigger map[queueID][]string // keys of recent messages that no trigger receives; also append-only
 	progress                  map[queueID]progress
+	failureStreaks            map[queueID]failureStreak
 }
 
 // New returns a Runner. It starts nothing.
@@ -80,6 +81,7 @@ func New(c Config) *Runner {
 		log:                       cmp.Or(c.Logger, slog.Default()),
 		led:                       group.LedTracker{Self: c.Self, Led: c.Led},
 		progress:                  map[queueID]progress{},
+		failureStreaks:            map[queueID]failureStreak{},
 		deadLetterKeys:            map[queueID][]string{},
 		messageKeysWithoutTrigger: map[queueID][]string{},
 	}

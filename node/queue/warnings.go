@@ -29,6 +29,7 @@ func (r *Runner) clearWarnings(j queueID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.progress, j)
+	delete(r.failureStreaks, j)
 	delete(r.deadLetterKeys, j)
 	delete(r.messageKeysWithoutTrigger, j)
 }
@@ -47,12 +48,12 @@ func (r *Runner) Worries() (out []string) {
 	return out
 }
 
-// Warnings returns a warning for each queue on this node that is behind, has dead letters, or has messages that no
+// Warnings returns a warning for each queue on this node that is failing or behind, has dead letters, or has messages that no
 // trigger receives.
 func (r *Runner) Warnings() (out []Warning) {
 	ctx, cancel := context.WithTimeout(group.WithLoopProof(context.Background()), warningCheckTimeout)
 	defer cancel()
-	out = r.backlogWarnings(ctx)
+	out = append(r.failureWarnings(), r.backlogWarnings(ctx)...)
 	for _, j := range r.queuesWithUndeliveredMessages(ctx, r.deadLetterKeys) {
 		out = append(out, Warning{j.function, fmt.Sprintf("queue %[2]s of %[1]s has dead letters: inspect them with `perigee queue peek %[1]s %[2]s --dead`, and redeliver them with `perigee queue retry %[1]s %[2]s`", j.function, j.queueName)})
 	}
