@@ -40,6 +40,12 @@ func streams(result outcome.Kind, seconds float64) ending {
 	}
 }
 
+func timesOutInBody(r *rand.Rand) failures.Request {
+	request := streams(outcome.BrokenOff, 30)(r)
+	request.TimedOut = true
+	return request
+}
+
 func sometimes(share float64, then, otherwise ending) ending {
 	return func(r *rand.Rand) failures.Request {
 		if r.Float64() < share {
@@ -121,6 +127,7 @@ func TestSufferingIsReportedWithinTwoMinutes(t *testing.T) {
 		"a crawler fills the table":     {append(rare("POST /checkout", nil, throws), visits{"GET /NAME/NAME", 20, ok, ok}), "warning route_errors", "/checkout"},
 
 		"responses break off":     {rare("POST /chat", ok, streams(outcome.BrokenOff, 1)), "warning responses_broken", "--status error"},
+		"pages time out halfway":  {rare("GET /account", ok, timesOutInBody), "warning responses_broken", "/account"},
 		"the site hangs":          {[]visits{{"GET /", 1, ok, hangs}}, "warning requests_abandoned", "--min-duration 2.5s"},
 		"one route hangs":         {rare("POST /login", ok, hangs), "warning requests_abandoned", "/login"},
 		"a slow route hangs":      {rare("GET /report", responds(200, 3), leavesAfter(30)), "warning requests_abandoned", "/report"},
@@ -166,6 +173,7 @@ func TestHarmlessVisitsRaiseNoWarning(t *testing.T) {
 		"long polls that clients renew":    {"GET /poll", 20, sometimes(.85, leavesAfter(25), responds(200, 12)), true},
 		"long polls with a backlog":        {"GET /poll", 5, sometimes(.5, leavesAfter(25), ok), true},
 		"long polls without any news":      {"GET /poll/NAME", 20, leavesAfter(25), true},
+		"quiet streams that time out":      {"GET /events", 1, timesOutInBody, true},
 		"tabs that close on a stream":      {"GET /events", 2, streams(outcome.Canceled, 40), false},
 		"tabs that close while loading":    {"GET /about", 5, leavesAfter(.01), false},
 		"canceled searches":                {"GET /search", 5, sometimes(.9, leavesAfter(.3), responds(200, .5)), false},
@@ -184,6 +192,14 @@ func TestHarmlessVisitsRaiseNoWarning(t *testing.T) {
 				t.Errorf("%s, seed %d: %v", name, seed, hints)
 			}
 		}
+	}
+}
+
+func TestNewSlowRouteIsNoSlowdown(t *testing.T) {
+	ok := responds(200, .01)
+	polls := watchVisits(0, 2*time.Minute, visits{"GET /", 4, ok, ok}, visits{"GET /report", .1, nil, responds(200, 8)})
+	if got := slices.Concat(polls...); len(got) > 0 {
+		t.Error(got[0])
 	}
 }
 

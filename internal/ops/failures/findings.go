@@ -25,7 +25,7 @@ type rule struct {
 
 var rules = []rule{
 	{symptoms: []Symptom{Failed}, minSlots: minSlots, hint: 0.1, warn: 0.5},
-	{symptoms: []Symptom{BrokenOff}, minSlots: 1, hint: MaxShare, warn: 0.25},
+	{symptoms: []Symptom{BrokenOff, TimedOut}, minSlots: 1, hint: MaxShare, warn: 0.25},
 	{symptoms: []Symptom{GaveUp, Unanswered}, minSlots: minSlots, hint: 0.15, warn: 0.75},
 	{symptoms: []Symptom{Slow}, minSlots: minSlots, hint: 0.5},
 	{symptoms: []Symptom{Limited}, minSlots: minSlots, hint: 0.25},

@@ -115,6 +115,11 @@ func (f *functionRoutes) findOrAdd(name []byte, limit int) *route {
 }
 
 func (c *route) add(r *Request, symptom Symptom, slot int64) {
+	// A new route may be slower than the others without being slower than usual.
+	if symptom == Slow && !c.baseline.known {
+		symptom = None
+	}
+
 	c.advance(slot)
 	c.Slots[c.slot-slot][symptom]++
 	if symptom != None && r.Ended.After(c.LastSymptom) {

@@ -23,6 +23,7 @@ const (
 	Limited            // status 429
 	Rejected           // another 4xx, on a route that rarely has one
 	Redirected         // a redirect, on a route that rarely has one
+	TimedOut           // the timeout ended a response that had begun, but the route may be a quiet stream
 	numSymptoms
 )
 
@@ -59,6 +60,7 @@ type Request struct {
 	Ended            time.Time
 	Wait, Duration   time.Duration // until the response began, and until it ended
 	Untimed          bool          // a cold start or the cache has decided the duration
+	TimedOut         bool          // the function's timeout has ended it
 }
 
 func (r *Request) isRejected() bool { return r.Status/100 == 4 && !r.Outcome.ClientLeft() }
@@ -66,6 +68,8 @@ func (r *Request) isRejected() bool { return r.Status/100 == 4 && !r.Outcome.Cli
 func (r *Request) isRedirected() bool { return r.Status/100 == 3 && r.Status != http.StatusNotModified }
 
 func (r *Request) leftLate() bool { return r.Outcome.ClientLeft() && r.Duration >= MinGiveUpWait }
+
+func (r *Request) timedOutInBody() bool { return r.Outcome == outcome.BrokenOff && r.TimedOut }
 
 // baseline is what is normal for a route on one gateway. Only responses complete a batch, so a total outage never becomes
 // normal.
@@ -93,6 +97,8 @@ func (b *baseline) symptomOf(r *Request, own bool) Symptom {
 	switch {
 	case r.Outcome == outcome.Failed:
 		return Failed
+	case r.timedOutInBody() && !isRare(b.left):
+		return TimedOut
 	case r.Outcome == outcome.BrokenOff:
 		return BrokenOff
 	case r.Status == http.StatusTooManyRequests:
@@ -179,7 +185,7 @@ func (n *batch) meanWait() time.Duration { return n.wait / time.Duration(max(n.t
 func (n *batch) add(r *Request) {
 	n.requests++
 	switch {
-	case r.leftLate():
+	case r.leftLate(), r.timedOutInBody(): // the two ways in which a stream ends
 		n.left++
 	case r.isRejected():
 		n.rejected++

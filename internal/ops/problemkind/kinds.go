@@ -203,7 +203,7 @@ var All = []Kind{
 	{
 		Name:        "responses_broken",
 		Severity:    "warning or info",
-		Description: "More than a quarter of the responses of a route or function break off after their header. It is a hint from 5 %, and for a short burst.",
+		Description: "More than a quarter of the responses of a route or function break off after their header. It is a hint from 5 %, for a short burst, and if `limits.timeout` ends what may be a quiet stream.",
 		QuotesGuest: true,
 		Headline:    Headline{"responses of %s break off", "responses of %d functions break off"},
 	},
@@ -371,7 +371,7 @@ var All = []Kind{
 	{
 		Name:        "queue",
 		Severity:    "warning",
-		Description: "A queue has dead letters, or messages without a trigger. Or it is behind: at least 10 messages wait, and the next one has been due for a minute.",
+		Description: "A queue has dead letters, or messages without a trigger. Or it is behind: at least 10 messages wait, and the next one has been due for a minute. Or the deliveries of at least 5 new messages have failed over 30 seconds, and none has succeeded since.",
 		AlsoAlerts:  []string{"PerigeeQueueDeadLetters"},
 	},
 	{

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/internal/ops/failures"
@@ -43,6 +44,7 @@ func (r *Recorder) countRouteLocked(s *request) {
 		Wait:     s.Wait,
 		Duration: s.Duration,
 		Untimed:  s.ColdStart || s.CacheHit,
+		TimedOut: s.Failure != nil && s.Failure.Cause == string(edgeproxy.FaultDeadline),
 	}
 	if s.Status == http.StatusSwitchingProtocols {
 		counted.Ended = time.Now() // the duration covers only the handshake
