@@ -25,6 +25,10 @@ const (
 	dataFrameRefund       = 4 * baseFrameCost     // refund for sending a DATA frame, which causes two window updates
 	maxFrameBudget        = 16 * frameBudgetBurst // maximum balance; large because window updates arrive late
 	smallDataFrameBytes   = 1 << 10
+
+	// A large DATA frame is refunded again for each such part. Clients update their windows as they read it, and Go's does so
+	// for every 4 KiB.
+	dataRefundBytes = 8 << 10
 )
 
 var errFrameBudgetExhausted = errors.New("the client sent too many HTTP/2 frames for its number of requests")
@@ -115,7 +119,7 @@ func (c *frameBudgetConn) Write(p []byte) (int, error) {
 		case f.Type == http2.FrameHeaders:
 			back += headersFrameRefund
 		case f.Type == http2.FrameData && f.Length > 0:
-			back += dataFrameRefund
+			back += dataFrameRefund * (1 + int(f.Length)/dataRefundBytes)
 		}
 	})
 	c.budget.Refund(back)

@@ -1,6 +1,8 @@
 package conn
 
 import (
+	"io"
+	"net"
 	"testing"
 	"time"
 
@@ -19,6 +21,26 @@ func TestHTTP2FrameRateLimitRefillsOverTime(t *testing.T) {
 	}
 	equal(t, "a hoard", l.tokens.Load() > maxFrameBudget+frameBudgetBurst, false)
 	(*FrameBudget)(nil).Refund(1)
+}
+
+func TestClientMayReadLargeFramesInSmallPieces(t *testing.T) {
+	const frameBytes, readBytes, updatesPerRead = 64 << 10, 4 << 10, 2
+	server, client := net.Pipe()
+	go io.Copy(io.Discard, client)
+	var budget FrameBudget
+	limited := NewBudgetConn(server, time.Minute, &budget, func() {}, true)
+	defer limited.Close()
+
+	framer := http2.NewFramer(limited, nil)
+	update := frameCost(http2.FrameHeader{Type: http2.FrameWindowUpdate})
+	for sent := range 100 {
+		if err := framer.WriteData(1, false, make([]byte, frameBytes)); err != nil {
+			t.Fatal(err)
+		}
+		if !budget.spend(frameBytes / readBytes * updatesPerRead * update) {
+			t.Fatalf("the window updates for frame %d exhausted the budget", sent)
+		}
+	}
 }
 
 func TestFrameScannerFindsSameFramesAtAnyChunkSize(t *testing.T) {
