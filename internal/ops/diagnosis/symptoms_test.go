@@ -130,7 +130,8 @@ func TestSufferingIsReportedWithinTwoMinutes(t *testing.T) {
 		"pages time out halfway":  {rare("GET /account", ok, timesOutInBody), "warning responses_broken", "/account"},
 		"the site hangs":          {[]visits{{"GET /", 1, ok, hangs}}, "warning requests_abandoned", "--min-duration 2.5s"},
 		"one route hangs":         {rare("POST /login", ok, hangs), "warning requests_abandoned", "/login"},
-		"a slow route hangs":      {rare("GET /report", responds(200, 3), leavesAfter(30)), "warning requests_abandoned", "/report"},
+		"a slow route hangs":      {rare("GET /report", responds(200, 3), leavesAfter(30)), "info requests_abandoned", "/report"},
+		"a slow site hangs":       {[]visits{{"GET /NAME", 1, responds(200, 2), hangs}}, "warning requests_abandoned", ""},
 		"a new site hangs":        {[]visits{{"GET /NAME", 1, nil, hangs}}, "warning requests_abandoned", ""},
 		"a new route hangs":       {rare("POST /login", nil, hangs), "info requests_abandoned", "/login"},
 		"a third of a pool hangs": {[]visits{{"GET /", 3, ok, sometimes(.33, hangs, ok)}}, "info requests_abandoned", ""},
@@ -191,6 +192,15 @@ func TestHarmlessVisitsRaiseNoWarning(t *testing.T) {
 			if hints := polls[len(polls)-1]; len(hints) > 0 && !c.mayHint {
 				t.Errorf("%s, seed %d: %v", name, seed, hints)
 			}
+		}
+	}
+}
+
+func TestLongPollThatRunsOutOfNewsIsNoWarning(t *testing.T) {
+	polls := watchVisits(0, 5*time.Minute, visits{"GET /poll", 1, responds(200, 4), leavesAfter(25)})
+	for _, problem := range slices.Concat(polls...) {
+		if problem.Severity != admin.SeverityInfo {
+			t.Fatal(problem)
 		}
 	}
 }

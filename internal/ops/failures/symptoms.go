@@ -40,6 +40,8 @@ const (
 	giveUpFactor = 2
 	// MinGiveUpWait is longer than a search box waits for the next key, and shorter than common timeouts.
 	MinGiveUpWait = 2500 * time.Millisecond
+	// A route that usually waits this long may be a long poll. Without news, that looks exactly like a hang.
+	minPollWait = time.Second
 
 	// rareShare is the share of a route's requests below which an ending is unusual.
 	rareShare = 0.2
@@ -125,6 +127,8 @@ func (b *baseline) symptomOfLeaving(r *Request, own bool) Symptom {
 	case !own, b.left >= rareShare:
 		return None
 	case overdue && r.Wait < slowFactor*b.latestWait(): // the route still responds after similar waits
+		return Unanswered
+	case overdue && b.wait >= minPollWait:
 		return Unanswered
 	case overdue:
 		return GaveUp
