@@ -119,7 +119,7 @@ func (v *requestState) logIn(m *perigee.Manifest, client netip.Addr) *errorRespo
 // functionLogin checks credentials against the password of one function.
 type functionLogin struct {
 	function string
-	owner    string // of the secret, which previews may share
+	owner    string // the owner of the secret, which previews may share
 	secret   *perigee.Secret
 	digest   []byte
 }

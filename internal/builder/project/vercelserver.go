@@ -43,7 +43,8 @@ func (p *Project) checkVercelServer(c vercelFile, pkg packageFile, functions []s
 
 	server := cmp.Or(file, pkg.serverCommand())
 	choosesFiles := p.Manifest.Files != "" || c.OutputDirectory != ""
-	if server == "" || choosesFiles || app != "" || (len(functions) > 0 && file == "") {
+	runsItsCode := app != "" || (len(functions) > 0 && file == "")
+	if server == "" || choosesFiles || runsItsCode {
 		return nil
 	}
 

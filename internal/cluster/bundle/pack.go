@@ -60,7 +60,7 @@ type Contents struct {
 	Wasm    []byte            // the module, used instead of its file
 
 	Selector  selection.Selector // chooses among the files in Manifest.Files
-	StaticDir string             // that directory, relative to Selector.Dir
+	StaticDir string             // the directory of the static files, relative to Selector.Dir
 	RuleFiles map[string][]byte  // used instead of the static files with these names
 }
 

@@ -25,7 +25,7 @@ const minAbandonedWait = 900 * time.Millisecond
 
 // Facts describes the end of a request.
 type Facts struct {
-	Status      int           // of the response; 0 if none has begun
+	Status      int           // 0 if no response has begun
 	FromGateway bool          // the gateway has generated that response
 	Interrupted bool          // an error kept the function from completing its response
 	ClientLeft  bool          // the client disconnected, or stopped reading or sending

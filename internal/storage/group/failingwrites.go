@@ -39,7 +39,7 @@ type StoreName struct {
 type FailingStore struct {
 	StoreName
 	Failed, Writes int
-	Cause          string // of the last failure; it may quote a key
+	Cause          string // the last error, which may quote a key
 	Since          time.Time
 }
 
