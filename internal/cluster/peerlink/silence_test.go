@@ -145,7 +145,15 @@ func TestPacketsFromBeforeCrashDoNotDelayFailover(t *testing.T) {
 		a, _ := w.start("a")
 		w.start("b")
 		hopCode(t, a, "b")
-		go hopCode(t, a, "b")
+		earlier := request(t, "GET", "http://f/", "")
+		go func() {
+			resp, err := a.RoundTripHop("b", earlier)
+			if err != nil {
+				t.Errorf("the request before the crash: %v", err)
+				return
+			}
+			resp.Body.Close()
+		}()
 		time.Sleep(oneWay + 5*ms) // the response is on its way
 
 		w.cut("a", "b")
