@@ -109,6 +109,7 @@ type exchangeWriter struct {
 	resp     *http.Response
 	body     *io.PipeReader
 	pipe     *io.PipeWriter
+	trailer  http.Header // set before pipe is closed
 
 	mu       sync.Mutex
 	last     perigee.Load
@@ -190,9 +191,7 @@ func (x *exchangeWriter) end(err error) {
 			}
 		}
 		if len(trailer) > 0 {
-			x.mu.Lock()
-			x.resp.Trailer = trailer
-			x.mu.Unlock()
+			x.trailer = trailer
 		}
 	}
 	x.pipe.Close()
@@ -204,7 +203,14 @@ type exchangeBody struct {
 	cancel context.CancelFunc
 }
 
-func (b *exchangeBody) Read(p []byte) (int, error) { return b.x.body.Read(p) }
+// Read sets the response's trailer at the end of the body, on the reader's goroutine.
+func (b *exchangeBody) Read(p []byte) (int, error) {
+	n, err := b.x.body.Read(p)
+	if err == io.EOF && b.x.trailer != nil {
+		b.x.resp.Trailer = b.x.trailer
+	}
+	return n, err
+}
 
 func (b *exchangeBody) Close() error {
 	b.cancel()
