@@ -33,6 +33,12 @@ func (x *clientStream) skipPacketsInFlight(seen uint64, sent time.Time) uint64 {
 func (x *clientStream) peekUntil(deadline time.Time) (timedOut bool) {
 	_ = x.stream.SetReadDeadline(deadline) // never fails
 	_, err := x.frames.br.Peek(1)
+
+	// A read can return data together with the timeout. The buffer would keep that error, and return it in the middle of the
+	// response. Asking for more than it holds takes the error out, and cannot block after the deadline.
+	if err == nil && !time.Now().Before(deadline) {
+		_, _ = x.frames.br.Peek(x.frames.br.Buffered() + 1)
+	}
 	return errors.Is(err, os.ErrDeadlineExceeded)
 }
 
