@@ -25,6 +25,7 @@ import (
 // The end-to-end scripts run the real program as separate processes on loopback addresses.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "admit" { // a test has started this binary as its compiler process
+		os.Args = append(os.Args[:2], enginetest.CompilerArgs()...)
 		main()
 	}
 	testscript.Main(withoutLeaks{m}, map[string]func(){"perigee": mainWithUnset})

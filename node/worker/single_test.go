@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/internal/test/member"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
@@ -24,7 +25,7 @@ import (
 // TestMain lets the test binary act as the compiler process.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "admit" {
-		os.Exit(runtime.AdmitMain(os.Stdin, os.Stdout, os.Stderr, os.Args[2:]))
+		os.Exit(runtime.AdmitMain(os.Stdin, os.Stdout, os.Stderr, enginetest.CompilerArgs()))
 	}
 	os.Exit(m.Run())
 }

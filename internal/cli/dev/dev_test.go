@@ -11,6 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -83,7 +84,7 @@ func write(t *testing.T, path, text string) {
 // TestMain lets a private runtime start the test binary as its compiler process.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "admit" {
-		os.Exit(runtime.AdmitMain(os.Stdin, os.Stdout, os.Stderr, os.Args[2:]))
+		os.Exit(runtime.AdmitMain(os.Stdin, os.Stdout, os.Stderr, enginetest.CompilerArgs()))
 	}
 	goleak.VerifyTestMain(m)
 }

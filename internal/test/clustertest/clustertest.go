@@ -27,7 +27,7 @@ var CodeDir string
 // with the argument "admit", Main compiles a module instead.
 func Main(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "admit" {
-		os.Exit(runtime.AdmitMain(os.Stdin, os.Stdout, os.Stderr, os.Args[2:]))
+		os.Exit(runtime.AdmitMain(os.Stdin, os.Stdout, os.Stderr, enginetest.CompilerArgs()))
 	}
 	dir, err := os.MkdirTemp("", "perigee-code-")
 	if err != nil {

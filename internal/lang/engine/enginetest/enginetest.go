@@ -42,6 +42,12 @@ func GuestCodeDir(tempDir string) string {
 	return filepath.Join(cmp.Or(os.Getenv("PERIGEE_TEST_CODE"), tempDir), filepath.Base(os.Args[0]))
 }
 
+// CompilerArgs returns the arguments for runtime.AdmitMain in a test binary that a node has started as its compiler. They
+// keep the normal priority. At a node's low priority, parallel tests can starve the compiler until a deploy times out.
+func CompilerArgs() []string {
+	return []string{"--foreground", os.Args[len(os.Args)-1]}
+}
+
 // Python returns the Python engine. Compiling it takes minutes, so the test counts as long.
 func Python(t testing.TB) *engine.Engine {
 	t.Helper()
