@@ -91,6 +91,10 @@ type Config struct {
 	// waiting for it. If it is nil, requests do not wait for unreachable nodes.
 	Gone func(perigee.NodeID) bool
 
+	// Reconnect reports whether there is a connection to a node, and otherwise dials in the background. It must not block.
+	// If it is nil, the first request after a node's ejection waits for the dial.
+	Reconnect func(perigee.NodeID) (connected bool)
+
 	// WarmUp loads a function on this node in the background. It is called whenever a request is forwarded only because
 	// the function is cold here, and must not block. It may be nil.
 	WarmUp func(*perigee.Function)

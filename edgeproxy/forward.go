@@ -158,8 +158,8 @@ func (v *requestState) timedOutOnBody(ctx context.Context, err error) bool {
 	return exceededLimit(err, nil) == LimitTimeout || exceededLimit(context.Cause(ctx), nil) == LimitTimeout
 }
 
-// tryFirstCandidate sends the request to the first candidate, skipping nodes that another request is probing after
-// an ejection.
+// tryFirstCandidate sends the request to the first candidate, skipping ejected nodes that have no connection yet or that
+// another request is probing.
 func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []placement.Candidate, now time.Time) (perigee.NodeID, error) {
 	v.attempts++
 	v.isLastCandidate = len(candidates) == 1 || v.attempts == maxAttemptsPerRequest
@@ -172,6 +172,10 @@ func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []place
 
 		last := i == len(candidates)-1
 		tr, ok := v.proxy.peers.beginRequest(c.Node, v.revisionOn(c.Node), v.view.Observed.Nodes, now, last)
+		if tr.probesEjectedPeer && !last && !v.proxy.reconnect(c.Node) {
+			tr.done()
+			ok = false
+		}
 		if !ok {
 			candidates[i+1].Reason = placement.ReasonNext
 			continue

@@ -39,6 +39,11 @@ func (w *outageWait) pause(ctx context.Context, p *Proxy) bool {
 // mayReturn reports whether an unreachable node is still worth waiting for.
 func (p *Proxy) mayReturn(id perigee.NodeID) bool { return p.cfg.Gone != nil && !p.cfg.Gone(id) }
 
+// reconnect reports whether a request can probe an ejected node without waiting for a dial, which takes over a second to fail.
+func (p *Proxy) reconnect(id perigee.NodeID) bool {
+	return p.cfg.Reconnect == nil || p.cfg.Reconnect(id)
+}
+
 // isShortOutage reports whether an attempt did not reach a node that may return.
 func (p *Proxy) isShortOutage(err error) bool {
 	hop, ok := errors.AsType[*perigee.HopError](err)

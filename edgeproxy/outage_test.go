@@ -95,3 +95,32 @@ func TestPostThatMayHaveRunIsNotRepeatedAfterOutage(t *testing.T) {
 		equal(t, "attempts", len(hops.tried()), 1)
 	})
 }
+
+func TestEjectedNodeIsNotProbedWithoutConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		connected, attempts, hops := false, 0, newHops()
+		hops.on("syd-1", answers("far"))
+		hops.on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
+			if attempts++; !connected {
+				return refuses("lhr-1", perigee.RefusedSilent)(r)
+			}
+			return answers("near")(r)
+		})
+		p := newProxy(t, newWorld("fra-1:absent", "lhr-1", "syd-1"), "fra-1", failing(nil), hops, withoutLog, func(cfg *Config) {
+			cfg.Reconnect = func(perigee.NodeID) bool { return connected }
+		})
+		expect := func(body string, wantAttempts int) {
+			t.Helper()
+			if rec, _ := send(p, request("GET", "/", nil)); rec.Body.String() != body || attempts != wantAttempts {
+				t.Fatalf("got %q after %d attempts, want %q after %d", rec.Body, attempts, body, wantAttempts)
+			}
+		}
+
+		for range 10 {
+			expect("far", 1)
+			time.Sleep(time.Second)
+		}
+		connected = true
+		expect("near", 2)
+	})
+}

@@ -83,6 +83,9 @@ func (v *requestState) handleHopError(ctx context.Context, err error, tr *peerRe
 		err = v.body.err()
 	case errors.As(err, &hop):
 		tr.recordRejection(hop, time.Now())
+		if v.proxy.isShortOutage(hop) {
+			v.proxy.reconnect(hop.Node) // another path may then be ready when the ejection ends
+		}
 	default:
 		tr.recordFailure(time.Now())
 		err = fmt.Errorf("%w: %v", errNodeLost, err)

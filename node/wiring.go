@@ -407,6 +407,7 @@ func (n *Node) initGateway() error {
 		WithAccepted:       peerlink.WithAcceptCallback,
 		WithPatience:       peerlink.WithoutAcceptTimeout, // for the last candidate, which has no fallback
 		Gone:               n.meshLink.Gone,
+		Reconnect:          n.meshLink.Reconnect,
 		Peer:               control.PeerOf,
 		Client:             n.geoLocator.Client,
 		Measured:           n.clientLatencies.observe, // gets the round-trip times of client connections

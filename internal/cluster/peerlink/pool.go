@@ -97,13 +97,22 @@ func (l *Link) getConn(ctx context.Context, p *connPool) (*conn, error) {
 	return nil, fmt.Errorf("connect to %s: connections keep closing immediately after opening", p.key)
 }
 
+// Reconnect reports whether RoundTripHop has a connection to a peer, and otherwise dials in the background. It is for peers
+// that have failed a hop, and must not be called before the first one.
+func (l *Link) Reconnect(id perigee.NodeID) (connected bool) {
+	return l.dialInBackground(l.poolFor(poolKey{proto: protoPeer, node: id}))
+}
+
 // dialInBackground starts a dial if the pool has no live connection.
-func (l *Link) dialInBackground(p *connPool) {
+func (l *Link) dialInBackground(p *connPool) (connected bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c, _ := p.leastLoadedConn(); c == nil {
+
+	c, _ := p.leastLoadedConn()
+	if c == nil {
 		l.startDial(p)
 	}
+	return c != nil
 }
 
 // startDial dials unless the pool is already dialing or backing off. The caller must hold mu.

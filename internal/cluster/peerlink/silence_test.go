@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"os"
 	"testing"
 	"time"
 
@@ -199,4 +200,56 @@ func TestRetiredTunnelStaysOpenForItsConnections(t *testing.T) {
 	if isClosed(tunnelOf(c.quicConn).done) {
 		t.Error("the tunnel was closed under an open stream")
 	}
+}
+
+func TestReconnectDialsSilentPeerInBackground(t *testing.T) {
+	simulate(t, func(t *testing.T, w *wan) {
+		a, _ := w.start("a")
+		w.start("b")
+		hopCode(t, a, "b")
+		time.Sleep(time.Second)
+
+		w.cut("a", "b")
+		hopCode(t, a, "b")
+		w.heal()
+		if a.Reconnect("b") {
+			t.Error("the silent connection still counts")
+		}
+		time.Sleep(time.Second)
+		if !a.Reconnect("b") {
+			t.Error("no connection was dialed")
+		}
+	})
+}
+
+// expiringReader returns its data together with a timeout, as a QUIC stream does when its deadline passes between two frames.
+type expiringReader struct{ expired bool }
+
+func (r *expiringReader) Read(p []byte) (int, error) {
+	if !r.expired {
+		return copy(p, "rest"), io.EOF
+	}
+	return copy(p, "first "), os.ErrDeadlineExceeded
+}
+
+func TestTimeoutThatArrivesWithReplyDoesNotCutResponse(t *testing.T) {
+	simulate(t, func(t *testing.T, w *wan) {
+		a, _ := w.start("a")
+		w.start("b")
+		x, err := a.startForward("b", request(t, "GET", "http://f/", ""))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer x.abort(ResetNone)
+		source := &expiringReader{expired: true}
+		x.frames = newFrameReader(source)
+
+		if x.peekUntil(time.Now()) {
+			t.Error("the reply was not noticed")
+		}
+		source.expired = false
+		if got, err := io.ReadAll(x.frames.br); string(got) != "first rest" || err != nil {
+			t.Errorf("got %q, %v", got, err)
+		}
+	})
 }
