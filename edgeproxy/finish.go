@@ -102,7 +102,9 @@ func (v *requestState) discardUnreadBody(w http.ResponseWriter) {
 	if (v.body.state() == bodyUnread && v.clientRequest.Header.Get("Expect") != "") || !v.body.drain() { // the client sends no body without a 100 Continue
 		closeConnAfterResponse(w)
 		v.clientSession.Linger()
+		return
 	}
+	v.stallGuard.clearFinalReadDeadline()
 }
 
 // closeConnAfterResponse closes an HTTP/1 connection after this response. It adds "Connection: close" if the

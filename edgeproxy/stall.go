@@ -213,3 +213,11 @@ func (s *stallGuard) setFinalReadDeadline(after time.Duration) {
 	s.bodyLeftUnread = true
 	_ = s.readDeadliner.SetReadDeadline(time.Now().Add(after)) // fails on closed connections
 }
+
+// clearFinalReadDeadline is for a body that has ended after all. If another goroutine had just read its end, the deadline would
+// expire in net/http's background read, and that cancels every later request on the connection.
+func (s *stallGuard) clearFinalReadDeadline() {
+	if s.readDeadliner != nil {
+		_ = s.readDeadliner.SetReadDeadline(time.Time{}) // fails on closed connections
+	}
+}

@@ -120,3 +120,26 @@ func TestUnreadChunkedBodyIsDrainedUpToLimit(t *testing.T) {
 	b := &replayableBody{src: strings.NewReader(strings.Repeat("a", 2*maxChunkedDrainBytes))}
 	equal(t, "of a known length", b.drain(), true)
 }
+
+type readDeadlineFunc func(time.Time)
+
+func (f readDeadlineFunc) SetReadDeadline(t time.Time) error {
+	f(t)
+	return nil
+}
+
+func TestBodyThatEndsWhileItIsDiscardedLeavesNoDeadline(t *testing.T) {
+	v := &requestState{clientRequest: request("POST", "/", nil), body: &replayableBody{reachedEOF: true}, mustDrainBody: true}
+	v.body.mu.Lock() // the upload to a peer has not returned from its last read
+
+	var deadline time.Time
+	v.stallGuard.readDeadliner = readDeadlineFunc(func(t time.Time) {
+		if deadline = t; !t.IsZero() {
+			v.body.mu.Unlock()
+		}
+	})
+	v.discardUnreadBody(nil)
+	if !deadline.IsZero() {
+		t.Error("the connection keeps a read deadline")
+	}
+}
