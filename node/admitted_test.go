@@ -27,7 +27,7 @@ func TestMeasuresShareOfDeploysAcceptedOnBusyCPU(t *testing.T) {
 	for _, source := range sources {
 		name := strings.TrimSuffix(filepath.Base(source), ".go")
 		wasm := filepath.Join(t.TempDir(), "a.wasm")
-		build := exec.Command("go", "build", "-o", wasm, source)
+		build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", wasm, source)
 		build.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("build %s: %v\n%s", source, err, out)

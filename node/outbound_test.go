@@ -32,7 +32,7 @@ func TestGuestCanCallOnlyFunctionsThatItsManifestAllows(t *testing.T) {
 	f := cluster(t, "fra", "wdc")
 	deploy(t, f, pack(t, "end", nil, perigee.Policy{Pin: []string{"wdc"}}))
 	out := filepath.Join(t.TempDir(), "caller.wasm")
-	c := exec.Command("go", "build", "-buildmode=c-shared", "-o", out, ".")
+	c := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-buildmode=c-shared", "-o", out, ".")
 	c.Dir = filepath.Join("..", "runtime", "testdata", "caller")
 	c.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=")
 	if b, err := c.CombinedOutput(); err != nil {

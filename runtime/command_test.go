@@ -22,7 +22,7 @@ import (
 func command(t testing.TB) []byte {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "cgi.wasm")
-	cmd := exec.Command("go", "build", "-o", out, ".")
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", out, ".")
 	cmd.Dir = filepath.Join("..", "examples", "cgi")
 	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=")
 	if msg, err := cmd.CombinedOutput(); err != nil {

@@ -103,7 +103,7 @@ func build(t testing.TB, dir string) []byte {
 	if err == nil {
 		return b
 	}
-	cmd := exec.Command("go", "build", "-buildmode=c-shared", "-o", out, ".")
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-buildmode=c-shared", "-o", out, ".")
 	cmd.Dir = dir
 	// A module records CGO_ENABLED, which the race tests set. They would then compile it again, which takes them minutes.
 	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=")

@@ -269,7 +269,7 @@ var buildHello = sync.OnceValues(func() ([]byte, error) {
 	}
 	defer os.RemoveAll(dir)
 	out := filepath.Join(dir, "hello.wasm")
-	c := exec.Command("go", "build", "-buildmode=c-shared", "-o", out, ".")
+	c := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-buildmode=c-shared", "-o", out, ".")
 	c.Dir = "../../examples/hello"
 	c.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOFLAGS=")
 	if b, err := c.CombinedOutput(); err != nil {

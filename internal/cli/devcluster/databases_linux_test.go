@@ -109,7 +109,7 @@ func deployClient(t *testing.T, f *devcluster.Cluster, example, manifest, progra
 	if err := os.WriteFile(filepath.Join(example, bundle.ManifestName), []byte(manifest), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command("go", "build", "-buildmode=c-shared", "-ldflags=-s -w", "-o", filepath.Join(example, "database.wasm"), program)
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-buildmode=c-shared", "-ldflags=-s -w", "-o", filepath.Join(example, "database.wasm"), program)
 	cmd.Dir = filepath.Join("..", "..", "..", "examples", "database")
 	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=")
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/experimental"
 
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
@@ -40,7 +41,7 @@ type host struct {
 func newHost(t testing.TB, wasm []byte) *host {
 	t.Helper()
 	ctx := experimental.WithCompilationWorkers(context.Background(), runtime.GOMAXPROCS(0))
-	h := &host{t: t, engine: wazero.NewRuntime(ctx), log: &syncBuffer{}}
+	h := &host{t: t, engine: wazero.NewRuntimeWithConfig(ctx, enginetest.CachingConfig(t)), log: &syncBuffer{}}
 	t.Cleanup(func() { _ = h.engine.Close(ctx) })
 	if err := wasip1.Instantiate(ctx, h.engine); err != nil {
 		t.Fatal(err)
@@ -60,7 +61,7 @@ var program = sync.OnceValues(func() ([]byte, error) {
 	}
 	defer os.RemoveAll(dir)
 	out := filepath.Join(dir, "guest.wasm")
-	cmd := exec.Command("go", "build", "-o", out, ".")
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", out, ".")
 	cmd.Dir = filepath.Join("testdata", "guest")
 	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=")
 	if msg, err := cmd.CombinedOutput(); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tetratelabs/wazero"
 
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
@@ -19,7 +20,7 @@ import (
 func TestGoProgramRunsRepeatedlyInOneRuntime(t *testing.T) {
 	need.LongOrRace(t)
 	out := filepath.Join(t.TempDir(), "guest.wasm")
-	cmd := exec.Command("go", "build", "-o", out, ".")
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", out, ".")
 	cmd.Dir = filepath.Join("testdata", "guest")
 	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=")
 	if msg, err := cmd.CombinedOutput(); err != nil {
@@ -30,7 +31,7 @@ func TestGoProgramRunsRepeatedlyInOneRuntime(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx := context.Background()
-	r := wazero.NewRuntime(ctx)
+	r := wazero.NewRuntimeWithConfig(ctx, enginetest.CachingConfig(t))
 	defer r.Close(ctx)
 	if err := wasip1.Instantiate(ctx, r); err != nil {
 		t.Fatal(err)

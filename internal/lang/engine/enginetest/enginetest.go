@@ -3,9 +3,12 @@ package enginetest
 
 import (
 	"cmp"
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/tetratelabs/wazero"
 
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/test/need"
@@ -40,6 +43,17 @@ func CodeDir(t testing.TB) string {
 // only one module at a time.
 func GuestCodeDir(tempDir string) string {
 	return filepath.Join(cmp.Or(os.Getenv("PERIGEE_TEST_CODE"), tempDir), filepath.Base(os.Args[0]))
+}
+
+// CachingConfig is for tests that run a large guest on wazero directly. It keeps the compiled code in GuestCodeDir.
+func CachingConfig(t testing.TB) wazero.RuntimeConfig {
+	t.Helper()
+	cache, err := wazero.NewCompilationCacheWithDir(GuestCodeDir(t.TempDir()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cache.Close(context.Background()) })
+	return wazero.NewRuntimeConfig().WithCompilationCache(cache)
 }
 
 // CompilerArgs returns the arguments for runtime.AdmitMain in a test binary that a node has started as its compiler. They
