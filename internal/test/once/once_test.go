@@ -2,8 +2,10 @@ package once
 
 import (
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
@@ -35,6 +38,7 @@ var mechanisms = []struct {
 }{
 	{name: "slow route", run: (*round).slowRoute},
 	{name: "replay", run: (*round).replay},
+	{name: "route trial", run: (*round).routeTrial, needsPeers: true},
 	{name: "overload", run: (*round).overload, needsPeers: true},
 	{name: "outage", run: (*round).outage, needsPeers: true},
 	{name: "outage of the only candidate", run: (*round).outageOfOnlyCandidate, needsPeers: true},
@@ -87,6 +91,35 @@ func (r *round) slowRoute() {
 
 func (r *round) replay() {
 	r.start("replay&"+preferring(r.worker), allowance{replayed: true})
+}
+
+// routeTrial sends visits until the gateway has learned their routes, and has tried some of them in another region.
+func (r *round) routeTrial() {
+	trials := &trialCounter{RoundTripper: r.client.Transport}
+	client := r.client
+	defer func() { r.client = client }()
+	r.client = &http.Client{Transport: trials}
+
+	r.release()
+	poll.Within(r.t, patience, "trials", func() bool {
+		r.start("", exactlyOnce)
+		r.running.Wait()
+		return trials.count.Load() >= int64(len(kinds))
+	})
+}
+
+// trialCounter counts the responses whose receipt names a trial.
+type trialCounter struct {
+	http.RoundTripper
+	count atomic.Int64
+}
+
+func (c *trialCounter) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := c.RoundTripper.RoundTrip(r)
+	if err == nil && strings.Contains(resp.Header.Get("Perigee-Receipt"), string(placement.ReasonProbe)) {
+		c.count.Add(1)
+	}
+	return resp, err
 }
 
 // overload exceeds limits.concurrency on the worker.
