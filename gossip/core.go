@@ -45,6 +45,7 @@ type Core struct {
 	dryRunConsumer  func(*perigee.Desired, []string) // processes a new state before its records are replicated, to catch panics; see Config.Read
 	clock           *hybridClock
 	statuses        statusTable
+	levels          levelHistory
 
 	peers               []Peer
 	outboxes            map[perigee.NodeID]*outbox

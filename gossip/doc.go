@@ -46,7 +46,7 @@
 //
 // Corrupt bytes are skipped and saved in state.log.bad, and the lost records are fetched from peers. Records that this
 // release cannot read stay on disk, including those that crash it (see quarantine.go, which uses reading.json). The
-// file peers.json holds the members' last known addresses and is only a hint.
+// file peers.json holds the members' last known addresses and feature levels. Its loss only delays Gossip.Settled.
 //
 // # Wire protocol
 //

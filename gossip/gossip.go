@@ -181,9 +181,7 @@ func New(conf Config) (*Gossip, error) {
 	}
 	g.publishDesired(g.core.state)
 
-	if g.knownPeers.byID, err = loadPeers(conf.FS, conf.Dir); err != nil {
-		g.logger.Warn("failed to read last known peers", "err", err)
-	}
+	g.restorePeers()
 
 	// No peer is connected yet. Without this count, the node would seem to be alone, and ClockKnown would be true
 	// before any comparison.

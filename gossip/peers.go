@@ -132,7 +132,7 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 	g.knownPeers.startedAt = time.Now()
 	g.knownPeers.mu.Unlock()
 	save := func() {
-		if err := savePeers(g.conf.FS, g.conf.Dir, &g.knownPeers); err != nil {
+		if err := savePeers(g.conf.FS, g.conf.Dir, &g.knownPeers, g.core.levels.saved()); err != nil {
 			g.logger.Warn("failed to save last known peers", "err", err)
 		}
 	}
@@ -140,8 +140,9 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 	dirty, written, told := false, time.Time{}, time.Time{}
 	for ctx.Err() == nil {
 		backoff.Sleep(ctx, peerCheckInterval)
-		now := time.Now()
-		news, changed := g.knownPeers.update(g.View(), now)
+		now, v := time.Now(), g.View()
+		levelsChanged := g.core.levels.update(v, now, g.clusterTime.Trusted())
+		news, changed := g.knownPeers.update(v, now)
 		for _, id := range news {
 			g.logPeerState(id)
 		}
@@ -153,7 +154,7 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 			told = now
 		}
 
-		dirty = dirty || changed
+		dirty = dirty || changed || levelsChanged
 		if since := now.Sub(written); (dirty && since >= minPeersSaveInterval) || since >= maxPeersSaveInterval {
 			save()
 			dirty, written = false, now
@@ -183,6 +184,7 @@ type savedPeers struct {
 	LastSeen  time.Time                         `json:"at,omitzero"` // when the live peers were last seen
 	Peers     map[perigee.NodeID]netip.AddrPort `json:"peers"`
 	DownPeers map[perigee.NodeID]savedDownPeer  `json:"gone,omitempty"`
+	Levels    savedLevels                       `json:"levels"`
 }
 
 // savedDownPeer is a node that died or left.
@@ -191,23 +193,42 @@ type savedDownPeer struct {
 	Left bool      `json:"left,omitempty"`
 }
 
-// loadPeers reads peers.json. A missing file is not an error.
-func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]knownPeer, error) {
+// restorePeers loads the peers and the levels that this node knew when it last ran.
+func (g *Gossip) restorePeers() {
+	byID, levels, err := loadPeers(g.conf.FS, g.conf.Dir)
+	if err != nil {
+		g.logger.Warn("failed to read last known peers", "err", err)
+	}
+	g.knownPeers.byID = byID
+
+	// Without the file, a node may have run any release, unless this is its first start.
+	own := g.conf.Row.Manifests
+	if levels == nil {
+		levels = &savedLevels{}
+		if err == nil && len(g.View().Desired.Functions) == 0 {
+			levels.Own = own
+		}
+	}
+	g.core.levels.restore(own, *levels, append(slices.Collect(maps.Keys(byID)), g.self))
+}
+
+// loadPeers reads peers.json. A missing file is not an error, and has nil levels.
+func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]knownPeer, *savedLevels, error) {
 	byID := map[perigee.NodeID]knownPeer{}
 	name := filepath.Join(dir, peersFileName)
 	b, err := vfs.ReadFile(fsys, name, maxPeersFileBytes)
 	if vfs.NotExist(err) {
-		return byID, nil
+		return byID, nil, nil
 	}
 	if err != nil {
-		return byID, fmt.Errorf("read last known peers: %w", err)
+		return byID, nil, fmt.Errorf("read last known peers: %w", err)
 	}
 	var s savedPeers
 	if err := json.Unmarshal(b, &s); err != nil {
-		return byID, fmt.Errorf("read last known peers: %s: %w", name, err)
+		return byID, nil, fmt.Errorf("read last known peers: %s: %w", name, err)
 	}
 	if s.Version != 1 || len(s.Peers) > maxSavedPeers {
-		return byID, fmt.Errorf("read last known peers: %s has an unsupported format version (%d) or too many peers (%d)", name, s.Version, len(s.Peers))
+		return byID, nil, fmt.Errorf("read last known peers: %s has an unsupported format version (%d) or too many peers (%d)", name, s.Version, len(s.Peers))
 	}
 	for id, addr := range s.Peers {
 		at := knownPeer{addr, s.LastSeen, perigee.NodeAlive}
@@ -221,13 +242,13 @@ func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]knownPeer, error) {
 			byID[id] = at
 		}
 	}
-	return byID, nil
+	return byID, &s.Levels, nil
 }
 
 // LastKnownAddrs returns the addresses that the node with the given Config.Dir has saved of its peers, the most recently
 // seen first. The node need not be running.
 func LastKnownAddrs(dir string) (addrs []string, err error) {
-	byID, err := loadPeers(vfs.OS{}, dir)
+	byID, _, err := loadPeers(vfs.OS{}, dir)
 	for _, p := range slices.SortedFunc(maps.Values(byID), func(a, b knownPeer) int {
 		return cmp.Or(b.lastSeen.Compare(a.lastSeen), a.addr.Compare(b.addr))
 	}) {
@@ -237,14 +258,19 @@ func LastKnownAddrs(dir string) (addrs []string, err error) {
 }
 
 // savePeers replaces peers.json, keeping the maxSavedPeers most recently seen nodes.
-func savePeers(fsys vfs.FS, dir string, seen *knownPeers) error {
+func savePeers(fsys vfs.FS, dir string, seen *knownPeers, levels savedLevels) error {
 	seen.mu.Lock()
 	byID := maps.Clone(seen.byID)
 	seen.mu.Unlock()
 	ids := slices.SortedFunc(maps.Keys(byID), func(a, b perigee.NodeID) int {
 		return cmp.Or(byID[b].lastSeen.Compare(byID[a].lastSeen), cmp.Compare(a, b))
 	})
-	s := savedPeers{Version: 1, Peers: map[perigee.NodeID]netip.AddrPort{}, DownPeers: map[perigee.NodeID]savedDownPeer{}}
+	s := savedPeers{
+		Version:   1,
+		Peers:     map[perigee.NodeID]netip.AddrPort{},
+		DownPeers: map[perigee.NodeID]savedDownPeer{},
+		Levels:    levels,
+	}
 	for _, id := range ids[:min(len(ids), maxSavedPeers)] {
 		at := byID[id]
 		s.Peers[id] = at.addr

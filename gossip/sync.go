@@ -155,6 +155,7 @@ func (s *syncSession) handleSyncResponse(now time.Time, m Message, err error) {
 	}
 	tell := m.(*syncResponse)
 	s.respondingNode = tell.Node
+	s.levels.merge(tell.LevelsLastUsed)
 	s.sampleClock(tell, now)
 	if len(tell.BucketDigests) > 0 && tell.MerkleRoot != s.Root() {
 		theirs, _ := splitDigests(tell.BucketDigests)
@@ -283,6 +284,7 @@ func (e Asked) apply(c *Core, now time.Time) {
 	switch ask := e.Message.(type) {
 	case *syncRequest:
 		tell := &syncResponse{Version: wireVersion, Node: c.self, Now: now.UnixMilli(), MerkleRoot: c.Root()}
+		tell.LevelsLastUsed = c.levels.lastUsed(now)
 		if tell.MerkleRoot != ask.MerkleRoot {
 			tell.BucketDigests = c.records.merkle.concatBucketDigests()
 		}
