@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -31,7 +30,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/billing"
-	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/usage"
@@ -268,196 +266,6 @@ func (r *Replicator) Stop() {
 	r.goroutines.Wait()
 }
 
-// desiredRevisionState is the target state of one revision in a reconciliation round.
-type desiredRevisionState struct {
-	replicaState perigee.Warmth // Absent means that nothing needs to be downloaded or loaded
-	keepBundle   bool
-	rollbackOnly bool // kept only for rollbacks, so it need not stay loaded
-	relieved     bool // this node is a standby, and the planned instance is running
-}
-
-// reconcile runs one reconciliation round: it starts loading missing revisions, releases unneeded ones and advertises
-// the result. If checkDisk is set, it also checks the disk. It returns when a canary run next needs a round, or zero.
-func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult time.Time) {
-	view := r.gossip.View()
-	r.rollouts.refresh(view)
-	plans := r.plans.At(view)
-	targets := map[perigee.RevisionID]desiredRevisionState{}
-	here := map[*perigee.Function]placement.Plan{}
-	warm := r.loadedRevisionsByFunction()
-	splitReports := map[perigee.RevisionID]perigee.SplitReport{}
-	serving := map[perigee.RevisionID]bool{}
-	missing := 0
-	_, full := r.disk.State()
-
-	for _, fn := range view.Desired.Functions {
-		plan := plans.Plan(fn)
-		if fn.Rollout == placement.RolloutAll { // the user has forced the revision live, even if it failed in a split
-			r.canaries.clearSplitFailure(fn.Live.ID)
-		}
-		if passedOnWarmReplicas(r.rollouts.Of(view, fn), plan) { // the rollout must not wait for a node that only stores the revision
-			r.canaries.adoptPass(fn.Live.ID)
-		}
-
-		// During a rollout, this node may have to run an earlier revision, or none.
-		assigned := r.rollouts.On(view, fn, r.self().ID)
-		if assigned != fn {
-			r.prefetchLiveBundle(view, fn, plan, targets, now)
-		}
-		if full && Wanted(plan, r.self().ID) == perigee.Absent {
-			r.advertiseStoredBundle(view, fn, targets, now)
-		}
-		if assigned == nil {
-			continue
-		}
-
-		rev := assigned.Live
-		want := r.desiredStateOfLiveRevision(view, assigned, plan)
-
-		// A standby here is a stored replica of a single-instance container or background worker, and not a copy of state.
-		// Once relieved, it unloads the revision after only a grace period.
-		want.relieved = hasStandby(fn) && runsAsPlanned(view, fn.Live.ID, plan)
-		targets[rev.ID], serving[rev.ID] = want, true
-		have := r.replicaState(rev.ID)
-		if have < want.replicaState {
-			missing++
-			for _, id := range warm[assigned.Name] { // gateways with a stale View still request older revisions
-				if id != rev.ID {
-					targets[id] = desiredRevisionState{keepBundle: true}
-				}
-			}
-		}
-
-		r.reloadIfSecretsChanged(view, rev, now)
-
-		// Load ahead of a likely request. A standby is exempt, because it may run only in place of the planned instance.
-		staysHeld := want.replicaState == perigee.Held && have == perigee.Held
-		if h := r.lookup(rev.ID); staysHeld && !hasStandby(fn) && r.idleStats.expectsRequest(h, now) {
-			r.replicateInBackground(rev, perigee.Warm, now)
-		}
-
-		checksBundle := checkDisk && want.replicaState > perigee.Absent
-		if have < want.replicaState || (checksBundle && !r.store.HasRevision(rev)) {
-			r.replicateInBackground(rev, want.replicaState, now)
-		}
-		here[assigned] = plan
-	}
-
-	for _, fn := range view.Desired.Functions {
-		if s := r.rollouts.SplitOf(view, fn); s != nil {
-			serving[s.Candidate] = true
-			splitReports[s.Candidate] = r.reconcileSplit(view, s, plans.Plan(fn), targets, now)
-		}
-	}
-	r.splitMeter.setReports(splitReports)
-
-	r.failCrashedCanaries() // for containers only
-
-	// timeCanaryRuns restarts the timers of revisions that are not serving, so that none passes by doing nothing.
-	nextCanaryResult = r.canaries.timeCanaryRuns(serving, now)
-	r.canaries.finishDueCanaryRuns(now)
-	r.recordGoodRevisions(view, now) // writes cluster records, in the background
-
-	// idle is read before keepForRollback starts its downloads, which wait until the initial loads are done.
-	r.mu.Lock()
-	idle := len(r.replicationInProgress) == 0
-	r.mu.Unlock()
-	for fn, plan := range here {
-		r.keepForRollback(view, fn, plan, targets, now)
-	}
-	r.pinContainers(here) // some keep an instance even while idle
-
-	r.cancelAbandonedLoads(view, now) // of unrecorded deploys that nobody waits for, if another load is slow
-	r.releaseUnneededRevisions(view, targets, now)
-	r.publishStatus()
-
-	r.initialLoadsDone = r.initialLoadsDone || idle
-	if checkDisk {
-		r.canaries.saveResponses() // here, so that requests do not wait for the disk
-		r.collectGarbage(view, targets, now)
-	}
-	r.metrics.setRevisionGauges(r.revisions.all(), missing)
-	return nextCanaryResult
-}
-
-// desiredStateOfLiveRevision returns the target state of a function's live revision on this node.
-func (r *Replicator) desiredStateOfLiveRevision(view *perigee.View, fn *perigee.Function, plan placement.Plan) desiredRevisionState {
-	self := r.self()
-	if want := r.Wanted(view, fn, plan); want > perigee.Absent {
-		return desiredRevisionState{replicaState: want, keepBundle: true}
-	}
-	if _, ok := placement.Allowed(fn.Policy(), self, view.Desired.Regions); !ok || fullyReplicated(view, fn, plan) {
-		return desiredRevisionState{}
-	}
-	// Make before break: keep the revision until every planned replica has it. This includes a bundle found on disk
-	// after a restart, which may be the only copy.
-	if r.replicaState(fn.Live.ID) == perigee.Absent && r.store.HasRevision(fn.Live) {
-		return desiredRevisionState{replicaState: perigee.Held, keepBundle: true}
-	}
-	return desiredRevisionState{keepBundle: true}
-}
-
-// prefetchLiveBundle makes a replica store the bundle of a live revision whose rollout has not reached this node.
-func (r *Replicator) prefetchLiveBundle(view *perigee.View, fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
-	if r.Wanted(view, fn, plan) == perigee.Absent {
-		return
-	}
-	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
-	if state, _ := r.canaries.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
-		r.replicateInBackground(fn.Live, perigee.Held, now)
-	}
-}
-
-// advertiseStoredBundle announces a bundle that is already on this node's disk. The planner assigns a node with a full
-// disk only the bundles it already has, and after a restart its peers do not know which those are.
-func (r *Replicator) advertiseStoredBundle(view *perigee.View, fn *perigee.Function, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
-	if !r.placementAllows(view, &localRevision{rev: fn.Live}) || !r.store.HasRevision(fn.Live) {
-		return
-	}
-	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true}
-	if state, _ := r.canaries.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
-		r.replicateInBackground(fn.Live, perigee.Held, now)
-	}
-}
-
-// keepForRollback makes a replica store the bundles that are kept for rollbacks.
-func (r *Replicator) keepForRollback(view *perigee.View, fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
-	if r.Wanted(view, fn, plan) == perigee.Absent {
-		r.keepImagesForRollback(view, fn, plan, targets, now)
-		return
-	}
-	for _, rev := range fn.Kept {
-		if _, targeted := targets[rev.ID]; targeted { // the previous revision stays warm for a while
-			continue
-		}
-		targets[rev.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
-		if r.initialLoadsDone && r.replicaState(rev.ID) == perigee.Absent {
-			r.replicateInBackground(rev, perigee.Held, now)
-		}
-	}
-}
-
-// fullyReplicated reports whether the plan has replicas and all of them have the live revision.
-func fullyReplicated(view *perigee.View, fn *perigee.Function, plan placement.Plan) bool {
-	for _, id := range plan.Holders {
-		if p := view.Observed.Nodes[id]; p == nil || p.Revisions[fn.Live.ID] < Wanted(plan, id) {
-			return false
-		}
-	}
-	return len(plan.Holders) > 0
-}
-
-// loadedRevisionsByFunction lists the revisions that are warm here, by function.
-func (r *Replicator) loadedRevisionsByFunction() map[string][]perigee.RevisionID {
-	warm := map[string][]perigee.RevisionID{}
-	for id, h := range r.revisions.all() {
-		if h.replicaState == perigee.Warm {
-			warm[h.rev.Manifest.Name] = append(warm[h.rev.Manifest.Name], id)
-		}
-	}
-	return warm
-}
-
 // NeededHere reports whether this node has a live revision that has not yet been copied to its new replicas.
 func (r *Replicator) NeededHere(view *perigee.View) bool {
 	plans := r.plans.At(view)
@@ -539,60 +347,6 @@ func (r *Replicator) unansweredRequests(id perigee.RevisionID) int {
 		return int(h.unanswered.Load())
 	}
 	return 0
-}
-
-// publishStatus publishes the local revisions and their canary states to the cluster.
-func (r *Replicator) publishStatus() {
-	r.mu.Lock() // keeps concurrent updates in order
-	defer r.mu.Unlock()
-	warmth := map[perigee.RevisionID]perigee.Warmth{}
-	for id, h := range r.revisions.all() {
-		warmth[id] = h.replicaState
-	}
-	r.passes.forget(r.gossip.View(), warmth)
-	stopped := r.containers.Stopped() // an entry takes less room than two revisions
-	r.unadvertisedRevisionCount = len(warmth) + len(r.passes) + 2*len(stopped) - gossip.MaxRevisions
-	for _, id := range r.rollbackRevisionsLocked(r.unadvertisedRevisionCount) {
-		delete(warmth, id)
-	}
-	canaries, splits := r.passes.addTo(r.canaries.publishedStates()), r.splitMeter.reports()
-	r.gossip.SetRow(func(row *perigee.Row) {
-		row.Revisions, row.Trials, row.Splits, row.Stopped = warmth, canaries, splits, stopped
-	})
-}
-
-// rollbackRevisionsLocked returns a limited number of the revisions kept for rollbacks, oldest first. The caller holds
-// mu.
-func (r *Replicator) rollbackRevisionsLocked(limit int) []perigee.RevisionID {
-	if limit <= 0 {
-		return nil
-	}
-	var spares []*perigee.Revision
-	for _, h := range r.revisions.all() {
-		if h.rollbackOnly && h.replicaState == perigee.Held {
-			spares = append(spares, h.rev)
-		}
-	}
-	slices.SortFunc(spares, func(a, b *perigee.Revision) int {
-		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID))
-	})
-	var ids []perigee.RevisionID
-	for _, rev := range spares[:min(limit, len(spares))] {
-		ids = append(ids, rev.ID)
-	}
-	return ids
-}
-
-// RowWorry returns a warning if this node has more revisions than it can advertise.
-func (r *Replicator) RowWorry() []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.unadvertisedRevisionCount <= 0 {
-		return nil
-	}
-	return []string{fmt.Sprintf("%s has %d revisions more than the %d that it can advertise, so other nodes cannot "+
-		"find the oldest ones here for a rollback: remove unused functions (perigee rm), or add nodes",
-		r.self().ID, r.unadvertisedRevisionCount, gossip.MaxRevisions)}
 }
 
 // CloseOutlets closes the guests' outbound connections. Call it after all work has stopped.
