@@ -68,6 +68,7 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 	}
 
 	module := digest.Sum(wasm)
+	r.moduleBundles.add(module, d)
 	if rec, err := r.readCompileRecord(module); err == nil { // also verifies that the code is intact and suits this engine and CPU
 		return rec, nil
 	}
@@ -186,6 +187,8 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 		return compileRecord{}, err
 	}
 
+	r.moduleBundles.mu.Lock()
+	defer r.moduleBundles.mu.Unlock()
 	target := r.codePath(rec)
 	if err := os.Rename(codeFiles[0], target); err != nil {
 		return compileRecord{}, fmt.Errorf("store compiled code: %w", err)

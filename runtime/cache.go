@@ -26,7 +26,7 @@ type codeCacheEntry struct {
 
 // evictCodeCache removes files that no valid compile record refers to, then the least recently used modules until the
 // cache fits in Config.CodeCache. It keeps loaded modules and justCompiled, which is about to be loaded. The caller
-// must hold the compilation lock, so that no entries are added concurrently.
+// must hold the compilation lock and moduleBundles.mu, so that no entries change concurrently.
 func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 	entries, orphans := r.cacheEntries()
 	var errs []error
@@ -34,15 +34,11 @@ func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 		errs = append(errs, os.Remove(name))
 	}
 	total := perigee.Bytes(0)
-	uses := map[string]int{} // modules that differ only in their data share a code file
 	for _, e := range entries {
 		total += e.size
-		for _, name := range e.files {
-			uses[name]++
-		}
 	}
-	slices.SortFunc(entries, func(a, b codeCacheEntry) int { return a.lastUsed.Compare(b.lastUsed) })
-	loaded := r.loadedModules()
+	slices.SortFunc(entries, byLastUse)
+	uses, loaded := countFileUses(entries), r.loadedModules()
 	loaded[justCompiled] = true
 	for _, e := range entries {
 		if total <= r.config.CodeCache {
@@ -52,17 +48,42 @@ func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 			continue
 		}
 		total -= e.size
-		for _, name := range e.files { // the compile record is removed first, so an interruption leaves only orphans
-			uses[name]--
-			if uses[name] == 0 {
-				errs = append(errs, os.Remove(name))
-			}
-		}
-		r.config.Metrics.codeCacheEvictions.Inc()
+		_, err := r.removeCacheEntry(e, uses)
+		errs = append(errs, err)
 	}
 	if err := errors.Join(errs...); err != nil {
 		r.config.Logger.Warn("failed to clean the code cache", "err", err)
 	}
+}
+
+func byLastUse(a, b codeCacheEntry) int { return a.lastUsed.Compare(b.lastUsed) }
+
+// countFileUses counts the entries that need each file. Modules that differ only in their data share a file of code.
+func countFileUses(entries []codeCacheEntry) map[string]int {
+	uses := map[string]int{}
+	for _, e := range entries {
+		for _, name := range e.files {
+			uses[name]++
+		}
+	}
+	return uses
+}
+
+// removeCacheEntry deletes the files that no other entry uses. The caller holds moduleBundles.mu.
+func (r *Runtime) removeCacheEntry(e codeCacheEntry, uses map[string]int) (freed perigee.Bytes, err error) {
+	freed = e.size
+	for _, name := range e.files { // the compile record is removed first, so an interruption leaves only orphans
+		uses[name]--
+		if uses[name] == 0 {
+			err = errors.Join(err, os.Remove(name))
+		} else {
+			freed -= e.compileRecord.Size
+		}
+	}
+
+	delete(r.moduleBundles.bundles, e.compileRecord.Module)
+	r.config.Metrics.codeCacheEvictions.Inc()
+	return freed, err
 }
 
 // cacheEntries lists the cached modules and the orphaned files. It skips files that are still being written, because

@@ -165,6 +165,9 @@ func linkComponent(wasm []byte) ([]byte, error) {
 // reuseCompiledCode avoids compiling a component by reusing the compiled code of one that differs only in its data. It
 // returns false if the cache has no such component.
 func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *wasmbin.Rewritten) (compileRecord, bool) {
+	r.moduleBundles.mu.Lock()
+	defer r.moduleBundles.mu.Unlock()
+
 	skeleton := digest.Sum(linked.Skeleton)
 	entries, _ := r.cacheEntries()
 	for _, e := range entries {

@@ -130,6 +130,7 @@ type Runtime struct {
 	crashBreaker    crashLoopBreaker
 	languageEngines languageEngineCache
 	codeDigests     fileDigests
+	moduleBundles   moduleBundles
 	linkedEngines   linkedEngines       // guarded by mapCodeSem
 	compileSem      chan struct{}       // semaphore: one compiler process at a time
 	loadSem         *semaphore.Weighted // limits the revisions that are loaded and initialized at a time

@@ -136,6 +136,7 @@ func describeRejection(summary string, report []string) (lines []string) {
 // if the engine has to be compiled.
 func (r *Runtime) compiledModuleFor(ctx context.Context, spec *Spec) (rec compileRecord, err error) {
 	if p := spec.Program; p != nil {
+		r.moduleBundles.add(p.Engine, spec.Digest)
 		if rec, err = r.readCompileRecord(p.Engine); err == nil {
 			return rec, nil
 		}
