@@ -40,6 +40,9 @@ type ObjectClass struct {
 	Deleted   bool     `toml:"deleted" json:"deleted,omitempty"`     // the class is gone, and its objects may be removed
 	Size      Bytes    `toml:"size" json:"size,omitempty"`           // size limit of each object's storage; 0 = the default
 
+	History     Duration `toml:"history" json:"history,omitempty"`           // how long earlier versions can be restored; 0 = the default
+	HistorySize Bytes    `toml:"history_size" json:"history_size,omitempty"` // size limit of those versions, for all objects in one cell; 0 = the default
+
 	Function         string   `toml:"function" json:"function,omitempty"`                   // the function that implements the class; "" = this one
 	AllowedFunctions []string `toml:"allowed_functions" json:"allowed_functions,omitempty"` // other functions that may bind it; * is a wildcard
 }

@@ -182,10 +182,20 @@ func lowerLimit(s store, live, next *perigee.Manifest) string {
 		}
 	case storekind.SQL:
 		was, is := live.SQL[s.Name], storename.Index(next.SQL)[s.Stored]
-		// The default size depends on the database, so a change from or to it may lower the limit.
-		if cmp.Or(is.History, defaultHistory) < cmp.Or(was.History, defaultHistory) || is.HistorySize < was.HistorySize || (was.HistorySize == 0 && is.HistorySize != 0) {
-			return "gets other limits for its history, so the rollout deletes any earlier versions beyond them, except for undo points"
-		}
+		return lowerHistory(was.History, is.History, was.HistorySize, is.HistorySize)
+	case storekind.Objects:
+		class, _ := objectaccess.Class(next, s.Stored)
+		was, is := live.Objects[s.Name], next.Objects[class]
+		return lowerHistory(was.History, is.History, was.HistorySize, is.HistorySize)
+	}
+	return ""
+}
+
+func lowerHistory(oldAge, newAge perigee.Duration, oldSize, newSize perigee.Bytes) string {
+	// The default size depends on the data, so a change from or to it may lower the limit.
+	maybeSmaller := newSize < oldSize || (oldSize == 0 && newSize != 0)
+	if maybeSmaller || cmp.Or(newAge, defaultHistory) < cmp.Or(oldAge, defaultHistory) {
+		return "gets other limits for its history, so the rollout deletes any earlier versions beyond them, except for undo points"
 	}
 	return ""
 }

@@ -63,12 +63,7 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		if d.Size != 0 && d.Size < minDatabaseSize {
 			c.addProblem(key+".size", "%s is too small: use %s or more", d.Size, minDatabaseSize)
 		}
-		if d.History != 0 && (d.History < minHistoryAge || d.History > maxHistoryAge) {
-			c.addProblem(key+".history", `%s is out of range: use "1h" to "3650d"`, d.History)
-		}
-		if d.HistorySize != 0 && d.HistorySize < minDatabaseSize {
-			c.addProblem(key+".history_size", "%s is too small: use %s or more", d.HistorySize, minDatabaseSize)
-		}
+		c.checkHistory(key, d.History, d.HistorySize)
 
 		// The key is optional and may name the manifest's own directory. checkPath rejects both cases.
 		if err := checkPath(d.Migrations); d.Migrations != "" && cleanPath(d.Migrations) != "." && err != nil {
@@ -138,4 +133,14 @@ func (a *Archive) WithMigrations(files map[string][]byte) (*Archive, error) {
 	extended.Digest, extended.Size = digest.Sum(content), int64(len(content))
 	extended.Wasm, extended.content = content[tarBlockSize:end:end], content
 	return &extended, nil
+}
+
+// checkHistory checks the history keys of a database or a class of objects.
+func (c *manifestChecker) checkHistory(key string, age perigee.Duration, size perigee.Bytes) {
+	if age != 0 && (age < minHistoryAge || age > maxHistoryAge) {
+		c.addProblem(key+".history", `%s is out of range: use "1h" to "3650d"`, age)
+	}
+	if size != 0 && size < minDatabaseSize {
+		c.addProblem(key+".history_size", "%s is too small: use %s or more", size, minDatabaseSize)
+	}
 }

@@ -127,6 +127,7 @@ var manifestKeyLevels = []struct {
 	{10, `on[].event = "problem"`, func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Event == EventProblem })
 	}},
+	{uint32(feature.TrimmedHistory), classHistoryManifestKey, limitsClassHistory},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does
@@ -162,6 +163,7 @@ const (
 	sharedBucketManifestKey = "state.*.function"
 	storedAsManifestKey     = "stored_as"
 	historyManifestKey      = "sql.*.history or history_size"
+	classHistoryManifestKey = "objects.*.history or history_size"
 )
 
 func renamesStore(m *perigee.Manifest) bool {
@@ -172,10 +174,14 @@ func limitsHistory(m *perigee.Manifest) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), func(d perigee.Database) bool { return d.History != 0 || d.HistorySize != 0 })
 }
 
+func limitsClassHistory(m *perigee.Manifest) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(m.Objects)), func(c perigee.ObjectClass) bool { return c.History != 0 || c.HistorySize != 0 })
+}
+
 // UnsupportedStorageKey is UnsupportedManifestKey for the keys that a node cannot ignore without losing data.
 func UnsupportedStorageKey(m *perigee.Manifest, level uint32) string {
 	for _, k := range manifestKeyLevels {
-		affectsStorage := k.key == storedAsManifestKey || k.key == historyManifestKey || k.key == sharedBucketManifestKey
+		affectsStorage := slices.Contains([]string{storedAsManifestKey, historyManifestKey, classHistoryManifestKey, sharedBucketManifestKey}, k.key)
 		if affectsStorage && k.level > level && k.used(m) {
 			return k.key
 		}

@@ -67,6 +67,7 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 		if class.Size != 0 && class.Size < minObjectSize {
 			c.addProblem(key+".size", "%s is too small: use %s or more", class.Size, minObjectSize)
 		}
+		c.checkHistory(key, class.History, class.HistorySize)
 	}
 }
 

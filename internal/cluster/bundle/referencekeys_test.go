@@ -140,6 +140,8 @@ var referenceSections = []referenceSection{
 			{"namespace", "The name under which the objects are stored. The default is the class's name. After renaming a class, set this to its first name.", ""},
 			{"deleted", "`true` deletes the class's objects.", ""},
 			{"size", "The size limit of each object, at least `1MiB`. The default is `10GiB`.", ""},
+			{"history", "How long an object's [earlier states](../data/objects.md#restoring-an-earlier-state) can be restored, from `1h` to `3650d`. The default is `30d`.", ""},
+			{"history_size", "The size limit of the history of all objects in one cell, at least `1MiB`. The default is the larger of their data and `1GiB`.", ""},
 			{"allowed_functions", "The other functions that may call the objects. `*` is a wildcard.", ""},
 			{"function", "The function that implements the class, if it is another one. If two classes have the same name, write `[objects.\"FUNCTION.CLASS\"]`.", ""},
 		},

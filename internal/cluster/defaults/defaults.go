@@ -87,6 +87,8 @@ var (
 	RefusedSecrets  = add("0.7", hasWasmSecrets, "`perigee secret set` and `import` refuse a value with which the function does not start or fails its probe, and a rollback refuses a revision that does not start with the current values", "The value is stored with a warning, and a rollback is not checked")
 	ScopedWildcards = add("0.7", hasWildcardConsent, "A `*` in `allowed_callers`, `allowed_senders` or `allowed_functions` matches only functions in the same environment", "It also matches their other environments and previews")
 
+	ClassHistoryLimit = add("0.8", (*perigee.Manifest).HasObjects, "Without `history_size`, the Durable Objects of a class keep 1 GiB of history in each cell, or as much as their data if that is more", "Only each object's own history is limited")
+
 	IgnoredFiles   = add("0.8", mayPackFiles, "`.perigeeignore` also hides static files and files in included directories, and a credential in such a directory or in `container.add` is packed only if the project names it", "These files are deployed, with a warning")
 	ServerIsNoSite = add("0.8", hasAssets, "A Vercel project whose server would not run fails the deploy, and the directory of an app is not published because it has an `index.html`", "Its files are published without the server's entry point, with a warning")
 )

@@ -47,6 +47,8 @@ const (
 	RetiredCells Feature = 9
 	// UndoPoints applies the Raft commands that keep undo points and set the limits of a database's history.
 	UndoPoints Feature = 8
+	// TrimmedHistory applies the Raft commands that shorten a history and set the limits of a class of objects.
+	TrimmedHistory Feature = 11
 	// ReplacedState replaces a function's state with a backup, and copies it to a preview within its hard rules.
 	ReplacedState Feature = 8
 	// AtomicRestore keeps restored data on hold until its revision is live, and names the revision of each call.

@@ -87,7 +87,7 @@ var Objects = &Kind{
 	Table:     "objects",
 	Listed:    "objects",
 	Noun:      "Durable Object class",
-	OwnerKeys: "namespace, deleted, size and allowed_functions",
+	OwnerKeys: "namespace, deleted, size, history, history_size and allowed_functions",
 	table: tableOf[perigee.ObjectClass]{
 		field: func(m *perigee.Manifest) *map[string]perigee.ObjectClass { return &m.Objects },
 		describe: func(c perigee.ObjectClass) Store {
@@ -97,7 +97,7 @@ var Objects = &Kind{
 				Deleted:      c.Deleted,
 				Owner:        c.Function,
 				Allowed:      c.AllowedFunctions,
-				HasOwnerKeys: c.Namespace != "" || c.Deleted || c.Size != 0 || len(c.AllowedFunctions) > 0,
+				HasOwnerKeys: c.Namespace != "" || c.Deleted || c.Size != 0 || c.History != 0 || c.HistorySize != 0 || len(c.AllowedFunctions) > 0,
 			}
 		},
 		setLinks: func(c *perigee.ObjectClass, s Store) { c.Function, c.AllowedFunctions = s.Owner, s.Allowed },

@@ -187,9 +187,9 @@ func (r *reader) noteConfirmation(c confirmation) {
 	r.confirmations = append(r.confirmations[max(0, len(r.confirmations)+1-maxConfirmations):], c)
 }
 
-// follow keeps the read replica connected to the primary, or empty while the disk is full.
+// follow keeps the read replica connected to the primary, or empty while the disk is almost full.
 func (l *readerLoop) follow(ctx context.Context, primary perigee.NodeID) error {
-	if err := l.cfg.Full(); err != nil {
+	if err := l.CheckSpare(); err != nil {
 		l.stopFeed()
 		l.readReplica.Erase()
 		return err

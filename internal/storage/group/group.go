@@ -65,6 +65,8 @@ type Config struct {
 	Clock *clustertime.Clock
 	// Room returns the bytes that can be written before the disk counts as full. It is optional.
 	Room func() int64
+	// Spare returns an error while the disk is too short of space for copies that are not essential. It is optional.
+	Spare func() error
 	// Disk returns the speed of the disk. It is optional.
 	Disk func() diskspeed.Speed
 	// RTT returns the measured round-trip time to a node. It is optional.

@@ -59,6 +59,14 @@ func (s *Service) room() int64 {
 	return s.cfg.Room()
 }
 
+// CheckSpare returns an error while this node's disk has no room for copies that are not essential.
+func (s *Service) CheckSpare() error {
+	if err := s.cfg.Full(); err != nil || s.cfg.Spare == nil {
+		return err
+	}
+	return s.cfg.Spare()
+}
+
 func (s *Service) serveRoom(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	return RespondJSON(r, s.room())
 }

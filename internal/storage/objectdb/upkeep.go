@@ -45,7 +45,15 @@ func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) 
 			t.alarms.expect(n.NextAlarm)
 		}
 	}
-	ops := s.declarationsOf(v, function).changes(summary.Namespaces, now)
+
+	declared := s.declarationsOf(v, function)
+	ops := declared.changes(summary.Namespaces, now)
+	if declared.mayLimitHistory(v) {
+		ops = append(ops, declared.limitChanges(summary.Namespaces)...)
+		if s.startTrimming(g, declared, summary.Namespaces) {
+			next = now
+		}
+	}
 	if len(ops) == 0 {
 		return next // the periodic check of all groups is soon enough for RemovedRetention
 	}

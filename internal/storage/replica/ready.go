@@ -86,7 +86,8 @@ func (g *Group) handleReady(rd raft.Ready) error {
 			}
 
 			if g.appended > compactEvery {
-				g.compact(tx, &next)
+				g.compact(tx, &next, retainedLog)
+				tx.Shrink(4 * retainedLog)
 			}
 			tx.SetMeta(stateRecord, next)
 			settings = tx.Settings()
@@ -196,8 +197,8 @@ func (g *Group) afterChange(reconfigured bool) {
 	g.publish()
 }
 
-// compact removes old entries from the log.
-func (g *Group) compact(tx *store.Tx, next *persistentState) {
+// compact removes the entries that nobody waits for from the log, except for the latest ones up to a cost.
+func (g *Group) compact(tx *store.Tx, next *persistentState, retained int) {
 	g.appended = 0
 	needed := next.Applied
 	if g.isLeader() {
@@ -211,7 +212,7 @@ func (g *Group) compact(tx *store.Tx, next *persistentState) {
 	cost := 0
 	tx.ScanLogBackward(func(index, term uint64, size int) bool {
 		cost += size + entryCost
-		recent := index > next.Applied || cost <= retainedLog
+		recent := index > next.Applied || cost <= retained
 		awaitedByMember := index > needed && cost <= maxLog
 		if recent || awaitedByMember || g.isHeld(index, cost) {
 			return true
@@ -221,5 +222,4 @@ func (g *Group) compact(tx *store.Tx, next *persistentState) {
 	})
 
 	tx.DeleteLog(0, next.Compacted)
-	tx.Shrink(4 * retainedLog)
 }

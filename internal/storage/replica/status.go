@@ -261,6 +261,7 @@ type Summary struct {
 	Size       int64              // see store.Tx.Size
 	NextSweep  time.Time          // see store.Tx.NextSweep
 	Losses     []store.Loss       // do not modify
+	Trims      store.Trims        // do not modify
 
 	applied uint64
 }
@@ -278,6 +279,7 @@ func (g *Group) Summary() (*Summary, error) {
 	if err := g.View(func(tx *store.Tx) error {
 		next.Buckets, next.Databases, next.Size, next.NextSweep = tx.Buckets(), tx.Databases(), tx.Size(), tx.NextSweep()
 		next.BlobStores, next.Namespaces, next.Losses = tx.BlobStores(), tx.Namespaces(), tx.Losses()
+		next.Trims = tx.Trims()
 		return nil
 	}); err != nil {
 		return nil, err

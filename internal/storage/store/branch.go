@@ -34,6 +34,7 @@ func (tx *Tx) Detach(now time.Time) {
 	}
 	if tx.uses(Undo) {
 		tx.exec("UPDATE undo_points SET expires = 0")
+		tx.exec("DELETE FROM meta WHERE name = ?", trimsRecord)
 	}
 	if tx.uses(Objects) {
 		tx.exec("DELETE FROM objects WHERE name = ''")

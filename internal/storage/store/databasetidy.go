@@ -158,15 +158,19 @@ func (tx *Tx) trimHistory(d *Database, now time.Time, budget int) int {
 		if isNeeded && !tx.historyExceeds(d, limits.Size) && now.Sub(first.time) <= limits.Age {
 			break
 		}
-
-		d.Oldest = max(d.Oldest, first.version)
-		if first.time.After(d.OldestTime) {
-			d.OldestTime = first.time
-		}
-		budget -= tx.foldChange(d, first)
-		budget -= tx.deleteChange(d, first)
+		budget -= tx.dropOldestChange(d, first)
 	}
 	return budget
+}
+
+// dropOldestChange moves the start of the history past a change, and returns the cost for a budget.
+func (tx *Tx) dropOldestChange(d *Database, first changeHeader) int {
+	d.Oldest = max(d.Oldest, first.version)
+	if first.time.After(d.OldestTime) {
+		d.OldestTime = first.time
+	}
+	cost := tx.foldChange(d, first)
+	return cost + tx.deleteChange(d, first)
 }
 
 type changeHeader struct {

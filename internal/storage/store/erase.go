@@ -36,18 +36,31 @@ func (db *DB) erase(maxRewrite int64) (done bool, err error) {
 	return db.checkpoint(rewrite)
 }
 
+const reclaimStepPages = 128
+
 // Reclaim returns some unused pages to the file system at once, and reports whether another call is worthwhile. The pages that
 // it moves pass through the write-ahead log, so it takes steps that fit on a disk that is almost full.
 func (db *DB) Reclaim() (more bool, err error) {
-	const step = 128 // pages
 	var unused int64
-	if err := db.View(func(tx *Tx) error { unused = tx.queryInt("PRAGMA freelist_count"); return nil }); err != nil || unused < 2*step {
+	if err := db.View(func(tx *Tx) error { unused = tx.queryInt("PRAGMA freelist_count"); return nil }); err != nil || unused < 2*reclaimStepPages {
 		return false, err
 	}
-	if err := db.Update(false, func(tx *Tx) error { tx.exec(fmt.Sprintf("PRAGMA incremental_vacuum(%d)", step)); return nil }); err != nil {
+	if err := db.Update(false, func(tx *Tx) error {
+		tx.exec(fmt.Sprintf("PRAGMA incremental_vacuum(%d)", reclaimStepPages))
+		return nil
+	}); err != nil {
 		return false, err
 	}
 	return db.checkpoint(false)
+}
+
+// UnusedBytes returns the space that further calls of Reclaim can return.
+func (db *DB) UnusedBytes() (unused int64, err error) {
+	err = db.View(func(tx *Tx) error {
+		unused = max(0, tx.queryInt("PRAGMA freelist_count")-2*reclaimStepPages) * pageBytes
+		return nil
+	})
+	return unused, err
 }
 
 // checkpoint empties the write-ahead log unless it has readers, and optionally rewrites the database.

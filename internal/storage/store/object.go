@@ -65,6 +65,7 @@ type Namespace struct {
 	Bytes, HistoryBytes int64
 	Changes             uint64    // rises whenever an object changes
 	NextAlarm           time.Time // when the earliest alarm is due; only Tx.Namespaces sets it
+	History             Limits    // as set by OpLimitHistory; only Tx.Namespaces reads it
 
 	id int64
 }
@@ -106,6 +107,7 @@ func (tx *Tx) Namespace(name string) *Namespace {
 func (tx *Tx) Namespaces() (list []*Namespace) {
 	list = tx.namespaceRows()
 	for _, n := range list {
+		n.History = tx.storedHistoryLimits(-n.id)
 		for a := range tx.Alarms(n) {
 			n.NextAlarm = a.Due
 			break

@@ -151,6 +151,9 @@ func (objectExtension) sweep(tx *Tx, now time.Time) {
 		}
 		if d == nil {
 			tx.exec("DELETE FROM namespaces WHERE id = ?", n.id)
+			if tx.uses(Undo) {
+				tx.exec("DELETE FROM history_limits WHERE db = ?", -n.id)
+			}
 			tx.deletedData = true
 			return
 		}

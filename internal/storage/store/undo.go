@@ -29,7 +29,7 @@ const UndoAge = 8 * 24 * time.Hour
 // The operations of the extension Undo. Op.Bucket is the name of the database.
 const (
 	OpKeepUndoPoint OpKind = 50 // make the present version an undo point, unless the database is empty
-	OpLimitHistory  OpKind = 51 // set the HistoryLimits to the Age and Size of Limits
+	OpLimitHistory  OpKind = 51 // set the HistoryLimits to the Age and Size of Limits; Op.Bucket may be a ClassStore
 )
 
 // UndoPoint describes an undo point.
@@ -99,7 +99,7 @@ type undoExtension struct{}
 var undoLayout = layout{
 	bit:     Undo,
 	firstOp: OpKeepUndoPoint,
-	lastOp:  OpLimitHistory,
+	lastOp:  OpTrimHistory,
 	schema:  undoSchema,
 	tables:  []table{{30, "undo_points", 10}, {31, "undo_pages", 2}, {32, "history_limits", 3}},
 }
@@ -123,10 +123,17 @@ func (undoExtension) validate(op *Op) error {
 }
 
 func (undoExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
+	if namespace, isClass := ParseClassStore(op.Bucket); isClass && op.Kind == OpLimitHistory {
+		tx.limitClassHistory(namespace, op.Limits, now)
+		return OpResult{}, Succeeded
+	}
+
 	d := tx.Database(op.Bucket)
 	switch {
 	case d == nil:
 		return OpResult{}, Succeeded
+	case op.Kind == OpTrimHistory:
+		return tx.applyTrim(d, op, now), Succeeded
 	case op.Kind == OpLimitHistory:
 		tx.exec("INSERT OR REPLACE INTO history_limits VALUES (?, ?, ?)", d.id, int64(op.Limits.Age), op.Limits.Size)
 		d.schedule(now)
@@ -141,8 +148,15 @@ func (undoExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
 
 // configuredHistory returns what OpLimitHistory has set.
 func (tx *Tx) configuredHistory(d *Database) Limits {
-	if d.object == nil && tx.uses(Undo) {
-		for row := range tx.query("SELECT age, size FROM history_limits WHERE db = ?", d.id) {
+	if d.object != nil {
+		return tx.storedHistoryLimits(-namespaceOf(d.object))
+	}
+	return tx.storedHistoryLimits(d.id)
+}
+
+func (tx *Tx) storedHistoryLimits(id int64) Limits {
+	if tx.uses(Undo) {
+		for row := range tx.query("SELECT age, size FROM history_limits WHERE db = ?", id) {
 			return Limits{Age: time.Duration(row.ColumnInt64(0)), Size: row.ColumnInt64(1)}
 		}
 	}

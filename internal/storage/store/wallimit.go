@@ -99,6 +99,12 @@ func (db *DB) emptyWAL(patience time.Duration) {
 	}
 }
 
+// HasLongReader reports whether a transaction, such as that of a backup, keeps the file from shrinking.
+func (db *DB) HasLongReader() bool {
+	began, hasReaders := db.oldestReader()
+	return hasReaders && time.Since(began) > shortReader
+}
+
 // oldestReader returns when the oldest open read transaction began.
 func (db *DB) oldestReader() (oldest time.Time, ok bool) {
 	db.mu.Lock()

@@ -1,0 +1,76 @@
+package retention
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// summaries yields the readable replicas that a filter selects. The others report their own faults.
+func (s *Service) summaries(selects func(replica.Status) bool) iter.Seq2[*replica.Group, *replica.Summary] {
+	return func(yield func(*replica.Group, *replica.Summary) bool) {
+		for _, g := range s.replicas() {
+			if !selects(g.Status()) {
+				continue
+			}
+			if summary, err := g.Summary(); err == nil && !yield(g, summary) {
+				return
+			}
+		}
+	}
+}
+
+func mayHaveTrims(s replica.Status) bool { return s.Settings.Uses&store.Undo != 0 }
+
+// Sizes returns the bytes of each function's data and history on this node, by their descriptions.
+func (s *Service) Sizes() map[string]int64 {
+	sizes := map[string]int64{}
+	for g, summary := range s.summaries(func(s replica.Status) bool { return s.HasData }) {
+		var history int64
+		for _, size := range historySizes(summary) {
+			history += size
+		}
+		function := group.KeyOf(g).Function
+		sizes["the history of "+function] += history
+		sizes["the data of "+function] += summary.Size - history
+	}
+	return sizes
+}
+
+// Losses says how far back a restore reaches, for each store led here that has recently lost history to a short disk.
+func (s *Service) Losses(now time.Time) (losses []string) {
+	for g, summary := range s.summaries(func(s replica.Status) bool { return s.IsLeader && mayHaveTrims(s) }) {
+		sizes := historySizes(summary)
+		for name, t := range summary.Trims.ShortDisk {
+			if _, exists := sizes[name]; exists && now.Sub(t.At) < store.TrimMemory {
+				reach := t.Reach.Add(time.Second - 1).UTC() // rounded up, so that the printed time can be restored
+				losses = append(losses, fmt.Sprintf("%s for %s", reach.Format(time.RFC3339), describe(g, name)))
+			}
+		}
+	}
+	slices.Sort(losses)
+	slices.Reverse(losses) // the shortest history comes first
+	return losses
+}
+
+// RecentlyTrimmed returns the groups on this node whose members or backups may have yet to read a store.OpTrimHistory.
+func (s *Service) RecentlyTrimmed(now time.Time) (names []string) {
+	for g, summary := range s.summaries(mayHaveTrims) {
+		if now.Sub(summary.Trims.Last) < store.TrimMemory {
+			names = append(names, g.Name())
+		}
+	}
+	return names
+}
+
+func describe(g *replica.Group, name string) string {
+	if namespace, isClass := store.ParseClassStore(name); isClass {
+		return fmt.Sprintf("the class %s of %s", namespace, g.Name())
+	}
+	return fmt.Sprintf("the database %s of %s", name, g.Name())
+}

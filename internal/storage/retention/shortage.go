@@ -1,0 +1,249 @@
+package retention
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+)
+
+const (
+	// Route is the pattern for Service.ServeHTTP.
+	Route = "POST /state/trim/{function}"
+
+	// stepTimeout keeps a group without a majority from holding up the others.
+	stepTimeout       = 20 * time.Second
+	applyPollInterval = 10 * time.Millisecond
+)
+
+// Service makes the replicas on one node give up space. All fields are required.
+type Service struct {
+	Groups  *group.Service
+	View    func() *perigee.View
+	Control func(perigee.NodeID) http.RoundTripper
+	Peer    func(*http.Request) (perigee.NodeClaims, bool)
+	Settled func(feature.Feature) bool // whether an automatic step may write what earlier releases cannot read
+}
+
+// replicas returns this node's current replicas.
+func (s *Service) replicas() (list []*replica.Group) {
+	v := s.View()
+	for _, key := range group.Keys(v) {
+		if g := s.Groups.CellReplica(v, key); g != nil {
+			list = append(list, g)
+		}
+	}
+	return list
+}
+
+// Reclaim returns the space that holds neither data nor history. Sleeping groups have done so already.
+func (s *Service) Reclaim(ctx context.Context) (err error) {
+	for _, g := range s.replicas() {
+		if !g.Status().Asleep && g.CanShrink() {
+			step, cancel := context.WithTimeout(ctx, stepTimeout)
+			err = errors.Join(err, g.Reclaim(step))
+			cancel()
+		}
+	}
+	return err
+}
+
+// Free deletes up to want bytes of history from this node's disk, but none unless it can free need bytes.
+func (s *Service) Free(ctx context.Context, need, want int64) (err error) {
+	if !s.Settled(feature.TrimmedHistory) {
+		return nil
+	}
+
+	var stores []store.History
+	var owners []*replica.Group // of each store
+	for _, g := range s.replicas() {
+		if !g.CanShrink() || !s.mayTrimFor(g, s.Groups.Self().ID) {
+			continue
+		}
+		found, unused, errRead := s.expendableIn(g)
+		err = errors.Join(err, errRead)
+		need, want = need-unused, want-unused // an earlier trim must not be repeated while its pages are being returned
+		for _, h := range found {
+			stores, owners = append(stores, h), append(owners, g)
+		}
+	}
+	if need <= 0 || freedAt(stores, 0) < need {
+		return err
+	}
+
+	level := levelThatFrees(stores, want)
+	for i, h := range stores {
+		if keep := max(level, h.Floor); keep < h.Bytes {
+			if errTrim := s.shorten(ctx, owners[i], h.Name, keep); errTrim != nil {
+				err = errors.Join(err, fmt.Errorf("shorten the history of %s: %w", describe(owners[i], h.Name), errTrim))
+			}
+		}
+	}
+	return err
+}
+
+// mayTrimFor reports whether a group gives up history for the disk of a node.
+func (s *Service) mayTrimFor(g *replica.Group, node perigee.NodeID) bool {
+	v, status := s.View(), g.Status()
+	if status.Leader == "" || status.Settings.Uses&store.Databases == 0 || status.Settings.Restore.Pending {
+		return false
+	}
+	if feature.TooNew(v.Desired.Functions[group.KeyOf(g).Function]) { // it may configure its history in ways unknown here
+		return false
+	}
+	return node == status.Leader || isNeededVoter(v, status, node)
+}
+
+// isNeededVoter reports whether a node votes, and the other voters that can write are no majority.
+func isNeededVoter(v *perigee.View, status replica.Status, node perigee.NodeID) bool {
+	others := 0
+	for _, m := range status.Members {
+		p := v.Observed.Nodes[m.Node]
+		canWrite := p != nil && p.State == perigee.NodeAlive && !p.Full
+		if m.Voter && m.Node != node && canWrite {
+			others++
+		}
+	}
+	m := status.Member(node)
+	return m != nil && m.Voter && others <= status.Voters()/2
+}
+
+// expendableIn returns the stores of a group that can give up history, and if there are any, the unused bytes of its file.
+func (s *Service) expendableIn(g *replica.Group) (stores []store.History, unused int64, err error) {
+	summary, err := g.Summary()
+	if err != nil {
+		return nil, 0, err
+	}
+
+	for name, size := range historySizes(summary) {
+		histories, err := s.expendableOf(g, name, size)
+		if err != nil {
+			return nil, 0, err
+		}
+		if free := freedAt(histories, 0); free > 0 {
+			stores = append(stores, store.History{Name: name, Bytes: size, Floor: size - free})
+		}
+	}
+	if len(stores) > 0 {
+		unused, err = g.UnusedBytes()
+	}
+	return stores, unused, err
+}
+
+// expendableOf returns the databases of a store that can give up history. size is the store's history.
+func (s *Service) expendableOf(g *replica.Group, name string, size int64) (list []store.History, err error) {
+	// The store itself learns of new limits only when their rollout has ended.
+	fn := s.View().Desired.Functions[group.KeyOf(g).Function]
+	if size <= store.ProtectedHistoryBytes || (fn != nil && configuresHistory(&fn.Live.Manifest, name)) {
+		return nil, nil
+	}
+
+	err = g.View(func(tx *store.Tx) error {
+		list = tx.Histories(name, store.ProtectedHistoryBytes, store.ShortDisk)
+		return nil
+	})
+	return list, err
+}
+
+func configuresHistory(m *perigee.Manifest, name string) bool {
+	if namespace, isClass := store.ParseClassStore(name); isClass {
+		class, _ := objectaccess.Class(m, namespace)
+		return m.Objects[class].History != 0 || m.Objects[class].HistorySize != 0
+	}
+	d, _ := storename.Find(m.SQL, name)
+	return d.History != 0 || d.HistorySize != 0
+}
+
+// historySizes returns the bytes of history by store.
+func historySizes(summary *replica.Summary) map[string]int64 {
+	sizes := map[string]int64{}
+	for _, d := range summary.Databases {
+		sizes[d.Name] = d.HistoryBytes
+	}
+	for _, n := range summary.Namespaces {
+		sizes[store.ClassStore(n.Name)] = n.HistoryBytes
+	}
+	return sizes
+}
+
+// shorten has the primary trim a store, and returns the space on this node.
+func (s *Service) shorten(ctx context.Context, g *replica.Group, name string, keep int64) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+
+	request := s.askPrimary
+	if g.Status().IsLeader {
+		request = s.trimStore
+	}
+	if err := request(ctx, g, name, keep); err != nil {
+		return err
+	}
+	return g.Reclaim(ctx)
+}
+
+func (s *Service) trimStore(ctx context.Context, g *replica.Group, name string, keep int64) error {
+	summary, err := g.Summary()
+	if err != nil {
+		return err
+	}
+	size := historySizes(summary)[name]
+	histories, err := s.expendableOf(g, name, size)
+	if err != nil {
+		return err
+	}
+	return trim(ctx, s.Groups, g, histories, size-keep, store.ShortDisk)
+}
+
+func (s *Service) askPrimary(ctx context.Context, g *replica.Group, name string, keep int64) error {
+	target := fmt.Sprintf("/state/trim/%s?store=%s&keep=%d", g.Name(), url.QueryEscape(name), keep)
+	body, err := group.RequestFromPeer(ctx, s.Control(g.Status().Leader), http.MethodPost, target, http.NoBody)
+	if err != nil {
+		return err
+	}
+	index, err := strconv.ParseUint(string(body), 10, 64)
+	if err != nil {
+		return err
+	}
+
+	for g.Status().Applied < index {
+		if !backoff.Sleep(ctx, applyPollInterval) {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// ServeHTTP trims a store for a voter whose disk is short.
+func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	keep, err := strconv.ParseInt(r.FormValue("keep"), 10, 64)
+	if err != nil || keep < 0 {
+		http.Error(w, "invalid parameter keep: expected a number of bytes", http.StatusBadRequest)
+		return
+	}
+
+	peer, isNode := s.Peer(r)
+	g := s.Groups.CellReplica(s.View(), group.KeyIn(r))
+	leads := g != nil && g.Status().IsLeader
+	if !isNode || !leads || !s.Settled(feature.TrimmedHistory) || !s.mayTrimFor(g, peer.ID) {
+		http.Error(w, "only a primary shortens history, and only for a voter that it needs", http.StatusConflict)
+		return
+	}
+
+	if err := s.trimStore(r.Context(), g, r.FormValue("store"), keep); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	fmt.Fprint(w, g.Status().Applied)
+}

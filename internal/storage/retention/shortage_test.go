@@ -1,0 +1,209 @@
+package retention_test
+
+import (
+	"bytes"
+	"io/fs"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/retention"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/internal/test/storagetest"
+)
+
+const mib = 1 << 20
+
+// world runs the storage of the function shop, whose primary is fra.
+type world struct {
+	*storagetest.Cluster
+	t       *testing.T
+	nodes   map[perigee.NodeID]*retention.Service
+	settled bool
+}
+
+func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
+	w := &world{Cluster: storagetest.New(t, perigee.Manifest{Name: "shop"}, ids...), t: t, nodes: map[perigee.NodeID]*retention.Service{}, settled: true}
+	w.deploy(perigee.Database{}, perigee.ObjectClass{})
+	for _, id := range ids {
+		w.Start(id, func(groups *group.Service) func() {
+			w.nodes[id] = &retention.Service{
+				Groups:  groups,
+				View:    w.View,
+				Control: func(to perigee.NodeID) http.RoundTripper { return link{id, w.nodes[to]} },
+				Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
+					return perigee.NodeClaims{ID: perigee.NodeID(r.RemoteAddr)}, true
+				},
+				Settled: func(feature.Feature) bool { return w.settled },
+			}
+			objects := objectdb.New(objectdb.Config{Pages: pagedb.NewSet(pagedb.Config{Write: groups.Write}), Write: groups.Write})
+			objects.Register(groups, w.View)
+			return objects.Close
+		})
+	}
+	w.must(w.nodes["fra"].Groups.Found(t.Context(), "shop"))
+	return w
+}
+
+type link struct {
+	from perigee.NodeID
+	to   *retention.Service
+}
+
+func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
+	mux, out := http.NewServeMux(), httptest.NewRecorder()
+	mux.Handle(retention.Route, l.to)
+	r.RemoteAddr = string(l.from)
+	mux.ServeHTTP(out, r)
+	return out.Result(), nil
+}
+
+func (w *world) must(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) deploy(main perigee.Database, cart perigee.ObjectClass) {
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
+		m := perigee.Manifest{Name: "shop", SQL: map[string]perigee.Database{"main": main}, Objects: map[string]perigee.ObjectClass{"Cart": cart}}
+		d.Functions = map[string]*perigee.Function{"shop": {Name: "shop", Live: &perigee.Revision{Manifest: m}}}
+	})
+}
+
+func (w *world) primary() *replica.Group { return w.nodes["fra"].Groups.ReplicaOf(w.View(), "shop") }
+
+func cart(number byte) string { return store.ObjectDatabase("Cart", store.ObjectID{number}) }
+
+// create makes a database with slightly more than some MiB of history.
+func (w *world) create(name string, historyMiB uint64) {
+	const pages = mib / 4 / store.PageSize
+	var diff store.Diff
+	for number := range uint32(pages) {
+		diff = diff.Append(number, make([]byte, store.PageSize), bytes.Repeat([]byte{1}, store.PageSize))
+	}
+	for version := range 4*historyMiB + 1 {
+		change := &store.PageChange{Base: version, Pages: pages, Diff: diff, Reset: version == 0 && store.IsObject(name)}
+		c := &store.Command{ID: store.NewRequestID(time.Now()), Ops: []store.Op{{Kind: store.OpCommitPages, Bucket: name, Pages: change}}}
+		poll.NoError(w.t, time.Minute, "a commit", func() error { _, err := w.primary().Propose(w.t.Context(), c); return err })
+	}
+}
+
+func (w *world) history(name string) (size int64) {
+	w.must(w.primary().View(func(tx *store.Tx) error { size = tx.Database(name).HistoryBytes; return nil }))
+	return size
+}
+
+func (w *world) expectMiB(when, name string, want int64) {
+	w.t.Helper()
+	if got := w.history(name); got/mib != want {
+		w.t.Fatalf("%s: %.12s has %d bytes of history, want %d MiB", when, name, got, want)
+	}
+}
+
+func (w *world) free(id perigee.NodeID, need, want int64) {
+	w.t.Helper()
+	w.must(w.nodes[id].Reclaim(w.t.Context()))
+	w.must(w.nodes[id].Free(w.t.Context(), need, want))
+}
+
+func (w *world) fileBytes() (size int64) {
+	w.must(filepath.Walk(w.Dir, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil {
+			size += info.Size()
+		}
+		return nil
+	}))
+	return size
+}
+
+func TestLargestHistoryGivesWayOnlyIfThatEndsTheShortage(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "fra")
+	w.create("main", 4)
+	w.create(cart(1), 8)
+	w.create(cart(2), 2)
+
+	w.free("fra", 12*mib, 20*mib)
+	w.expectMiB("after a hopeless shortage", cart(1), 8)
+	w.settled = false
+	w.free("fra", mib, mib)
+	w.expectMiB("just after an upgrade", cart(1), 8)
+
+	w.settled = true
+	before := w.fileBytes()
+	w.free("fra", mib, 4*mib)
+	w.expectMiB("after a small shortage", cart(1), 4)
+	w.expectMiB("after a small shortage", cart(2), 2)
+	w.expectMiB("after a small shortage", "main", 4)
+	if freed := before - w.fileBytes(); freed < 2*mib {
+		t.Errorf("the files shrank by only %d bytes", freed)
+	}
+
+	w.deploy(perigee.Database{HistorySize: perigee.GiB}, perigee.ObjectClass{})
+	w.free("fra", mib, 20*mib)
+	w.expectMiB("after a large shortage", cart(1), 1)
+	w.expectMiB("after a large shortage", cart(2), 1)
+	w.expectMiB("with an explicit limit", "main", 4)
+
+	s, later := w.nodes["fra"], time.Now().Add(2*store.TrimMemory)
+	if losses := s.Losses(time.Now()); len(losses) != 1 || !strings.Contains(losses[0], "the class Cart of shop") || len(s.Losses(later)) > 0 {
+		t.Errorf("losses = %q, and later %q", losses, s.Losses(later))
+	}
+	if len(s.RecentlyTrimmed(time.Now())) != 1 || len(s.RecentlyTrimmed(later)) > 0 {
+		t.Error("the way back to the previous release must close for a day")
+	}
+}
+
+func TestPrimaryTrimsOnlyForAVoterThatItNeeds(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "fra", "ams", "lon")
+	w.AwaitMajority("shop")
+	w.create("main", 3)
+
+	w.free("ams", mib, 20*mib)
+	_, err := group.RequestFromPeer(t.Context(), link{"ams", w.nodes["fra"]}, http.MethodPost, "/state/trim/shop?store=main&keep=0", http.NoBody)
+	if err == nil {
+		t.Error("the primary accepted the request of a voter that it can do without")
+	}
+	w.expectMiB("while the others have room", "main", 3)
+
+	// Disks of one size fill at the same moment.
+	for _, id := range []perigee.NodeID{"ams", "lon"} {
+		w.ChangePeer(id, func(p *perigee.Peer) { p.Full = true })
+	}
+	poll.Until(t, "the primary knows of the full disks", func() bool { return w.nodes["fra"].Groups.CheckSpace(w.primary().Status()) != nil })
+	poll.Until(t, "the history is trimmed", func() bool {
+		return w.nodes["ams"].Free(t.Context(), mib, 20*mib) == nil && w.history("main")/mib == 1
+	})
+}
+
+func TestClassStaysWithinItsTotalLimit(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "fra")
+	w.create(cart(1), 6)
+	w.create(cart(2), 3)
+	w.create(cart(3), 1)
+
+	w.deploy(perigee.Database{}, perigee.ObjectClass{HistorySize: 7 * mib})
+	poll.Until(t, "the limit is stored and holds", func() bool {
+		summary, err := w.primary().Summary()
+		return err == nil && summary.Namespaces[0].HistoryBytes <= 7*mib && summary.Namespaces[0].History.Size == 7*mib
+	})
+	w.expectMiB("within the limit", cart(1), 2)
+	w.expectMiB("within the limit", cart(3), 1)
+	if losses := w.nodes["fra"].Losses(time.Now()); len(losses) > 0 {
+		t.Errorf("a limit is reported as a disk problem: %q", losses)
+	}
+}
