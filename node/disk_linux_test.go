@@ -95,6 +95,12 @@ func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 		}
 	}
 
+	fillTo(4 << 20)
+	member.Wait(t, time.Minute, "the status warns, and names what takes the space", func() bool {
+		text := s.monitor.Status("").Disk
+		return strings.Contains(text, "little space is left") && strings.Contains(text, "other files") && !full()
+	})
+
 	// With only the reserve left, records are accepted but new bundles are not.
 	fillTo(1 << 20)
 	member.Wait(t, time.Minute, "the row says full", full)

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"os"
 )
@@ -18,9 +17,4 @@ func (n *Node) measureDisk(ctx context.Context) error {
 	}
 	n.diskSpeed.Run(ctx, dir)
 	return nil
-}
-
-// diskTrouble describes a full or slow disk, or returns "".
-func (n *Node) diskTrouble() string {
-	return cmp.Or(n.disk.Trouble(), n.diskSpeed.Speed().Trouble())
 }

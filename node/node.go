@@ -45,6 +45,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
+	"github.com/perigee-edge/perigee/internal/storage/retention"
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
@@ -79,6 +80,8 @@ type Node struct {
 	seedFile        join.SeedFile
 	disk            *worker.Disk
 	diskSpeed       diskspeed.Monitor
+	diskReport      atomic.Pointer[diskReport]
+	retention       *retention.Service
 	bundleStore     *bundle.Store
 	dataDirLease    *vfs.Lease // revocable access to the metadata and bundle files
 

@@ -85,6 +85,7 @@ func (n *Node) Run(ctx context.Context) error {
 	// Components stop in reverse order. The health endpoint stops last so that it can report why the node is not ready.
 	inner := []runningComponent{
 		start("problems", n.problems.Run),
+		start("disk report", n.reportDisk),
 		start("commands", n.commands.Run),
 		start("backups", n.backups.Run),
 		start("restore", n.runRestore),

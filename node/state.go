@@ -29,6 +29,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 		Logger:    n.log,
 		Full:      n.disk.Full,
 		Room:      n.disk.Room,
+		Spare:     n.disk.Spare,
 		Disk:      n.diskSpeed.Speed,
 		Stuck:     n.replaceProcess,
 		NATS:      n.cfg.NATS,
@@ -48,6 +49,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 	n.initBlobs()
 	n.state.Handle(mux)
 	n.initRestore()
+	n.initDiskRelief(mux)
 }
 
 // replaceProcess restarts the node through an in-place upgrade to the same program.

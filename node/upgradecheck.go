@@ -63,6 +63,8 @@ func (n *Node) levelNeeds() (needs []levelNeed) {
 		needs = append(needs, functionNeeds(fn, n.rollouts.Of(v, fn))...)
 	}
 
+	needs = append(needs, n.trimNeeds()...)
+
 	isRetired := func(c perigee.Cell) bool { return c.Pending && c.Directory }
 	for _, name := range feature.FunctionsWithCells(v) {
 		needs = append(needs, levelNeed{uint32(feature.Cells), "function " + name + " has placed Durable Objects in several cells"})

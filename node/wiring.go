@@ -238,6 +238,7 @@ func (n *Node) initReplicator() {
 		RevisionMessages: n.queue.RevisionTransport,
 		Store:            n.bundleStore,
 		Disk:             n.disk,
+		OwnsCode:         n.ownsCode,
 		Runtime:          n.runtime,
 		Egress:           n.egress,
 		Routes:           n.routeProfiles,

@@ -31,13 +31,15 @@ var errNoDiskSpace = errors.New("not enough disk space")
 // Disk monitors free disk space. The disk counts as full if less than the reserve is free, if a bundle recently did not
 // fit, or if a write ran out of space, which can also be caused by inode or quota limits. A full node keeps serving but
 // accepts no new bundles. The reserve is for cluster metadata, so that operators can still remove functions. The disk
-// is checked every second and recovers automatically.
+// is checked every second and recovers automatically. Before it counts as full, expendable bytes are deleted (shortage.go).
 type Disk struct {
 	dir           string
 	reservedBytes perigee.Bytes
 	log           *slog.Logger
 	onChange      func(full bool) // called after a change
+	relief        diskRelief
 
+	size            atomic.Int64  // of the file system at the last check; 0 if unknown
 	writeHitNoSpace atomic.Bool   // a write ran out of space since the last check
 	checkNow        chan struct{} // capacity 1; triggers an immediate check
 
@@ -87,21 +89,29 @@ func (d *Disk) requestCheck() {
 
 // Run checks the disk periodically until ctx is canceled.
 func (d *Disk) Run(ctx context.Context) error {
-	tick := time.NewTicker(diskCheckInterval)
-	defer tick.Stop()
+	defer d.relief.work.Wait()
 	for {
+		interval := diskCheckInterval
+		if d.hadLessRoom(fastCheckRoom) && d.Full() == nil {
+			interval = fastCheckInterval
+		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-time.After(interval):
 		case <-d.checkNow:
 		}
+
+		d.relieveShortage(ctx)
 		d.Look()
 	}
 }
 
 // Look checks whether the disk is full and reports any change.
 func (d *Disk) Look() {
+	size, _ := vfs.DiskSize(d.dir)
+	d.size.Store(size)
+
 	d.mu.Lock()
 	free, err := d.fs.Free(d.dir)
 	was := d.fullCause
@@ -120,12 +130,12 @@ func (d *Disk) Look() {
 	d.onChange(why != "")
 }
 
-// fullReason returns why the disk is full, or "". To avoid flapping, a full disk needs an eighth more than the reserve
+// fullReason returns why the disk is full, or "". To avoid flapping, a full disk needs somewhat more than the reserve
 // to recover. The caller holds mu.
 func (d *Disk) fullReason(wasFull bool) string {
 	least := d.reservedBytes
 	if wasFull {
-		least += d.reservedBytes / 8
+		least += d.recoveryRoom()
 	}
 	if d.checkErr == nil && d.freeBytes < least {
 		return fmt.Sprintf("%s free in data_dir, and %s is reserved for cluster metadata (disk_reserve)", roundSize(d.freeBytes), d.reservedBytes)

@@ -114,6 +114,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	if checkDisk {
 		r.canaries.saveResponses() // here, so that requests do not wait for the disk
 		r.collectGarbage(view, targets, now)
+		r.deleteUnusedCode(now)
 	}
 	r.metrics.setRevisionGauges(r.revisions.all(), missing)
 	return nextCanaryResult

@@ -217,7 +217,7 @@ func currentPlacementPolicy(view *perigee.View, rev *perigee.Revision) *perigee.
 
 // deleteUnusedBundlesLocked deletes unused bundles. The caller holds mu so that no bundle can become needed in the meantime.
 func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
-	settling := now.Sub(r.startedAt) < bundleGCStartupPeriods*r.unloadDelay
+	settling := r.isSettlingLocked(now)
 	needed, layers := map[perigee.Digest]bool{}, map[perigee.Digest]bool{}
 	need := func(rev *perigee.Revision) {
 		needed[rev.Bundle], needed[rev.Manifest.Engine] = true, true
@@ -258,9 +258,14 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 	}
 
 	r.needsBundleGC, r.lastBundleGC = settling, now
+	r.needsCodeGC = true
 	inDoubt := func(d perigee.Digest) bool { return hasNewerData && !accounted[d] }
 	r.sweepLocked(r.store, func(d perigee.Digest) bool { return needed[d] || inDoubt(d) })
 	r.sweepLocked(r.store.Layers, func(d perigee.Digest) bool { return layers[d] || inDoubt(d) })
+}
+
+func (r *Replicator) isSettlingLocked(now time.Time) bool {
+	return now.Sub(r.startedAt) < bundleGCStartupPeriods*r.unloadDelay
 }
 
 // sweepLocked deletes the files of a store that are neither needed nor in use. The caller holds mu.

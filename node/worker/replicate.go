@@ -59,6 +59,7 @@ type Replicator struct {
 	usage            *usage.Table
 	metrics          *Metrics
 	log              *slog.Logger
+	ownsCode         func() bool
 	disposable       bool
 	unloadDelay      time.Duration
 	signGood         func(*record.GoodRevision) ([]byte, error)
@@ -106,6 +107,9 @@ type Replicator struct {
 	layerLeases               map[layerLease]time.Time             // when each expires
 	lastBundleGC              time.Time
 	needsBundleGC             bool // there may be unused bundles
+	needsCodeGC               bool // there may be compiled code without a bundle
+	knowsLiveCode             bool // the runtime has seen the bundles of the live revisions since the start
+	knowsKeptCode             bool // likewise for those kept for rollbacks
 
 	dormant    map[perigee.RevisionID]bool // see dormantContainers
 	passes     earlierPasses
@@ -168,6 +172,8 @@ type Config struct {
 
 	SignGood func(*record.GoodRevision) ([]byte, error) // adds this node's certificates and signs; nil = write no such records
 
+	OwnsCode func() bool // reports that no other process uses the Runtime's directory; nil = delete no compiled code
+
 	Disposable  bool          // see node.Config
 	UnloadDelay time.Duration // see node.Config
 }
@@ -191,6 +197,7 @@ func NewReplicator(cfg Config) *Replicator {
 		routes:                cfg.Routes,
 		metrics:               cfg.Metrics,
 		log:                   cfg.Logger,
+		ownsCode:              cfg.OwnsCode,
 		disposable:            cfg.Disposable,
 		signGood:              cfg.SignGood,
 		unloadDelay:           cmp.Or(cfg.UnloadDelay, unloadGracePeriod),

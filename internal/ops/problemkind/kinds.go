@@ -247,7 +247,7 @@ var All = []Kind{
 	{
 		Name:        "disk",
 		Severity:    "warning",
-		Description: "A disk is full, fails, corrupts files, is slow or hangs.",
+		Description: "A disk is full or almost full, has lost history for lack of space, fails, corrupts files, is slow or hangs.",
 		AlsoAlerts:  []string{"PerigeeDiskFull", "PerigeeDiskErrors"},
 	},
 	{

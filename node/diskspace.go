@@ -1,0 +1,179 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/retention"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/vfs"
+	"github.com/perigee-edge/perigee/node/control"
+)
+
+const (
+	diskReportInterval = 3 * time.Second
+	diskUsageInterval  = 30 * time.Second // measuring walks the data directory
+	maxDiskReportItems = 4
+)
+
+// diskReport has the details of a disk problem. They are prepared in the background, so that a hanging disk cannot block the
+// status.
+type diskReport struct {
+	usage  string // what takes the space; "" while there is enough
+	losses string // which histories were shortened
+}
+
+// initDiskRelief makes expendable bytes give way to data.
+func (n *Node) initDiskRelief(mux *http.ServeMux) {
+	n.retention = &retention.Service{
+		Groups:  n.state.Groups(),
+		View:    n.View,
+		Control: n.meshLink.Control,
+		Peer:    control.PeerOf,
+		Settled: n.gossip.Settled,
+	}
+	mux.Handle(retention.Route, n.retention)
+	n.disk.OnShortage(n.relieveDisk)
+}
+
+// relieveDisk deletes expendable bytes, the least valuable first. It leaves alone what is mounted from another disk.
+func (n *Node) relieveDisk(ctx context.Context) {
+	if _, want := n.disk.Shortage(); n.isOnDataDisk(n.cfg.CodeDir) {
+		n.replicator.FreeCode(perigee.Bytes(want))
+	}
+	if need, _ := n.disk.Shortage(); need <= 0 || !n.isOnDataDisk(n.cfg.Dir.Path("buckets")) {
+		return
+	}
+
+	if err := n.retention.Reclaim(ctx); err != nil {
+		n.log.Debug("cannot return unused space to the file system yet", "err", err)
+	}
+	if need, want := n.disk.Shortage(); need > 0 {
+		if err := n.retention.Free(ctx, need, want); err != nil && ctx.Err() == nil {
+			n.log.Warn("cannot shorten history for a short disk; retrying", "err", err)
+		}
+	}
+}
+
+func (n *Node) isOnDataDisk(path string) bool { return vfs.SameDisk(string(n.cfg.Dir), path) }
+
+// ownsCode reports whether only this process uses the code cache. A cache outside the data directory, or behind a symbolic
+// link, may hold the code of other nodes.
+func (n *Node) ownsCode() bool {
+	info, err := os.Lstat(n.cfg.CodeDir)
+	isPrivate := err == nil && info.IsDir() && n.cfg.CodeDir == n.cfg.Dir.Path("code")
+	return isPrivate && !n.handedOver.Load() && !n.upgrade.overlapsPredecessor()
+}
+
+// trimNeeds lists the replicas whose recent log an earlier release cannot apply.
+func (n *Node) trimNeeds() (needs []levelNeed) {
+	for _, name := range n.retention.RecentlyTrimmed(time.Now()) {
+		needs = append(needs, levelNeed{uint32(feature.TrimmedHistory), "the history of " + name + " was shortened less than a day ago"})
+	}
+	return needs
+}
+
+// diskTrouble describes a disk that is full, slow or short of space, or returns "".
+func (n *Node) diskTrouble() string {
+	report := cmp.Or(n.diskReport.Load(), &diskReport{})
+	parts := []string{cmp.Or(n.disk.Trouble(), n.diskSpeed.Speed().Trouble(), n.diskWarning())}
+	if n.diskWarning() != "" {
+		parts = append(parts, report.usage)
+	}
+	parts = append(parts, report.losses)
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
+}
+
+func (n *Node) diskWarning() string {
+	if n.cfg.Disposable || n.cfg.Simulated { // the disk is their author's
+		return ""
+	}
+	return n.disk.Warning()
+}
+
+// reportDisk keeps the diskReport current until ctx is canceled.
+func (n *Node) reportDisk(ctx context.Context) error {
+	var usage string
+	var measuredAt time.Time
+	for backoff.Sleep(ctx, diskReportInterval) {
+		if n.diskWarning() != "" && time.Since(measuredAt) > diskUsageInterval {
+			usage, measuredAt = describeUsage(n.diskUsage()), time.Now()
+		}
+		n.diskReport.Store(&diskReport{usage: usage, losses: describeLosses(n.retention.Losses(time.Now()))})
+	}
+	return nil
+}
+
+// diskUsage returns the bytes on the data directory's disk, by their descriptions.
+func (n *Node) diskUsage() map[string]int64 {
+	sizes := map[string]int64{}
+	if state := n.cfg.Dir.Path("buckets"); n.isOnDataDisk(state) {
+		sizes = n.retention.Sizes()
+		sizes["Raft logs and other copies of state"] = treeSize(state) - sumOf(sizes)
+	}
+	for name, dir := range map[string]string{"compiled code": n.cfg.CodeDir, "bundles and images": n.cfg.Dir.Path("bundles")} {
+		if n.isOnDataDisk(dir) {
+			sizes[name] = treeSize(dir)
+		}
+	}
+
+	_, used := vfs.DiskSize(string(n.cfg.Dir))
+	sizes["other files"] = used - sumOf(sizes)
+	return sizes
+}
+
+func sumOf(sizes map[string]int64) (sum int64) {
+	for _, size := range sizes {
+		sum += size
+	}
+	return sum
+}
+
+// treeSize skips the files that vanish or cannot be read.
+func treeSize(dir string) (size int64) {
+	_ = filepath.WalkDir(dir+string(filepath.Separator), func(_ string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return nil
+		}
+		if info, err := entry.Info(); err == nil {
+			size += info.Size()
+		}
+		return nil
+	})
+	return size
+}
+
+func describeUsage(sizes map[string]int64) string {
+	names := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b)) })
+	var largest []string
+	for _, name := range names[:min(len(names), maxDiskReportItems)] {
+		if mib := sizes[name] >> 20; mib > 0 {
+			largest = append(largest, fmt.Sprintf("%s (%d MiB)", name, mib))
+		}
+	}
+	if len(largest) == 0 {
+		return ""
+	}
+	return "most space is taken by " + strings.Join(largest, ", ")
+}
+
+func describeLosses(losses []string) string {
+	if len(losses) == 0 {
+		return ""
+	}
+	if more := len(losses) - maxDiskReportItems; more > 0 {
+		losses = append(losses[:maxDiskReportItems], fmt.Sprintf("earlier times for %d more", more))
+	}
+	return "history was shortened for lack of space here or on a replica, so a restore now reaches back to " + strings.Join(losses, ", and to ")
+}
