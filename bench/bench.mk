@@ -175,6 +175,10 @@ bench-scale: ## node startup time with many functions and ten years of history
 bench-density: bin/perigee ## CPU time and memory of a node with 1,000 functions (Linux); BENCH="-javascript 30 -python 6" sets the counts
 	cd bench && go build -trimpath -o ../bin/benchmarks/density ./density && ../bin/benchmarks/density $(BENCH)
 
+.PHONY: bench-disk
+bench-disk: bin/perigee ## failed writes while history and old code would fill a small disk ten times (Linux); BENCH="-fills 2" is shorter
+	cd bench && go build -trimpath -o ../bin/benchmarks/disk ./disk && unshare -rm ../bin/benchmarks/disk $(BENCH)
+
 .PHONY: bench-python-pages
 bench-python-pages: ## request times of Flask, Django and FastAPI compared with CPython (needs Node.js 24 and Python 3.12 or later)
 	PERIGEE_FIGURES=1 $(MAKE) -s test-apps APP=python-page V=1 | sed -n -e 's/^FIGURE //p' -e '/FAIL/p'

@@ -115,12 +115,12 @@ func (n *Node) Deploy(ctx context.Context, name, wasm string) error {
 
 // DeployDir deploys the files in the node's subdirectory NAME at http://NAME.test and waits until they are warm.
 // settings holds the top-level keys of the manifest.
-func (n *Node) DeployDir(ctx context.Context, name, settings string) error {
+func (n *Node) DeployDir(ctx context.Context, name, settings string, flags ...string) error {
 	manifest := fmt.Sprintf("name = %q\n%s\n[[route]]\nhost = %q\n", name, settings, name+".test")
 	if err := os.WriteFile(filepath.Join(n.cli.Dir, name, "perigee.toml"), []byte(manifest), 0o600); err != nil {
 		return err
 	}
-	_, err := n.cli.Run(ctx, "deploy", name, "--wait", "5m", "--timeout", "5m")
+	_, err := n.cli.Run(ctx, append([]string{"deploy", name, "--wait", "5m", "--timeout", "5m"}, flags...)...)
 	return err
 }
 
