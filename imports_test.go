@@ -87,7 +87,7 @@ var groups = map[string][]string{
 	"internal/cluster/objectaccess": {"internal/cluster/consent", "internal/cluster/storekind", "internal/storage/objectid"},
 
 	// The storage of a Durable Object is a set of host operations.
-	"internal/storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
+	"internal/storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "internal/storage", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/host/hostcall"},
 
 	// The place of a Durable Object depends on the calls that it makes.
 	"internal/storage/locality": {"internal/sys/backoff", "internal/cluster/defaults", "internal/storage", "internal/host/roundtrip", "placement"},
