@@ -62,6 +62,10 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 				return
 			}
 
+			if waited := timeout - time.Until(deadline); waited > hastenInterval { // still less than an election timeout
+				s.hastenMembers(key)
+			}
+
 			select {
 			case <-answered:
 				return

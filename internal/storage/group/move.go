@@ -43,6 +43,7 @@ type choice struct {
 func (s *Service) Move(ctx context.Context, key Key, to perigee.NodeID) error {
 	var silence error // of a primary that may have received the request
 	for failingSince := time.Now(); ; {
+		s.hastenMembers(key)
 		primary, began := s.primaryOf(s.cfg.View(), key), time.Now()
 		var err error
 		switch primary {

@@ -18,6 +18,8 @@ import (
 // ServeForwarded makes one attempt at a call from another node. If this node is not the primary, the error redirects the
 // sender.
 func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
+	s.hasten(c.Key())
+
 	v := s.cfg.View()
 	c.operation, _ = c.Request.Context().Value(operationKey{}).(*placement.StateOperation)
 	c.offer, _ = c.Request.Context().Value(offerKey{}).(offer)

@@ -36,6 +36,8 @@ const (
 // routeToPrimary is Route without local reads and sessions.
 func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 	key, r := c.Key(), c.Request
+	s.hasten(key)
+
 	var hint perigee.NodeID  // the primary according to the last refusal
 	var answeredAt time.Time // when a node last turned the call away
 	for began, delay := time.Now(), minRetryPause; ; delay = backoff.Next(delay, minRetryPause, maxRetryPause) {
@@ -72,6 +74,8 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 		if !ok {
 			return resp, err
 		}
+
+		s.hastenMembers(key)
 
 		// A refusal shows that such a call has had no effect. Without an answer, its outcome is unknown.
 		if c.RepeatIfRefused && !c.Repeatable && !retry.unanswered {
@@ -269,6 +273,7 @@ func (s *Service) LinkToCell(key Key) (link http.RoundTripper, isCurrent func() 
 
 // askPrimary calls local if this node is the primary, and otherwise remote. It repeats the call during a failover.
 func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T, error), remote func(perigee.NodeID) (T, error)) (body T, err error) {
+	s.hasten(key)
 	for began := time.Now(); ; {
 		v := s.cfg.View()
 		h, primaryErr := key.Home(v)
@@ -288,6 +293,8 @@ func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T
 		if err == nil || (answered && refusal.Status != http.StatusMisdirectedRequest) {
 			return body, err
 		}
+
+		s.hastenMembers(key)
 		failure := &retryError{unreachable: !answered && primary != s.cfg.Self.ID}
 		if time.Since(began) > s.retryTimeLimit(key, failure) || !backoff.Sleep(ctx, maxRetryPause) {
 			return body, err

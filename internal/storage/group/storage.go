@@ -109,6 +109,7 @@ func (s *Service) replicaConfig() replica.Config {
 		Forking: s.prepareReplicaFork,
 		Resists: s.resistsInvitation,
 		Clock:   s.cfg.Clock,
+		Urgent:  s.hasSingleInstance,
 		Leaving: s.shouldNotLead,
 	}
 }

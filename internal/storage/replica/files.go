@@ -90,9 +90,8 @@ func (h *Host) load() error {
 		state, err := readState(db)
 		group, replaced := newest[s.Name]
 		if err == nil && !replaced {
-			db.Release() // frees the memory of its connections until it is used
 			newest[s.Name] = state.Group
-			h.start(s.Name, db, state)
+			h.startStored(s.Name, db, state)
 			continue
 		}
 

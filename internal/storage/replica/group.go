@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -48,6 +47,7 @@ type Group struct {
 	verification verification
 	abstention   abstention
 	holds        holds
+	candidacy    candidacy
 
 	signal      chan struct{} // has a value when there are tasks
 	done        chan struct{} // closed when the replica has stopped
@@ -100,47 +100,10 @@ const (
 	running disposition = iota
 	keepFiles
 	deleteFiles
+	dissolve // like deleteFiles, when all members do the same
 	moveAside
 	moveToDamaged
 )
-
-func (h *Host) start(name string, db *store.DB, state persistentState) {
-	g := &Group{
-		host:       h,
-		name:       name,
-		group:      state.Group,
-		id:         state.ID,
-		log:        h.log.With("function", name),
-		state:      state,
-		leaderless: time.Now(),
-		signal:     make(chan struct{}, 1),
-		done:       make(chan struct{}),
-		changed:    make(chan struct{}),
-		routes:     map[uint64]perigee.NodeID{},
-		comparedAt: map[perigee.NodeID]time.Time{},
-	}
-	g.db.Store(db)
-	g.replaced.Store(new(make(chan struct{})))
-	g.verification.pending.Store(state.Config.isSoleVoter(g.id) && len(state.Config.Learners) > 0)
-	g.verification.starting.Store(true)
-	g.abstention.pointless.Store(state.Applied == 0 || !g.isDispensable())
-	g.abstention.active.Store(h.witness.isAbstaining(g.id))
-	g.publish()
-	h.mu.Lock()
-	h.groups[name] = g
-	h.mu.Unlock()
-	if !h.begin() {
-		db.Close()
-		close(g.done)
-		return
-	}
-	g.unwatchHost = context.AfterFunc(h.ctx, func() { g.enqueue(func() { g.endWith(keepFiles) }) })
-	go func() {
-		g.wake()
-		g.guarded(g.restart)
-		g.run()
-	}()
-}
 
 // Name returns the name of the database.
 func (g *Group) Name() string { return g.name }
@@ -174,6 +137,9 @@ func (g *Group) SetAside() {
 
 // Delete stops the replica and deletes its data.
 func (g *Group) Delete() { g.end(deleteFiles) }
+
+// Dissolve is Delete for a group that all members delete. It does not wake the other groups on their nodes.
+func (g *Group) Dissolve() { g.end(dissolve) }
 
 func (g *Group) end(d disposition) {
 	g.enqueue(func() { g.endWith(d) })
@@ -259,6 +225,7 @@ func (g *Group) fail(err error) {
 	if errors.Is(err, store.ErrDamaged) && g.isDispensable() {
 		g.endWith(moveToDamaged)
 	}
+	g.leaveTurns()
 	g.stepDown()
 	g.wake()
 	g.publish()
@@ -317,7 +284,9 @@ func (g *Group) restart() error {
 		if g.state.Applied == g.raftLog.last { // reads work even if the disk is too full for an election
 			g.soleVoter.Store(true)
 		}
-		err = node.Campaign()
+		if g.mayCampaign() {
+			err = node.Campaign()
+		}
 	}
 	g.publish()
 	return err
@@ -356,6 +325,9 @@ func (g *Group) tick() error {
 		return g.restart()
 	}
 	g.sendHeldVotes()
+	if !g.tickCandidacy() {
+		return nil
+	}
 	if s := g.node.BasicStatus().RaftState; s == raft.StatePreCandidate || s == raft.StateCandidate {
 		g.node.Tick() // an election takes only two round trips, so a failed one is repeated after half the timeout
 	}
@@ -378,6 +350,7 @@ func (g *Group) finish() {
 	}
 	g.soleVoter.Store(false)
 	g.node = nil
+	g.leaveTurns()
 	g.stepDown()
 	g.withdrawPromise()
 	g.discardIncoming()
@@ -385,7 +358,7 @@ func (g *Group) finish() {
 	db.Close()
 	var err error
 	switch g.disposition {
-	case deleteFiles:
+	case deleteFiles, dissolve:
 		g.removeAhead()
 		err = g.host.Delete(db.Dir())
 	case moveAside:
@@ -405,7 +378,9 @@ func (g *Group) finish() {
 		delete(g.host.groups, g.name)
 	}
 	g.host.mu.Unlock()
-	g.host.incarnation.Add(1) // wakes the other members, so that they notice
+	if g.disposition != dissolve {
+		g.host.incarnation.Add(1) // wakes the other members, so that they notice
+	}
 	g.notifyWatches(nil)
 	close(g.done)
 	g.host.cfg.Changed(g.name)

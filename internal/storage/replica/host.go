@@ -5,6 +5,7 @@
 // its database. The Host owns those goroutines and the ones that talk to peers, and Close ends them all. All groups share
 // one control stream per peer, and each has its own stream for entries while it writes. A group without work stops its
 // timers and its goroutine, and relies on the Hosts' pings to notice a failed leader and to renew its lease (lease.go).
+// Such groups take turns to elect a new one (turns.go).
 //
 // A replica chooses a random member ID when it is created and stores it with its log. A node that loses its files
 // therefore rejoins as a new member, and cannot vote twice in one term. A node that starts from an old copy of its files
@@ -60,6 +61,8 @@ type Config struct {
 	Forking func(name string, group uint64, wasAside bool, tx *store.Tx)
 	// Leaving reports that this node should not become a leader, because it is stopping or starting. Optional.
 	Leaving func() bool
+	// Urgent reports that a group is in use even without calls of Group.Hasten. Optional.
+	Urgent func(name string) bool
 	// Clock dates the commands. Optional.
 	Clock *clustertime.Clock
 	// Full returns an error while the disk is short of space. Optional.
@@ -104,6 +107,7 @@ type Host struct {
 
 	witness witness // its lock is taken before mu
 	repairs repairs
+	turns   turns
 
 	lifecycle chan struct{} // has a value while a replica is created or replaced; taken before mu
 
@@ -123,6 +127,7 @@ func Open(c Config) (*Host, error) {
 		log:    cmp.Or(c.Logger, slog.Default()),
 		groups: map[string]*Group{},
 		peers:  map[perigee.NodeID]*peer{},
+		turns:  turns{holders: map[*Group]bool{}, waiting: map[*Group]bool{}},
 	}
 	if c.Forking == nil {
 		h.cfg.Forking = func(string, uint64, bool, *store.Tx) {}

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"slices"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -195,6 +196,9 @@ func (g *Group) receiveRaft(from perigee.NodeID, e envelope) {
 	}
 	if g.isLeader() {
 		g.verification.pending.Store(false)
+	}
+	if t := m.GetType(); t == pb.MsgPreVote || t == pb.MsgVote || t == pb.MsgTimeoutNow {
+		g.candidacy.askedAt = time.Now()
 	}
 	if !isRoutine(m) || !g.isLeader() {
 		g.wake()

@@ -107,6 +107,9 @@ func (g *Group) handleReady(rd raft.Ready) error {
 	leadershipChanged := rd.SoftState != nil || next.AppliedTerm != g.state.AppliedTerm
 	changed := leadershipChanged || out.reconfigured || settings != g.settings
 	previous := g.state.Config
+	if next.LastWrite != g.state.LastWrite && len(rd.Entries)+len(rd.Messages) > 0 { // and not just replayed after a start
+		g.Hasten()
+	}
 	g.state, g.settings, g.lineage = next, settings, out.lineage
 	g.applied.Store(next.Applied)
 	g.raftLog.written(rd.Entries)

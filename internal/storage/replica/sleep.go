@@ -20,6 +20,11 @@ const sleepAfterTicks = 30
 func (g *Group) wake() {
 	g.idleTicks = 0
 	if g.ticker == nil {
+		if g.status.Load().AwaitsTurn {
+			g.leaderless = time.Now()
+		}
+		g.candidacy.pausedAt = time.Time{}
+
 		// One message wakes all followers. With equal intervals, they would tick in step and often split their votes.
 		g.ticker = time.NewTicker(tickInterval - rand.N(tickInterval/10))
 		g.publish()
@@ -95,6 +100,7 @@ func (g *Group) sleep(common uint64, upToDate bool) {
 	if g.ticker != nil {
 		g.ticker.Stop()
 	}
+	g.leaveTurns()
 	g.ticker, g.sleepsBehind = nil, !upToDate
 	if upToDate {
 		clear(g.routes)

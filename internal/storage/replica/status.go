@@ -33,6 +33,8 @@ type Status struct {
 	Orphaned bool
 	// Abstains means that the replica is from an old copy of its disk, and does not vote until it has caught up.
 	Abstains bool
+	// AwaitsTurn means that the group is idle, and this replica has not tried to elect a leader yet. Leaderless omits that time.
+	AwaitsTurn bool
 
 	// Only the leader sets the remaining fields.
 	Target         Target
@@ -77,6 +79,9 @@ func (s Status) Voters() (n int) {
 func (g *Group) Status() Status {
 	s := *g.status.Load()
 	s.Applied = g.applied.Load()
+	if s.AwaitsTurn {
+		s.Leaderless = time.Now()
+	}
 	return s
 }
 
@@ -175,6 +180,7 @@ func (g *Group) currentStatus() Status {
 		Origin:     g.lineage.Origin,
 		Orphaned:   g.orphaned,
 		Abstains:   g.abstention.active.Load(),
+		AwaitsTurn: !g.candidacy.pausedAt.IsZero() && !g.candidacy.hasTried,
 	}
 	if g.node != nil {
 		if leader := g.node.BasicStatus().Lead; leader != raft.None {
