@@ -35,6 +35,10 @@ type Desired struct {
 	// CellHomes is like Homes for further cells. A claim counts only if the function's Home.Cells lists its cell.
 	CellHomes map[CellKey][]*Home
 
+	// DeletedGroups holds the markers of the latest Raft groups that were deleted with a function, by its name, highest
+	// Number first. Homes omits the claims up to that Number.
+	DeletedGroups map[string][]*Home
+
 	// EndedPreviews holds the time at which each preview expired or was removed, by function name. State that was
 	// created before that time is deleted.
 	EndedPreviews map[string]time.Time

@@ -340,7 +340,7 @@ func (a *authState) checkMayStoreRedemption(e *recordEntry, r *record.Redeem) *R
 }
 
 // checkMayStoreNodeRecord checks a record signed by a node. Publishing certificates requires the issuer role. Any node
-// may write a record.Home, because it can only make the signing node the primary for a function's storage,
+// may write a record.Home, because it can only do what the primary for a function's storage can,
 // and a record.GoodRevision, because it can only retain a revision that a user has deployed.
 func (a *authState) checkMayStoreNodeRecord(e *recordEntry) *RefusedError {
 	if e.authorKey == nil && e.rec.Verify(e.signerKey) != nil {

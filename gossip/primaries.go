@@ -10,6 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
+// maxMarkers limits the markers of deleted groups for one name. A node that has missed more sets its replica aside.
+const maxMarkers = 8
+
 // claimant identifies the Home records of a function that replace each other.
 type claimant struct {
 	node perigee.NodeID
@@ -25,19 +28,13 @@ func reduceStoragePrimaryClaims(all map[string][]*recordEntry, auth *authState) 
 	primaries, cells = make(map[string][]*perigee.Home, len(all)), map[perigee.CellKey][]*perigee.Home{}
 	for function, list := range all {
 		said, deleted := map[claimant]bool{}, deletedCellsBelow(list, auth)
-		for _, e := range slices.Backward(list) {
+		claims, _ := splitHomeRecords(list, auth)
+		for _, e := range slices.Backward(claims) {
 			if said[claimantOf(e)] || auth.checkAuthorized(e) != nil {
 				continue
 			}
 			said[claimantOf(e)] = true
-			h := e.body.(*record.Home)
-			claim := &perigee.Home{
-				Node:    e.signer.ID,
-				Number:  h.Number,
-				Standby: h.Standby,
-				Since:   e.rec.HLC.Time().UTC(),
-				Cells:   h.Cells,
-			}
+			h, claim := e.body.(*record.Home), homeOf(e)
 			if h.Cell == 0 {
 				primaries[function] = insertClaim(primaries[function], claim)
 			} else if h.Number >= deleted {
@@ -47,6 +44,58 @@ func reduceStoragePrimaryClaims(all map[string][]*recordEntry, auth *authState) 
 		}
 	}
 	return primaries, cells
+}
+
+// reduceDeletedGroups returns Desired.DeletedGroups.
+func reduceDeletedGroups(all map[string][]*recordEntry, auth *authState) map[string][]*perigee.Home {
+	deleted := map[string][]*perigee.Home{}
+	for function, list := range all {
+		_, markers := splitHomeRecords(list, auth)
+		for _, e := range markers {
+			deleted[function] = append(deleted[function], homeOf(e))
+		}
+	}
+	return deleted
+}
+
+// splitHomeRecords returns the claims that no marker has replaced, and one marker for each of the latest deleted groups, with
+// the highest number first.
+func splitHomeRecords(list []*recordEntry, auth *authState) (claims, markers []*recordEntry) {
+	if !slices.ContainsFunc(list, isMarker) {
+		return list, nil
+	}
+
+	for _, e := range list {
+		if isMarker(e) && auth.checkAuthorized(e) == nil {
+			markers = append(markers, e)
+		}
+	}
+	slices.SortStableFunc(markers, func(a, b *recordEntry) int { return cmp.Compare(homeNumber(b), homeNumber(a)) })
+	markers = slices.CompactFunc(markers, func(a, b *recordEntry) bool { return homeNumber(a) == homeNumber(b) })
+
+	for _, e := range list {
+		replaced := len(markers) > 0 && claimantOf(e).cell == 0 && homeNumber(e) <= homeNumber(markers[0])
+		if !isMarker(e) && !replaced {
+			claims = append(claims, e)
+		}
+	}
+	return claims, markers[:min(len(markers), maxMarkers)]
+}
+
+func isMarker(e *recordEntry) bool { return e.body.(*record.Home).ClosedAt != 0 }
+
+func homeNumber(e *recordEntry) uint64 { return e.body.(*record.Home).Number }
+
+func homeOf(e *recordEntry) *perigee.Home {
+	h := e.body.(*record.Home)
+	return &perigee.Home{
+		Node:     e.signer.ID,
+		Number:   h.Number,
+		Standby:  h.Standby,
+		Since:    e.rec.HLC.Time().UTC(),
+		Cells:    h.Cells,
+		ClosedAt: h.ClosedAt,
+	}
 }
 
 func insertClaim(claims []*perigee.Home, h *perigee.Home) []*perigee.Home {
@@ -66,10 +115,15 @@ func deletedCellsBelow(list []*recordEntry, auth *authState) (number uint64) {
 	return number
 }
 
-// obsoleteClaims returns the Home records of a function that were overwritten, or whose cell was deleted.
+// obsoleteClaims returns the Home records of a function that were overwritten, or whose group was deleted.
 func obsoleteClaims(list []*recordEntry, auth *authState) []*recordEntry {
-	gone, deleted := supersededEntries(list, auth, claimantOf), deletedCellsBelow(list, auth)
-	for _, e := range list {
+	claims, markers := splitHomeRecords(list, auth)
+	gone, deleted := supersededEntries(claims, auth, claimantOf), deletedCellsBelow(list, auth)
+	if len(claims)+len(markers) < len(list) {
+		gone = append(gone, excludeEntries(list, slices.Concat(claims, markers))...)
+	}
+
+	for _, e := range claims {
 		if h := e.body.(*record.Home); h.Cell != 0 && h.Number < deleted && !slices.Contains(gone, e) {
 			gone = append(gone, e)
 		}
@@ -80,6 +134,9 @@ func obsoleteClaims(list []*recordEntry, auth *authState) []*recordEntry {
 func validateCells(h *record.Home) error {
 	if h.Cell != 0 && h.Cells != nil {
 		return errors.New("only the primary of cell 0 may list a function's cells")
+	}
+	if h.ClosedAt != 0 && (h.Cell != 0 || len(h.Cells.All()) > 0) {
+		return errors.New("only a cell 0 without further cells may be marked as deleted")
 	}
 	if n := len(h.Cells.All()); n > perigee.CellsPerJurisdiction { // a restore can add to MaxCells
 		return fmt.Errorf("the function has %d cells, the limit is %d", n, perigee.CellsPerJurisdiction)

@@ -77,3 +77,31 @@ func TestClaimsOfCellsLastUntilTheCellsAreDeleted(t *testing.T) {
 		}
 	}
 }
+
+func TestMarkerReplacesOnlyTheClaimsUpToItsNumber(t *testing.T) {
+	w := newWorld(t)
+	mark := func(node perigee.NodeID, number uint64) []byte {
+		chain := w.chain(perigee.NodeClaims{ID: node, Region: "fra"})
+		return w.sign(string(node), nil, &record.Home{Function: "cart", Number: number, ClosedAt: 7, Chain: chain})
+	}
+
+	raws := [][]byte{w.claimPrimary("fra-1", "cart", 1), mark("fra-1", 10), mark("ams-1", 10), w.claimPrimary("mad-1", "cart", 2)}
+	_, f := w.fold(raws...)
+	if markers := f.desired.DeletedGroups["cart"]; len(f.desired.Homes) > 0 || len(markers) != 1 || markers[0].ClosedAt != 7 || len(f.obsoleteRecords) != 3 {
+		t.Fatalf("homes %v, markers %v, %d obsolete records", f.desired.Homes, markers, len(f.obsoleteRecords))
+	}
+
+	// A node's claims and markers do not overwrite each other, and the marker of a revoked node does not count.
+	raws = append(raws, w.claimPrimary("fra-1", "cart", 100), w.sign("operator", nil, &record.Revoke{Node: "wdc-1"}), mark("wdc-1", 200))
+	for i := range uint64(maxMarkers) {
+		raws = append(raws, mark("fra-1", 50-i))
+	}
+	for range 2 {
+		_, f = w.fold(raws...)
+		claims, markers := f.desired.Homes["cart"], f.desired.DeletedGroups["cart"]
+		if len(claims) != 1 || claims[0].Number != 100 || len(markers) != maxMarkers || markers[0].Number != 50 {
+			t.Errorf("claims %v, markers %v", claims, markers)
+		}
+		slices.Reverse(raws)
+	}
+}

@@ -93,6 +93,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 		Secrets:       secretsByFunction(f.functions),
 		Homes:         primaries,
 		CellHomes:     cellPrimaries,
+		DeletedGroups: reduceDeletedGroups(s.storagePrimaryClaims, auth),
 		Digest:        s.merkle.root,
 		EndedPreviews: f.summarizePreviews(s.now),
 	})

@@ -38,6 +38,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 		Clock:     n.gossip.ClusterTime(),
 		RTT:       n.meshLink.RTT,
 		Gone:      n.meshLink.Gone,
+		Settled:   n.gossip.Settled,
 		Upgrading: n.upgrade.overlapsPredecessor,
 		Observe:   newBucketRequestMetrics(n.metricsRegistry),
 	})
@@ -73,6 +74,7 @@ func (n *Node) claimCell(ctx context.Context, key perigee.CellKey, h perigee.Hom
 			Number:   h.Number,
 			Standby:  h.Standby,
 			Cells:    h.Cells,
+			ClosedAt: h.ClosedAt,
 			Chain:    n.membership.Identity.Chain(),
 		})
 	if err != nil {

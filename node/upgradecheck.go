@@ -73,6 +73,10 @@ func (n *Node) levelNeeds() (needs []levelNeed) {
 		}
 	}
 
+	if len(v.Desired.DeletedGroups) > 0 {
+		needs = append(needs, levelNeed{uint32(feature.DeletedGroups), "the replicas of a removed function or preview have been deleted"})
+	}
+
 	for _, b := range n.gossip.Backups() {
 		if !b.Off && !b.Former {
 			needs = append(needs, levelNeed{uint32(feature.BackupHistories), "continuous backup to " + b.Service + " is on"})

@@ -2,6 +2,7 @@ package state
 
 import (
 	"net/http"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
@@ -18,7 +19,7 @@ func (s *Service) newKind() *group.Kind {
 		Serve:       s.servePrimary,
 		ServeStale:  s.serveRead,
 		Upkeep:      s.startUpkeep,
-		Expire:      s.listings.expire,
+		Expire:      s.expireCaches,
 		CleanUp:     s.startRestoredGroups,
 		Full:        fullStores,
 		Removed:     s.removedStores,
@@ -110,4 +111,16 @@ func (s *Service) serveFromProcess(function, bucket string, r *http.Request) (*h
 		return s.do(function, bucket, r)
 	}
 	return s.route(function, bucket, r)
+}
+
+// expireCaches implements group.Kind.Expire.
+func (s *Service) expireCaches(now time.Time) {
+	s.listings.expire(now)
+
+	functions := s.cfg.View().Desired.Functions
+	for name := range s.appliedLimits.Range {
+		if functions[name.(string)] == nil {
+			s.appliedLimits.Delete(name)
+		}
+	}
 }

@@ -241,6 +241,9 @@ func (s *Service) CheckCopiedData(ctx context.Context, next *perigee.Function) e
 	if err == nil {
 		err = json.Unmarshal(body, &from)
 	}
+	if err != nil && group.Main(next.Name).IsGone(s.cfg.View()) { // its empty group was deleted meanwhile
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("find out whether the preview has a copy of another environment's data: %w", err)
 	}

@@ -83,7 +83,8 @@ func (t *clusterTarget) removeWithData(cmd *cobra.Command, p *admin.UserClient, 
 	}
 	fn, _, err := p.Function(ctx, function)
 	deployed := err == nil
-	if !deployed && (!errors.Is(err, admin.ErrNotFound) || len(s.Homes) == 0) {
+	hadState := len(s.Homes) > 0 || s.Deleted
+	if !deployed && (!errors.Is(err, admin.ErrNotFound) || !hadState) {
 		return err
 	}
 	if deployed {

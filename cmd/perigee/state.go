@@ -64,7 +64,7 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), s)
 			}
-			if len(args) == 1 && len(s.Buckets) == 0 && len(s.Homes) == 0 {
+			if len(args) == 1 && len(s.All()) == 0 && len(s.Homes) == 0 {
 				if _, _, err := p.Function(cmd.Context(), args[0]); errors.Is(err, admin.ErrNotFound) {
 					fmt.Fprintln(cmd.ErrOrStderr(), err)
 					return nil

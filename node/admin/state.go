@@ -32,6 +32,9 @@ type State struct {
 	Objects   []state.Kept `json:"objects,omitempty"` // namespaces of Durable Objects, with an entry for each cell
 
 	Cells map[string]StateCell `json:"cells,omitempty"` // the further groups of Durable Objects, by names such as chat@3
+
+	// Deleted is set in the list for one function if that was removed, and its replicas have since been deleted.
+	Deleted bool `json:"deleted,omitempty"`
 }
 
 // StateCell describes a further Raft group of a function, which stores only Durable Objects.

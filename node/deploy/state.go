@@ -27,7 +27,12 @@ func (d *Deployer) checkStores(v *perigee.View, fn *perigee.Function, plan place
 // assignStatePrimary makes a node the primary of a function's state, unless it has one. State that is still in a
 // backup gets no primary, because empty buckets would take its place.
 func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function, primary perigee.NodeID) error {
-	if v := d.gossip.View(); !d.state.NeedsHome(&fn.Live.Manifest) || len(v.Desired.Homes[fn.Name]) > 0 || state.AwaitsRestore(v, fn.Name) {
+	if !d.state.NeedsHome(&fn.Live.Manifest) {
+		return nil
+	}
+
+	d.state.Groups().KeepForDeploy(ctx, fn.Name)
+	if v := d.gossip.View(); len(v.Desired.Homes[fn.Name]) > 0 || state.AwaitsRestore(v, fn.Name) {
 		return nil
 	}
 	if primary == d.self {

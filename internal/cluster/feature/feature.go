@@ -45,6 +45,8 @@ const (
 	Cells Feature = 8
 	// RetiredCells applies the Raft command that closes an empty cell, and leaves a retired cell alone until it is needed.
 	RetiredCells Feature = 9
+	// DeletedGroups applies the Raft command that closes the empty group of a removed function, and reads its marker.
+	DeletedGroups Feature = 11
 	// UndoPoints applies the Raft commands that keep undo points and set the limits of a database's history.
 	UndoPoints Feature = 8
 	// TrimmedHistory applies the Raft commands that shorten a history and set the limits of a class of objects.

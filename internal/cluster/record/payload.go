@@ -358,6 +358,10 @@ type Home struct {
 	// Releases without feature.Cells reject a record with one of these fields.
 	Cell  uint16                `json:"cell,omitempty"`  // the further cell that the claim is for
 	Cells *perigee.CellRegistry `json:"cells,omitempty"` // the further cells that cell 0 has committed
+
+	// ClosedAt turns the claim into the marker of a deleted group, which has closed at this index of its log. Releases without
+	// feature.DeletedGroups reject such a record.
+	ClosedAt uint64 `json:"closed_at,omitempty"`
 }
 
 // GoodRevision is a node's statement that an earlier revision of a function worked. Replicas keep that revision however

@@ -78,8 +78,10 @@ func (api *State) serveState(r *http.Request) (any, error) {
 		}
 	})
 	survey := <-surveyed
+	out.Deleted = group.Main(function).IsGone(survey.View) && checkAccess(function) == nil
 	for _, key := range survey.Groups(function) {
-		_, ended := survey.View.Desired.EndedPreviews[key.Function] // its database is empty, and must not prevent the removal of a node
+		// The empty group of an ended preview stays for a week after an upgrade, and must not prevent the removal of a node.
+		_, ended := survey.View.Desired.EndedPreviews[key.Function]
 		if !(ended && function == "") && checkAccess(key.Function) == nil {
 			addGroup(&out, survey, key)
 		}

@@ -1,6 +1,7 @@
 package adminapi
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -31,6 +32,11 @@ func (api *State) serveStateExport(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, http.StatusForbidden, err)
 		return
 	}
+	if group.KeyNamed(function).IsGone(api.View()) && node != api.ID() { // the rules of its set-aside copies are unknown
+		WriteError(w, http.StatusForbidden, fmt.Errorf("there is no function %s: to reach its remaining state, send the request through %s", function, node))
+		return
+	}
+
 	out := control.PacedWriter(w)
 	var err error
 	if node == api.ID() {

@@ -65,7 +65,7 @@ func (s *StateSurvey) asideProblems(function string) (out []admin.Problem) {
 			text, critical := c.Describe(id, inService.Origin)
 			p := stateProblem(admin.ProblemStateSetAside, admin.SeverityWarning, []string{c.Function}, text)
 			p.Since = c.Since
-			if critical {
+			if critical && !group.KeyNamed(c.Function).IsGone(s.View) { // no function is missing those writes
 				p.Severity = admin.SeverityCritical
 			}
 			out = append(out, p)

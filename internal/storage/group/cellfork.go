@@ -66,13 +66,13 @@ func (key Key) highestGroup(v *perigee.View) uint64 {
 	return entry.Group
 }
 
-// generationAboveCells returns the lowest generation that the function's cells allow for a new Raft group with a key.
+// generationAboveCells returns the lowest generation that the function's cells and deleted groups allow for a new group.
 func generationAboveCells(v *perigee.View, key Key) uint64 {
 	if key.Cell != 0 {
 		return generationOf(key.highestGroup(v)) + 1
 	}
 	registry := registryOf(v, key.Function)
-	highest := deletedBelow(registry)
+	highest := max(cellsDeletedBelow(v, key.Function), lastDeletedGroup(v, key.Function))
 	for _, c := range registry.All() {
 		highest = max(highest, Key{key.Function, c.Number}.highestGroup(v))
 	}
@@ -92,7 +92,7 @@ func deletedBelow(r *perigee.CellRegistry) uint64 {
 func (key Key) isFenced(v *perigee.View, group uint64) bool {
 	h := LatestHome(v, key.Function)
 	if h == nil {
-		return false
+		return group < lastDeletedGroup(v, key.Function)
 	}
 	outrankedByLoneRival := h.Standby == "" && group < IDOf(h) && generationOf(group) == generationOf(IDOf(h))
 	if outrankedByLoneRival { // see supersedeLoneRival

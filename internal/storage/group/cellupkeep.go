@@ -138,11 +138,6 @@ func (s *CellService) checkUnused(ctx context.Context, key Key) error {
 	return nil
 }
 
-// isDeleted reports whether the Raft group with an ID is a further cell that was deleted with its function's objects.
-func (key Key) isDeleted(v *perigee.View, group uint64) bool {
-	return key.Cell != 0 && group < deletedBelow(registryOf(v, key.Function))
-}
-
 // isAbandonedAttempt reports whether a set-aside copy is that of a further cell that has never been used.
 func isAbandonedAttempt(stored replica.Stored) (unused bool) {
 	if KeyNamed(stored.Name).Cell == 0 || stored.Damaged || stored.Note().LastWrite > 0 {

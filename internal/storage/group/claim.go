@@ -175,6 +175,8 @@ func (s *Service) isSuperseded(v *perigee.View, key Key, status replica.Status) 
 	}
 
 	switch {
+	case status.Group <= lastDeletedGroup(v, key.Function):
+		return true
 	case h == nil || IDOf(h) < status.Group:
 		return false
 	case IDOf(h) > status.Group:
@@ -190,7 +192,7 @@ func (s *Service) isSuperseded(v *perigee.View, key Key, status replica.Status) 
 // before it records the revision, so this only happens in a cluster that was restored from a backup.
 func AwaitsRestore(v *perigee.View, function string) bool {
 	fn := v.Desired.Functions[function]
-	if fn == nil || len(v.Desired.Homes[function]) > 0 {
+	if fn == nil || len(v.Desired.Homes[function]) > 0 || lastDeletedGroup(v, function) != 0 { // a restore keeps no markers
 		return false
 	}
 

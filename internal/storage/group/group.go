@@ -9,6 +9,7 @@
 // That group is cell 0. Durable Objects can also live in further cells, each a group of its own around an anchor node
 // (cell.go). Cell 0 keeps their registry, in which the CellService records when they begin (newcell.go) and end
 // (retiredcell.go, cellupkeep.go). A restore replaces them all (cellfork.go). A Key names any of these groups.
+// Cell 0 itself is deleted once its function and its stores are gone (deletion.go), and the name can be used again (reuse.go).
 //
 // The primary moves towards its traffic (follow.go). Other nodes can serve reads with a bounded staleness (reader.go) from
 // read replicas, which are not members of the group (feed.go). A Session lets a request see its own writes there.
@@ -32,6 +33,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
@@ -73,6 +75,8 @@ type Config struct {
 	RTT func(perigee.NodeID) (time.Duration, bool)
 	// Gone reports that a node has been silent for too long to wait for it. Without it, a node is gone once it is declared dead.
 	Gone func(perigee.NodeID) bool
+	// Settled reports whether automatic steps may write data that needs a feature. Without it, they never do.
+	Settled func(feature.Feature) bool
 	// Upgrading reports that the process that this one replaces is still running. It is optional.
 	Upgrading func() bool
 	// Moved is called when an automatic move, decided at a time, has made this node a primary. After a restart, it is called
@@ -101,6 +105,7 @@ type Service struct {
 	moves            sync.Map // by Key: a pointer to the destination of the move that this node is carrying out
 	successors       sync.Map // by Key: the NodeID to which Release has left a group
 	resigned         sync.Map // the functions with a single instance that Release has left to another primary
+	reservations     reservations
 	sockets          openSockets
 	admission        admission
 	writeOutcomes    WriteOutcomes
@@ -122,6 +127,7 @@ func New(c Config) *Service {
 	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default())}
 	s.jobs.ctx, s.jobs.cancel = context.WithCancel(context.Background())
 	s.changedFunctions.signal = make(chan struct{}, 1)
+	s.reservations.until, s.reservations.closing = map[string]time.Time{}, map[string]bool{}
 	s.cells = &CellService{groups: s, cfg: &s.cfg, log: s.log}
 	s.legacy = c.Legacy(s)
 	return s
@@ -146,6 +152,11 @@ func (s *Service) Fallback(v *perigee.View, fn *perigee.Function) *perigee.Manif
 // Found creates the state of a function on this node, unless it has a primary already. If it fails, it leaves no empty
 // group behind, which could later supersede one that has data.
 func (s *Service) Found(ctx context.Context, function string) error {
+	s.KeepForDeploy(ctx, function)
+	return s.found(ctx, function, firstGeneration)
+}
+
+func (s *Service) found(ctx context.Context, function string, generation func(*perigee.View, Key) uint64) error {
 	// Concurrent calls for one function take turns.
 	for {
 		if _, busy := s.founding.LoadOrStore(function, true); !busy {
@@ -165,8 +176,8 @@ func (s *Service) Found(ctx context.Context, function string) error {
 		return err
 	}
 
-	// A group that exists here without a recorded primary lacks only its announcement.
-	if st.Replicas.Group(function) != nil {
+	// A group that exists here without a recorded primary lacks only its announcement, unless it was deleted.
+	if g := st.Replicas.Group(function); g != nil && g.Status().Group > lastDeletedGroup(s.cfg.View(), function) {
 		return s.announceOnceLeader(ctx, Main(function))
 	}
 
@@ -185,8 +196,7 @@ func (s *Service) Found(ctx context.Context, function string) error {
 		return err
 	}
 
-	// A function's first group has generation 1.
-	if err := s.CreateGroup(st, Main(function), 1, db); err != nil {
+	if err := s.CreateGroup(st, Main(function), generation(s.cfg.View(), Main(function)), db); err != nil {
 		return err
 	}
 

@@ -147,7 +147,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 
 // nextGeneration returns a generation that supersedes every group of a function that this node knows.
 func (s *Service) nextGeneration(st *Storage, key Key) uint64 {
-	generation := max(NextGeneration(key.LatestHome(s.cfg.View())), generationAboveCells(s.cfg.View(), key))
+	generation := max(NextGeneration(key.LatestHome(s.cfg.View())), firstGeneration(s.cfg.View(), key))
 	if g := st.Replicas.Group(key.String()); g != nil {
 		return max(generation, generationOf(g.Status().Group)+1)
 	}
@@ -156,6 +156,7 @@ func (s *Service) nextGeneration(st *Storage, key Key) uint64 {
 
 // hasWorkingPrimary reports whether a promotion is unnecessary. With force, only this node counts as a primary.
 func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force bool) bool {
+	s.hastenMembers(KeyOf(g))
 	for began := time.Now(); ; {
 		status := g.Status()
 		if status.IsLeader {

@@ -46,6 +46,7 @@ func (s *Service) peerRoutes() map[string]PeerHandler {
 	routes := map[string]PeerHandler{
 		"POST /state/found/{function}":            s.FromAllowedNode(s.serveCreateState),
 		"POST /state/fence/{function}/{revision}": s.serveFence,
+		"POST /state/keep/{function}":             s.serveKeep,
 		"POST /state/hasten/{function}":           s.serveHasten,
 		"POST /state/move/{function}":             s.serveMove,
 		"POST /state/prefer/{function}":           s.servePrefer,

@@ -73,6 +73,9 @@ type reconciler struct {
 
 	upkeep              map[Key]upkeepState // when each function's data next needs maintenance
 	replicaMissingSince map[Key]time.Time   // since when this node has been the primary without a replica
+
+	unusedSince       map[*replica.Group]time.Time // see closeUnusedGroups
+	groupMissingSince map[string]time.Time         // see foundSubstitutes
 }
 
 // reconcile makes one pass over this node's replicas. ticked is set if the timer has caused the pass.
@@ -116,6 +119,10 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	if mayHaveChanged || (ticked && awaitsReplicas()) {
 		r.findMissingReplicas(v, st, now)
 	}
+	r.reservations.expire(v, now)
+	if fullCheck || len(r.groupMissingSince) > 0 {
+		r.foundSubstitutes(v, now)
+	}
 	if st == nil { // this node has never stored any state
 		return
 	}
@@ -131,6 +138,7 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	}
 	if ticked {
 		r.followTraffic(v, now) // may move primaries toward their callers
+		r.closeUnusedGroups(v, st, now)
 	}
 
 	for _, g := range st.Replicas.Groups() {
@@ -164,14 +172,16 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 	isRecordedPrimary := h != nil && h.Node == r.cfg.Self.ID
 
 	switch {
-	case key.isDeleted(v, status.Group), key.hasRetired(v, status.Group):
-		// The cell was deleted with its function's Durable Objects, or has closed. isDeleted never holds for cell 0.
+	case key.isDeleted(v, status), key.hasRetired(v, status.Group):
+		// The group was deleted with its function, or is a cell that has closed.
 		delete(r.upkeep, key)
-		r.jobs.start("delete", key.String(), func(context.Context) { g.Delete() })
+		r.jobs.start("delete", key.String(), func(context.Context) { r.deleteReplica(g) })
 	case r.isSuperseded(v, key, status):
 		// A newer group has replaced this one. The replica stops, and its data is kept for export.
 		r.jobs.start("set aside", key.String(), func(context.Context) { g.SetAside() })
 	case !key.admits(v, status.Group): // the registry in this View is out of date
+	case status.IsLeader && status.Settings.ClosedAt != 0:
+		r.startMarking(key, status)
 	case status.IsLeader && h != nil && IDOf(h) > status.Group:
 		// The other group has the higher ID, yet has not superseded this one; see outweighs.
 		// That happens if a lone node drew its ID in the same generation, and this group has several nodes. This group then
@@ -202,7 +212,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 	case errors.Is(status.Fault, store.ErrDamaged) && isRecordedPrimary && h.Standby != "":
 		// The primary's copy is too damaged for a normal leadership transfer.
 		r.askStandbyToTakeOver(key, h.Standby, status.Applied)
-	case status.Leader == "" && h != nil && changed:
+	case status.Leader == "" && h != nil && changed && !status.AwaitsTurn:
 		g.Ask(h.Node) // all members that the replica knows may have been replaced
 		fallthrough
 	default:

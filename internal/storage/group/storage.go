@@ -196,11 +196,16 @@ func (s *Service) createGroup(st *Storage, key Key, generation uint64, db *store
 		}
 		settings := tx.Settings()
 		settings.Number = max(settings.Number, generation)
+		settings.ClosedAt = 0
 		settings.Primary, settings.Region = string(s.cfg.Self.ID), s.cfg.Self.Region
 		tx.SetSettings(settings)
 		return nil
 	}); err != nil {
 		return err
+	}
+
+	if v.Desired.Functions[key.Function] == nil {
+		s.reservations.add(key.Function)
 	}
 	return st.Replicas.FoundAfter(origin, key.String(), group, db)
 }

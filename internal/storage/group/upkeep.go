@@ -81,7 +81,7 @@ func (s *Service) cleanUp(ctx context.Context, st *Storage) {
 			continue
 		}
 		if s.isExpiredDamagedCopy(v, stored) || s.isRedundant(v, stored) ||
-			isAbandonedAttempt(stored) || isVacantPredecessor(v, stored) {
+			isAbandonedAttempt(stored) || isVacantPredecessor(v, stored) || isDeletedPredecessor(v, stored) {
 			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
 		}
 	}
@@ -101,7 +101,9 @@ func (s *Service) cleanUp(ctx context.Context, st *Storage) {
 // still salvage it.
 func (s *Service) isExpiredDamagedCopy(v *perigee.View, stored replica.Stored) bool {
 	key := KeyNamed(stored.Name)
-	if h := key.LatestHome(v); !stored.Damaged || h == nil || h.Node == s.cfg.Self.ID {
+	h := key.LatestHome(v)
+	isServedElsewhere := h != nil && h.Node != s.cfg.Self.ID
+	if !stored.Damaged || (!isServedElsewhere && !key.IsGone(v)) {
 		return false
 	}
 

@@ -101,7 +101,12 @@ func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, er
 	if queued, ok := ctx.Value(queuedKey{}).(func()); ok {
 		queued()
 	}
-	return g.await(ctx, answer)
+
+	result, err := g.await(ctx, answer)
+	if result.Failure == store.GroupClosed { // the command has had no effect, and the next group may take it
+		return store.Result{}, ErrNotProposed
+	}
+	return result, err
 }
 
 type queuedKey struct{}

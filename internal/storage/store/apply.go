@@ -13,6 +13,13 @@ const forgetEvery = 256
 // Apply executes the command at an index of the log. If a command with the same ID was applied before, Apply changes
 // nothing and returns the earlier result.
 func (tx *Tx) Apply(index uint64, c *Command) (result Result) {
+	if tx.Settings().ClosedAt != 0 {
+		return Result{Failure: GroupClosed}
+	}
+	if c.closes() {
+		return Result{Failure: tx.close(index)}
+	}
+
 	now := time.UnixMilli(c.Time).UTC()
 	if index%forgetEvery == 0 {
 		tx.forgetRequests(now)

@@ -107,6 +107,7 @@ func label(name string, t time.Time) string { return name + "_" + strconv.Format
 func (tx *Tx) Fork(number uint64, now time.Time) {
 	s := tx.Settings()
 	s.Number = max(number, s.Number+1)
+	s.ClosedAt = 0
 	tx.SetSettings(s)
 	tx.forkOwnership()
 	for _, b := range tx.Buckets() {

@@ -92,6 +92,8 @@ const (
 	Overflow        Failure = 3
 	BucketFull      Failure = 4
 	RequestExpired  Failure = 5
+
+	GroupClosed Failure = 255 // see CloseOp
 )
 
 // Result is the outcome of a Command.

@@ -34,6 +34,8 @@ type Settings struct {
 	CellsSince int64 `json:"cells_since,omitempty"`
 	// Restore describes the restore that has brought this data, if one has.
 	Restore Restore `json:"restore,omitzero"`
+	// ClosedAt is the log index at which CloseOp has succeeded, or 0.
+	ClosedAt uint64 `json:"closed_at,omitempty"`
 }
 
 // Values of Settings.Chooser.

@@ -23,11 +23,12 @@ type Shared struct {
 func New(m perigee.Manifest) *Shared {
 	return &Shared{view: &perigee.View{
 		Desired: &perigee.Desired{
-			Functions: map[string]*perigee.Function{m.Name: {Name: m.Name, Live: &perigee.Revision{Manifest: m}}},
-			Regions:   perigee.BuiltinRegions(),
-			Homes:     map[string][]*perigee.Home{},
-			CellHomes: map[perigee.CellKey][]*perigee.Home{},
-			Revoked:   map[perigee.NodeID]bool{},
+			Functions:     map[string]*perigee.Function{m.Name: {Name: m.Name, Live: &perigee.Revision{Manifest: m}}},
+			Regions:       perigee.BuiltinRegions(),
+			Homes:         map[string][]*perigee.Home{},
+			CellHomes:     map[perigee.CellKey][]*perigee.Home{},
+			DeletedGroups: map[string][]*perigee.Home{},
+			Revoked:       map[perigee.NodeID]bool{},
 		},
 		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 	}}
@@ -70,7 +71,7 @@ func (s *Shared) Change(edit func(*perigee.Desired, *perigee.Observed)) {
 	defer s.mu.Unlock()
 	d, o := *s.view.Desired, *s.view.Observed
 	d.Functions, d.Homes, d.Revoked, o.Nodes = maps.Clone(d.Functions), maps.Clone(d.Homes), maps.Clone(d.Revoked), maps.Clone(o.Nodes)
-	d.CellHomes = maps.Clone(d.CellHomes)
+	d.CellHomes, d.DeletedGroups = maps.Clone(d.CellHomes), maps.Clone(d.DeletedGroups)
 	edit(&d, &o)
 	s.view = &perigee.View{Desired: &d, Observed: &o}
 	for _, c := range s.watchers {
@@ -89,9 +90,22 @@ func (s *Shared) ChangePeer(id perigee.NodeID, edit func(*perigee.Peer)) {
 	})
 }
 
-// Claim records a node's claim to be a function's primary.
+// Claim records a node's claim to be a function's primary, or the marker of a deleted group.
 func (s *Shared) Claim(function string, h *perigee.Home) {
-	s.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Homes[function] = WithClaim(d.Homes[function], h) })
+	s.Change(func(d *perigee.Desired, _ *perigee.Observed) {
+		claims := WithClaim(d.Homes[function], h)
+		if h.ClosedAt != 0 {
+			d.DeletedGroups[function] = append([]*perigee.Home{h}, d.DeletedGroups[function]...)
+		}
+		for _, marker := range d.DeletedGroups[function] {
+			claims = slices.DeleteFunc(claims, func(c *perigee.Home) bool { return c.Number <= marker.Number })
+		}
+
+		d.Homes[function] = claims
+		if len(claims) == 0 {
+			delete(d.Homes, function)
+		}
+	})
 }
 
 // ClaimCell is Claim for any of a function's groups.
