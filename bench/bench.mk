@@ -58,7 +58,7 @@ bench-upgrade: bin/perigee ## lost writes and truncated responses in 300 upgrade
 
 # `make bench-state ONLY=kills,keys` runs only some parts. A part is either in the program bench/state or a Go test.
 comma         := ,
-STATE_PROGRAM := kills power flips upgrades latency throughput keys idle drain
+STATE_PROGRAM := kills power flips upgrades latency throughput keys idle drain previews restart
 STATE_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(STATE_PROGRAM) linearizable requests catchup reverts forbidden chaos)
 state_test     = PERIGEE_FIGURES=1 PERIGEE_LONG=1 PERIGEE_LAB=$(CURDIR)/bin/perigee go test -trimpath -vet=off -count=1 -timeout 1h -v -run '^$(1)$$' $(2) | $(FIGURES)
 

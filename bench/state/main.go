@@ -49,6 +49,7 @@ func run(ctx context.Context) (err error) {
 		"kills": b.measureKills, "power": b.measurePowerCuts, "upgrades": b.measureUpgrades, "latency": b.measureLatency,
 		"throughput": b.measureThroughput, "keys": b.measureManyKeys, "idle": b.measureIdle, "drain": b.measureDrain,
 		"flips": b.measureFlips, "cost": b.measureCost, "idle-cost": b.measureIdleCost, "far": b.measureFar, "groups": b.measureGroups,
+		"previews": b.measureRemovedPreviews, "restart": b.measureRestartBesideIdle,
 		"sql-kills": b.measureSQLKills, "sql-power": b.measureSQLPowerCuts, "sql-upgrades": b.measureSQLUpgrades, "sql-latency": b.measureCommitLatency,
 		"sql-throughput": b.measureInserts, "sql-query": b.measureQueries, "sql-runaway": b.measureRunaways, "sql-blobs": b.measureBlobs,
 		"sql-backup-loss": withS3(b.backupLoss("backup")), "sql-backup-rate": withS3(b.measureBackupRate), "sql-backup-idle": withS3(b.measureBackupIdle),
