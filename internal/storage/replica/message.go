@@ -197,7 +197,7 @@ func (g *Group) receiveRaft(from perigee.NodeID, e envelope) {
 	if g.isLeader() {
 		g.verification.pending.Store(false)
 	}
-	if t := m.GetType(); t == pb.MsgPreVote || t == pb.MsgVote || t == pb.MsgTimeoutNow {
+	if g.mustJoinElection(m) {
 		g.candidacy.askedAt = time.Now()
 	}
 	if !isRoutine(m) || !g.isLeader() {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
 )
 
 // An election opens a database and syncs a disk on every member. If hundreds run at once, they all time out. Idle groups
@@ -20,8 +21,7 @@ const (
 	turnTicks = 3 * electionTicks
 	// inUseFor is how long a call or a write exempts its group from taking turns. It exceeds the time that a call waits.
 	inUseFor = 30 * time.Second
-	// joinElectionFor does the same for a replica that was asked for its vote. The candidate may have waiting calls, and be
-	// too far behind to win.
+	// joinElectionFor does the same for a replica that another one needs as a candidate; see mustJoinElection.
 	joinElectionFor = turnTicks * tickInterval
 )
 
@@ -67,7 +67,7 @@ type candidacy struct {
 	usedAt atomic.Pointer[time.Time] // the last call or write, to within a second
 
 	// Only the group's goroutine uses the remaining fields.
-	askedAt     time.Time // the last request for a vote
+	askedAt     time.Time // when mustJoinElection last held
 	pausedAt    time.Time // when the replica stopped its timers to wait for a turn; zero if they run
 	inLine      bool      // the replica holds a turn or waits for one
 	ticksInTurn int
@@ -94,6 +94,17 @@ func (g *Group) isUrgent() bool {
 
 	urgent := g.host.cfg.Urgent
 	return time.Since(g.candidacy.askedAt) < joinElectionFor || (urgent != nil && urgent(g.name))
+}
+
+// mustJoinElection reports whether a message offers this replica the leadership, or comes from a candidate that is too far behind
+// to win. That one may have waiting calls. If any candidate counted, two idle replicas would keep exempting each other.
+func (g *Group) mustJoinElection(m *pb.Message) bool {
+	if m.GetType() != pb.MsgPreVote {
+		return m.GetType() == pb.MsgTimeoutNow
+	}
+
+	term, _ := g.raftLog.Term(g.raftLog.last) // never fails for the last entry
+	return m.GetLogTerm() < term || (m.GetLogTerm() == term && m.GetIndex() < g.raftLog.last)
 }
 
 // tickCandidacy reports whether Raft's timers may advance. Otherwise it has stopped them.
@@ -168,6 +179,9 @@ func (g *Group) resume() {
 	}
 
 	g.wake()
+	if !hasMajority(g.state.Config.Voters, g.responsive) { // the requests of all groups would pile up for the returning nodes
+		return
+	}
 	for range min(time.Since(pausedAt)/tickInterval, 2*electionTicks) {
 		g.node.Tick()
 		if g.node.HasReady() { // the campaign has begun
