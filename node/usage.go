@@ -59,7 +59,8 @@ func (n *Node) persistUsage(ctx context.Context) error {
 			}
 			if alone && now.Sub(folded) >= usageAggregationInterval && n.gossip.ClusterTime().Trusted() {
 				folded = now
-				n.logUsageAggregation(n.usage.Fold(now))
+				functions := n.View().Desired.Functions
+				n.logUsageAggregation(n.hourlyUsage.Kept.Reclaim(now, func(name string) bool { return functions[name] != nil }))
 			}
 			if err := n.usage.Sync(); err != nil {
 				n.log.Warn("failed to save usage", "err", err)

@@ -81,6 +81,8 @@ func OpenHistory(fsys vfs.FS, dir string, node perigee.NodeID, t *Table, now tim
 		h.dirty, err = failed != nil, errors.Join(err, failed)
 	case !h.currentHour.TableCreatedAt.Equal(t.Began()): // the table was recreated, so all of its counts are new
 		h.currentHour.TableCreatedAt, h.currentHour.TotalsAtHourStart = t.Began(), nil
+	default:
+		h.finishMerge()
 	}
 	t.currentHour.Store(h.currentHour.Hour.Unix())
 	return h, err
@@ -183,12 +185,8 @@ func (h *History) save() error {
 
 // usageSinceLastSnapshot returns the usage between the previous snapshot and r, split by hour.
 func (h *History) usageSinceLastSnapshot(r *hourSnapshot) []Hour {
-	before := make(map[Key]Counts, len(h.currentHour.TotalsAtHourStart))
-	for i := range h.currentHour.TotalsAtHourStart {
-		before[h.currentHour.TotalsAtHourStart[i].Key] = h.currentHour.TotalsAtHourStart[i].Counts
-	}
 	var out []Hour
-	for start, rows := range usageSince(before, r) {
+	for start, rows := range usageSince(h.totalsAtHourStart(), r) {
 		out = append(out, Hour{Node: h.node, Start: start, Read: r.takenAt, Rows: rows})
 	}
 	slices.SortFunc(out, func(a, b Hour) int { return a.Start.Compare(b.Start) })
