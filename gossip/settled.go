@@ -43,6 +43,8 @@ type levelHistory struct {
 	mu    sync.Mutex // guards the fields below
 	state savedLevels
 	dirty bool
+
+	startedAt time.Time
 }
 
 // savedLevels is stored in peers.json, which every release rewrites when it starts. So the file also shows whether
@@ -55,6 +57,7 @@ type savedLevels struct {
 
 // restore continues from the saved state. members includes this node.
 func (h *levelHistory) restore(own uint32, saved savedLevels, members []perigee.NodeID) {
+	h.startedAt = time.Now()
 	h.state = savedLevels{Own: own, Older: map[perigee.NodeID]uint32{}, LastUsed: map[uint32]int64{}}
 	if saved.Own < own {
 		for _, id := range members {
@@ -73,6 +76,7 @@ func (h *levelHistory) update(v *perigee.View, now time.Time, clockTrusted bool)
 
 	// A wrong clock could shorten the delay, so an upgraded member stays listed until the clock is trusted.
 	if clockTrusted {
+		h.correctFutureTimes(now)
 		h.state.stamp(now)
 		maps.DeleteFunc(h.state.Older, func(id perigee.NodeID, _ uint32) bool {
 			return v.Observed.Nodes[id] != nil || v.Desired.Revoked[id]
@@ -88,6 +92,19 @@ func (h *levelHistory) update(v *perigee.View, now time.Time, clockTrusted bool)
 	changed = h.dirty || !maps.Equal(before.Older, h.state.Older) || !maps.Equal(before.LastUsed, h.state.LastUsed)
 	h.dirty = false
 	return changed
+}
+
+// correctFutureTimes keeps a clock that was years ahead from extending the delay by years. It waits until this process has
+// run for the whole delay, because a single node also trusts a clock that is behind after a boot. The caller must hold h.mu.
+func (h *levelHistory) correctFutureTimes(now time.Time) {
+	if now.Sub(h.startedAt) < settleDelay {
+		return
+	}
+	for level, at := range h.state.LastUsed {
+		if at > now.Add(settleDelay).Unix() {
+			h.state.LastUsed[level] = now.Unix()
+		}
+	}
 }
 
 // lastUsed returns the times to send to a peer.
@@ -138,10 +155,7 @@ func (s savedLevels) clone() savedLevels {
 // stamp records that the levels of the older members are in use. It rounds up to the hour, so that the file rarely changes.
 func (s savedLevels) stamp(now time.Time) {
 	endOfHour := now.Truncate(time.Hour).Add(time.Hour).Unix()
-	for level, at := range s.LastUsed {
-		s.LastUsed[level] = min(at, endOfHour) // a clock that was years ahead must not extend the delay by years
-	}
 	for _, level := range s.Older {
-		s.LastUsed[level] = endOfHour
+		s.LastUsed[level] = max(s.LastUsed[level], endOfHour)
 	}
 }

@@ -123,13 +123,15 @@ func TestWrongClockNeitherShortensNorProlongsTheDelay(t *testing.T) {
 	h.restore(feature.Level, savedLevels{}, []perigee.NodeID{"a"})
 	h.update(v, now.AddDate(-1, 0, 0), false)
 	h.update(v, now, true)
+	h.update(v, now.AddDate(-1, 0, 0), true)
 	if !h.lackedSince(newestFeature, now) {
 		t.Error("a slow clock has dated the upgrade")
 	}
 
 	h.merge(map[uint32]int64{0: now.AddDate(1, 0, 0).Unix()})
-	h.update(v, now, true)
-	if h.lackedSince(newestFeature, now.Add(time.Hour)) {
+	later := h.startedAt.Add(settleDelay)
+	h.update(v, later, true)
+	if h.lackedSince(newestFeature, later) {
 		t.Error("a peer's fast clock has dated the upgrade")
 	}
 }
