@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/perigee-edge/perigee"
@@ -81,6 +82,15 @@ func (c *Core) collectGarbage(f *reducedState) {
 	f.desired.Digest = c.records.merkle.root
 	c.effects.Counts.add(f.obsoleteRecords)
 	c.gcTotals.add(f.obsoleteRecords)
+
+	// Later states reuse that of an unchanged function, which would keep its collected records in memory.
+	for _, e := range f.obsoleteRecords {
+		name := e.functionName()
+		if l := f.functions[name]; l != nil && len(l.obsoleteRecords) > 0 {
+			l.obsoleteRecords = nil
+			f.functions[name] = cmp.Or(stateOfRemoval(name, c.records, f.auth), l)
+		}
+	}
 	f.obsoleteRecords = nil
 }
 

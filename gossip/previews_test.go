@@ -1,8 +1,10 @@
 package gossip
 
 import (
+	"runtime"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -65,6 +67,22 @@ func TestNodeThatMissedRedeployRecoversExpiredPreviewFromPeer(t *testing.T) {
 	}
 	if d := desiredAt(a, time.Now().Add(2*time.Hour)); d.Functions["pr"] == nil || d.Secrets["pr"] == nil || d.Digest != b.View().Desired.Digest {
 		t.Errorf("after the nodes synchronized: %+v", d)
+	}
+}
+
+func TestRemovingPreviewFreesItsRevision(t *testing.T) {
+	w := newWorld(t)
+	n := w.node("fra-1", "fra")
+	n.submit(t, w.redeploy(n, previewManifest(time.Hour))...)
+	revision := weak.Make(n.View().Desired.Functions["pr"].Live)
+	n.submit(t, w.sign("operator", n.Heads("pr"), &record.Pointer{Function: "pr", Past: n.Past("pr"), EndsPreview: true}))
+
+	runtime.GC()
+	if revision.Value() != nil {
+		t.Error("the revision is still in memory")
+	}
+	if n.currentState.Load().functions["pr"].history.byID != nil {
+		t.Error("the graph of deployments is still in memory")
 	}
 }
 

@@ -102,15 +102,12 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 
 // newFunctionState computes one function's state and identifies its obsolete records.
 func newFunctionState(name string, s *recordSet, auth *authState) *functionState {
+	if l := stateOfRemoval(name, s, auth); l != nil {
+		return l
+	}
+
 	revisions, pointers, secrets := s.revisions[name], s.deployPointers[name], s.secrets[name]
 	statements := s.goodRevisions[name]
-	if len(pointers) == 1 && len(revisions)+len(secrets)+len(statements) == 0 { // fast path: in an old cluster, most functions have been removed and have only their removal record
-		if e := pointers[0]; e.body.(*record.Pointer).Revision.IsZero() && (recordValidator{auth: auth}).validate(e) == nil {
-			l := &functionState{history: &deployHistory{latestDeploys: []*recordEntry{e}}}
-			l.previewEndedAt = l.previewEnd(s.now)
-			return l
-		}
-	}
 	obsolete := obsoleteSecrets(secrets, auth)
 	good, superseded := reduceGoodRevisions(statements, auth)
 	l := reduceFunction(name, revisions, pointers, secrets, good, auth)
@@ -130,6 +127,23 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 		l.secrets = reduceSecrets(excludeEntries(secrets, ended), auth)
 	}
 	l.obsoleteRecords = append(obsolete, l.endPreview(s.now, excludeEntries(secrets, obsolete), auth)...)
+	return l
+}
+
+// stateOfRemoval returns the small state of a function whose only record is its removal, or nil. In an old cluster, most
+// functions are like that.
+func stateOfRemoval(name string, s *recordSet, auth *authState) *functionState {
+	pointers := s.deployPointers[name]
+	if len(pointers) != 1 || len(s.revisions[name])+len(s.secrets[name])+len(s.goodRevisions[name]) > 0 {
+		return nil
+	}
+	e := pointers[0]
+	if !e.body.(*record.Pointer).Revision.IsZero() || (recordValidator{auth: auth}).validate(e) != nil {
+		return nil
+	}
+
+	l := &functionState{history: &deployHistory{latestDeploys: []*recordEntry{e}}}
+	l.previewEndedAt = l.previewEnd(s.now)
 	return l
 }
 
