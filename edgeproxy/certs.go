@@ -281,7 +281,7 @@ func (c *certManager) enforceResidency(ctx context.Context) error {
 	for {
 		if now := c.cfg.View().Desired; now != seen {
 			seen = now
-			c.deleteCertsOutsideResidency(ctx)
+			c.dropUnusableCerts(ctx)
 			c.dropUnusableWildcardCerts()
 		}
 		select {
@@ -292,17 +292,22 @@ func (c *certManager) enforceResidency(ctx context.Context) error {
 	}
 }
 
-func (c *certManager) deleteCertsOutsideResidency(ctx context.Context) {
+func (c *certManager) dropUnusableCerts(ctx context.Context) {
 	sites, err := c.store.List(ctx, certmagic.StorageKeys.CertsPrefix(c.IssuerKey()), false)
 	if err != nil {
 		return // no certificates are stored
 	}
 	for _, site := range sites {
 		host := path.Base(site)
+		if c.checkIssuanceAllowed(ctx, host) == nil {
+			continue
+		}
+
+		// certmagic evicts nothing until its cache is full. The files of a removed host stay until they expire.
+		c.cache.RemoveManaged([]certmagic.SubjectIssuer{{Subject: host}})
 		if c.mayTerminateTLS(host) {
 			continue
 		}
-		c.cache.RemoveManaged([]certmagic.SubjectIssuer{{Subject: host}})
 		if err := c.store.Delete(ctx, site); err != nil {
 			c.log.Warn("cannot delete the web certificate of a host whose residency excludes this node", "host", host, "err", err)
 			continue

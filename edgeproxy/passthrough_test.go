@@ -359,6 +359,16 @@ func TestGatewayDeletesHostTLSKeyWhenNewResidencyExcludesIt(t *testing.T) {
 	equal(t, "via", receiptOf(t, resp.Header).Via, "wdc")
 }
 
+func TestGatewayFreesCertificateOfRemovedHost(t *testing.T) {
+	w := newPassWorld(t, newLocal(greet))
+	w.change(func(m *perigee.Manifest) { m.Placement.Residency = nil })
+	do(t, client(t, w.outside, w.ca, false), newRequest(t, "GET", "https://"+testHost+"/", nil))
+	equal(t, "cached before", w.outside.certs.isCached(testHost), true)
+
+	w.change(func(m *perigee.Manifest) { m.Routes = []perigee.Route{{Host: "other.example.com"}} })
+	poll.Until(t, "the certificate leaves the cache", func() bool { return !w.outside.certs.isCached(testHost) })
+}
+
 func TestDrainWaitsForPassthroughConnections(t *testing.T) {
 	running, release := make(chan struct{}), make(chan struct{})
 	w := newPassWorld(t, newLocal(func(rw http.ResponseWriter, r *http.Request) {
