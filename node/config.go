@@ -75,6 +75,8 @@ type Config struct {
 	ProxyProtocol []netip.Prefix // load balancers that begin each TCP connection with a PROXY header
 	Trusted       []netip.Prefix // proxies whose X-Forwarded-For and X-Forwarded-Proto headers are trusted
 
+	MaxPeerStreams int // limit on concurrent streams of each connection from another node; default 10,000
+
 	RedirectHTTP bool   // redirects plain HTTP requests to HTTPS
 	DefaultHost  string // host whose certificate is sent to clients without SNI; "" = the alphabetically first host
 

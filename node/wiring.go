@@ -322,6 +322,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		ConnIDPrefix:      n.connIDPrefix,
 		Admin:             n.rejectAfterHandover(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.meshAdmin.ServeHTTP(w, r) })),
 		DialTimeout:       dialTimeout,
+		MaxStreams:        n.cfg.MaxPeerStreams,
 		StatelessResetKey: n.statelessResetKey(""),
 		Logger:            n.log,
 		Metrics:           peerlink.NewMetrics(n.metricsRegistry),

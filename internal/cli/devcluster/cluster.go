@@ -65,6 +65,7 @@ type Config struct {
 	UnloadDelay    time.Duration // see node.Config
 
 	AccessLog func(join.Dir) io.Writer // returns each node's access log; nil = off
+	Configure func(*node.Config)       // changes a node's settings before each start; may be nil
 	Logger    *slog.Logger             // nil = slog.Default()
 }
 
@@ -282,6 +283,9 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 	}
 	if f.cfg.AccessLog != nil {
 		cfg.AccessLog = f.cfg.AccessLog(m.Dir)
+	}
+	if f.cfg.Configure != nil {
+		f.cfg.Configure(&cfg)
 	}
 	n, err := node.New(cfg)
 	if err != nil {
