@@ -69,7 +69,12 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, race and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k race test-newest-go test-site test-apps test-languages test-protocols test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves release test-systemd
+	$(MAKE) -k race test-newest-go test-site test-apps test-languages test-protocols test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear release test-systemd
+
+.PHONY: test-wear
+test-wear: bin/v8/workerd ## repeat each kind of operation and check that nothing grows or stays behind (Linux on amd64; TIMES)
+	PATH="$(CURDIR)/bin/v8:$$PATH" PERIGEE_SHARED_CODE=1 PERIGEE_LONG=1 PERIGEE_WEAR=$(or $(TIMES),5) \
+		go test -trimpath -vet=off $(wazeroflag) -count 1 -timeout 2h ./internal/test/wear
 
 .PHONY: test-newest-go
 test-newest-go: ## run the target test with the Go release in NEWESTGO, which the go command downloads
