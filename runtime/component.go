@@ -273,6 +273,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 		Mailbox:     q.openMailbox,
 		Object:      object,
 		Single:      q.rev.single,
+		OnOpen:      q.resident.watchHandles("sockets and compression streams", leakedAfter),
 		Command:     q.rev.command.args(),
 		StartFiles:  q.rev.startFiles,
 		Modified:    modified,

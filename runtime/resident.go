@@ -64,7 +64,8 @@ type resident struct {
 	renewedAt    time.Time
 	measuredAt   time.Time
 	measuredFuel uint64
-	countedBytes int64 // the instance's memory in the totals of residents
+	countedBytes int64     // the instance's memory in the totals of residents
+	shortage     *shortage // nil unless replaceIfExhausted has one to judge
 
 	mu    sync.Mutex    // guards usage
 	usage mailbox.Usage // totals, as of the guest's last event or wait
@@ -122,6 +123,8 @@ func (s *resident) guest() mailbox.Guest {
 		Exception:   s.q.exchange.Log.TakeException,
 		Calling:     s.q.outbound.Active,
 		BeforeWrite: s.q.beforeWrite,
+		OnDial:      s.watchHandles("outbound WebSockets", leakedAfter),
+		OnCall:      s.watchHandles("calls to Durable Objects", stuckAfter),
 	}
 }
 
@@ -138,6 +141,9 @@ func (s *resident) start() {
 	s.runtime.inFlightRequests.Add(1)
 	s.runtime.config.Metrics.residents.Inc()
 	s.runningSince.Store(time.Now().UnixNano())
+	s.q.wasiPreview1.OnOpen(s.watchHandles("files", leakedAfter))
+	s.q.outbound.OnOpen = s.watchHandles("outbound requests", stuckAfter)
+	s.q.outbound.Limits.Open += mailbox.SparePlaces // an object's constructor runs before the first event
 	s.q.instance.OnPreempt(s.preempt)
 	go s.run()
 	go s.supervise()
@@ -197,6 +203,8 @@ func (s *resident) closeMailbox(err error) {
 
 // await replaces invocation.awaitIO.
 func (s *resident) await(f func()) {
+	s.replaceIfExhausted()
+
 	idle := s.q.pollsOneSource()
 	s.measure()
 	if s.object != nil {
@@ -247,7 +255,7 @@ func (s *resident) beginEvent(requestID string) {
 	s.q.cpuLimit.reset(s.q.times())
 	s.q.scope.NoteInput()
 	s.q.exchange.Must(s.q.scope.Leases.Err()) // the instance could never write again
-	s.q.outbound.Limits.Open = s.mailbox.OutboundPlaces()
+	s.q.outbound.Limits.Open = s.mailbox.OutboundPlaces() + mailbox.SparePlaces
 	s.runtime.residents.touch(s)
 	s.publishUsage()
 	s.q.exchange.Log.TakeException() // it must not be blamed for a later response

@@ -90,10 +90,6 @@ func (s *resident) awaitEnd() bool {
 // logLostWork tells the function's author if the host has ended the guest before its work was done. Call it on the guest's
 // goroutine.
 func (s *resident) logLostWork() {
-	subject := "the instance"
-	if o := s.object; o != nil {
-		subject = "the Durable Object " + o.Class + "/" + cmp.Or(o.Name, o.ID)
-	}
 	var text string
 	switch {
 	case s.droppedWithWork.Load():
@@ -110,7 +106,14 @@ func (s *resident) logLostWork() {
 		return
 	}
 	s.q.exchange.Log.Renew() // The guest may have used up its limit.
-	s.q.exchange.Log.Line(slog.LevelWarn, []byte(subject+text))
+	s.q.exchange.Log.Line(slog.LevelWarn, []byte(s.logSubject()+text))
+}
+
+func (s *resident) logSubject() string {
+	if o := s.object; o != nil {
+		return "the Durable Object " + o.Class + "/" + cmp.Or(o.Name, o.ID)
+	}
+	return "the instance"
 }
 
 // objectHadWork reports whether an object had timers or I/O when it ended. Only one that goes to sleep has been asked.

@@ -29,6 +29,7 @@ func (q *invocation) resumeProgram(ctx context.Context) context.Context {
 	}
 	s.pool.Serve(ctx)
 	s.sockets.BeforeWrite, s.sockets.AfterInput = q.beforeWrite, q.scope.NoteInput
+	s.sockets.OnOpen = q.resident.watchHandles("TCP connections", leakedAfter)
 	q.shared, q.component = s, s.call
 	return s.call.Resume(ctx, q.exchange, config, s.sockets.NextRequest())
 }

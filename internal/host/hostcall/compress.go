@@ -32,6 +32,8 @@ const maxUnflushedBytes = 256 << 10
 
 // codecCompress implements codec.compress(format, codecOptions, dictionary) and returns a handle.
 func codecCompress(c *Call) (any, error) {
+	c.session.closeAbandonedCodecs()
+
 	z := &compressor{}
 	open, err := z.configure(c, c.codecOptionsArg())
 	if err != nil {

@@ -43,6 +43,8 @@ const (
 
 // codecDecompress implements codec.decompress(format, codecOptions, dictionary) and returns a handle.
 func codecDecompress(c *Call) (any, error) {
+	c.session.closeAbandonedCodecs()
+
 	d := &decompressor{options: c.codecOptionsArg(), hostCallSession: c.session, maxOutputBytes: math.MaxInt64}
 	if !slices.Contains([]string{formatGzip, formatZlib, formatRawDeflate, formatBrotli, formatZstd, formatGzipOrZlib}, d.options.format) {
 		return nil, unsupportedFormatError(d.options.format)

@@ -19,6 +19,7 @@ package hostcall
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 )
@@ -40,6 +41,11 @@ type Host struct {
 	Connect func(address string) *socket.Socket
 	// Resolve answers DNS queries under the outbound policy. If it is nil, queries are refused.
 	Resolve socket.Resolver
+
+	// OnOpen learns whether the limit on open resources refuses another. Only a resident instance has it.
+	OnOpen func(full bool)
+	// Warn writes to the function's log. It is required with OnOpen.
+	Warn func(text string)
 }
 
 // Ops is a table of operations by name. An operation returns nil, a bool, an int, a float64, a string, a []byte, an
@@ -55,6 +61,7 @@ type Session struct {
 	host          Host
 	opTables      []Ops
 	resources     map[int]resource
+	codecUsedAt   map[int]time.Time // by handle; see closeAbandonedCodecs
 	pendingEvent  Event
 	afterReply    func() // see Call.AfterReply
 	dnsQueryCount int    // DNS queries so far
@@ -151,7 +158,7 @@ func (s *Session) Close() {
 	for _, r := range s.resources {
 		r.close(s)
 	}
-	s.resources = nil
+	s.resources, s.codecUsedAt = nil, nil
 }
 
 // lastHandle makes handles unique across sessions, so that a handle kept from a snapshot or an earlier request never
@@ -160,6 +167,9 @@ var lastHandle atomic.Int64
 
 // addResource registers a resource and returns its handle. It closes the resource if too many are open.
 func (s *Session) addResource(r resource) (int, error) {
+	if s.host.OnOpen != nil {
+		s.host.OnOpen(len(s.resources) == maxOpenResources)
+	}
 	if len(s.resources) >= maxOpenResources {
 		r.close(s)
 		return 0, Errorf("EMFILE", "%d sockets and compression streams are open in this request: close some", maxOpenResources)
@@ -169,6 +179,7 @@ func (s *Session) addResource(r resource) (int, error) {
 	}
 	handle := int(lastHandle.Add(1))
 	s.resources[handle] = r
+	s.markUsed(handle)
 	return handle, nil
 }
 
@@ -178,14 +189,20 @@ func resourceFromHandleArg[T resource](c *Call) T {
 	if !ok {
 		c.abortWithError("EBADF", "the stream is closed or belongs to another request: open sockets and compression streams in the request that uses them")
 	}
+	c.session.markUsed(c.Int(0))
 	return r
 }
 
 // closeResource implements close(handle). Closing twice is allowed.
 func closeResource(c *Call) (any, error) {
-	if r, ok := c.session.resources[c.Int(0)]; ok {
-		delete(c.session.resources, c.Int(0))
-		r.close(c.session)
-	}
+	c.session.closeHandle(c.Int(0))
 	return nil, nil
+}
+
+func (s *Session) closeHandle(handle int) {
+	if r, ok := s.resources[handle]; ok {
+		delete(s.resources, handle)
+		delete(s.codecUsedAt, handle)
+		r.close(s)
+	}
 }

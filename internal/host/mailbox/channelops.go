@@ -86,6 +86,9 @@ func (m *Mailbox) open(c *hostcall.Call, stub Stub, first Frame, isFetch bool) (
 	}
 	s := &stream{channel: &channel{opening: first.Kind, answered: true}}
 	m.mu.Lock()
+	if m.guest.OnCall != nil {
+		m.guest.OnCall(m.outgoing == maxOpenCalls)
+	}
 	if m.outgoing >= maxOpenCalls {
 		m.mu.Unlock()
 		return nil, fmt.Errorf("%d calls to Durable Objects are open: await some before making more", maxOpenCalls)

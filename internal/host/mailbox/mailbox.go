@@ -94,6 +94,9 @@ type Guest struct {
 	Calling     func() bool   // reports whether the guest has outbound requests
 	BeforeWrite func()        // precedes a message to an object or a server; it may block or abort the guest
 
+	// OnDial and OnCall learn whether the limit on open sockets or calls refuses another. They must not call the mailbox.
+	OnDial, OnCall func(full bool)
+
 	// These are set for the instance of a Durable Object. Outbound and Objects replace those of the Config.
 	Object   *Object
 	End      func(cause error)

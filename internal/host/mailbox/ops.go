@@ -30,6 +30,7 @@ func Ops(from func(context.Context) *Mailbox) hostcall.Ops {
 	}
 	add("mailbox.resident", func(m *Mailbox, _ *hostcall.Call) (any, error) { return m.config.Resident, nil })
 	add("mailbox.places", func(m *Mailbox, _ *hostcall.Call) (any, error) { return m.OutboundPlaces(), nil })
+	add("mailbox.sparePlaces", func(*Mailbox, *hostcall.Call) (any, error) { return SparePlaces, nil })
 	add("mailbox.wait", (*Mailbox).waitOp)
 	add("mailbox.next", (*Mailbox).nextOp)
 	add("mailbox.data", (*Mailbox).dataOp)

@@ -9,6 +9,10 @@ const (
 	maxPlaces            = 2048 // well within a guest's limits on handles and on the sources that it polls
 )
 
+// SparePlaces is how many outbound requests a resident instance may have beyond OutboundPlaces. Guests use them for responses
+// that may be abandoned, and close such responses only when these places are taken too.
+const SparePlaces = 64
+
 // OutboundPlaces returns how many outbound requests the guest may have open. The number changes only when the guest takes
 // an event. It never falls, because guests remember it in order to queue further requests. Only the guest's goroutine may
 // call it.

@@ -109,10 +109,15 @@ const (
 func (m *Mailbox) dial(ctx context.Context, h socket.Handshake, reportsResponse bool) (*stream, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
+	full := len(m.streams)-m.incoming-m.channels >= maxOpenDialed
+	if m.guest.OnDial != nil {
+		m.guest.OnDial(full)
+	}
 	switch {
 	case m.config.Outbound == nil:
 		return nil, errors.New("outbound is not allowed: list the origin under outbound in perigee.toml")
-	case len(m.streams)-m.incoming-m.channels >= maxOpenDialed:
+	case full:
 		return nil, fmt.Errorf("%d outbound WebSockets are open: close some", maxOpenDialed)
 	case m.dialed >= maxDialedPerEvent:
 		return nil, fmt.Errorf("at most %d outbound WebSockets are allowed per request", maxDialedPerEvent)

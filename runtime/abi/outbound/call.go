@@ -51,10 +51,13 @@ type Call struct {
 	Wake func() func()
 	// Trace, if it is not nil, is the trace of the next requests. The context of a guest that serves many clients has none.
 	Trace *tracing.Parent
+	// OnOpen, if it is not nil, learns whether Limits.Open refuses another request.
+	OnOpen func(full bool)
 
 	sender          Sender
 	exchanges       map[uint32]*exchange
-	requestCount    uint32 // number of requests started, which is also the latest handle
+	requestCount    uint32 // number of requests started
+	lastHandle      uint32
 	sqlCount        uint32 // those of them that went to a database, which fuel limits instead of Limits.Total
 	firstDescriptor uint32 // the handles of nonblocking requests count from here; 0 until there is one
 	renewedAt       uint32 // the requests that counted towards Limits.Total before the last call of Renew
@@ -101,12 +104,17 @@ func (c *Call) closeExchange(handle uint32) {
 
 // checkCanSend returns an error if the guest may not send another request.
 func (c *Call) checkCanSend() error {
+	full := len(c.exchanges)-min(c.openSessions, sessionsPerPlace*c.Limits.Open) >= c.Limits.Open
+	if c.OnOpen != nil {
+		c.OnOpen(full)
+	}
+
 	switch {
 	case c.Phase == abi.Starting:
 		c.Trap("cannot send a request in a start function: move the call into the handler")
 	case c.sender == nil:
 		return notAllowedError{}
-	case len(c.exchanges)-min(c.openSessions, sessionsPerPlace*c.Limits.Open) >= c.Limits.Open:
+	case full:
 		return limitError(fmt.Sprintf("the limit of %d open outbound requests is reached: close some before sending more", len(c.exchanges)))
 	case int(c.requestCount-c.sqlCount-c.renewedAt) >= c.Limits.Total:
 		return limitError(fmt.Sprintf("at most %d outbound requests are allowed per invocation", c.Limits.Total))
@@ -114,7 +122,7 @@ func (c *Call) checkCanSend() error {
 	return nil
 }
 
-// addExchange starts an outbound request and leaves its handle in c.requestCount.
+// addExchange starts an outbound request and leaves its handle in c.lastHandle.
 func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *http.Request, body *io.PipeWriter) *exchange {
 	if c.exchanges == nil {
 		c.exchanges = map[uint32]*exchange{}
@@ -132,8 +140,21 @@ func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *ht
 	}
 	x := startExchange(ctx, cancel, c.sender, r, body)
 	x.isSession = isSession
-	c.exchanges[c.requestCount] = x
+	c.exchanges[c.nextHandle()] = x
 	return x
+}
+
+// maxHandle keeps descriptors below 2^31, from where a guest would take them for error codes.
+const maxHandle = 1 << 28
+
+// nextHandle returns a number that is free both as a handle and as the offset of a descriptor.
+func (c *Call) nextHandle() uint32 {
+	for {
+		c.lastHandle = c.lastHandle%maxHandle + 1
+		if c.exchanges[c.lastHandle] == nil && c.exchanges[c.firstDescriptor+c.lastHandle] == nil {
+			return c.lastHandle
+		}
+	}
 }
 
 // errSendDuringStartup is an error and not a trap, so that top-level code can fall back to a default.
@@ -160,12 +181,12 @@ func (c *Call) Send(ctx context.Context, r *http.Request) (*Sent, error) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	x := c.addExchange(ctx, cancel, r, nil)
-	handle := c.requestCount
+	handle := c.lastHandle
 	return &Sent{
 		Done:   x.done,
 		Result: func() (*http.Response, error) { return x.resp, x.err },
 		Close: func() {
-			if c.exchanges[handle] != nil {
+			if c.exchanges[handle] == x {
 				c.closeExchange(handle)
 			}
 		},

@@ -102,7 +102,7 @@ func (c *Call) openRequest(ctx context.Context, text string, flags uint32, timeo
 	if x := c.addExchange(ctx, cancel, r, pw); flags&flagNonblocking != 0 && c.Wake != nil {
 		return c.makeNonblocking(x), 0
 	}
-	return c.requestCount, 0
+	return c.lastHandle, 0
 }
 
 // exchangeByHandle looks up a handle and traps if it is not open.

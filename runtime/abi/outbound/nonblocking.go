@@ -37,8 +37,8 @@ func (c *Call) makeNonblocking(x *exchange) (handle uint32) {
 	if c.firstDescriptor == 0 {
 		c.firstDescriptor = 1<<30 + 1<<20 + rand.Uint32N(1<<29)
 	}
-	handle = c.firstDescriptor + c.requestCount
-	delete(c.exchanges, c.requestCount)
+	handle = c.firstDescriptor + c.lastHandle
+	delete(c.exchanges, c.lastHandle)
 	c.exchanges[handle] = x
 
 	s, wake := &streams{exchange: x, received: make(chan chunk, 2), stopped: make(chan struct{})}, c.Wake()

@@ -52,6 +52,9 @@ type Set struct {
 	BeforeWrite func()
 	// AfterInput is called on the guest's goroutine before it learns anything from a peer. It must not block, and may be nil.
 	AfterInput func()
+	// OnOpen learns whether the limit on open sockets refuses another. It is set for an instance that outlasts its requests,
+	// whose set then also closes a socket that the peer has ended if it needs the room.
+	OnOpen func(full bool)
 
 	dial            Dialer
 	reserveMemory   func(bytes int64) bool
@@ -69,6 +72,10 @@ func NewSet(dial Dialer, take func(bytes int64) bool) *Set {
 
 // Open starts connecting in the background. Socket.Settled reports the result.
 func (t *Set) Open(ctx context.Context, address string) *Socket {
+	if t.OnOpen != nil {
+		t.OnOpen(len(t.openSockets) >= maxOpenSockets && !t.closeEndedSocket())
+	}
+
 	switch {
 	case len(t.openSockets) == maxOpenSockets:
 		return t.Failed(LimitError(fmt.Sprintf("%d connections are open in this request: close some", maxOpenSockets)))
@@ -85,6 +92,25 @@ func (t *Set) Open(ctx context.Context, address string) *Socket {
 	t.peakOpenSockets = max(t.peakOpenSockets, len(t.openSockets))
 	t.goroutines.Go(func() { s.run(ctx, address) })
 	return s
+}
+
+// closeEndedSocket closes a socket that has failed or has received all of its input, and reports whether there was one. The
+// guest can still read that input.
+func (t *Set) closeEndedSocket() bool {
+	for s := range t.openSockets {
+		s.mu.Lock()
+		ended := (s.err != nil || s.recvErr != nil) && len(s.sendBuf) == 0
+		if ended {
+			s.sendErr = LimitError("the peer had ended this connection, so it was closed to make room for another")
+		}
+		s.mu.Unlock()
+
+		if ended {
+			s.Close()
+			return true
+		}
+	}
+	return false
 }
 
 // NextRequest resets the count of opened sockets, for a set that is kept for another request. It reports whether any

@@ -114,7 +114,11 @@ func (s *System) descriptorWithRights(fd, rights uint64) (*descriptor, errno) {
 }
 
 // lowestFreeFD returns the lowest unused descriptor number.
-func (s *System) lowestFreeFD() (int, errno) {
+func (s *System) lowestFreeFD() (_ int, e errno) {
+	if s.onOpen != nil {
+		defer func() { s.onOpen(e == errnoMfile) }()
+	}
+
 	for i, d := range s.fds {
 		if d == nil {
 			return i, errnoSuccess

@@ -59,11 +59,15 @@ func tcpConnect(s *System, m api.Memory, p []uint64) errno {
 // which must not refer to a different connection. Numbers therefore start at a random value above the range used for
 // files.
 func (s *System) addSocket(c *socket.Socket) uint32 {
+	const first, count = 1 << 16, 1 << 30 // the descriptors of outbound requests follow
 	if s.sockets == nil {
 		s.sockets = map[uint32]*descriptor{}
-		s.lastSocketFD = 1<<16 + rand.Uint32N(1<<30)
+		s.lastSocketFD = first + rand.Uint32N(count)
 	}
-	s.lastSocketFD++
+
+	for taken := true; taken; taken = s.sockets[s.lastSocketFD] != nil {
+		s.lastSocketFD = first + (s.lastSocketFD-first+1)%count
+	}
 	s.sockets[s.lastSocketFD] = &descriptor{kind: kindTCP, rights: socketRights, flags: flagNonblock, socket: c}
 	return s.lastSocketFD
 }

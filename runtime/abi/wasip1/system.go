@@ -73,7 +73,8 @@ type System struct {
 	tempDir         *tempdir.Dir           // nil without a writable /tmp
 	sockets         map[uint32]*descriptor // keyed by descriptor number
 	lastSocketFD    uint32
-	calls           io.ReadWriter // see SetCalls
+	calls           io.ReadWriter   // see SetCalls
+	onOpen          func(full bool) // see OnOpen
 
 	standardFDs   [numStandardFDs]descriptor
 	inlineFDTable [2 * numStandardFDs]*descriptor

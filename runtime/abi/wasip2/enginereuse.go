@@ -61,7 +61,7 @@ func (c *Call) Suspend() (reusable bool) {
 // holdsTooManyResources reports whether the instance has accumulated too much to carry over to another request.
 func (c *Call) holdsTooManyResources() bool {
 	openHandles := len(c.handles) - len(c.freeHandles)
-	if openHandles > maxCarriedHandles || len(c.resolvedNames) > maxNameLookups/2 {
+	if openHandles > maxCarriedHandles {
 		return true
 	}
 	return c.hostCalls != nil && c.hostCalls.session.Crowded()

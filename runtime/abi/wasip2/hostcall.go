@@ -2,6 +2,7 @@ package wasip2
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
@@ -179,6 +180,8 @@ func (c *Call) sessionHost() hostcall.Host {
 		},
 		ReserveMemory: func(bytes int64) bool { return c.config.Temp != nil && c.config.Temp(bytes) },
 		Random:        c.recordRandomUse,
+		OnOpen:        c.config.OnOpen,
+		Warn:          func(text string) { c.Log.Line(slog.LevelWarn, []byte(text)) },
 	}
 }
 

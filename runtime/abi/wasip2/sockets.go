@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"slices"
 	"strconv"
 
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
@@ -29,14 +28,6 @@ const (
 	socketErrPermanentResolverFailure = 20
 )
 
-// firstPlaceholderIP is the start of the placeholder addresses returned by name lookups. Guests connect by IP address,
-// but the manifest allows host names. Each name therefore gets a per-request placeholder, and the real DNS lookup
-// happens only on connect. The range is reserved for benchmarking (RFC 2544).
-var firstPlaceholderIP = netip.MustParseAddr("198.18.0.0")
-
-// maxNameLookups limits the distinct names that a request looks up.
-const maxNameLookups = 250
-
 // resolvedAddresses holds the unread results of a name lookup.
 type resolvedAddresses []netip.Addr
 
@@ -46,16 +37,11 @@ var nameLookupFunctions = []hostFunction{
 		name := c.readString(p[1], p[2])
 		addr, err := netip.ParseAddr(name)
 		if err != nil {
-			if !slices.Contains(c.resolvedNames, name) {
-				if len(c.resolvedNames) == maxNameLookups {
-					c.putResourceError(p[3], socketErrPermanentResolverFailure)
-					return
-				}
-				c.resolvedNames = append(c.resolvedNames, name)
+			if len(name) > maxHostNameBytes {
+				c.putResourceError(p[3], socketErrPermanentResolverFailure)
+				return
 			}
-			b := firstPlaceholderIP.As4()
-			b[3] = byte(slices.Index(c.resolvedNames, name) + 1)
-			addr = netip.AddrFrom4(b)
+			addr = c.hostNames.placeholder(name)
 		}
 		c.putHandle(p[3], &resolvedAddresses{addr})
 	}},
@@ -233,11 +219,8 @@ func startConnect(c *Call, p []uint64) {
 
 // dialAddress returns "host:port" for a, translating a placeholder address back to its host name.
 func (c *Call) dialAddress(a netip.AddrPort) string {
-	first, b := firstPlaceholderIP.As4(), a.Addr().Unmap()
-	if b.Is4() {
-		if b := b.As4(); [3]byte(b[:3]) == [3]byte(first[:3]) && b[3] > 0 && int(b[3]) <= len(c.resolvedNames) {
-			return net.JoinHostPort(c.resolvedNames[b[3]-1], strconv.Itoa(int(a.Port())))
-		}
+	if name, ok := c.hostNames.name(a.Addr().Unmap()); ok {
+		return net.JoinHostPort(name, strconv.Itoa(int(a.Port())))
 	}
 	return a.String()
 }
