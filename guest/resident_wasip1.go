@@ -33,6 +33,7 @@ func serveResident() {
 		places, _ := callHostForNumber("mailbox.places") // earlier releases have a fixed limit
 		return places
 	}
+	host.SparePlaces, _ = callHostForNumber("mailbox.sparePlaces") // earlier releases have none
 	residentWork, streams, requestRand = &sync.WaitGroup{}, map[int]*stream{}, nil
 	stopped := make(chan struct{})
 	go takeEvents(func(kind, handle int, data []byte) {

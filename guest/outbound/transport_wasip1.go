@@ -105,6 +105,7 @@ func (transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	b.response.Body = b
+	b.markUsed()
 	return b.response, nil
 }
 
@@ -164,6 +165,8 @@ type responseBody struct {
 	descriptor   *os.File    // nil if calls for the request block
 	stopWatching func() bool // unregisters the cancellation by ctx
 
+	usedAt       time.Time     // see markUsed
+	sending      bool          // the request body is not finished
 	reading      bool          // a call of Read is in progress
 	buffered     bytes.Buffer  // filled by readAhead
 	readingAhead chan struct{} // closed when the goroutine of readAhead ends; nil if there is none
@@ -187,6 +190,9 @@ func (b *responseBody) readHead() (head string, err error) {
 // sendRequestBody streams a request body. It ignores write errors, because either the server has responded early or reading the
 // response will report the error.
 func (b *responseBody) sendRequestBody(body io.Reader) error {
+	b.sending = true
+	defer func() { b.sending = false }()
+
 	buf := make([]byte, 16<<10)
 	for {
 		n, readErr := body.Read(buf)
@@ -215,7 +221,10 @@ func (b *responseBody) Read(p []byte) (int, error) {
 		return 0, nil
 	}
 	b.reading = true
-	defer func() { b.reading = false }()
+	defer func() {
+		b.reading = false
+		b.markUsed()
+	}()
 	if b.readingAhead != nil && b.buffered.Len() == 0 {
 		<-b.readingAhead
 	}

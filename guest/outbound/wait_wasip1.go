@@ -3,9 +3,11 @@ package outbound
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/perigee-edge/perigee/guest/internal/host"
 )
@@ -18,12 +20,20 @@ const (
 
 	// maxReadAhead is how much of a response is buffered to free its handle for another request.
 	maxReadAhead = 1 << 20
+
+	// A resident instance has more handles, so beyond the first maxOpenHandles it buffers only this much.
+	minReadAhead = 64 << 10
+
+	// A response is quiet after this long without a read. It may be closed after abandonedAfter.
+	quietAfter     = 100 * time.Millisecond
+	abandonedAfter = 5 * time.Second
 )
 
 // handles tracks the open requests of the current invocation.
 var handles struct {
 	invocation uint64
 	open       []*responseBody
+	extra      int           // spare handles in use; see reclaimHandles
 	waiting    int           // goroutines that wait for the network
 	changed    chan struct{} // closed when open or waiting decreases; nil if nobody is interested
 }
@@ -31,42 +41,90 @@ var handles struct {
 var errInvocationEnded = errors.New("outbound: the request that started this call has ended")
 
 // awaitFreeHandle waits until the gateway would accept another request. Meanwhile it buffers the responses that nobody is
-// reading. If those are all too large, waiting could last forever, so it lets the gateway report its limit.
+// reading. If those are all too large, waiting could last forever, so it lets the gateway report its limit. A
+// resident instance reclaims handles instead.
 func awaitFreeHandle(ctx context.Context) error {
+	var reclaim <-chan time.Time
 	for ctx.Err() == nil {
 		if handles.invocation != host.Invocations {
 			handles.invocation, handles.open, handles.waiting = host.Invocations, nil, 0
 		}
-		if len(handles.open) < maxOpenHandles || (host.Places != nil && len(handles.open) < host.Places()) {
+		if len(handles.open) < maxOpenHandles || (host.Places != nil && len(handles.open) < host.Places()+handles.extra) {
 			return nil
 		}
-		for _, b := range handles.open {
-			b.readAhead()
+
+		for i, b := range handles.open {
+			if i < maxOpenHandles {
+				b.readAhead(maxReadAhead)
+			} else {
+				b.readAhead(minReadAhead)
+			}
 		}
-		if handles.waiting == 0 {
+		resident := host.SparePlaces > 0
+		if !resident && handles.waiting == 0 {
 			return nil
+		}
+
+		if resident && reclaim == nil {
+			reclaim = time.After(quietAfter)
 		}
 		if handles.changed == nil {
 			handles.changed = make(chan struct{})
 		}
 		select {
 		case <-handles.changed:
+		case <-reclaim:
+			reclaim = nil
+			reclaimHandles()
 		case <-ctx.Done():
 		}
 	}
 	return context.Cause(ctx)
 }
 
+var errDiscarded = errors.New("outbound: the response was closed, because it was unused while too many others were open")
+
+// reclaimHandles makes room in a resident instance, where no end of a request closes an abandoned response. Such a response
+// looks like one with a slow reader, so it is closed only once the spare handles are taken too.
+func reclaimHandles() {
+	quiet := slices.DeleteFunc(slices.Clone(handles.open), func(b *responseBody) bool {
+		return b.response == nil || time.Since(b.usedAt) < quietAfter
+	})
+	handles.extra = min(len(quiet), host.SparePlaces)
+	excess := len(quiet) - handles.extra
+
+	abandoned := slices.DeleteFunc(quiet, func(b *responseBody) bool {
+		return b.reading || b.sending || time.Since(b.usedAt) < abandonedAfter
+	})
+	slices.SortFunc(abandoned, func(a, b *responseBody) int { return a.usedAt.Compare(b.usedAt) })
+	abandoned = abandoned[:min(excess, len(abandoned))]
+	if len(abandoned) == 0 || len(handles.open) < host.Places()+handles.extra {
+		return
+	}
+
+	for _, b := range abandoned {
+		b.fail(errDiscarded)
+	}
+	fmt.Fprintf(os.Stderr, "closed %d unused responses to make room for new requests: close each response body\n", len(abandoned))
+}
+
+// markUsed records the time for reclaimHandles.
+func (b *responseBody) markUsed() {
+	if host.SparePlaces > 0 {
+		b.usedAt = time.Now()
+	}
+}
+
 // readAhead buffers the response body in a goroutine, until it ends, the buffer is full or its owner needs more.
-func (b *responseBody) readAhead() {
-	if b.descriptor == nil || b.response == nil || b.reading || b.readingAhead != nil || b.buffered.Len() >= maxReadAhead {
+func (b *responseBody) readAhead(limit int) {
+	if b.descriptor == nil || b.response == nil || b.reading || b.readingAhead != nil || b.buffered.Len() >= limit {
 		return
 	}
 	b.readingAhead = make(chan struct{})
 	handles.waiting++
 	go func() {
 		buf := make([]byte, 16<<10)
-		for b.err == nil && !b.reading && b.buffered.Len() < maxReadAhead {
+		for b.err == nil && !b.reading && b.buffered.Len() < limit {
 			n, _ := b.receive(buf) // it leaves an error in b.err
 			b.buffered.Write(buf[:n])
 		}
@@ -146,6 +204,7 @@ func (b *responseBody) fail(err error) {
 		httpClose(b.handle)
 	}
 	handles.open = slices.DeleteFunc(handles.open, func(other *responseBody) bool { return other == b })
+	handles.extra = min(handles.extra, len(handles.open))
 	notifyHandlesChanged()
 	if b.descriptor != nil {
 		b.stopWatching()

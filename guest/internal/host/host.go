@@ -24,6 +24,9 @@ var Invocations uint64
 // in any other instance.
 var Places func() int
 
+// SparePlaces is how many more it may have open for responses that nobody is reading. It is 0 in any other instance.
+var SparePlaces int
+
 // Field returns the value of a header in the response head (status line and headers) returned by Exchange, or "".
 func Field(head, name string) string {
 	_, rest, _ := strings.Cut(head, "\n"+name+": ")

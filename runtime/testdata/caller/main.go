@@ -182,6 +182,7 @@ func abandon(w http.ResponseWriter, r *http.Request) {
 
 func middleware(next http.Handler) http.Handler {
 	mux := http.NewServeMux()
+	handleAbandoning(mux)
 	mux.HandleFunc("/warmed", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, warmed) })
 	mux.HandleFunc("/later", func(w http.ResponseWriter, r *http.Request) {
 		guest.WaitUntil(func() {

@@ -2,6 +2,13 @@
 
 /** The host name from which node:dns got each address. The outbound policy lists names, so sockets connect by name. */
 export const resolvedNames = new Map<string, string>();
+const maxResolvedNames = 4096;
+
+export function rememberName(address: string, name: string): void {
+  resolvedNames.delete(address);
+  resolvedNames.set(address, name);
+  if (resolvedNames.size > maxResolvedNames) resolvedNames.delete(resolvedNames.keys().next().value!);
+}
 
 export function isIPv4(text: unknown): boolean {
   const parts = String(text).split('.');

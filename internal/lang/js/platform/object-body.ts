@@ -12,6 +12,26 @@ export type ResponseHead = [status: number, statusText: string, headers: Entry[]
 const endOfBody = new Uint8Array(0);
 const maxBuffered = 256 << 10;
 
+/** The response bodies of a resident instance whose buffers are full, each with the time of its last use, from the oldest. */
+const fullBodies = new Map<IncomingBody, number>();
+
+/** Each full body holds more than 1 MiB, so the milliseconds for which one may stay unused fall with their number. */
+function abandonedAfter(): number {
+  if (fullBodies.size <= 16) return Infinity;
+  return fullBodies.size <= 48 ? 60_000 : 5000;
+}
+
+/** Frees the memory of bodies that the program has stopped reading. Their channels would keep them forever. */
+function closeAbandonedBodies(): void {
+  for (const [body, usedAt] of fullBodies) {
+    if (Date.now() - usedAt < abandonedAfter()) return;
+    const message = 'closed an unused response of a Durable Object to free its memory: read each body to its end, or cancel it';
+    console.warn(message);
+    body.fail(new TypeError(message));
+    body.cancel();
+  }
+}
+
 /** A body that arrives through a channel. */
 export class IncomingBody implements Source {
   readonly length: number | undefined;
@@ -22,7 +42,7 @@ export class IncomingBody implements Source {
   private failure: { reason: unknown } | undefined;
   private wake: (() => void) | undefined;
 
-  constructor(private readonly channel: Pick<Channel, 'pause'>, length: number, private readonly canceled?: () => void) {
+  constructor(private readonly channel: Pick<Channel, 'pause' | 'reclaimable'>, length: number, private readonly canceled?: () => void) {
     this.length = length < 0 ? undefined : length;
   }
 
@@ -38,11 +58,17 @@ export class IncomingBody implements Source {
   fail(reason: unknown): void {
     if (!this.complete) this.failure = { reason };
     this.complete = true;
+    fullBodies.delete(this);
     this.wake?.();
+  }
+
+  isAwaited(): boolean {
+    return this.wake !== undefined;
   }
 
   async read(): Promise<Bytes | null> {
     while (this.chunks.length === 0 && !this.complete) await new Promise<void>((resolve) => (this.wake = resolve));
+    this.wake = undefined;
     const chunk = this.chunks.shift();
     if (!chunk && this.failure) throw this.failure.reason;
     if (chunk) this.resize(-chunk.length);
@@ -60,6 +86,12 @@ export class IncomingBody implements Source {
   private resize(bytes: number): void {
     const full = (this.buffered += bytes) > maxBuffered;
     if (full !== this.paused) this.channel.pause((this.paused = full));
+    if (!this.channel.reclaimable) return;
+
+    fullBodies.delete(this);
+    if (!full || this.complete) return;
+    fullBodies.set(this, Date.now());
+    closeAbandonedBodies();
   }
 }
 

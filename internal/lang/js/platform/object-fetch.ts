@@ -46,6 +46,7 @@ export function fetchObject(target: Target, given: Request): Promise<Response> {
     const abort = (): void => fail(signal?.reason);
     const receiver: Receiver = {
       close: (error) => fail(error ?? new Error('the Durable Object sent no complete response')),
+      hasCalls: () => body?.isAwaited() ?? true,
       message(data, last) {
         if (last) finish();
         if (body) return body.push(data);

@@ -3,6 +3,7 @@
 import { host, prepare, type ByteParts } from '../host.ts';
 import type { Bytes } from '../web/source.ts';
 import { closeError, normalClose } from './close-error.ts';
+import { instance } from './engine.ts';
 import { forget, Kind, listen, Written } from './mailbox.ts';
 
 export interface Target {
@@ -31,15 +32,37 @@ const sendText = prepare<number>('channel.sendText');
 
 const isText = (data: Message | ByteParts): boolean => typeof data === 'string' || (data as ByteParts).isText === true;
 
+/**
+ * The program's calls that have stayed open after an answer, from the least recently used. Programs rarely dispose their stubs,
+ * and a resident instance would reach the host's limit of 10,000 open calls.
+ */
+const kept = new Set<Channel>();
+const maxKept = 8000;
+const closedAtOnce = 500;
+
+/** It never cuts a call off, which may have had its effect. */
+function closeIdleChannels(): void {
+  let closed = 0;
+  for (const channel of kept) {
+    if (channel.receiver?.hasCalls?.()) continue;
+    channel.close();
+    channel.receiver?.close(new Error(`more than ${maxKept} calls had open stubs or streams, so this one was closed: dispose the stubs that you no longer need`));
+    if (++closed === closedAtOnce) break;
+  }
+  if (closed > 0) console.warn(`closed the unused stubs and streams of ${closed} calls to Durable Objects: dispose the stubs that you no longer need`);
+}
+
 export class Channel {
   declare readonly handle: number;
   declare receiver: Receiver | undefined;
   declare open: boolean;
+  /** Whether a resident instance has opened it, so that no end of a request closes it. */
+  declare readonly reclaimable?: boolean;
   declare private room: PromiseWithResolvers<void> | undefined;
 
   /** Begins to listen on a handle. A literal costs a fraction of a constructor. */
-  static of(handle: number, receiver?: Receiver): Channel {
-    const channel = { __proto__: Channel.prototype, handle, receiver, open: true, room: undefined } as unknown as Channel;
+  static of(handle: number, receiver?: Receiver, reclaimable = false): Channel {
+    const channel = { __proto__: Channel.prototype, handle, receiver, reclaimable, open: true, room: undefined } as unknown as Channel;
     listen(handle, (kind, data) => channel.receive(kind, data));
     return channel;
   }
@@ -71,6 +94,7 @@ export class Channel {
   /** Stops listening, without telling the other side. */
   release(): void {
     this.open = false;
+    if (this.reclaimable) kept.delete(this);
     forget(this.handle);
     this.room?.resolve();
   }
@@ -84,14 +108,22 @@ export class Channel {
       this.receiver?.close(closeError(data as string));
     } else {
       if (kind === Kind.Last) this.release();
+      else if (this.reclaimable) this.markUsed();
       this.receiver?.message(data, kind === Kind.Last);
     }
+  }
+
+  private markUsed(): void {
+    kept.delete(this);
+    kept.add(this);
   }
 }
 
 /** Begins an RPC call, or with isFetch a request. */
 export function openChannel({ className, id, name = '', hint = '' }: Target, first: Message | ByteParts, receiver: Receiver, isFetch = false): Channel {
+  if (instance.resident && kept.size > maxKept) closeIdleChannels();
+
   const isSimple = typeof first === 'string' && !hint && !name.includes('\n');
   const handle = isSimple ? openWithText(`${isFetch ? 'fetch' : ''}\n${className}\n${id}\n${name}\n${first}`) : host<number>('channel.open', className, id, name, first, isText(first), isFetch, hint);
-  return Channel.of(handle, receiver);
+  return Channel.of(handle, receiver, instance.resident !== undefined);
 }

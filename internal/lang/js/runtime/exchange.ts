@@ -1,8 +1,9 @@
 // An outgoing request and its response. The host's side is runtime/abi/wasip2/enginefetch.go.
 import { host, prepare, whenAnnounced, whenReady } from '../host.ts';
 import { HeaderList } from '../web/headers.ts';
-import { ignore, readText, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
-import { instance } from './engine.ts';
+import { now } from '../web/performance.ts';
+import { free, ignore, readText, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { engineSetTimeout, instance } from './engine.ts';
 import type { Incoming, Outgoing } from './transport.ts';
 
 /** The most bytes in one host operation. It leaves room in the host call's window for the other arguments. */
@@ -11,11 +12,26 @@ export const chunkSize = 63 << 10;
 /** The host's limit on open exchanges (runtime/abi/outbound). Further requests wait in a queue. */
 let maxOpen = 16;
 
+/** The places that a resident instance has beyond maxOpen, because quiet responses occupy as many. */
+let extraPlaces = 0;
+
 /**
  * While requests are queued, responses that the program has not begun to read are buffered up to this size, which frees
  * their places. Otherwise a program that awaits 17 responses before it reads any would wait forever.
  */
 const maxBuffered = 4 << 20;
+/** The limit for a partly read response, whose reader may only be slow, and for all once they exceed residentBufferBudget. */
+const minBuffered = 64 << 10;
+const residentBufferBudget = 16 << 20;
+/** The bytes in the buffers of all open exchanges. */
+let totalBuffered = 0;
+
+/** A response is quiet after this many milliseconds without use. It is also the interval of reclaimPlaces. */
+const quietAfter = 100;
+/** A quiet response may be closed after the first of these times, or after the second if a read is waiting. */
+const abandonedAfter = 5000;
+const stalledAfter = 60_000;
+let reclaimScheduled = false;
 
 const open: Exchange[] = [];
 /** The RPC sessions that have places of their own, from the least recently used. The host allows this many for each of maxOpen. */
@@ -40,7 +56,24 @@ function hasPlace(): boolean {
   } catch {
     // Earlier releases have a fixed limit.
   }
-  return open.length < maxOpen;
+  return open.length < maxOpen + extraPlaces;
+}
+
+function sparePlaces(): number {
+  try {
+    return host<number>('mailbox.sparePlaces');
+  } catch {
+    return 0; // Earlier releases have none.
+  }
+}
+
+function admitQueued(): void {
+  for (const [next, admit] of queue) {
+    if (!hasPlace()) return;
+    queue.delete(next);
+    open.push(next);
+    admit();
+  }
 }
 
 export function fitsOneChunk(payload: Payload): payload is string | Bytes {
@@ -54,7 +87,7 @@ export function networkError(action: string, cause: unknown): TypeError {
 
 /** A literal costs a fraction of a constructor. */
 export function newExchange(signal: AbortSignal | undefined): Exchange {
-  return { __proto__: Exchange.prototype, signal, phase: 'sending', handle: undefined, closed: false, buffered: [], waits: [] } as unknown as Exchange;
+  return { __proto__: Exchange.prototype, signal, phase: 'sending', handle: undefined, closed: false, buffered: [], bufferedBytes: 0, waits: [] } as unknown as Exchange;
 }
 
 /** Reports whether the list had the item. */
@@ -68,13 +101,17 @@ function remove<T>(list: T[], item: T): boolean {
 export abstract class Exchange implements Source {
   declare length: number | undefined;
   declare private readonly signal: AbortSignal | undefined;
-  declare private phase: 'sending' | 'unread' | 'buffering' | 'full' | 'reading';
+  declare private phase: 'sending' | 'unread' | 'reading' | 'paused';
+  /** When the phase last changed, or a chunk was sent. Only a resident instance has it. */
+  declare usedAt: number;
   declare private handle: number | undefined;
   declare private closed: boolean;
   declare private failure: { reason: unknown } | undefined;
   declare private upload: Source | undefined;
   declare private buffering: Promise<void> | undefined;
   declare private readonly buffered: Bytes[];
+  /** The exchange's part of totalBuffered. */
+  declare private bufferedBytes: number;
   /** Functions that end the pending waits. */
   declare private waits: (() => void)[];
   declare private abort: () => void;
@@ -158,10 +195,15 @@ export abstract class Exchange implements Source {
   private receiveHead(head = this.call(host<Head>, 'http.response', this.handle)): Incoming {
     if (head.length >= 0) this.length = head.length;
     head.body = head.length === 0 ? null : this;
-    this.phase = 'unread';
     if (head.length === 0) this.cancel();
-    Exchange.makeRoom();
+    this.enter('unread');
     return head;
+  }
+
+  private enter(phase: Exchange['phase']): void {
+    this.phase = phase;
+    if (instance.resident) this.usedAt = now();
+    if (queue.size > 0) this.startBuffering();
   }
 
   get givesChunks(): boolean {
@@ -170,15 +212,21 @@ export abstract class Exchange implements Source {
 
   /** With relay, the host sends the chunks that are not yet buffered straight to the client. */
   async read(relay = false): Promise<Bytes | null> {
-    this.phase = 'reading';
+    this.enter('reading');
     if (this.buffering && this.buffered.length === 0) await this.buffering;
     if (this.signal?.aborted) throw this.signal.reason;
-    return this.buffered.shift() ?? (await this.receive(relay));
+
+    let chunk = this.buffered.shift() ?? null;
+    if (chunk) this.countBuffered(-chunk.length);
+    else chunk = await this.receive(relay);
+    this.enter('paused');
+    return chunk;
   }
 
   /** Ends the exchange and gives its place to the first queued request. */
   cancel(reason?: unknown): void {
     if (this.closed) return;
+    this.countBuffered(-this.bufferedBytes);
     this.closed = true;
     this.signal?.removeEventListener('abort', this.abort);
     for (let i = 0; i < this.waits.length; i++) this.waits[i]();
@@ -215,12 +263,9 @@ export abstract class Exchange implements Source {
   }
 
   private leavePlace(): void {
-    if (remove(open, this) && queue.size > 0) {
-      const [[next, admit]] = queue;
-      queue.delete(next);
-      open.push(next);
-      admit();
-    }
+    if (!remove(open, this)) return;
+    if (extraPlaces > open.length) extraPlaces = open.length;
+    if (queue.size > 0) admitQueued();
   }
 
   private fail(reason: unknown): void {
@@ -258,6 +303,7 @@ export abstract class Exchange implements Source {
     for (let chunk = await source.read(); chunk; chunk = await source.read()) {
       for (let at = 0; at < chunk.length; at += chunkSize) {
         await this.wait('http.writable');
+        if (instance.resident) this.usedAt = now();
         if (this.closed || !this.call(host<boolean>, 'http.write', this.handle, chunk.subarray(at, at + chunkSize))) return;
       }
     }
@@ -279,33 +325,83 @@ export abstract class Exchange implements Source {
   private waitInQueue(): Promise<void> {
     return new Promise((admit) => {
       queue.set(this, admit);
-      Exchange.makeRoom();
+      for (const exchange of open.slice()) exchange.startBuffering(); // one may close meanwhile
+      if (instance.resident) Exchange.scheduleReclaim();
     });
   }
 
-  private static makeRoom(): void {
-    if (queue.size === 0) return;
-    let full = 0;
-    for (const exchange of open.slice()) { // one may close meanwhile
-      if (exchange.phase === 'unread') exchange.buffering = exchange.buffer().catch(ignore); // read reports the failure
-      if (exchange.phase === 'full') full++;
-    }
-    if (full < maxOpen) return;
+  /** Reads ahead of the program, in the hope that the response ends. */
+  private startBuffering(): void {
+    const isIdle = this.phase === 'unread' || this.phase === 'paused';
+    if (!isIdle || this.closed || this.buffering || this.isBusy) return;
+    if (this.isFull()) Exchange.failQueueIfBlocked();
+    else this.buffering = this.buffer();
+  }
+
+  private async buffer(): Promise<void> {
+    do {
+      const chunk = await this.receive(false).catch(ignore); // read reports the failure
+      if (!chunk) break;
+      this.buffered.push(chunk);
+      this.countBuffered(chunk.length);
+    } while (this.phase !== 'reading' && !this.isFull());
+
+    this.buffering = undefined;
+    Exchange.failQueueIfBlocked();
+  }
+
+  private countBuffered(bytes: number): void {
+    if (this.closed) return;
+    this.bufferedBytes += bytes;
+    totalBuffered += bytes;
+  }
+
+  private isFull(): boolean {
+    const overBudget = instance.resident && totalBuffered > residentBufferBudget;
+    if (this.phase !== 'unread' || overBudget) return this.bufferedBytes > minBuffered;
+    return (this.length ?? this.bufferedBytes) > maxBuffered;
+  }
+
+  /** In an ordinary request, the code that has left the responses unread is also the code that waits. */
+  private static failQueueIfBlocked(): void {
+    if (instance.resident || !open.every((exchange) => exchange.phase === 'unread' && exchange.isFull())) return;
     for (const exchange of queue.keys()) {
       exchange.fail(new TypeError(`fetch failed: ${maxOpen} large responses are open and unread: read or cancel their bodies first`));
     }
   }
 
-  async buffer(): Promise<void> {
-    this.phase = 'buffering';
-    for (let size = 0; size <= maxBuffered && (this.length ?? 0) <= maxBuffered; ) {
-      const chunk = await this.receive(false);
-      if (!chunk) return;
-      this.buffered.push(chunk);
-      size += chunk.length;
-      if (this.phase !== 'buffering') return;
-    }
-    this.phase = 'full';
-    Exchange.makeRoom();
+  private static scheduleReclaim(): void {
+    if (reclaimScheduled || queue.size === 0) return;
+    reclaimScheduled = true;
+    engineSetTimeout(Exchange.reclaimPlaces, quietAfter);
+  }
+
+  /**
+   * No end of a request closes the responses that a resident instance has abandoned, and the engine has no finalizers. An
+   * abandoned response looks like one with a slow reader, so it is closed only once the spare places are taken too.
+   */
+  private static reclaimPlaces(): void {
+    reclaimScheduled = false;
+    if (queue.size === 0) return;
+
+    const time = now();
+    const quiet = open.filter((exchange) => exchange.phase !== 'sending' && time - exchange.usedAt >= quietAfter);
+    extraPlaces = Math.min(quiet.length, sparePlaces());
+    admitQueued();
+    if (queue.size === 0) return;
+
+    // A subscription may be silent for hours, so it stays while there is any response that nobody waits for.
+    const unused = quiet.filter((exchange) => exchange.phase !== 'reading' && !exchange.upload);
+    const [candidates, minAge] = unused.length > 0 ? [unused, abandonedAfter] : [quiet, stalledAfter];
+    const oldest = candidates.filter((exchange) => time - exchange.usedAt >= minAge).sort((a, b) => a.usedAt - b.usedAt);
+    const excess = oldest.slice(0, quiet.length - extraPlaces);
+    for (const exchange of excess) exchange.discard();
+    if (excess.length > 0) console.warn(`closed ${excess.length} unused responses to make room for new requests: read each body to its end, or cancel it`);
+    Exchange.scheduleReclaim();
+  }
+
+  discard(): void {
+    this.fail(new TypeError('the response was closed, because it was unused while too many others were open: read each body to its end, or cancel it'));
+    this.buffered.splice(0).forEach(free);
   }
 }

@@ -1,8 +1,10 @@
 """Outgoing HTTP requests. The host checks the manifest's outbound list, pools connections and verifies TLS."""
 import contextlib
 import errno
+import gc
 import socket
 import sys
+import weakref
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -12,6 +14,8 @@ from wit_world.imports import outgoing_handler, types
 from . import wasi
 
 METHODS = {name.upper(): getattr(types, 'Method_' + name) for name in 'Get Head Post Put Delete Connect Options Trace Patch'.split()}
+
+SPARE_PLACES = 64  # See internal/host/mailbox/places.go.
 
 
 class ConnectError(ConnectionError):
@@ -40,6 +44,54 @@ def is_host_header(header: str, host: str, port: int, tls: bool) -> bool:
     return header.lower().removesuffix(':443' if tls else ':80') == authority(host.lower(), port, tls)
 
 
+class ResponseBody(wasi.Body):
+    """A response body that reclaim_places may close."""
+    discarded = False
+
+    def __init__(self, message: Any) -> None:
+        super().__init__(message)
+        unused_bodies[id(self)] = self
+
+    def next_chunk(self, size: int = wasi.CHUNK) -> wasi.Operation[bytes]:
+        if self.discarded:
+            raise ConnectionResetError('the response was closed, because it was unused while too many others were open')
+
+        unused_bodies.pop(id(self), None)
+        ended = False
+        try:
+            chunk = yield from super().next_chunk(size)
+            ended = size > 0 and not chunk
+            return chunk
+        finally:
+            if self.message and not ended:
+                unused_bodies[id(self)] = self
+
+    def close(self) -> None:
+        unused_bodies.pop(id(self), None)
+        super().close()
+
+
+# The unfinished responses on which no read is waiting, from the least recently used.
+unused_bodies: weakref.WeakValueDictionary[int, ResponseBody] = weakref.WeakValueDictionary()
+
+
+def reclaim_places() -> bool:
+    """Closes abandoned responses, which would stay open for the life of a resident instance. Reports whether there were any."""
+    before = len(unused_bodies)
+    if before:
+        gc.collect()  # The responses of most libraries are part of a reference cycle.
+    if len(unused_bodies) < before:
+        return True
+
+    excess = list(unused_bodies.values())[:-SPARE_PLACES]
+    for body in excess:
+        body.discarded = True
+        body.close()
+    if excess:
+        print(f'closed {len(excess)} unused responses to make room for new requests: close each response', file=sys.stderr)
+    return bool(excess)
+
+
 class Call:
     """One request. Write its body, wait for the response, and then read status, headers and body."""
     status = 0  # 0 until the response has arrived
@@ -50,6 +102,9 @@ class Call:
         self.method, self.body = method, wasi.Body(None)
         self.upload: Any = None
         self.stream: Any = None
+        self.send(method, tls, host, target, headers, connect_timeout)
+
+    def send(self, method: str, tls: bool, host: str, target: str, headers: wasi.Headers, connect_timeout: float | None) -> None:
         request = types.OutgoingRequest(wasi.to_fields(headers))
         options = types.RequestOptions()
         if connect_timeout is not None:
@@ -66,7 +121,9 @@ class Call:
         except Err as e:
             self.close()
             request = options = None  # The traceback must not keep resources, because a snapshot cannot.
-            raise self.error(e.value) from None
+            if not isinstance(e.value, types.ErrorCode_ConnectionLimitReached) or not reclaim_places():
+                raise self.error(e.value) from None
+            self.send(method, tls, host, target, headers, connect_timeout)
 
     def write(self, data: bytes) -> wasi.Operation[None]:
         with contextlib.suppress(Err):  # The request has failed or was answered early, which response reports.
@@ -81,7 +138,7 @@ class Call:
         if isinstance(result.value, Err):
             raise self.error(result.value.value)
         response = result.value.value
-        self.status, self.body = response.status(), wasi.Body(response)
+        self.status, self.body = response.status(), (ResponseBody if wasi.resident else wasi.Body)(response)
         self.headers = [(name, value.decode('latin-1')) for name, value in response.headers().entries()]
 
     def close(self) -> None:

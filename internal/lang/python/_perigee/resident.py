@@ -36,6 +36,7 @@ def is_start(exchange: Exchange) -> bool:
 
 async def serve(app: Callable[..., Any], scope_of: Callable[[Exchange], Message]) -> None:
     """Takes events until the host says that no connection is left."""
+    wasi.resident = True
     connections: dict[int, Connection] = {}
     tasks: set[asyncio.Task[None]] = set()
 

@@ -21,6 +21,8 @@ Headers = list[tuple[str, str]]
 CHUNK = 65536
 MAX_SECONDS = 1e9  # Longer timeouts would overflow.
 
+resident = False  # The instance takes events, so no end of a request closes its streams.
+
 # The host manages connections and rejects these headers.
 CONNECTION_HEADERS = {
     'connection', 'expect', 'host', 'http2-settings', 'keep-alive', 'proxy-authenticate', 'proxy-authorization',

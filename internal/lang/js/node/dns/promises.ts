@@ -1,6 +1,6 @@
 // node:dns/promises. The node only answers queries for hosts that are listed under `outbound`.
 import { codedError, host, whenReady } from '../../host.ts';
-import { isIP, resolvedNames } from '../../net/ip.ts';
+import { isIP, rememberName } from '../../net/ip.ts';
 import { inRequest } from '../../runtime/deferred.ts';
 
 const query = (type: 'IP' | 'SRV' | 'TXT', name: string) => inRequest(() => askHost(type, name));
@@ -19,7 +19,7 @@ async function addresses(name: string, family: number, codeIfNone: string): Prom
   if (name === 'localhost') return [family === 6 ? '::1' : '127.0.0.1']; // Servers look it up before they listen.
   const found = (await query('IP', name)).filter((address) => !family || isIP(address) === family);
   if (found.length === 0) throw codedError(codeIfNone, `${name} has no IPv${family} address`);
-  for (const address of found) resolvedNames.set(address, name);
+  for (const address of found) rememberName(address, name);
   return found;
 }
 
