@@ -66,7 +66,7 @@ export default async (request) => {
 func TestGoInstanceReclaimsAbandonedResponses(t *testing.T) {
 	need.Long(t)
 	wasm := build(t, filepath.Join("testdata", "caller"))
-	checkAbandonedResponses(t, runtime.Spec{Function: "go", Digest: digest.Sum(wasm), Wasm: wasm})
+	checkAbandonedResponses(t, runtime.Spec{Function: "go", Digest: digest.Sum(wasm), Wasm: wasm, Env: map[string]string{"NO_MIDDLEWARE": "1"}})
 }
 
 func TestPythonInstanceReclaimsAbandonedResponses(t *testing.T) {

@@ -30,6 +30,10 @@ func init() {
 	_, tooEarly = guest.Dial(context.Background(), "tcp", "early.test:1")
 	guest.WarmUp(func() { warmed = append(warmed, "first") })
 	guest.WarmUp(func() { warmed = append(warmed, "second") })
+	if os.Getenv("NO_MIDDLEWARE") != "" {
+		guest.Serve(middleware(http.NotFoundHandler()))
+		return
+	}
 	guest.Middleware(middleware)
 }
 
