@@ -84,16 +84,21 @@ func (n *Node) trimNeeds() (needs []levelNeed) {
 	return needs
 }
 
-// diskTrouble describes a disk that is full, slow or short of space, or returns "".
+// diskTrouble describes a full or slow disk, or returns "".
 func (n *Node) diskTrouble() string {
-	report := cmp.Or(n.diskReport.Load(), &diskReport{})
-	parts := []string{cmp.Or(n.disk.Trouble(), n.diskSpeed.Speed().Trouble(), n.diskWarning())}
-	if n.diskWarning() != "" {
-		parts = append(parts, report.usage)
-	}
-	parts = append(parts, report.losses)
-	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
+	return cmp.Or(n.disk.Trouble(), n.diskSpeed.Speed().Trouble())
 }
+
+// diskSpace describes a disk that is almost full and what takes its space, or returns "".
+func (n *Node) diskSpace() string {
+	warning, usage := n.diskWarning(), n.latestDiskReport().usage
+	if warning == "" || usage == "" {
+		return warning
+	}
+	return warning + "; " + usage
+}
+
+func (n *Node) latestDiskReport() *diskReport { return cmp.Or(n.diskReport.Load(), &diskReport{}) }
 
 func (n *Node) diskWarning() string {
 	if n.cfg.Disposable || n.cfg.Simulated { // the disk is their author's

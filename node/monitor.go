@@ -55,6 +55,8 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		TakingOver:          n.upgrade.checkPredecessorNotified(),
 		UpgradeFailure:      n.upgrade.failureReason(),
 		Disk:                n.diskTrouble(),
+		DiskSpace:           n.diskSpace(),
+		HistoryLosses:       n.latestDiskReport().losses,
 		CorruptFiles:        int(n.corruptFiles.Load()),
 		UnknownRecords:      n.gossip.UnknownRecords(),
 		Quarantined:         n.gossip.Asides(),

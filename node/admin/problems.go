@@ -97,6 +97,8 @@ const (
 	ProblemConnectionsRefused ProblemKind = "connections_refused" // a gateway closes new client connections
 	ProblemHTTP2Unlimited     ProblemKind = "http2_unlimited"     // a gateway was built with a Go release that bypasses its HTTP/2 limits
 	ProblemDisk               ProblemKind = "disk"                // a disk is full, slow, failing or corrupting files
+	ProblemDiskSpace          ProblemKind = "disk_space"          // a disk is almost full
+	ProblemHistoryShortened   ProblemKind = "history_shortened"   // history was deleted for lack of disk space
 	ProblemClock              ProblemKind = "clock"               // a clock is wrong
 	ProblemTransport          ProblemKind = "transport"           // UDP or the TCP fallback is unavailable
 	ProblemDetour             ProblemKind = "detour"              // a node cannot connect to a peer directly

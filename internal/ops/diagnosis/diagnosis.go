@@ -70,6 +70,8 @@ type Local struct {
 	TakingOver       error // set until the previous process knows that this one serves
 	UpgradeFailure   string
 	Disk             string // "" if the disk is fine
+	DiskSpace        string // "" unless the disk is almost full
+	HistoryLosses    string // "" unless a short disk has recently cost history
 	CorruptFiles     int
 	UnknownRecords   int
 	Quarantined      []gossip.QuarantinedRecord

@@ -47,6 +47,7 @@ func (s *Snapshot) localWarnings() (out []admin.Problem) {
 	return slices.Concat(out, s.lockedDatabaseWarnings(), s.refusedWriteWarnings(), s.exhaustedBufferWarnings(), s.failingObjectWarnings(), s.failingInstanceWarnings(), s.containerWarnings(),
 		s.ownProblems(admin.ProblemQuarantine, admin.SeverityWarning, "perigee node ls", s.quarantineWarnings()),
 		s.ownProblems(admin.ProblemNodeOverfull, admin.SeverityWarning, "perigee ls", s.OverfullWarnings),
+		s.diskSpaceWarnings(),
 		s.failingWriteWarnings(),
 		s.containerFileWarnings(),
 		s.secretWarnings(),

@@ -247,8 +247,18 @@ var All = []Kind{
 	{
 		Name:        "disk",
 		Severity:    "warning",
-		Description: "A disk is full or almost full, has lost history for lack of space, fails, corrupts files, is slow or hangs.",
+		Description: "A disk is full, fails, corrupts files, is slow or hangs.",
 		AlsoAlerts:  []string{"PerigeeDiskFull", "PerigeeDiskErrors"},
+	},
+	{
+		Name:        "disk_space",
+		Severity:    "warning",
+		Description: "A disk is almost full.",
+	},
+	{
+		Name:        "history_shortened",
+		Severity:    "warning",
+		Description: "A database or a class of Durable Objects has lost history for lack of disk space in the last day.",
 	},
 	{
 		Name:        "clock",

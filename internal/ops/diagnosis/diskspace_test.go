@@ -1,0 +1,30 @@
+package diagnosis
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/problemevent"
+	"github.com/perigee-edge/perigee/internal/test/viewtest"
+)
+
+func TestEachStageOfAShortDiskStartsAnIncident(t *testing.T) {
+	s := Snapshot{View: viewtest.New(perigee.Manifest{Name: "shop"}).View(), Now: time.Now()}
+	var tracker problemevent.Tracker
+	var cursor problemevent.Cursor
+
+	for i, stage := range []*string{&s.DiskSpace, &s.HistoryLosses, &s.Disk} {
+		*stage = "the details"
+		for range 2 { // an incident starts once its problem has lasted
+			s.Now = s.Now.Add(time.Minute)
+			problems := slices.Concat(s.processProblems(nil), s.localWarnings())
+			cursor = tracker.Step(cursor.Open, problemevent.Observation{At: s.Now, Problems: problems})
+		}
+		if len(cursor.Pending) != 1 || !strings.Contains(cursor.Pending[0].Message, *stage) {
+			t.Errorf("stage %d has the events %+v", i, cursor.Pending)
+		}
+	}
+}
