@@ -98,7 +98,7 @@ func (s *Service) storeChanges(v *perigee.View, function string, stores []*store
 			step(b.Name, store.DropBlobStore)
 		case !declared && b.Removed.IsZero():
 			step(b.Name, store.RetireBlobStore)
-		case b.Garbage > SizeLimit(live[b.Name]), b.Garbage > 0 && s.cfg.Groups.CheckSpare() != nil: // the space matters more than slow downloads
+		case b.Garbage > SizeLimit(live[b.Name]), b.Garbage > 0 && s.cfg.Groups.NeedsSpaceOf(b.Garbage): // the space matters more than slow downloads
 			ops = append(ops, store.Op{Kind: store.OpBlobSweep, Bucket: b.Name, Blob: &store.BlobOp{}})
 		}
 	}

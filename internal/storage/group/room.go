@@ -67,6 +67,11 @@ func (s *Service) CheckSpare() error {
 	return s.cfg.Spare()
 }
 
+// NeedsSpaceOf reports whether this node's disk is full, or is almost full and would gain noticeably from some bytes.
+func (s *Service) NeedsSpaceOf(bytes int64) bool {
+	return s.cfg.Full() != nil || (s.CheckSpare() != nil && bytes > s.room()/8)
+}
+
 func (s *Service) serveRoom(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	return RespondJSON(r, s.room())
 }

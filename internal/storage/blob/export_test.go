@@ -1,0 +1,3 @@
+package blob
+
+var StoreChanges = (*Service).storeChanges
