@@ -62,6 +62,7 @@ func TestWarningsNameTheDataThatIsLost(t *testing.T) {
 		{func(m m) { m.Blobs = nil }, "blob store a .* 2030-01-31"},
 		{func(m m) { m.Objects["Room"] = perigee.ObjectClass{Namespace: "a", Deleted: true} }, "object namespace a .* 2030-01-31"},
 		{func(m m) { m.Objects["Room"] = perigee.ObjectClass{Namespace: "a", HistorySize: perigee.MiB} }, "object namespace a .* earlier versions .*"},
+		{func(m m) { m.Compatibility = "0.8" }, "object namespace a .* default history_size.*"},
 		{func(m m) { m.On = nil }, `queue jobs of shop \(3 messages\) .* 2030-01-31`},
 		{func(m m) { m.On[0].Queue = "tasks" }, "queue jobs .* keeps its messages .*"},
 	} {
