@@ -39,6 +39,7 @@ export class IncomingBody implements Source {
   private buffered = 0;
   private paused = false;
   private complete = false;
+  private hasBeenFull = false;
   private failure: { reason: unknown } | undefined;
   private wake: (() => void) | undefined;
 
@@ -91,7 +92,10 @@ export class IncomingBody implements Source {
     fullBodies.delete(this);
     if (!full || this.complete) return;
     fullBodies.set(this, Date.now());
-    closeAbandonedBodies();
+
+    // Only a further body needs more memory. A program that reads its bodies in turn must not lose the later ones.
+    if (!this.hasBeenFull) closeAbandonedBodies();
+    this.hasBeenFull = true;
   }
 }
 

@@ -140,6 +140,10 @@ export class Session implements Receiver {
     return Object.keys(this.questions).length > 0 || Object.keys(this.answers).length > 0;
   }
 
+  hasExports(): boolean {
+    return (this.exports?.size ?? 0) > 0;
+  }
+
   private abandon(): void {
     for (const id in this.questions) {
       const { result, base, path } = this.questions[id]!;

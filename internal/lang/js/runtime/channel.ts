@@ -24,6 +24,8 @@ export interface Receiver {
   close(error: Error | undefined): void;
   /** Reports whether a call in either direction is unfinished. */
   hasCalls?(): boolean;
+  /** Reports whether the other side holds a callback or a stream of this side. */
+  hasExports?(): boolean;
 }
 
 // A prepared operation costs a sixth of one with several arguments, so those of a short call have theirs in one text.
@@ -42,14 +44,20 @@ const closedAtOnce = 500;
 
 /** It never cuts a call off, which may have had its effect. */
 function closeIdleChannels(): void {
-  let closed = 0;
+  const unused: Channel[] = [];
+  const subscriptions: Channel[] = []; // They go last, because a subscriber would not notice that its callback is gone.
   for (const channel of kept) {
     if (channel.receiver?.hasCalls?.()) continue;
+    (channel.receiver?.hasExports?.() ? subscriptions : unused).push(channel);
+    if (unused.length === closedAtOnce) break;
+  }
+
+  const closed = unused.concat(subscriptions).slice(0, closedAtOnce);
+  for (const channel of closed) {
     channel.close();
     channel.receiver?.close(new Error(`more than ${maxKept} calls had open stubs or streams, so this one was closed: dispose the stubs that you no longer need`));
-    if (++closed === closedAtOnce) break;
   }
-  if (closed > 0) console.warn(`closed the unused stubs and streams of ${closed} calls to Durable Objects: dispose the stubs that you no longer need`);
+  if (closed.length > 0) console.warn(`closed the unused stubs and streams of ${closed.length} calls to Durable Objects: dispose the stubs that you no longer need`);
 }
 
 export class Channel {

@@ -31,6 +31,9 @@ const quietAfter = 100;
 /** A quiet response may be closed after the first of these times, or after the second if a read is waiting. */
 const abandonedAfter = 5000;
 const stalledAfter = 60_000;
+/** These times are longer by this factor for a response that has been read since the last request was queued. */
+const batchPatience = 10;
+let lastQueuedAt = 0;
 let reclaimScheduled = false;
 
 const open: Exchange[] = [];
@@ -325,6 +328,7 @@ export abstract class Exchange implements Source {
   private waitInQueue(): Promise<void> {
     return new Promise((admit) => {
       queue.set(this, admit);
+      if (instance.resident) lastQueuedAt = now();
       for (const exchange of open.slice()) exchange.startBuffering(); // one may close meanwhile
       if (instance.resident) Exchange.scheduleReclaim();
     });
@@ -393,11 +397,16 @@ export abstract class Exchange implements Source {
     // A subscription may be silent for hours, so it stays while there is any response that nobody waits for.
     const unused = quiet.filter((exchange) => exchange.phase !== 'reading' && !exchange.upload);
     const [candidates, minAge] = unused.length > 0 ? [unused, abandonedAfter] : [quiet, stalledAfter];
-    const oldest = candidates.filter((exchange) => time - exchange.usedAt >= minAge).sort((a, b) => a.usedAt - b.usedAt);
+    const oldest = candidates.filter((exchange) => time - exchange.usedAt >= minAge * exchange.patience()).sort((a, b) => a.usedAt - b.usedAt);
     const excess = oldest.slice(0, quiet.length - extraPlaces);
     for (const exchange of excess) exchange.discard();
     if (excess.length > 0) console.warn(`closed ${excess.length} unused responses to make room for new requests: read each body to its end, or cancel it`);
     Exchange.scheduleReclaim();
+  }
+
+  /** A program that starts many requests at once and reads them slowly has not moved on, so the rest can wait their turn. */
+  patience(): number {
+    return this.phase !== 'unread' && this.usedAt > lastQueuedAt ? batchPatience : 1;
   }
 
   discard(): void {
