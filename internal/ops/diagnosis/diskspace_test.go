@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/problemevent"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func TestEachStageOfAShortDiskStartsAnIncident(t *testing.T) {
@@ -26,5 +27,17 @@ func TestEachStageOfAShortDiskStartsAnIncident(t *testing.T) {
 		if len(cursor.Pending) != 1 || !strings.Contains(cursor.Pending[0].Message, *stage) {
 			t.Errorf("stage %d has the events %+v", i, cursor.Pending)
 		}
+	}
+}
+
+func TestShortDiskNamesOnlyFunctionsInScope(t *testing.T) {
+	var s Snapshot
+	s.DiskSpace = "the data of shop-secret (9 MiB), the history of secret (8 MiB), the data of shop (7 MiB)"
+	s.HistoryLosses = "the class secret of other@3, and the database secret of other, and the class Room of shop@2"
+
+	status := admin.Status{Health: admin.Health{Problems: s.diskSpaceWarnings()}}
+	RestrictToScope(&status, func(function string) bool { return function == "shop" })
+	if got := strings.Join(messages(status.Problems), "; "); strings.Contains(got, "secret") || strings.Count(got, "of shop") != 2 {
+		t.Errorf("a key for shop sees %q", got)
 	}
 }

@@ -82,6 +82,7 @@ func RestrictToScope(s *admin.Status, inScope func(function string) bool) {
 			p.Message = strings.NewReplacer(strings.Join(p.Functions, ", "), Abbreviate(visible), Abbreviate(p.Functions), Abbreviate(visible)).Replace(p.Message)
 		}
 		hideHolders(&p, inScope)
+		hideDiskUsers(&p, inScope)
 		p.Functions = visible
 		problems = append(problems, p)
 		if isWorry {

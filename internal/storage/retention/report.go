@@ -68,6 +68,7 @@ func (s *Service) RecentlyTrimmed(now time.Time) (names []string) {
 	return names
 }
 
+// describe names a store. Package diagnosis relies on this wording, and on that of Sizes, to hide names from scoped keys.
 func describe(g *replica.Group, name string) string {
 	if namespace, isClass := store.ParseClassStore(name); isClass {
 		return fmt.Sprintf("the class %s of %s", namespace, g.Name())
