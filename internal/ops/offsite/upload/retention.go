@@ -216,10 +216,18 @@ func (d *destination) needs(ctx context.Context, v *perigee.View) offsite.Needs 
 	}
 }
 
-// isInUse reports whether a group belongs to a deployed function. Without the record of cell 0, any cell might.
+// isInUse reports whether a group belongs to a deployed function. Without the record of cell 0, any cell might, unless
+// that record is missing because the groups of an earlier function with the same name were deleted.
 func isInUse(v *perigee.View, key group.Key) bool {
+	if v.Desired.Functions[key.Function] == nil {
+		return false
+	}
+	if group.LatestHome(v, key.Function) == nil {
+		return len(v.Desired.DeletedGroups[key.Function]) == 0
+	}
+
 	_, listed := group.FindCell(v, key)
-	return v.Desired.Functions[key.Function] != nil && (listed || group.LatestHome(v, key.Function) == nil)
+	return listed
 }
 
 // isReplaced reports whether a function's rules exclude this destination, and allow another one for which has is true.

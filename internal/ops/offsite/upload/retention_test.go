@@ -7,10 +7,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/offsitetest"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/test/viewtest"
 )
 
 // skewedBucket is a service whose clock is ahead of the node's.
@@ -65,4 +68,23 @@ func TestCutoffNeedsEveryWitness(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestBackupOfDeletedGroupExpiresAlthoughItsNameIsReused(t *testing.T) {
+	cluster := viewtest.New(perigee.Manifest{Name: "shop"})
+	wantInUse := func(when string, wantMain, wantCell bool) {
+		t.Helper()
+		for name, want := range map[string]bool{"shop": wantMain, "shop@1": wantCell} {
+			if got := isInUse(cluster.View(), group.KeyNamed(name)); got != want {
+				t.Errorf("%s: isInUse(%s) = %v, want %v", when, name, got, want)
+			}
+		}
+	}
+	wantInUse("before any record", true, true)
+
+	cluster.Claim("shop", &perigee.Home{Node: "fra", Number: 1 << 44, ClosedAt: 9})
+	wantInUse("without a new group", false, false)
+
+	cluster.Claim("shop", &perigee.Home{Node: "fra", Number: 3 << 44})
+	wantInUse("with a new group", true, false)
 }
