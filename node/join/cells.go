@@ -88,15 +88,27 @@ func (b *Backup) RebuildGroup(ctx context.Context, r *offsite.Reader, name, dir 
 		return nil, info, err
 	}
 	if key.Cell == 0 {
-		err = db.Update(false, func(tx *store.Tx) error { b.completeRegistry(tx, name); return nil })
+		err = checkNotDeleted(b.Desired(), name, info.Group)
 	} else {
 		err = b.checkHistory(key, info.Group)
+	}
+	if err == nil && key.Cell == 0 {
+		err = db.Update(false, func(tx *store.Tx) error { b.completeRegistry(tx, name); return nil })
 	}
 	if err != nil {
 		db.Close()
 		return nil, info, errors.Join(err, os.RemoveAll(dir))
 	}
 	return db, info, nil
+}
+
+// checkNotDeleted refuses the cell 0 of an earlier function with the same name. Uploads stop when a function is removed, so
+// its stream still ends with the deleted data until the next group has uploaded a full copy.
+func checkNotDeleted(d *perigee.Desired, function string, id uint64) error {
+	if markers := d.DeletedGroups[function]; len(markers) > 0 && id <= group.IDOf(markers[0]) {
+		return fmt.Errorf("%w of the state of %s since it was deleted and the function was deployed again: choose another time with --at", offsite.ErrNoCopy, function)
+	}
+	return nil
 }
 
 // completeRegistry adds the cells that only the records know, because the uploads of cell 0 were behind.
