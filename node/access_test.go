@@ -146,6 +146,8 @@ var adminRoutes = []struct {
 
 	{route: "POST /v1/deploy", body: staleDeploy, needs: deployKey},
 	{route: "POST /v1/engines", request: "POST /v1/engines?size=1", body: staleDeploy, needs: deployKey, status: 409},
+	{route: "POST /v1/uploads", body: staleDeploy, needs: deployKey, status: 409},
+	{route: "POST /v1/uploads/{node}", request: "POST /v1/uploads/none", body: staleDeploy, needs: deployKey, status: 409},
 	{route: "POST /v1/layers", body: staleDeploy, needs: deployKey, status: 409},
 	{route: "POST /v1/layers/{digest}", request: "POST /v1/layers/" + perigee.Digest{1}.String() + "?node=none", body: staleDeploy, needs: deployKey, status: 409},
 	{route: "POST /v1/records", body: recordBody(&record.Purge{PurgeMatch: perigee.PurgeMatch{Function: "shop"}}), needs: deployKey},

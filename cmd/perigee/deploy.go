@@ -80,7 +80,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&d.until, "wait", "all", "`REPLICAS` to wait for: all, a region, a group or a number; 0 does not wait, and a duration sets the timeout")
-	f.DurationVar(&d.timeout, "timeout", time.Minute, "maximum `DURATION` to wait for replicas")
+	f.DurationVar(&d.timeout, "timeout", time.Minute, "maximum `DURATION` to wait for replicas, and for the connection to return during an upload")
 	addDeployOptionFlags(c, &d.opt)
 	d.split = addSplitFlags(c)
 	f.StringVar(&d.name, "name", "", "deploy under this `NAME` instead of the manifest's")

@@ -256,10 +256,10 @@ type DeployEvent struct {
 	Stored   []perigee.NodeID   `json:"stored,omitempty"` // nodes with the records on disk
 	Done     bool               `json:"done,omitempty"`
 	Error    string             `json:"error,omitempty"`
-	Code     string             `json:"code,omitempty"`   // set with Error: CodeRestarting, or "" for any other cause
+	Code     string             `json:"code,omitempty"`   // set with Error: CodeRestarting, CodeUploadUnusable, or "" for any other cause
 	Output   string             `json:"output,omitempty"` // set with Error: the output of a program that failed to start
 	Data     []byte             `json:"data,omitempty"`   // set with StepOutput
-	Sent     perigee.Bytes      `json:"sent,omitempty"`   // set with StepUploading and StepUploaded
+	Sent     perigee.Bytes      `json:"sent,omitempty"`   // set with StepSending, StepUploading and StepUploaded
 	Total    perigee.Bytes      `json:"total,omitempty"`
 }
 
@@ -278,6 +278,9 @@ const (
 	StepCopied   = "copied"   // Node has stored a second copy
 	StepWaiting  = "waiting"  // Node cannot accept the bundle now; Detail has the reason
 	StepRecorded = "recorded" // the revision is live
+
+	StepSending  = "sending"  // the client is sending the missing bytes of the bundle or the engine; Detail says which
+	StepResuming = "resuming" // the client tries again after an upload failed; Detail has the reason
 
 	StepUploading = "uploading" // the client has sent Node part of a container's missing layers
 	StepUploaded  = "uploaded"  // Node has all layers; Detail says how many were sent

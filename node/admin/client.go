@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -164,11 +165,15 @@ const maxDeployEventBytes = 1 << 20
 // bundle. Each step is reported to progress, which may be nil; the last event is returned. If the node aborted the
 // deploy because it is restarting, the error matches ErrRestarting.
 func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io.Reader, progress func(DeployEvent)) (DeployEvent, error) {
+	return c.deploy(ctx, "/v1/deploy", revision, pointer, bundle, progress)
+}
+
+func (c *Client) deploy(ctx context.Context, path string, revision, pointer []byte, bundle io.Reader, progress func(DeployEvent)) (DeployEvent, error) {
 	var head bytes.Buffer
 	if err := WriteFrames(&head, revision, pointer); err != nil {
 		return DeployEvent{}, err
 	}
-	resp, err := c.do(ctx, http.MethodPost, "/v1/deploy", io.MultiReader(&head, bundle))
+	resp, err := c.do(ctx, http.MethodPost, path, io.MultiReader(&head, bundle))
 	if err != nil {
 		return DeployEvent{}, err
 	}
@@ -186,6 +191,8 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 		switch {
 		case e.Code == CodeRestarting:
 			return e, restartingError(e.Error)
+		case e.Code == CodeUploadUnusable:
+			return e, ErrUploadUnusable
 		case e.Output != "":
 			return e, &StartError{Err: errors.New(e.Error), Output: e.Output}
 		case e.Error != "":
@@ -208,7 +215,7 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 var ErrDeployCutOff = errors.New("the response ended early")
 
 // uploadEngine uploads a language engine unless a node already has it. The deploy's records authorize the upload.
-func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func() ([]byte, error), revision, pointer []byte) error {
+func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func() ([]byte, error), progress func(DeployEvent), revision, pointer []byte) error {
 	var stored bool
 	if err := c.get(ctx, "/v1/engines/"+d.String(), &stored); err != nil || stored { // older nodes cannot accept engines
 		return nil
@@ -221,7 +228,14 @@ func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func
 	if err := WriteFrames(&head, revision, pointer); err != nil {
 		return err
 	}
-	if err := c.post(ctx, fmt.Sprintf("/v1/engines?size=%d", len(b)), io.MultiReader(&head, bytes.NewReader(b)), nil); err != nil {
+
+	var sent atomic.Int64
+	body := io.MultiReader(&head, io.TeeReader(bytes.NewReader(b), byteCounter{&sent}))
+	event := DeployEvent{Step: StepSending, Detail: "the language engine", Total: perigee.Bytes(len(b))}
+	err = reportUpload(progress, event, sent.Load, func() error {
+		return c.post(ctx, fmt.Sprintf("/v1/engines?size=%d", len(b)), body, nil)
+	})
+	if err != nil {
 		return fmt.Errorf("upload the language engine: %w", err)
 	}
 	return nil

@@ -15,10 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
-const (
-	layerUploadAttempts   = 4
-	layerProgressInterval = 250 * time.Millisecond
-)
+const layerUploadAttempts = 4
 
 // MissingLayers says which layers of a container a deploy has to upload.
 type MissingLayers struct {
@@ -38,9 +35,6 @@ type layerUpload struct {
 // uploadLayers uploads the layers that the cluster lacks, and continues after an interruption.
 func (c *Client) uploadLayers(ctx context.Context, m *perigee.Manifest, opt DeployOptions, progress func(DeployEvent), records ...[]byte) error {
 	u := &layerUpload{client: c, layers: m.Layers(), open: opt.Layer, progress: progress}
-	if progress == nil {
-		u.progress = func(DeployEvent) {}
-	}
 	if err := WriteFrames(&u.records, records...); err != nil {
 		return err
 	}
@@ -73,27 +67,19 @@ func (u *layerUpload) sendAll(ctx context.Context, missing MissingLayers) error 
 		}
 	}
 	var sent atomic.Int64
-	done := make(chan error, 1)
-	go func() {
-		var err error
+	err := reportUpload(u.progress, event, sent.Load, func() (err error) {
 		for i := 0; i < len(wanted) && err == nil; i++ {
 			err = u.send(ctx, wanted[i], missing, &sent)
 		}
-		done <- err
-	}()
-	for tick := time.Tick(layerProgressInterval); ; {
-		select {
-		case <-tick:
-			event.Sent = min(event.Total, perigee.Bytes(sent.Load()))
-			u.progress(event)
-		case err := <-done:
-			if err == nil {
-				event.Step, event.Sent, event.Detail = StepUploaded, event.Total, fmt.Sprintf("%d of %d layers", len(wanted), len(u.layers))
-				u.progress(event)
-			}
-			return err
-		}
+		return err
+	})
+	if err != nil {
+		return err
 	}
+
+	event.Step, event.Sent, event.Detail = StepUploaded, event.Total, fmt.Sprintf("%d of %d layers", len(wanted), len(u.layers))
+	u.progress(event)
+	return nil
 }
 
 func (u *layerUpload) send(ctx context.Context, l perigee.Layer, missing MissingLayers, sent *atomic.Int64) error {

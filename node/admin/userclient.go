@@ -219,6 +219,11 @@ type DeployOptions struct {
 	// Layer opens a layer of the manifest's container, which is uploaded if the cluster lacks it. If Layer is nil, a
 	// replica must already have all layers.
 	Layer func(perigee.Digest) (io.ReadSeekCloser, error)
+	// Archive, if set, reads the bundle at any offset. The deploy then sends only the parts that the cluster lacks, and
+	// resumes after an interruption.
+	Archive io.ReaderAt
+	// RetryTime is how long an interrupted upload of Archive waits for the node to respond again. 0 means one minute.
+	RetryTime time.Duration
 	// Split, if set, makes the new revision the candidate of a traffic split instead of making it live. Placement and
 	// Rollout are then ignored.
 	Split *perigee.SplitSettings
@@ -250,6 +255,10 @@ func (p *UserClient) Deploy(ctx context.Context, m *perigee.Manifest, bundle per
 // DeployWith deploys a manifest and its bundle as the function's live revision. Nothing is uploaded if they are already
 // live.
 func (p *UserClient) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.Manifest, digest perigee.Digest, size perigee.Bytes, archive io.Reader, progress func(DeployEvent)) (Deployed, error) {
+	if progress == nil {
+		progress = func(DeployEvent) {}
+	}
+
 	// old lists the records that the deploy must replace. Even with ErrNotFound, it may list an earlier removal.
 	live, old, err := p.Function(ctx, m.Name)
 	if err != nil && !errors.Is(err, ErrNotFound) {
@@ -296,6 +305,11 @@ func (p *UserClient) DeployWith(ctx context.Context, opt DeployOptions, m *perig
 		return Deployed{Revision: live.Live.ID}, nil
 	}
 
+	uploadedTo, err := p.uploadBundle(ctx, opt, m, unsigned, progress)
+	if err != nil {
+		return Deployed{}, err
+	}
+
 	revBytes, ptrBytes, err := p.signDeploy(ctx, opt, m, unsigned)
 	if err != nil {
 		return Deployed{}, err
@@ -303,12 +317,12 @@ func (p *UserClient) DeployWith(ctx context.Context, opt DeployOptions, m *perig
 
 	// The signed records only authorize this upload, which is skipped if a node has the engine. Deploy submits them.
 	if opt.Engine != nil {
-		if err := p.Client.uploadEngine(ctx, m.Engine, opt.Engine, revBytes, ptrBytes); err != nil {
+		if err := p.Client.uploadEngine(ctx, m.Engine, opt.Engine, progress, revBytes, ptrBytes); err != nil {
 			return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
 		}
 	}
 
-	last, err := p.Client.Deploy(ctx, revBytes, ptrBytes, archive, progress)
+	last, err := p.deployUploaded(ctx, uploadedTo, revBytes, ptrBytes, archive, progress)
 	return Deployed{Revision: last.Revision, Stored: last.Stored, Changed: true}, err
 }
 

@@ -24,6 +24,10 @@ import (
 //	POST /bundles/offer             offer a bundle -> "send", "have" if it is already stored, or "layers" if any are missing
 //	POST /bundles                   store the archive that follows (unless already stored), then compile, load and
 //	                                probe the function -> the probe's DeployEvent, if there was a probe
+//	POST /bundles/uploads/offer     prepare an upload ahead of its deploy -> an admin.UploadOffer
+//	POST /bundles/uploads/data      continue the upload with the difference that follows; the query has offset and base
+//	POST /bundles/uploads/deploy    like POST /bundles, with the upload as the archive -> also "unusable"
+//	POST /bundles/{function}/{revision}/difference  the body is only the index of a base -> a difference (package delta)
 //	POST /bundles/fetch/{node}      download the bundle from that node and compile it
 //	POST /bundles/release           start or follow the release command; a command.Cursor follows -> a command.Status
 //	GET  /bundles/release/{function}  the command.Info of a running release command, or null
@@ -42,6 +46,10 @@ func (d *Deployer) BundleHandler(trackWrite func(http.Handler) http.Handler) htt
 	mux.Handle("POST /bundles/layers/{digest}", trackWrite(control.MembersOnly(d.servePeerLayers)))
 	mux.HandleFunc("POST /bundles/offer", d.serveBundleOffer)
 	mux.Handle("POST /bundles", trackWrite(http.HandlerFunc(d.serveUpload)))
+	mux.Handle("POST /bundles/uploads/offer", trackWrite(control.MembersOnly(d.servePeerUploadOffer)))
+	mux.Handle("POST /bundles/uploads/data", trackWrite(control.MembersOnly(d.servePeerUploadData)))
+	mux.Handle("POST /bundles/uploads/deploy", trackWrite(control.MembersOnly(d.servePeerUploadDeploy)))
+	mux.HandleFunc("POST /bundles/{function}/{revision}/difference", d.replicator.ServeDifference)
 	mux.Handle("POST /bundles/fetch/{node}", trackWrite(http.HandlerFunc(d.serveFetch)))
 	mux.Handle("POST /bundles/release", control.MembersOnly(d.serveRelease))
 	mux.Handle("GET /bundles/release/{function}", control.MembersOnly(d.serveRunningRelease))
@@ -76,6 +84,11 @@ func (d *Deployer) serveUpload(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	answered, err := d.receiveBundle(r.Context(), fn, archive)
+	writeProbeResult(w, r, answered, err)
+}
+
+// writeProbeResult responds with the results of receiveBundle.
+func writeProbeResult(w http.ResponseWriter, r *http.Request, answered *admin.DeployEvent, err error) {
 	if err != nil || answered == nil {
 		setStartOutput(w.Header(), err)
 		control.Done(w, control.OrRestarts(r.Context(), err))

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
@@ -17,26 +18,24 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
+// largeCopyWait is how long a deploy waits for the second copy of a large revision, which then continues in the background.
+// Over a slow link, it could otherwise use up the time of the whole deploy.
+const largeCopyWait = 2 * time.Minute
+
+// isLarge reports whether the transfer of a revision may take minutes.
+func isLarge(rev *perigee.Revision) bool {
+	return rev.Manifest.Container != nil || rev.Size > 16*perigee.MiB
+}
+
+// bundleSource says where a deploy finds its bundle. Exactly one field is set.
+type bundleSource struct {
+	archive    io.Reader
+	uploadedTo perigee.NodeID
+}
+
 // deliverBundle delivers the archive and the records to the first replica that accepts them.
 func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), revision, pointer []byte) (recipient, error) {
-	var needsArchive bool
-	reported := map[perigee.NodeID]bool{}
-	to, err := d.findRecipient(ctx, fn, plan, revision, pointer, func(node perigee.NodeID) (err error) {
-		if node == d.self {
-			err = d.checkCanTakeBundle(fn.Live)
-		} else {
-			needsArchive, err = d.offerBundle(ctx, node, revision, pointer)
-		}
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-
-		if !reported[node] {
-			reported[node] = true
-			progress(admin.DeployEvent{Step: admin.StepWaiting, Node: node, Revision: fn.Live.ID, Detail: err.Error()})
-		}
-		return fmt.Errorf("%s rejected the bundle: %w", node, err)
-	})
+	to, needsArchive, err := d.findBundleRecipient(ctx, fn, plan, progress, revision, pointer)
 	if err != nil {
 		return to, err
 	}
@@ -58,11 +57,47 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 		return to, fmt.Errorf("send the bundle to %s: %w", to.node, err)
 	}
 
-	progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: to.node, Revision: fn.Live.ID})
-	if e := (admin.DeployEvent{}); json.Unmarshal(answer, &e) == nil { // older versions send no probe result
-		progress(e)
-	}
+	reportAdmitted(progress, fn, to.node, decodeProbeResult(answer))
 	return to, nil
+}
+
+// findBundleRecipient finds the first replica that accepts a bundle, and reports those that do not.
+func (d *Deployer) findBundleRecipient(ctx context.Context, fn *perigee.Function, plan placement.Plan, progress func(admin.DeployEvent), revision, pointer []byte) (to recipient, needsArchive bool, err error) {
+	reported := map[perigee.NodeID]bool{}
+	to, err = d.findRecipient(ctx, fn, plan, revision, pointer, func(node perigee.NodeID) (err error) {
+		if node == d.self {
+			err = d.checkCanTakeBundle(fn.Live)
+		} else {
+			needsArchive, err = d.offerBundle(ctx, node, revision, pointer)
+		}
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+
+		if !reported[node] {
+			reported[node] = true
+			progress(admin.DeployEvent{Step: admin.StepWaiting, Node: node, Revision: fn.Live.ID, Detail: err.Error()})
+		}
+		return fmt.Errorf("%s rejected the bundle: %w", node, err)
+	})
+	return to, needsArchive, err
+}
+
+// decodeProbeResult returns nil if a replica has sent no probe result.
+func decodeProbeResult(answer []byte) *admin.DeployEvent {
+	var e admin.DeployEvent
+	if json.Unmarshal(answer, &e) != nil {
+		return nil
+	}
+	return &e
+}
+
+// reportAdmitted reports that a node has loaded a revision. probe may be nil.
+func reportAdmitted(progress func(admin.DeployEvent), fn *perigee.Function, on perigee.NodeID, probe *admin.DeployEvent) {
+	progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: on, Revision: fn.Live.ID})
+	if probe != nil {
+		progress(*probe)
+	}
 }
 
 // checkCanTakeBundle checks this node's disk space. A container's layers are not in the archive, so they must be here already.
@@ -89,10 +124,7 @@ func (d *Deployer) deliverToSelf(ctx context.Context, fn *perigee.Function, arch
 		return err
 	}
 
-	progress(admin.DeployEvent{Step: admin.StepAdmitted, Node: d.self, Revision: fn.Live.ID})
-	if answered != nil {
-		progress(*answered)
-	}
+	reportAdmitted(progress, fn, d.self, answered)
 	return nil
 }
 
@@ -111,9 +143,9 @@ func (d *Deployer) offerBundle(ctx context.Context, to perigee.NodeID, records .
 // copyToSecondReplica copies the bundle to a second replica so that it survives the loss of the first. Failure is not
 // an error, because background replication keeps retrying.
 func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function, plan placement.Plan, first perigee.NodeID, progress func(admin.DeployEvent), records ...[]byte) {
-	if fn.Live.Manifest.Container != nil {
+	if isLarge(fn.Live) {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, secondImageCopyWait)
+		ctx, cancel = context.WithTimeout(ctx, largeCopyWait)
 		defer cancel()
 	}
 	for _, id := range d.replicator.Nearest(plan.Holders) {

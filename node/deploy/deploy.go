@@ -119,6 +119,10 @@ func New(cfg Config) *Deployer {
 
 // Deploy performs one deploy and calls progress after each step.
 func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive io.Reader, progress func(admin.DeployEvent)) (last admin.DeployEvent, err error) {
+	return d.deploy(ctx, revision, pointer, bundleSource{archive: archive}, progress)
+}
+
+func (d *Deployer) deploy(ctx context.Context, revision, pointer []byte, source bundleSource, progress func(admin.DeployEvent)) (last admin.DeployEvent, err error) {
 	defer func() { d.metrics.countDeploy(err) }()
 	timeout := Timeout + releaseTimeout(revision)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %v; a node that is still compiling the function continues, so deploy it again", timeout))
@@ -143,7 +147,12 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 
 	// The node that takes the bundle also applies the SQL migrations. It then loads and probes the revision, unless a
 	// release command has to run before that.
-	to, err := d.deliverBundle(ctx, fn, plan, archive, progress, revision, pointer)
+	to := recipient{source.uploadedTo, plan}
+	if source.uploadedTo != "" {
+		err = d.deliverUploaded(ctx, fn, to, progress, revision, pointer)
+	} else {
+		to, err = d.deliverBundle(ctx, fn, plan, source.archive, progress, revision, pointer)
+	}
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
 	}

@@ -23,29 +23,25 @@ import (
 // A container's layers are uploaded before its deploy, to the replica that will receive the bundle. The deploy's records
 // authorize each request. Another node passes the bytes on without storing them.
 
-// layerUploadTimeout limits the upload of one layer. A stalled upload fails much sooner.
-const layerUploadTimeout = 12 * time.Hour
-
-// secondImageCopyWait is how long a deploy waits for the second copy of an image, which then continues in the background.
-// Over a slow link, it could otherwise use up the time of the whole deploy.
-const secondImageCopyWait = 2 * time.Minute
+// uploadTimeout limits one request with a layer or a bundle. A stalled upload fails much sooner.
+const uploadTimeout = 12 * time.Hour
 
 var errLayersMissing = errors.New("it lacks layers of the image: if no other replica has them, deploy again")
 
-// layerRequest is a request whose body starts with the records of a deploy.
-type layerRequest struct {
+// uploadRequest is a request whose body starts with the records of a deploy.
+type uploadRequest struct {
 	revision, pointer []byte
-	layer             perigee.Digest // zero in an offer
-	slices            io.Reader
+	layer             perigee.Digest // set only for the slices of a layer
+	content           io.Reader
 }
 
-func readLayerRequest(w http.ResponseWriter, r *http.Request) (req layerRequest, err error) {
-	end := time.Now().Add(layerUploadTimeout)
+func readUploadRequest(w http.ResponseWriter, r *http.Request) (req uploadRequest, err error) {
+	end := time.Now().Add(uploadTimeout)
 	_ = http.NewResponseController(w).SetWriteDeadline(end) // the default for mesh streams is too short
-	req.slices = control.PacedReader(w, r, end)
-	req.revision, err = admin.ReadFrame(req.slices)
+	req.content = control.PacedReader(w, r, end)
+	req.revision, err = admin.ReadFrame(req.content)
 	if err == nil {
-		req.pointer, err = admin.ReadFrame(req.slices)
+		req.pointer, err = admin.ReadFrame(req.content)
 	}
 	if err != nil {
 		return req, fmt.Errorf("read the deploy's records: %w", err)
@@ -58,7 +54,7 @@ func readLayerRequest(w http.ResponseWriter, r *http.Request) (req layerRequest,
 
 // ServeLayers handles POST /v1/layers, which asks what to upload, and POST /v1/layers/{digest}?node=ID, which uploads it.
 func (d *Deployer) ServeLayers(w http.ResponseWriter, r *http.Request) (any, error) {
-	req, err := readLayerRequest(w, r)
+	req, err := readUploadRequest(w, r)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +71,7 @@ func (d *Deployer) ServeLayers(w http.ResponseWriter, r *http.Request) (any, err
 // servePeerLayers is ServeLayers for requests that another node passes on.
 func (d *Deployer) servePeerLayers(w http.ResponseWriter, r *http.Request) {
 	var missing map[perigee.Digest]int
-	req, err := readLayerRequest(w, r)
+	req, err := readUploadRequest(w, r)
 	if err == nil && req.layer.IsZero() {
 		missing, err = d.missingLayers(r.Context(), d.self, req)
 	} else if err == nil {
@@ -89,7 +85,7 @@ func (d *Deployer) servePeerLayers(w http.ResponseWriter, r *http.Request) {
 }
 
 // offerLayers finds the first replica that accepts a revision's layers.
-func (d *Deployer) offerLayers(ctx context.Context, fn *perigee.Function, plan placement.Plan, req layerRequest) (admin.MissingLayers, error) {
+func (d *Deployer) offerLayers(ctx context.Context, fn *perigee.Function, plan placement.Plan, req uploadRequest) (admin.MissingLayers, error) {
 	var missing map[perigee.Digest]int
 	to, err := d.findRecipient(ctx, fn, plan, req.revision, req.pointer, func(node perigee.NodeID) (err error) {
 		if missing, err = d.missingLayers(ctx, node, req); err != nil {
@@ -115,7 +111,7 @@ func sortByRegion(v *perigee.View, from perigee.Region, ids []perigee.NodeID) {
 	slices.SortFunc(ids, func(a, b perigee.NodeID) int { return cmp.Or(cmp.Compare(distance(a), distance(b)), cmp.Compare(a, b)) })
 }
 
-func (d *Deployer) missingLayers(ctx context.Context, on perigee.NodeID, req layerRequest) (missing map[perigee.Digest]int, err error) {
+func (d *Deployer) missingLayers(ctx context.Context, on perigee.NodeID, req uploadRequest) (missing map[perigee.Digest]int, err error) {
 	if on == d.self {
 		fn, err := d.checkCanStoreRevision(ctx, req.revision, req.pointer)
 		if err != nil {
@@ -136,18 +132,27 @@ func (d *Deployer) missingLayers(ctx context.Context, on perigee.NodeID, req lay
 }
 
 // sendLayer delivers the slices of a layer to a node. Both ends check the hard rules.
-func (d *Deployer) sendLayer(ctx context.Context, to perigee.NodeID, req layerRequest) error {
+func (d *Deployer) sendLayer(ctx context.Context, to perigee.NodeID, req uploadRequest) error {
 	if to == d.self {
 		fn, err := d.checkCanStoreRevision(ctx, req.revision, req.pointer)
 		if err != nil {
 			return err
 		}
-		return wrapUploadTimeout(d.replicator.TakeLayer(ctx, fn.Live, req.layer, req.slices))
+		return wrapUploadTimeout(d.replicator.TakeLayer(ctx, fn.Live, req.layer, req.content))
 	}
 	fn, err := d.proposedFunction(ctx, req.revision, req.pointer)
 	if err != nil {
 		return err
 	}
+	if err := d.checkPeerMayHold(fn, to); err != nil {
+		return err
+	}
+	_, err = d.postRecords(ctx, to, "/bundles/layers/"+req.layer.String(), req.content, req.revision, req.pointer)
+	return err
+}
+
+// checkPeerMayHold applies the hard rules to a node that the client has named.
+func (d *Deployer) checkPeerMayHold(fn *perigee.Function, to perigee.NodeID) error {
 	v := d.gossip.View()
 	peer := v.Observed.Nodes[to]
 	if peer == nil {
@@ -156,8 +161,7 @@ func (d *Deployer) sendLayer(ctx context.Context, to perigee.NodeID, req layerRe
 	if rule, ok := placement.Allowed(fn.Policy(), peer.NodeClaims, v.Desired.Regions); !ok {
 		return fmt.Errorf("node %s in %s may not hold %s: %s", to, peer.Region, fn.Name, rule)
 	}
-	_, err = d.postRecords(ctx, to, "/bundles/layers/"+req.layer.String(), req.slices, req.revision, req.pointer)
-	return err
+	return nil
 }
 
 // sendStoredLayers uploads this node's layers for a change of placement. A new replica could not download them, because the
@@ -166,7 +170,7 @@ func (d *Deployer) sendStoredLayers(ctx context.Context, fn *perigee.Function, p
 	if fn.Live.Manifest.Container == nil {
 		return nil
 	}
-	missing, err := d.offerLayers(ctx, fn, plan, layerRequest{revision: revision, pointer: pointer})
+	missing, err := d.offerLayers(ctx, fn, plan, uploadRequest{revision: revision, pointer: pointer})
 	if err != nil {
 		return err
 	}
@@ -183,7 +187,7 @@ func (d *Deployer) sendStoredLayers(ctx context.Context, fn *perigee.Function, p
 		if err != nil {
 			return err
 		}
-		return d.sendLayer(ctx, missing.Node, layerRequest{revision, pointer, l.Digest, stream})
+		return d.sendLayer(ctx, missing.Node, uploadRequest{revision, pointer, l.Digest, stream})
 	}
 	for _, l := range fn.Live.Manifest.Layers() {
 		first, ok := missing.FirstSlice[l.Digest]

@@ -94,7 +94,7 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 		ids = nodesForNewPrimary(v, fn, ids)
 	}
 	ids = d.replicator.Nearest(ids)
-	if fn.Live.Manifest.Container != nil {
+	if isLarge(fn.Live) {
 		sortByRegion(v, d.selfClaims.Region, ids)
 	}
 	if slices.Contains(ids, d.self) {

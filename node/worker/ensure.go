@@ -30,10 +30,8 @@ const (
 	// only has to cover rebuilding the View, which happens up to 20 times per second.
 	HeadStart = 100 * time.Millisecond
 
-	// The download timeout for a bundle is baseDownloadTimeout plus downloadTimeoutPerMiB for each MiB. Package
-	// runtime has its own limits for compiling and loading.
-	baseDownloadTimeout   = 3 * time.Minute
-	downloadTimeoutPerMiB = time.Second
+	// baseDownloadTimeout limits the download of an engine or of keys. That of a bundle fails only if it stalls.
+	baseDownloadTimeout = 3 * time.Minute
 
 	initialRetryBackoff      = time.Second // initial backoff, doubled after each failure up to maxRetryBackoff
 	maxRetryBackoff          = time.Minute
@@ -207,9 +205,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 }
 
 func (r *Replicator) fetchAndLoad(ctx context.Context, rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID) error {
-	download, cancel := context.WithTimeout(ctx, baseDownloadTimeout+downloadTimeoutPerMiB*time.Duration(rev.Size/perigee.MiB))
-	defer cancel()
-	if err := r.Fetch(download, rev, from); err != nil {
+	if err := r.Fetch(ctx, rev, from); err != nil {
 		return err
 	}
 	return r.load(ctx, rev, to)

@@ -93,7 +93,7 @@ func (r *Replicator) Fetch(ctx context.Context, rev *perigee.Revision, from peri
 		if r.store.Has(rev.Bundle) {
 			return nil, nil
 		}
-		err := r.fetchSlices(ctx, rev, nil, from)
+		err := r.fetchBundle(ctx, rev, from)
 		r.metrics.countDownload(err)
 		return nil, err
 	})

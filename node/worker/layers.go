@@ -31,7 +31,7 @@ type layerLease struct {
 	layer    perigee.Digest
 }
 
-// layerLocks lets one transfer at a time write each layer. It is safe for concurrent use.
+// layerLocks lets one transfer at a time write each layer or upload. It is safe for concurrent use.
 type layerLocks struct{ held sync.Map }
 
 func (l *layerLocks) lock(ctx context.Context, d perigee.Digest) (unlock func(), err error) {

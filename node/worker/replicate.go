@@ -80,6 +80,9 @@ type Replicator struct {
 
 	objectSockets objectSockets
 
+	activeUploads     *semaphore.Weighted
+	servedDifferences *semaphore.Weighted
+
 	idleStats       idleTimeStats   // time between requests, by function
 	trafficMeter    trafficMeter    // used only by the caller of Traffic
 	splitMeter      splitMeter      // requests of traffic splits
@@ -203,6 +206,8 @@ func NewReplicator(cfg Config) *Replicator {
 		unloadDelay:           cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
 		foregroundLoads:       newLoadQueue(minForegroundLoads),
 		backgroundLoads:       newLoadQueue(minBackgroundLoads),
+		activeUploads:         semaphore.NewWeighted(maxActiveUploads),
+		servedDifferences:     semaphore.NewWeighted(maxServedDifferences),
 		usage:                 cfg.Usage,
 		runningLoads:          map[*runningLoad]time.Time{},
 		loadWaiters:           map[perigee.RevisionID]int{},
@@ -235,6 +240,9 @@ func (r *Replicator) Run(ctx context.Context) error {
 	defer r.Stop()
 	r.mu.Lock()
 	r.startedAt = time.Now()
+	if !r.stopped {
+		r.goroutines.Go(func() { r.pruneUploads(r.lifetimeCtx) })
+	}
 	if r.containers.cfg.Socket != "" && !r.stopped {
 		r.goroutines.Go(func() { r.watchSandbox(r.lifetimeCtx) })
 	}

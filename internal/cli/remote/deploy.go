@@ -3,6 +3,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -28,6 +29,7 @@ func DeployAndWait(ctx context.Context, p *admin.UserClient, opt admin.DeployOpt
 	if e := engine.Find(m.Engine); e != nil {
 		opt.Engine = e.Component
 	}
+	opt.Archive, opt.RetryTime = archive, wait.Timeout
 	prepared := "compiled"
 	if m.Container != nil {
 		opt.Layer, prepared = archive.OpenLayer, "unpacked"
@@ -35,14 +37,11 @@ func DeployAndWait(ctx context.Context, p *admin.UserClient, opt admin.DeployOpt
 	} else {
 		show.ShowPending("sending %s (%s), to be checked and compiled", m.Name, display.Size(perigee.Bytes(archive.Size)))
 	}
+	showUpload := UploadProgress(show)
 	var release *admin.DeployEvent // set while the release command runs
 	d, err := p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e admin.DeployEvent) {
+		showUpload(e)
 		switch e.Step {
-		case admin.StepUploading:
-			if step := e.Total / 10; !show.IsTerminal && step > 0 { // a log gets at most ten lines
-				e.Sent -= e.Sent % step
-			}
-			show.ShowPending("sending layers to %s: %s of %s", e.Node, display.Size(e.Sent), display.Size(e.Total))
 		case admin.StepUploaded:
 			show.PrintStep("sent %s (%s) to %s", e.Detail, display.Size(e.Sent), e.Node)
 			if e.Sent > 0 {
@@ -91,6 +90,22 @@ func DeployAndWait(ctx context.Context, p *admin.UserClient, opt admin.DeployOpt
 	}
 	s, err := AwaitRevision(ctx, p, m.Name, d.Revision, wait, show)
 	return d, s, err
+}
+
+// UploadProgress returns a function that shows the uploads among a deploy's events.
+func UploadProgress(show *display.Progress) func(admin.DeployEvent) {
+	var transfer *display.Transfer
+	return func(e admin.DeployEvent) {
+		switch e.Step {
+		case admin.StepSending, admin.StepUploading:
+			if transfer == nil || e.Sent == 0 {
+				transfer = show.StartTransfer("sending "+cmp.Or(e.Detail, "layers"), int64(e.Total))
+			}
+			transfer.Update(e.Sent)
+		case admin.StepResuming:
+			show.ShowPending("retrying the upload: %s", e.Detail)
+		}
+	}
 }
 
 // AwaitRevision polls until a revision that was made live has passed its canary and the requested replicas are warm,

@@ -29,6 +29,7 @@
 //
 //	<dir>/<64 hex digits>          a complete, synced blob, named by its BLAKE3 digest
 //	<dir>/tmp/<64 hex digits>-*    a blob being written; removed when the store is opened
+//	<dir>/tmp/upload.*             the unverified bytes of an Upload; never synced
 //	<dir>/partial/<64 hex digits>  the slices of an unfinished download, in arrival order
 //	<dir>/corrupt/<64 hex digits>  a blob that failed verification, kept for inspection
 //	<dir>/layers/                  the same structure for the layers of container images

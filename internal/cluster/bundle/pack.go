@@ -38,6 +38,11 @@ type Archive struct {
 // Open returns a new reader of the archive's bytes.
 func (a *Archive) Open() io.ReadCloser { return io.NopCloser(bytes.NewReader(a.content)) }
 
+// ReadAt implements io.ReaderAt.
+func (a *Archive) ReadAt(b []byte, offset int64) (int, error) {
+	return bytes.NewReader(a.content).ReadAt(b, offset)
+}
+
 // WriteTo writes the archive's bytes.
 func (a *Archive) WriteTo(w io.Writer) (int64, error) {
 	n, err := w.Write(a.content)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -77,7 +78,9 @@ func openStore(fsys vfs.FS, dir string, minSize, maxSize int64) (*Store, error) 
 		return nil, fmt.Errorf("open bundle store %s: %w", dir, err)
 	}
 	for _, e := range left {
-		_ = fsys.Remove(s.path(tmpDir, e.Name())) // a failed removal is retried at the next start
+		if !strings.HasPrefix(e.Name(), uploadPrefix) {
+			_ = fsys.Remove(s.path(tmpDir, e.Name())) // a failed removal is retried at the next start
+		}
 	}
 	return s, nil
 }

@@ -142,6 +142,8 @@ const (
 	SecretChecks Feature = 10
 	// RemovedRestrictions reports the restrictions that a function had when it was removed.
 	RemovedRestrictions Feature = 10
+	// BundleDifferences accepts resumable uploads of bundles, and sends a bundle as a difference from another.
+	BundleDifferences Feature = 11
 	// RateLimitBindings counts the keys that programs pass to a rate limit binding.
 	RateLimitBindings Feature = 9
 	// Relays forwards packets between members whose direct path is broken, and accepts such packets.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
@@ -111,11 +112,20 @@ func (api *Deploys) serveDeploy(w http.ResponseWriter, r *http.Request) {
 		_ = enc.Encode(e) // a disconnect cancels the request's context
 		_ = conn.Flush()
 	}
-	last, err := api.Deployer.Deploy(r.Context(), revision, pointer, body, send)
+
+	var last admin.DeployEvent
+	if on := r.URL.Query().Get("uploaded"); on != "" {
+		_, _ = io.CopyN(io.Discard, body, 1) // net/http notices a disconnect only after the end of the body
+		last, err = api.Deployer.DeployUploaded(r.Context(), revision, pointer, perigee.NodeID(on), send)
+	} else {
+		last, err = api.Deployer.Deploy(r.Context(), revision, pointer, body, send)
+	}
 	if err != nil {
 		last = admin.DeployEvent{Error: err.Error(), Output: deploy.StartOutput(err)}
 		if errors.Is(err, control.ErrRestarts) {
 			last.Code = admin.CodeRestarting
+		} else if errors.Is(err, admin.ErrUploadUnusable) {
+			last.Code = admin.CodeUploadUnusable
 		}
 	}
 	send(last)
@@ -131,12 +141,15 @@ func (api *Deploys) serveHasEngine(r *http.Request) (any, error) {
 	return err == nil && api.Replicator.HasEngine(r.Context(), d), err
 }
 
+// engineUploadTimeout limits the upload of an engine. A stalled upload fails much sooner.
+const engineUploadTimeout = 12 * time.Hour
+
 // serveEngine handles POST /v1/engines?size=BYTES. The body contains a deploy's records followed by its language
 // engine.
 func (api *Deploys) serveEngine(w http.ResponseWriter, r *http.Request) {
 	size, err := strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
 	if err == nil {
-		err = api.Deployer.TakeEngine(r.Context(), size, control.PacedReader(w, r, time.Now().Add(deploy.Timeout)))
+		err = api.Deployer.TakeEngine(r.Context(), size, control.PacedReader(w, r, time.Now().Add(engineUploadTimeout)))
 	}
 	if err != nil {
 		WriteError(w, httpStatusForError(err), err)
@@ -148,6 +161,16 @@ func (api *Deploys) serveEngine(w http.ResponseWriter, r *http.Request) {
 func (api *Deploys) serveLayers(w http.ResponseWriter, r *http.Request) {
 	answer, err := api.Deployer.ServeLayers(w, r)
 	if err != nil {
+		WriteError(w, httpStatusForError(err), err)
+		return
+	}
+	control.WriteJSON(w, http.StatusOK, answer)
+}
+
+func (api *Deploys) serveUploads(w http.ResponseWriter, r *http.Request) {
+	answer, err := api.Deployer.ServeUploads(w, r, access.CallerKey(r))
+	if err != nil {
+		err = control.OrRestarts(r.Context(), err)
 		WriteError(w, httpStatusForError(err), err)
 		return
 	}

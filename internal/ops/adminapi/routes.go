@@ -97,10 +97,16 @@ func (api *API) routes() []adminRoute {
 
 		// `Ack`. The body has record frames.
 		{"POST /v1/records", signedRecords, api.TrackWrite(jsonHandler(api.Deploys.serveSubmitRecords))},
-		// A stream of `DeployEvent`. The body has two record frames, then the bundle.
+		// A stream of `DeployEvent`. The body has two record frames, then the bundle. With `uploaded=NODE`, the upload on that
+		// node replaces the bundle.
 		{"POST /v1/deploy", signedRecords, api.TrackWrite(stream(api.Deploys.serveDeploy))},
 		// `{}`. The query is `size=BYTES`. The body has a deploy's record frames, then its language engine.
 		{"POST /v1/engines", signedRecords, api.TrackWrite(stream(api.Deploys.serveEngine))},
+		// `UploadOffer`. The body has the record frames of a deploy that the caller has signed.
+		{"POST /v1/uploads", signedRecords, api.TrackWrite(stream(api.Deploys.serveUploads))},
+		// `{}`. The query has the offer's `offset`, and `base=DIGEST` for each of its bases. The body has the same frames, then
+		// the rest of the bundle as a compressed difference.
+		{"POST /v1/uploads/{node}", signedRecords, api.TrackWrite(stream(api.Deploys.serveUploads))},
 		// `MissingLayers`. The body has the record frames of a container's deploy.
 		{"POST /v1/layers", signedRecords, api.TrackWrite(stream(api.Deploys.serveLayers))},
 		// `{}`. The query is `node=ID`. The body has the same frames, then the missing slices of that layer with their Merkle

@@ -76,6 +76,7 @@ func (c *Code) Deploy(ctx context.Context, p *admin.UserClient, m *perigee.Manif
 	defer archive.Close()
 	opt.Commit, opt.Message = c.rev.Commit, group.RestoredMessage(c.rev)
 	opt.Force = true // the data waits for the message, even if the same code is live
+	opt.Archive = archive
 	opt.Layer = func(d perigee.Digest) (io.ReadSeekCloser, error) { return os.Open(c.path(d)) }
 	if !m.Engine.IsZero() {
 		opt.Engine = func() ([]byte, error) { return os.ReadFile(c.path(m.Engine)) }

@@ -1,0 +1,184 @@
+package worker
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/delta"
+	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/vfs"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// This file receives a bundle ahead of its deploy. The caller checks the records and the hard rules.
+
+const (
+	maxActiveUploads    = 16
+	maxUploadBases      = 2 // a stored bundle and an earlier upload
+	uploadPruneInterval = 5 * time.Second
+	borrowBaseTime      = time.Minute // for downloading a base, and then for the upload to open it
+)
+
+// OfferUpload returns where the upload of a revision's bundle continues, and the bases from which it can copy.
+func (r *Replicator) OfferUpload(ctx context.Context, rev *perigee.Revision) (admin.UploadOffer, error) {
+	offer := admin.UploadOffer{Node: r.self().ID}
+	upload, unlock, err := r.lockUpload(ctx, rev)
+	if err != nil {
+		return offer, err
+	}
+	defer unlock()
+
+	// Many builds differ each time, so an upload of another bundle is useful too.
+	var earlier bundle.UploadInfo
+	uploads, err := r.store.Uploads()
+	if err != nil {
+		return offer, err
+	}
+	for _, u := range uploads {
+		if u.Upload == upload {
+			offer.Offset = u.Size
+		} else if u.Upload == r.uploadOf(rev, u.Bundle) && u.Size > earlier.Size {
+			earlier = u
+		}
+	}
+
+	// The upload and the bundle exist side by side until the deploy is recorded.
+	if err := r.disk.checkSpace(2*rev.Size - perigee.Bytes(offer.Offset)); err != nil {
+		return offer, err
+	}
+
+	for _, base := range []perigee.Digest{r.obtainBase(ctx, rev), earlier.Bundle} {
+		file, err := r.openBase(rev, base)
+		if err != nil {
+			continue // there is no such base, or it has just been deleted
+		}
+		index, err := delta.NewIndex(ctx, file, int64(rev.Size))
+		file.Close()
+		if err == nil {
+			offer.Bases = append(offer.Bases, admin.UploadBase{Digest: base, Index: index})
+		}
+	}
+	return offer, ctx.Err()
+}
+
+// obtainBase returns a stored base for rev, or zero. If only peers have one, as for a preview on another node than
+// production, it downloads that. The links between nodes are usually much faster than the user's.
+func (r *Replicator) obtainBase(ctx context.Context, rev *perigee.Revision) perigee.Digest {
+	if base, ok := r.storedBase(rev); ok {
+		return base
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, borrowBaseTime)
+	defer cancel()
+	for _, base := range r.baseCandidates(rev) {
+		if base.Manifest.Container != nil || ctx.Err() != nil { // Fetch would also download the layers
+			continue
+		}
+
+		release := r.Use(base.Bundle)
+		if r.Fetch(ctx, base, "") == nil { // this checks the hard rules of the base
+			time.AfterFunc(borrowBaseTime, release)
+			return base.Bundle
+		}
+		release()
+	}
+	return perigee.Digest{}
+}
+
+// openBase opens a base if the author of rev may read it.
+func (r *Replicator) openBase(rev *perigee.Revision, base perigee.Digest) (vfs.File, error) {
+	inScope := slices.ContainsFunc(r.baseCandidates(rev), func(c *perigee.Revision) bool { return c.Bundle == base })
+	if inScope && r.store.Has(base) {
+		return r.store.OpenUnverified(base)
+	}
+
+	file, err := r.store.OpenUpload(r.uploadOf(rev, base))
+	if vfs.NotExist(err) {
+		return nil, fmt.Errorf("bundle %s is not available to key %s as a base", base.Short(), rev.Author)
+	}
+	return file, err
+}
+
+// TakeUpload continues the upload of a revision's bundle at offset, with a difference from the given bases.
+func (r *Replicator) TakeUpload(ctx context.Context, rev *perigee.Revision, offset int64, bases []perigee.Digest, difference io.Reader) error {
+	if offset < 0 || offset > int64(rev.Size) || len(bases) > maxUploadBases {
+		return errors.New("invalid upload: use the offset and the bases of the offer")
+	}
+	if err := r.disk.checkSpace(rev.Size - perigee.Bytes(offset)); err != nil {
+		return err
+	}
+	upload, unlock, err := r.lockUpload(ctx, rev)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	if !r.activeUploads.TryAcquire(1) {
+		return errors.New("too many uploads in progress: try again in a moment")
+	}
+	defer r.activeUploads.Release(1)
+
+	var files []io.ReaderAt
+	for _, base := range bases {
+		file, err := r.openBase(rev, base)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		files = append(files, file)
+	}
+
+	rebuilt, err := delta.NewReader(difference, int64(rev.Size)-offset, files...)
+	if err != nil {
+		return err
+	}
+	defer rebuilt.Close()
+	return r.store.AppendUpload(ctx, upload, offset, rebuilt)
+}
+
+// CommitUpload stores the bundle that the author of rev has uploaded. The caller protects it with Use.
+func (r *Replicator) CommitUpload(ctx context.Context, rev *perigee.Revision) error {
+	upload, unlock, err := r.lockUpload(ctx, rev)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	return r.store.CommitUpload(ctx, upload, int64(rev.Size))
+}
+
+// lockUpload waits until no other request uses the upload of rev. A request whose client has vanished ends when it stalls.
+func (r *Replicator) lockUpload(ctx context.Context, rev *perigee.Revision) (u bundle.Upload, unlock func(), err error) {
+	u = r.uploadOf(rev, rev.Bundle)
+	unlock, err = r.layerLocks.lock(ctx, digest.Sum([]byte(u.String())))
+	return u, unlock, err
+}
+
+// uploadOf names an upload of the bundle d by the author of rev.
+func (r *Replicator) uploadOf(rev *perigee.Revision, d perigee.Digest) bundle.Upload {
+	return bundle.Upload{Function: rev.Manifest.Name, Head: r.uploadHead(rev.Manifest.Name), Owner: rev.Author, Bundle: d}
+}
+
+// uploadHead changes with each deploy, removal or new placement of a function. That ends the function's uploads, so none
+// stays on a node that new hard rules exclude.
+func (r *Replicator) uploadHead(function string) string {
+	head := liveDeployRecordDigest(r.gossip.View(), function)
+	return hex.EncodeToString(head[:8])
+}
+
+// pruneUploads deletes obsolete uploads until ctx is canceled. A full disk ends all uploads.
+func (r *Replicator) pruneUploads(ctx context.Context) {
+	needed := func(u bundle.Upload) bool { return u.Head == r.uploadHead(u.Function) && r.disk.Full() == nil }
+	for backoff.Sleep(ctx, uploadPruneInterval) {
+		if err := r.store.PruneUploads(time.Now(), needed); err != nil {
+			r.log.Warn("failed to delete unfinished uploads", "err", err)
+		}
+	}
+}
