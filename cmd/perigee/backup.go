@@ -101,7 +101,9 @@ func downloadBackup(ctx context.Context, path string, download func(context.Cont
 		if err != nil {
 			return nil, errors.Join(interruption, err)
 		}
-		b, err := saveBackup(path, r)
+		show := display.NewProgress(progress)
+		b, err := saveBackup(path, show.StartTransfer("receiving the backup", 0).Reader(r))
+		show.ClearPending()
 		r.Close()
 		if !errors.Is(err, errBackupInterrupted) || attempt == backupAttempts || ctx.Err() != nil {
 			return b, err

@@ -125,9 +125,13 @@ func newBlobGet(t *clusterTarget) *cobra.Command {
 			}
 			defer resp.Body.Close()
 			if len(args) > 3 {
-				err = saveDownload(args[3], resp.Body)
+				show := display.NewProgress(cmd.ErrOrStderr())
+				err = saveDownload(args[3], show.StartTransfer("receiving the object", resp.ContentLength).Reader(resp.Body))
+				show.ClearPending()
 			} else {
-				_, err = io.Copy(cmd.OutOrStdout(), resp.Body)
+				out, done := meteredOutput(cmd, "receiving the object", resp.ContentLength)
+				_, err = io.Copy(out, resp.Body)
+				done()
 			}
 			if err != nil {
 				return fmt.Errorf("download %s: %w", args[2], err)
@@ -184,12 +188,15 @@ func newBlobPut(t *clusterTarget) *cobra.Command {
 			if err := blobJSON(cmd.Context(), p, args, blobRequest(http.MethodGet, url.Values{"limit": {"1"}}, nil), new(any)); err != nil {
 				return err
 			}
-			r := blobRequest(http.MethodPut, url.Values{"key": {args[2]}}, body)
+			show := display.NewProgress(cmd.ErrOrStderr())
+			r := blobRequest(http.MethodPut, url.Values{"key": {args[2]}}, show.StartTransfer("sending the object", size).Reader(body))
 			if r.ContentLength, mediaType = size, cmp.Or(mediaType, mime.TypeByExtension(path.Ext(args[2]))); mediaType != "" {
 				r.Header.Set("Content-Type", mediaType)
 			}
 			var o blobObject
-			if err := blobJSON(cmd.Context(), p, args, r, &o); err != nil {
+			err = blobJSON(cmd.Context(), p, args, r, &o)
+			show.ClearPending()
+			if err != nil {
 				return err
 			}
 			return t.printResult(cmd, o, "wrote %s (%s), ETag %s\n", o.Key, display.Size(perigee.Bytes(o.Size)), o.ETag)

@@ -43,3 +43,13 @@ func printJSON(w io.Writer, v any) error {
 	_, err := fmt.Fprintln(w, &out)
 	return err
 }
+
+// meteredOutput returns standard output for a download, and shows the progress until done is called. It shows none if the data
+// itself goes to a terminal.
+func meteredOutput(cmd *cobra.Command, label string, size int64) (out io.Writer, done func()) {
+	out, show := cmd.OutOrStdout(), display.NewProgress(cmd.ErrOrStderr())
+	if !display.NewProgress(out).IsTerminal {
+		out = io.MultiWriter(out, show.StartTransfer(label, size))
+	}
+	return out, show.ClearPending
+}

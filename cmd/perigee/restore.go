@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"io"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -100,6 +101,9 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	warnIfOutdated(cmd, sources[0], r.function)
 	defer warnOfBypassed(cmd, sources[0])
 	c := r.target.forRestore(cmd, p)
+	for _, s := range sources {
+		s.Meter = func(label string, size int64) io.Writer { return c.show.StartTransfer(label, size) }
+	}
 	r.warnIfNoSecrets(cmd, sources[0])
 	if r.resume {
 		warnOfLags(cmd, sources[0])

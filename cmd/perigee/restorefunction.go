@@ -46,8 +46,9 @@ func (t *clusterTarget) forRestore(cmd *cobra.Command, p *admin.UserClient) rest
 			show.ClearPending()
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning:", fmt.Sprintf(format, args...))
 		},
-		Progress: show.ShowPending,
-		Output:   show.PrintOutput,
+		Progress:  show.ShowPending,
+		Output:    show.PrintOutput,
+		Uploading: remote.UploadProgress(show),
 	}}
 }
 

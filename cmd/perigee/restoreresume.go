@@ -14,6 +14,7 @@ import (
 
 func (t *clusterTarget) resumeRestore(cmd *cobra.Command, c restoreTarget, sources []*restore.Source) error {
 	result, err := c.Resume(cmd.Context(), sources)
+	c.show.ClearPending()
 	if result == nil {
 		return err
 	}

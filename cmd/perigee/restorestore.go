@@ -61,7 +61,7 @@ type databaseWithProgress struct {
 
 // Import implements restore.Database.
 func (d databaseWithProgress) Import(ctx context.Context, file io.Reader) (sqlapi.Replacement, error) {
-	return d.Database.Import(ctx, &progressReader{Reader: file, show: d.show, verb: "sent", shown: time.Now()})
+	return d.Database.Import(ctx, d.show.StartTransfer("sending the database", 0).Reader(file))
 }
 
 func (r *restoreCommand) restoreItems(cmd *cobra.Command, c restoreTarget, source *restore.Source, o restore.StoreOptions) (err error) {

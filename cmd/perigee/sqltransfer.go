@@ -81,7 +81,7 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 	if err != nil {
 		return err
 	}
-	result, err := db.Import(cmd.Context(), &progressReader{Reader: file, show: show, verb: "sent", shown: time.Now()})
+	result, err := db.Import(cmd.Context(), show.StartTransfer("sending the database", info.Size()).Reader(file))
 	show.ClearPending()
 	if err != nil {
 		return err
@@ -101,25 +101,6 @@ func checkImportLimits(cmd *cobra.Command, db sqltool.Database, path string) err
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "warning: Python can use all of this data, but `perigee sql` and other languages cannot: %v\n", exceeded)
 	return nil
-}
-
-// progressReader shows how much has been read.
-type progressReader struct {
-	io.Reader
-	show  *display.Progress
-	verb  string
-	bytes perigee.Bytes
-	shown time.Time
-}
-
-func (r *progressReader) Read(p []byte) (int, error) {
-	n, err := r.Reader.Read(p)
-	r.bytes += perigee.Bytes(n)
-	if time.Since(r.shown) > progressInterval {
-		r.show.ShowPending("%s %s", r.verb, display.Size(r.bytes))
-		r.shown = time.Now()
-	}
-	return n, err
 }
 
 func newSQLExport(t *clusterTarget) *cobra.Command {
@@ -152,22 +133,19 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			defer body.Close()
-			download := &progressReader{
-				Reader: body,
-				show:   display.NewProgress(cmd.ErrOrStderr()),
-				verb:   "received",
-				shown:  time.Now(),
-			}
+			show := display.NewProgress(cmd.ErrOrStderr())
+			transfer := show.StartTransfer("receiving the database", 0)
+			download := transfer.Reader(body)
 			if args[2] == "-" {
-				defer download.show.ClearPending()
+				defer show.ClearPending()
 				return writeExport(cmd.Context(), download, cmd.OutOrStdout(), dump)
 			}
 			err = atomicfile.WriteFunc(args[2], func(f *os.File) error { return errors.Join(writeExport(cmd.Context(), download, f, dump), f.Sync()) })
-			download.show.ClearPending()
+			show.ClearPending()
 			if err != nil {
 				return err
 			}
-			return t.printResult(cmd, map[string]any{"file": args[2], "bytes": int64(download.bytes)}, "exported %s (%s) to %s\n", db, display.Size(download.bytes), args[2])
+			return t.printResult(cmd, map[string]any{"file": args[2], "bytes": int64(transfer.Done)}, "exported %s (%s) to %s\n", db, display.Size(transfer.Done), args[2])
 		},
 	}
 	c.Flags().BoolVar(&dump, "dump", false, "write SQL statements instead of a SQLite file")

@@ -72,7 +72,9 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			defer lines.Close()
-			_, err = io.Copy(cmd.OutOrStdout(), lines)
+			out, done := meteredOutput(cmd, "receiving the export", 0)
+			defer done()
+			_, err = io.Copy(out, lines)
 			return err
 		},
 	}
@@ -115,7 +117,9 @@ func (t *clusterTarget) exportObjects(cmd *cobra.Command, p *admin.UserClient, e
 	e.Connect = func(j objectid.Jurisdiction) (*admin.UserClient, error) {
 		return t.withinJurisdiction(cmd.Context(), p, e.Function, j)
 	}
-	if err := e.Write(cmd.Context(), cmd.OutOrStdout()); err != nil {
+	out, done := meteredOutput(cmd, "receiving the export", 0)
+	defer done()
+	if err := e.Write(cmd.Context(), out); err != nil {
 		return fmt.Errorf("%w\nto export a part, use --jurisdiction, or name a cell or an --id from `perigee state ls %s`", err, e.Function)
 	}
 	return nil

@@ -193,15 +193,25 @@ func (i *stateImport) importBucket(cmd *cobra.Command) error {
 }
 
 func (i *stateImport) importArchive(cmd *cobra.Command) (err error) {
+	show := display.NewProgress(cmd.ErrOrStderr())
+	transfer := show.StartTransfer("sending the objects", 0)
+
 	var n int
 	if i.kind == state.KindObjects {
-		n, err = i.objects(cmd.Context()).Import(cmd.InOrStdin())
+		n, err = i.objects(cmd.Context(), transfer).Import(cmd.InOrStdin())
 	} else {
 		send := func(r *http.Request) (*http.Response, error) {
+			if r.ContentLength > 0 {
+				r.Body = struct {
+					io.Reader
+					io.Closer
+				}{transfer.Reader(r.Body), r.Body}
+			}
 			return i.admin.Blob(cmd.Context(), i.function, i.name, r)
 		}
 		n, err = storeimport.Blobs(send, storeimport.SpaceOf(i.present, &i.live, i.kind, i.stored), i.undo, cmd.InOrStdin())
 	}
+	show.ClearPending()
 	if err != nil {
 		return fmt.Errorf("after %s: %w", display.Plural(n, "object"), err)
 	}
@@ -209,7 +219,7 @@ func (i *stateImport) importArchive(cmd *cobra.Command) (err error) {
 }
 
 // objects passes each object through a node in its jurisdiction.
-func (i *stateImport) objects(ctx context.Context) storeimport.Objects {
+func (i *stateImport) objects(ctx context.Context, transfer *display.Transfer) storeimport.Objects {
 	class, _ := objectaccess.Class(&i.live, i.stored)
 	connect := func(j objectid.Jurisdiction) (*admin.UserClient, error) {
 		return i.target.withinJurisdiction(ctx, i.admin, i.function, j)
@@ -219,7 +229,7 @@ func (i *stateImport) objects(ctx context.Context) storeimport.Objects {
 		Size:  i.live.Objects[class].Size,
 		Undo:  i.undo,
 		Send: func(archive io.Reader) (int, error) {
-			return remote.ImportObjects(ctx, i.function, i.name, archive, connect)
+			return remote.ImportObjects(ctx, i.function, i.name, transfer.Reader(archive), connect)
 		},
 		Export: func(j objectid.Jurisdiction) (io.ReadCloser, error) {
 			p, err := connect(j)

@@ -95,7 +95,7 @@ func (c *lostCell) send(ctx context.Context, node perigee.NodeID, dial Dialer) e
 		if err != nil {
 			return err
 		}
-		upload := startStateUpload(ctx, client, name)
+		upload := startStateUpload(ctx, client, name, c.source.meter("the data of "+name, 0))
 		err = data.Dump(func(part []byte) error {
 			upload.write(part)
 			return ctx.Err()

@@ -79,7 +79,7 @@ func (r *Replacement) Send(ctx context.Context, c *admin.Client, name string, re
 				replaced, err = c.ReplaceStateFor(ctx, name, revision, body)
 				return err
 			})
-			upload = &stateUpload{name, w, done}
+			upload = &stateUpload{name, w, done, r.source.meter("the data of "+name, 0)}
 		}
 		upload.write(part)
 		return ctx.Err()

@@ -125,7 +125,7 @@ func (d *nodeTransfer) run(ctx context.Context, id perigee.NodeID, dial Dialer) 
 	err = d.scanBackup(ctx, func(o admin.RestoreNeed) []perigee.Digest { return o.Engines }, func(function string, part []byte) error {
 		if current == nil || current.function != function { // the parts of a function are consecutive
 			finish(nil)
-			current = startStateUpload(ctx, client, function)
+			current = startStateUpload(ctx, client, function, d.file.meter("the data of "+function, 0))
 		}
 		current.write(part)
 		return ctx.Err()
@@ -157,7 +157,7 @@ func (d *nodeTransfer) scanBackup(ctx context.Context, wanted func(admin.Restore
 				}
 			}
 			if len(users) > 0 {
-				err := sendArchive(ctx, d.client, users[0], digest, size, r)
+				err := sendArchive(ctx, d.client, users[0], digest, size, io.TeeReader(r, d.file.meter("the code of "+users[0], size)))
 				for _, function := range users {
 					d.failed[function] = err
 				}

@@ -38,6 +38,8 @@ type Source struct {
 	Machine  Machine `json:"-"`
 	// Bypassed collects the damaged objects that reading could do without.
 	Bypassed []string `json:"-"`
+	// Meter, if set, returns a writer that counts the bytes of one upload to a node. size is 0 if it is unknown.
+	Meter func(label string, size int64) io.Writer `json:"-"`
 
 	nodeData *offsite.NodeData // nil until it is needed
 	at       time.Time         // the chosen time of a continuous backup; zero = the newest

@@ -24,6 +24,14 @@ func startPipedRequest(send func(body io.Reader) error) (*io.PipeWriter, <-chan 
 	return w, done
 }
 
+// meter returns the writer that counts the bytes of an upload.
+func (s *Source) meter(what string, size int64) io.Writer {
+	if s.Meter == nil {
+		return io.Discard
+	}
+	return s.Meter("sending "+what, size)
+}
+
 // sendArchive copies through a pipe, because a transport may keep reading a request body after it has returned.
 func sendArchive(ctx context.Context, c *admin.Client, function string, d perigee.Digest, size int64, archive io.Reader) error {
 	w, done := startPipedRequest(func(body io.Reader) error { return c.RestoreBundle(ctx, function, d, size, body) })
@@ -37,16 +45,18 @@ type stateUpload struct {
 	function string
 	body     *io.PipeWriter
 	done     <-chan error
+	meter    io.Writer
 }
 
-func startStateUpload(ctx context.Context, c *admin.Client, function string) *stateUpload {
+func startStateUpload(ctx context.Context, c *admin.Client, function string, meter io.Writer) *stateUpload {
 	w, done := startPipedRequest(func(body io.Reader) error { return c.RestoreState(ctx, function, body) })
-	return &stateUpload{function, w, done}
+	return &stateUpload{function, w, done, meter}
 }
 
 // write sends one part. If that fails, finish reports the reason.
 func (u *stateUpload) write(part []byte) {
 	_, _ = u.body.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(part))), part...))
+	_, _ = u.meter.Write(part)
 }
 
 // finish commits the upload, or aborts it if cause is not nil.
@@ -60,7 +70,7 @@ func (u *stateUpload) finish(cause error) error {
 
 // ResetState assigns a primary with empty buckets to a function whose state is missing.
 func ResetState(ctx context.Context, c *admin.Client, function string) error {
-	return startStateUpload(ctx, c, function).finish(nil)
+	return startStateUpload(ctx, c, function, io.Discard).finish(nil)
 }
 
 // ReadDumpPart reads the next part of an upload. It returns io.EOF only at the end marker, so that a truncated upload is
