@@ -158,6 +158,10 @@ bench-cases: bin/perigee ## run the fault reproduction scripts in the directory 
 	bench/cases.sh cluster $(CASES)/cluster $(CASES)/operators
 	bench/cases.sh web $(CASES)/web
 
+.PHONY: bench-deploys
+bench-deploys: bin/perigee ## bytes and time of deploys over a home connection (Linux, root, pip; half an hour)
+	$(call benchmark,lab) -only site,django,go,small,reload,first
+
 .PHONY: bench-cluster
 bench-cluster: bin/perigee ## convergence and lost writes in simulated and real clusters (Linux, root)
 	$(call benchmark,sim/cluster)

@@ -36,6 +36,12 @@ var benchmarks = []struct {
 	{"kill", measureReplicaKill},
 	{"scaleout", measureScaleOut},
 	{"blocked", measureBlockedUDP},
+	{"site", withLaptop(measureSiteRedeploy)},
+	{"django", withLaptop(measureDjangoRedeploy)},
+	{"go", withLaptop(measureGoRedeploy)},
+	{"small", withLaptop(measureSmallDeploy)},
+	{"reload", measureDevReload},
+	{"first", withLaptop(measureFirstDeploy)},
 }
 
 // benchEnv holds the settings shared by all measurements.
