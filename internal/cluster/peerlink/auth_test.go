@@ -372,7 +372,7 @@ func TestRevokedOrMismatchedKeyIsRefused(t *testing.T) {
 	}
 }
 
-func TestAdminClientReconnectsAfterIdleTime(t *testing.T) {
+func TestAdminClientReconnectsAfterIdleTimeOrLostConnection(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", func(c *Config) { c.Admin, c.UnusedTimeout = http.HandlerFunc(echo), 5*time.Second })
 	key, err := identity.NewKey()
@@ -394,5 +394,12 @@ func TestAdminClientReconnectsAfterIdleTime(t *testing.T) {
 		if err != nil || readBody(t, resp) != "hello" {
 			t.Fatalf("request after idle time %d: %v", round+1, err)
 		}
+	}
+
+	c.successor.closeTransports()
+	<-c.successor.conn.quicConn.Context().Done()
+	resp, err := c.RoundTrip(request(t, "POST", "http://b/", "hello"))
+	if err != nil || readBody(t, resp) != "hello" {
+		t.Fatalf("request after a lost connection: %v", err)
 	}
 }

@@ -44,7 +44,7 @@ type Client struct {
 
 	mu        sync.Mutex  // guards the two fields below
 	redial    *tls.Config // for a new connection; nil if the client must not make one
-	successor *Client     // replaces a connection that the node has closed as unused
+	successor *Client     // replaces a connection that has ended
 
 	once   sync.Once
 	cancel context.CancelFunc
@@ -71,16 +71,15 @@ func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error
 	return c, nil
 }
 
-// current returns the client for the next request. A node closes idle connections, for example while a deploy builds or
-// a command waits for the user, so current then connects again.
+// current returns the client for the next request. It connects again if the connection has ended, for example because it
+// was idle during a build, the network was down or the node has restarted. Only a refusal of the key is final.
 func (c *Client) current(ctx context.Context) (*Client, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	latest := cmp.Or(c.successor, c)
-	closed, ok := errors.AsType[*quic.ApplicationError](context.Cause(latest.conn.quicConn.Context()))
-	closedAsIdle := ok && closed.Remote && closed.ErrorMessage == reasonUnused
-	if c.redial == nil || !closedAsIdle {
+	ended := context.Cause(latest.conn.quicConn.Context())
+	if c.redial == nil || ended == nil || errors.Is(explainConnError(ended), ErrIdentityRefused) {
 		return latest, nil
 	}
 
