@@ -9,11 +9,13 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/delta"
+	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
@@ -53,6 +55,8 @@ func isRefusedUpload(err error) bool { return errors.As(err, new(refusedUploadEr
 // bundleUpload sends the bundle of one revision as a difference.
 type bundleUpload struct {
 	client   *Client
+	function string
+	heads    []perigee.Digest // the records that the deploy replaces
 	archive  io.ReaderAt
 	size     int64
 	records  bytes.Buffer
@@ -70,7 +74,14 @@ func (p *UserClient) uploadBundle(ctx context.Context, opt DeployOptions, m *per
 	if err != nil {
 		return "", err
 	}
-	u := &bundleUpload{client: p.Client, archive: opt.Archive, size: int64(unsigned.size), progress: progress}
+	u := &bundleUpload{
+		client:   p.Client,
+		function: m.Name,
+		heads:    unsigned.old.Heads,
+		archive:  opt.Archive,
+		size:     int64(unsigned.size),
+		progress: progress,
+	}
 	if err := WriteFrames(&u.records, revision, pointer); err != nil {
 		return "", err
 	}
@@ -94,13 +105,14 @@ func (c *Client) deployUploaded(ctx context.Context, on perigee.NodeID, revision
 	return c.Deploy(ctx, revision, pointer, archive, progress)
 }
 
-// run resumes the upload after each interruption. It waits up to retryTime for a node that does not respond.
+// run resumes the upload after each interruption. It waits up to retryTime for the node and a replica to return.
 func (u *bundleUpload) run(ctx context.Context, retryTime time.Duration) (perigee.NodeID, error) {
-	reached, fruitless, lastContact := int64(0), 0, time.Now()
+	reached, fruitless, lastContact := map[perigee.NodeID]int64{}, 0, time.Now()
 	for first := true; ; first = false {
 		var offer UploadOffer
 		err := u.post(ctx, "/v1/uploads", http.NoBody, &offer)
-		if first && isRefusedUpload(err) {
+		refusedForGood := isRefusedUpload(err) && (first || u.hasConflict(ctx))
+		if refusedForGood || errors.Is(err, peerlink.ErrIdentityRefused) {
 			return "", nil // the node runs an earlier release, or the deploy will report the same error
 		}
 		if err == nil && offer.Node != "" {
@@ -110,11 +122,12 @@ func (u *bundleUpload) run(ctx context.Context, retryTime time.Duration) (perige
 			return offer.Node, nil
 		}
 
-		if offer.Node != "" || isRefusedUpload(err) {
+		// A refused offer is not an attempt, because the only replica may be restarting.
+		if offer.Node != "" {
 			fruitless, lastContact = fruitless+1, time.Now()
 		}
-		if offer.Offset > reached {
-			reached, fruitless = offer.Offset, 0
+		if offer.Offset > reached[offer.Node] {
+			reached[offer.Node], fruitless = offer.Offset, 0
 		}
 		if fruitless == maxFruitlessUploads && isRefusedUpload(err) {
 			return "", nil
@@ -126,6 +139,12 @@ func (u *bundleUpload) run(ctx context.Context, retryTime time.Duration) (perige
 		}
 		u.progress(DeployEvent{Step: StepResuming, Detail: err.Error()})
 	}
+}
+
+// hasConflict reports whether somebody else has changed the function since the deploy began.
+func (u *bundleUpload) hasConflict(ctx context.Context) bool {
+	_, now, _ := u.client.Function(ctx, u.function) // a failed request lists no heads
+	return slices.ContainsFunc(now.Heads, func(head perigee.Digest) bool { return !slices.Contains(u.heads, head) })
 }
 
 // send uploads the part of the bundle that the offer lacks.
