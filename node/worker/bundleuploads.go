@@ -141,7 +141,21 @@ func (r *Replicator) TakeUpload(ctx context.Context, rev *perigee.Revision, offs
 		return err
 	}
 	defer rebuilt.Close()
-	return r.store.AppendUpload(ctx, upload, offset, rebuilt)
+	return r.store.AppendUpload(ctx, upload, offset, checkedReader{rebuilt, func() error { return r.checkUploadNeeded(upload) }})
+}
+
+// checkedReader fails as soon as check does. Without it, an upload could write to its deleted file for hours.
+type checkedReader struct {
+	r     io.Reader
+	check func() error
+}
+
+func (c checkedReader) Read(b []byte) (int, error) {
+	n, err := c.r.Read(b)
+	if refusal := c.check(); refusal != nil {
+		return 0, refusal
+	}
+	return n, err
 }
 
 // CommitUpload stores the bundle that the author of rev has uploaded. The caller protects it with Use.
@@ -173,9 +187,17 @@ func (r *Replicator) uploadHead(function string) string {
 	return hex.EncodeToString(head[:8])
 }
 
-// pruneUploads deletes obsolete uploads until ctx is canceled. A full disk ends all uploads.
+// checkUploadNeeded returns the reason why an upload is obsolete, or nil. A full disk ends all uploads.
+func (r *Replicator) checkUploadNeeded(u bundle.Upload) error {
+	if u.Head != r.uploadHead(u.Function) {
+		return fmt.Errorf("%s was changed during the upload", u.Function)
+	}
+	return r.disk.Full()
+}
+
+// pruneUploads deletes obsolete uploads until ctx is canceled.
 func (r *Replicator) pruneUploads(ctx context.Context) {
-	needed := func(u bundle.Upload) bool { return u.Head == r.uploadHead(u.Function) && r.disk.Full() == nil }
+	needed := func(u bundle.Upload) bool { return r.checkUploadNeeded(u) == nil }
 	for backoff.Sleep(ctx, uploadPruneInterval) {
 		if err := r.store.PruneUploads(time.Now(), needed); err != nil {
 			r.log.Warn("failed to delete unfinished uploads", "err", err)
