@@ -111,7 +111,7 @@ func (d *Deployer) serveFetch(w http.ResponseWriter, r *http.Request) {
 // readBundleRequest reads and verifies the record frames at the start of a request and returns the rest of the body. If
 // this node cannot accept the bundle, it writes an error response and returns false.
 func (d *Deployer) readBundleRequest(w http.ResponseWriter, r *http.Request) (*perigee.Function, io.Reader, bool) {
-	body := control.PacedReader(w, r, time.Now().Add(Timeout))
+	body := control.PacedReader(w, r, time.Now().Add(UploadTimeout))
 	var records [2][]byte
 	for i := range records {
 		var err error

@@ -125,8 +125,8 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 func (d *Deployer) deploy(ctx context.Context, revision, pointer []byte, source bundleSource, progress func(admin.DeployEvent)) (last admin.DeployEvent, err error) {
 	defer func() { d.metrics.countDeploy(err) }()
 	timeout := Timeout + releaseTimeout(revision)
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %v; a node that is still compiling the function continues, so deploy it again", timeout))
-	defer cancel()
+	ctx, limit := withTimeLimit(ctx, timeout, fmt.Errorf("timed out after %v; a node that is still compiling the function continues, so deploy it again", timeout))
+	defer limit.stop()
 
 	select {
 	case d.deploySemaphore <- struct{}{}:
@@ -151,7 +151,7 @@ func (d *Deployer) deploy(ctx context.Context, revision, pointer []byte, source 
 	if source.uploadedTo != "" {
 		err = d.deliverUploaded(ctx, fn, to, progress, revision, pointer)
 	} else {
-		to, err = d.deliverBundle(ctx, fn, plan, source.archive, progress, revision, pointer)
+		to, err = d.deliverBundle(ctx, fn, plan, limit.extendedBy(source.archive), progress, revision, pointer)
 	}
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))

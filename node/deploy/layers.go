@@ -23,8 +23,8 @@ import (
 // A container's layers are uploaded before its deploy, to the replica that will receive the bundle. The deploy's records
 // authorize each request. Another node passes the bytes on without storing them.
 
-// uploadTimeout limits one request with a layer or a bundle. A stalled upload fails much sooner.
-const uploadTimeout = 12 * time.Hour
+// UploadTimeout limits one request with a layer, a bundle or an engine. A stalled upload fails much sooner.
+const UploadTimeout = 12 * time.Hour
 
 var errLayersMissing = errors.New("it lacks layers of the image: if no other replica has them, deploy again")
 
@@ -36,7 +36,7 @@ type uploadRequest struct {
 }
 
 func readUploadRequest(w http.ResponseWriter, r *http.Request) (req uploadRequest, err error) {
-	end := time.Now().Add(uploadTimeout)
+	end := time.Now().Add(UploadTimeout)
 	_ = http.NewResponseController(w).SetWriteDeadline(end) // the default for mesh streams is too short
 	req.content = control.PacedReader(w, r, end)
 	req.revision, err = admin.ReadFrame(req.content)
@@ -166,7 +166,7 @@ func (d *Deployer) checkPeerMayHold(fn *perigee.Function, to perigee.NodeID) err
 
 // sendStoredLayers uploads this node's layers for a change of placement. A new replica could not download them, because the
 // old rules hold until the change is recorded.
-func (d *Deployer) sendStoredLayers(ctx context.Context, fn *perigee.Function, plan placement.Plan, revision, pointer []byte) error {
+func (d *Deployer) sendStoredLayers(ctx context.Context, limit *timeLimit, fn *perigee.Function, plan placement.Plan, revision, pointer []byte) error {
 	if fn.Live.Manifest.Container == nil {
 		return nil
 	}
@@ -187,7 +187,7 @@ func (d *Deployer) sendStoredLayers(ctx context.Context, fn *perigee.Function, p
 		if err != nil {
 			return err
 		}
-		return d.sendLayer(ctx, missing.Node, uploadRequest{revision, pointer, l.Digest, stream})
+		return d.sendLayer(ctx, missing.Node, uploadRequest{revision, pointer, l.Digest, limit.extendedBy(stream)})
 	}
 	for _, l := range fn.Live.Manifest.Layers() {
 		first, ok := missing.FirstSlice[l.Digest]

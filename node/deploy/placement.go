@@ -24,8 +24,8 @@ import (
 // changePlacement changes where a function runs. pointer is a signed record that names the live revision and the new
 // placement rules.
 func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out admin.Placed, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %v", Timeout))
-	defer cancel()
+	ctx, limit := withTimeLimit(ctx, Timeout, fmt.Errorf("timed out after %v", Timeout))
+	defer limit.stop()
 
 	_, ptr, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
@@ -56,9 +56,10 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 	first := d.mostReadyReplica(fn, plan)
 	if first == "" {
 		if !d.store.HasRevision(fn.Live) {
+			limit.timer.Reset(UploadTimeout) // only the node that sends the bundle sees the progress, and it has its own limit
 			return d.forwardPlacement(ctx, fn, pointer)
 		}
-		if first, err = d.sendStoredBundle(ctx, fn, plan, revision, pointer); err != nil {
+		if first, err = d.sendStoredBundle(ctx, limit, fn, plan, revision, pointer); err != nil {
 			return out, err
 		}
 		out.Brought = first
@@ -86,9 +87,9 @@ func (d *Deployer) mostReadyReplica(fn *perigee.Function, plan placement.Plan) (
 }
 
 // sendStoredBundle sends this node's copy of the bundle to a planned replica.
-func (d *Deployer) sendStoredBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, revision, pointer []byte) (perigee.NodeID, error) {
+func (d *Deployer) sendStoredBundle(ctx context.Context, limit *timeLimit, fn *perigee.Function, plan placement.Plan, revision, pointer []byte) (perigee.NodeID, error) {
 	defer d.replicator.UseRevision(fn.Live)()
-	if err := d.sendStoredLayers(ctx, fn, plan, revision, pointer); err != nil {
+	if err := d.sendStoredLayers(ctx, limit, fn, plan, revision, pointer); err != nil {
 		return "", err
 	}
 	archive, _, err := d.store.Open(fn.Live.Bundle)
@@ -96,7 +97,7 @@ func (d *Deployer) sendStoredBundle(ctx context.Context, fn *perigee.Function, p
 		return "", err
 	}
 	defer archive.Close()
-	to, err := d.deliverBundle(ctx, fn, plan, archive, func(admin.DeployEvent) {}, revision, pointer)
+	to, err := d.deliverBundle(ctx, fn, plan, limit.extendedBy(archive), func(admin.DeployEvent) {}, revision, pointer)
 	if err != nil {
 		return "", err
 	}

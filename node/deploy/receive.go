@@ -54,9 +54,20 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 	var migrations string
 	defer func() { probeResult, err = d.withMigrationReport(migrations, fn, probeResult, err) }()
 	err = d.withPendingDeploy(fn, func() (err error) {
+		began := time.Now()
 		if err := d.storeUpload(ctx, fn.Live, archive); err != nil {
 			return err
 		}
+
+		// A release command cannot start long after it was signed, so fail before the migrations take effect.
+		if time.Since(began) > Timeout && d.awaitsRelease(fn) {
+			return fmt.Errorf("the upload took more than %v, so the release command can no longer start: "+
+				"upgrade perigee and the nodes, or deploy over a faster connection", Timeout)
+		}
+		if err := d.replicator.Expect(fn); err != nil { // the registration may have expired during a long upload
+			return err
+		}
+
 		if migrations, err = d.applyMigrations(ctx, fn); err != nil {
 			return err
 		}

@@ -92,7 +92,7 @@ func (api *Deploys) serveTrySecrets(r *http.Request) (any, error) {
 }
 
 func (api *Deploys) serveDeploy(w http.ResponseWriter, r *http.Request) {
-	body := control.PacedReader(w, r, time.Now().Add(deploy.Timeout))
+	body := control.PacedReader(w, r, time.Now().Add(deploy.UploadTimeout))
 	revision, err := admin.ReadFrame(body)
 	if err != nil {
 		WriteError(w, http.StatusBadRequest, fmt.Errorf("read the revision record: %w", err))
@@ -141,15 +141,12 @@ func (api *Deploys) serveHasEngine(r *http.Request) (any, error) {
 	return err == nil && api.Replicator.HasEngine(r.Context(), d), err
 }
 
-// engineUploadTimeout limits the upload of an engine. A stalled upload fails much sooner.
-const engineUploadTimeout = 12 * time.Hour
-
 // serveEngine handles POST /v1/engines?size=BYTES. The body contains a deploy's records followed by its language
 // engine.
 func (api *Deploys) serveEngine(w http.ResponseWriter, r *http.Request) {
 	size, err := strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
 	if err == nil {
-		err = api.Deployer.TakeEngine(r.Context(), size, control.PacedReader(w, r, time.Now().Add(engineUploadTimeout)))
+		err = api.Deployer.TakeEngine(r.Context(), size, control.PacedReader(w, r, time.Now().Add(deploy.UploadTimeout)))
 	}
 	if err != nil {
 		WriteError(w, httpStatusForError(err), err)
