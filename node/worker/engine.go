@@ -101,7 +101,8 @@ func (r *Replicator) TakeEngine(ctx context.Context, d perigee.Digest, size int6
 	if err := r.disk.checkSpace(perigee.Bytes(size)); err != nil {
 		return err
 	}
-	time.AfterFunc(DeployTime, r.Use(d))
+	release := r.Use(d)
+	defer time.AfterFunc(DeployTime, release) // the upload itself may take longer than DeployTime
 	return r.store.Put(ctx, d, size, in)
 }
 
@@ -132,14 +133,18 @@ func (r *Replicator) tryPeers(ask func(perigee.NodeID) error) error {
 }
 
 func (r *Replicator) fetchEngineFrom(ctx context.Context, d perigee.Digest, id perigee.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, baseDownloadTimeout)
-	defer cancel()
-	resp, err := r.requestEngine(ctx, http.MethodGet, d, id)
+	// The first wait is longer than the others, because the peer may have to unpack and store the engine.
+	request, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	alarm := time.AfterFunc(baseDownloadTimeout, func() { cancel(fmt.Errorf("the download from %s stalled", id)) })
+	defer alarm.Stop()
+
+	resp, err := r.requestEngine(request, http.MethodGet, d, id)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	return r.store.Put(ctx, d, resp.ContentLength, io.LimitReader(resp.Body, resp.ContentLength))
+	return r.store.Put(ctx, d, resp.ContentLength, io.LimitReader(idleTimerReader{resp.Body, alarm}, resp.ContentLength))
 }
 
 func (r *Replicator) requestEngine(ctx context.Context, method string, d perigee.Digest, id perigee.NodeID) (*http.Response, error) {

@@ -22,7 +22,7 @@ import (
 var errStopping = errors.New("the node is stopping")
 
 const (
-	// DeployTime is how long a deploy may take.
+	// DeployTime is how long a deploy may take after its upload.
 	DeployTime = 10 * time.Minute
 
 	// HeadStart is the delay between announcing a warm replica and writing a deploy's records. If the records arrived
@@ -30,7 +30,7 @@ const (
 	// only has to cover rebuilding the View, which happens up to 20 times per second.
 	HeadStart = 100 * time.Millisecond
 
-	// baseDownloadTimeout limits the download of an engine or of keys. That of a bundle fails only if it stalls.
+	// baseDownloadTimeout limits the wait for keys, or for the first byte of an engine. Downloads fail only if they stall.
 	baseDownloadTimeout = 3 * time.Minute
 
 	initialRetryBackoff      = time.Second // initial backoff, doubled after each failure up to maxRetryBackoff

@@ -223,12 +223,11 @@ func (r *Replicator) ServeEngine(w http.ResponseWriter, req *http.Request) {
 		http.Error(w, "the file is not a language engine", http.StatusNotFound)
 		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(baseDownloadTimeout)) // mesh streams support deadlines
 	w.Header().Set("Content-Length", fmt.Sprint(size))
 	if req.Method == http.MethodHead {
 		return
 	}
-	if _, err := io.Copy(w, module); err != nil {
+	if _, err := io.Copy(control.PacedWriter(w), module); err != nil {
 		r.log.Warn("failed to send an engine", "digest", want, "err", err)
 	}
 }
