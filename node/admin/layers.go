@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -14,8 +15,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
-
-const layerUploadAttempts = 4
 
 // MissingLayers says which layers of a container a deploy has to upload.
 type MissingLayers struct {
@@ -38,34 +37,53 @@ func (c *Client) uploadLayers(ctx context.Context, m *perigee.Manifest, opt Depl
 	if err := WriteFrames(&u.records, records...); err != nil {
 		return err
 	}
-	for attempt := 1; ; attempt++ {
+	return u.run(ctx, cmp.Or(opt.RetryTime, defaultUploadRetryTime))
+}
+
+// run resumes the upload for as long as its attempts add bytes. It waits up to retryTime for the node and a replica to return.
+func (u *layerUpload) run(ctx context.Context, retryTime time.Duration) error {
+	leastLeft, fruitless, lastContact := map[perigee.NodeID]perigee.Bytes{}, 0, time.Now()
+	for first := true; ; first = false {
 		var missing MissingLayers
-		err := c.post(ctx, "/v1/layers", bytes.NewReader(u.records.Bytes()), &missing)
-		if err != nil && attempt == 1 {
+		err := u.client.post(ctx, "/v1/layers", bytes.NewReader(u.records.Bytes()), &missing)
+		if err != nil && first {
 			return err // the deploy is refused
 		}
+
 		if err == nil {
-			err = u.sendAll(ctx, missing)
+			_, left := u.remaining(missing)
+			if least, known := leastLeft[missing.Node]; !known || left < least {
+				leastLeft[missing.Node], fruitless = left, 0
+			}
+			if err = u.sendAll(ctx, missing); err == nil {
+				return nil
+			}
+			fruitless, lastContact = fruitless+1, time.Now()
 		}
-		if err == nil {
-			return nil
-		}
-		if attempt == layerUploadAttempts || ctx.Err() != nil {
+
+		givesUp := fruitless == maxFruitlessUploads || time.Since(lastContact) >= retryTime
+		if givesUp || !backoff.Sleep(ctx, uploadRetryDelay) {
 			return fmt.Errorf("upload the image: %w; run the deploy again: it continues where this one stopped", err)
 		}
-		backoff.Sleep(ctx, time.Duration(attempt-1)*time.Second)
+		u.progress(DeployEvent{Step: StepResuming, Detail: err.Error()})
 	}
 }
 
-func (u *layerUpload) sendAll(ctx context.Context, missing MissingLayers) error {
-	event := DeployEvent{Step: StepUploading, Node: missing.Node}
-	var wanted []perigee.Layer
+// remaining returns the layers to upload, and the size of their missing slices.
+func (u *layerUpload) remaining(missing MissingLayers) (layers []perigee.Layer, size perigee.Bytes) {
 	for _, l := range u.layers {
 		if first, ok := missing.FirstSlice[l.Digest]; ok {
-			wanted = append(wanted, l)
-			event.Total += max(0, l.Size-perigee.Bytes(first)*digest.SliceSize)
+			layers = append(layers, l)
+			size += max(0, l.Size-perigee.Bytes(first)*digest.SliceSize)
 		}
 	}
+	return layers, size
+}
+
+func (u *layerUpload) sendAll(ctx context.Context, missing MissingLayers) error {
+	wanted, size := u.remaining(missing)
+	event := DeployEvent{Step: StepUploading, Node: missing.Node, Total: size}
+
 	var sent atomic.Int64
 	err := reportUpload(u.progress, event, sent.Load, func() (err error) {
 		for i := 0; i < len(wanted) && err == nil; i++ {

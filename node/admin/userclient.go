@@ -222,7 +222,7 @@ type DeployOptions struct {
 	// Archive, if set, reads the bundle at any offset. The deploy then sends only the parts that the cluster lacks, and
 	// resumes after an interruption.
 	Archive io.ReaderAt
-	// RetryTime is how long an interrupted upload of Archive waits for the node to respond again. 0 means one minute.
+	// RetryTime is how long an interrupted upload of Archive or a layer waits for the node to return. 0 means one minute.
 	RetryTime time.Duration
 	// Split, if set, makes the new revision the candidate of a traffic split instead of making it live. Placement and
 	// Rollout are then ignored.
