@@ -55,8 +55,9 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 				CheckDatabase: sqltool.CheckIntegrity,
 				Progress:      func(name string) { show.ShowPending("verifying %s", name) },
 			}
+			done := flags.bucket.showProgress(show)
 			verdicts, err := verifier.Verify(cmd.Context(), functions)
-			show.ClearPending()
+			done()
 			if err != nil {
 				return err
 			}

@@ -105,6 +105,7 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 		s.Meter = func(label string, size int64) io.Writer { return c.show.StartTransfer(label, size) }
 	}
 	r.warnIfNoSecrets(cmd, sources[0])
+	defer r.bucket.showProgress(c.show)()
 	if r.resume {
 		warnOfLags(cmd, sources[0])
 		return errors.Join(r.loadSecrets(cmd, c, sources[0]), r.target.resumeRestore(cmd, c, sources))

@@ -95,8 +95,9 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 		defer f.Close()
 		cfg.Backup = f
 	}
+	done := r.bucket.showProgress(show)
 	err = m.write(cmd, &r.settings, cfg)
-	show.ClearPending()
+	done()
 	if err != nil {
 		return err
 	}

@@ -41,6 +41,8 @@ type backupFlags struct {
 
 	repeatFlags  string // further flags for the result of repeat
 	knownGenesis []byte // the genesis record of the login that has supplied the key
+
+	bucket meteredBucket // of a continuous backup, once it is open
 }
 
 var (
@@ -155,7 +157,8 @@ func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name
 	if d.Bucket, err = blob.OpenBucket(cfg.Endpoint, cfg); err != nil {
 		return nil, err
 	}
-	d.Bucket = b.patience(cmd).Reading(d.Bucket)
+	b.bucket.Bucket = d.Bucket
+	d.Bucket = b.patience(cmd).Reading(&b.bucket)
 	running := o.Genesis
 	if b.fingerprint != "" {
 		o.Trust, o.Genesis = b.fingerprint, nil

@@ -137,6 +137,9 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 			transfer := show.StartTransfer("receiving the database", 0)
 			download := transfer.Reader(body)
 			if args[2] == "-" {
+				if display.NewProgress(cmd.OutOrStdout()).IsTerminal {
+					download = body // the dump would continue the progress line
+				}
 				defer show.ClearPending()
 				return writeExport(cmd.Context(), download, cmd.OutOrStdout(), dump)
 			}
