@@ -45,7 +45,7 @@ func TestNothingRunsOut(t *testing.T) {
 	}{
 		{"h1", true, c.overHTTP1},
 		{"h2", false, c.overHTTP2},
-		{"h3", false, c.overHTTP3},
+		{"h3", true, c.overHTTP3},
 		{"javascript", true, c.inJavaScript},
 		{"object", false, c.inOneObject},
 		{"v8", true, c.onV8},
