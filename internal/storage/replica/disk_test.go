@@ -322,3 +322,25 @@ func TestRestartDuringSnapshotInstallKeepsNewerOfTwoDatabases(t *testing.T) {
 		}
 	})
 }
+
+func TestRestartLoadsEveryDatabaseButNoOlderCopyOfADamagedOne(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("a"))
+		c.stop("a")
+		original := c.files("a", dirGroups)[0]
+		groups := filepath.Dir(original)
+		for i := range 2 * concurrentLoads {
+			c.must(os.CopyFS(filepath.Join(groups, fmt.Sprintf("copy%d.1", i)), os.DirFS(original)))
+		}
+		c.must(os.Mkdir(filepath.Join(groups, "copy0.2"), 0o700)) // a database without its file
+
+		c.start("a")
+		h := c.host("a")
+		if n := len(h.Groups()); n != 2*concurrentLoads || h.Group("copy0") != nil {
+			c.t.Errorf("%d replicas run, want all but copy0", n)
+		}
+		if unused, err := h.Unused(); err != nil || len(unused) != 2 {
+			c.t.Errorf("Unused = %v, %v; want both databases of copy0", unused, err)
+		}
+	})
+}

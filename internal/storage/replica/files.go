@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 )
@@ -22,6 +24,10 @@ const (
 	dirDamaged = "damaged"
 	dirTemp    = "tmp"
 )
+
+// concurrentLoads is the number of databases that a starting Host opens at a time. No group serves until all are loaded, and
+// most of them wait for the disk to sync a checkpoint.
+const concurrentLoads = 16
 
 // Stored is a database directory.
 type Stored struct {
@@ -83,14 +89,27 @@ func (h *Host) load() error {
 		return err
 	}
 
-	// Only the newest database of each name starts.
-	newest := map[string]uint64{} // group IDs
-	for _, s := range slices.Backward(stored) {
+	byName := map[string][]Stored{}
+	for _, s := range stored {
+		byName[s.Name] = append(byName[s.Name], s)
+	}
+
+	var loads errgroup.Group
+	loads.SetLimit(concurrentLoads)
+	for _, copies := range byName {
+		loads.Go(func() error { return h.loadNewest(copies) })
+	}
+	return loads.Wait()
+}
+
+// loadNewest starts the last of one database's copies, and disposes of the others.
+func (h *Host) loadNewest(copies []Stored) error {
+	var group uint64 // the ID in the newest copy; 0 if that is damaged
+	for i, s := range slices.Backward(copies) {
 		db := store.Open(s.Dir)
 		state, err := readState(db)
-		group, replaced := newest[s.Name]
-		if err == nil && !replaced {
-			newest[s.Name] = state.Group
+		if err == nil && i == len(copies)-1 { // an older copy must not take the place of a damaged one
+			group = state.Group
 			h.startStored(s.Name, db, state)
 			continue
 		}
@@ -100,7 +119,6 @@ func (h *Host) load() error {
 		case errors.Is(err, store.ErrDamaged):
 			h.log.Error("cannot open a damaged replica", "function", s.Name, "err", err)
 			h.noteRepair(s.Name, err)
-			newest[s.Name] = group // an older copy must not take its place
 			_, err = h.move(s.Dir, dirDamaged, s.Name)
 		case err == nil && group == state.Group: // a crash interrupted the installation of a snapshot
 			err = h.Delete(s.Dir)
