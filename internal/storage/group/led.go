@@ -46,28 +46,34 @@ func (s *Service) isOnHold(v *perigee.View, key Key) bool {
 	return g != nil && s.OnHold(v, g)
 }
 
-// ledGroup returns the ID of a group if this node serves it as the primary.
+// ledGroup returns the ID of a group if this node serves it as the primary. It runs for all groups at every change of the
+// View, so it checks the costly placement rules last.
 func (s *Service) ledGroup(v *perigee.View, key Key) (id uint64, ok bool) {
 	self, st := s.cfg.Self, s.storage.Load()
 	if g := s.CellReplica(v, key); g != nil && key.isReady(v) {
-		_, allowed := key.mayKeep(v, self)
-		isPrimary := allowed && g.Reads() && s.primaryOf(v, key) == self.ID
+		isPrimary := g.Reads() && s.primaryOf(v, key) == self.ID
 		if !isPrimary || v.Desired.Revoked[self.ID] {
+			return 0, false
+		}
+		if _, allowed := key.mayKeep(v, self); !allowed {
 			return 0, false
 		}
 		return g.Status().Group, true
 	}
 
 	// Without a replica, the cluster's record counts if the data is not converted yet, or the other process of an upgrade has it.
-	h, err := key.Home(v)
-	if err != nil || h.Node != self.ID {
+	h := key.LatestHome(v)
+	if h == nil || h.Node != self.ID {
 		return 0, false
 	}
 	inOtherProcess := st == nil && (s.Upgrading() || s.dirReleased.Load())
-	if IsLegacyHome(h) || inOtherProcess {
-		return IDOf(h), true
+	if !IsLegacyHome(h) && !inOtherProcess {
+		return 0, false
 	}
-	return 0, false
+	if _, err := key.Home(v); err != nil {
+		return 0, false
+	}
+	return IDOf(h), true
 }
 
 // ConfirmLead returns an error unless a majority of a function's voters still follows this node. Without a replica in this
