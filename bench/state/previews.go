@@ -19,15 +19,24 @@ import (
 )
 
 const (
-	heapSampleBytes = 32 << 10
+	heapSampleBytes = 16 << 10
 	// previewRetention covers the time for which a node keeps a removed preview's code and connections.
 	previewRetention = 20 * time.Second
+	// maxMarkerKiB is the allowance for the two records that mark a preview and its group as removed. A profile cannot tell
+	// them from leaked records, so the excess counts.
+	maxMarkerKiB = 4
 )
 
-// These packages and files hold history, bills, and the records that mark a preview and its group as removed.
+// These packages and files hold history and bills.
 var (
-	historyPackages = []string{"internal/ops/history", "usage", "node/billing", "gossip"}
-	historyFiles    = []string{"history.log", "usage", "hours", "state"}
+	historyPackages = []string{"internal/ops/history", "usage", "node/billing"}
+	historyFiles    = []string{"history.log", "usage", "hours"}
+)
+
+// These packages and files hold the cluster's records.
+var (
+	recordPackages = []string{"gossip", "internal/cluster/record"}
+	recordFiles    = []string{"state"}
 )
 
 // measureRemovedPreviews measures what 1,000 removed previews keep, and their effect on a restart. The first tenth fills the
@@ -45,8 +54,8 @@ func (b *bench) measureRemovedPreviews(ctx context.Context, dir string) error {
 		if err := c.cyclePreviews(ctx, "later", previews); err != nil {
 			return err
 		}
-		printGrowth("state_preview_heap", heap, heapByPackage(), historyPackages, previews*len(c.Members()))
-		printGrowth("state_preview_disk", disk, c.diskByFile(), historyFiles, previews*len(c.Members()))
+		printGrowth("state_preview_heap", heap, heapByPackage(), historyPackages, recordPackages, previews*len(c.Members()))
+		printGrowth("state_preview_disk", disk, c.diskByFile(), historyFiles, recordFiles, previews*len(c.Members()))
 
 		runtime.MemProfileRate = 0
 		return nil
@@ -139,24 +148,27 @@ func (c *agingCluster) diskByFile() map[string]float64 {
 	return bytes
 }
 
-// printGrowth prints the KiB that each of count replicas has left, without and with the parts in history.
-func printGrowth(name string, before, after map[string]float64, history []string, count int) {
+// printGrowth prints the KiB that each of count replicas has left, without and with its history and markers.
+func printGrowth(name string, before, after map[string]float64, history, records []string, count int) {
 	for part, bytes := range before {
 		after[part] -= bytes
 	}
 
-	var own, all float64
+	var own, inRecords, all float64
 	for _, part := range slices.Sorted(maps.Keys(after)) {
 		kib := after[part] / 1024 / float64(count)
 		all += kib
 		if !slices.Contains(history, part) {
 			own += kib
 		}
-		if kib >= 0.1 {
+		if slices.Contains(records, part) {
+			inRecords += kib
+		}
+		if math.Abs(kib) >= 0.1 {
 			fmt.Fprintf(os.Stderr, "%s: %.1f KiB in %s\n", name, kib, part)
 		}
 	}
 
-	printFigure(name+"_kib", own)
+	printFigure(name+"_kib", own-min(inRecords, maxMarkerKiB))
 	printFigure(name+"_with_history_kib", all)
 }
