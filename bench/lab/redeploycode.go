@@ -76,7 +76,7 @@ func (l *laptop) changeGreeting(ctx context.Context, result, source string, file
 
 func smallFunction(version int) map[string]string {
 	return map[string]string{
-		"perigee.toml": "name = 'app'\nwasm = 'app.wasm'",
+		"perigee.toml": fmt.Sprint("name = 'app'\nwasm = 'app.wasm' # version ", version), // `perigee dev` ignores changes of a module
 		"app.wasm":     string(wasmtest.Answer(fmt.Sprint("version ", version))),
 	}
 }
