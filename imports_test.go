@@ -126,7 +126,7 @@ var commandImports = []string{
 
 // libraryUsers confines each third-party module to the directories that may import it. Nil means any package with I/O.
 var libraryUsers = map[string][]string{
-	"github.com/tetratelabs/wazero":        {"runtime"},
+	"github.com/tetratelabs/wazero":        {"runtime", "internal/lang/engine/enginetest"},
 	"github.com/coder/websocket":           {"internal/host/socket"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
 	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/container/network", "internal/host", "internal/storage/blob"},
