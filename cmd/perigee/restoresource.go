@@ -42,7 +42,7 @@ type backupFlags struct {
 	repeatFlags  string // further flags for the result of repeat
 	knownGenesis []byte // the genesis record of the login that has supplied the key
 
-	bucket meteredBucket // of a continuous backup, once it is open
+	bucket meteredBucket // the bucket of a continuous backup, once it is open
 }
 
 var (

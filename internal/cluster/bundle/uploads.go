@@ -19,7 +19,7 @@ const (
 
 	uploadLifetime = time.Hour // after the last write
 	maxUploads     = 64
-	maxUploadBytes = 2 << 30 // of all uploads together
+	maxUploadBytes = 2 << 30 // the total size of all uploads
 )
 
 // Upload names the first bytes of a bundle, or all of them, that a user has sent ahead of a deploy. The bytes are not

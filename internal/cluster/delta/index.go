@@ -29,7 +29,7 @@ const (
 	// MaxIndexBytes limits an Index.
 	MaxIndexBytes = (maxBaseRatio*maxChunks + 1) * len(chunkID{})
 
-	maxChunks    = 1 << 14 // of a target; larger targets get larger chunks
+	maxChunks    = 1 << 14 // the number of chunks in a target; larger targets get larger chunks
 	maxBaseRatio = 2       // the part of a base beyond this multiple of the target's size is ignored
 	minChunkBits = 10
 

@@ -25,7 +25,7 @@ func (s *Service) hasten(key Key) {
 }
 
 // hastenMembers is hasten for a call that the primary has not answered. A node without a vote sends its calls only to the
-// recorded primary, so the survivors of that node would not hear of them.
+// recorded primary, so if that node fails, the other replicas would not know that calls are waiting.
 func (s *Service) hastenMembers(key Key) {
 	s.hasten(key)
 

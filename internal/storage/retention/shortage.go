@@ -67,7 +67,7 @@ func (s *Service) Free(ctx context.Context, need, want int64) (err error) {
 	}
 
 	var stores []store.History
-	var owners []*replica.Group // of each store
+	var owners []*replica.Group // the group of each store
 	for _, g := range s.replicas() {
 		if !g.CanShrink() || !s.mayTrimFor(g, s.Groups.Self().ID) {
 			continue
