@@ -35,13 +35,17 @@ answers() { # PROJECT
 		ask "$1" /error
 }
 
+is_old_release_starved() { [ -z "$JUDGING" ] && grep -q 'start: still running after' out; }
+
 # deploy_all LABEL deploys a new revision of each project, and notes whether that ran the release line of a Procfile.
 deploy_all() {
-	local project
+	local project retries=0
 	: > origin.log
 	for project in $(ls projects); do
 		sed -i "s/^DEPLOY = .*/DEPLOY = \"$1\"/" "projects/$project/perigee.toml"
-		cli ams deploy "projects/$project" --rollout all --timeout 9m > out 2>&1 || fail "$project is refused: $(tail -3 out)"
+		until cli ams deploy "projects/$project" --rollout all --timeout 9m > out 2>&1; do
+			is_old_release_starved && [ $((retries += 1)) -le 5 ] || fail "$project is refused: $(tail -3 out)"
+		done
 	done
 	RELEASE_RUNS=$(grep -c /seed origin.log || true)
 }

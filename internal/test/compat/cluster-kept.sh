@@ -4,7 +4,7 @@
 # It stops at the first fault. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
 old=$(release_program "${COMMIT[0.3]}" "$SRC") || exit 2
-FIXTURES=$HERE/testdata/fn/${COMMIT[0.3]}/cluster BEGAN=$(date -u +%FT%TZ)
+FIXTURES=$HERE/testdata/fn/${COMMIT[0.3]}/cluster BEGAN=$(date -u +%FT%TZ) SHARE_CODE=1
 
 ci() { PERIGEE_CREDENTIAL=$CREDENTIAL timeout 600 "$@"; }
 

@@ -1,6 +1,6 @@
 #!/bin/bash
-# run.sh runs all compatibility checks against bin/perigee. The checks mostly wait, so they run in parallel, each on its
-# own loopback addresses. A failed check is never retried. docs/internals/testing.md describes the checks.
+# run.sh runs all compatibility checks against bin/perigee. Several run at once, each on its own loopback addresses.
+# The output ends with the failures. A failed check is never retried. docs/internals/testing.md describes the checks.
 . "$(dirname "$0")/lib.sh"
 cd "$HERE/../../.."
 
@@ -11,28 +11,34 @@ cd "$HERE/../../.."
 old_program "$PWD" > /dev/null
 for release in "${RELEASES[@]:1}"; do release_program "$release" "$PWD" > /dev/null; done
 
-# check NETWORK NAME… runs the named checks one after another.
+# More checks at once are no faster, and old releases refuse a function that takes 30 seconds to start.
+PARALLEL=${PARALLEL:-$((2 * $(nproc)))}
+network=32 failures=$(mktemp)
+trap 'rm -f "$failures"' EXIT
+
+# check NAME [VERSION] starts a check in the background, as soon as fewer than PARALLEL are running.
 check() {
-	local network=$1 name status=0; shift
-	for name in "$@"; do
-		NET=$network "$HERE/$name.sh" "$PWD" 2>&1 | sed -u "s/^/$name: /" || status=1
-	done
-	return $status
+	while [ "$(jobs -pr | wc -l)" -ge "$PARALLEL" ]; do sleep 0.5; done
+	network=$((network + 1))
+	NET=127.0.$network RELEASE=${2:+${COMMIT[$2]}} run_check "$@" &
 }
-check 127.0.33 state-kept &
-state=$!
-check 127.0.35 cluster-kept cells-kept &
-cluster=$!
-RELEASE=${COMMIT[0.5]} check 127.0.36 stores-kept behaviour-kept &
-stores=$!
-check 127.0.38 backup-kept calls-kept &
-backup=$!
-{ RELEASE=${COMMIT[0.3]} check 127.0.37 behaviour-kept && RELEASE=${COMMIT[0.4]} check 127.0.37 behaviour-kept; } &
-behaviour=$!
-RELEASE=${COMMIT[0.6]} check 127.0.39 forks-kept behaviour-kept &
-forks=$!
-RELEASE=${COMMIT[0.7]} check 127.0.40 way-back behaviour-kept &
-back=$!
-check 127.0.34 usage-upgrade mixed api-kept old-data-opens || FAILED=1
-for pid in $state $cluster $stores $backup $behaviour $forks $back; do wait "$pid" || FAILED=1; done
-exit $FAILED
+
+run_check() {
+	local log; log=$(mktemp)
+	"$HERE/$1.sh" "$PWD" 2>&1 | sed -u "s/^/$*: /" | tee "$log" || { echo "FAIL: $*"; sed '/: ok: /d' "$log" | tail -15; } >> "$failures"
+	rm "$log"
+}
+
+# The longest checks start first.
+check cluster-kept
+check stores-kept
+check way-back
+check backup-kept
+check state-kept
+check forks-kept
+for version in 0.3 0.4 0.5 0.6 0.7; do check behaviour-kept $version; done
+for name in api-kept old-data-opens calls-kept mixed cells-kept usage-upgrade; do check $name; done
+wait
+
+cat "$failures"
+[ ! -s "$failures" ]

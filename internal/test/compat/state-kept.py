@@ -137,7 +137,7 @@ class Node:
 
     def start(self, program, *flags):
         with open(self.dir / "log", "ab") as log:  # use a new process group, which the upgraded process inherits
-            self.process = subprocess.Popen([program, "node", "run", *flags], cwd=self.dir, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+            self.process = subprocess.Popen([program, "node", "run", *flags], cwd=self.dir, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         self.program, self.pid = program, self.process.pid
 
         def status():
