@@ -154,6 +154,10 @@ func (s *Service) dumpPart(ctx context.Context, function string, next map[string
 	if _, err := s.groups.AwaitStorage(ctx); err != nil {
 		return nil, err
 	}
+	if err := s.groups.EnsureOpen(group.KeyNamed(function)); err != nil {
+		return nil, err
+	}
+
 	g := s.groups.ReplicaOf(s.cfg.View(), function)
 	if g == nil {
 		return s.dumpUnconverted(function, next)

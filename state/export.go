@@ -67,6 +67,10 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 // exportFromCopies exports a store from the function's replica, or else from the first intact set-aside copy that has it.
 // If id names a set-aside copy, only that one is searched.
 func (s *Service) exportFromCopies(st *group.Storage, function, id string, w io.Writer) (bool, error) {
+	if err := st.Replicas.EnsureOpen(function); err != nil {
+		return false, err
+	}
+
 	label, aside, _ := strings.Cut(id, asideIDSeparator)
 	if g := st.Replicas.Group(function); g != nil && aside == "" {
 		ctx, cancel := context.WithTimeout(context.Background(), exportBarrierWait)

@@ -77,7 +77,11 @@ func (s *Service) KeptOfAllKinds(function string) (list []Kept, err error) {
 
 // listDatabaseBuckets lists the stores in this node's replicas, read replicas and intact set-aside copies.
 func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list []Kept, err error) {
-	for _, g := range st.Replicas.Groups() {
+	if err := st.Replicas.EnsureAllOpen(func(name string) bool { return selects(function, name) }); err != nil {
+		return nil, err
+	}
+
+	for _, g := range st.Replicas.Running() {
 		if !selects(function, g.Name()) {
 			continue
 		}

@@ -116,6 +116,9 @@ func (s *Service) checkRestorable(function string) error {
 	if rule, ok := key.MayStore(v, s.cfg.Self); !ok {
 		return fmt.Errorf("%s may not store the state of %s (%s)", s.cfg.Self.ID, function, rule)
 	}
+	if err := s.groups.EnsureOpen(key); err != nil {
+		return err
+	}
 
 	var hasState bool
 	if key.LatestHome(v) != nil {

@@ -31,7 +31,7 @@ const (
 // closeUnusedGroups starts step 1 for the groups that have been unused for closeDelay.
 func (r *reconciler) closeUnusedGroups(v *perigee.View, st *Storage, now time.Time) {
 	unusedSince, started := map[*replica.Group]time.Time{}, 0
-	for _, g := range st.Replicas.Groups() {
+	for _, g := range st.Replicas.Running() {
 		if !r.mayClose(v, g) {
 			continue
 		}

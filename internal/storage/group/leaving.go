@@ -40,7 +40,7 @@ func (key Key) wasAllowed(v *perigee.View, node perigee.NodeClaims) bool {
 func (s *Service) HasExcludedReplica(v *perigee.View, function string) bool {
 	excluded := func(key Key) bool {
 		_, allowed := key.MayStore(v, s.cfg.Self)
-		return !allowed && s.CellReplica(v, key) != nil
+		return !allowed && (s.EnsureOpen(key) != nil || s.CellReplica(v, key) != nil)
 	}
 	return excluded(Main(function)) || slices.ContainsFunc(registryOf(v, function).All(), func(c perigee.Cell) bool { return excluded(Key{function, c.Number}) })
 }

@@ -12,6 +12,9 @@ import (
 func (s *Service) Led() map[string]uint64 {
 	v, led := s.cfg.View(), map[string]uint64{}
 	for function := range v.Desired.Homes {
+		if s.IsUnopened(Main(function)) {
+			continue
+		}
 		if id, ok := s.ledGroup(v, Main(function)); ok && !s.isOnHold(v, Main(function)) {
 			led[function] = id
 		}
@@ -23,6 +26,9 @@ func (s *Service) Led() map[string]uint64 {
 func (s *Service) LedCells() map[Key]uint64 {
 	v, led := s.cfg.View(), map[Key]uint64{}
 	for _, key := range Keys(v) {
+		if s.IsUnopened(key) {
+			continue
+		}
 		if id, ok := s.ledGroup(v, key); ok {
 			led[key] = id
 		}

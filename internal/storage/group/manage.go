@@ -99,6 +99,9 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	if err != nil {
 		return err
 	}
+	if err := s.EnsureOpen(key); err != nil {
+		return err
+	}
 
 	// g is also nil if a newer group has superseded this node's replica.
 	g := s.CellReplica(s.cfg.View(), key)

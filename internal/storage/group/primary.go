@@ -61,6 +61,9 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 		return nil, err
 	}
 
+	if err := s.EnsureOpen(key); err != nil {
+		return nil, RetryLater("%v", err) // another member may take over
+	}
 	g := s.CellReplica(v, key)
 	if g == nil {
 		return s.serveWithoutReplica(v, c)

@@ -79,6 +79,10 @@ func (s *Service) Report(function string) Report {
 		r.Warnings = []string{fmt.Sprintf("%s cannot open its state directory: %v", self, err)}
 		return r
 	}
+	if st != nil { // describeReplica reports the failures
+		_ = st.Replicas.EnsureAllOpen(func(name string) bool { return KeyNamed(name).isSelectedBy(function) })
+	}
+
 	if warning := s.legacy.Warning(""); warning != "" {
 		r.Warnings = []string{warning}
 	}
@@ -118,6 +122,10 @@ func (s *Service) claimWarnings(v *perigee.View, function string) (warnings []st
 
 // describeReplica describes one function. opened is false while another process has the state directory.
 func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r LocalReplica) {
+	if err := s.EnsureOpen(key); err != nil {
+		return LocalReplica{Warning: err.Error()}
+	}
+
 	// h is the cluster's record of the primary, or nil if there is no state. g is the local replica, or nil if that is
 	// missing or superseded. Legacy state is in an earlier release's embedded NATS, and has to be converted.
 	self, h, g := s.cfg.Self.ID, key.LatestHome(v), s.CellReplica(v, key)
@@ -229,7 +237,7 @@ func (s *Service) LostHere(key Key) bool {
 		return false
 	}
 
-	if _, err := s.OpenExisting(); err != nil {
+	if _, err := s.OpenExisting(); err != nil || s.EnsureOpen(key) != nil {
 		return false
 	}
 	g := s.CellReplica(v, key)

@@ -161,7 +161,7 @@ func (s *Service) MayLeadCell(v *perigee.View, key Key) bool {
 	if h == nil {
 		return false
 	}
-	isMember := h.Node == self.ID || h.Standby == self.ID || s.CellReplica(v, key) != nil
+	isMember := h.Node == self.ID || h.Standby == self.ID || s.IsUnopened(key) || s.CellReplica(v, key) != nil
 	if !isMember {
 		return false
 	}

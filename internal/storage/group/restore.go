@@ -153,6 +153,10 @@ func (s *Service) serveFence(r *http.Request, _ perigee.NodeClaims) (*http.Respo
 }
 
 func (s *Service) checkFenceHere(key Key, id perigee.RevisionID) error {
+	if err := s.EnsureOpen(key); err != nil {
+		return err
+	}
+
 	v := s.cfg.View()
 	if g := s.CellReplica(v, key); g != nil && (s.OnHold(v, g) || isFenced(v.Desired.Functions[key.Function], g.Status().Settings.Restore, id)) {
 		return errFenced(key.Function, id)

@@ -141,7 +141,7 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 		r.closeUnusedGroups(v, st, now)
 	}
 
-	for _, g := range st.Replicas.Groups() {
+	for _, g := range st.Replicas.Running() {
 		groupChanged := fullCheck || changed[g.Name()]
 		if groupChanged || ticked {
 			r.checkGroup(v, g, now, groupChanged)
@@ -359,7 +359,7 @@ func (r *reconciler) findMissingReplicas(v *perigee.View, st *Storage, now time.
 		if h == nil || h.Node != r.cfg.Self.ID {
 			continue
 		}
-		if st != nil && st.Replicas.Group(key.String()) != nil {
+		if st != nil && (st.Replicas.IsUnopened(key.String()) || st.Replicas.Group(key.String()) != nil) {
 			continue
 		}
 

@@ -165,7 +165,22 @@ func (s *Service) Close() {
 	st.lock.Close()
 }
 
-// CellReplica returns this node's replica of a group, or nil if there is none or it is superseded.
+// IsUnopened reports whether this node has a replica of a group that does not run yet. Periodic work skips such a group, so that
+// the groups in use start first.
+func (s *Service) IsUnopened(key Key) bool {
+	st := s.storage.Load()
+	return st != nil && st.Replicas.IsUnopened(key.String())
+}
+
+// EnsureOpen returns an error if this node has a replica of a group, but cannot open it.
+func (s *Service) EnsureOpen(key Key) error {
+	if st := s.storage.Load(); st != nil {
+		return st.Replicas.EnsureOpen(key.String())
+	}
+	return nil
+}
+
+// CellReplica returns this node's replica of a group, or nil if there is none, it is superseded, or EnsureOpen fails.
 func (s *Service) CellReplica(v *perigee.View, key Key) *replica.Group {
 	if st := s.storage.Load(); st != nil {
 		if g := st.Replicas.Group(key.String()); g != nil && key.admits(v, g.Status().Group) && !s.isSuperseded(v, key, g.Status()) {

@@ -75,7 +75,7 @@ func (s Stored) Note() (n Note) {
 
 // withUnused runs f unless a concurrent call has taken a database out of Unused.
 func (h *Host) withUnused(s Stored, f func() error) error {
-	return h.replacing(func() error {
+	return h.replacing(s.Name, func() error {
 		unused, err := h.Unused()
 		if err != nil {
 			return err

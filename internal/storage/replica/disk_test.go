@@ -329,14 +329,14 @@ func TestRestartLoadsEveryDatabaseButNoOlderCopyOfADamagedOne(t *testing.T) {
 		c.stop("a")
 		original := c.files("a", dirGroups)[0]
 		groups := filepath.Dir(original)
-		for i := range 2 * concurrentLoads {
+		for i := range 2 * concurrentOpens {
 			c.must(os.CopyFS(filepath.Join(groups, fmt.Sprintf("copy%d.1", i)), os.DirFS(original)))
 		}
 		c.must(os.Mkdir(filepath.Join(groups, "copy0.2"), 0o700)) // a database without its file
 
 		c.start("a")
 		h := c.host("a")
-		if n := len(h.Groups()); n != 2*concurrentLoads || h.Group("copy0") != nil {
+		if n := len(h.Groups()); n != 2*concurrentOpens || h.Group("copy0") != nil {
 			c.t.Errorf("%d replicas run, want all but copy0", n)
 		}
 		if unused, err := h.Unused(); err != nil || len(unused) != 2 {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,8 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 )
@@ -24,10 +24,6 @@ const (
 	dirDamaged = "damaged"
 	dirTemp    = "tmp"
 )
-
-// concurrentLoads is the number of databases that a starting Host opens at a time. No group serves until all are loaded, and
-// most of them wait for the disk to sync a checkpoint.
-const concurrentLoads = 16
 
 // Stored is a database directory.
 type Stored struct {
@@ -70,7 +66,7 @@ func (h *Host) Unused() ([]Stored, error) {
 	return append(aside, damaged...), cmp.Or(err, errDamaged)
 }
 
-// load starts the replicas on the disk.
+// load finds the replicas on the disk.
 func (h *Host) load() error {
 	if err := os.RemoveAll(filepath.Join(h.cfg.Dir, dirTemp)); err != nil {
 		return err
@@ -89,17 +85,17 @@ func (h *Host) load() error {
 		return err
 	}
 
-	byName := map[string][]Stored{}
+	copies := map[string][]Stored{}
 	for _, s := range stored {
-		byName[s.Name] = append(byName[s.Name], s)
+		copies[s.Name] = append(copies[s.Name], s)
 	}
+	for name := range copies {
+		h.unopened[name] = &unopened{copies: copies[name], opening: make(chan struct{}, 1)}
+	}
+	maps.DeleteFunc(h.witness.Exposed, func(name string, _ perigee.NodeID) bool { return copies[name] == nil })
 
-	var loads errgroup.Group
-	loads.SetLimit(concurrentLoads)
-	for _, copies := range byName {
-		loads.Go(func() error { return h.loadNewest(copies) })
-	}
-	return loads.Wait()
+	// A few replicas are not worth postponing. Surplus copies must be set aside before anybody calls Unused.
+	return h.EnsureAllOpen(func(name string) bool { return len(copies) <= concurrentOpens || len(copies[name]) > 1 })
 }
 
 // loadNewest starts the last of one database's copies, and disposes of the others.

@@ -215,6 +215,10 @@ func (g *Group) Compare(ctx context.Context, node perigee.NodeID) error {
 }
 
 func (h *Host) serveCompare(ctx context.Context, from perigee.NodeID, name string, body io.Reader) ([]byte, error) {
+	if err := h.EnsureOpen(name); err != nil {
+		return nil, err
+	}
+
 	request, err := io.ReadAll(io.LimitReader(body, maxHistoryBytes))
 	g := h.Group(name)
 	if err != nil || g == nil {

@@ -47,7 +47,7 @@ func (h *Host) Found(name string, group uint64, db *store.DB) error {
 
 // FoundAfter is like Found, for a group that takes the place of a known one.
 func (h *Host) FoundAfter(origin Origin, name string, group uint64, db *store.DB) error {
-	return h.replacing(func() error {
+	return h.replacing(name, func() error {
 		if old := h.Group(name); old != nil && old.group >= group {
 			return fmt.Errorf("%s already has a replica of %s", h.cfg.Self, name)
 		}
@@ -60,7 +60,10 @@ func (h *Host) FoundAfter(origin Origin, name string, group uint64, db *store.DB
 }
 
 // replacing runs f, which creates or replaces a replica.
-func (h *Host) replacing(f func() error) error {
+func (h *Host) replacing(name string, f func() error) error {
+	if err := h.EnsureOpen(name); err != nil {
+		return err
+	}
 	if !h.begin() {
 		return ErrClosed
 	}
@@ -105,7 +108,7 @@ func (h *Host) Renumber(ctx context.Context, g *Group, group, number uint64) err
 
 // promote implements Promote and Renumber. complete says that the replica is known to have every acknowledged write.
 func (h *Host) promote(name string, group, number uint64, complete bool) (lostKeys int, err error) {
-	err = h.replacing(func() error {
+	err = h.replacing(name, func() error {
 		g := h.Group(name)
 		if g == nil || !g.Status().HasData || g.group >= group {
 			return fmt.Errorf("%s has no current copy of the state of %s", h.cfg.Self, name)
@@ -220,7 +223,7 @@ func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (re
 	}
 
 	var id uint64
-	err = h.replacing(func() error {
+	err = h.replacing(name, func() error {
 		if old := h.Group(name); old != nil && old.group == r.Group {
 			// The leader learns the verdict by comparing the copies after this refusal.
 			if err := old.call(h.ctx, func() error {

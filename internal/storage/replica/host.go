@@ -5,7 +5,7 @@
 // its database. The Host owns those goroutines and the ones that talk to peers, and Close ends them all. All groups share
 // one control stream per peer, and each has its own stream for entries while it writes. A group without work stops its
 // timers and its goroutine, and relies on the Hosts' pings to notice a failed leader and to renew its lease (lease.go).
-// Such groups take turns to elect a new one (turns.go).
+// Such groups take turns to elect a new one (turns.go). After a start, the replicas in use are opened first (unopened.go).
 //
 // A replica chooses a random member ID when it is created and stores it with its log. A node that loses its files
 // therefore rejoins as a new member, and cannot vote twice in one term. A node that starts from an old copy of its files
@@ -47,7 +47,7 @@ type Config struct {
 	// Plan returns the membership that a group should have. The leader calls it from the group's goroutine, about once a
 	// second while the group is awake, and after Replan.
 	Plan func(name string, s Status) Target
-	// Changed is called from a group's goroutine when its leader, members or settings have changed. It must not block.
+	// Changed is called when a replica has been opened, or its leader, members or settings have changed. It must not block.
 	Changed func(name string)
 	// Allows reports whether a node may hold a replica. A replica with data ignores other nodes unless they are members.
 	// Optional.
@@ -109,12 +109,14 @@ type Host struct {
 	repairs repairs
 	turns   turns
 
-	lifecycle chan struct{} // has a value while a replica is created or replaced; taken before mu
+	lifecycle     chan struct{} // has a value while a replica is created or replaced; taken before mu
+	opensForPeers chan struct{} // has a value for each replica that is being opened for a message
 
-	mu     sync.Mutex // guards the fields below
-	groups map[string]*Group
-	peers  map[perigee.NodeID]*peer
-	closed bool
+	mu       sync.Mutex // guards the fields below
+	groups   map[string]*Group
+	unopened map[string]*unopened // only shrinks after Open
+	peers    map[perigee.NodeID]*peer
+	closed   bool
 }
 
 // ErrClosed means that the Host or the replica has stopped.
@@ -123,16 +125,17 @@ var ErrClosed = errors.New("the replica has stopped")
 // Open starts the replicas in a directory, which it creates if necessary.
 func Open(c Config) (*Host, error) {
 	h := &Host{
-		cfg:    c,
-		log:    cmp.Or(c.Logger, slog.Default()),
-		groups: map[string]*Group{},
-		peers:  map[perigee.NodeID]*peer{},
-		turns:  turns{holders: map[*Group]bool{}, waiting: map[*Group]bool{}},
+		cfg:      c,
+		log:      cmp.Or(c.Logger, slog.Default()),
+		groups:   map[string]*Group{},
+		unopened: map[string]*unopened{},
+		peers:    map[perigee.NodeID]*peer{},
+		turns:    turns{holders: map[*Group]bool{}, waiting: map[*Group]bool{}},
 	}
 	if c.Forking == nil {
 		h.cfg.Forking = func(string, uint64, bool, *store.Tx) {}
 	}
-	h.lifecycle = make(chan struct{}, 1)
+	h.lifecycle, h.opensForPeers = make(chan struct{}, 1), make(chan struct{}, concurrentOpens)
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	h.incarnation.Store(rand.Uint64())
 	h.leaseClock = newLeaseClock(c.clocks)
@@ -144,6 +147,7 @@ func Open(c Config) (*Host, error) {
 	}
 	h.spawn(h.watchPeers)
 	h.spawn(h.keepMarks)
+	h.spawn(h.openInBackground)
 	return h, nil
 }
 
@@ -177,15 +181,29 @@ func (h *Host) spawn(f func()) bool {
 	return true
 }
 
-// Group returns this node's replica of a database, or nil.
+// Group returns this node's replica of a database, and opens it if necessary. The result is nil if there is none, or if it
+// cannot be opened. A caller that acts on the absence of a replica must therefore call EnsureOpen first.
 func (h *Host) Group(name string) *Group {
+	if h.EnsureOpen(name) != nil {
+		return nil
+	}
+	return h.runningGroup(name)
+}
+
+func (h *Host) runningGroup(name string) *Group {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.groups[name]
 }
 
-// Groups returns all replicas on this node.
+// Groups returns all replicas on this node that can be opened.
 func (h *Host) Groups() []*Group {
+	_ = h.EnsureAllOpen(func(string) bool { return true }) // the failures are logged
+	return h.Running()
+}
+
+// Running is like Groups, but omits the unopened replicas. Config.Changed reports each of those when it starts.
+func (h *Host) Running() []*Group {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return slices.Collect(maps.Values(h.groups))
@@ -193,7 +211,7 @@ func (h *Host) Groups() []*Group {
 
 // Replan makes the groups that this node leads call Config.Plan again, even if they are asleep.
 func (h *Host) Replan() {
-	for _, g := range h.Groups() {
+	for _, g := range h.Running() {
 		if g.Status().IsLeader {
 			g.enqueue(g.replan)
 		}

@@ -96,7 +96,11 @@ func (g *Group) nodeOf(id uint64) perigee.NodeID {
 
 // deliver passes an envelope to its replica, or tells the sender that there is none.
 func (h *Host) deliver(from perigee.NodeID, e envelope) {
-	g := h.Group(e.name)
+	if h.holdIfUnopened(from, e) {
+		return
+	}
+
+	g := h.runningGroup(e.name)
 	sameGroup := g != nil && g.group == e.group
 	if sameGroup && (e.to == g.id || e.kind == kindHello) {
 		if g.status.Load().Asleep {

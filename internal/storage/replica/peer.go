@@ -134,7 +134,7 @@ func (p *peer) noteMessage(e envelope) {
 
 // requestLeases replaces the grants that have ended with the peer's epoch, without waking any group.
 func (p *peer) requestLeases() {
-	for _, g := range p.host.Groups() {
+	for _, g := range p.host.Running() {
 		if s := g.Status(); s.IsLeader && s.Member(p.node) != nil {
 			g.enqueue(g.requestLease)
 		}
@@ -142,7 +142,7 @@ func (p *peer) requestLeases() {
 }
 
 func (p *peer) notifyGroups(silent bool) {
-	for _, g := range p.host.Groups() {
+	for _, g := range p.host.Running() {
 		if g.Status().Member(p.node) != nil {
 			g.enqueue(func() { g.peerChanged(p.node, silent) })
 		}
@@ -156,7 +156,7 @@ func (h *Host) watchPeers() {
 	defer ticker.Stop()
 	for {
 		nodes := map[perigee.NodeID]bool{}
-		for _, g := range h.Groups() {
+		for _, g := range h.Running() {
 			for _, m := range g.status.Load().Members {
 				nodes[m.Node] = true
 			}

@@ -113,7 +113,7 @@ func (h *Host) EndLeases(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, promiseTime+pingInterval) // a replica's disk may have stalled
 	defer cancel()
 	var all sync.WaitGroup
-	for _, g := range h.Groups() {
+	for _, g := range h.Running() {
 		all.Go(func() {
 			for errors.Is(g.call(ctx, g.endLease), errBound) && backoff.Sleep(ctx, promisePollInterval) {
 			}

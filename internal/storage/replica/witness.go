@@ -41,6 +41,8 @@ type marks struct {
 	// Abstaining lists the member IDs of the replicas that have not caught up since.
 	Abstaining []uint64                `json:"abstaining,omitempty"`
 	Peers      map[perigee.NodeID]mark `json:"peers,omitempty"`
+	// Exposed names the replicas that must abstain but are unopened, so that their member IDs are unknown. The value is the witness.
+	Exposed map[string]perigee.NodeID `json:"exposed,omitempty"`
 }
 
 func (m *marks) knows(other mark) bool {
@@ -113,15 +115,18 @@ func (h *Host) saveMarks() error {
 		return nil
 	}
 	w.Runs[len(w.Runs)-1].Count++
-	own, forgotten := w.Runs[len(w.Runs)-1], w.Forgotten
-	data, _ := json.Marshal(w.marks) // only numbers and names
+	own, saved := w.Runs[len(w.Runs)-1], w.marks
+	if len(w.Exposed) > 0 { // earlier releases ignore that field, so they must be able to detect the loss again
+		own, saved.Forgotten = mark{}, nil
+	}
+	data, _ := json.Marshal(saved) // only numbers and names
 	w.mu.Unlock()
 	if err := atomicfile.WriteSync(filepath.Join(h.cfg.Dir, marksFile), data); err != nil {
 		return err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if slices.Equal(forgotten, w.Forgotten) {
+	if slices.Equal(saved.Forgotten, w.Forgotten) {
 		w.announced = own
 	}
 	return nil
@@ -153,15 +158,7 @@ func (h *Host) noteMarks(from perigee.NodeID, payload []byte) {
 	defer w.mu.Unlock()
 	if !w.knows(own) {
 		w.Forgotten, w.announced = appendBounded(w.Forgotten, own.Run, maxRuns), mark{}
-		var abstaining []uint64
-		for _, g := range h.Groups() {
-			g.abstain(from)
-			if g.abstention.active.Load() {
-				abstaining = append(abstaining, g.id)
-			}
-		}
-		w.Abstaining = abstaining
-		w.saveSoon()
+		h.expose(from)
 	}
 	if len(w.checked) == 0 || (theirs.Run != 0 && theirs.Run != w.Peers[from].Run) {
 		w.saveSoon()
@@ -169,6 +166,47 @@ func (h *Host) noteMarks(from perigee.NodeID, payload []byte) {
 	w.checked[from] = true
 	if theirs.Run != 0 {
 		w.Peers[from] = theirs
+	}
+}
+
+// expose makes all replicas abstain, the unopened ones as soon as they start. It requires the witness's lock.
+func (h *Host) expose(by perigee.NodeID) {
+	w := &h.witness
+	w.Exposed = map[string]perigee.NodeID{}
+	for _, name := range h.unopenedNames() {
+		w.Exposed[name] = by
+	}
+	if len(w.Exposed) == 0 { // otherwise an ID may belong to an unopened replica
+		w.Abstaining = nil
+	}
+
+	for _, g := range h.Running() {
+		w.beginAbstention(g, by)
+	}
+	w.saveSoon()
+}
+
+// applyExposure is called with mu when a replica has been opened. g is nil if it was damaged.
+func (w *witness) applyExposure(name string, g *Group) {
+	by, isExposed := w.Exposed[name]
+	if !isExposed {
+		return
+	}
+
+	if g != nil {
+		w.beginAbstention(g, by)
+	}
+	delete(w.Exposed, name)
+	if len(w.Exposed) == 0 {
+		w.saveSoon()
+	}
+}
+
+// beginAbstention requires mu.
+func (w *witness) beginAbstention(g *Group, by perigee.NodeID) {
+	g.abstain(by)
+	if g.abstention.active.Load() && !slices.Contains(w.Abstaining, g.id) {
+		w.Abstaining = append(w.Abstaining, g.id)
 	}
 }
 

@@ -12,9 +12,9 @@ import (
 )
 
 // summaries yields the readable replicas that a filter selects. The others report their own faults.
-func (s *Service) summaries(selects func(replica.Status) bool) iter.Seq2[*replica.Group, *replica.Summary] {
+func summaries(replicas []*replica.Group, selects func(replica.Status) bool) iter.Seq2[*replica.Group, *replica.Summary] {
 	return func(yield func(*replica.Group, *replica.Summary) bool) {
-		for _, g := range s.replicas() {
+		for _, g := range replicas {
 			if !selects(g.Status()) {
 				continue
 			}
@@ -30,7 +30,7 @@ func mayHaveTrims(s replica.Status) bool { return s.Settings.Uses&store.Undo != 
 // Sizes returns the bytes of each function's data and history on this node, by their descriptions.
 func (s *Service) Sizes() map[string]int64 {
 	sizes := map[string]int64{}
-	for g, summary := range s.summaries(func(s replica.Status) bool { return s.HasData }) {
+	for g, summary := range summaries(s.replicas(), func(s replica.Status) bool { return s.HasData }) {
 		var history int64
 		for _, size := range historySizes(summary) {
 			history += size
@@ -44,7 +44,8 @@ func (s *Service) Sizes() map[string]int64 {
 
 // Losses says how far back a restore reaches, for each store led here that has recently lost history to a short disk.
 func (s *Service) Losses(now time.Time) (losses []string) {
-	for g, summary := range s.summaries(func(s replica.Status) bool { return s.IsLeader && mayHaveTrims(s) }) {
+	running := s.replicasOf(slices.DeleteFunc(group.Keys(s.View()), s.Groups.IsUnopened))
+	for g, summary := range summaries(running, func(s replica.Status) bool { return s.IsLeader && mayHaveTrims(s) }) {
 		sizes := historySizes(summary)
 		for name, t := range summary.Trims.ShortDisk {
 			if _, exists := sizes[name]; exists && now.Sub(t.At) < store.TrimMemory {
@@ -60,7 +61,7 @@ func (s *Service) Losses(now time.Time) (losses []string) {
 
 // RecentlyTrimmed returns the groups on this node whose members or backups may have yet to read a store.OpTrimHistory.
 func (s *Service) RecentlyTrimmed(now time.Time) (names []string) {
-	for g, summary := range s.summaries(mayHaveTrims) {
+	for g, summary := range summaries(s.replicas(), mayHaveTrims) {
 		if now.Sub(summary.Trims.Last) < store.TrimMemory {
 			names = append(names, g.Name())
 		}

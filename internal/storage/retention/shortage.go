@@ -38,9 +38,11 @@ type Service struct {
 }
 
 // replicas returns this node's current replicas.
-func (s *Service) replicas() (list []*replica.Group) {
+func (s *Service) replicas() []*replica.Group { return s.replicasOf(group.Keys(s.View())) }
+
+func (s *Service) replicasOf(keys []group.Key) (list []*replica.Group) {
 	v := s.View()
-	for _, key := range group.Keys(v) {
+	for _, key := range keys {
 		if g := s.Groups.CellReplica(v, key); g != nil {
 			list = append(list, g)
 		}
