@@ -100,6 +100,9 @@ type Config struct {
 	WarmUp func(*perigee.Function)
 	// Wake is like WarmUp, for a container that has stopped on any node.
 	Wake func(perigee.NodeID, perigee.RevisionID)
+	// ExpectsReplica is called for a request that no node can take in a View. It reports whether the request should wait,
+	// because the function's replicas are still starting. It must not block, and may be nil.
+	ExpectsReplica func(view *perigee.View, function string) bool
 	// Peer returns the authenticated node that forwarded a request. Forwarded requests that claim a different entry
 	// node are rejected. If Peer is nil, the claim is trusted.
 	Peer func(*http.Request) (perigee.NodeClaims, bool)

@@ -74,9 +74,12 @@ func (v *requestState) awaitUnreachable(ctx context.Context, s *candidateSearch)
 }
 
 // candidateMayReturn reports whether a node that the request needs is worth waiting for. That includes a node that has only
-// just been declared dead.
+// just been declared dead, or is still starting.
 func (v *requestState) candidateMayReturn(s *candidateSearch) bool {
 	if s.metOutage {
+		return true
+	}
+	if expects := v.proxy.cfg.ExpectsReplica; expects != nil && expects(v.view, v.fn.Name) {
 		return true
 	}
 

@@ -110,3 +110,21 @@ func TestGatewayRetriesReplicaThatLearnsOfPlacementChangeLater(t *testing.T) {
 		})
 	}
 }
+
+func TestRequestWaitsForAReplicaThatIsStillStarting(t *testing.T) {
+	for loading, want := range map[time.Duration]int{3 * time.Second: http.StatusOK, time.Hour: http.StatusServiceUnavailable} {
+		synctest.Test(t, func(t *testing.T) {
+			w := near("", ":absent")
+			w.change(func(m *perigee.Manifest) { m.Placement = perigee.Policy{Pin: []string{"fra"}} })
+			defer time.AfterFunc(loading, func() {
+				w.changeNode("fra-1", func(p *perigee.Peer) { p.Revisions = map[perigee.RevisionID]perigee.Warmth{testRev: perigee.Warm} })
+			}).Stop()
+
+			p := newProxy(t, w, "wdc-1", failing(nil), newHops().on("fra-1", answers("from fra ")), func(c *Config) {
+				c.ExpectsReplica = func(_ *perigee.View, function string) bool { return function == "hello" }
+			})
+			rec, _ := send(p, request("GET", "/", nil))
+			equal(t, "status", rec.Code, want)
+		})
+	}
+}

@@ -1,13 +1,10 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
@@ -15,7 +12,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -25,8 +21,6 @@ const (
 	// startupSyncTimeout is how long a restarted node waits to compare its cluster metadata with a peer. After that it serves
 	// from its own copy, because all peers may be down.
 	startupSyncTimeout = 5 * time.Second
-	// routeSettleTime is how long routing may lag behind the View on a busy machine.
-	routeSettleTime = time.Second
 )
 
 // healthHandler serves the monitoring endpoints on the admin listener:
@@ -134,39 +128,6 @@ func (n *Node) checkReady() error {
 	}
 	n.readiness.startupComplete = true
 	return nil
-}
-
-// awaitRoutes delays the gateway of a restarted node until it knows where the functions run. Meanwhile, connections wait in
-// the listeners' queues. The wait is limited, because the other nodes may be down.
-func (n *Node) awaitRoutes(ctx, failed context.Context) {
-	if n.cfg.Predecessor != nil { // awaitTakeover has waited
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, startupSyncTimeout)
-	defer cancel()
-	defer context.AfterFunc(failed, cancel)()
-	discovering := time.Now() // the last time at which further replicas could be expected
-	for ctx.Err() == nil && time.Since(discovering) < routeSettleTime && !n.canRouteAll(n.View()) {
-		if !n.gossip.Found() || n.checkReady() != nil {
-			discovering = time.Now()
-		}
-		backoff.Sleep(ctx, 20*time.Millisecond)
-	}
-}
-
-// canRouteAll reports whether each function has a replica that takes requests.
-func (n *Node) canRouteAll(v *perigee.View) bool {
-	peers := slices.Collect(maps.Values(v.Observed.Nodes))
-	for _, fn := range v.Desired.Functions {
-		serves := func(p *perigee.Peer) bool {
-			there := n.rollouts.On(v, fn, p.ID)
-			return there != nil && p.Routable() && p.Revisions[there.Live.ID] >= perigee.Held
-		}
-		if !slices.ContainsFunc(peers, serves) {
-			return false
-		}
-	}
-	return true
 }
 
 // finishStartup marks startup as complete, even if some functions are not loaded.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -119,13 +120,14 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 
 	// The outer components bring in requests and triggers, so they stop first.
-	n.awaitRoutes(ctx, failed) // a restarted node first learns where the functions run
+	startGateway := sync.OnceValue(func() runningComponent { return start("edgeproxy", n.proxy.Run) })
+	n.awaitRoutes(ctx, failed, func() { startGateway() }) // a restarted node first learns where the functions run
 	outer := []runningComponent{
 		start("object placement", n.objects.FollowUsers),
 		start("cron", n.cron.Run),
 		start("queue", n.queue.Run),
 		start("events", n.events.Run),
-		start("edgeproxy", n.proxy.Run),
+		startGateway(),
 		traffic,
 		geo,
 	}

@@ -287,6 +287,7 @@ func (n *Node) handlePeerRoutes(mux *http.ServeMux, server *join.Server) {
 	mux.HandleFunc("POST /secrets/{function}/{name}/{version}", n.secrets.Serve)
 	mux.HandleFunc("POST /passwords/{function}/{name}/{version}", n.secrets.ServePasswordDigest)
 	mux.Handle("POST /containers/wake/{revision}", control.MembersOnly(n.replicator.ServeWake))
+	mux.Handle("POST /hasten-load/{function}", control.MembersOnly(n.replicator.ServeHasten))
 	mux.Handle("POST /containers/start", control.MembersOnly(n.deployer.ServeContainerStart))
 	mux.Handle("POST /reach", server.ReachHandler())
 	mux.Handle("POST /web/sign", n.webCertSigner.Handler())
@@ -403,6 +404,7 @@ func (n *Node) initGateway() error {
 		CallFree:           n.routeProfiles.CallFree, // the request calls no function that restricts its placement
 		Vote:               n.state.Groups().Vote,    // sent with a hop, to spare the primary a round trip to a majority
 		Wake:               n.replicator.Wake,        // starts a stopped container on any node
+		ExpectsReplica:     n.expectsReplica,
 		Hops:               meshForwarder{n.meshLink},
 		LoadOf:             peerlink.LoadOf,
 		RelayOf:            n.relayRegion,

@@ -91,8 +91,8 @@ func (r *Replicator) pinContainers(serving map[*perigee.Function]placement.Plan)
 }
 
 type wakeCall struct {
-	node     perigee.NodeID
-	revision perigee.RevisionID
+	node perigee.NodeID
+	path string
 }
 
 // Wake implements edgeproxy.Config.Wake.
@@ -101,7 +101,12 @@ func (r *Replicator) Wake(node perigee.NodeID, id perigee.RevisionID) {
 		r.containers.Wake(id)
 		return
 	}
-	call := wakeCall{node, id}
+	r.remind(node, "/containers/wake/"+string(id))
+}
+
+// remind posts to a peer's route in the background, at most once per wakeInterval.
+func (r *Replicator) remind(node perigee.NodeID, path string) {
+	call := wakeCall{node, path}
 	_, recent := r.wakeCalls.LoadOrStore(call, true)
 	if recent || !r.tryAddBackgroundTask() {
 		return
@@ -111,8 +116,8 @@ func (r *Replicator) Wake(node perigee.NodeID, id perigee.RevisionID) {
 		defer r.wakeCalls.Delete(call)
 		ctx, cancel := context.WithTimeout(r.lifetimeCtx, wakeInterval)
 		defer cancel()
-		if _, err := control.Post(ctx, r.controlTransport(node), "/containers/wake/"+string(id), nil); err != nil {
-			r.log.Debug("failed to ask a peer to start a container", "peer", node, "revision", id, "err", err)
+		if _, err := control.Post(ctx, r.controlTransport(node), path, nil); err != nil {
+			r.log.Debug("failed to ask a peer to start a function", "peer", node, "path", path, "err", err)
 		}
 		backoff.Sleep(ctx, wakeInterval)
 	}()

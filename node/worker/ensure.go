@@ -187,7 +187,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	// Fetching layers can take minutes, during which other functions must be able to load, so it takes no slot.
 	err := r.fetchLayers(ctx, rev, from)
 	if err == nil {
-		err = queue.acquire(ctx, priority)
+		err = queue.acquire(ctx, rev.Manifest.Name, priority)
 	}
 	if err == nil {
 		defer queue.release()

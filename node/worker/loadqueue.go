@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	goruntime "runtime"
 	"slices"
 	"sync"
@@ -28,6 +29,7 @@ type loadQueue struct {
 }
 
 type queuedLoad struct {
+	function string
 	priority float64
 	start    chan struct{} // closed when the load may start
 }
@@ -37,8 +39,8 @@ func newLoadQueue(minLoads int) *loadQueue {
 }
 
 // acquire waits until a load may start. Unless it returns an error, the caller must call release.
-func (q *loadQueue) acquire(ctx context.Context, priority float64) error {
-	load := &queuedLoad{priority, make(chan struct{})}
+func (q *loadQueue) acquire(ctx context.Context, function string, priority float64) error {
+	load := &queuedLoad{function, priority, make(chan struct{})}
 	q.mu.Lock()
 	at, _ := slices.BinarySearchFunc(q.waiting, priority, func(l *queuedLoad, p float64) int { return cmp.Or(cmp.Compare(p, l.priority), -1) })
 	q.waiting = slices.Insert(q.waiting, at, load)
@@ -56,6 +58,18 @@ func (q *loadQueue) acquire(ctx context.Context, priority float64) error {
 		return context.Cause(ctx)
 	}
 	return nil
+}
+
+// moveToFront puts a function's waiting loads ahead of all that have not been moved.
+func (q *loadQueue) moveToFront(function string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, load := range q.waiting {
+		if load.function == function {
+			load.priority = math.Inf(1)
+		}
+	}
+	slices.SortStableFunc(q.waiting, func(a, b *queuedLoad) int { return cmp.Compare(b.priority, a.priority) })
 }
 
 func (q *loadQueue) release() {

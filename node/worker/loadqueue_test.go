@@ -27,7 +27,7 @@ func TestLoadQueueStartsHighestPriorityFirstAndEqualOnesInOrder(t *testing.T) {
 				ctx = impatient
 			}
 			go func() {
-				if q.acquire(ctx, priority) == nil {
+				if q.acquire(ctx, "f", priority) == nil {
 					started <- i
 					q.release()
 				}
@@ -48,26 +48,34 @@ func TestBusiestFunctionLoadsFirstAfterRestart(t *testing.T) {
 	s := newSingle(t)
 	table, now := testTable(t), time.Now()
 	revisions := map[string]*perigee.Revision{}
-	for name, requests := range map[string]uint64{"quiet": 1, "busy": 1000, "medium": 50} {
+	for name, requests := range map[string]uint64{"quiet": 1, "busy": 1000, "medium": 50, "awaited": 0} {
 		revisions[name] = s.deploy(s.pack(name, guest("1"), perigee.Policy{}))
 		table.Add(usage.Key{Function: name, Revision: revisions[name].ID}, &usage.Counts{Requests: requests}, now)
 	}
 	s.close()
 	s.open()
-	q := &loadQueue{}
-	s.rep.usage, s.rep.backgroundLoads = table, q
+	q := s.rep.backgroundLoads
+	s.rep.usage, q.free = table, 0
 	s.rep.reconcile(now, true)
-	poll.NoError(t, time.Minute, "three loads are queued", func() error {
+	poll.NoError(t, time.Minute, "four loads are queued", func() error {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		if len(q.waiting) < 3 {
+		if len(q.waiting) < 4 {
 			return errors.New("not yet")
 		}
 		return nil
 	})
+	view := s.rep.gossip.View()
+	if !s.rep.Hasten(view, view.Desired.Functions["awaited"]) {
+		t.Error("a request would not wait for a queued load")
+	}
+
 	q.release()
 	s.rep.goroutines.Wait()
 	loadedAt := func(name string) int64 { return s.rep.lookup(revisions[name].ID).lastRequestUnixNanos.Load() }
+	if loadedAt("awaited") >= loadedAt("busy") {
+		t.Error("the function with a waiting request was not loaded first")
+	}
 	if loadedAt("busy") >= loadedAt("medium") || loadedAt("medium") >= loadedAt("quiet") {
 		t.Errorf("loaded busy at %d, medium at %d and quiet at %d", loadedAt("busy"), loadedAt("medium"), loadedAt("quiet"))
 	}

@@ -1,0 +1,79 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+)
+
+// routeSettleTime is how long routing may lag behind the View on a busy machine.
+const routeSettleTime = time.Second
+
+// awaitRoutes waits until a restarted node knows where all functions run. The wait is limited, because the other nodes may be
+// down.
+//
+// Connections wait in the listeners' queues only until the node has found its peers. It then calls startGateway, perhaps
+// repeatedly, and each request waits for its own function; see expectsReplica.
+func (n *Node) awaitRoutes(ctx, failed context.Context, startGateway func()) {
+	if n.cfg.Predecessor != nil { // awaitTakeover has waited
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, startupSyncTimeout)
+	defer cancel()
+	defer context.AfterFunc(failed, cancel)()
+
+	n.learningRoutes.Store(true)
+	defer n.learningRoutes.Store(false)
+
+	began := time.Now()
+	discovering := began // the last time at which further replicas could be expected
+	for ctx.Err() == nil && time.Since(discovering) < routeSettleTime && !n.canRouteAll(n.View()) {
+		if !n.gossip.Found() || n.checkReady() != nil {
+			discovering = time.Now()
+		}
+		if n.knowsCluster(time.Since(began)) {
+			startGateway()
+		}
+		backoff.Sleep(ctx, 20*time.Millisecond)
+	}
+}
+
+// knowsCluster reports whether a starting node has current metadata, and has found the peers that are up.
+func (n *Node) knowsCluster(waited time.Duration) bool {
+	v := n.View()
+	othersSeemDown := len(v.Observed.Nodes) > 1 && waited > routeSettleTime
+	return metadataInSync(v) && (n.gossip.Found() || othersSeemDown)
+}
+
+// expectsReplica implements edgeproxy.Config.ExpectsReplica, and has the function loaded ahead of the idle ones.
+func (n *Node) expectsReplica(v *perigee.View, function string) bool {
+	fn := v.Desired.Functions[function]
+	if fn == nil || n.canRoute(v, fn) {
+		return false
+	}
+
+	loadsHere := n.replicator.Hasten(v, fn)
+	return loadsHere || n.learningRoutes.Load() || n.canRoute(n.View(), fn)
+}
+
+func (n *Node) canRouteAll(v *perigee.View) bool {
+	for _, fn := range v.Desired.Functions {
+		if !n.canRoute(v, fn) {
+			return false
+		}
+	}
+	return true
+}
+
+// canRoute reports whether a function has a replica that takes requests.
+func (n *Node) canRoute(v *perigee.View, fn *perigee.Function) bool {
+	for _, p := range v.Observed.Nodes {
+		there := n.rollouts.On(v, fn, p.ID)
+		if there != nil && p.Routable() && p.Revisions[there.Live.ID] >= perigee.Held {
+			return true
+		}
+	}
+	return false
+}
