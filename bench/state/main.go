@@ -5,7 +5,8 @@
 // Its argument names the part to run. SEED repeats a run. SCALE multiplies the number of faults, keys, functions and
 // messages, so SCALE=0.1 gives a quick run. HOST_IP is the loopback address for all servers. With PAUSE=1, a part with
 // a long preparation waits for Enter before it measures, so that the machine needs to be idle only from then on.
-// BINARY replaces bin/perigee, and BASELINE names the binary with which some parts compare it.
+// BINARY replaces bin/perigee, and BASELINE names the binary with which some parts compare it. KEEP names a directory in
+// which the parts previews and restart keep their clusters, so that later runs only repeat the restarts.
 package main
 
 import (

@@ -22,9 +22,6 @@ const (
 	heapSampleBytes = 16 << 10
 	// previewRetention covers the time for which a node keeps a removed preview's code and connections.
 	previewRetention = 20 * time.Second
-	// maxMarkerKiB is the allowance for the two records that mark a preview and its group as removed. A profile cannot tell
-	// them from leaked records, so the excess counts.
-	maxMarkerKiB = 4
 )
 
 // These packages and files hold history and bills.
@@ -54,10 +51,19 @@ func (b *bench) measureRemovedPreviews(ctx context.Context, dir string) error {
 		if err := c.cyclePreviews(ctx, "later", previews); err != nil {
 			return err
 		}
-		printGrowth("state_preview_heap", heap, heapByPackage(), historyPackages, recordPackages, previews*len(c.Members()))
-		printGrowth("state_preview_disk", disk, c.diskByFile(), historyFiles, recordFiles, previews*len(c.Members()))
+		heapAfter, diskAfter := heapByPackage(), c.diskByFile()
 
-		runtime.MemProfileRate = 0
+		if err := c.kill(); err != nil {
+			return err
+		}
+		markerHeap, markerDisk, err := c.measureMarkers(previews)
+		if err != nil {
+			return err
+		}
+
+		replicas := previews * len(c.Members())
+		printGrowth("state_preview_heap", heap, heapAfter, historyPackages, recordPackages, markerHeap, replicas)
+		printGrowth("state_preview_disk", disk, diskAfter, historyFiles, recordFiles, markerDisk, replicas)
 		return nil
 	})
 }
@@ -94,9 +100,7 @@ func (c *agingCluster) cyclePreviews(ctx context.Context, branch string, count i
 
 // heapByPackage estimates the live bytes that each package has allocated.
 func heapByPackage() map[string]float64 {
-	for range 3 { // pools and the profile lag by two collections
-		runtime.GC()
-	}
+	collectGarbage()
 
 	var records []runtime.MemProfileRecord
 	n, complete := 0, false
@@ -149,7 +153,7 @@ func (c *agingCluster) diskByFile() map[string]float64 {
 }
 
 // printGrowth prints the KiB that each of count replicas has left, without and with its history and markers.
-func printGrowth(name string, before, after map[string]float64, history, records []string, count int) {
+func printGrowth(name string, before, after map[string]float64, history, records []string, markerKiB float64, count int) {
 	for part, bytes := range before {
 		after[part] -= bytes
 	}
@@ -169,6 +173,7 @@ func printGrowth(name string, before, after map[string]float64, history, records
 		}
 	}
 
-	printFigure(name+"_kib", own-min(inRecords, maxMarkerKiB))
+	printFigure(name+"_kib", own-min(inRecords, markerKiB))
+	printFigure(name+"_markers_kib", markerKiB)
 	printFigure(name+"_with_history_kib", all)
 }
