@@ -22,6 +22,9 @@ func (key Key) Home(v *perigee.View) (*perigee.Home, error) {
 	if len(claims) == 0 && key.AwaitsRestore(v) {
 		return nil, fmt.Errorf("the state of %s has not been restored from a backup yet: `perigee status` shows the next step", key)
 	}
+	if len(claims) == 0 && key.IsGone(v) {
+		return nil, fmt.Errorf("the state of %s was deleted after the function was removed: it starts empty once a new deploy has finished", key)
+	}
 	if len(claims) == 0 {
 		return nil, fmt.Errorf("the state of %s has no primary node yet: it gets one when its first deploy finishes, so this is harmless in the test request of that deploy", key)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
@@ -123,7 +124,7 @@ func (s *Service) scrubPeriodically(ctx context.Context) {
 			go func() { verified <- g.Verify() }() // it only reads, so shutdown need not wait for it
 			select {
 			case err := <-verified:
-				if err != nil {
+				if err != nil && !errors.Is(err, store.ErrClosed) { // a replica may be deleted or moved meanwhile
 					s.log.Warn("verification of state failed", "function", g.Name(), "err", err)
 				}
 			case <-ctx.Done():
