@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/store"
@@ -79,6 +80,8 @@ func TestNameOfDeletedGroupStartsEmptyAndKeepsNewData(t *testing.T) {
 	inSettledWorld(t, func(t *testing.T, w *world) {
 		w.endPreview()
 		w.awaitDeletion()
+		_, err := w.node("fra-1").increment(cell0, store.NewRequestID(time.Now()))
+		w.refuses(err, "was deleted after the function was removed")
 
 		w.must(w.node("fra-2").Found(t.Context(), chat))
 		w.expectGroupToStay() // the deploy is slow
@@ -117,6 +120,23 @@ func TestGroupIsDeletedOnlyOnceNoNodeCanGoBack(t *testing.T) {
 		w.kill(threeNodes...)
 		w.settled.Store(true)
 		w.start(threeNodes...)
+		w.awaitDeletion()
+	})
+}
+
+func TestMixedClusterReusesTheGroupUntilItsLastUpgrade(t *testing.T) {
+	inSettledWorld(t, func(t *testing.T, w *world) {
+		w.ChangePeer("fra-3", func(p *perigee.Peer) { p.Manifests = uint32(feature.DeletedGroups) - 1 })
+		w.endPreview()
+		w.expectGroupToStay()
+
+		w.redeploy("fra-2")
+		w.count("fra-3", cell0, 1)
+		w.ChangePeer("fra-3", func(p *perigee.Peer) { p.Manifests = feature.Level })
+		w.expectGroupToStay()
+		w.count("fra-3", cell0, 2)
+
+		w.endPreview()
 		w.awaitDeletion()
 	})
 }
@@ -206,6 +226,46 @@ func TestRestoreAndSetAsideCopiesOutlastADeletion(t *testing.T) {
 		w.awaitAside(cell0, 3)
 		w.must(w.node("fra-1").Reinstate(t.Context(), cell0, aside))
 		w.count("fra-1", cell0, 2)
+	})
+}
+
+// beginRestore replaces the data with an empty backup, which is on hold until the revision "saved" is live. It returns the ID
+// of the replaced copy.
+func (w *world) beginRestore() (aside string) {
+	st, db := w.stage("fra-1", cell0)
+	aside, err := w.node("fra-1").Replace(group.WithRevision(w.t.Context(), "saved"), st, cell0, db, true)
+	w.must(err)
+	w.awaitMembers(cell0, "fra-1", "fra-2", "fra-3")
+	if primary := w.node("fra-1"); !primary.OnHold(w.View(), primary.CellReplica(w.View(), cell0)) {
+		w.t.Fatal("the restore is not pending")
+	}
+	return aside
+}
+
+func TestGroupWithPendingRestoreDoesNotClose(t *testing.T) {
+	inSettledWorld(t, func(t *testing.T, w *world) {
+		w.beginRestore()
+		w.must(group.Propose(t.Context(), w.node("fra-1").CellReplica(w.View(), cell0), store.CloseOp()))
+		w.expectGroupToStay()
+
+		w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
+			d.Functions[chat] = &perigee.Function{Name: chat, Live: &perigee.Revision{ID: "saved", Manifest: d.Functions[chat].Live.Manifest}}
+		})
+		w.count("fra-2", cell0, 1)
+	})
+}
+
+func TestRemovalDuringPendingRestoreKeepsTheReplacedData(t *testing.T) {
+	inSettledWorld(t, func(t *testing.T, w *world) {
+		w.count("fra-1", cell0, 2)
+		aside := w.beginRestore()
+		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Functions, chat) })
+		w.awaitDeletion()
+
+		w.redeploy("fra-1")
+		w.count("fra-2", cell0, 1)
+		w.must(w.node("fra-1").Reinstate(t.Context(), cell0, aside))
+		w.count("fra-2", cell0, 3)
 	})
 }
 

@@ -38,7 +38,7 @@ type world struct {
 
 	frozen  sync.Map    // by ID: the *perigee.View of a node that gets no news
 	full    sync.Map    // the IDs of the nodes whose disk is full
-	settled atomic.Bool // the result of Config.Settled
+	settled atomic.Bool // the features that all nodes have are settled
 	// These hooks see each request between nodes and each claim, and may fail it.
 	onRequest atomic.Pointer[func(*http.Request) error]
 	onClaim   atomic.Pointer[func(perigee.NodeID, group.Key, perigee.Home) error]
@@ -111,7 +111,7 @@ func (w *world) configure(c *state.Config) {
 		}
 		return w.View()
 	}
-	c.Settled = func(feature.Feature) bool { return w.settled.Load() }
+	c.Settled = func(f feature.Feature) bool { return w.settled.Load() && len(feature.Lacking(w.View(), f)) == 0 }
 	c.Full = func() error {
 		if _, full := w.full.Load(id); full {
 			return store.ErrDiskFull
