@@ -140,7 +140,7 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 	dirty, written, told := false, time.Time{}, time.Time{}
 	for ctx.Err() == nil {
 		backoff.Sleep(ctx, peerCheckInterval)
-		now, v := time.Now(), g.View()
+		now, v := g.levelTime(), g.View()
 		levelsChanged := g.core.levels.update(v, now, g.clusterTime.Trusted())
 		news, changed := g.knownPeers.update(v, now)
 		for _, id := range news {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
 // settleDelay is the time after an upgrade in which automatic steps keep the way back to the previous release open.
@@ -16,7 +17,14 @@ const settleDelay = 7 * 24 * time.Hour
 // including absent ones, have supported f for seven days, or if the cluster has never had a member without f. It is false
 // when in doubt, such as for a moment after each start. The result can change while the View does not.
 func (g *Gossip) Settled(f feature.Feature) bool {
-	return g.settledAt(f, time.Now())
+	return g.settledAt(f, g.levelTime())
+}
+
+// levelTime returns the present time, after the level history has accounted for any jump of the clock.
+func (g *Gossip) levelTime() time.Time {
+	now, h := time.Now(), &g.core.levels
+	h.followClock(now, now.Sub(h.startedAt), g.isOnlyMember())
+	return now
 }
 
 func (g *Gossip) settledAt(f feature.Feature, now time.Time) bool {
@@ -40,11 +48,12 @@ func (g *Gossip) settledAt(f feature.Feature, now time.Time) bool {
 // levelHistory tracks when the cluster last had members with a lower feature level than this node's. Peers pass the
 // times on in each sync, so that a node which was away or has just joined waits as long as the others.
 type levelHistory struct {
-	mu    sync.Mutex // guards the fields below
-	state savedLevels
-	dirty bool
-
 	startedAt time.Time
+
+	mu     sync.Mutex // guards the fields below
+	state  savedLevels
+	dirty  bool
+	uptime time.Duration // of this process, at state.Clock
 }
 
 // savedLevels is stored in peers.json, which every release rewrites when it starts. So the file also shows whether
@@ -53,12 +62,13 @@ type savedLevels struct {
 	Own      uint32                    `json:"own"`                 // the level of the release that wrote the file
 	Older    map[perigee.NodeID]uint32 `json:"older,omitempty"`     // members whose last known level is lower
 	LastUsed map[uint32]int64          `json:"last_used,omitempty"` // by lower level, in Unix seconds
+	Clock    int64                     `json:"clock,omitempty"`     // the last reading of the wall clock, in Unix seconds
 }
 
 // restore continues from the saved state. members includes this node.
 func (h *levelHistory) restore(own uint32, saved savedLevels, members []perigee.NodeID) {
 	h.startedAt = time.Now()
-	h.state = savedLevels{Own: own, Older: map[perigee.NodeID]uint32{}, LastUsed: map[uint32]int64{}}
+	h.state = savedLevels{Own: own, Older: map[perigee.NodeID]uint32{}, LastUsed: map[uint32]int64{}, Clock: saved.Clock}
 	if saved.Own < own {
 		for _, id := range members {
 			h.state.Older[id] = saved.Own
@@ -66,6 +76,22 @@ func (h *levelHistory) restore(own uint32, saved savedLevels, members []perigee.
 	}
 	maps.Copy(h.state.Older, saved.Older)
 	h.merge(saved.LastUsed)
+}
+
+// followClock makes the only member of a cluster count just the time for which it has run. No peer checks its wall clock, so
+// it cannot tell a week of downtime from a clock that was set. The saved times therefore move with each jump.
+func (h *levelHistory) followClock(now time.Time, uptime time.Duration, onlyMember bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	jump := now.Sub(time.Unix(h.state.Clock, 0)) - (uptime - h.uptime)
+	hasJumped := h.state.Clock != 0 && jump.Abs() > clustertime.Tolerance
+	if onlyMember && hasJumped {
+		for level := range h.state.LastUsed {
+			h.state.LastUsed[level] += int64(jump / time.Second)
+		}
+	}
+	h.state.Clock, h.uptime = now.Unix(), uptime
 }
 
 // update records the levels in a View, and reports whether the state has changed since the last call.
@@ -95,7 +121,7 @@ func (h *levelHistory) update(v *perigee.View, now time.Time, clockTrusted bool)
 }
 
 // correctFutureTimes keeps a clock that was years ahead from extending the delay by years. It waits until this process has
-// run for the whole delay, because a single node also trusts a clock that is behind after a boot. The caller must hold h.mu.
+// run for the whole delay, because all nodes may boot with clocks that are equally far behind. The caller must hold h.mu.
 func (h *levelHistory) correctFutureTimes(now time.Time) {
 	if now.Sub(h.startedAt) < settleDelay {
 		return
@@ -149,7 +175,7 @@ func (h *levelHistory) saved() savedLevels {
 }
 
 func (s savedLevels) clone() savedLevels {
-	return savedLevels{Own: s.Own, Older: maps.Clone(s.Older), LastUsed: maps.Clone(s.LastUsed)}
+	return savedLevels{Own: s.Own, Older: maps.Clone(s.Older), LastUsed: maps.Clone(s.LastUsed), Clock: s.Clock}
 }
 
 // stamp records that the levels of the older members are in use. It rounds up to the hour, so that the file rarely changes.

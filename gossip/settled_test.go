@@ -88,12 +88,44 @@ func TestUpgradeSettlesAWeekAfterTheLastOlderMember(t *testing.T) {
 		newcomer := w.startAtLevel("fra-3", feature.Level)
 		wantSettled(t, "after a week", a, newcomer)
 
+		a.submit(t, w.joined("token 3", "fra-3", "fra-3")...)
 		stopAll(t, a, newcomer)
 		time.Sleep(settleDelay / 2)
-		a = a.resumeAtLevel(w, feature.Level)
+		a, newcomer = a.resumeAtLevel(w, feature.Level), newcomer.resumeAtLevel(w, feature.Level)
 		wantSettled(t, "within a week", a)
+		stopAll(t, a, newcomer)
+	})
+}
+
+func TestOnlyMemberThatBootsWithALaterClockStillWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		a := w.startAtLevel("fra-1", feature.Level-1)
+		for range 2 {
+			stopAll(t, a)
+			time.Sleep(2 * settleDelay)
+			a = a.resumeAtLevel(w, feature.Level)
+			wantSettled(t, "after a week", a)
+		}
 		stopAll(t, a)
 	})
+}
+
+func TestOnlyMemberWaitsAWeekHoweverItsClockIsSet(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for _, jump := range []time.Duration{-year, 0, settleDelay / 2, year} {
+		var h levelHistory
+		upgraded := time.Now()
+		h.restore(feature.Level, savedLevels{LastUsed: map[uint32]int64{0: upgraded.Unix()}, Clock: upgraded.Unix()}, nil)
+
+		for _, uptime := range []time.Duration{time.Minute, settleDelay - time.Minute, settleDelay + time.Minute} {
+			now := upgraded.Add(uptime + jump)
+			h.followClock(now, uptime, true)
+			if waits := h.lackedSince(newestFeature, now.Add(-settleDelay)); waits != (uptime < settleDelay) {
+				t.Errorf("after %v and a jump of %v: waits = %v", uptime, jump, waits)
+			}
+		}
+	}
 }
 
 func TestGoingBackRestartsTheDelay(t *testing.T) {
