@@ -56,6 +56,9 @@ func (e embedded) newDownload(ctx context.Context, o *Object, wanted Range, firs
 		end:      wanted.Offset + wanted.Length,
 	}
 	d.ctx, d.cancel = context.WithCancel(ctx)
+	if d.next < d.end {
+		e.trackDownload(d)
+	}
 	return d, nil
 }
 

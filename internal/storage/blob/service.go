@@ -52,6 +52,7 @@ type Service struct {
 	places             sync.Map            // by storeID: its *place
 	notices            sync.Map            // by function: the warnings of its last upkeep on this node
 	signingKeys        sync.Map            // by storeID: its leasedKey
+	downloads          sync.Map            // by running *download: its objectVersion
 	signedFailures     rate.Sometimes      // limits the log lines that clients can cause
 }
 
@@ -85,8 +86,9 @@ func New(c Config) *Service {
 		Expire:      s.tick,
 		Warnings:    s.warnings,
 		Routes: map[string]group.PeerHandler{
-			"POST /blob-locations/{function}":     s.serveLocations,
-			"POST /blob-chunks/{function}/{name}": c.Groups.FromAllowedNode(s.serveChunkStream),
+			"POST /blob-locations/{function}":       s.serveLocations,
+			"GET /blob-downloads/{function}/{name}": c.Groups.FromAllowedNode(s.serveDownloads),
+			"POST /blob-chunks/{function}/{name}":   c.Groups.FromAllowedNode(s.serveChunkStream),
 		},
 	}
 	c.Groups.Register(s.kind)

@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // removedStoreRetention is how long a store is kept after it is removed from the manifest, as a bucket is.
@@ -60,6 +61,15 @@ func (s *Service) applyUpkeep(ctx context.Context, g *replica.Group, now time.Ti
 		if len(ops) == 0 {
 			return nil
 		}
+
+		ops = slices.DeleteFunc(ops, func(op store.Op) bool {
+			return op.Kind == store.OpBlobSweep && s.sweepShouldWait(ctx, g, op.Bucket)
+		})
+		if len(ops) == 0 {
+			backoff.Sleep(ctx, downloadPollInterval) // the next pass starts another job
+			return nil
+		}
+
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		_, err = s.cfg.Groups.Write(ctx, g, &store.Command{ID: store.NewRequestID(g.Now()), Ops: ops[:1]}, false)
 		cancel()
@@ -98,7 +108,7 @@ func (s *Service) storeChanges(v *perigee.View, function string, stores []*store
 			step(b.Name, store.DropBlobStore)
 		case !declared && b.Removed.IsZero():
 			step(b.Name, store.RetireBlobStore)
-		case b.Garbage > SizeLimit(live[b.Name]), b.Garbage > 0 && s.cfg.Groups.NeedsSpaceOf(b.Garbage): // the space matters more than slow downloads
+		case b.Garbage > SizeLimit(live[b.Name]), b.Garbage > 0 && s.cfg.Groups.NeedsSpaceOf(b.Garbage):
 			ops = append(ops, store.Op{Kind: store.OpBlobSweep, Bucket: b.Name, Blob: &store.BlobOp{}})
 		}
 	}

@@ -31,6 +31,11 @@ func (s *Service) Handle(mux *http.ServeMux) {
 	s.handlePeers(mux, func(r *http.Request) (perigee.NodeClaims, bool) { return s.cfg.Peer(r) })
 }
 
+// AskPeer sends a GET request to one of another node's Kind.Routes.
+func (s *Service) AskPeer(ctx context.Context, node perigee.NodeID, path string) ([]byte, error) {
+	return RequestFromPeer(ctx, s.cfg.Control(node), http.MethodGet, path, http.NoBody)
+}
+
 // IsCall reports whether a request from another node is a forwarded Call. The sender repeats one that gets status 421.
 func (s *Service) IsCall(r *http.Request) bool {
 	for _, k := range s.kinds {

@@ -72,6 +72,11 @@ func (s *Service) NeedsSpaceOf(bytes int64) bool {
 	return s.cfg.Full() != nil || (s.CheckSpare() != nil && bytes > s.room()/8)
 }
 
+// NeedsSpaceAtOnce reports whether this node's disk is full, or could not take as many bytes again.
+func (s *Service) NeedsSpaceAtOnce(bytes int64) bool {
+	return s.cfg.Full() != nil || bytes > s.room()
+}
+
 func (s *Service) serveRoom(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	return RespondJSON(r, s.room())
 }
