@@ -133,7 +133,8 @@ func (r *Replicator) fetchLayer(ctx context.Context, rev *perigee.Revision, l pe
 }
 
 // roomForLayers returns an error if the missing layers of a manifest do not fit. Unlike a bundle, an image that is too
-// large does not make the disk count as full, because that would stop other functions from writing.
+// large does not make the disk count as full, because that would stop other functions from writing. Unused code gives
+// way to it, but history does not.
 func (r *Replicator) roomForLayers(m *perigee.Manifest) error {
 	var need, largest perigee.Bytes
 	for _, l := range r.store.MissingLayers(m) {
@@ -146,6 +147,8 @@ func (r *Replicator) roomForLayers(m *perigee.Manifest) error {
 		return nil
 	}
 	need += largest // a layer exists twice while its slices are put in order
+
+	r.FreeCode(need - perigee.Bytes(r.disk.Room()))
 	if free := perigee.Bytes(r.disk.Room()); free < need {
 		return fmt.Errorf("%w: the image needs %s to be stored and unpacked, and %s is free in data_dir beyond disk_reserve: %s",
 			errNoDiskSpace, roundSize(need), roundSize(free), diskFullAdvice)

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"path/filepath"
 	"sync/atomic"
@@ -71,6 +72,29 @@ func TestShortDiskTakesTheCodeOfRollbacksButNotOfLiveRevisions(t *testing.T) {
 	if err := s.rep.Ensure(t.Context(), revisions[0], perigee.Warm, ""); err != nil {
 		t.Fatalf("a rollback must compile again: %v", err)
 	}
+}
+
+func TestImageThatDoesNotFitTakesTheCodeOfRollbacks(t *testing.T) {
+	s := newSingle(t)
+	s.rep.ownsCode = func() bool { return true }
+	for _, text := range []string{"first", "second"} {
+		s.deploy(s.pack("a", wasmtest.Answer(text), perigee.Policy{}))
+		s.collectLater()
+	}
+	roomFor := func(size perigee.Bytes) error {
+		image := perigee.Image{Layers: []perigee.Layer{{Digest: perigee.Digest{1}, Size: size}}}
+		return s.rep.roomForLayers(&perigee.Manifest{Name: "b", Container: &perigee.Container{Images: []perigee.Image{image}}})
+	}
+
+	if err := roomFor(perigee.KiB); err != nil {
+		t.Fatal(err)
+	}
+	s.wantCompiled("after an image that fits", 2)
+
+	if err := roomFor(perigee.Bytes(s.rep.disk.Room())); !errors.Is(err, errNoDiskSpace) {
+		t.Fatalf("got %v, want a refusal", err)
+	}
+	s.wantCompiled("after an image that does not fit", 1)
 }
 
 type changingDisk struct {
