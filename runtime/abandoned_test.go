@@ -73,16 +73,29 @@ func TestPythonInstanceReclaimsAbandonedResponses(t *testing.T) {
 	need.Long(t)
 	checkAbandonedResponses(t, programSpec(t, "app.py", `import gc
 from http.client import IncompleteRead
+from urllib.error import URLError
 from urllib.request import urlopen
 
+from _perigee import outbound
+
 responses = {}
+clock = 0
+outbound.monotonic = lambda: clock
+
+def fetch(url):
+    global clock
+    try:
+        return urlopen(url)
+    except URLError:
+        clock += 5
+        return urlopen(url)
 
 async def app(scope, receive, send):
     if scope['type'] != 'http':
         return
     gc.disable()
     kind, name = scope['path'].split('/')[-2:]
-    response = responses.get(name) or urlopen('http://origin/' + kind)
+    response = responses.get(name) or fetch('http://origin/' + kind)
     response.cycle = response
     if not name.startswith('dropped'):
         responses[name] = response
@@ -90,7 +103,7 @@ async def app(scope, receive, send):
         response.read({'rest': None, 'short': 1, 'endless': 200_000}[kind])
         result = b'true'
     except IncompleteRead:
-        result = b'false'
+        result = b'false' if clock else b'closed while in use'
     await send({'type': 'http.response.start', 'status': 200})
     await send({'type': 'http.response.body', 'body': result})
 `, source.Options{Single: true}, nil))

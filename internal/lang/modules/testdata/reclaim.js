@@ -8,10 +8,11 @@ import { advance, ignore, listeners, operations } from './fakehost.js';
 const chunk = new Uint8Array(100_000);
 const times = (length, make) => Array.from({ length }, make);
 const countClosed = (exchanges) => exchanges.filter((exchange) => exchange.closed).length;
+const failedReads = new Set();
 
 function fetchAndReadOnce() {
   const exchange = newExchange();
-  exchange.send({ headers: { serialize: ignore } }).then(() => exchange.read()).catch(ignore);
+  exchange.send({ headers: { serialize: ignore } }).then(() => exchange.read()).catch(() => failedReads.add(exchange));
   return exchange;
 }
 
@@ -27,6 +28,11 @@ for (const [kind, data, pause] of [['slow readers', chunk, 30_000], ['silent ser
       if (movesOn) fetchAndReadOnce();
       await advance(movesOn ? 200 : pause);
       assert.ok(countClosed(batch) > 0);
+
+      for (const exchange of batch.filter(({ closed }) => closed)) {
+        assert.equal(failedReads.has(exchange), !data, 'a waiting read must fail');
+        await assert.rejects(exchange.read(), /the response was closed/);
+      }
     });
   }
 }

@@ -6,6 +6,7 @@ import socket
 import sys
 import weakref
 from collections.abc import Callable, Iterator
+from time import monotonic
 from typing import Any
 
 from componentize_py_types import Err
@@ -16,6 +17,7 @@ from . import wasi
 METHODS = {name.upper(): getattr(types, 'Method_' + name) for name in 'Get Head Post Put Delete Connect Options Trace Patch'.split()}
 
 SPARE_PLACES = 64  # See internal/host/mailbox/places.go.
+ABANDONED_AFTER = 5  # seconds without a read
 
 
 class ConnectError(ConnectionError):
@@ -50,6 +52,10 @@ class ResponseBody(wasi.Body):
 
     def __init__(self, message: Any) -> None:
         super().__init__(message)
+        self.mark_used()
+
+    def mark_used(self) -> None:
+        self.used_at = monotonic()
         unused_bodies[id(self)] = self
 
     def next_chunk(self, size: int = wasi.CHUNK) -> wasi.Operation[bytes]:
@@ -64,7 +70,7 @@ class ResponseBody(wasi.Body):
             return chunk
         finally:
             if self.message and not ended:
-                unused_bodies[id(self)] = self
+                self.mark_used()
 
     def close(self) -> None:
         unused_bodies.pop(id(self), None)
@@ -83,7 +89,9 @@ def reclaim_places() -> bool:
     if len(unused_bodies) < before:
         return True
 
-    excess = list(unused_bodies.values())[:-SPARE_PLACES]
+    # The program still refers to these responses. If it has read them recently, the new request fails instead.
+    oldest = list(unused_bodies.values())[:-SPARE_PLACES]
+    excess = [body for body in oldest if monotonic() - body.used_at >= ABANDONED_AFTER]
     for body in excess:
         body.discarded = True
         body.close()
