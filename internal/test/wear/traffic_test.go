@@ -14,8 +14,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// usualCount makes both runs together exceed the 16 responses that an instance may have open.
-const usualCount = 6
+const (
+	usualCount = 6
+	// openResponseCount makes the second run alone exceed the 16 responses that an instance may have open. An object keeps
+	// such responses until it is evicted, so each run gets a new instance.
+	openResponseCount = 9
+)
 
 func (c *cluster) overHTTP1(t *testing.T) []operation {
 	client := c.Client(c.gateway)
@@ -88,8 +92,8 @@ func guestOperations(v visitor) []operation {
 		visits("log", usualCount, "log", v.get),
 		visits("exception", usualCount, "throw", v.getException),
 		visits("fetch", usualCount, "fetch", v.get),
-		visits("unread response", usualCount, "unread", v.get),
-		visits("partly read response", usualCount, "partly", v.get),
+		visits("unread response", openResponseCount, "unread", v.get),
+		visits("partly read response", openResponseCount, "partly", v.get),
 		visits("keys", usualCount, "keys", v.get),
 		visits("dropped socket", usualCount, "socket", v.dropSocket),
 	}

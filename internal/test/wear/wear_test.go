@@ -16,8 +16,8 @@ const (
 	patience = time.Minute
 	// releaseTime is longer than the nodes keep an idle object or an unused revision.
 	releaseTime = 15 * time.Second
-	// A pool may still grow in the second run. A leak grows in every run.
-	maxAttempts = 3
+	// A pool may still grow in the second run, and a new cluster opens connections for a minute. A leak grows in every run.
+	maxAttempts = 4
 )
 
 // scale multiplies the counts in the full form. It is 0 in the short form.
