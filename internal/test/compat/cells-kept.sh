@@ -15,13 +15,6 @@ deploy() { cli ams deploy chat --rollout all --timeout 9m; }
 add() { curl -sS --fail-with-body -m 60 -H "Host: chat.fn.example.com" "http://${IP[$1]}:8080/$2/$3"; } # NODE OBJECT WORD
 leader() { query ams ".cells.\"$1\".replication | select(.changing | not) | .primary" state ls chat; }
 
-# refused TEXT COMMAND… requires that a command never succeeds, and waits until its error contains a text.
-refused() {
-	retry says_or_succeeds "$@"
-	[ "$OUT" != succeeded ] || fail "${*:2}: expected a refusal with '$1'"
-}
-says_or_succeeds() { if "${@:2}" > refusal 2>&1; then echo succeeded; else cat refusal; grep -qF "$1" refusal; fi; }
-
 step "the old release stores objects on three nodes"
 "$old" cluster init --region ams --dir ams --domain fn.example.com $(flags ams) > /dev/null || fail "cluster init failed"
 cp ams/operator.key .

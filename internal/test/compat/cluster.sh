@@ -33,6 +33,13 @@ expect() { retry "${@:2}"; [ "$OUT" = "$1" ] || fail "${*:2}: got '$OUT', expect
 becomes() { retry prints "$@"; }
 prints() { local got; got=$("${@:2}") && echo "got '$got'" && [ "$got" = "$1" ]; }
 
+# refused TEXT COMMAND… requires that a command never succeeds, and waits until its error contains a text.
+refused() {
+	retry says_or_succeeds "$@"
+	[ "$OUT" != succeeded ] || fail "${*:2}: expected a refusal with '$1'"
+}
+says_or_succeeds() { if "${@:2}" > refusal 2>&1; then echo succeeded; else cat refusal; grep -qF "$1" refusal; fi; }
+
 # cli NODE ARGUMENT… runs the node's own version of the command line. query NODE FILTER ARGUMENT… passes its JSON to jq.
 cli() { run_program "${PROGRAM[$1]}" --config "$1/node.toml" --key operator.key "${@:2}"; }
 query() { cli "$1" --json "${@:3}" | jq -cr "$2"; }
@@ -60,7 +67,7 @@ is_primary_or_moves() { prints "$2-1" query "$2" ".homes.$1.replication.primary"
 has_lines() { [ "$(wc -l < "$1")" -ge "$2" ]; }
 
 await_replicas() {
-	becomes true query ams 'all(.homes[], .cells[]; .replication | .changing != true and (.replicas | length > 1 and all(.current)))' state ls
+	becomes true query ams 'all(.homes[], .cells[]?; .replication | .changing != true and (.replicas | length > 1 and all(.current)))' state ls
 }
 
 # writing_everywhere LABEL COMMAND… runs a command while the check's function `write NODE KEY` runs on every node.
