@@ -117,9 +117,12 @@ func (b *responseBody) markUsed() {
 
 // readAhead buffers the response body in a goroutine, until it ends, the buffer is full or its owner needs more.
 func (b *responseBody) readAhead(limit int) {
-	if b.descriptor == nil || b.response == nil || b.reading || b.readingAhead != nil || b.buffered.Len() >= limit {
+	canPollBody := b.descriptor != nil && b.response != nil
+	hasReader := b.reading || b.readingAhead != nil
+	if !canPollBody || hasReader || b.buffered.Len() >= limit {
 		return
 	}
+
 	b.readingAhead = make(chan struct{})
 	handles.waiting++
 	go func() {

@@ -13,6 +13,10 @@ var Bucket = &Kind{
 	table: tableOf[perigee.Bucket]{
 		field: func(m *perigee.Manifest) *map[string]perigee.Bucket { return &m.State },
 		describe: func(b perigee.Bucket) Store {
+			setsLocation := b.Store != "" || b.StoredAs != ""
+			setsLimits := b.Size != 0 || b.TTL != 0 || b.History != 0
+			isShared := len(listOf(b.AllowedFunctions)) > 0
+
 			return Store{
 				Stored:       b.StoredAs,
 				External:     b.Store,
@@ -22,7 +26,7 @@ var Bucket = &Kind{
 				ID:           b.ID,
 				Owner:        b.Function,
 				Allowed:      listOf(b.AllowedFunctions),
-				HasOwnerKeys: b.Store != "" || b.Size != 0 || b.TTL != 0 || b.History != 0 || b.StoredAs != "" || len(listOf(b.AllowedFunctions)) > 0,
+				HasOwnerKeys: setsLocation || setsLimits || isShared,
 			}
 		},
 		setLinks: func(b *perigee.Bucket, s Store) {
@@ -40,16 +44,20 @@ var SQL = &Kind{
 	table: tableOf[perigee.Database]{
 		field: func(m *perigee.Manifest) *map[string]perigee.Database { return &m.SQL },
 		describe: func(d perigee.Database) Store {
+			setsLocation := d.StoredAs != ""
+			setsLimits := d.Size != 0 || d.History != 0 || d.HistorySize != 0
+			setsMigrations := d.Migrations != "" || d.MigrationsTable != ""
+			isShared := len(d.AllowedFunctions) > 0
+
 			return Store{
-				Stored:  d.StoredAs,
-				Binding: d.Binding,
-				Reads:   d.Reads,
-				Size:    d.Size,
-				ID:      d.ID,
-				Owner:   d.Function,
-				Allowed: d.AllowedFunctions,
-				HasOwnerKeys: d.Size != 0 || d.Migrations != "" || d.MigrationsTable != "" || d.History != 0 || d.HistorySize != 0 ||
-					d.StoredAs != "" || len(d.AllowedFunctions) > 0,
+				Stored:       d.StoredAs,
+				Binding:      d.Binding,
+				Reads:        d.Reads,
+				Size:         d.Size,
+				ID:           d.ID,
+				Owner:        d.Function,
+				Allowed:      d.AllowedFunctions,
+				HasOwnerKeys: setsLocation || setsLimits || setsMigrations || isShared,
 			}
 		},
 		setLinks: func(d *perigee.Database, s Store) { d.ID, d.Function, d.AllowedFunctions = s.ID, s.Owner, s.Allowed },
@@ -65,6 +73,9 @@ var Blob = &Kind{
 	table: tableOf[perigee.BlobStore]{
 		field: func(m *perigee.Manifest) *map[string]perigee.BlobStore { return &m.Blobs },
 		describe: func(b perigee.BlobStore) Store {
+			setsLocation := b.Store != "" || b.StoredAs != ""
+			isShared := len(listOf(b.AllowedFunctions)) > 0
+
 			return Store{
 				Stored:       b.StoredAs,
 				External:     b.Store,
@@ -73,7 +84,7 @@ var Blob = &Kind{
 				Size:         b.Size,
 				Owner:        b.Function,
 				Allowed:      listOf(b.AllowedFunctions),
-				HasOwnerKeys: b.Store != "" || b.Size != 0 || b.StoredAs != "" || len(listOf(b.AllowedFunctions)) > 0,
+				HasOwnerKeys: setsLocation || b.Size != 0 || isShared,
 			}
 		},
 		setLinks: func(b *perigee.BlobStore, s Store) {
@@ -91,13 +102,17 @@ var Objects = &Kind{
 	table: tableOf[perigee.ObjectClass]{
 		field: func(m *perigee.Manifest) *map[string]perigee.ObjectClass { return &m.Objects },
 		describe: func(c perigee.ObjectClass) Store {
+			setsNamespace := c.Namespace != "" || c.Deleted
+			setsLimits := c.Size != 0 || c.History != 0 || c.HistorySize != 0
+			isShared := len(c.AllowedFunctions) > 0
+
 			return Store{
 				Stored:       c.Namespace,
 				Size:         c.Size,
 				Deleted:      c.Deleted,
 				Owner:        c.Function,
 				Allowed:      c.AllowedFunctions,
-				HasOwnerKeys: c.Namespace != "" || c.Deleted || c.Size != 0 || c.History != 0 || c.HistorySize != 0 || len(c.AllowedFunctions) > 0,
+				HasOwnerKeys: setsNamespace || setsLimits || isShared,
 			}
 		},
 		setLinks: func(c *perigee.ObjectClass, s Store) { c.Function, c.AllowedFunctions = s.Owner, s.Allowed },
