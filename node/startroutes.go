@@ -36,15 +36,21 @@ func (n *Node) awaitRoutes(ctx, failed context.Context, startGateway func()) {
 		if n.knowsCluster(time.Since(began)) {
 			startGateway()
 		}
-		backoff.Sleep(ctx, 20*time.Millisecond)
+
+		// Each pass visits all functions.
+		backoff.Sleep(ctx, 20*time.Millisecond+time.Duration(len(n.View().Desired.Functions))*200*time.Microsecond)
 	}
 }
 
 // knowsCluster reports whether a starting node has current metadata, and has found the peers that are up.
 func (n *Node) knowsCluster(waited time.Duration) bool {
 	v := n.View()
-	othersSeemDown := len(v.Observed.Nodes) > 1 && waited > routeSettleTime
-	return metadataInSync(v) && (n.gossip.Found() || othersSeemDown)
+	if n.gossip.Found() && metadataInSync(v) {
+		return true
+	}
+
+	// A peer may be down, and the metadata keeps changing while groups elect their primaries.
+	return len(v.Observed.Nodes) > 1 && waited > routeSettleTime
 }
 
 // expectsReplica implements edgeproxy.Config.ExpectsReplica, and has the function loaded ahead of the idle ones.

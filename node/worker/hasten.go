@@ -3,6 +3,7 @@ package worker
 import (
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -10,7 +11,24 @@ import (
 // After a restart, a node advertises a revision only when it has loaded it again. Until then no gateway can route to it, so a
 // waiting request has to move it ahead of the idle functions.
 
-// Hasten asks a function's replicas to load it next. It reports whether this node is about to advertise it, and does not block.
+const (
+	// manyFunctions is the number from which loading all functions would slow down those in use.
+	manyFunctions = 100
+	// idleLoadDelay is then the head start of the functions in use. It covers the election of their primaries.
+	idleLoadDelay = 3 * time.Second
+	// peerLoadTime is how long peers that have started together with this node may take to load that many.
+	peerLoadTime = time.Minute
+)
+
+// postponeIdleLoads is called at the start. The new process of an upgrade serves nothing until it has loaded all functions.
+func (r *Replicator) postponeIdleLoads() {
+	if len(r.gossip.View().Desired.Functions) >= manyFunctions && !r.state.Groups().Upgrading() {
+		r.backgroundLoads.holdIdle(true)
+		time.AfterFunc(idleLoadDelay, func() { r.backgroundLoads.holdIdle(false) })
+	}
+}
+
+// Hasten asks a function's replicas to load it next. It reports whether one is likely to advertise it soon, and does not block.
 func (r *Replicator) Hasten(view *perigee.View, fn *perigee.Function) bool {
 	for _, node := range r.plans.At(view).Plan(fn).Holders {
 		if node != r.self().ID {
@@ -18,11 +36,17 @@ func (r *Replicator) Hasten(view *perigee.View, fn *perigee.Function) bool {
 		}
 	}
 
-	if r.hastenHere(fn.Name) {
+	if r.hastenHere(fn.Name) || r.peersMayBeLoading(view) {
 		return true
 	}
 	self := view.Observed.Nodes[r.self().ID]
 	return self != nil && self.Revisions[fn.Live.ID] == perigee.Absent && r.replicaState(fn.Live.ID) > perigee.Absent
+}
+
+func (r *Replicator) peersMayBeLoading(view *perigee.View) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(view.Desired.Functions) >= manyFunctions && time.Since(r.startedAt) < peerLoadTime
 }
 
 // ServeHasten is a peer's part of Hasten. Earlier releases lack the route.

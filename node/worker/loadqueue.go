@@ -23,9 +23,10 @@ const (
 
 // loadQueue limits the number of concurrent loads, and starts the waiting ones in order of priority.
 type loadQueue struct {
-	mu      sync.Mutex // guards the fields below
-	free    int
-	waiting []*queuedLoad // highest priority first, and in order of arrival among equals
+	mu        sync.Mutex // guards the fields below
+	free      int
+	holdsIdle bool          // loads without a priority must wait
+	waiting   []*queuedLoad // highest priority first, and in order of arrival among equals
 }
 
 type queuedLoad struct {
@@ -70,6 +71,14 @@ func (q *loadQueue) moveToFront(function string) {
 		}
 	}
 	slices.SortStableFunc(q.waiting, func(a, b *queuedLoad) int { return cmp.Compare(b.priority, a.priority) })
+	q.startNextLocked()
+}
+
+func (q *loadQueue) holdIdle(hold bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.holdsIdle = hold
+	q.startNextLocked()
 }
 
 func (q *loadQueue) release() {
@@ -80,7 +89,10 @@ func (q *loadQueue) release() {
 }
 
 func (q *loadQueue) startNextLocked() {
-	if q.free > 0 && len(q.waiting) > 0 {
+	for q.free > 0 && len(q.waiting) > 0 {
+		if q.holdsIdle && q.waiting[0].priority == 0 {
+			return
+		}
 		close(q.waiting[0].start)
 		q.free, q.waiting = q.free-1, q.waiting[1:]
 	}

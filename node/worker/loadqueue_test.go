@@ -44,6 +44,37 @@ func TestLoadQueueStartsHighestPriorityFirstAndEqualOnesInOrder(t *testing.T) {
 	})
 }
 
+func TestLoadQueueHoldsIdleLoadsUnlessARequestWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, started := &loadQueue{free: 4, holdsIdle: true}, make(chan string, 4)
+		for function, priority := range map[string]float64{"busy": 1, "awaited": 0, "idle": 0, "quiet": 0} {
+			go func() {
+				if q.acquire(t.Context(), function, priority) == nil {
+					started <- function
+				}
+			}()
+		}
+		expect := func(want ...string) {
+			t.Helper()
+			synctest.Wait()
+			var got []string
+			for len(started) > 0 {
+				got = append(got, <-started)
+			}
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
+				t.Errorf("started %v, want %v", got, want)
+			}
+		}
+
+		expect("busy")
+		q.moveToFront("awaited")
+		expect("awaited")
+		q.holdIdle(false)
+		expect("idle", "quiet")
+	})
+}
+
 func TestBusiestFunctionLoadsFirstAfterRestart(t *testing.T) {
 	s := newSingle(t)
 	table, now := testTable(t), time.Now()

@@ -247,6 +247,8 @@ func (r *Replicator) Run(ctx context.Context) error {
 		r.goroutines.Go(func() { r.watchSandbox(r.lifetimeCtx) })
 	}
 	r.mu.Unlock()
+	r.postponeIdleLoads()
+
 	changed := r.gossip.Watch(ctx)
 	tick := time.NewTicker(periodicReconcileInterval)
 	defer tick.Stop()

@@ -19,6 +19,8 @@ import (
 const (
 	// concurrentOpens is the number of databases that are opened together. Most of them wait for the disk to sync a checkpoint.
 	concurrentOpens = 16
+	// openDelay is the head start of the groups in use, which covers their election timeout.
+	openDelay = 2 * electionTicks * tickInterval
 	// openPause follows each database that is opened in the background, and leaves the CPU to the groups in use.
 	openPause = 10 * time.Millisecond
 	// maxHeldMessages limits the messages that wait for one replica. Raft repeats those that are dropped.
@@ -143,6 +145,7 @@ func (h *Host) openInBackground() {
 	if h.cfg.Urgent != nil {
 		_ = h.EnsureAllOpen(h.cfg.Urgent)
 	}
+	backoff.Sleep(h.ctx, openDelay)
 
 	for names := h.unopenedNames(); len(names) > 0; names = h.unopenedNames() {
 		for _, name := range names {

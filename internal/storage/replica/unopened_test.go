@@ -33,7 +33,7 @@ func TestReplicaOpensWhenItIsNeededOrInTheBackground(t *testing.T) {
 		"call":    func(h *Host) { h.Group(testName) },
 		"list":    func(h *Host) { h.Groups() },
 		"message": func(h *Host) { h.deliver("b", envelope{kind: kindHello, name: testName}) },
-		"time":    func(*Host) { time.Sleep(2 * concurrentOpens * openPause) },
+		"time":    func(*Host) { time.Sleep(openDelay + 2*concurrentOpens*openPause) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(c *cluster) {
