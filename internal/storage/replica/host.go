@@ -206,7 +206,10 @@ func (h *Host) Groups() []*Group {
 func (h *Host) Running() []*Group {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Collect(maps.Values(h.groups))
+
+	// A replica is registered before it has read its settings, so its Status is incomplete while it is being opened.
+	isOpening := func(g *Group) bool { return h.unopened[g.name] != nil }
+	return slices.DeleteFunc(slices.Collect(maps.Values(h.groups)), isOpening)
 }
 
 // Replan makes the groups that this node leads call Config.Plan again, even if they are asleep.

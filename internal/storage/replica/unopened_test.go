@@ -56,6 +56,23 @@ func TestReplicaOpensWhenItIsNeededOrInTheBackground(t *testing.T) {
 	}
 }
 
+func TestReplicaIsNotListedWhileItIsBeingOpened(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("a"))
+		c.stop("a")
+		c.crowd("a")
+		c.start("a")
+		h := c.host("a")
+
+		c.must(h.loadNewest(h.findUnopened(testName).copies))
+		during := len(h.Running())
+		h.markOpened(testName)
+		if after := len(h.Running()); during != 0 || after != 1 {
+			c.t.Errorf("%d replicas are listed during the opening and %d after it, want 0 and 1", during, after)
+		}
+	})
+}
+
 func TestUnopenedReplicaIsNotTakenForAnAbsentOne(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(Target{Leader: "a", Voters: nodes("abc")})
