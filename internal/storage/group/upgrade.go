@@ -38,22 +38,40 @@ func (s *Service) Release() {
 	began := time.Now()
 	if st := s.storage.Load(); st != nil {
 		s.handingToNextProcess.Store(true)
-		ctx, cancel := context.WithTimeout(context.Background(), leadershipTransferTimeout)
-		defer cancel()
-		var all sync.WaitGroup
-		all.Go(func() { st.Replicas.EndLeases(ctx) })
-		for _, g := range st.Replicas.Groups() {
+		s.resignAll(st.Replicas)
+	}
+	s.releasedAt.Store(&began)
+	s.dirReleased.Store(true)
+	s.Close()
+}
+
+// resignAll gives up the leases and leaderships of this node's replicas.
+func (s *Service) resignAll(replicas *replica.Host) {
+	ctx, cancel := context.WithTimeout(context.Background(), leadershipTransferTimeout)
+	defer cancel()
+
+	var all sync.WaitGroup
+	all.Go(func() { replicas.EndLeases(ctx) })
+
+	resigning := map[*replica.Group]bool{}
+	resign := func(groups []*replica.Group) {
+		for _, g := range groups {
+			if resigning[g] {
+				continue
+			}
+			resigning[g] = true
 			all.Go(func() {
 				g.Resign(ctx)
 				s.noteSuccessor(ctx, g)
 				s.awaitSuccessor(ctx, g)
 			})
 		}
-		all.Wait()
 	}
-	s.releasedAt.Store(&began)
-	s.dirReleased.Store(true)
-	s.Close()
+
+	// Soon after a start, opening the idle replicas could use up the timeout, so those in use go first.
+	resign(replicas.Running())
+	resign(replicas.Groups())
+	all.Wait()
 }
 
 // noteSuccessor remembers where to send calls if the View is frozen while it still names this node. The next process cannot
