@@ -91,8 +91,8 @@ func (t *clusterTarget) removeWithData(cmd *cobra.Command, p *admin.UserClient, 
 		warnAboutStoreUsers(cmd, p, &fn.Live.Manifest)
 	}
 	warning := "removing " + function + " with --data deletes its code, its secrets and all of its stored data, and cannot be undone"
-	for _, k := range s.All() {
-		if k.HasData() && k.Location == "" && (k.Role == state.KeptHome || k.Role == state.KeptRemoved) {
+	for _, k := range distinctStores(s.All()) {
+		if k.HasData() && k.Location == "" {
 			warning += "\n  " + k.Describe()
 		}
 	}
@@ -111,6 +111,25 @@ func (t *clusterTarget) removeWithData(cmd *cobra.Command, p *admin.UserClient, 
 		return fmt.Errorf("%s is removed, but some of its data remains: %w: see `perigee status`, and run this command again", function, err)
 	}
 	return t.printResult(cmd, ack, "%s removed with its data\n", function)
+}
+
+// distinctStores returns one entry for each store. A replica's entry stands in while there is no primary, as after a restart.
+func distinctStores(all []state.Kept) (stores []state.Kept) {
+	for _, k := range all {
+		if k.Role == state.KeptHome || k.Role == state.KeptRemoved {
+			stores = append(stores, k)
+		}
+	}
+
+	for _, k := range all {
+		isSame := func(other state.Kept) bool {
+			return other.Kind == k.Kind && other.Bucket == k.Bucket && other.Cell == k.Cell
+		}
+		if k.Role == state.KeptCopy && !slices.ContainsFunc(stores, isSame) {
+			stores = append(stores, k)
+		}
+	}
+	return stores
 }
 
 // dropTimeout covers the time in which the primaries learn of a removal, and a failover.
