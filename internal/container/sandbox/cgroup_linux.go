@@ -17,6 +17,7 @@ import (
 
 const (
 	cgroupMount      = "/sys/fs/cgroup"
+	controllers      = "+memory +cpu +pids"
 	defaultProcesses = 1024
 )
 
@@ -57,7 +58,7 @@ func enableControllers(dir string) error {
 	if err := os.WriteFile(dir+"/service/cgroup.procs", []byte("0"), 0); err != nil {
 		return err
 	}
-	return os.WriteFile(dir+"/cgroup.subtree_control", []byte("+memory +cpu +pids"), 0)
+	return os.WriteFile(dir+"/cgroup.subtree_control", []byte(controllers), 0)
 }
 
 func cgroupOf(pid int) (string, error) {
@@ -103,7 +104,7 @@ func (g *cgroup) limitCPU(cores float64) error {
 
 // checkMember returns an error if the runtime has moved a process out of the group, and so out of its limits.
 func (g *cgroup) checkMember(pid int) error {
-	if path, err := cgroupOf(pid); err == nil && filepath.Base(path) != g.name {
+	if path, err := cgroupOf(pid); err == nil && !strings.HasSuffix(path, "/"+g.name) {
 		return fmt.Errorf("the runtime moved the container to the control group %s", path)
 	}
 	return nil
@@ -118,6 +119,8 @@ func (g *cgroup) usage() Usage {
 }
 
 func (g *cgroup) ranOutOfMemory() bool { return counter(g.read("memory.events"), "oom_kill") > 0 }
+
+func (g *cgroup) reachedOwnLimit() bool { return counter(g.read("memory.events"), "oom") > 0 }
 
 // remove kills the remaining processes and deletes the group.
 func (g *cgroup) remove() error {

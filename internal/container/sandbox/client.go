@@ -45,7 +45,7 @@ func (c *Client) Retain(ctx context.Context, keep []perigee.Digest) error {
 // Create prepares an instance, whose program runs after Start. The context covers only this call. The caller must close
 // the instance.
 func (c *Client) Create(ctx context.Context, spec Spec) (*Instance, error) {
-	req := request{Op: opCreate, Spec: spec}
+	req := request{Op: opCreate, Spec: spec, Group: spec.Group.encode()}
 	for _, entry := range spec.Env {
 		req.Env = append(req.Env, []byte(entry))
 	}

@@ -21,7 +21,8 @@ type container struct {
 	server *server
 	spec   Spec
 	id     string
-	cgroup *cgroup // cgroup is nil in development
+	cgroup *cgroup       // cgroup is nil in development
+	group  *sharedCgroup // group is the parent of cgroup, or nil
 
 	createdAt time.Time
 	ownInit   bool // the image's program is process 1
@@ -39,7 +40,7 @@ type container struct {
 }
 
 // create prepares the container, and returns the client's ends of its pipes.
-func (c *container) create() (pipes []int, err error) {
+func (c *container) create(group groupLimit) (pipes []int, err error) {
 	if err := checkSpec(c.spec); err != nil {
 		return nil, err
 	}
@@ -62,12 +63,27 @@ func (c *container) create() (pipes []int, err error) {
 		return nil, err
 	}
 	if c.server.cgroups != nil {
-		// runc would try to manage a group that is named like the container.
-		if c.cgroup, err = newCgroup(c.server.cgroups, "perigee-"+c.id, c.spec); err != nil {
+		if err := c.createCgroup(group); err != nil {
 			return nil, fmt.Errorf("set the container's limits: %w", err)
 		}
 	}
 	return c.openPipes()
+}
+
+func (c *container) createCgroup(group groupLimit) (err error) {
+	name := "perigee-" + c.id // runc would try to manage a group that is named like the container
+	if group.Name != "" {
+		if c.group, err = c.server.groups.join(c.server.cgroups, group); err != nil {
+			return err
+		}
+		if err := c.server.groups.setLimit(c.group, group.Memory); err != nil {
+			return err
+		}
+		name = c.group.name + "/" + name
+	}
+
+	c.cgroup, err = newCgroup(c.server.cgroups, name, c.spec)
+	return err
 }
 
 func checkSpec(spec Spec) error {
@@ -121,6 +137,9 @@ func (c *container) handle(req request) (resp response, err error) {
 		err = c.signal(req.Signal)
 	case opUsage:
 		resp.Usage = c.usage()
+		if c.group != nil {
+			reportProblem(c.server.groups.setLimit(c.group, req.Group.Memory))
+		}
 	default:
 		err = unknownOperation(req.Op)
 	}
@@ -220,6 +239,7 @@ func (c *container) usage() Usage {
 
 func (c *container) reportExit(code int) {
 	exit := Exit{Code: code, Usage: c.usage(), OOM: c.cgroup != nil && c.cgroup.ranOutOfMemory()}
+	exit.GroupOOM = exit.OOM && c.group != nil && !c.cgroup.reachedOwnLimit()
 	c.mu.Lock()
 	exit.Evicted = c.evicted
 	c.mu.Unlock()
@@ -238,6 +258,9 @@ func (c *container) destroy() {
 	}
 	if c.cgroup != nil {
 		reportProblem(c.cgroup.remove())
+	}
+	if c.group != nil {
+		reportProblem(c.server.groups.leave(c.group))
 	}
 	c.server.started.Delete(c.id)
 	c.layer.erase()

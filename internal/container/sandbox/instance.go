@@ -30,6 +30,7 @@ type Instance struct {
 	exit  Exit // exit is set before done is closed
 
 	client   *Client
+	group    *Group // group may be nil
 	id       string
 	fallback string
 
@@ -49,7 +50,7 @@ func newInstance(conn *net.UnixConn, spec Spec, fds []int) (*Instance, error) {
 		return nil, errBadResponse
 	}
 	stdin, stdout, stderr, status := pipeFile(fds[0]), pipeFile(fds[1]), pipeFile(fds[2]), pipeFile(fds[3])
-	in := &Instance{conn: conn, pipes: []*os.File{stdin, stdout, stderr, status}, done: make(chan struct{})}
+	in := &Instance{conn: conn, group: spec.Group, pipes: []*os.File{stdin, stdout, stderr, status}, done: make(chan struct{})}
 	go func() {
 		defer stdin.Close()
 		if spec.Stdin != nil {
@@ -117,7 +118,7 @@ func (in *Instance) Usage() (Usage, error) {
 		return in.exit.Usage, nil
 	default:
 	}
-	resp, err := in.call(request{Op: opUsage})
+	resp, err := in.call(request{Op: opUsage, Group: in.group.encode()})
 	in.usageMu.Lock()
 	defer in.usageMu.Unlock()
 	if err == nil {

@@ -45,3 +45,44 @@ func TestLimitsStopOnlyTheirOwnContainer(t *testing.T) {
 	default:
 	}
 }
+
+func TestGroupLimitKillsOnlyItsLargestMember(t *testing.T) {
+	c, info := newClient(t)
+	if !info.Limits {
+		t.Skip("lab test: run `make test-systemd`")
+	}
+	group := sandbox.NewGroup(256 << 20)
+	member := sandbox.Spec{Memory: 512 << 20, Group: group}
+	outsider := sandboxtest.NewProbe(t, c, sandbox.Spec{Memory: 512 << 20}, "allocate 300", "trap").Ready()
+	small := sandboxtest.NewProbe(t, c, member, "allocate 40", "trap").Ready()
+
+	grow := func(when string, spec sandbox.Spec, wantOOM, wantGroupOOM bool) {
+		p := sandboxtest.NewProbe(t, c, spec, "allocate 230")
+		p.Run()
+		if exit := p.Exit(); exit.OOM != wantOOM || exit.GroupOOM != wantGroupOOM {
+			t.Errorf("%s: %s, and GroupOOM is %v", when, exit, exit.GroupOOM)
+		}
+		p.Close()
+	}
+	grow("in a full group", member, true, true)
+
+	group.SetLimit(1 << 30)
+	grow("after raising the limit", member, false, false)
+	grow("at its own limit", sandbox.Spec{Memory: 128 << 20, Group: group}, true, false)
+
+	// A limit below the members' size must kill none of them.
+	group.SetLimit(1 << 20)
+	_, err := small.Usage()
+	must(t, err)
+
+	group.SetLimit(256 << 20)
+	grow("after lowering the limit", member, true, true)
+
+	select {
+	case <-outsider.Done():
+		t.Errorf("the container outside the group ended with %s", outsider.Exit())
+	case <-small.Done():
+		t.Errorf("the small member ended with %s", small.Exit())
+	default:
+	}
+}

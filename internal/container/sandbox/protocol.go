@@ -60,6 +60,7 @@ type request struct {
 	Signal syscall.Signal   `json:"signal,omitempty"`
 	ID     string           `json:"id,omitempty"`
 	Query  DataQuery        `json:"query,omitzero"`
+	Group  groupLimit       `json:"group,omitzero"` // for opCreate and opUsage
 }
 
 type response struct {

@@ -62,6 +62,7 @@ type Spec struct {
 	Dir       string   `json:"dir"`       // the working directory; default "/"
 	User      string   `json:"user"`      // the user and optional group, as in a Dockerfile; default root
 	Memory    int64    `json:"memory"`    // the limit in bytes, which includes files in memory
+	Group     *Group   `json:"-"`         // a further limit on memory; may be nil
 	CPU       float64  `json:"cpu"`       // the limit in cores; 0 means none
 	Processes int      `json:"processes"` // the limit on processes and threads; default 1024
 
@@ -89,7 +90,8 @@ type Exit struct {
 	Err  error `json:"-"`    // Err is set if the service was lost, which also kills the instance
 	Usage
 
-	Evicted string `json:"evicted,omitempty"` // why the service killed the instance for its files
+	Evicted  string `json:"evicted,omitempty"`   // why the service killed the instance for its files
+	GroupOOM bool   `json:"group_oom,omitempty"` // OOM is set, but this member of a Group was below its own limit
 }
 
 const (

@@ -19,6 +19,7 @@ type server struct {
 	layers  *layerStore
 	reaper  *reaper
 	cgroups *os.Root // cgroups is nil in development
+	groups  sharedCgroups
 	seccomp *specs.LinuxSeccomp
 	disk    diskGuard
 	started sync.Map // started maps an ID to its *container
@@ -81,16 +82,16 @@ func (s *server) serve(conn *net.UnixConn) {
 		for _, entry := range req.Env {
 			req.Spec.Env = append(req.Spec.Env, string(entry))
 		}
-		onDisposableThread(func() { s.serveInstance(conn, req.Spec) })
+		onDisposableThread(func() { s.serveInstance(conn, req.Spec, req.Group) })
 	default:
 		respond(conn, response{}, unknownOperation(req.Op))
 	}
 }
 
-func (s *server) serveInstance(conn *net.UnixConn, spec Spec) {
+func (s *server) serveInstance(conn *net.UnixConn, spec Spec, group groupLimit) {
 	c := &container{server: s, spec: spec}
 	defer c.destroy()
-	pipes, err := c.create()
+	pipes, err := c.create(group)
 	respond(conn, response{ID: c.id, Fallback: c.layer.fallback, fds: pipes}, err)
 	if err != nil {
 		return
