@@ -69,7 +69,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, race and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k race test-newest-go test-site test-apps test-languages test-protocols test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear release test-systemd
+	$(MAKE) -k race test-newest-go test-site test-apps test-languages test-protocols test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear test-v8-memory release test-systemd
 
 .PHONY: test-wear
 test-wear: bin/v8/workerd ## repeat each kind of operation and check that nothing grows or stays behind (Linux on amd64; TIMES)
@@ -129,6 +129,10 @@ test-releases: ## run random sequences of deploys, rollbacks, splits and restart
 test-leases: ## read under leases during 1,000 seeded runs with drifting clocks, and as many with frozen ones (SEEDS)
 	go test -trimpath -vet=off ./internal/storage/replica -v -count 1 -timeout 2h -run '^(TestLeasedReadsAreCurrent|TestWritesAndStrictReadsSurvive)' \
 		-seeds $(or $(SEEDS),1000)
+
+.PHONY: test-v8-memory
+test-v8-memory: bin/v8/workerd ## run 20 busy V8 functions beside a leak, and a burst of uploads, in 980 MiB (needs runc and tini)
+	PATH="$(CURDIR)/bin/v8:$$PATH" PERIGEE_LONG=1 PERIGEE_V8_MEMORY=1 go test -trimpath -vet=off ./internal/container/process -v -count 1 -run '^TestSmallNode'
 
 .PHONY: test-moves
 test-moves: ## move Durable Objects during 1,000 seeded runs with kills and restores (SEEDS), and forget 100,000 deleted ones

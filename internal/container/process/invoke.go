@@ -134,6 +134,7 @@ type exchange struct {
 	// These fields are only set with Spec.Attribution.
 	run       *run
 	exception string
+	endUpload context.CancelFunc // this is nil unless the body has entered one of the uploadLanes
 }
 
 // acquire waits for an instance. The caller must release it.
@@ -206,6 +207,7 @@ func (x *exchange) usage() runtime.Usage {
 
 // WriteHeader implements http.ResponseWriter.
 func (x *exchange) WriteHeader(status int) {
+	x.leaveLane()
 	x.meter()
 	x.timeout.restart()
 	x.sent = status != http.StatusEarlyHints

@@ -1,12 +1,12 @@
 package process
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/container/sandbox"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -15,8 +15,21 @@ const minIdleToEvict = 2 * time.Second
 
 func (p *pool) memory() perigee.Bytes { return p.manifest.ProcessMemory() }
 
-// errGrown is the reason for replacing a process on V8 before it reaches its limit.
-var errGrown = errors.New("the V8 process has grown too large")
+// startMemory returns the reservation of a new instance.
+func (p *pool) startMemory() perigee.Bytes {
+	if p.manifest.RunsOnV8() {
+		return v8StartMemory
+	}
+	return p.memory()
+}
+
+// memoryGroup returns nil for a container, which the growth of others must never kill.
+func (p *pool) memoryGroup() *sandbox.Group {
+	if p.manifest.RunsOnV8() {
+		return p.executor.v8Group
+	}
+	return nil
+}
 
 func (p *pool) outOfMemory() *runtime.GuestError {
 	detail := fmt.Sprintf("the container needed more than %s of memory: raise limits.memory", p.memory())
@@ -26,65 +39,123 @@ func (p *pool) outOfMemory() *runtime.GuestError {
 	return &runtime.GuestError{Kind: runtime.GuestMemory, Detail: detail}
 }
 
-// makeRoomLocked checks that the budget has room for another instance of p. For the first one, it stops the least recently
-// used of the idle instances, and then the surplus instances of Lambda functions.
+// makeRoomLocked checks that the budget has room for another instance of p. For the first one, it may stop others.
 //
 // One instance may exceed the budget if its function has another that it replaces or assists. Otherwise a full node
 // could not deploy, change a secret or run a command.
 func (e *Executor) makeRoomLocked(p *pool, isFirst bool) error {
-	if e.reservedLocked()+p.memory() > e.cfg.Memory {
-		e.lendIdleMemoryLocked()
+	var victims []*instance
+	relatives := 0
+	if isFirst {
+		victims = e.evictionOrderLocked()
+		for in := range e.instances {
+			if in.pool.manifest.Name == p.manifest.Name {
+				relatives++
+			}
+		}
 	}
 
-	reserved := e.reservedLocked()
-	var idle, surplus []*instance
-	relatives := 0
-	for in := range e.instances {
-		if !isFirst {
-			continue
-		}
-		if in.pool.manifest.Name == p.manifest.Name {
-			relatives++
-		}
-		switch {
-		case in.pool.mayStopLocked(in) && time.Since(in.usedAt) >= minIdleToEvict:
-			idle = append(idle, in)
-		case slices.Index(in.pool.instances, in) > 0:
-			surplus = append(surplus, in)
-		}
+	needed, left, n := p.startMemory(), e.reservedLocked(), 0
+	if !isFirst && len(e.v8ProcessesLocked()) > 0 { // a burst of Lambda events must leave them room to grow
+		needed += spareMemory(e.cfg.Memory)
 	}
-	slices.SortFunc(idle, func(a, b *instance) int { return a.usedAt.Compare(b.usedAt) })
-	victims, left, n := append(idle, surplus...), reserved, 0
-	for ; left+p.memory() > e.cfg.Memory && (relatives == 0 || max(left, p.memory()) > e.cfg.Memory); n++ {
+	for ; left+needed > e.cfg.Memory && (relatives == 0 || max(left, needed) > e.cfg.Memory); n++ {
 		if n == len(victims) {
-			return &runtime.Overload{Limit: runtime.LimitNodeMemory, Detail: fmt.Sprintf(
-				"%s needs %s, and others use %s of the node's %s: lower limits.memory, or raise containers.memory in node.toml",
-				p.subject(), p.memory(), reserved, e.cfg.Memory)}
+			return e.noRoomLocked(p)
 		}
 		left -= victims[n].reservedMemory
 		if victims[n].pool.manifest.Name == p.manifest.Name {
 			relatives--
 		}
 	}
+
 	for _, in := range victims[:n] {
-		in.pool.retireLocked(in, stopEvicted)
+		if in.memory.hasOutgrown && in.requests > 0 {
+			e.killLocked(in, e.outOfSharedMemory())
+		} else {
+			in.pool.retireLocked(in, stopEvicted)
+		}
 	}
 	return nil
 }
 
+func (e *Executor) noRoomLocked(p *pool) error {
+	remedy := "raise containers.memory in node.toml"
+	if !p.manifest.RunsOnV8() {
+		remedy = "lower limits.memory, or " + remedy
+	}
+	return &runtime.Overload{Limit: runtime.LimitNodeMemory, Detail: fmt.Sprintf("%s needs %s, and others use %s of the node's %s: %s",
+		p.subject(), p.startMemory(), e.reservedLocked()/perigee.MiB*perigee.MiB, e.cfg.Memory, remedy)}
+}
+
+// evictionOrderLocked returns the idle instances, then the surplus instances of Lambda functions, and then the processes on
+// V8 that have grown too large. An event stream could keep one of those for minutes.
+func (e *Executor) evictionOrderLocked() []*instance {
+	idle := e.idleInstancesLocked()
+	var surplus, outgrown []*instance
+	for in := range e.instances {
+		switch {
+		case slices.Contains(idle, in):
+		case slices.Index(in.pool.instances, in) > 0:
+			surplus = append(surplus, in)
+		case in.memory.hasOutgrown:
+			outgrown = append(outgrown, in)
+		}
+	}
+	return slices.Concat(idle, surplus, outgrown)
+}
+
+// idleInstancesLocked returns the least recently used instance first.
+func (e *Executor) idleInstancesLocked() (idle []*instance) {
+	for in := range e.instances {
+		if in.pool.mayStopLocked(in) && time.Since(in.usedAt) >= minIdleToEvict {
+			idle = append(idle, in)
+		}
+	}
+	slices.SortFunc(idle, func(a, b *instance) int { return a.usedAt.Compare(b.usedAt) })
+	return idle
+}
+
+// budgetLocked returns Config.Memory plus the one instance by which a deploy or a command may exceed it. Taking that from
+// the processes on V8 would let one function's deploy kill another function.
+func (e *Executor) budgetLocked() perigee.Bytes {
+	var excess perigee.Bytes
+	byFunction := make(map[string]*instance, len(e.instances))
+	for in := range e.instances {
+		name := in.pool.manifest.Name
+		if other := byFunction[name]; other != nil && other.pool != in.pool {
+			excess = max(excess, in.reservedMemory, other.reservedMemory)
+		}
+		byFunction[name] = in
+	}
+	return e.cfg.Memory + excess
+}
+
+func (e *Executor) reservedLocked() (total perigee.Bytes) {
+	for in := range e.instances {
+		total += in.reservedMemory
+	}
+	return total
+}
+
 // reserveLocked sets or changes an instance's share of the budget.
 func (e *Executor) reserveLocked(in *instance, size perigee.Bytes) {
-	e.freeLocked(in)
-	e.instances[in], in.reservedMemory = true, size
-	e.cfg.Metrics.instances.Inc()
-	e.cfg.Metrics.reservedBytes.Add(float64(size))
+	if in.reservedMemory != size {
+		e.instances[in], in.reservedMemory = true, size
+		e.publishReservationsLocked()
+	}
 }
 
 // freeLocked returns the memory of an instance that is about to stop. It may be called more than once.
 func (e *Executor) freeLocked(in *instance) {
 	if e.instances[in] {
 		delete(e.instances, in)
-		e.cfg.Metrics.instances.Dec()
-		e.cfg.Metrics.reservedBytes.Sub(float64(in.reservedMemory))
+		e.publishReservationsLocked()
 	}
+}
+
+func (e *Executor) publishReservationsLocked() {
+	e.cfg.Metrics.instances.Set(float64(len(e.instances)))
+	e.cfg.Metrics.reservedBytes.Set(float64(e.reservedLocked()))
+	e.v8Group.SetLimit(int64(e.v8ShareLocked()))
 }

@@ -37,7 +37,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}),
 		reservedBytes: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_container_memory_reserved_bytes",
-			Help: "Sum of the memory limits of the container instances.",
+			Help: "Sum of the memory limits of the container instances, and of the sizes of the V8 processes plus 16 MiB each.",
 		}),
 		budgetBytes: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_container_memory_budget_bytes",

@@ -40,6 +40,7 @@ type pool struct {
 	lambda   *lambdaapi.Function // this is nil for a server
 	logRate  *abi.LogRate
 	inFlight atomic.Int32
+	lanes    uploadLanes
 
 	// Executor.mu guards the fields below.
 	instances []*instance  // the instances that have not been retired, oldest first
@@ -68,7 +69,7 @@ type grant struct {
 }
 
 func (e *Executor) newPool(spec Spec) *pool {
-	p := &pool{executor: e, spec: spec, manifest: &spec.Revision.Manifest, logRate: abi.NewLogRate()}
+	p := &pool{executor: e, spec: spec, manifest: &spec.Revision.Manifest, logRate: abi.NewLogRate(), lanes: newUploadLanes()}
 	if p.manifest.Container.Protocol == perigee.ProtocolLambda {
 		p.lambda = lambdaapi.NewFunction(p.manifest)
 	}
@@ -95,7 +96,6 @@ func (p *pool) acquire(ctx context.Context) grant {
 	mu := &p.executor.mu
 	mu.Lock()
 	p.usedAt, p.spent = time.Now(), false
-	p.reclaimMemoryLocked()
 	if in := p.takeLocked(); in != nil {
 		mu.Unlock()
 		return grant{instance: in}
@@ -235,7 +235,7 @@ func (p *pool) addInstanceLocked() (*instance, error) {
 	}
 	in := newInstance(p)
 	p.instances = append(p.instances, in)
-	p.executor.reserveLocked(in, p.memory())
+	p.executor.reserveLocked(in, p.startMemory())
 	return in, nil
 }
 

@@ -45,16 +45,26 @@ func waitsForBody(r *http.Request) bool {
 	return false
 }
 
-// receiveBody replaces the request's body by a buffered one. It follows acquire, because a request whose large body has been
+// receiveBody returns when the instance should get the request. It follows acquire, because a request whose large body has been
 // read cannot go to another node.
-func (x *exchange) receiveBody(r *http.Request) error {
-	if x.body.Reader == nil || x.received != nil || !buffersBodies(x.pool.manifest) || !waitsForBody(r) {
-		return nil
+func (x *exchange) receiveBody(in *instance, r *http.Request) (err error) {
+	switch {
+	case x.body.Reader == nil || x.received != nil || !waitsForBody(r):
+	case x.pool.manifest.RunsOnV8():
+		err = x.admitUpload(in, r)
+	case buffersBodies(x.pool.manifest):
+		_, err = x.bufferBody(r)
 	}
+	return err
+}
+
+// bufferBody replaces the request's body by a buffered one.
+func (x *exchange) bufferBody(r *http.Request) (isComplete bool, _ error) {
 	body, size, err := x.pool.executor.bodies.Receive(x.pool.manifest.Name, x.body.Reader)
 	if err != nil {
-		return err
+		return false, err
 	}
+
 	x.body.Reader, x.received = body, body
 	if r.ContentLength < 0 && size >= 0 { // WSGI apps read no body without a length
 		r.ContentLength, r.TransferEncoding = size, nil
@@ -62,7 +72,7 @@ func (x *exchange) receiveBody(r *http.Request) error {
 			r.Body = http.NoBody
 		}
 	}
-	return nil
+	return size >= 0, nil
 }
 
 // switchIfRetired trades an instance that was retired while the body arrived for its successor, if the revision has one here.
@@ -80,6 +90,7 @@ func (x *exchange) switchIfRetired(ctx context.Context, in *instance) *instance 
 }
 
 func (x *exchange) releaseBody() {
+	x.leaveLane()
 	if x.received != nil {
 		x.received.Close()
 	}

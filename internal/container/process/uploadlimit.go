@@ -53,9 +53,13 @@ type limitedUpload struct {
 	refused  atomic.Bool
 }
 
+func isSmallUpload(r *http.Request) bool {
+	return r.ContentLength >= 0 && r.ContentLength <= smallUploadBytes
+}
+
 // limitUpload returns the request with a limitedUpload, if it needs one.
 func (in *instance) limitUpload(r *http.Request) *http.Request {
-	if r.Body == nil || r.Body == http.NoBody || (r.ContentLength >= 0 && r.ContentLength <= smallUploadBytes) || defaults.ContainerDisk(in.pool.manifest) == 0 {
+	if r.Body == nil || r.Body == http.NoBody || isSmallUpload(r) || defaults.ContainerDisk(in.pool.manifest) == 0 {
 		return r
 	}
 	limited := *r

@@ -122,21 +122,23 @@ func TestV8ProcessIsReplacedWithoutHarmingOthers(t *testing.T) {
 }
 
 func TestIdleV8ProcessesStayUntilTheirMemoryIsNeeded(t *testing.T) {
-	c := startV8Node(t, 700*perigee.MiB) // one process may use 512 MiB
+	c := startV8Node(t, 272*perigee.MiB) // the limit of one of these processes
 	processes := map[string]string{}
-	for _, name := range []string{"first", "second", "third"} {
-		c.deployWorker(name, onV8)
+	names := []string{"first", "second", "third"}
+	for _, name := range names {
+		c.deployWorker(name, onV8, `limits.memory = "8MiB"`)
 		processes[name] = c.get("fra-1", name).body
 	}
-	for name, process := range processes {
-		c.expect(name, process)
+	for _, name := range names {
+		c.expect(name, processes[name])
 	}
 
-	c.await("a deploy that needs all memory", func() bool {
-		_, err := c.tryDeployWorker(admin.DeployOptions{}, "large", onV8, `limits.memory = "222MiB"`)
-		return err == nil
+	c.get("fra-1", "third/wait?2100") // the others then count as idle
+	c.get("fra-1", "third/leak?140")
+	c.awaitStatus("first", "stopped", func(s *admin.FunctionStatus) bool {
+		c.expect("third", processes["third"])
+		return len(s.Holders) == 1 && s.Holders[0].Stopped
 	})
-	c.awaitStopped("first", "fra-1")
 	if c.get("fra-1", "first").body == processes["first"] {
 		t.Error("the stopped process answers")
 	}

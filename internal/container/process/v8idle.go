@@ -1,13 +1,9 @@
 package process
 
-import (
-	"time"
-
-	"github.com/perigee-edge/perigee"
-)
+import "time"
 
 // A start of V8 costs as much as about ten pages save, so its process has no idle timeout. It runs no code between requests.
-// The node therefore does not bill that time, and may lend the unused part of its memory limit to other instances.
+// The node therefore does not bill that time.
 
 // busyTime adds up the time during which an instance has requests, background work or WebSockets.
 type busyTime struct {
@@ -40,36 +36,4 @@ func (in *instance) withoutIdleTime(used Usage) Usage {
 		used.CPU = 0
 	}
 	return used
-}
-
-// lendIdleMemoryLocked lowers the reservations of the idle processes on V8 to what they use.
-func (e *Executor) lendIdleMemoryLocked() {
-	for in := range e.instances {
-		if in.measuredMemory > 0 && in.pool.mayStopLocked(in) {
-			e.reserveLocked(in, in.measuredMemory)
-		}
-	}
-}
-
-// reclaimMemoryLocked restores the reservation of a process that is about to get a request. If there is no room for that, it
-// stops the process, and the request is refused like any other that needs a start.
-func (p *pool) reclaimMemoryLocked() {
-	if len(p.instances) == 0 || p.instances[0].reservedMemory == p.memory() {
-		return
-	}
-
-	e, in := p.executor, p.instances[0]
-	e.freeLocked(in)
-	if e.makeRoomLocked(p, true) != nil {
-		p.retireLocked(in, stopEvicted)
-		return
-	}
-	e.reserveLocked(in, p.memory())
-}
-
-func (e *Executor) reservedLocked() (total perigee.Bytes) {
-	for in := range e.instances {
-		total += in.reservedMemory
-	}
-	return total
 }

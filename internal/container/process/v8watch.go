@@ -7,7 +7,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -41,7 +40,7 @@ func (w *v8Watch) run() {
 	for {
 		// A process runs no code between requests, so one answered probe after the last request is enough.
 		if w.probe != nil || in.wasUsedSince(w.probedAt) {
-			if err := cmp.Or(w.checkMemory(), w.checkProgress(ctx)); err != nil {
+			if err := w.checkProgress(ctx); err != nil {
 				in.kill(err)
 				return
 			}
@@ -53,29 +52,6 @@ func (w *v8Watch) run() {
 			return
 		}
 	}
-}
-
-// checkMemory replaces a growing process while it can still finish its requests. An error means that it is too late for that.
-func (w *v8Watch) checkMemory() *runtime.GuestError {
-	in, p := w.instance, w.instance.pool
-	usage, err := in.box.Usage()
-	if err != nil { // a child has only the limit on its heap
-		return nil
-	}
-	size := perigee.Bytes(usage.Memory)
-	if size > p.memory() { // this happens only where no control group has the same limit
-		return p.outOfMemory()
-	}
-
-	p.executor.mu.Lock()
-	in.measuredMemory = size
-	p.executor.mu.Unlock()
-
-	// A program that is this large from its start must not restart without end.
-	if size > p.memory()*5/8 && in.calls.hadRequest() {
-		p.fail(in, fmt.Errorf("%w, to %d MiB: look for a leak, or raise limits.memory", errGrown, size/perigee.MiB))
-	}
-	return nil
 }
 
 // checkProgress returns an error once the process has computed for limits.timeout without a pause.

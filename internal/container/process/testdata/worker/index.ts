@@ -23,7 +23,7 @@ function loop(): never {
   for (;;);
 }
 
-const routes: Record<string, (env: Env, value: string, ctx: Context) => unknown> = {
+const routes: Record<string, (env: Env, value: string, ctx: Context, request: Request) => unknown> = {
   '/'(env) {
     if (env.GREETING === 'broken') throw new Error('on purpose');
     return `${env.GREETING} ${(processID ??= crypto.randomUUID())}`;
@@ -36,6 +36,18 @@ const routes: Record<string, (env: Env, value: string, ctx: Context) => unknown>
   '/loop': loop,
   '/loop-later': (_env, _value, ctx) => ctx.waitUntil(sleep(10).then(loop)),
   '/leak': (_env, mib) => leaked.push(new Uint8Array(Number(mib) << 20).fill(1)),
+  async '/leak-slowly'() {
+    for (;;) {
+      leaked.push(new Uint8Array(8 << 20).fill(1));
+      await sleep(100);
+    }
+  },
+  '/wait': (_env, ms) => sleep(Number(ms)),
+  async '/upload'(_env, _value, _ctx, request) {
+    const file = await request.arrayBuffer();
+    await sleep(3000);
+    return file.byteLength;
+  },
   '/fill-heap'() {
     for (;;) leaked.push(new Array(1 << 20).fill(0.5));
   },
@@ -44,7 +56,7 @@ const routes: Record<string, (env: Env, value: string, ctx: Context) => unknown>
 export default {
   async fetch(request: Request, env: Env, ctx: Context): Promise<Response> {
     const url = new URL(request.url);
-    return new Response(String(await routes[url.pathname](env, url.search.slice(1), ctx)));
+    return new Response(String(await routes[url.pathname](env, url.search.slice(1), ctx, request)));
   },
 };
 
