@@ -24,7 +24,8 @@ const (
 
 // computeHint suggests V8 if the recent requests of a route have spent much time in JavaScript. Otherwise it returns "".
 func computeHint(ctx context.Context, p *admin.UserClient, rev *perigee.Revision) string {
-	if !bundle.CouldMoveToV8(&rev.Manifest) {
+	advice := bundle.V8Advice(&rev.Manifest)
+	if advice == "" {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, computeSampleTimeout)
@@ -43,8 +44,8 @@ func computeHint(ctx context.Context, p *admin.UserClient, rev *perigee.Revision
 	if millis < heavyComputeMillis {
 		return ""
 	}
-	return fmt.Sprintf(`%s computes for %.0f ms per request. With runtime = "v8" in perigee.toml, JavaScript such as `+
-		"page rendering runs about ten times faster; see docs/write/v8.md", route, millis)
+	return fmt.Sprintf("%s computes for %.0f ms per request. On V8, JavaScript such as page rendering runs about ten times faster: "+
+		"%s; see docs/write/v8.md", route, millis, advice)
 }
 
 // heaviestRoute returns the route with the longest median time of computing. Durable Objects do not count, because they stay

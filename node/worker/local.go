@@ -208,6 +208,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		used, err = l.replicator.executorOf(h.rev).Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	}
 
+	err = withV8Advice(err, &h.rev.Manifest, spent)
 	m.finishMetering(used, err)
 	began = began.Add(m.result.StartTook - res.StartTook) // the start of a container is no part of the request's duration
 	res = m.result

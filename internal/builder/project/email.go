@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
 // These must agree with js/platform/email.ts.
@@ -65,4 +66,13 @@ func (p *Project) receiveEmail() error {
 		return fmt.Errorf("wrangler.email_sender: %w", err)
 	}
 	return nil
+}
+
+// slowEmailWarnings names V8, because a mail server repeats a message that times out for days, and no visitor sees the error.
+func (p *Project) slowEmailWarnings() []string {
+	advice := bundle.V8Advice(p.Manifest)
+	if p.Manifest.Wrangler.EmailSecret == "" || advice == "" {
+		return nil
+	}
+	return []string{"if email() parses messages, an attachment of a few megabytes can exceed limits.timeout: " + advice}
 }

@@ -33,6 +33,7 @@ type Program struct {
 
 	FeatureLevel uint32 // the level that nodes need for the program's host calls (see package feature); 0 = any
 
+	needsNodeHost   bool           // the program is a Node.js server or handler, or reads files of its project
 	unadaptedScript []byte         // the script before adaptToEngine
 	moduleSizes     map[string]int // the bytes of each module in the script that esbuild has written
 }
@@ -112,6 +113,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		return nil, err
 	}
 	program.ServiceWorker = p.isServiceWorker(entry, slices.DeleteFunc(slices.Clone(program.Inputs), func(file string) bool { return slices.Contains(p.foundFiles, file) }))
+	program.needsNodeHost = p.preferNodePackageBuilds || len(p.foundFiles) > 0
 	program.Inputs = slices.Concat(program.Inputs, p.includedFiles, p.foundFiles)
 	program.Notes = append(program.Notes, warnings...)
 	if program.hasModule(argon2Module) {

@@ -58,13 +58,27 @@ type v8Bundler struct {
 	files map[string][]byte
 }
 
-// addV8 adds the folder engine.V8Dir to a program.
-func (p *resolver) addV8(program *Program, file string, o Options) error {
+// checkV8Layout rejects the kinds of project that only WebAssembly can run.
+func checkV8Layout(o Options) error {
 	switch {
 	case slices.Contains(o.Platform.Modules, "lambda"), slices.Contains(o.Platform.Modules, "vercel"):
 		return errors.New(`runtime = "v8" needs a fetch handler, and cannot run a project for Lambda or Vercel: remove the line from perigee.toml`)
 	case len(o.Include) > 0:
 		return errors.New(`a program with runtime = "v8" cannot read the files of include: import them, or remove one of the two lines from perigee.toml`)
+	}
+	return nil
+}
+
+// FitsV8 reports whether a program that was bundled for WebAssembly could move to V8.
+func (p *Program) FitsV8(o Options, c *Compatibility) bool {
+	_, flagErr := c.settings(nil)
+	return !p.needsNodeHost && flagErr == nil && checkV8Layout(o) == nil
+}
+
+// addV8 adds the folder engine.V8Dir to a program.
+func (p *resolver) addV8(program *Program, file string, o Options) error {
+	if err := checkV8Layout(o); err != nil {
+		return err
 	}
 
 	v := &v8Bundler{resolver: p, files: map[string][]byte{}}

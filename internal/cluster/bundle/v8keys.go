@@ -3,6 +3,7 @@ package bundle
 import (
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
@@ -22,15 +23,24 @@ func (c *manifestChecker) checkRuntime(m *perigee.Manifest) {
 	if !hasJavaScriptSource(m) {
 		c.addProblem("runtime", "V8 runs only JavaScript and TypeScript with a fetch handler: remove the key, or use [container]")
 	}
+	for _, key := range keysRefusedOnV8(m) {
+		c.refuseOnV8(key.name, key.advice)
+	}
+}
+
+type refusedKey struct{ name, advice string }
+
+func keysRefusedOnV8(m *perigee.Manifest) (keys []refusedKey) {
 	if m.Isolation != "" && m.Isolation != isolationPerRequest {
-		c.refuseOnV8("isolation", v8IsolationAdvice)
+		keys = append(keys, refusedKey{"isolation", v8IsolationAdvice})
 	}
 	if m.Limits.Fuel != 0 {
-		c.refuseOnV8("limits.fuel", "use limits.cpu or limits.timeout")
+		keys = append(keys, refusedKey{"limits.fuel", "use limits.cpu or limits.timeout"})
 	}
 	if len(m.WarmPaths()) > 0 {
-		c.refuseOnV8("warm", "remove it, because V8 starts from no snapshot")
+		keys = append(keys, refusedKey{"warm", "remove it, because V8 starts from no snapshot"})
 	}
+	return keys
 }
 
 const v8IsolationAdvice = "remove it, because the requests on each node share one process"
@@ -51,9 +61,21 @@ func (c *manifestChecker) refuseOnV8(key, advice string) {
 	c.addProblem(key, `this key does not apply to runtime = "v8": %s`, advice)
 }
 
-// CouldMoveToV8 reports whether a function runs JavaScript in WebAssembly, and does not depend on being a single instance.
-func CouldMoveToV8(m *perigee.Manifest) bool {
-	return hasJavaScriptSource(m) && !m.RunsOnV8() && m.Isolation != "single"
+// V8Advice returns the edit that moves a function to V8. It returns "" if the function is on V8 already, if V8 could not run
+// it, or if it depends on being a single instance.
+func V8Advice(m *perigee.Manifest) string {
+	if !hasJavaScriptSource(m) || m.RunsOnV8() || m.WasmOnly || m.Isolation == "single" {
+		return ""
+	}
+
+	var replaced []string
+	for _, key := range keysRefusedOnV8(m) {
+		replaced = append(replaced, key.name)
+	}
+	if replaced != nil {
+		return "replace " + strings.Join(replaced, " and ") + ` with runtime = "v8" in perigee.toml`
+	}
+	return `set runtime = "v8" in perigee.toml`
 }
 
 func hasJavaScriptSource(m *perigee.Manifest) bool {

@@ -8,7 +8,7 @@ class CompileError extends Error {
 }
 
 function refuse(): never {
-  throw new CompileError('WebAssembly is not supported in JavaScript functions: set runtime = "v8" in perigee.toml, and use it outside Durable Objects');
+  throw new CompileError('WebAssembly is not supported in JavaScript functions: docs/reference/javascript-compat.md names the alternatives');
 }
 
 const reject = async (): Promise<never> => refuse();
