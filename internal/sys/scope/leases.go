@@ -1,6 +1,7 @@
 package scope
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -14,6 +15,8 @@ import (
 //
 // It must last as long as the guest's memory. The zero value is empty, and so is nil.
 type Leases struct {
+	whole *Leases // see NewPart
+
 	mu      sync.Mutex // guards the fields below
 	pending []leasedRead
 	err     error
@@ -21,13 +24,22 @@ type Leases struct {
 
 type leasedRead struct {
 	primary any
+	reader  *Leases
 	proved  chan struct{} // also closed after a failure
 }
+
+// NewPart returns the Leases of one of the requests that share l. It waits only for its own reads, which also count as reads
+// of l. A failed proof fails all parts.
+func (l *Leases) NewPart() *Leases { return &Leases{whole: l} }
 
 // Add records a read. primary is a comparable value that identifies a primary and its term. finish must be called once, with
 // the result of the proof.
 func (l *Leases) Add(primary any) (finish func(error)) {
-	read := leasedRead{primary, make(chan struct{})}
+	read := leasedRead{primary: primary, reader: l, proved: make(chan struct{})}
+	return cmp.Or(l.whole, l).add(read)
+}
+
+func (l *Leases) add(read leasedRead) (finish func(error)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.pending = append(l.pending, read)
@@ -59,6 +71,11 @@ func (l *Leases) state() ([]leasedRead, error) {
 	if l == nil {
 		return nil, nil
 	}
+	if l.whole != nil {
+		pending, err := l.whole.state()
+		return slices.DeleteFunc(pending, func(read leasedRead) bool { return read.reader != l }), err
+	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.pending), l.err
