@@ -10,6 +10,7 @@ lint-js: $(JSTOOLS)/.package-lock.json ## lint JavaScript and TypeScript, and ty
 	$(JSTOOLS)/.bin/oxlint --deny-warnings
 	$(JSTOOLS)/.bin/tsc --project internal/lang
 	$(JSTOOLS)/.bin/tsc --project internal/lang/engine
+	$(JSTOOLS)/.bin/tsc --project internal/container/workerd
 
 # The differential suite compares with Node.js 24, because older versions lack APIs that it tests, and with the
 # engine's version of Python.

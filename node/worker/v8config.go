@@ -30,10 +30,11 @@ const config :Workerd.Config = (
     (name = "node", external = (address = "$NODE", http = (style = proxy, injectRequestHeaders = [(name = "Host", value = "node")]))),
     (name = "internet", network = ($NETWORK)),
     (name = "app", worker = (
-      modules = [(name = "$SCRIPT", esModule = embed "$SCRIPT"), $WASM],
+      modules = [$MODULES, $WASM],
       compatibilityDate = "$DATE",
       compatibilityFlags = [$FLAGS],
-      bindings = [(name = "PERIGEE_NODE", service = "node"), (name = "PERIGEE_ENV", fromEnvironment = "PERIGEE_ENV")],
+      bindings = [$BINDINGS, (name = "PERIGEE_NODE", service = "node"), (name = "PERIGEE_ENV", fromEnvironment = "PERIGEE_ENV")],
+      $ACTOR,
       globalOutbound = "$OUTBOUND",
     )),
   ],
@@ -58,6 +59,11 @@ func workerdFiles(program fs.FS, m *perigee.Manifest, executable *workerd.Execut
 			return nil, err
 		}
 		files[name] = &fstest.MapFile{Mode: 0o444, Data: content}
+	}
+
+	wrapped := workerd.NewHost(files[engine.V8Script].Data, m)
+	for name, content := range wrapped.Files {
+		files[path.Join(engine.V8Dir, name)] = &fstest.MapFile{Mode: 0o444, Data: content}
 	}
 
 	var wasmModules []string
@@ -89,10 +95,12 @@ func workerdFiles(program fs.FS, m *perigee.Manifest, executable *workerd.Execut
 		"$LISTEN", fmt.Sprint(host, workerdPort),
 		"$NODE", fmt.Sprint(host, process.NodePort),
 		"$NETWORK", network,
-		"$SCRIPT", path.Base(engine.V8Script),
+		"$MODULES", wrapped.Modules,
+		"$BINDINGS", wrapped.Bindings,
+		"$ACTOR", workerd.HostActor,
 		"$WASM", formatEach("(name = %q, wasm = embed %[1]q)", wasmModules),
 		"$DATE", min(settings.CompatibilityDate, executable.Release), // workerd refuses a later one
-		"$FLAGS", formatEach("%q", settings.CompatibilityFlags),
+		"$FLAGS", formatEach("%q", workerd.HostFlags(settings.CompatibilityFlags, settings.CompatibilityDate, m)),
 		"$OUTBOUND", outbound,
 	).Replace(workerdConfig)
 	files[workerdConfigFile] = &fstest.MapFile{Mode: 0o444, Data: []byte(config)}

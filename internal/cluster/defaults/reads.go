@@ -1,6 +1,9 @@
 package defaults
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 )
@@ -20,7 +23,20 @@ func HasLocalReads(m *perigee.Manifest) bool {
 }
 
 // ReadsUnderLease reports whether a function's primary may read without a round trip to another replica.
-func ReadsUnderLease(m *perigee.Manifest) bool { return mayLease(m) && LeasedReads.AppliesTo(m) }
+func ReadsUnderLease(m *perigee.Manifest) bool {
+	// The bytes on a socket name no request, so they would have to wait for the reads of all.
+	if m.RunsOnV8() && OwnReads.AppliesTo(m) && AllowsTCP(m) {
+		return false
+	}
+	return mayLease(m) && LeasedReads.AppliesTo(m)
+}
+
+// AllowsTCP reports whether a function has an outbound rule for TCP sockets.
+func AllowsTCP(m *perigee.Manifest) bool {
+	return slices.ContainsFunc(m.Outbound, func(rule string) bool { return strings.HasPrefix(strings.ToLower(rule), "tcp://") })
+}
+
+func mayLeaseOnV8(m *perigee.Manifest) bool { return m.RunsOnV8() && mayLease(m) }
 
 // mayLease excludes containers, whose writes a node cannot connect to their reads.
 func mayLease(m *perigee.Manifest) bool {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -16,6 +17,7 @@ import (
 	"unicode"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
@@ -43,23 +45,26 @@ const (
 	callHeader = "Perigee-Call"
 	workHost   = "work.node.internal"
 
-	// defaultWorkTimeout limits the background work of a function without limits.timeout.
-	defaultWorkTimeout = 30 * time.Second
+	// A run that ends with less than minRemaining of its time has been stopped by its limit.
+	minRemaining = 100 * time.Millisecond
 )
 
 // attribution holds the requests of one instance.
 //
-// They can pass values to each other through global variables. A leased read of one therefore holds back the writes of all, and
-// whatever one receives is an input of the others (see package scope).
+// They can pass values to each other through global variables. Whatever one receives is therefore an input of the others (see
+// package scope).
 type attribution struct {
 	instance *instance
 	server   http.Server
-	leases   scope.Leases
+	notifier notifier
+	usesTCP  bool
+	leases   scope.Leases  // the leased reads of all requests
 	inputs   atomic.Uint64 // counts everything that the process has received
 	sockets  atomic.Int32  // the open WebSockets of clients, whose messages the instance does not see
 
-	mu   sync.Mutex // guards runs and their marked fields
-	runs map[string]*run
+	mu    sync.Mutex // guards the fields below, and the marked fields of the runs
+	runs  map[string]*run
+	ended map[string]int64 // see notice.Ended
 }
 
 // run is one request with its background work. The methods that an exchange calls do nothing if it is nil.
@@ -70,6 +75,7 @@ type run struct {
 	ctx       context.Context // has the request's values, and is never canceled
 	scope     scope.Scope
 	timelines timeline.Shared
+	calls     atomic.Int32 // those in progress
 
 	// causesWrites is set if the response may acknowledge a message, or be stored by the calling function.
 	causesWrites bool
@@ -82,13 +88,18 @@ type run struct {
 	workEndsAt  time.Time   // when the process must cancel the work
 	responding  bool
 	hasSocket   bool
+	hadSocket   bool
+	abandoned   bool // the client is gone, and the process has yet to report that the handler has finished
+	timedOut    bool
 }
 
 func newAttribution(in *instance) *attribution {
 	if in.pool.spec.Attribution == nil {
 		return nil
 	}
-	return &attribution{instance: in, runs: map[string]*run{}}
+	a := &attribution{instance: in, usesTCP: workerd.NeedsNetwork(in.pool.manifest), runs: map[string]*run{}, ended: map[string]int64{}}
+	a.notifier.owner, a.notifier.urgent = a, make(chan struct{}, 1)
+	return a
 }
 
 // begin adds a token to a request. The caller must call endResponse.
@@ -125,8 +136,8 @@ func (a *attribution) begin(r *http.Request) *run {
 
 // newRun returns a run with one hold.
 func (a *attribution) newRun(ctx context.Context, token string, responding bool) *run {
-	q := &run{owner: a, token: token, holds: 1, responding: responding}
-	q.scope.Leases = &a.leases
+	q := &run{owner: a, token: token, holds: 1, responding: responding, workEndsAt: time.Now().Add(a.workTimeout())}
+	q.scope.Leases = a.leasesOfRun()
 	q.ctx = q.timelines.Context(scope.With(ctx, &q.scope))
 
 	a.mu.Lock()
@@ -185,7 +196,7 @@ func (q *run) takeOutcome(resp *http.Response) (exception string) {
 }
 
 // endResponse is called with the request's context when the response is complete or has failed.
-func (q *run) endResponse(ctx context.Context) {
+func (q *run) endResponse(ctx context.Context, isComplete bool) {
 	if q == nil {
 		return
 	}
@@ -193,32 +204,85 @@ func (q *run) endResponse(ctx context.Context) {
 
 	q.owner.mu.Lock()
 	q.responding = false
+	q.abandoned = q.abandoned || !isComplete
+	q.timedOut = !isComplete && errors.Is(context.Cause(ctx), context.DeadlineExceeded)
+	q.workEndsAt = time.Now().Add(q.owner.workTimeout())
+	q.updateLocked()
 	q.owner.mu.Unlock()
-	q.addWork(0)
 	q.release()
 }
 
-// addWork records that background work has begun or ended. After the response, the work counts as a request for at most
-// limits.timeout, so that a restart waits for it. The caller must have a hold.
+// addWork records that background work has begun or ended. The caller must have a hold.
 func (q *run) addWork(n int) {
-	in := q.owner.instance
 	q.owner.mu.Lock()
 	defer q.owner.mu.Unlock()
 	q.work += n
+	q.updateLocked()
+}
 
-	switch {
-	case q.work > 0 && q.workTimer == nil && !q.responding && in.addRequest():
-		q.holds++
-		q.workEndsAt = time.Now().Add(q.owner.workTimeout())
-		q.workTimer = time.AfterFunc(q.owner.workTimeout(), func() {
-			q.release()
-			in.pool.release(in)
-		})
-	case q.work <= 0 && q.workTimer != nil:
-		if q.workTimer.Stop() {
-			q.workTimer.Reset(0) // its function needs the lock
+// updateLocked must follow each change of the run's state. Background work, and a handler without a client, count as a request
+// for at most limits.timeout, so that they are billed and a restart waits for them.
+func (q *run) updateLocked() {
+	if q.responding {
+		return
+	}
+	if q.abandoned {
+		q.owner.notifier.hurry()
+	}
+
+	if q.work > 0 || q.abandoned {
+		q.holdForWorkLocked()
+		return
+	}
+	if q.workTimer != nil && q.workTimer.Stop() {
+		q.workTimer.Reset(0) // its function needs the lock
+	}
+	q.workTimer = nil
+	q.noteEndLocked()
+}
+
+func (q *run) holdForWorkLocked() {
+	if q.workTimer != nil {
+		return
+	}
+	a, in := q.owner, q.owner.instance
+	isCounted := in.addRequest()
+	q.holds++
+	if q.hasSocket {
+		q.workEndsAt = time.Now().Add(a.workTimeout())
+	}
+
+	// The script reports the end of the time by itself, with a warning, so it gets a head start.
+	var timer *time.Timer
+	timer = time.AfterFunc(time.Until(q.workEndsAt)+minRemaining, func() {
+		a.mu.Lock()
+		if q.workTimer == timer {
+			q.workTimer, q.abandoned = nil, false
+			q.noteEndLocked()
 		}
-		q.workTimer = nil
+		a.mu.Unlock()
+
+		q.release()
+		if isCounted {
+			in.pool.release(in)
+		}
+	})
+	q.workTimer = timer
+}
+
+// noteEndLocked lets the process clean up after the run, unless its WebSocket is still open.
+func (q *run) noteEndLocked() {
+	if q.hasSocket {
+		return
+	}
+	a, remaining := q.owner, time.Until(q.workEndsAt)
+	if q.timedOut || remaining < min(minRemaining, a.workTimeout()/2) {
+		remaining = 0
+	}
+
+	a.ended[q.token] = remaining.Milliseconds()
+	if a.usesTCP || remaining == 0 || q.calls.Load() > 0 {
+		a.notifier.hurry()
 	}
 }
 
@@ -257,4 +321,13 @@ func (q *run) setHasSocket(has bool) {
 	defer q.owner.mu.Unlock()
 	q.hasSocket = has
 	q.workEndsAt = time.Now().Add(q.owner.workTimeout()) // the work may have waited for the socket's end
+	if has || q.responding {
+		return
+	}
+
+	q.hadSocket, q.abandoned = true, true // the listeners of the close event have yet to run
+	if q.workTimer != nil && q.workTimer.Stop() {
+		q.workTimer.Reset(q.owner.workTimeout() + minRemaining)
+	}
+	q.updateLocked()
 }

@@ -90,7 +90,7 @@ func TestExceptionsOnV8AreToldFromChosenStatuses(t *testing.T) {
 func TestRequestOnV8LearnsThatItsClientHasLeft(t *testing.T) {
 	const script = `export default { async fetch(request, env, ctx) {
 		const left = new Promise((resolve) => request.signal.addEventListener('abort', resolve));
-		ctx.waitUntil(left.then(() => fetch('http://origin.test/left')));
+		ctx.waitUntil(left.then(() => fetch('http://origin.test/left', request)));
 		await fetch('http://origin.test/waiting');
 		await scheduler.wait(100_000);
 	} };`

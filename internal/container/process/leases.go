@@ -4,19 +4,28 @@ import (
 	"context"
 	"io"
 
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 // An instance with an Attribution may read under a lease, and reuse a proof of leadership. This file covers the inputs and outputs
 // that Spec.Outbound does not see.
 
-// awaitLeases must precede each such output that may change data.
-func (a *attribution) awaitLeases(ctx context.Context) error {
-	if !a.leases.Unproved() {
+// leasesOfRun returns the leased reads for which a new run's output waits. Output that names no run waits for those of all.
+func (a *attribution) leasesOfRun() *scope.Leases {
+	if !defaults.OwnReads.AppliesTo(a.instance.pool.manifest) {
+		return &a.leases
+	}
+	return a.leases.NewPart()
+}
+
+// awaitLeases must precede each output that may change data.
+func (a *attribution) awaitLeases(ctx context.Context, reads *scope.Leases) error {
+	if !reads.Unproved() {
 		return nil
 	}
 	defer a.retireIfOutdated()
-	return (&scope.Scope{Leases: &a.leases}).AwaitLeases(ctx)
+	return (&scope.Scope{Leases: reads}).AwaitLeases(ctx)
 }
 
 // retireIfOutdated replaces a process whose memory may hold an outdated value, because it can never write again.
@@ -31,7 +40,7 @@ func (q *run) beforeResponse(ctx context.Context) error {
 	if q == nil || !q.causesWrites {
 		return nil
 	}
-	return q.owner.awaitLeases(ctx)
+	return q.owner.awaitLeases(ctx, q.scope.Leases)
 }
 
 // beforeCall ends the run's proof of leadership if the process has received something for another request.
@@ -63,7 +72,7 @@ func (a *attribution) watchConnection(ctx context.Context, sent, received io.Rea
 	if a == nil {
 		return sent, received
 	}
-	return checkedReader{sent, func() error { return a.awaitLeases(ctx) }}, a.asInput(received)
+	return checkedReader{sent, func() error { return a.awaitLeases(ctx, &a.leases) }}, a.asInput(received)
 }
 
 func (a *attribution) asInput(r io.Reader) io.Reader {

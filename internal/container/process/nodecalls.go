@@ -1,7 +1,6 @@
 package process
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,10 +9,12 @@ import (
 	"maps"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/net/netutil"
 
+	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 )
 
@@ -45,6 +46,10 @@ func (a *attribution) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	delete(r.Header, callHeader)
 	r.RequestURI = ""
 
+	if r.Method == http.MethodConnect && r.URL.Hostname() == workHost { // see workerd/host/tcp.js
+		w.WriteHeader(http.StatusForbidden)
+		return
+	}
 	if err := checkDestination(r, firstHost); err != nil {
 		a.instance.output.report(err.Error())
 		failCall(w, err)
@@ -57,10 +62,15 @@ func (a *attribution) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	q := a.hold(token)
 	if q == nil { // the request has ended, or the program has lost its async context
-		a.forward(w, r.WithContext(a.instance.calls.context(r.Context())), &a.instance.calls, nil)
+		a.forward(w, r.WithContext(a.instance.calls.context(r.Context())), &a.instance.calls, nil, func() {})
 		return
 	}
-	defer q.release()
+	q.calls.Add(1)
+	endCall := sync.OnceFunc(func() {
+		q.calls.Add(-1)
+		q.release()
+	})
+	defer endCall()
 
 	ctx, cancel := context.WithCancel(q.ctx)
 	defer cancel()
@@ -68,7 +78,7 @@ func (a *attribution) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer stop()
 
 	q.beforeCall()
-	a.forward(w, r.WithContext(ctx), a.instance.pool.spec.Outbound, q)
+	a.forward(w, r.WithContext(ctx), a.instance.pool.spec.Outbound, q, endCall)
 }
 
 // checkDestination covers the two cases that Spec.Outbound cannot recognize.
@@ -129,19 +139,18 @@ func (a *attribution) deadlineOf(q *run) workDeadline {
 	hasClient, isAnnounced, endsAt := q.responding || q.hasSocket, q.work > 0, q.workEndsAt
 	a.mu.Unlock()
 
-	switch {
-	case hasClient:
+	if hasClient {
 		whole.Final = false
-	case !isAnnounced:
-		q.addWork(1)
-	case !endsAt.IsZero():
-		return workDeadline{Milliseconds: max(0, time.Until(endsAt).Milliseconds()), Final: true}
+		return whole
 	}
-	return whole
+	if !isAnnounced {
+		q.addWork(1)
+	}
+	return workDeadline{Milliseconds: max(0, time.Until(endsAt).Milliseconds()), Final: true}
 }
 
 func (a *attribution) workTimeout() time.Duration {
-	return cmp.Or(time.Duration(a.instance.pool.manifest.Limits.Timeout), defaultWorkTimeout)
+	return workerd.WorkTimeout(a.instance.pool.manifest)
 }
 
 // hasRoom limits the memory of the runs that the process itself asks for.
@@ -152,8 +161,9 @@ func (a *attribution) hasRoom(token string) bool {
 	return len(a.runs) < maxInFlight && len(token) <= maxTokenBytes
 }
 
-// forward sends a call and copies its response. caller may be nil.
-func (a *attribution) forward(w http.ResponseWriter, r *http.Request, transport http.RoundTripper, caller *run) {
+// forward sends a call and copies its response. caller may be nil. upgraded is called if the call has become a WebSocket,
+// which may outlive its request.
+func (a *attribution) forward(w http.ResponseWriter, r *http.Request, transport http.RoundTripper, caller *run, upgraded func()) {
 	control := http.NewResponseController(w)
 	if r.ContentLength < 0 {
 		// Both bodies of an RPC session are open at once, and the request's may outlast this handler.
@@ -177,6 +187,7 @@ func (a *attribution) forward(w http.ResponseWriter, r *http.Request, transport 
 	maps.Copy(h, resp.Header)
 	delete(h, callHeader)
 	if socket != nil {
+		upgraded()
 		a.relaySocket(w, r, socket)
 		return
 	}

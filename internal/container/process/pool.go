@@ -59,6 +59,8 @@ type pool struct {
 	failures int  // the number of consecutive failures
 	down     bool // no instance has been up since the failure
 	retryAt  time.Time
+
+	replacements replacements
 }
 
 // grant is the answer to a request for an instance.

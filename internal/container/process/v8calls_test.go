@@ -2,6 +2,7 @@ package process_test
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -55,6 +56,35 @@ func TestCallsOnV8BelongToTheirRequests(t *testing.T) {
 		c.get("fra-1", "app/late?late")
 		c.await("the work", func() bool { return c.get("fra-1", "app/read?late").body == "committed" })
 	})
+	c.run("a deploy ends WebSockets and event streams", testV8Restart)
+}
+
+func testV8Restart(t *testing.T, c cluster) {
+	conn, _, err := websocket.Dial(t.Context(), "wss://app.localhost/socket?closed", &websocket.DialOptions{HTTPClient: c.client("fra-1")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.CloseNow()
+	closed := make(chan error, 1)
+	go func() {
+		_, _, err := conn.Read(t.Context())
+		closed <- err
+	}()
+
+	events, err := c.client("fra-1").Get("https://app.localhost/events")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer events.Body.Close()
+
+	c.deployWorker("app", onV8, withNotes, `sql.main.binding = "DB"`)
+	if err := <-closed; websocket.CloseStatus(err) != websocket.StatusServiceRestart {
+		t.Errorf("the WebSocket: %v", err)
+	}
+	if _, err := io.Copy(io.Discard, events.Body); err != nil {
+		t.Errorf("the event stream: %v", err)
+	}
+	c.await("the old code's close listener", func() bool { return c.get("fra-1", "app/read?closed").body == "1012" })
 }
 
 func testV8Log(t *testing.T, c cluster) {

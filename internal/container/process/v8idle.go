@@ -2,7 +2,7 @@ package process
 
 import "time"
 
-// A start of V8 costs as much as about ten pages save, so its process has no idle timeout. It runs no code between requests.
+// A start of V8 costs as much as about ten pages save, so its process has no idle timeout. It rarely runs code between requests.
 // The node therefore does not bill that time.
 
 // busyTime adds up the time during which an instance has requests, background work or WebSockets.
@@ -21,6 +21,13 @@ func (in *instance) trackBusyLocked(now time.Time) {
 	if in.requests+in.sockets > 0 {
 		in.busy.since = now
 	}
+}
+
+// addBusyTime bills a period without requests in which a timer or a socket has run the program's code.
+func (in *instance) addBusyTime(d time.Duration) {
+	in.pool.executor.mu.Lock()
+	defer in.pool.executor.mu.Unlock()
+	in.busy.total += d
 }
 
 // withoutIdleTime returns the part of the usage since the previous call that a function on V8 pays for.

@@ -19,14 +19,13 @@ const (
 )
 
 // v8Watch enforces the limits of a process on V8, because workerd has none. Its requests share one thread, so a loop in one of
-// them blocks all. Unlike other servers, workerd answers a probe whenever it is not computing.
+// them blocks all. Unlike other servers, workerd answers a notice whenever it is not computing.
 type v8Watch struct {
 	instance *instance
 
-	signs    uint64        // watchdog.signs at the previous check
-	probedAt time.Time     // when the latest probe began
-	probe    chan struct{} // this channel is closed when the probe ends; nil = none is pending
-	silence  time.Duration // it counts checks, so that a pause of the whole machine is not taken for a hang
+	signs      uint64        // watchdog.signs at the previous check
+	wasWaiting bool          // a notice had no answer at the previous check
+	silence    time.Duration // it counts checks, so that a pause of the whole machine is not taken for a hang
 }
 
 // run returns when the process has ended. It goes on after the instance is retired, whose last requests may hang too.
@@ -36,14 +35,12 @@ func (w *v8Watch) run() {
 	defer cancel()
 	ticker := time.NewTicker(v8CheckInterval)
 	defer ticker.Stop()
+	in.pool.executor.goroutines.Go(func() { in.attribution.notifier.run(ctx) })
 
 	for {
-		// A process runs no code between requests, so one answered probe after the last request is enough.
-		if w.probe != nil || in.wasUsedSince(w.probedAt) {
-			if err := w.checkProgress(ctx); err != nil {
-				in.kill(err)
-				return
-			}
+		if err := w.checkProgress(); err != nil {
+			in.kill(err)
+			return
 		}
 
 		select {
@@ -55,25 +52,16 @@ func (w *v8Watch) run() {
 }
 
 // checkProgress returns an error once the process has computed for limits.timeout without a pause.
-func (w *v8Watch) checkProgress(ctx context.Context) *runtime.GuestError {
+func (w *v8Watch) checkProgress() *runtime.GuestError {
 	in := w.instance
 	signs := in.server.watchdog.signs.Load()
-	isAlive := signs != w.signs
-	w.signs = signs
-	select {
-	case <-w.probe:
-		w.probe, isAlive = nil, true
-	default:
-	}
-
-	switch {
-	case isAlive:
-		w.silence = 0
-	case w.probe == nil:
-		w.startProbe(ctx)
-	default:
+	isWaiting := in.attribution.notifier.waiting.Load()
+	if signs == w.signs && isWaiting && w.wasWaiting {
 		w.silence += v8CheckInterval
+	} else {
+		w.silence = 0
 	}
+	w.signs, w.wasWaiting = signs, isWaiting
 	in.setStalled(w.silence >= v8StallTime)
 
 	timeout := time.Duration(in.pool.manifest.Limits.Timeout)
@@ -84,15 +72,6 @@ func (w *v8Watch) checkProgress(ctx context.Context) *runtime.GuestError {
 	}
 	return &runtime.GuestError{Kind: runtime.GuestDeadline, Detail: fmt.Sprintf(
 		"the V8 process was killed after it had computed for %v without a pause: look for an endless loop, or raise limits.timeout", limit)}
-}
-
-func (w *v8Watch) startProbe(ctx context.Context) {
-	done := make(chan struct{})
-	w.probe, w.probedAt = done, time.Now()
-	go func() {
-		defer close(done)
-		_, _ = w.instance.server.sendProbe(ctx) // any reaction counts
-	}()
 }
 
 func (in *instance) wasUsedSince(t time.Time) bool {

@@ -3,10 +3,10 @@ package workerd
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // Command returns the arguments that serve a configuration. The process reads the result of Input from its standard input.
@@ -34,7 +34,7 @@ func Input(name string, env map[string]string) string {
 // NeedsNetwork reports whether a function may open TCP sockets. workerd cannot start TLS through a proxy, so it then connects by
 // itself. Only in a sandbox can the node apply the outbound rules to those connections.
 func NeedsNetwork(m *perigee.Manifest) bool {
-	return slices.ContainsFunc(m.Outbound, func(rule string) bool { return strings.HasPrefix(strings.ToLower(rule), "tcp://") })
+	return defaults.AllowsTCP(m)
 }
 
 // HeapFlags keeps V8 from sizing its heap for the whole machine. A full heap ends the process with all of its requests, so its

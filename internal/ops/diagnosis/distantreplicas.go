@@ -154,6 +154,8 @@ func (s *StateSurvey) leaseRemedy(m *perigee.Manifest) string {
 		return "a container cannot read under a lease"
 	case m.Isolation == "single":
 		return "a single instance cannot read under a lease"
+	case m.RunsOnV8() && defaults.OwnReads.AppliesTo(m) && defaults.AllowsTCP(m):
+		return "a function on V8 with a `tcp://` rule cannot read under a lease"
 	case defaults.ReadsUnderLease(m):
 		return ""
 	}

@@ -16,25 +16,28 @@ import (
 
 var leaseSeeds = flag.Uint64("seeds", 3, "number of seeded runs of each test of leases")
 
-func TestLeasedReadsAreCurrentUnderRandomFaults(t *testing.T) { runLeaseTrials(t, false) }
+func TestLeasedReadsAreCurrentUnderRandomFaults(t *testing.T) { runLeaseTrials(t, false, newGuest) }
 
-func TestWritesAndStrictReadsSurviveFrozenClocks(t *testing.T) { runLeaseTrials(t, true) }
+func TestWritesAndStrictReadsSurviveFrozenClocks(t *testing.T) { runLeaseTrials(t, true, newGuest) }
+
+func newGuest() *scope.Scope { return &scope.Scope{Leases: &scope.Leases{}} }
 
 // leaseTrial raises a counter, and reads it on every node that believes that it leads.
 type leaseTrial struct {
 	*trial
 	*leaseCounts
 	freezes      bool
-	acknowledged atomic.Int64 // the counter's value
+	guests       func() *scope.Scope // returns the scope of a new request
+	acknowledged atomic.Int64        // the counter's value
 }
 
 type leaseCounts struct{ leased, stale atomic.Int64 }
 
-func runLeaseTrials(t *testing.T, freezes bool) {
+func runLeaseTrials(t *testing.T, freezes bool, guests func() *scope.Scope) {
 	var counts leaseCounts
 	seeds(t, *leaseSeeds, func(t *testing.T, seed uint64) {
 		simulateLease(t, func(c *cluster) {
-			tr := &leaseTrial{trial: &trial{cluster: c, rand: rand.New(rand.NewPCG(seed, 0))}, leaseCounts: &counts, freezes: freezes}
+			tr := &leaseTrial{trial: &trial{cluster: c, rand: rand.New(rand.NewPCG(seed, 0))}, leaseCounts: &counts, freezes: freezes, guests: guests}
 			tr.run(seed)
 		})
 	})
@@ -211,7 +214,11 @@ func (tr *leaseTrial) readStrictly(name string) bool {
 }
 
 func (tr *leaseTrial) readLeased(name string, clients *sync.WaitGroup) {
-	guest := &scope.Scope{Leases: &scope.Leases{}}
+	if g := tr.group(name); g == nil || !g.Reads() {
+		return
+	}
+
+	guest := tr.guests()
 	c, stale, _ := tr.readCounter(name, Proof{Leases: guest.Leases})
 	if c.Leased {
 		tr.leased.Add(1)

@@ -3,14 +3,42 @@ package replica
 import (
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/test/v8test"
 )
 
-// The requests of a V8 process share their memory, so none may write after one has read from a leader with a frozen clock.
+func TestLeaseTrialsOnV8(t *testing.T) {
+	const script = `export default { fetch: () => fetch('http://cart.state.internal/') };`
+	wanted, scopes := make(chan struct{}), make(chan *scope.Scope)
+	program := v8test.Start(t, script, func(_ http.ResponseWriter, r *http.Request) { scopes <- scope.From(r.Context()) })
+
+	// The process runs in real time, and is replaced after each failed proof. The simulated time stops during a request.
+	var client sync.WaitGroup
+	defer client.Wait()
+	defer close(wanted)
+	client.Go(func() {
+		for range wanted {
+			if failure := program.Get(t.Context(), "/"); failure != "" {
+				t.Errorf("a request has failed: %s", failure)
+				scopes <- newGuest()
+			}
+		}
+	})
+	guests := func() *scope.Scope {
+		wanted <- struct{}{}
+		return <-scopes
+	}
+
+	t.Run("random faults", func(t *testing.T) { runLeaseTrials(t, false, guests) })
+	t.Run("frozen clocks", func(t *testing.T) { runLeaseTrials(t, true, guests) })
+}
+
+// With the defaults of 0.7, no request of a V8 process may write after one has read from a leader with a frozen clock.
 func TestWritesOnV8SurviveFrozenClocks(t *testing.T) {
 	const script = `import { AsyncLocalStorage } from 'node:async_hooks';
 	const outsideRequest = AsyncLocalStorage.snapshot();
@@ -23,7 +51,7 @@ func TestWritesOnV8SurviveFrozenClocks(t *testing.T) {
 	program := v8test.Start(t, script, func(_ http.ResponseWriter, r *http.Request) {
 		calls <- scope.From(r.Context())
 		<-simulated
-	})
+	}, func(m *perigee.Manifest) { m.Compatibility = "0.7" })
 	begin := func(path string) *scope.Scope {
 		ended := make(chan string, 1)
 		go func() { ended <- program.Get(t.Context(), path) }()

@@ -17,7 +17,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
@@ -31,11 +33,13 @@ const config :Workerd.Config = (
   sockets = [(name = "http", address = "unix:%d", http = (), service = "app")],
   services = [
     (name = "node", external = (address = "unix:%d", http = (style = proxy, injectRequestHeaders = [(name = "Host", value = "node")]))),
+    (name = "loopback", network = (allow = ["127.0.0.1/32"])),
     (name = "app", worker = (
-      modules = [(name = "source.js", esModule = embed "source.js")],
+      modules = [%s],
       compatibilityDate = "2026-12-01",
-      bindings = [(name = "PERIGEE_NODE", service = "node"), (name = "PERIGEE_ENV", text = "{}")],
-      globalOutbound = "node",
+      bindings = [%s, (name = "PERIGEE_NODE", service = "node"), (name = "PERIGEE_ENV", text = "{}")],
+      globalOutbound = %q,
+      %s,
     )),
   ],
 );`
@@ -44,10 +48,11 @@ const config :Workerd.Config = (
 // Program is a loaded program.
 type Program struct{ executor *process.Executor }
 
-// Start bundles and loads a script. calls receives its outbound requests, whose contexts have their scope.Scope.
-func Start(t *testing.T, script string, calls http.HandlerFunc) *Program {
+// Start bundles and loads a script. calls receives its outbound requests, whose contexts have their scope.Scope. The
+// function has the current defaults, unless an option changes its manifest.
+func Start(t *testing.T, script string, calls http.HandlerFunc, options ...func(*perigee.Manifest)) *Program {
 	t.Helper()
-	workerd, dir := need.Tool(t, "workerd"), t.TempDir()
+	executable, dir := need.Tool(t, "workerd"), t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "index.js"), []byte(script), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -67,23 +72,39 @@ func Start(t *testing.T, script string, calls http.HandlerFunc) *Program {
 
 	m := perigee.Manifest{Name: "app", Runtime: "v8", Container: &perigee.Container{Protocol: perigee.ProtocolHTTP}}
 	m.Limits.Memory = 128 * perigee.MiB
+	m.Compatibility = defaults.Current
+	for _, option := range options {
+		option(&m)
+	}
+
 	err = executor.Load(t.Context(), process.Spec{
 		Revision:    &perigee.Revision{ID: revision, Manifest: m},
-		Process:     bundle.Process{Command: []string{workerd, "serve", "config.capnp"}, Port: port},
+		Process:     bundle.Process{Command: []string{executable, "serve", "config.capnp"}, Port: port},
 		Probe:       httptest.NewRequest(http.MethodGet, "http://app.test/", nil),
 		Outbound:    handlerTransport(calls),
 		CallContext: func(call, _ context.Context) context.Context { return call },
 		Record:      func(process.Usage) error { return nil },
 		Attribution: &process.Attribution{},
-		ChildFiles: fstest.MapFS{
-			"source.js":    {Data: built.Files[engine.V8Script]},
-			"config.capnp": {Data: fmt.Appendf(nil, config, port, process.NodePort)},
-		},
+		ChildFiles:  childFiles(built.Files[engine.V8Script], &m),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &Program{executor}
+}
+
+func childFiles(script []byte, m *perigee.Manifest) fstest.MapFS {
+	host, outbound := workerd.NewHost(script, m), "node"
+	if workerd.NeedsNetwork(m) {
+		outbound = "loopback"
+	}
+
+	text := fmt.Appendf(nil, config, port, process.NodePort, host.Modules, host.Bindings, outbound, workerd.HostActor)
+	files := fstest.MapFS{"config.capnp": {Data: text}}
+	for name, content := range host.Files {
+		files[name] = &fstest.MapFile{Data: content}
+	}
+	return files
 }
 
 // Get returns the body of the response to a request, or else the text of its exception or error.

@@ -61,9 +61,13 @@ const routes = {
     return new Response(socket.readable).text();
   },
   dial: (_env, address) => nextMessage(new WebSocket(`ws://${address}/`)),
-  socket(env) {
+  events: () => new Response(new ReadableStream({ start: (c) => void setInterval(() => c.enqueue(Uint8Array.of(10)), 100) }), {
+    headers: { 'content-type': 'text/event-stream' },
+  }),
+  socket(env, key) {
     const [client, server] = Object.values(new WebSocketPair());
     server.accept();
+    if (key) server.addEventListener('close', ({ code }) => sleep(100).then(() => env.NOTES.put(key, `${code}`)));
     server.addEventListener('message', async () => server.send(await routes.transaction(env).catch(String)));
     return new Response(null, { status: 101, webSocket: client });
   },

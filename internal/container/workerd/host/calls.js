@@ -1,0 +1,47 @@
+// Gives each outbound HTTP request, and each call of a binding, to the request that has made it.
+import { env } from 'cloudflare:workers';
+import { flags, node } from './bindings.js';
+import { activity, current, expiredError, ignore } from './lifetime.js';
+import { trackOnAccept } from './websockets.js';
+
+/** The script's notices about background work must arrive even after the time limit. */
+const workURL = 'http://work.node.internal/';
+
+/** @type {Service['fetch']} */
+async function fetch(input, init) {
+  if (input === workURL) return node.fetch(input, init);
+
+  // A rejection lets the program release its locks, but a loop that ignores errors would then never pause.
+  const lifetime = current();
+  if (!lifetime.admit()) return lifetime.isRunaway ? new Promise(ignore) : Promise.reject(expiredError());
+  activity.runaway ||= lifetime.isRunaway;
+
+  const signal = signalOf(input, lifetime);
+  lifetime.calls++;
+  try {
+    const response = await node.fetch(input, { ...init, signal });
+    const { body, webSocket } = response;
+    if (webSocket) trackOnAccept(webSocket, response.url);
+    if (body) lifetime.noteBody(body);
+    return response;
+  } finally {
+    lifetime.calls--;
+    lifetime.touch();
+  }
+}
+
+/**
+ * @param {Request | string} input
+ * @param {import('./lifetime.js').Lifetime} lifetime
+ */
+function signalOf(input, lifetime) {
+  const { signal } = (lifetime.controller ??= new AbortController());
+  if (typeof input === 'string') return signal;
+  if (input.headers.has('upgrade')) return input.signal; // connections.js decides when a WebSocket ends
+
+  // workerd does not abort a call with the signal of the incoming request, but it would with one that is derived from it.
+  const isIgnored = input.signal === lifetime.request?.signal && !flags.request_signal_passthrough;
+  return isIgnored ? signal : AbortSignal.any([input.signal, signal]);
+}
+
+env.PERIGEE_NODE = { fetch };

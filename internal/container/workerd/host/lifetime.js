@@ -1,0 +1,148 @@
+// All requests share one context of workerd, which therefore cleans up after none of them. A Lifetime does that instead.
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { settings } from './bindings.js';
+
+const { clearTimeout } = globalThis;
+
+/** Code that attempts this many operations after its time limit can be stopped only together with the process. */
+const maxOverruns = 20;
+
+const maxBodies = 64;
+
+/** The requests that have not ended, by token, oldest first. @type {Map<string, Lifetime>} */
+export const running = new Map();
+
+/** The requests that have ended and may have left timers or calls, oldest first. @type {Set<Lifetime>} */
+export const lingering = new Set();
+
+/** @type {Map<unknown, Lifetime>} */
+export const timerOwners = new Map();
+
+/** @type {AsyncLocalStorage<Lifetime>} */
+export const lifetimes = new AsyncLocalStorage();
+
+export const activity = { lastId: 0, ranLate: false, runaway: false };
+
+export const ignore = () => {};
+
+/** One request with all that it has started. It ends with its response, WebSocket and background work, and expires later. */
+export class Lifetime {
+  id = ++activity.lastId;
+  activeAt = Date.now();
+  expiresAt = Infinity;
+  hasEnded = false;
+  hasClient = true;
+  /** Set if it was still working at its time limit. */
+  isOverdue = false;
+  overruns = 0;
+
+  /** @type {Request | undefined} */
+  request;
+  /** Set until the handler has returned. @type {{ respond(response: Response): void } | undefined} */
+  handler;
+  /** The pending promises of waitUntil. */
+  work = 0;
+  /** The calls that have no response yet. */
+  calls = 0;
+  /** The sockets that it has opened and that are still open. */
+  sockets = 0;
+  /** Whether each timer repeats. @type {Map<unknown, boolean> | undefined} */
+  timers;
+  /** The bodies of its calls that it may never read. @type {ReadableStream[]} */
+  bodies = [];
+  /** Cancels its calls. @type {AbortController | undefined} */
+  controller;
+
+  /** A driver handles a socket's data in the async context that opened the socket, also for later requests. */
+  get isExpired() {
+    return this.hasEnded && this.sockets === 0 && Date.now() >= this.expiresAt;
+  }
+
+  get isRunaway() {
+    return this.overruns > maxOverruns;
+  }
+
+  /** Reports whether it waits for something that will end by itself, which an interval does not. */
+  get isWaiting() {
+    return this.work + this.calls > 0 || [...(this.timers?.values() ?? [])].includes(false);
+  }
+
+  /** Records that its code runs. */
+  touch() {
+    this.activeAt = Date.now();
+    activity.ranLate ||= this.hasEnded;
+  }
+
+  /** Records that its code begins an operation, and reports whether it still may. */
+  admit() {
+    this.touch();
+    if (!this.hasEnded) return true;
+
+    const { isExpired } = this;
+    if (isExpired || this.isOverdue) this.overruns++;
+    if (!isExpired) lingering.add(this);
+    return !isExpired;
+  }
+
+  /** Is admit for an operation that cannot be refused, because other requests may depend on it. */
+  tolerate() {
+    this.admit();
+    activity.runaway ||= this.isRunaway;
+  }
+
+  /** @param {number} remainingMs the rest of its time limit */
+  end(remainingMs) {
+    this.hasEnded = true;
+    this.isOverdue = remainingMs === 0;
+    this.expiresAt = Date.now() + (settings.keepsSockets ? remainingMs : 0);
+    if (this.isOverdue || !settings.keepsSockets) return this.cancel();
+
+    this.clearIntervals();
+    this.discardBodies();
+    if (this.timers?.size || this.controller) lingering.add(this);
+  }
+
+  cancel() {
+    lingering.delete(this);
+    this.timers?.forEach((_, timer) => clearTimer(timer));
+    this.discardBodies();
+    this.controller?.abort(expiredError());
+    this.controller = undefined;
+  }
+
+  clearIntervals() {
+    this.timers?.forEach((repeats, timer) => repeats && clearTimer(timer));
+  }
+
+  /** @param {ReadableStream} body */
+  noteBody(body) {
+    // A request that lasts for days must not keep all of its bodies. The garbage collector closes the earlier ones.
+    if (this.bodies.push(body) > maxBodies) this.bodies.shift();
+  }
+
+  /** An unread body would occupy its connection until the next garbage collection. */
+  discardBodies() {
+    for (const body of this.bodies.splice(0)) {
+      if (!body.locked) body.cancel().catch(ignore);
+    }
+  }
+}
+
+/** Owns the operations of the few callbacks for which workerd keeps no async context. They end once the process is idle. */
+export const unattributed = Object.assign(new Lifetime(), { hasEnded: true });
+
+export const current = () => lifetimes.getStore() ?? unattributed;
+
+export const expiredError = () => new Error('the call was canceled, because its request has ended: pass the work to ctx.waitUntil, or raise limits.timeout');
+
+/** @param {unknown} timer */
+export function forgetTimer(timer) {
+  timerOwners.get(timer)?.timers?.delete(timer);
+  timerOwners.delete(timer);
+}
+
+/** @param {unknown} timer */
+export function clearTimer(timer) {
+  forgetTimer(timer);
+  clearTimeout(/** @type {number} */ (timer));
+}

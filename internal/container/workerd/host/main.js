@@ -1,0 +1,55 @@
+// workerd ties promises, timers and sockets to a context, and drops them with it. Each request to a Worker has its own context,
+// but all requests to an actor share one, as in a Node.js server. So the function's script runs in one actor without data.
+import { actors, Response, settings } from './bindings.js';
+import './calls.js';
+import './listeners.js';
+import './timers.js';
+import { ignore, Lifetime, lifetimes, running } from './lifetime.js';
+import { applyNotice } from './notices.js';
+import { trackTCP } from './tcp.js';
+import program from './source.js'; // last, because it keeps the globals that the modules above replace
+
+export class Host {
+  constructor() {
+    if (settings.usesTCP) trackTCP();
+  }
+
+  /** @param {Request} request */
+  fetch(request) {
+    const token = request.headers.get('perigee-call')?.split(' ', 1)[0];
+    if (!token) return program.fetch(request); // the node's probe
+    if (token === 'notice') return request.json().then((notice) => new Response(JSON.stringify(applyNotice(notice))));
+
+    const lifetime = new Lifetime();
+    lifetime.request = request;
+    running.set(token, lifetime);
+    return new Promise((respond, reject) => {
+      lifetime.handler = { respond };
+      lifetimes.run(lifetime, handle, lifetime, request).then(respond, reject);
+    });
+  }
+}
+
+/**
+ * @param {Lifetime} lifetime
+ * @param {Request} request
+ */
+async function handle(lifetime, request) {
+  try {
+    const response = await program.fetch(request);
+    if (lifetime.hasClient) return response;
+
+    response.body?.cancel().catch(ignore);
+    return new Response(null);
+  } finally {
+    lifetime.handler = undefined;
+  }
+}
+
+/** @type {unknown} */
+let id;
+
+export default {
+  /** @param {Request} request */
+  fetch: (request) => actors.get((id ??= actors.idFromName('host'))).fetch(request),
+};

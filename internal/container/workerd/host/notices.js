@@ -1,0 +1,103 @@
+// Only the node sees when a response is complete, or when its client has left. Its side is process/v8notices.go.
+import { Response, settings } from './bindings.js';
+import { closeSurplusConnections, connections } from './connections.js';
+import { activity, lingering, running, unattributed } from './lifetime.js';
+
+/** @import { Lifetime } from './lifetime.js' */
+
+/** A handler hangs if it has had nothing to wait for during this time. */
+const hangMs = Math.min(10_000, settings.limitMs / 2);
+
+/** These limit the memory that ended requests occupy. */
+const maxLingering = 5000;
+const maxHanging = 100;
+
+const hangMessage = 'the handler awaited a promise that did not settle, without any pending I/O or timer';
+
+/** The requests that have ended for the node, with the rest of their time. @type {Map<string, number>} */
+const ending = new Map();
+
+/** The handlers that hang. One that returns after all no longer counts. @type {Set<Lifetime>} */
+const hanging = new Set();
+
+let lastEndAt = 0;
+
+/** @param {Notice} notice */
+export function applyNotice({ calling = [], left = [], timedOut = [], ended = {} }) {
+  const callers = new Set(calling.map((token) => running.get(token)));
+  const isSocketBusy = [...connections].some((connection) => connection.awaitsReply && connection.mayBeInUse);
+  for (const token of [...left, ...timedOut]) {
+    const lifetime = running.get(token);
+    if (lifetime) lifetime.hasClient = false;
+  }
+  findHanging(callers, isSocketBusy);
+
+  /** @param {Lifetime} [lifetime] */
+  const isWorking = (lifetime) => lifetime && (lifetime.handler || lifetime.isWaiting || callers.has(lifetime) || awaitsSocket(lifetime));
+  const finished = [...left.filter((token) => !isWorking(running.get(token))), ...timedOut.filter((token) => !running.get(token)?.work)];
+
+  for (const [token, remainingMs] of Object.entries(ended)) ending.set(token, remainingMs);
+  endRequests();
+  closeSurplusConnections();
+  cancelExpired();
+
+  const { ranLate, runaway } = activity;
+  activity.ranLate = false;
+  return { finished, hanging: hanging.size, runaway, ranLate: ranLate || ending.size > 0, mayRun: lingering.size + connections.size > 0 };
+}
+
+/** @param {Lifetime} lifetime */
+const awaitsSocket = (lifetime) => [...connections].some((connection) => connection.awaitsReply && connection.lastWriter === lifetime);
+
+function endRequests() {
+  for (const [token, remainingMs] of ending) {
+    const lifetime = running.get(token);
+    if (lifetime?.work && remainingMs > 0) continue; // the node has not heard of this work yet
+
+    ending.delete(token);
+    running.delete(token);
+    lifetime?.end(remainingMs);
+    lastEndAt = Date.now();
+  }
+}
+
+function cancelExpired() {
+  const isIdle = running.size === 0;
+  if (isIdle) unattributed.clearIntervals();
+  if (isIdle && connections.size === 0 && Date.now() - lastEndAt > settings.limitMs) unattributed.cancel();
+  if (!unattributed.timers?.size && !unattributed.isWaiting) lingering.delete(unattributed);
+
+  for (const lifetime of lingering) {
+    const isSurplus = lingering.size > maxLingering && lifetime.sockets === 0 && !lifetime.isWaiting && lifetime !== unattributed;
+    if (lifetime.isExpired || isSurplus) lifetime.cancel();
+  }
+}
+
+/**
+ * @param {Set<Lifetime | undefined>} callers the requests for which the node has a call in progress
+ * @param {boolean} isSocketBusy
+ */
+function findHanging(callers, isSocketBusy) {
+  const now = Date.now();
+  for (const lifetime of hanging) {
+    if (!lifetime.handler || now - lifetime.activeAt < hangMs) hanging.delete(lifetime);
+  }
+
+  // A request may wait for a pool, or for a lock or a cached promise of an earlier request.
+  let mayProceed = isSocketBusy || [...lingering].some(({ calls }) => calls > 0);
+  for (const lifetime of running.values()) {
+    const { handler } = lifetime;
+    mayProceed ||= lifetime.calls > 0;
+    if (!handler) continue;
+
+    mayProceed ||= callers.has(lifetime) || Boolean(lifetime.timers?.size);
+    const mayReceive = lifetime.sockets > 0 || (lifetime.hasClient && Boolean(lifetime.request?.body));
+    if (mayProceed || mayReceive) lifetime.activeAt = now;
+
+    const silenceMs = now - lifetime.activeAt;
+    if (silenceMs >= hangMs && hanging.size < maxHanging) hanging.add(lifetime);
+    if (silenceMs >= settings.limitMs && connections.size === 0) {
+      handler.respond(new Response(null, { status: 500, headers: { 'perigee-call': `done ${encodeURIComponent(hangMessage)}` } }));
+    }
+  }
+}

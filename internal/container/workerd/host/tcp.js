@@ -1,0 +1,110 @@
+// Observes TCP sockets through the prototype that cloudflare:sockets, node:net and node:tls all use.
+import { node, settings } from './bindings.js';
+import { Connection } from './connections.js';
+import { ignore } from './lifetime.js';
+
+/** @typedef {TCPSocket & { readable: ReadableStream, writable: WritableStream }} Socket */
+
+/** @type {WeakMap<Socket, { connection: Connection, closed: Promise<void>, isUpgraded: boolean }>} */
+const tracked = new WeakMap();
+
+/** The original members of the prototype. @type {PropertyDescriptorMap} */
+let native;
+
+/** @type {<K extends keyof Socket>(socket: Socket, name: K) => Socket[K]} */
+const nativeValue = (socket, name) => native[name].get?.call(socket);
+
+// At earlier compatibility dates, workerd also reports the pending read of a muted socket.
+if (!settings.keepsSockets) {
+  addEventListener('unhandledrejection', (event) => event.reason?.message === 'This socket has been closed.' && event.stopImmediatePropagation());
+}
+
+/** Must be called once, in a request: workerd does not export the class, so this needs a socket, which the node refuses. */
+export function trackTCP() {
+  const sample = node.connect('work.node.internal:1');
+  sample.opened.catch(ignore);
+  sample.closed.catch(ignore);
+  const prototype = Object.getPrototypeOf(sample);
+  native = Object.getOwnPropertyDescriptors(prototype);
+
+  for (const name of /** @type {const} */ (['opened', 'closed', 'readable', 'writable'])) {
+    Object.defineProperty(prototype, name, {
+      get() {
+        const { closed } = track(this);
+        return name === 'closed' ? closed : nativeValue(this, name);
+      },
+    });
+  }
+
+  /** @param {unknown[]} args */
+  prototype.startTls = function (...args) {
+    const plain = track(this);
+    const secure = Reflect.apply(native.startTls.value, this, args);
+    plain.isUpgraded = true;
+    track(secure, plain.connection);
+    return secure;
+  };
+}
+
+/**
+ * @param {Socket} socket
+ * @param {Connection} [upgraded] the connection on which the socket has started TLS
+ */
+function track(socket, upgraded) {
+  const known = tracked.get(socket);
+  if (known) return known;
+
+  const connection = upgraded ?? new Connection(ignore);
+  connection.close = () => void socket.close().catch(ignore);
+  nativeValue(socket, 'opened').then(({ remoteAddress }) => (connection.address = remoteAddress ?? connection.address), ignore);
+  observeReads(nativeValue(socket, 'readable'), connection);
+  observeWrites(nativeValue(socket, 'writable'), connection);
+
+  /** @type {Promise<void>} */
+  const closed = nativeValue(socket, 'closed').finally(() => {
+    if (!state.isUpgraded) connection.noteClose();
+    return connection.isMuted && connection.reuse.promise;
+  });
+  closed.catch(ignore);
+
+  const state = { connection, closed, isUpgraded: false };
+  tracked.set(socket, state);
+  return state;
+}
+
+/**
+ * Passes each result of an object's method through a function.
+ * @param {object} object
+ * @param {string} method
+ * @param {(result: any) => unknown} observe
+ */
+function afterEach(object, method, observe) {
+  const original = Reflect.get(object, method);
+  Reflect.set(object, method, (/** @type {unknown[]} */ ...args) => observe(Reflect.apply(original, object, args)));
+  return object;
+}
+
+/**
+ * @param {ReadableStream} readable
+ * @param {Connection} connection
+ */
+function observeReads(readable, connection) {
+  /** @param {Promise<unknown>} read */
+  const observe = (read) => read.finally(() => (connection.isMuted ? connection.reuse.promise : connection.noteRead()));
+  afterEach(readable, 'getReader', (reader) => afterEach(reader, 'read', observe));
+}
+
+/**
+ * @param {WritableStream} writable
+ * @param {Connection} connection
+ */
+function observeWrites(writable, connection) {
+  afterEach(writable, 'getWriter', (/** @type {WritableStreamDefaultWriter} */ writer) => {
+    const write = writer.write.bind(writer);
+    writer.write = async (chunk) => {
+      connection.noteWrite();
+      await write(chunk);
+    };
+    return writer;
+  });
+}

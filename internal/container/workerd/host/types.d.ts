@@ -1,0 +1,39 @@
+declare module 'cloudflare:workers' {
+  export const env: Record<string, unknown>;
+}
+
+/** The function's script. */
+declare module '*source.js' {
+  const program: { fetch(request: Request): Response | Promise<Response> };
+  export default program;
+}
+
+interface Settings {
+  limitMs: number;
+  keepsSockets: boolean;
+  usesTCP: boolean;
+}
+
+interface Service {
+  fetch(input: Request | string, init?: RequestInit): Promise<Response & { webSocket?: WebSocket & { accept(): void } }>;
+  connect(address: string): TCPSocket;
+}
+
+interface Actors {
+  idFromName(name: string): unknown;
+  get(id: unknown): Service;
+}
+
+interface TCPSocket {
+  opened: Promise<{ remoteAddress?: string }>;
+  closed: Promise<void>;
+  close(): Promise<void>;
+}
+
+/** See notice in process/v8notices.go. */
+interface Notice {
+  calling?: string[];
+  left?: string[];
+  timedOut?: string[];
+  ended?: Record<string, number>;
+}
