@@ -92,6 +92,12 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 // CheckStoredManifest validates a manifest from a signed record. It ignores keys that earlier releases do not know, so that
 // every node in a mixed-version cluster reaches the same verdict.
 func CheckStoredManifest(m *perigee.Manifest) error {
+	old := withoutLaterKeys(m)
+	old.ReadsCookie = false // its check needs the stores
+	return CheckManifest(old, nil)
+}
+
+func withoutLaterKeys(m *perigee.Manifest) *perigee.Manifest {
 	old := *m
 	old.Fallback, old.NotFound, old.Source, old.Warm, old.State, old.On = "", "", "", "", nil, nil
 	old.Account, old.Budget = "", perigee.Budget{}
@@ -106,7 +112,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	if m.Container != nil && m.Limits.Memory <= maxContainerMemory { // manifestKeyLevels keeps more from earlier releases
 		old.Limits.Memory = min(m.Limits.Memory, maxMemory)
 	}
-	return CheckManifest(&old, nil)
+	return &old
 }
 
 type manifestChecker struct {

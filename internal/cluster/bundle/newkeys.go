@@ -128,6 +128,7 @@ var manifestKeyLevels = []struct {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Event == EventProblem })
 	}},
 	{uint32(feature.TrimmedHistory), classHistoryManifestKey, limitsClassHistory},
+	{11, `reads_cookie without reads = "local" for the whole function`, hasCookieOnlyForStores},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does

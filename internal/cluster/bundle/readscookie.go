@@ -6,18 +6,25 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
-// checkReadsCookie rejects a cookie that no read could use. A function that calls others passes it on to them.
+// checkReadsCookie rejects a cookie that no read could use.
 func (c *manifestChecker) checkReadsCookie(m *perigee.Manifest) {
-	if !m.ReadsCookie {
-		return
+	if m.ReadsCookie && !canUseReadsCookie(m) {
+		c.addProblem("reads_cookie", `the function has no local reads, so it sees all writes already: add reads = "local", or remove this key`)
 	}
+}
 
+// canUseReadsCookie is also true for a function that calls others, because it passes the cookie on to them.
+func canUseReadsCookie(m *perigee.Manifest) bool {
 	used := defaults.HasLocalReads(m) || callgraph.UsesOthers(m)
 	for _, d := range m.SQL { // JavaScript chooses local reads in its code
 		codeMayChoose := d.Reads == "" && d.File == "" && m.Source != ""
 		used = used || codeMayChoose
 	}
-	if !used {
-		c.addProblem("reads_cookie", `the function has no local reads, so it sees all writes already: add reads = "local", or remove this key`)
-	}
+	return used
+}
+
+// hasCookieOnlyForStores reports whether nodes before release 0.8 reject the manifest's record, because they check reads_cookie
+// without the stores.
+func hasCookieOnlyForStores(m *perigee.Manifest) bool {
+	return m.ReadsCookie && canUseReadsCookie(m) && !canUseReadsCookie(withoutLaterKeys(m))
 }
