@@ -76,11 +76,21 @@ func outsideLiterals(text string, loader esbuild.Loader, matches [][]int) [][]in
 		JSX:              esbuild.JSXPreserve,
 		TsconfigRaw:      `{"compilerOptions": {"experimentalDecorators": true}}`,
 	}).Code) // the build reports syntax errors
-	return slices.DeleteFunc(matches, func(m []int) bool { return strings.Contains(printed, whiteSpaceTag(m[0])) })
+
+	preserved := map[string]bool{}
+	for _, tag := range whiteSpaceTagPattern.FindAllString(printed, -1) {
+		preserved[tag] = true
+	}
+	return slices.DeleteFunc(matches, func(m []int) bool { return preserved[whiteSpaceTag(m[0])] })
 }
+
+var (
+	whiteSpaceTagPattern = regexp.MustCompile("\u2002[\u2000\u2001]+\u2002")
+	whiteSpaceDigits     = strings.NewReplacer("0", "\u2000", "1", "\u2001")
+)
 
 // whiteSpaceTag writes a number in binary, with Unicode spaces as its digits and delimiters.
 func whiteSpaceTag(n int) string {
-	digits := strings.NewReplacer("0", "\u2000", "1", "\u2001").Replace(strconv.FormatInt(int64(n), 2))
+	digits := whiteSpaceDigits.Replace(strconv.FormatInt(int64(n), 2))
 	return "\u2002" + digits + "\u2002"
 }

@@ -66,6 +66,7 @@ type Options struct {
 	Selector   selection.Selector // chooses among the files below Include; Bundle sets its Dir and Use
 	NamedFiles NamedFiles
 
+	OnlyObjects       bool // WebAssembly runs only the Durable Objects, because V8 is set; see deferLoadFailures
 	NoStartupHooks    bool // leave out all startup code that is specific to a library
 	EventTransactions bool // the function predates defaults.SessionTransactions
 }
@@ -203,7 +204,13 @@ func entryModule(file string, optional []string, o Options) string {
 		fmt.Fprintf(&b, "import { runCommand } from %s;\nrunCommand(() => import(%s));\n", quoteJS("perigee:js/runtime/command.ts"), quoteJS("./"+file))
 		return b.String()
 	}
-	fmt.Fprintf(&b, "%sawait run(program, %s, %s);\n", o.Platform.importProgram(file), quoteJS(file), quoteJS(append([]string{}, o.Warm...)))
+
+	exports := "program"
+	if o.OnlyObjects {
+		fmt.Fprintf(&b, "import { withoutBrokenHandler } from %s;\n", quoteJS("perigee:"+loadFailuresModule))
+		exports = "withoutBrokenHandler(program)"
+	}
+	fmt.Fprintf(&b, "%sawait run(%s, %s, %s);\n", o.Platform.importProgram(file), exports, quoteJS(file), quoteJS(append([]string{}, o.Warm...)))
 	b.WriteString(importClasses(file, o.Classes)) // last, because the first import of the file determines when it is evaluated
 	return b.String()
 }
@@ -293,7 +300,11 @@ func (p *Program) adaptToEngine(r *resolver, entryFile string) error {
 	if p.hasModule(computedImportModule) {
 		script = linkComputedImports(script)
 	}
-	script, places, err := lowerAwait(p.announceModules(script, entryFile), p.Files[sourceMapName])
+	script = p.announceModules(script, entryFile)
+	if p.hasModule(loadFailuresModule) {
+		script = p.deferLoadFailures(script)
+	}
+	script, places, err := lowerAwait(script, p.Files[sourceMapName])
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,8 @@ class CompileError extends Error {
 }
 
 function refuse(): never {
+  const isBesideV8 = 'perigeeDeferFailure' in globalThis; // runtime/load-failures.ts
+  if (isBesideV8) throw new CompileError('a Durable Object cannot run a WebAssembly module: use the module in the Worker, and pass the result to the object');
   throw new CompileError('WebAssembly is not supported in JavaScript functions: docs/reference/javascript-compat.md names the alternatives');
 }
 
