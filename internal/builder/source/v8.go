@@ -83,7 +83,7 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 
 	v := &v8Bundler{resolver: p, files: map[string][]byte{}}
 	r := esbuild.Build(esbuild.BuildOptions{
-		Stdin:          &esbuild.StdinOptions{Contents: v.entryModule(file), ResolveDir: p.dir, Sourcefile: entryModuleName},
+		Stdin:          &esbuild.StdinOptions{Contents: v.entryModule(program, file), ResolveDir: p.dir, Sourcefile: entryModuleName},
 		AbsWorkingDir:  p.dir,
 		Outfile:        filepath.Join(p.dir, scriptName),
 		Bundle:         true,
@@ -123,12 +123,15 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 	return err
 }
 
-func (v *v8Bundler) entryModule(file string) string {
+func (v *v8Bundler) entryModule(program *Program, file string) string {
 	text := "import { serve } from 'perigee:js/v8/serve.ts';\n"
 	for _, module := range v.platform.modulePaths() {
 		if !slices.Contains(builtIntoWorkerd, module) {
 			text += fmt.Sprintf("import %s;\n", quoteJS("perigee:"+module))
 		}
+	}
+	if containsWord(programText(program.Files[scriptName]), "WebSocket") {
+		text += "import 'perigee:js/v8/websocket-options.ts';\n"
 	}
 	return text + fmt.Sprintf("%sexport default await serve(program, %s);\n", v.platform.importProgram(file), quoteJS(file))
 }
