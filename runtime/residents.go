@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	websocket "github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
@@ -36,6 +37,16 @@ type residents struct {
 type residentBudget struct {
 	runtime *Runtime
 	rev     *revision
+}
+
+// SocketBudget returns the budget for the WebSockets of a revision, or nil if it is not loaded.
+func (r *Runtime) SocketBudget(id perigee.RevisionID) websocket.Budget {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if rev := r.revisions[id]; rev != nil {
+		return residentBudget{r, rev}
+	}
+	return nil
 }
 
 func (b residentBudget) count(bytes int64) {

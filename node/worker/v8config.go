@@ -44,8 +44,8 @@ const config :Workerd.Config = (
 // workerdWord matches the texts of a bundle that may become part of the configuration.
 var workerdWord = regexp.MustCompile(`^[\w.-]+$`)
 
-// workerdFiles returns the files that workerd needs for a program, with workerdConfigFile. They have no secrets.
-func workerdFiles(program fs.FS, m *perigee.Manifest, executable *workerd.Executable) (fs.FS, error) {
+// workerdFiles returns the files that workerd needs for a program, with workerdConfigFile. Of env, they have only certificates.
+func workerdFiles(program fs.FS, m *perigee.Manifest, env map[string]string, executable *workerd.Executable) (fs.FS, error) {
 	settings, err := engine.ReadV8Settings(program)
 	if err != nil {
 		return nil, err
@@ -87,7 +87,12 @@ func workerdFiles(program fs.FS, m *perigee.Manifest, executable *workerd.Execut
 	// it connects by itself, and the node applies the outbound rules in the sandbox.
 	outbound, network := "node", "allow = []"
 	if workerd.NeedsNetwork(m) {
-		outbound, network = "internet", `allow = ["0.0.0.0/0", "::/0"], tlsOptions = (trustBrowserCas = true)`
+		var roots []string
+		if settings.TrustsCAs {
+			roots = workerd.PrivateCAs(env)
+		}
+		outbound = "internet"
+		network = `allow = ["0.0.0.0/0", "::/0"], tlsOptions = (trustBrowserCas = true, trustedCertificates = [` + formatEach("%q", roots) + "])"
 	}
 
 	config := strings.NewReplacer(

@@ -7,6 +7,7 @@ import (
 	"net/url"
 
 	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
@@ -15,13 +16,15 @@ import (
 // attributeCalls completes the Spec of a program on V8, whose calls name their requests and may go to Durable Objects.
 func attributeCalls(spec *process.Spec, g *guestSpec) {
 	files, _ := fs.Sub(g.Program.Files, engine.V8Dir) // the name is valid
-	spec.Attribution = &process.Attribution{Translate: engine.SourceMapper(files)}
+	mapPositions := engine.SourceMapper(files)
+	spec.Attribution = &process.Attribution{Translate: func(line string) string { return workerd.WithAdvice(mapPositions(line)) }}
 
 	objects, classes := g.Objects, g.rev.Manifest.Objects
 	if objects == nil {
 		return
 	}
-	spec.Outbound = mailbox.NewBridge(objects, spec.Outbound)
+	bridge := mailbox.NewBridge(objects, spec.Outbound)
+	spec.Outbound, spec.Attribution.Join = bridge, bridge.Join
 
 	// The script knows the namespaces of its own classes, so most programs need no description.
 	settings, _ := engine.ReadV8Settings(g.Program.Files) // workerdFiles reports the error

@@ -52,6 +52,8 @@ func (c *Compatibility) settings(script []byte) ([]byte, error) {
 
 	slices.Sort(flags)
 	return json.Marshal(engine.V8Settings{
+		JoinsSockets:       true,
+		TrustsCAs:          true,
 		CompatibilityDate:  cmp.Or(c.Date, defaultCompatibilityDate),
 		CompatibilityFlags: slices.Compact(flags),
 		UniqueIDs:          containsWord(programText(script), "newUniqueId"),

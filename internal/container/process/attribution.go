@@ -39,6 +39,9 @@ import (
 type Attribution struct {
 	Translate func(line string) string     // maps the positions in a log line to source files
 	Describe  func(context.Context) string // returns a word that a request needs in advance; may be nil
+
+	// Join gives the WebSocket of a Durable Object to the client (see joinHeader). It may be nil.
+	Join func(handshake context.Context, channel string) error
 }
 
 const (

@@ -30,6 +30,9 @@ const (
 //
 // The response to the first frame lasts as long as the channel, and has the object's frames. Each consists of its kind, 1 for
 // a text or else 0, its code in two bytes, its length in four, and its data. Numbers are big-endian.
+//
+// If the first frame says Park during a client's handshake, the frames after FrameUpgrade wait for the caller's FrameAck, or
+// for Join.
 type Bridge struct {
 	objects  Objects
 	next     http.RoundTripper
@@ -43,6 +46,7 @@ type bridgeHead struct {
 	// Only the first frame has these fields.
 	Stub    Stub
 	Request string
+	Park    bool
 }
 
 var validRequestID = regexp.MustCompile(`^[\w-]{0,64}$`)
@@ -101,6 +105,12 @@ func (b *Bridge) deliver(r *http.Request) (io.ReadCloser, error) {
 	switch head.Kind {
 	case FrameCall, FrameFetch:
 		return b.open(ctx, &head)
+	case FrameAck:
+		if found, ok := b.channels.Load(head.Channel); ok {
+			c := found.(*bridged)
+			c.parking.release(c)
+		}
+		return nil, nil
 	case FrameMessage, FrameLast, FrameClose:
 		if c, ok := b.channels.Load(head.Channel); ok {
 			return c.(*bridged).send(ctx, head.Frame), nil
@@ -120,17 +130,24 @@ func (b *Bridge) open(ctx context.Context, head *bridgeHead) (io.ReadCloser, err
 	}
 
 	c := &bridged{bridge: b, name: head.Channel, ctx: ctx, changed: make(chan struct{})}
-	c.object = open(head.Frame, head.Request, c)
+	var receiver Peer = c
+	if head.Park && BindingOf(ctx) != nil {
+		c.parking = &parking{channel: c, receiver: c}
+		receiver = c.parking
+	}
+
+	c.object = open(head.Frame, head.Request, receiver)
 	b.channels.Store(c.name, c)
 	return c, nil
 }
 
 // bridged is the caller's end of a channel, and the body with the object's frames.
 type bridged struct {
-	bridge *Bridge
-	name   string
-	ctx    context.Context
-	object Peer
+	bridge  *Bridge
+	name    string
+	ctx     context.Context
+	object  Peer
+	parking *parking // nil unless the channel may be joined to a client
 
 	// Only the reader of the body uses these fields.
 	encoded  net.Buffers
@@ -270,6 +287,7 @@ func (c *bridged) Close() error {
 		c.send(c.ctx, CloseFrame(socket.CloseAbnormal, ""))
 	}
 
+	c.parking.release(c)
 	c.encodeFrames() // releases their memory
 	return nil
 }

@@ -370,6 +370,8 @@ type Binding struct {
 	Key string
 	// Lease is called if an instance has to be started.
 	Lease func() (Lease, error)
+	// Budget accounts for a socket that Bridge.Join accepts. Without one, the budget for messages does.
+	Budget socket.Budget
 
 	// Socket is set if the guest has accepted a WebSocket. The node must call its Serve or its Abort.
 	Socket *socket.Conn

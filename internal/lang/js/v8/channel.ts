@@ -12,7 +12,7 @@ import { callNode } from './fetch.ts';
 import { currentRun, type Run } from './run.ts';
 
 /** See mailbox.FrameKind. */
-const enum Kind { Call = 1, Fetch = 2, Message = 4, Last = 5, Upgrade = 6, Close = 8 }
+const enum Kind { Call = 1, Fetch = 2, Message = 4, Last = 5, Upgrade = 6, Ack = 7, Close = 8 }
 const headSize = 8;
 
 // These stand for the constants of runtime/mailbox.ts.
@@ -37,7 +37,9 @@ export class Channel {
   open = true;
   /** Set once the channel is a WebSocket. It takes the place of Receiver.close. */
   closeSocket: ((code: number, reason: string) => void) | undefined;
-  private readonly id = crypto.randomUUID();
+  /** Resolves when the node sends no further frames. */
+  ended!: Promise<void>;
+  readonly id = crypto.randomUUID();
   private readonly caller = callerOf(currentRun());
   private room: Promise<unknown> | undefined;
   private resumed: PromiseWithResolvers<void> | undefined;
@@ -46,7 +48,7 @@ export class Channel {
 
   async begin(kind: Kind, { className, ...stub }: Target, first: Message | ByteParts): Promise<void> {
     try {
-      const response = await this.post(first, { kind, code: this.caller.id, request: currentRun()?.id, stub: { class: className, ...stub } });
+      const response = await this.post(first, { kind, park: kind === Kind.Fetch, code: this.caller.id, request: currentRun()?.id, stub: { class: className, ...stub } });
       await this.receiveFrames(response.body!);
       if (this.open) throw new Error('the connection to the Durable Object was lost');
     } catch (error) {
@@ -69,6 +71,11 @@ export class Channel {
   pause(paused: boolean): void {
     this.resumed?.resolve();
     this.resumed = paused ? Promise.withResolvers() : undefined;
+  }
+
+  /** Asks for the messages of a WebSocket, which the node keeps while it may still join the socket to a client. */
+  accept(): void {
+    this.post('', { kind: Kind.Ack }).catch(ignore); // release 0.7 keeps none, and refuses the frame
   }
 
   close(code = normalClose, reason = ''): void {
@@ -139,6 +146,6 @@ export class Channel {
 
 export function openChannel(target: Target, first: Message | ByteParts, receiver: Receiver, isFetch = false): Channel {
   const channel = new Channel(receiver);
-  void channel.begin(isFetch ? Kind.Fetch : Kind.Call, target, first);
+  channel.ended = channel.begin(isFetch ? Kind.Fetch : Kind.Call, target, first);
   return channel;
 }

@@ -4,9 +4,10 @@ import { remoteError } from '../platform/remote-error.ts';
 import type { Message, Target } from '../runtime/channel.ts';
 import { encoder, streamSource } from '../web/source.ts';
 import { openChannel, type Channel } from './channel.ts';
+import { detach, type ObjectSocket } from './handover.ts';
 import { Response, toBody } from './messages.ts';
 
-declare const WebSocketPair: new () => Record<0 | 1, WebSocket & { accept(): void }>;
+declare const WebSocketPair: new () => Record<0 | 1, ObjectSocket>;
 
 export function fetchObject(target: Target, request: Request): Promise<Response> {
   return new Promise((resolve, reject) => {
@@ -78,5 +79,18 @@ function socketOf(channel: Channel): WebSocket {
 
   channel.receiver = { message: (data) => inner.send(data), close: () => close(1011, '') };
   channel.closeSocket = close;
+
+  const accept = outer.accept.bind(outer);
+  outer.accept = (options) => {
+    accept(options);
+    delete outer[detach];
+    channel.accept();
+  };
+  outer[detach] = () => {
+    channel.open = false;
+    accept();
+    outer.close(); // frees the pair
+    return channel;
+  };
   return outer;
 }
