@@ -34,8 +34,10 @@ type app struct {
 	Builds    []string          `toml:"builds"`    // bundled versions of Entry, which must give the same responses and warnings for about the same fuel
 	Warnings  []string          `toml:"warnings"`  // texts that the output of every deploy must contain
 	Requests  []request         `toml:"request"`
+	Manual    []example         `toml:"manual"` // examples of the manual, of which Entry is made
 
 	name   string
+	source string // the folder in testdata
 	dir    string // the working copy
 	probes bool
 
@@ -48,18 +50,20 @@ type app struct {
 // configFiles make a project deployable as it is. Without one of them, the suite generates a perigee.toml.
 var configFiles = []string{"perigee.toml", "wrangler.jsonc", "wrangler.json", "wrangler.toml", ".wrangler/deploy/config.json"}
 
-func loadApps(t *testing.T) (apps []*app) {
-	files, err := filepath.Glob("testdata/*/app.toml")
+func loadApps(t *testing.T) []*app { return loadAppsIn(t, "testdata") }
+
+func loadAppsIn(t *testing.T, dir string) (apps []*app) {
+	files, err := filepath.Glob(dir + "/*/app.toml")
 	check(t, err)
 	for _, file := range files {
-		a := &app{name: filepath.Base(filepath.Dir(file))}
+		a := &app{name: filepath.Base(filepath.Dir(file)), source: filepath.Dir(file)}
 		if _, err := strict.Decode(file, []byte(readFile(t, file)), a); err != nil {
 			t.Error(err)
 			continue
 		}
 		if a.probes = a.Entry == ""; a.probes {
 			a.Entry = "probes-entry.mjs"
-		} else if len(a.Requests) == 0 && a.Refused == "" {
+		} else if len(a.Requests) == 0 && len(a.Manual) == 0 && a.Refused == "" {
 			t.Errorf("%s has no requests", file)
 		}
 		apps = append(apps, a)
@@ -72,14 +76,14 @@ func (a *app) host() string       { return a.name + ".perigee.internal" }
 
 // prepare makes the working copy of the app, ready to run on both sides.
 func (a *app) prepare(t *testing.T, s *suite) {
-	source := filepath.Join("testdata", a.name)
 	a.dir = filepath.Join(s.dir, "apps", a.name)
-	install(t, source, a.dir, a.Build)
+	install(t, a.source, a.dir, a.Build)
 	for _, file := range a.Examples {
 		writeFile(t, filepath.Join(a.dir, filepath.Base(file)), readFile(t, filepath.Join("../../../examples", file)))
 	}
 
-	expand := strings.NewReplacer("$MOCK", "http://"+s.mock, "$SERVICE", s.service).Replace
+	privateCA := readFile(t, filepath.Join(os.Getenv("CERTIFICATES"), "private-ca.pem"))
+	expand := strings.NewReplacer("$MOCK", "http://"+s.mock, "$SERVICE", s.service, "$PRIVATE_CA", privateCA).Replace
 	env := map[string]string{"MOCK": "http://" + s.mock, "SERVICE": s.service}
 	for name, value := range a.Env {
 		env[name] = expand(value)
@@ -88,12 +92,15 @@ func (a *app) prepare(t *testing.T, s *suite) {
 	if a.probes {
 		a.writeProbeEntry(t)
 	}
+	if len(a.Manual) > 0 {
+		a.writeExamples(t, expand)
+	}
 
 	manifest := filepath.Join(a.projectDir(), "perigee.toml")
 	check(t, os.RemoveAll(manifest)) // it has the ports of the previous run
 	configured := false
 	for _, name := range configFiles {
-		if file := filepath.Join(source, a.Project, name); exists(file) {
+		if file := filepath.Join(a.source, a.Project, name); exists(file) {
 			writeFile(t, filepath.Join(a.projectDir(), name), expand(readFile(t, file)))
 		}
 		configured = configured || exists(filepath.Join(a.projectDir(), name))

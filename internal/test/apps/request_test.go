@@ -12,8 +12,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/coder/websocket"
 )
 
 // request is a [[request]] of an app.toml. Status and Contains are checked on the reference too, so that an app that
@@ -23,6 +26,7 @@ type request struct {
 	Method   string            `toml:"method"` // default: GET, or POST if there is a body
 	Headers  map[string]string `toml:"headers"`
 	Body     string            `toml:"body"`
+	Message  string            `toml:"message"`  // if set, it is sent on a WebSocket, and the first message received is the body
 	Status   int               `toml:"status"`   // default: 200
 	Contains string            `toml:"contains"` // text that the response body must contain
 	Compare  []string          `toml:"compare"`  // headers to compare in addition to comparedHeaders
@@ -45,6 +49,7 @@ type client struct {
 	http   *http.Client
 	origin string
 	fuel   map[string]float64 // see app.fuel
+	fuelMu sync.Mutex         // guards the writes to fuel
 }
 
 func newClient(t *testing.T, a *app, addr string) *client {
@@ -77,7 +82,11 @@ func (c *client) observe(r request) (string, error) {
 }
 
 func (c *client) observeOnce(r request) (string, error) {
-	req, err := http.NewRequest(r.method(), c.origin+r.Path, strings.NewReader(r.Body))
+	return c.observeUntil(context.Background(), r)
+}
+
+func (c *client) observeUntil(ctx context.Context, r request) (string, error) {
+	req, err := http.NewRequestWithContext(ctx, r.method(), c.origin+r.Path, strings.NewReader(r.Body))
 	if err != nil {
 		return "", err
 	}
@@ -85,15 +94,22 @@ func (c *client) observeOnce(r request) (string, error) {
 	for name, value := range r.Headers {
 		req.Header.Set(name, value)
 	}
+	if r.Message != "" {
+		return c.observeSocket(req, r)
+	}
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return "", err
 	}
 	defer resp.Body.Close()
 	body := readBody(resp)
+	c.fuelMu.Lock()
 	c.fuel[r.Path] = receiptFuel(resp)
-	if status := cmp.Or(r.Status, http.StatusOK); resp.StatusCode != status || !strings.Contains(body, r.Contains) {
-		return "", fmt.Errorf("got status %d and body %.1000q, want status %d and a body containing %q", resp.StatusCode, body, status, r.Contains)
+	c.fuelMu.Unlock()
+
+	if resp.StatusCode != cmp.Or(r.Status, http.StatusOK) || !strings.Contains(body, r.Contains) {
+		return "", &unexpectedResponse{r, resp.StatusCode, body}
 	}
 	text := fmt.Sprintln(resp.StatusCode)
 	for _, name := range slices.Concat(comparedHeaders, r.Compare) {
@@ -108,6 +124,34 @@ func (c *client) observeOnce(r request) (string, error) {
 		text = regexp.MustCompile(pattern).ReplaceAllString(text, "[masked]")
 	}
 	return text, nil
+}
+
+func (c *client) observeSocket(handshake *http.Request, r request) (string, error) {
+	ctx, cancel := context.WithTimeout(handshake.Context(), requestTimeout)
+	defer cancel()
+	conn, _, err := websocket.Dial(ctx, handshake.URL.String(), &websocket.DialOptions{HTTPClient: c.http, HTTPHeader: handshake.Header})
+	if err != nil {
+		return "", err
+	}
+	defer conn.CloseNow()
+
+	_ = conn.Write(ctx, websocket.MessageText, []byte(r.Message)) // the read reports any error
+	_, text, err := conn.Read(ctx)
+	if err == nil && !strings.Contains(string(text), r.Contains) {
+		err = fmt.Errorf("got the message %q, want one containing %q", text, r.Contains)
+	}
+	return string(text), err
+}
+
+// unexpectedResponse lacks the Status or the text that its request expects.
+type unexpectedResponse struct {
+	request request
+	status  int
+	body    string
+}
+
+func (e *unexpectedResponse) Error() string {
+	return fmt.Sprintf("got status %d and body %.1000q, want status %d and a body containing %q", e.status, e.body, cmp.Or(e.request.Status, http.StatusOK), e.request.Contains)
 }
 
 // readBody returns the decompressed body, followed by a marker if it did not end normally.

@@ -54,7 +54,6 @@ func TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes(t *testing.T
 			}
 		}
 	}
-	// The quick subset leaves V8 to the tests of package process.
 	for _, a := range loadApps(t) {
 		if a.comparesOnV8() && !quickOnly() {
 			t.Run(a.name+"-on-v8", func(t *testing.T) {
@@ -63,6 +62,10 @@ func TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes(t *testing.T
 			})
 		}
 	}
+	t.Run("engines", func(t *testing.T) {
+		selected = true
+		compareEngines(t)
+	})
 
 	if !selected {
 		t.Error("no app was selected: check APP, and leave out QUICK")

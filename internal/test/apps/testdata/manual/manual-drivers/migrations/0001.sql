@@ -1,0 +1,1 @@
+CREATE TABLE products AS SELECT 'tea' AS name, 100 AS stock;

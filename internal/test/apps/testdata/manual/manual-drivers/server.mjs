@@ -1,0 +1,3 @@
+import { postgres } from '../../tools/databases.mjs';
+
+await postgres('private');
