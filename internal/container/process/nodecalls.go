@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/net/netutil"
 
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 )
@@ -58,6 +59,12 @@ func (a *attribution) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Host == workHost {
 		a.serveWork(w, r.Method, token)
 		return
+	}
+
+	// workerd drops the empty header with which a program asks for none, and the transport would add Go's.
+	isExternal := !strings.HasSuffix(r.URL.Hostname(), ".internal")
+	if isExternal && r.Header["User-Agent"] == nil && defaults.PlatformUserAgent.AppliesTo(a.instance.pool.manifest) {
+		r.Header.Set("User-Agent", "")
 	}
 
 	q := a.hold(token)

@@ -26,6 +26,7 @@ func TestProgramOnV8BehavesAsInWebAssembly(t *testing.T) {
 	c.expect("app/proxy?"+origin.URL+"/gzip", "hello")
 	c.expect("app/browser?"+origin.URL+"/codings", "gzip")
 	c.expect("app/status?"+origin.URL+"/pause", "200")
+	c.expect("app/proxy?"+origin.URL+"/agent", "[]")
 	c.expect("app/scheme", "https")
 
 	c.expect("app/swallow?https://"+origin.Listener.Addr().String(), "swallowed")
@@ -56,6 +57,8 @@ func serveParityOrigin(w http.ResponseWriter, r *http.Request) {
 		compressed.Close()
 	case "/codings":
 		fmt.Fprint(w, r.Header.Get("Accept-Encoding"))
+	case "/agent":
+		fmt.Fprint(w, r.Header["User-Agent"])
 	case "/pause":
 		w.Header().Set("Content-Length", "1")
 		w.(http.Flusher).Flush()
