@@ -1,14 +1,10 @@
-// Decides which outbound sockets stay open. Programs for Workers often open a client for each request and never close it,
-// whereas a pool relies on its sockets. A socket on which a second request has written belongs to a pool, and is left alone.
+// Records which requests use each outbound socket. One that a second request uses, instead of opening its own, belongs to a
+// pool and is left alone. surplus.js decides about the others.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { settings } from './bindings.js';
 import { activity, current, running, unattributed } from './lifetime.js';
 
-/**
- * The number of other idle sockets that stay open for each address. It is the default size of most pools. Three nodes with two
- * processes each, as during a deploy, leave 40 of PostgreSQL's 100 connections for running requests.
- */
-const maxIdle = settings.keepsSockets ? 10 : 0;
+/** @import { Lifetime } from './lifetime.js' */
 
 const advice = settings.keepsSockets
   ? 'close each client, or share a pool between requests'
@@ -20,7 +16,11 @@ export const connections = new Set();
 /** One TCP connection or outbound WebSocket. */
 export class Connection {
   opener = current();
+  openedAt = Date.now();
+  usedAt = this.openedAt;
   lastWriter = this.opener;
+  /** The requests that have used it, until it is shared. */
+  users = [this.opener];
   inOpenersContext = AsyncLocalStorage.snapshot();
   address = 'a server';
   isShared = false;
@@ -28,6 +28,10 @@ export class Connection {
   outlivesOpener = false;
   /** The ID of the latest request that had begun before the last write. */
   lastPossibleUser = activity.lastId;
+  /** Set once the program is known to open new sockets to this address although it has idle ones. */
+  isPassedOver = false;
+  /** The ID of the latest request that may have taken it without writing. */
+  lastPossibleHolder = Infinity;
   /** Set if the program must not learn of the close. With the earlier defaults, no code runs after its request. */
   isMuted = false;
   /** Resolves if a later request tries to use a muted socket, so that its driver fails instead of waiting. */
@@ -49,10 +53,24 @@ export class Connection {
 
     const writer = current();
     writer.tolerate();
-    this.isShared ||= writer !== this.opener && writer !== unattributed;
+    if (!this.isShared && writer !== unattributed && !this.users.includes(writer)) this.addUser(writer);
     this.lastWriter = writer;
     this.lastPossibleUser = activity.lastId;
     this.noteTraffic(true);
+  }
+
+  /**
+   * Requests that each assign a new client to one global variable write on each other's sockets, but have no pool.
+   * @param {Lifetime} user
+   */
+  addUser(user) {
+    this.users = [...this.users.filter(({ hasEnded }) => !hasEnded), user];
+    this.isShared = !this.hasSiblingOf(user);
+  }
+
+  /** @param {Lifetime} lifetime */
+  hasSiblingOf(lifetime) {
+    return lifetime.sockets > 0 && [...connections].some(({ opener, address }) => opener === lifetime && address === this.address);
   }
 
   noteRead() {
@@ -62,6 +80,7 @@ export class Connection {
 
   /** @param {boolean} isWrite */
   noteTraffic(isWrite) {
+    this.usedAt = Date.now();
     this.awaitsReply = isWrite;
     this.outlivesOpener = this.opener.hasEnded;
     if (connections.delete(this)) connections.add(this);
@@ -76,13 +95,16 @@ export class Connection {
 
   /** A pool sends a queued query in the async context of the socket's opener, so any request of that time may be its author. */
   get mayBeInUse() {
-    if (this.isShared || !this.opener.hasEnded) return true;
+    if (this.isShared || this.users.some((user) => !user.hasEnded)) return true;
 
-    const isBusy = this.awaitsReply || this.opener === unattributed;
-    if (!isBusy && !this.outlivesOpener) return false;
+    const isUnowned = this.opener === unattributed;
+    if (!isUnowned && !this.awaitsReply && !this.outlivesOpener) return false;
+
+    // Some writes never get a reply, and a stream may run for days.
+    const isBusy = isUnowned || (this.awaitsReply && Date.now() - this.usedAt < settings.limitMs);
     for (const lifetime of running.values()) {
       if (lifetime.id > this.lastPossibleUser) break;
-      if (isBusy || lifetime.handler) return true;
+      if (isBusy || lifetime.isHandling) return true;
     }
     return false;
   }
@@ -95,12 +117,5 @@ export class Connection {
 
     this.inOpenersContext(() => console.warn(`closed an idle socket to ${this.address} that its request had left open: ${advice}`));
     this.close();
-  }
-}
-
-export function closeSurplusConnections() {
-  const idle = [...connections].filter((connection) => !connection.mayBeInUse);
-  for (const group of Map.groupBy(idle, ({ address }) => address).values()) {
-    for (const connection of group.toReversed().slice(maxIdle)) connection.evict();
   }
 }

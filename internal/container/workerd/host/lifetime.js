@@ -28,7 +28,9 @@ export const ignore = () => {};
 /** One request with all that it has started. It ends with its response, WebSocket and background work, and expires later. */
 export class Lifetime {
   id = ++activity.lastId;
+  token = '-';
   activeAt = Date.now();
+  endedAt = 0;
   expiresAt = Infinity;
   hasEnded = false;
   hasClient = true;
@@ -44,6 +46,10 @@ export class Lifetime {
   work = 0;
   /** The calls that have no response yet. */
   calls = 0;
+  /** The calls that have ended. Each may have read under a lease. */
+  answers = 0;
+  /** The number of those whose reads are known to be proved. */
+  provedAnswers = 0;
   /** The sockets that it has opened and that are still open. */
   sockets = 0;
   /** Whether each timer repeats. @type {Map<unknown, boolean> | undefined} */
@@ -56,6 +62,11 @@ export class Lifetime {
   /** A driver handles a socket's data in the async context that opened the socket, also for later requests. */
   get isExpired() {
     return this.hasEnded && this.sockets === 0 && Date.now() >= this.expiresAt;
+  }
+
+  /** Reports whether its handler or its background work is still running. */
+  get isHandling() {
+    return this.handler !== undefined || this.work > 0;
   }
 
   get isRunaway() {
@@ -93,6 +104,7 @@ export class Lifetime {
   /** @param {number} remainingMs the rest of its time limit */
   end(remainingMs) {
     this.hasEnded = true;
+    this.endedAt = Date.now();
     this.isOverdue = remainingMs === 0;
     this.expiresAt = Date.now() + (settings.keepsSockets ? remainingMs : 0);
     if (this.isOverdue || !settings.keepsSockets) return this.cancel();

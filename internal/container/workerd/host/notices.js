@@ -1,7 +1,8 @@
 // Only the node sees when a response is complete, or when its client has left. Its side is process/v8notices.go.
 import { Response, settings } from './bindings.js';
-import { closeSurplusConnections, connections } from './connections.js';
+import { connections } from './connections.js';
 import { activity, lingering, running, unattributed } from './lifetime.js';
+import { closeSurplusConnections } from './surplus.js';
 
 /** @import { Lifetime } from './lifetime.js' */
 
