@@ -35,7 +35,7 @@ import (
 //	in the call's response  "failed", if the body is an error of the node
 //
 // A DELETE to workHost ends the background work, and a PUT announces work that has begun after the response's header. A GET
-// returns a workDeadline.
+// returns a workDeadline. A POST waits for the proofs of the request's leased reads.
 type Attribution struct {
 	Translate func(line string) string     // maps the positions in a log line to source files
 	Describe  func(context.Context) string // returns a word that a request needs in advance; may be nil

@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 	"io"
+	"net/http"
 
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
@@ -17,6 +18,32 @@ func (a *attribution) leasesOfRun() *scope.Leases {
 		return &a.leases
 	}
 	return a.leases.NewPart()
+}
+
+// leasesOfSocket returns the reads for which the node delays the frames of an outbound WebSocket. opener may be nil.
+func (a *attribution) leasesOfSocket(opener *run) *scope.Leases {
+	switch {
+	case !defaults.OwnReads.AppliesTo(a.instance.pool.manifest):
+		return &a.leases
+	case opener != nil: // it may pass the socket on to its client, whose messages the process does not hold
+		return opener.scope.Leases
+	}
+	return a.leases.NewPart() // only a failed proof stops the frames
+}
+
+// serveProofs responds once a run may send a message on an outbound WebSocket (workerd/host/outbox.js).
+func (a *attribution) serveProofs(w http.ResponseWriter, r *http.Request, token string) {
+	reads := &a.leases
+	if q := a.hold(token); q != nil {
+		defer q.release()
+		reads = q.scope.Leases
+	}
+
+	if err := a.awaitLeases(r.Context(), reads); err != nil {
+		failCall(w, err)
+		return
+	}
+	w.WriteHeader(http.StatusNoContent)
 }
 
 // awaitLeases must precede each output that may change data.
@@ -72,7 +99,11 @@ func (a *attribution) watchConnection(ctx context.Context, sent, received io.Rea
 	if a == nil {
 		return sent, received
 	}
-	return checkedReader{sent, func() error { return a.awaitLeases(ctx, &a.leases) }}, a.asInput(received)
+	return a.asOutput(ctx, sent, &a.leases), a.asInput(received)
+}
+
+func (a *attribution) asOutput(ctx context.Context, r io.Reader, reads *scope.Leases) io.Reader {
+	return checkedReader{r, func() error { return a.awaitLeases(ctx, reads) }}
 }
 
 func (a *attribution) asInput(r io.Reader) io.Reader {

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 const (
@@ -54,6 +55,10 @@ func (a *attribution) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err := checkDestination(r, firstHost); err != nil {
 		a.instance.output.report(err.Error())
 		failCall(w, err)
+		return
+	}
+	if r.URL.Host == workHost && r.Method == http.MethodPost {
+		a.serveProofs(w, r, token)
 		return
 	}
 	if r.URL.Host == workHost {
@@ -195,7 +200,7 @@ func (a *attribution) forward(w http.ResponseWriter, r *http.Request, transport 
 	delete(h, callHeader)
 	if socket != nil {
 		upgraded()
-		a.relaySocket(w, r, socket)
+		a.relaySocket(w, r, socket, a.leasesOfSocket(caller))
 		return
 	}
 	w.WriteHeader(resp.StatusCode)
@@ -230,7 +235,7 @@ func sendCall(transport http.RoundTripper, r *http.Request) (*http.Response, io.
 }
 
 // relaySocket completes the handshake, and copies in both directions until one has ended.
-func (a *attribution) relaySocket(w http.ResponseWriter, r *http.Request, remote io.ReadWriteCloser) {
+func (a *attribution) relaySocket(w http.ResponseWriter, r *http.Request, remote io.ReadWriteCloser, reads *scope.Leases) {
 	defer remote.Close()
 	w.Header().Set("Connection", "Upgrade")
 	w.Header().Set("Upgrade", "websocket")
@@ -243,7 +248,7 @@ func (a *attribution) relaySocket(w http.ResponseWriter, r *http.Request, remote
 	}
 	defer local.Close()
 
-	sent, received := a.watchConnection(r.Context(), buffered, remote)
+	sent, received := a.asOutput(r.Context(), buffered, reads), a.asInput(remote)
 	go func() { // ends when local is closed
 		_, _ = io.Copy(remote, sent)
 		remote.Close()

@@ -3,16 +3,22 @@ package process_test
 import (
 	"context"
 	_ "embed"
+	"errors"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/coder/websocket"
+
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/test/v8test"
 )
@@ -178,6 +184,56 @@ func TestOnlyForgottenSocketsOnV8AreClosed(t *testing.T) {
 	}
 }
 
+func TestSocketOnV8StaysOpenWhileARequestMayHoldIt(t *testing.T) {
+	t.Parallel()
+	for _, opener := range []string{"/fill", "/pool"} { // a large pool, and one client among forgotten ones
+		address, open := startEchoServer(t)
+		other, otherOpen := startEchoServer(t)
+		paused := make(chan chan struct{})
+		program := v8test.Start(t, lifetimesScript, func(_ http.ResponseWriter, r *http.Request) {
+			resume := make(chan struct{})
+			paused <- resume
+			select {
+			case <-resume:
+			case <-r.Context().Done():
+			}
+		}, func(m *perigee.Manifest) { m.Outbound = []string{"tcp://" + address, "tcp://" + other} })
+
+		// begin runs a request until its call or its end.
+		begin := func(path string) (finish func() string) {
+			result := make(chan string, 1)
+			go func() { result <- program.Get(t.Context(), path+"?"+address) }()
+			select {
+			case got := <-result:
+				return func() string { return got }
+			case resume := <-paused:
+				return func() string {
+					close(resume)
+					return <-result
+				}
+			}
+		}
+		finishOpener, finishBorrower := begin(opener), begin("/borrow")
+		finishOpener()
+
+		if opener == "/pool" {
+			other, otherOpen = address, open
+		}
+		var forgotten int32
+		awaitV8(t, "forgotten sockets to close", func() bool {
+			for range 5 {
+				program.Get(t.Context(), "/leak?"+other)
+				forgotten++
+			}
+			return otherOpen.Load() < forgotten
+		})
+
+		if got := finishBorrower(); got != "7" {
+			t.Errorf("after %s, the borrower got %q", opener, got)
+		}
+	}
+}
+
 func TestRequestOnV8WaitsOnlyForItsOwnReads(t *testing.T) {
 	t.Parallel()
 	for release, other := range map[string]string{"0.7": "2 waits", "0.8": "2"} {
@@ -197,5 +253,76 @@ func TestRequestOnV8WaitsOnlyForItsOwnReads(t *testing.T) {
 		if got := program.Get(t.Context(), "/write"); got != other {
 			t.Errorf("%s: another request got %q, want %q", release, got, other)
 		}
+	}
+}
+
+// startFeed returns the address of a WebSocket server, a transport that reaches it, and its messages until the socket ends.
+func startFeed(t *testing.T) (string, http.RoundTripper, <-chan string) {
+	messages := make(chan string, 2)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer close(messages)
+		conn, err := websocket.Accept(w, r, nil)
+		if err != nil {
+			return
+		}
+		defer conn.CloseNow()
+
+		for {
+			_, message, err := conn.Read(t.Context())
+			if err != nil {
+				return
+			}
+			messages <- string(message)
+		}
+	}))
+	t.Cleanup(server.Close)
+
+	loopback, err := origin.ParseNetwork("127.0.0.1/32")
+	if err != nil {
+		t.Fatal(err)
+	}
+	outbound, err := egress.New(egress.Config{Guard: egress.Guard{Allow: []origin.Network{loopback}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	transport, err := outbound.Transport("app", []string{server.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return server.Listener.Addr().String(), transport, messages
+}
+
+func TestWebSocketMessageOnV8WaitsOnlyForItsSendersReads(t *testing.T) {
+	t.Parallel()
+	address, transport, messages := startFeed(t)
+	proofs := make(chan func(error), 1)
+	program := v8test.Start(t, lifetimesScript, func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/":
+			if _, err := transport.RoundTrip(r); err != nil {
+				t.Error(err)
+			}
+		case "/read":
+			proofs <- scope.From(r.Context()).Leases.Add("primary")
+		case "/received":
+			select {
+			case message := <-messages:
+				_, _ = io.WriteString(w, message)
+			case <-time.After(time.Minute):
+			}
+		}
+	})
+	program.Get(t.Context(), "/dial?"+address)
+
+	program.Get(t.Context(), "/read")
+	if got := program.Get(t.Context(), "/deliver?other"); got != "other" {
+		t.Fatalf("during another request's proof, the server got %q", got)
+	}
+	(<-proofs)(nil)
+
+	program.Get(t.Context(), "/send?read")
+	(<-proofs)(errors.New("deposed"))
+	if got, ok := <-messages; ok {
+		t.Errorf("the server got %q, although the sender's proof has failed", got)
 	}
 }

@@ -59,8 +59,8 @@ func NewHost(script []byte, m *perigee.Manifest) Host {
 		modules = append(modules, fmt.Sprintf("(name = %q, esModule = embed %q)", cmp.Or(builtinNames[name], name), name))
 	}
 
-	settings := fmt.Sprintf(`{"limitMs": %d, "keepsSockets": %t, "usesTCP": %t}`,
-		WorkTimeout(m).Milliseconds(), defaults.KeptSockets.AppliesTo(m), NeedsNetwork(m))
+	settings := fmt.Sprintf(`{"limitMs": %d, "keepsSockets": %t, "holdsMessages": %t, "usesTCP": %t}`,
+		WorkTimeout(m).Milliseconds(), defaults.KeptSockets.AppliesTo(m), defaults.OwnReads.AppliesTo(m), NeedsNetwork(m))
 	return Host{
 		Files:    files,
 		Modules:  strings.Join(modules, ", "),

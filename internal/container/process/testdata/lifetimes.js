@@ -8,6 +8,8 @@ let loaded;
 let kept;
 let lock = Promise.resolve();
 let ticks = 0;
+let feed;
+const spare = [];
 
 function locked(work) {
   lock = lock.then(work);
@@ -58,6 +60,30 @@ const routes = {
     await call('hold');
     return query();
   },
+  async fill(address) {
+    spare.push(...Array.from({ length: 20 }, () => open(address)));
+    await Promise.all(spare.map((query) => query()));
+    await call('fill');
+  },
+  async borrow() {
+    const queries = kept ? [kept] : spare;
+    await call('borrow');
+    return [...new Set(await Promise.all(queries.map((query) => query())))];
+  },
+
+  async dial(address) {
+    feed = new WebSocket(`ws://${address}/`);
+    await new Promise((resolve) => feed.addEventListener('open', resolve));
+  },
+  read: () => call('read'),
+  async send(path) {
+    await call(path);
+    const message = new TextEncoder().encode(path);
+    feed.send(message);
+    message.fill(0);
+    await sleep(200); // a message that does not wait gets time to arrive
+  },
+  deliver: (path) => routes.send(path).then(() => call('received')),
 };
 
 export default {

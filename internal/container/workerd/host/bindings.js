@@ -15,6 +15,9 @@ export const settings = /** @type {Settings} */ (take('PERIGEE_HOST'));
 /** calls.js gives the program a wrapper of this binding. */
 export const node = /** @type {Service} */ (env.PERIGEE_NODE);
 
+/** See workHost in process/attribution.go. */
+export const workURL = 'http://work.node.internal/';
+
 /** @type {Record<string, boolean>} */
 export const flags = Reflect.get(globalThis, 'Cloudflare').compatibilityFlags;
 

@@ -1,14 +1,12 @@
 // Gives each outbound HTTP request, and each call of a binding, to the request that has made it.
 import { env } from 'cloudflare:workers';
-import { flags, node } from './bindings.js';
+import { flags, node, workURL } from './bindings.js';
 import { activity, current, expiredError, ignore } from './lifetime.js';
 import { trackOnAccept } from './websockets.js';
 
-/** The script's notices about background work must arrive even after the time limit. */
-const workURL = 'http://work.node.internal/';
-
 /** @type {Service['fetch']} */
 async function fetch(input, init) {
+  // The script's notices about background work must arrive even after the time limit.
   if (input === workURL) return node.fetch(input, init);
 
   // A rejection lets the program release its locks, but a loop that ignores errors would then never pause.
@@ -26,6 +24,7 @@ async function fetch(input, init) {
     return response;
   } finally {
     lifetime.calls--;
+    lifetime.answers++;
     lifetime.touch();
   }
 }

@@ -21,6 +21,7 @@ export class Host {
     if (token === 'notice') return request.json().then((notice) => new Response(JSON.stringify(applyNotice(notice))));
 
     const lifetime = new Lifetime();
+    lifetime.token = token;
     lifetime.request = request;
     running.set(token, lifetime);
     return new Promise((respond, reject) => {

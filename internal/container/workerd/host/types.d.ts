@@ -11,6 +11,7 @@ declare module '*source.js' {
 interface Settings {
   limitMs: number;
   keepsSockets: boolean;
+  holdsMessages: boolean;
   usesTCP: boolean;
 }
 

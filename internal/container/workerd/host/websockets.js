@@ -1,5 +1,7 @@
 // Observes outbound WebSockets.
+import { settings } from './bindings.js';
 import { Connection } from './connections.js';
+import { holdMessages } from './outbox.js';
 
 const { addEventListener } = EventTarget.prototype;
 
@@ -19,6 +21,7 @@ function track(socket, url) {
     });
   }
 
+  if (settings.holdsMessages) holdMessages(socket, connection.opener);
   const send = socket.send.bind(socket);
   socket.send = (message) => {
     connection.noteWrite();
