@@ -17,6 +17,8 @@ func TestV8IsRecommendedOnlyToProjectsThatItRuns(t *testing.T) {
 		{"single instance", worker, "isolation = 'single'", ""},
 		{"include", worker, "include = ['a.txt']\nwrangler.email_secret = 'T'", ""},
 		{"Lambda", "export const handler = () => m", "", ""},
+		{"Deno", "Deno.serve(() => m)", "", ""},
+		{"Bun", "Bun.serve({ fetch: () => m })", "", set},
 		{"Node.js server", "import http from 'node:http'; http.createServer(() => m).listen(80)", "", ""},
 	} {
 		summary, _, err := describe(files{

@@ -72,7 +72,17 @@ func checkV8Layout(o Options) error {
 // FitsV8 reports whether a program that was bundled for WebAssembly could move to V8.
 func (p *Program) FitsV8(o Options, c *Compatibility) bool {
 	_, flagErr := c.settings(nil)
-	return !p.needsNodeHost && flagErr == nil && checkV8Layout(o) == nil
+	return !p.needsNodeHost && !p.needsDeno() && flagErr == nil && checkV8Layout(o) == nil
+}
+
+// needsDeno ignores packages, because many use the APIs of Deno only where they exist.
+func (p *Program) needsDeno() bool {
+	for _, code := range p.OwnCode {
+		if containsWord(code, "perigeeDeno") {
+			return true
+		}
+	}
+	return false
 }
 
 // addV8 adds the folder engine.V8Dir to a program.
