@@ -67,7 +67,7 @@ func TestSmallNodeServesTwentyBusyFunctionsBesideALeak(t *testing.T) {
 
 func TestSmallNodeTakesABurstOfUploads(t *testing.T) {
 	c := startSmallV8Node(t)
-	c.deployWorker("shop", onV8, `limits.timeout = "2m"`)
+	c.deployWorker("shop", onV8)
 	file := strings.Repeat("x", 25_000_000)
 
 	var clients sync.WaitGroup

@@ -1,7 +1,6 @@
 package process
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -10,6 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
@@ -23,8 +23,8 @@ const (
 	// assumedUploadBytes stands for the size of a body without a length, until it is buffered.
 	assumedUploadBytes = 32 << 20
 
-	// defaultUploadWait applies to a function without limits.timeout.
-	defaultUploadWait = time.Minute
+	// maxUploadWait applies even without limits.timeout, because uploads that a function sends to itself can wait for each other.
+	maxUploadWait = 5 * time.Minute
 )
 
 var errTooManyUploads = errors.New("refused an upload, because others have filled the V8 process for too long: raise limits.memory")
@@ -55,7 +55,7 @@ func (x *exchange) admitUpload(in *instance, r *http.Request) error {
 		if isComplete { // otherwise the disk is full, and the rest arrives at the client's speed
 			lane, parts = p.lanes.buffered, min(p.uploadParts(r), bufferedLaneParts)
 		}
-		if err := p.awaitLane(r.Context(), lane, parts); err != nil {
+		if err := x.awaitLane(r.Context(), lane, parts); err != nil {
 			return err
 		}
 	}
@@ -78,19 +78,26 @@ func (p *pool) uploadParts(r *http.Request) int64 {
 	return size * memoryParts / min(int64(p.memory()), p.executor.v8Group.Limit())
 }
 
-// awaitLane gives up before limits.timeout, so that the client learns that its request has not run.
-func (p *pool) awaitLane(ctx context.Context, lane *semaphore.Weighted, parts int64) error {
+func (x *exchange) awaitLane(ctx context.Context, lane *semaphore.Weighted, parts int64) error {
 	spent := timeline.From(ctx)
 	previous := spent.Enter(timeline.Queue)
 	defer spent.Enter(previous)
 
-	limit := cmp.Or(time.Duration(p.manifest.Limits.Timeout)*9/10, defaultUploadWait)
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, errTooManyUploads)
+	ctx, cancel := context.WithTimeoutCause(ctx, x.uploadWait(), errTooManyUploads)
 	defer cancel()
 	if lane.Acquire(ctx, parts) != nil {
 		return context.Cause(ctx)
 	}
 	return nil
+}
+
+// uploadWait ends before the request would time out, so that the client learns that its request has not run.
+func (x *exchange) uploadWait() time.Duration {
+	m, isTrigger := x.pool.manifest, x.timeout != nil
+	if m.Limits.Timeout == 0 || (defaults.IsPatient(m) && !isTrigger) {
+		return maxUploadWait
+	}
+	return min(time.Duration(m.Limits.Timeout)/10*9, maxUploadWait)
 }
 
 // awaitPassedOn returns when ctx is done, or when the process has read a whole body and is still small. Its handler has then

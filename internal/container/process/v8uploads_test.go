@@ -9,12 +9,17 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 func TestUploadsWaitForRoomButNotForSlowClients(t *testing.T) {
 	onSmallNode(t, func(t *testing.T, n *smallNode) {
 		n.busyContainer("container", 948) // the lanes then hold one and two of the files
 		in, file := n.busyProcess("shop", 10), make([]byte, 4<<20)
+		m := in.pool.manifest
+		m.Compatibility, m.Limits.Timeout = defaults.Current, perigee.DefaultTimeout
 
 		var admitted, refused atomic.Int32
 		upload := func(body io.Reader, size int) *exchange {
@@ -65,7 +70,13 @@ func TestUploadsWaitForRoomButNotForSlowClients(t *testing.T) {
 		n.resize(in, 10)
 		expect("after the process has stayed small", 6, 0)
 
-		time.Sleep(defaultUploadWait)
+		time.Sleep(time.Duration(perigee.DefaultTimeout))
+		expect("after the default timeout, which does not limit waiting", 6, 0)
+		time.Sleep(maxUploadWait)
 		expect("after a long wait", 6, 1)
+
+		m.Limits.Timeout = perigee.Duration(time.Second)
+		upload(bytes.NewReader(file), len(file))
+		expect("after the function's own timeout", 6, 2)
 	})
 }
