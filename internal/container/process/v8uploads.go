@@ -91,13 +91,13 @@ func (x *exchange) awaitLane(ctx context.Context, lane *semaphore.Weighted, part
 	return nil
 }
 
-// uploadWait ends before the request would time out, so that the client learns that its request has not run.
+// uploadWait leaves the handler half of the timeout, because a 504 does not tell the client whether its upload was stored.
 func (x *exchange) uploadWait() time.Duration {
 	m, isTrigger := x.pool.manifest, x.timeout != nil
 	if m.Limits.Timeout == 0 || (defaults.IsPatient(m) && !isTrigger) {
 		return maxUploadWait
 	}
-	return min(time.Duration(m.Limits.Timeout)/10*9, maxUploadWait)
+	return min(time.Duration(m.Limits.Timeout)/2, maxUploadWait)
 }
 
 // awaitPassedOn returns when ctx is done, or when the process has read a whole body and is still small. Its handler has then

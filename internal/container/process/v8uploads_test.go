@@ -75,8 +75,8 @@ func TestUploadsWaitForRoomButNotForSlowClients(t *testing.T) {
 		time.Sleep(maxUploadWait)
 		expect("after a long wait", 6, 1)
 
-		m.Limits.Timeout = perigee.Duration(time.Second)
+		m.Limits.Timeout = perigee.Duration(2 * time.Second)
 		upload(bytes.NewReader(file), len(file))
-		expect("after the function's own timeout", 6, 2)
+		expect("after half of the function's own timeout", 6, 2)
 	})
 }
