@@ -10,6 +10,7 @@ import (
 	"testing/fstest"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
@@ -88,7 +89,7 @@ func workerdFiles(program fs.FS, m *perigee.Manifest, env map[string]string, exe
 	outbound, network := "node", "allow = []"
 	if workerd.NeedsNetwork(m) {
 		var roots []string
-		if settings.TrustsCAs {
+		if defaults.V8Connections.AppliesTo(m) {
 			roots = workerd.PrivateCAs(env)
 		}
 		outbound = "internet"

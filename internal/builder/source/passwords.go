@@ -87,3 +87,13 @@ func replacePasswordAddon(file, text string) string {
 	text = addonFinderPattern.ReplaceAllLiteralString(text, "({ find() {} })")
 	return addonRequirePattern.ReplaceAllLiteralString(text, addon)
 }
+
+// hasPasswordAddon reports whether the program uses the package bcrypt or argon2.
+func (p *Program) hasPasswordAddon() bool {
+	for name := range p.moduleSizes {
+		if strings.Contains(name, "node_modules/bcrypt/") || strings.Contains(name, "node_modules/argon2/") {
+			return true
+		}
+	}
+	return false
+}

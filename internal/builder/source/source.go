@@ -33,7 +33,7 @@ type Program struct {
 
 	FeatureLevel uint32 // the level that nodes need for the program's host calls (see package feature); 0 = any
 
-	needsNodeHost   bool           // the program is a Node.js server or handler, or reads files of its project
+	needsNodeHost   bool           // the program is a Node.js server or handler, reads files of its project, or loads an addon
 	unadaptedScript []byte         // the script before adaptToEngine
 	moduleSizes     map[string]int // the bytes of each module in the script that esbuild has written
 }
@@ -67,6 +67,7 @@ type Options struct {
 	NamedFiles NamedFiles
 
 	OnlyObjects       bool // WebAssembly runs only the Durable Objects, because V8 is set; see deferLoadFailures
+	V8UserAgent       bool // the function has defaults.V8Connections
 	NoStartupHooks    bool // leave out all startup code that is specific to a library
 	EventTransactions bool // the function predates defaults.SessionTransactions
 }
@@ -114,7 +115,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		return nil, err
 	}
 	program.ServiceWorker = p.isServiceWorker(entry, slices.DeleteFunc(slices.Clone(program.Inputs), func(file string) bool { return slices.Contains(p.foundFiles, file) }))
-	program.needsNodeHost = p.preferNodePackageBuilds || len(p.foundFiles) > 0
+	program.needsNodeHost = p.preferNodePackageBuilds || len(p.foundFiles) > 0 || program.hasPasswordAddon()
 	program.Inputs = slices.Concat(program.Inputs, p.includedFiles, p.foundFiles)
 	program.Notes = append(program.Notes, warnings...)
 	if program.hasModule(argon2Module) {

@@ -91,9 +91,11 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 		return err
 	}
 
+	program.Notes = append(program.Notes, p.v8Warnings(program)...)
+
 	v := &v8Bundler{resolver: p, files: map[string][]byte{}}
 	r := esbuild.Build(esbuild.BuildOptions{
-		Stdin:          &esbuild.StdinOptions{Contents: v.entryModule(program, file), ResolveDir: p.dir, Sourcefile: entryModuleName},
+		Stdin:          &esbuild.StdinOptions{Contents: v.entryModule(program, file, o), ResolveDir: p.dir, Sourcefile: entryModuleName},
 		AbsWorkingDir:  p.dir,
 		Outfile:        filepath.Join(p.dir, scriptName),
 		Bundle:         true,
@@ -133,12 +135,26 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 	return err
 }
 
-func (v *v8Bundler) entryModule(program *Program, file string) string {
+// v8Warnings names the parts of a program that fail on V8 with obscure errors. It may work without them, so they are no errors.
+func (p *resolver) v8Warnings(program *Program) (warnings []string) {
+	if p.preferNodePackageBuilds {
+		warnings = append(warnings, `V8 runs no Node.js server: unless the program exports a fetch handler, remove runtime = "v8", or use a container`)
+	}
+	if program.hasPasswordAddon() {
+		warnings = append(warnings, `V8 cannot load the native packages bcrypt and argon2: use bcryptjs or @noble/hashes, or remove runtime = "v8"`)
+	}
+	return warnings
+}
+
+func (v *v8Bundler) entryModule(program *Program, file string, o Options) string {
 	text := "import { serve } from 'perigee:js/v8/serve.ts';\n"
 	for _, module := range v.platform.modulePaths() {
 		if !slices.Contains(builtIntoWorkerd, module) {
 			text += fmt.Sprintf("import %s;\n", quoteJS("perigee:"+module))
 		}
+	}
+	if o.V8UserAgent && program.hasModule(computedRequireModule) {
+		text += "import 'perigee:js/v8/node-user-agent.ts';\n"
 	}
 	if containsWord(programText(program.Files[scriptName]), "WebSocket") {
 		text += "import 'perigee:js/v8/websocket-options.ts';\n"

@@ -53,7 +53,6 @@ func (c *Compatibility) settings(script []byte) ([]byte, error) {
 	slices.Sort(flags)
 	return json.Marshal(engine.V8Settings{
 		JoinsSockets:       true,
-		TrustsCAs:          true,
 		CompatibilityDate:  cmp.Or(c.Date, defaultCompatibilityDate),
 		CompatibilityFlags: slices.Compact(flags),
 		UniqueIDs:          containsWord(programText(script), "newUniqueId"),

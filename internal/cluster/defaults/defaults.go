@@ -94,6 +94,8 @@ var (
 
 	KeptSockets = add("0.8", (*perigee.Manifest).RunsOnV8, "On V8, sockets outlive their request, so pools work, and its timeouts and calls have `limits.timeout` to finish", "They end with their request")
 	OwnReads    = add("0.8", mayLeaseOnV8, "On V8, a request's output waits only for its own leased reads, and a function with a `tcp://` rule uses no lease", "It waits for the reads of all requests in the process")
+
+	V8Connections = add("0.8", (*perigee.Manifest).RunsOnV8, "On V8, `fetch` sends the same `User-Agent` as in WebAssembly, certificates under names with `CA` are trusted, and all WebSocket handshakes run on V8", "It sends `Go-http-client`, only the node's roots are trusted, and a function with Durable Objects runs its handshakes in WebAssembly")
 )
 
 // Change is a default that a release has changed.

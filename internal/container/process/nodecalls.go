@@ -68,7 +68,7 @@ func (a *attribution) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	// workerd drops the empty header with which a program asks for none, and the transport would add Go's.
 	isExternal := !strings.HasSuffix(r.URL.Hostname(), ".internal")
-	if isExternal && r.Header["User-Agent"] == nil && defaults.PlatformUserAgent.AppliesTo(a.instance.pool.manifest) {
+	if isExternal && r.Header["User-Agent"] == nil && defaults.V8Connections.AppliesTo(a.instance.pool.manifest) {
 		r.Header.Set("User-Agent", "")
 	}
 

@@ -43,6 +43,14 @@ func TestHandshakeRunsOnV8AndItsSocketEndsAtTheObject(t *testing.T) {
 		t.Errorf("a socket that the object has closed at once: %v", err)
 	}
 
+	outdated, _ := http.NewRequestWithContext(ctx, http.MethodGet, "https://chat.localhost/", nil) // the URL is valid
+	outdated.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Version": {"8"}, "Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="}}
+	refusal, err := c.client("fra-1").Do(outdated)
+	if err != nil || refusal.StatusCode != http.StatusUpgradeRequired {
+		t.Fatalf("a handshake of version 8: %v, %v", refusal, err)
+	}
+	refusal.Body.Close()
+
 	joined := open("/", "")
 	if got := joined.Subprotocol(); got != "chat" {
 		t.Errorf("the subprotocol is %q", got)

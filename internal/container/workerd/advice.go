@@ -2,13 +2,9 @@ package workerd
 
 import "strings"
 
-const serverAdvice = `V8 runs no Node.js server, so for one remove runtime = "v8", or use a container`
-
 // adviceByError explains the errors of programs that work in WebAssembly, if their text does not lead to the cause.
 var adviceByError = []struct{ text, advice string }{
-	{"invalid peer certificate: UnknownIssuer", "To trust a private CA on V8, put its certificate in a variable or secret with the word CA in its name, such as DATABASE_CA"},
-	{"exports nothing that answers requests", serverAdvice},
-	{"is not a function and has no fetch method", serverAdvice},
+	{"invalid peer certificate: UnknownIssuer", `To trust a private CA on V8, put its certificate in a variable or secret with the word CA in its name, such as DATABASE_CA. That needs compatibility = "0.8" or later`},
 	{"perigeeDeno is not defined", `V8 lacks the APIs of Deno: export a fetch handler and use process.env, or remove runtime = "v8"`},
 }
 

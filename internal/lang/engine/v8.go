@@ -19,9 +19,8 @@ type V8Settings struct {
 	CompatibilityFlags []string `json:"compatibility_flags"`
 	UniqueIDs          bool     `json:"unique_ids,omitempty"` // it creates unique IDs of Durable Objects
 
-	// These are false in the bundles of release 0.7.
-	JoinsSockets bool `json:"joins_sockets,omitempty"` // it hands the WebSockets of Durable Objects over to the node
-	TrustsCAs    bool `json:"trusts_cas,omitempty"`    // see workerd.PrivateCAs
+	// JoinsSockets says that it can hand the WebSockets of Durable Objects over to the node, unlike a script of release 0.7.
+	JoinsSockets bool `json:"joins_sockets,omitempty"`
 }
 
 // ReadV8Settings reads a program's V8SettingsFile.
