@@ -3,6 +3,7 @@ package source
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
@@ -19,7 +20,7 @@ var (
 	unpackingPattern   = regexp.MustCompile(`^var ([{\[][\w$\s,:.{}\[\]]*) = `)
 	unpackedPattern    = regexp.MustCompile(`([\w$]+)\s*[,}\]]`)
 	unbracedDoPattern  = regexp.MustCompile(`(?m)^(?:\S.* )?do$`)
-	subjectPattern     = regexp.MustCompile(`^(?:await |\(0, )*([\w$]+)`)
+	subjectPattern     = regexp.MustCompile(`^(?:await |\(0, )*([\w$]+)(?:\(\s*([\w$]+)[,)])?`)
 
 	// unguardedPattern matches the statements that cannot fail, or whose names a block would hide.
 	unguardedPattern = regexp.MustCompile(`^(?:/[/*]|globalThis\.perigeeLoading|(?:async function|function|class|let|const|import|export)[ *]|var [\w$]+;)`)
@@ -29,7 +30,7 @@ var (
 
 // deferLoadFailures lets a script go on loading after an error in top-level code. The names that the error affects get a value
 // whose every use throws. In a package, those are all names of the file. The project's own files may hold the objects too, so
-// there it is only what the statement declares, or its subject, such as app in app.use(…). No line moves.
+// there it is only what the statement declares, or its subjects. No line moves.
 func (p *Program) deferLoadFailures(script []byte) []byte {
 	statements := topLevelStatements(string(script))
 	isDeclared := map[string]bool{}
@@ -57,9 +58,7 @@ func (p *Program) deferLoadFailures(script []byte) []byte {
 
 		affected := declaredNames(statement)
 		namesOfFile = append(namesOfFile, affected...)
-		if m := subjectPattern.FindStringSubmatch(statement); m != nil && isDeclared[m[1]] {
-			affected = m[1:]
-		}
+		affected = append(affected, subjects(statement, isDeclared)...)
 
 		canContain := len(affected) > 0 || inNodeModules("/"+file)
 		if canContain && !unguardedPattern.MatchString(statement) {
@@ -109,6 +108,15 @@ func declaredNames(statement string) (names []string) {
 		}
 	}
 	return names
+}
+
+// subjects returns the variables that an expression may leave half changed: app in app.use(…), and also in protect(app, …).
+func subjects(statement string, isDeclared map[string]bool) []string {
+	m := subjectPattern.FindStringSubmatch(statement)
+	if m == nil || !isDeclared[m[1]] {
+		return nil
+	}
+	return slices.DeleteFunc(m[1:], func(name string) bool { return !isDeclared[name] })
 }
 
 // assignments returns "a = b = " for the names a and b.

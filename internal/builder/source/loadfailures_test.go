@@ -28,6 +28,7 @@ while (a);|»§
 «app.use({
   b
 });|app = »
+«init(app, b);|init = app = »
 Object.assign(app, c);
 var require_b = __commonJS({
 });
