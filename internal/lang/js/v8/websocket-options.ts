@@ -77,6 +77,12 @@ class ClientSocket extends EventTarget {
 
 Object.assign(ClientSocket.prototype, { CONNECTING, OPEN, CLOSING, CLOSED });
 
+Object.defineProperty(Native, Symbol.hasInstance, {
+  value(this: typeof Native, value: object) {
+    return this.prototype.isPrototypeOf(value) || (this.prototype === Native.prototype && value instanceof ClientSocket);
+  },
+});
+
 globalThis.WebSocket = new Proxy(Native, {
   construct(target, args: [string | URL, unknown], newTarget) {
     const [url, options] = args;
