@@ -34,7 +34,8 @@ type app struct {
 	Builds    []string          `toml:"builds"`    // bundled versions of Entry, which must give the same responses and warnings for about the same fuel
 	Warnings  []string          `toml:"warnings"`  // texts that the output of every deploy must contain
 	Requests  []request         `toml:"request"`
-	Manual    []example         `toml:"manual"` // examples of the manual, of which Entry is made
+	Secrets   map[string]string `toml:"secrets"` // only for the comparison of the engines
+	Manual    []example         `toml:"manual"`  // examples of the manual, of which Entry is made
 
 	name   string
 	source string // the folder in testdata

@@ -41,7 +41,7 @@ func compareAppOnEngines(t *testing.T, inWasm, onV8 *suite, a *app, limits appLi
 
 	// V8 may support what WebAssembly refuses.
 	requests := slices.Concat(a.Requests, listProbes(t, a, wasm.client))
-	requests = slices.DeleteFunc(requests, func(r request) bool { return r.perigeeOnly || limits.covers(r) })
+	requests = slices.DeleteFunc(requests, func(r request) bool { return r.perigeeOnly })
 
 	var want, got []history
 	var both sync.WaitGroup
@@ -49,11 +49,24 @@ func compareAppOnEngines(t *testing.T, inWasm, onV8 *suite, a *app, limits appLi
 	both.Go(func() { got = v8.exercise(requests) })
 	both.Wait()
 
+	known := limits.titles()
+	differs := map[string]bool{}
 	for i, r := range requests {
-		if problem := want[i].differenceTo(got[i]); problem != "" {
-			t.Errorf("%s: %s", r.title(), problem)
+		problem := want[i].differenceTo(got[i])
+		if problem == "" {
+			continue
+		}
+		differs[r.title()] = true
+		if !slices.Contains(known, r.title()) {
+			t.Errorf("%q: %s", r.title(), problem)
 		}
 	}
+	for _, title := range known {
+		if !differs[title] {
+			t.Errorf("%q is the same on both engines: remove it from %s", title, limitsFile)
+		}
+	}
+
 	if t.Failed() {
 		out, _ := onV8.perigee(onV8.nodeDir, "logs", a.name).CombinedOutput() // an error is part of the output
 		t.Logf("function log on V8:\n%s", tail(deepFrames.ReplaceAllString(string(out), "$1")))
@@ -66,6 +79,14 @@ func (r request) title() string { return cmp.Or(r.name, r.method()+" "+r.Path) }
 func (s *suite) deployOnEngine(t *testing.T, a *app) (*visitor, error) {
 	a.prepare(t, s)
 	s.startBackends(t, a)
+	for name, value := range a.Secrets {
+		set := s.perigee(a.projectDir(), "secret", "set", a.name, name)
+		set.Stdin = strings.NewReader(value)
+		if out, err := set.CombinedOutput(); err != nil {
+			t.Fatalf("set the secret %s: %v\n%s", name, err, out)
+		}
+	}
+
 	if out, err := s.perigee(a.projectDir(), "deploy", "--name", a.name, "--rollout", "all", "--timeout", patience.String()).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("deploy: %w\n%s", err, tail(string(out)))
 	}

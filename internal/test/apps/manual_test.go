@@ -33,6 +33,7 @@ var (
 const exampleRouter = `
 export default {
   queue: (...args) => Promise.all(Object.values(examples).map((example) => example.queue?.(...args))),
+  email: (...args) => Promise.all(Object.values(examples).map((example) => example.email?.(...args))),
   fetch(request, ...rest) {
     const example = examples[request.headers.get('x-example')];
     return example ? (example.fetch ?? example)(request, ...rest) : new Response('ok');

@@ -95,11 +95,15 @@ func waitFor(t *testing.T, subject string, done func() bool) {
 	}
 }
 
+// nextPort only grows, because a suite that runs beside another one may not have bound all of its ports yet.
+var nextPort = 20000 + rand.IntN(10000)
+
 // freeAddrs returns n unused loopback addresses. The ports are below the ephemeral range, so that no outgoing
 // connection takes one while its server is being restarted.
 func freeAddrs(t *testing.T, n int) (addrs []string) {
-	for port := 20000 + rand.IntN(10000); port < 32768; port++ {
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
+	for nextPort < 32767 {
+		nextPort++
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", nextPort)); err == nil {
 			l.Close()
 			if addrs = append(addrs, l.Addr().String()); len(addrs) == n {
 				return addrs

@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -25,14 +26,7 @@ func loadLimits(t *testing.T) map[string]appLimits {
 	return file.Apps
 }
 
-func (l appLimits) covers(r request) bool {
-	for _, titles := range l.Differ {
-		if slices.Contains(titles, r.title()) {
-			return true
-		}
-	}
-	return false
-}
+func (l appLimits) titles() []string { return slices.Concat(slices.Collect(maps.Values(l.Differ))...) }
 
 func TestManualListsEveryKnownDifferenceOfV8(t *testing.T) {
 	_, section, _ := strings.Cut(readFile(t, docsDir+"write/v8.md"), "\n## Limits\n")

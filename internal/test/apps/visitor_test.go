@@ -36,11 +36,20 @@ func (v *visitor) exercise(requests []request) []history {
 	for i, r := range requests {
 		histories[i].first = v.outcomeOf(v.client.observe(r))
 	}
-	for i, r := range requests {
+
+	// A request that has failed may hang, and would disturb the others.
+	working := func(yield func(int, request) bool) {
+		for i, r := range requests {
+			if histories[i].first.err == nil && !yield(i, r) {
+				return
+			}
+		}
+	}
+	for i, r := range working {
 		histories[i].repeated = v.outcomeOf(v.client.observeOnce(r))
 	}
 
-	for i, r := range requests {
+	for i, r := range working {
 		var copies sync.WaitGroup
 		for n := range histories[i].concurrent {
 			copies.Go(func() { histories[i].concurrent[n] = v.outcomeOf(v.client.observeOnce(r)) })
@@ -48,11 +57,11 @@ func (v *visitor) exercise(requests []request) []history {
 		copies.Wait()
 	}
 
-	for _, r := range requests {
+	for _, r := range working {
 		v.abandon(r, 2*time.Millisecond)
 		v.abandon(r, 20*time.Millisecond)
 	}
-	for i, r := range requests {
+	for i, r := range working {
 		histories[i].afterLeaving = v.outcomeOf(v.client.observeOnce(r))
 	}
 	return histories

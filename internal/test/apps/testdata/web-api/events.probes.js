@@ -1,6 +1,6 @@
 import { outcomes, sleep } from './helpers.js';
 
-const startup = await sleep(5).then(() => 'a timer ran during startup');
+const startup = await sleep(5).then(() => 'a timer ran during startup', String);
 
 export default {
   'top-level timer': () => startup,

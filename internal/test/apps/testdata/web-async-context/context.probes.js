@@ -8,7 +8,7 @@ const thenable = { then: (resolve) => resolve(get()) };
 /** Runs a task in two contexts at once, and checks that neither leaks to the caller. */
 const twice = (task) => async (input) => [await Promise.all(['a', 'b'].map((store) => storage.run(store, task, input))), get()];
 
-const topLevel = await twice(async () => (await sleep(1), get()))();
+const topLevel = await twice(async () => (await sleep(1), get()))().catch(String);
 
 export default {
   'top-level await': () => topLevel,
