@@ -10,7 +10,7 @@
 //
 // APP=engines compares V8 with WebAssembly instead, also with repeated, concurrent and abandoned requests. It runs every
 // JavaScript app, or one with APP=engines/NAME, and the manual's examples (testdata/manual). The quick subset has only the
-// examples without packages. testdata/v8-limits.toml lists the known differences.
+// examples without packages, on V8. testdata/v8-limits.toml lists the known differences.
 //
 // An app is a folder in testdata with an app.toml, whose keys are the fields of the type app. It is tested in one or
 // both of two ways:

@@ -13,15 +13,39 @@ import (
 // compareEngines deploys each JavaScript app and the manual's examples with and without runtime = "v8". Here the reference is
 // Perigee's own WebAssembly engine, because the manual promises that the line changes only the speed.
 func compareEngines(t *testing.T) {
-	inWasm := newSuite(t)
 	onV8 := newV8Suite(t)
+	if quickOnly() {
+		checkQuickExamples(t, onV8)
+		return
+	}
+	inWasm := newSuite(t)
 	limits := loadLimits(t)
 
 	for _, a := range slices.Concat(loadManualApps(t), loadApps(t)) {
 		runsInWasm := a.Refused == "" && a.Missing == "" && !strings.HasPrefix(a.name, "python-")
-		if runsInWasm && (!quickOnly() || (a.Quick && len(a.Manual) > 0)) {
+		if runsInWasm {
 			t.Run(a.name, func(t *testing.T) { compareAppOnEngines(t, inWasm, onV8, a, limits[a.name]) })
 		}
+	}
+}
+
+// checkQuickExamples saves the run in WebAssembly, and checks only the status and the text that each request expects.
+func checkQuickExamples(t *testing.T, onV8 *suite) {
+	for _, a := range loadManualApps(t) {
+		if !a.Quick {
+			continue
+		}
+		t.Run(a.name, func(t *testing.T) {
+			a.onV8 = true
+			v8, err := onV8.deployOnEngine(t, a)
+			check(t, err)
+
+			for i, h := range v8.exercise(a.Requests) {
+				if err := cmp.Or(h.first.err, serverFailure(h.repeated, h.afterLeaving), serverFailure(h.concurrent[:]...)); err != nil {
+					t.Errorf("%q: %v", a.Requests[i].title(), err)
+				}
+			}
+		})
 	}
 }
 

@@ -57,11 +57,9 @@ func (v *visitor) exercise(requests []request) []history {
 		copies.Wait()
 	}
 
-	for _, r := range working {
+	for i, r := range working {
 		v.abandon(r, 2*time.Millisecond)
 		v.abandon(r, 20*time.Millisecond)
-	}
-	for i, r := range working {
 		histories[i].afterLeaving = v.outcomeOf(v.client.observeOnce(r))
 	}
 	return histories
