@@ -1,6 +1,6 @@
 // Gives each outbound HTTP request, and each call of a binding, to the request that has made it.
 import { env } from 'cloudflare:workers';
-import { flags, node, workURL } from './bindings.js';
+import { node, workURL } from './bindings.js';
 import { activity, current, expiredError, ignore } from './lifetime.js';
 import { trackOnAccept } from './websockets.js';
 
@@ -39,8 +39,7 @@ function signalOf(input, lifetime) {
   if (input.headers.has('upgrade')) return input.signal; // connections.js decides when a WebSocket ends
 
   // workerd does not abort a call with the signal of the incoming request, but it would with one that is derived from it.
-  const isIgnored = input.signal === lifetime.request?.signal && !flags.request_signal_passthrough;
-  return isIgnored ? signal : AbortSignal.any([input.signal, signal]);
+  return input.signal === lifetime.ignoredSignal ? signal : AbortSignal.any([input.signal, signal]);
 }
 
 env.PERIGEE_NODE = { fetch };

@@ -38,9 +38,9 @@ export class Lifetime {
   isOverdue = false;
   overruns = 0;
 
-  /** @type {Request | undefined} */
-  request;
-  /** Set until the handler has returned. @type {{ respond(response: Response): void } | undefined} */
+  /** The request's signal, if it must not abort calls. @type {AbortSignal | undefined} */
+  ignoredSignal;
+  /** Set until the handler has returned. @type {{ request: Request, respond(response: Response): void } | undefined} */
   handler;
   /** The pending promises of waitUntil. */
   work = 0;

@@ -1,6 +1,6 @@
 // workerd ties promises, timers and sockets to a context, and drops them with it. Each request to a Worker has its own context,
 // but all requests to an actor share one, as in a Node.js server. So the function's script runs in one actor without data.
-import { actors, Response, settings } from './bindings.js';
+import { actors, flags, Response, settings } from './bindings.js';
 import './calls.js';
 import './listeners.js';
 import './timers.js';
@@ -8,6 +8,8 @@ import { ignore, Lifetime, lifetimes, running } from './lifetime.js';
 import { applyNotice } from './notices.js';
 import { trackTCP } from './tcp.js';
 import program from './source.js'; // last, because it keeps the globals that the modules above replace
+
+const ignoresSignal = flags.enable_request_signal && !flags.request_signal_passthrough;
 
 export class Host {
   constructor() {
@@ -21,13 +23,15 @@ export class Host {
     if (token === 'notice') return request.json().then((notice) => new Response(JSON.stringify(applyNotice(notice))));
 
     const lifetime = new Lifetime();
+    /** @type {PromiseWithResolvers<Response>} */
+    const { promise, resolve, reject } = Promise.withResolvers();
     lifetime.token = token;
-    lifetime.request = request;
+    lifetime.handler = { request, respond: resolve };
+    if (ignoresSignal) lifetime.ignoredSignal = request.signal;
     running.set(token, lifetime);
-    return new Promise((respond, reject) => {
-      lifetime.handler = { respond };
-      lifetimes.run(lifetime, handle, lifetime, request).then(respond, reject);
-    });
+
+    lifetimes.run(lifetime, handle, lifetime, request).then(resolve, reject);
+    return promise;
   }
 }
 

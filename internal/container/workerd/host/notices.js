@@ -92,7 +92,7 @@ function findHanging(callers, isSocketBusy) {
     if (!handler) continue;
 
     mayProceed ||= callers.has(lifetime) || Boolean(lifetime.timers?.size);
-    const mayReceive = lifetime.sockets > 0 || (lifetime.hasClient && Boolean(lifetime.request?.body));
+    const mayReceive = lifetime.sockets > 0 || (lifetime.hasClient && Boolean(handler.request.body));
     if (mayProceed || mayReceive) lifetime.activeAt = now;
 
     const silenceMs = now - lifetime.activeAt;
