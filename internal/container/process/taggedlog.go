@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"regexp"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/container/workerd"
 )
 
 // maxTaggedLineBytes is more than the log keeps of a line.
@@ -12,6 +14,9 @@ const maxTaggedLineBytes = 8 << 10
 
 // traceSeparator precedes the trace ID in the tag of a sampled request, whose lines may arrive after it has ended.
 const traceSeparator = "_"
+
+// missingActorRemark follows the exception of a script that fails to load. It concerns the node's class, not the program.
+const missingActorRemark = `A DurableObjectNamespace in the config referenced the class "Host"`
 
 var (
 	// requestTag begins each line that a request has written (js/v8/console.ts).
@@ -46,7 +51,7 @@ func (s *taggedStream) Write(p []byte) (int, error) {
 }
 
 func (s *taggedStream) logLocked(line []byte) {
-	if startupRemark.Match(line) {
+	if startupRemark.Match(line) || bytes.Contains(line, []byte(missingActorRemark)) {
 		return
 	}
 
@@ -54,6 +59,10 @@ func (s *taggedStream) logLocked(line []byte) {
 	if tag := requestTag.FindSubmatch(line); tag != nil {
 		request, line = string(tag[1]), line[len(tag[0]):]
 	}
+	if workerd.IsHostFrame(line) {
+		return
+	}
+
 	id, trace, _ := strings.Cut(request, traceSeparator)
 	s.output.setRequestLocked(id, trace)
 	_, _ = s.lines.Write(append(line, '\n')) // it never fails

@@ -1,9 +1,11 @@
 package workerd
 
 import (
+	"bytes"
 	"cmp"
 	"embed"
 	"fmt"
+	"io/fs"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,8 +19,9 @@ import (
 var hostFiles embed.FS
 
 const (
-	mainModule   = "main.js"
-	scriptModule = "source.js"
+	mainModule     = "main.js"
+	separateModule = "separate.js"
+	scriptModule   = "source.js"
 
 	// HostActor declares the actor of host/main.js, as fields of a Worker in workerd's configuration.
 	HostActor = `durableObjectNamespaces = [(className = "Host", uniqueKey = "host", preventEviction = true)], durableObjectStorage = (inMemory = void)`
@@ -29,6 +32,9 @@ const (
 
 // waitUntilImport matches the lines with which the runtime in a script (js/v8) imports workerd's waitUntil.
 var waitUntilImport = regexp.MustCompile(`(import \{ waitUntil as keepAlive\w* \} from )"cloudflare:workers";`)
+
+// stackFrame captures the module of a stack frame, which has a prefix at later compatibility dates.
+var stackFrame = regexp.MustCompile(`^ +at (?:.*[ (])?(?:file:///bundle/)?([\w-]+\.js):\d+:\d+\)?$`)
 
 // builtinNames maps the files that take the place of a module of workerd to its name.
 var builtinNames = map[string]string{"node-timers.js": "node:timers", "node-timers-promises.js": "node:timers/promises"}
@@ -42,14 +48,18 @@ type Host struct {
 
 // NewHost wraps a script.
 func NewHost(script []byte, m *perigee.Manifest) Host {
-	files := map[string][]byte{scriptModule: waitUntilImport.ReplaceAll(script, []byte(`$1"./wait-until.js";`))}
-	names := []string{mainModule, scriptModule} // workerd starts with the first
+	first := separateModule
+	if !needsOwnTmp(script, m) {
+		first, script = mainModule, waitUntilImport.ReplaceAll(script, []byte(`$1"./wait-until.js";`))
+	}
+	files := map[string][]byte{scriptModule: script}
+	names := []string{first, scriptModule} // workerd starts with the first
 
 	entries, _ := hostFiles.ReadDir("host") // embedded files are always readable
 	for _, entry := range entries {
 		name := entry.Name()
 		files[name], _ = hostFiles.ReadFile("host/" + name)
-		if name != mainModule {
+		if name != first {
 			names = append(names, name)
 		}
 	}
@@ -68,6 +78,15 @@ func NewHost(script []byte, m *perigee.Manifest) Host {
 	}
 }
 
+// needsOwnTmp reports whether a function may rely on a private /tmp for each request, as the defaults of 0.7 provide. workerd has
+// one for each context, so in the actor a file with a fixed name would pass one visitor's data to another.
+func needsOwnTmp(script []byte, m *perigee.Manifest) bool {
+	mentions := func(words ...string) bool {
+		return slices.ContainsFunc(words, func(word string) bool { return bytes.Contains(script, []byte(word)) })
+	}
+	return !defaults.KeptSockets.AppliesTo(m) && mentions("/tmp", "tmpdir") && mentions(`:fs"`, `:fs/promises"`, `"fs"`, `"fs/promises"`)
+}
+
 // HostFlags returns a script's compatibility flags, with the one that host/tcp.js needs at the earliest dates.
 func HostFlags(flags []string, date string, m *perigee.Manifest) []string {
 	const prefix = "workers_api_getters_setters_on_"
@@ -76,6 +95,17 @@ func HostFlags(flags []string, date string, m *perigee.Manifest) []string {
 		return flags
 	}
 	return append(slices.Clip(flags), prefix+"prototype")
+}
+
+// IsHostFrame reports whether a line of workerd's output is a stack frame of the modules around the script. Until positions are
+// translated, all frames of the program itself name scriptModule.
+func IsHostFrame(line []byte) bool {
+	frame := stackFrame.FindSubmatch(line)
+	if frame == nil {
+		return false
+	}
+	_, err := fs.Stat(hostFiles, "host/"+string(frame[1]))
+	return err == nil
 }
 
 // WorkTimeout returns how long a request's code may go on after its response, or after its client has left.

@@ -23,3 +23,17 @@ func TestOnlyTheEarliestScriptsWithTCPGetAnotherFlag(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyFramesOfTheHostAreHidden(t *testing.T) {
+	for line, want := range map[string]bool{
+		"    at async handle (file:///bundle/main.js:40:22)": true,
+		"    at timers.js:29:17":                             true,
+		"    at Object.fetch (source.js:933:14)":             false,
+		"    at click (https://app.test/main.js:1:2)":        false,
+		"failed at main.js:29:17":                            false,
+	} {
+		if got := IsHostFrame([]byte(line)); got != want {
+			t.Errorf("%q: got %v", line, got)
+		}
+	}
+}

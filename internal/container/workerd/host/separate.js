@@ -1,0 +1,14 @@
+// Takes the place of main.js for a script whose requests each need their own context (host.go). workerd cleans up after them.
+import { Response } from './bindings.js';
+import program from './source.js';
+
+/** The configuration declares this class for every script. */
+export class Host {}
+
+/** @param {Notice} notice */
+const report = ({ left = [], timedOut = [] }) => Response.json({ finished: [...left, ...timedOut] });
+
+export default {
+  /** @param {Request} request */
+  fetch: (request) => (request.headers.get('perigee-call') === 'notice' ? request.json().then(report) : program.fetch(request)),
+};
