@@ -92,7 +92,7 @@ var (
 	IgnoredFiles   = add("0.8", mayPackFiles, "`.perigeeignore` also hides static files and files in included directories, and a credential in such a directory or in `container.add` is packed only if the project names it", "These files are deployed, with a warning")
 	ServerIsNoSite = add("0.8", hasAssets, "A Vercel project whose server would not run fails the deploy, and the directory of an app is not published because it has an `index.html`", "Its files are published without the server's entry point, with a warning")
 
-	KeptSockets = add("0.8", (*perigee.Manifest).RunsOnV8, "On V8, sockets outlive their request, so pools work, and its timeouts and calls have `limits.timeout` to finish", "They end with their request")
+	KeptSockets = add("0.8", (*perigee.Manifest).RunsOnV8, "On V8, requests share `/tmp` and sockets, so pools work, and a request's timeouts and calls have `limits.timeout` to finish", "They end with their request")
 	OwnReads    = add("0.8", mayLeaseOnV8, "On V8, a request's output waits only for its own leased reads, and a function with a `tcp://` rule uses no lease", "It waits for the reads of all requests in the process")
 
 	V8Connections = add("0.8", (*perigee.Manifest).RunsOnV8, "On V8, `fetch` sends the same `User-Agent` as in WebAssembly, certificates under names with `CA` are trusted, and all WebSocket handshakes run on V8", "It sends `Go-http-client`, only the node's roots are trusted, and a function with Durable Objects runs its handshakes in WebAssembly")
