@@ -20,6 +20,9 @@ func TestDeployNotesEachNewRiskOnce(t *testing.T) {
 	worker := func(release string) perigee.Manifest {
 		return perigee.Manifest{Source: "app.js", Compatibility: release, Reads: "local", SQL: database("").SQL}
 	}
+	v8 := func(release string, outbound ...string) perigee.Manifest {
+		return perigee.Manifest{Runtime: "v8", Compatibility: release, Outbound: outbound}
+	}
 	onlyEurope := []placement.Verdict{{Node: "wdc-1", Reason: placement.ReasonNotAllowed, Rule: `residency = ["eu"]`}}
 	deployed := map[string]perigee.Manifest{
 		"auth":   wasm(),
@@ -48,6 +51,9 @@ func TestDeployNotesEachNewRiskOnce(t *testing.T) {
 		"reads at the primary":     {next: database("")},
 		"callee with a residency":  {next: wasm("fn:auth"), want: "auth refuses calls"},
 		"the same residency":       {next: wasm("fn:auth"), verdicts: onlyEurope},
+		"pool moves to V8":         {live: wasm("tcp://db:5432"), next: v8("0.7", "tcp://db:5432"), want: `compatibility = "0.8"`},
+		"V8 keeps sockets":         {next: v8("0.8", "tcp://db:5432")},
+		"V8 without sockets":       {next: v8("0.7")},
 		"unknown callee":           {next: container("", "fn:other")},
 		"loop in WebAssembly":      {next: wasm("fn:back")},
 		"loop in a Lambda image":   {next: container(perigee.ProtocolLambda, "fn:back")},
