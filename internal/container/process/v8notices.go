@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -33,6 +34,7 @@ const (
 
 var (
 	errHanging = &runtime.GuestError{Kind: runtime.GuestDeadline, Detail: "the V8 process was replaced, because its requests hang without any pending I/O or timer: look for a lock that is never released, or a promise that never settles"}
+	errAborted = errors.New("the V8 process was replaced, because the program has aborted all of its requests: look for a call of exit or abort from node:process")
 	errRunaway = &runtime.GuestError{Kind: runtime.GuestDeadline, Detail: "the V8 process was replaced, because a request's code went on after its time limit: raise limits.timeout, or use a queue"}
 )
 
@@ -52,6 +54,8 @@ type report struct {
 	Runaway  bool     `json:"runaway"` // code goes on after its time limit
 	RanLate  bool     `json:"ranLate"` // code has run after the end of its request
 	MayRun   bool     `json:"mayRun"`  // timers, calls or sockets remain
+
+	LostContext bool `json:"lostContext"` // workerd has destroyed the context that the requests share
 }
 
 // notifier sends the notices of one process. They are also the probes of its v8Watch.
@@ -177,6 +181,8 @@ func (a *attribution) applyReport(sent notice, answer report) {
 	a.mu.Unlock()
 
 	switch {
+	case answer.LostContext:
+		a.instance.pool.fail(a.instance, errAborted)
 	case answer.Hanging >= maxHanging:
 		a.instance.replaceWithBackoff(errHanging)
 	case answer.Runaway:

@@ -117,6 +117,13 @@ func (p *Program) Get(ctx context.Context, path string) string {
 	return w.Body.String() + used.Exception
 }
 
+// Head returns the header of the response to a HEAD request.
+func (p *Program) Head(ctx context.Context, path string) (http.Header, error) {
+	w := httptest.NewRecorder()
+	_, err := p.executor.Invoke(ctx, revision, w, httptest.NewRequest(http.MethodHead, "http://app.test"+path, nil))
+	return w.Header(), err
+}
+
 type handlerTransport http.HandlerFunc
 
 func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {

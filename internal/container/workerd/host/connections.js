@@ -10,6 +10,9 @@ const advice = settings.keepsSockets
   ? 'close each client, or share a pool between requests'
   : 'close each client, or set compatibility = "0.8" in perigee.toml to share it between requests';
 
+/** During an outage, drivers wait up to half of this between their attempts, whatever limits.timeout is. */
+const reconnectMs = 60_000;
+
 /** The open sockets, least recently used first. @type {Set<Connection>} */
 export const connections = new Set();
 
@@ -66,6 +69,7 @@ export class Connection {
   addUser(user) {
     this.users = [...this.users.filter(({ hasEnded }) => !hasEnded), user];
     this.isShared = !this.hasSiblingOf(user);
+    this.opener.hasSharedClient ||= this.isShared && settings.keepsSockets;
   }
 
   /** @param {Lifetime} lifetime */
@@ -90,7 +94,9 @@ export class Connection {
   noteClose() {
     if (!connections.delete(this)) return;
     this.opener.sockets--;
-    this.opener.expiresAt = Math.max(this.opener.expiresAt, Date.now() + settings.limitMs);
+
+    const graceMs = Math.max(settings.limitMs, this.opener.hasSharedClient ? reconnectMs : 0);
+    this.opener.expiresAt = Math.max(this.opener.expiresAt, Date.now() + graceMs);
   }
 
   /** A pool sends a queued query in the async context of the socket's opener, so any request of that time may be its author. */

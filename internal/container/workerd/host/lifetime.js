@@ -21,7 +21,7 @@ export const timerOwners = new Map();
 /** @type {AsyncLocalStorage<Lifetime>} */
 export const lifetimes = new AsyncLocalStorage();
 
-export const activity = { lastId: 0, ranLate: false, runaway: false };
+export const activity = { contexts: 0, lastId: 0, ranLate: false, runaway: false };
 
 export const ignore = () => {};
 
@@ -52,6 +52,8 @@ export class Lifetime {
   provedAnswers = 0;
   /** The sockets that it has opened and that are still open. */
   sockets = 0;
+  /** Set once another request has used one of its sockets. */
+  hasSharedClient = false;
   /** Whether each timer repeats. @type {Map<unknown, boolean> | undefined} */
   timers;
   /** The bodies of its calls that it may never read. @type {ReadableStream[]} */

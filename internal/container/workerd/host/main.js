@@ -2,9 +2,11 @@
 // but all requests to an actor share one, as in a Node.js server. So the function's script runs in one actor without data.
 import { actors, flags, Response, settings } from './bindings.js';
 import './calls.js';
+import './exit.js';
 import './listeners.js';
 import './timers.js';
-import { ignore, Lifetime, lifetimes, running } from './lifetime.js';
+import { headMark, unwrapHead, wrapHead } from './head.js';
+import { activity, ignore, Lifetime, lifetimes, running } from './lifetime.js';
 import { applyNotice } from './notices.js';
 import { trackTCP } from './tcp.js';
 import program from './source.js'; // last, because it keeps the globals that the modules above replace
@@ -13,13 +15,18 @@ const ignoresSignal = flags.enable_request_signal && !flags.request_signal_passt
 
 export class Host {
   constructor() {
-    if (settings.usesTCP) trackTCP();
+    activity.contexts++;
+    if (settings.usesTCP && activity.contexts === 1) trackTCP();
   }
 
-  /** @param {Request} request */
+  /**
+   * @param {Request} request
+   * @returns {Response | Promise<Response>}
+   */
   fetch(request) {
     const token = request.headers.get('perigee-call')?.split(' ', 1)[0];
     if (!token) return program.fetch(request); // the node's probe
+    if (token === headMark) return this.fetch(unwrapHead(request));
     if (token === 'notice') return request.json().then((notice) => new Response(JSON.stringify(applyNotice(notice))));
 
     const lifetime = new Lifetime();
@@ -56,5 +63,5 @@ let id;
 
 export default {
   /** @param {Request} request */
-  fetch: (request) => actors.get((id ??= actors.idFromName('host'))).fetch(request),
+  fetch: (request) => actors.get((id ??= actors.idFromName('host'))).fetch(request.method === 'HEAD' ? wrapHead(request) : request),
 };

@@ -25,6 +25,9 @@ let lastEndAt = 0;
 
 /** @param {Notice} notice */
 export function applyNotice({ calling = [], left = [], timedOut = [], ended = {} }) {
+  // Global variables outlive a context that workerd has destroyed, but their sockets and timers are unusable.
+  if (activity.contexts > 1) return { lostContext: true };
+
   const callers = new Set(calling.map((token) => running.get(token)));
   const isSocketBusy = [...connections].some((connection) => connection.awaitsReply && connection.mayBeInUse);
   for (const token of [...left, ...timedOut]) {
@@ -42,13 +45,23 @@ export function applyNotice({ calling = [], left = [], timedOut = [], ended = {}
   closeSurplusConnections();
   cancelExpired();
 
-  const { ranLate, runaway } = activity;
+  const { ranLate } = activity;
+  const runaway = activity.runaway || [...connections].some(isStranded);
   activity.ranLate = false;
   return { finished, hanging: hanging.size, runaway, ranLate: ranLate || ending.size > 0, mayRun: lingering.size + connections.size > 0 };
 }
 
 /** @param {Lifetime} lifetime */
 const awaitsSocket = (lifetime) => [...connections].some((connection) => connection.awaitsReply && connection.lastWriter === lifetime);
+
+/**
+ * A handler that has lost its timers at the time limit never ends its transaction, nor returns its socket to the pool.
+ * @param {import('./connections.js').Connection} connection
+ */
+function isStranded({ lastWriter, awaitsReply, usedAt }) {
+  const wasStopped = lastWriter.isOverdue && lastWriter.handler !== undefined;
+  return wasStopped && !awaitsReply && Date.now() - Math.max(usedAt, lastWriter.endedAt) >= hangMs;
+}
 
 function endRequests() {
   for (const [token, remainingMs] of ending) {
