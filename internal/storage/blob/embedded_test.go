@@ -98,7 +98,12 @@ func TestStalledClientsHoldUpNobody(t *testing.T) {
 	poll.Until(t, "an upload beside the stalled ones", func() bool {
 		resp := g.send("PUT", "/fast", strings.NewReader(data))
 		defer resp.Body.Close()
-		return resp.StatusCode == 200
+		text, err := io.ReadAll(resp.Body)
+		isBacklogged := resp.StatusCode == 503 && bytes.Contains(text, []byte("receive writes faster than their replicas store them"))
+		if err != nil || (resp.StatusCode != 200 && !isBacklogged) {
+			t.Errorf("PUT /fast: %d %.200q, %v; want 200, or a refusal because of the backlog", resp.StatusCode, text, err)
+		}
+		return !isBacklogged
 	})
 
 	close(resume)
