@@ -52,6 +52,7 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 			if exists(args[0]) {
 				return fmt.Errorf("%s already exists: choose another name", args[0])
 			}
+
 			p, err := t.adminClient(cmd.Context())
 			if err == nil && via != "" {
 				p, err = t.via(cmd.Context(), p, perigee.NodeID(via))
@@ -59,6 +60,7 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			download := p.Backup
 			if allowStale {
 				download = p.BackupAllowingStale
@@ -67,6 +69,7 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			if err := reportBackup(t, cmd, b, args[0]+" has ", nil); err != nil || len(b.Unreached)+len(b.Unfetched) == 0 {
 				return err
 			}
@@ -74,6 +77,7 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 				return fmt.Errorf("%s is incomplete, because %s could not fetch the code of %s: keep your older backups, and take another one after starting a node that has the code, or after deploying it again",
 					args[0], b.Node, display.List(b.Unfetched))
 			}
+
 			next := "or save this node's replica with --allow-stale"
 			if allowStale {
 				next = "or use --node to select an upgraded node that has a replica (`perigee state ls`)"
@@ -82,6 +86,7 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 				args[0], b.Node, display.List(b.Unreached), next)
 		},
 	}
+
 	c.Flags().StringVar(&via, "node", "", "download the backup from this `NODE` (default: the connected node)")
 	c.Flags().BoolVar(&allowStale, "allow-stale", false, "if a function's state has no reachable primary, save the node's replica, marked with its age")
 	return c

@@ -51,6 +51,7 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 			if cmd.Flags().Changed("interval") && (interval < record.MinBackupInterval || interval > record.MaxBackupInterval || interval%time.Second != 0) {
 				return usageErrorf("--interval %v: want whole seconds from 1s to 1m", interval)
 			}
+
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
@@ -59,12 +60,14 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			period = cmp.Or(period, s.Retentions[service], perigee.Duration(defaultBackupRetention))
 			if period < s.Retentions[service] {
 				if err := confirmOutage(cmd, describeShorterRetention(s, service, period)); err != nil {
 					return err
 				}
 			}
+
 			options := admin.BackupOptions{Retention: time.Duration(period), Interval: interval}
 			if cmd.Flags().Changed("secrets") {
 				options.Secrets = &secrets
@@ -75,6 +78,7 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 			if s, err = p.BackupStatus(cmd.Context()); err != nil {
 				return err
 			}
+
 			fmt.Fprintln(cmd.ErrOrStderr(), "note: secrets and imported certificates are", describeBackupSecrets(s, service))
 			for _, omission := range backupOmissions(s) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "warning: not covered:", omission)
@@ -83,6 +87,7 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 				"keep an operator key and this fingerprint away from the cluster: %s\n", service, formatRetention(period), s.Fingerprint)
 		},
 	}
+
 	c.Flags().BoolVar(&secrets, "secrets", false, "include secret values and imported certificates (default: as before, and true for a new destination)")
 	c.Flags().StringVar(&retention, "retention", "", "how far back a restore can go, as a `PERIOD` (default: the previous one, or 7d)")
 	c.Flags().DurationVar(&interval, "interval", 0, "upload changes once in this `DURATION`, up to 1m; a longer one costs less and can lose more (default: the previous one, or 1s)")

@@ -42,6 +42,7 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			source, functions := sources[0], sources[0].Backup.Desired().ByName()
 			if function != "" {
 				functions = slices.DeleteFunc(slices.Clone(functions), func(fn *perigee.Function) bool { return fn.Name != function })
@@ -49,6 +50,7 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 					return fmt.Errorf("%s has no function %s as of %s", source.Path, function, source.Moment())
 				}
 			}
+
 			show := display.NewProgress(cmd.ErrOrStderr())
 			verifier := restore.Verifier{
 				Source:        source,
@@ -61,6 +63,7 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			if source.CheckCurrent() == nil { // otherwise it is an error
 				warnIfOutdated(cmd, source, function)
 			}
@@ -69,6 +72,7 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 			return reportVerdicts(t, cmd, source, verdicts, function != "")
 		},
 	}
+
 	flags.register(c.Flags())
 	c.Flags().StringVar(&function, "function", "", "verify only this `FUNCTION`")
 	return c
@@ -81,6 +85,7 @@ func reportVerdicts(t *clusterTarget, cmd *cobra.Command, source *restore.Source
 	if ended != nil {
 		errs = append(errs, ended)
 	}
+
 	out := display.NewTable("FUNCTION", "STORES", "SIZE", "DATA AS OF", "RESULT")
 	out.EmptyMessage = "the records are intact, and the cluster has no functions"
 	for _, v := range verdicts {
@@ -91,6 +96,7 @@ func reportVerdicts(t *clusterTarget, cmd *cobra.Command, source *restore.Source
 		} else if v.Excluded {
 			result = "kept out of this backup by its hard rules"
 		}
+
 		if v.Excluded && named {
 			errs = append(errs, fmt.Errorf("%s is %s", v.Function, result))
 		}
@@ -103,17 +109,20 @@ func reportVerdicts(t *clusterTarget, cmd *cobra.Command, source *restore.Source
 		if v.Outdated && len(v.Problems) == 1 {
 			result = "outdated"
 		}
+
 		if !v.Time.IsZero() {
 			asOf = v.Time.Format(time.RFC3339)
 		}
 		out.AddRow(v.Function, strconv.Itoa(v.Stores), display.Size(perigee.Bytes(v.Bytes)), asOf, result)
 	}
+
 	for _, object := range source.Bypassed {
 		errs = append(errs, fmt.Errorf("backup object %s is damaged or missing, although a restore can do without it", object))
 	}
 	if source.LaterErr != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: later changes of the hard rules are unknown: %v\n", source.LaterErr)
 	}
+
 	result := map[string]any{"cluster": source.Backup.Cluster, "functions": verdicts, "bypassed": append([]string{}, source.Bypassed...), "ok": len(errs) == 0}
 	return errors.Join(append(errs, t.printTable(cmd, result, out))...)
 }

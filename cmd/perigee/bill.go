@@ -33,6 +33,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			write := map[string]func(*bill.Bill, io.Writer) error{
 				"": printBill, "csv": (*bill.Bill).WriteCSV, "focus": (*bill.Bill).WriteFOCUS,
 				"json": func(b *bill.Bill, w io.Writer) error { return printJSON(w, b) },
@@ -43,6 +44,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 			if write[format] == nil {
 				return usageErrorf("--format %q: use csv, json or focus, or leave it out", format)
 			}
+
 			if tariff == "" {
 				return usageErrorf("--tariff is missing: name a file with prices; docs/operate/bill.md shows one")
 			}
@@ -53,6 +55,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 			if _, err := bill.ParseTariff(tariff, text); err != nil { // fail early, before connecting to the cluster
 				return err
 			}
+
 			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
@@ -65,6 +68,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			report, err := p.Hours(cmd.Context(), "", from, from.AddDate(0, 1, 0), false)
 			if err != nil {
 				return err
@@ -73,6 +77,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 			for i := range report.Rows {
 				rows[i] = report.Rows[i].Used
 			}
+
 			b := bill.Make(prices, from, rows)
 			if err := write[format](b, cmd.OutOrStdout()); err != nil {
 				return err
@@ -84,6 +89,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 			return printMissingUsageNodes(cmd.ErrOrStderr(), report)
 		},
 	}
+
 	f := c.Flags()
 	f.StringVar(&month, "month", "", "`MONTH` to bill, like 2026-12 (default: the current month)")
 	f.StringVar(&tariff, "tariff", "", "tariff `FILE` with the prices (required)")

@@ -168,6 +168,7 @@ func newBlobPut(t *clusterTarget) *cobra.Command {
 			if err := blob.CheckContentType(mediaType); err != nil {
 				return fmt.Errorf("invalid --type: %w", err)
 			}
+
 			body, size := cmd.InOrStdin(), int64(-1)
 			if len(args) > 3 {
 				f, err := os.Open(args[3])
@@ -180,6 +181,7 @@ func newBlobPut(t *clusterTarget) *cobra.Command {
 				}
 				body = f
 			}
+
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -188,11 +190,13 @@ func newBlobPut(t *clusterTarget) *cobra.Command {
 			if err := blobJSON(cmd.Context(), p, args, blobRequest(http.MethodGet, url.Values{"limit": {"1"}}, nil), new(any)); err != nil {
 				return err
 			}
+
 			show := display.NewProgress(cmd.ErrOrStderr())
 			r := blobRequest(http.MethodPut, url.Values{"key": {args[2]}}, show.StartTransfer("sending the object", size).Reader(body))
 			if r.ContentLength, mediaType = size, cmp.Or(mediaType, mime.TypeByExtension(path.Ext(args[2]))); mediaType != "" {
 				r.Header.Set("Content-Type", mediaType)
 			}
+
 			var o blobObject
 			err = blobJSON(cmd.Context(), p, args, r, &o)
 			show.ClearPending()
@@ -202,6 +206,7 @@ func newBlobPut(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, o, "wrote %s (%s), ETag %s\n", o.Key, display.Size(perigee.Bytes(o.Size)), o.ETag)
 		},
 	}
+
 	c.Flags().StringVar(&mediaType, "type", "", "media `TYPE` of the object (default: by the key's extension)")
 	return c
 }
@@ -252,6 +257,7 @@ func newBlobMove(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
+
 			progress := display.NewProgress(cmd.ErrOrStderr())
 			describe := func(m admin.BlobMove) string {
 				return fmt.Sprintf("copied %s (%s)", display.Plural(int(m.Objects), "object"), display.Size(perigee.Bytes(m.Bytes)))
@@ -261,6 +267,7 @@ func newBlobMove(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			setting := fmt.Sprintf("store = %q", to)
 			if to == "embedded" {
 				setting = "no store key"
@@ -268,6 +275,7 @@ func newBlobMove(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, moved, "%s; %s is in %s\nnext: make sure that [blob.%[2]s] in perigee.toml has %[4]s, and deploy\n", describe(moved), args[1], to, setting)
 		},
 	}
+
 	c.Flags().StringVar(&to, "to", "", "the new `LOCATION`: embedded, or s3:NAME for a service in the nodes' settings")
 	c.Flags().BoolVar(&abortUploads, "abort-uploads", false, "discard unfinished multipart uploads instead of refusing the move")
 	_ = c.MarkFlagRequired("to") // the flag exists

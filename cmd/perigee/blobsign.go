@@ -27,6 +27,7 @@ func newBlobSign(t *clusterTarget) *cobra.Command {
 			if err := lifetime.UnmarshalText([]byte(expires)); err != nil {
 				return usageErrorf("invalid --expires: %v", err)
 			}
+
 			query := url.Values{
 				"sign":        {""},
 				"key":         {args[2]},
@@ -43,6 +44,7 @@ func newBlobSign(t *clusterTarget) *cobra.Command {
 				}
 				query.Set("maxSize", strconv.FormatInt(int64(size), 10))
 			}
+
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -54,6 +56,7 @@ func newBlobSign(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, signed, "%s\n", signed.URL)
 		},
 	}
+
 	c.Flags().StringVar(&method, "method", http.MethodGet, "the `METHOD` to allow: GET or PUT")
 	c.Flags().StringVar(&expires, "expires", "1h", "the `DURATION` for which the URL is valid, up to a week")
 	c.Flags().StringVar(&maxSize, "max-size", "", "the largest `SIZE` of an upload; required with PUT")

@@ -113,6 +113,7 @@ func newCertImport(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
+
 			chain, key, err := files.chainAndKey()
 			if err != nil {
 				return fmt.Errorf("%s: %w", strings.Join(args[1:], ", "), err)
@@ -121,10 +122,12 @@ func newCertImport(t *clusterTarget) *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s lacks the certificate of its issuer, %q: clients that "+
 					"know only root CAs can't verify it; import the file with the whole chain (fullchain.pem)\n", args[1], issuer)
 			}
+
 			in := admin.CertImport{Host: args[0]}
 			if in.Chain, in.Key, err = encodeCertAndKeyPEM(chain, key); err != nil {
 				return err
 			}
+
 			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err

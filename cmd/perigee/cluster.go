@@ -51,6 +51,7 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			if start {
 				if cmd.Flags().Changed("dir") && !isSystemConfig(filepath.Join(dir, localConfigFile)) {
 					return usageErrorf("--start uses the systemd service, which reads %s: leave out --dir", systemConfigFile)
@@ -60,6 +61,7 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 				}
 				dir = filepath.Dir(systemConfigFile)
 			}
+
 			m := newClusterFiles(dir, region)
 			if t.configFile != "" && filepath.Clean(t.configFile) != m.Config { // not an error, because earlier releases accepted it
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: --config is ignored, and the settings go to %s: choose their directory with --dir\n", m.Config)
@@ -77,6 +79,7 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
+
 			if err := m.write(&set, join.FoundConfig{
 				Dir:          join.Dir(m.Data),
 				ID:           perigee.NodeID(id),
@@ -89,6 +92,7 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 			}); err != nil {
 				return err
 			}
+
 			m.createContext(cmd.ErrOrStderr())
 			if !m.ContextSelected {
 				t.suggestNewCluster(m.Config)
@@ -98,12 +102,14 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 					m.Started, m.NextCommand = true, "sudo perigee token create --role operator"
 				}
 			}
+
 			err = errors.Join(err, m.printSummary(t, cmd))
 			printWildcardRecord(cmd.ErrOrStderr(), domain, cfg)
 			printDelegation(cmd.ErrOrStderr(), domain, set.dnsServers)
 			return err
 		},
 	}
+
 	f := c.Flags()
 	f.Var((*regionFlag)(&region), "region", "`REGION` code of this machine (required)")
 	f.StringVar(&dir, "dir", ".", "`DIR` in which to create the files; with /etc/perigee, the data goes to /var/lib/perigee")

@@ -45,6 +45,7 @@ func newClusterJoin(t *clusterTarget) *cobra.Command {
 			if id != "" {
 				cfg.ID = id
 			}
+
 			r := nodeRunner{configPath: path, cfg: cfg, log: newLogger(cmd.ErrOrStderr(), cfg)}
 			if err := r.dataDir().Usable(); err != nil {
 				return r.noteTokenStillValid(args[0], err)
@@ -52,11 +53,13 @@ func newClusterJoin(t *clusterTarget) *cobra.Command {
 			if r.dataDir().Member() {
 				return fmt.Errorf("data directory %s already belongs to a cluster: start its node, or use another --dir", r.dataDir())
 			}
+
 			if fresh {
 				if err := errors.Join(makeConfigDir(path), set.write(path)); err != nil {
 					return r.noteTokenStillValid(args[0], err)
 				}
 			}
+
 			err = r.listenAndJoin(cmd.Context(), args[0])
 			r.close()
 			if err != nil && fresh {
@@ -68,6 +71,7 @@ func newClusterJoin(t *clusterTarget) *cobra.Command {
 			if err := errors.Join(err, giveToDirOwner(string(r.dataDir()))); err != nil {
 				return err
 			}
+
 			j := joinedNode{
 				Node:        r.joined.ID,
 				Region:      r.joined.Region,
@@ -78,6 +82,7 @@ func newClusterJoin(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, j, "joined as %s in %s\nnext: %s\n", j.Node, j.Region, j.NextCommand)
 		},
 	}
+
 	c.Flags().StringVar(&dir, "dir", ".", "`DIR` in which to create the files; with /etc/perigee, the data goes to /var/lib/perigee")
 	c.Flags().StringVar(&id, "id", "", "node `ID` to request (default: the region and a number)")
 	set.register(c.Flags())

@@ -126,6 +126,7 @@ func dialFirst(ctx context.Context, addrs []string, dial func(context.Context, s
 		close  func()
 		err    error
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan attempt)
@@ -146,6 +147,7 @@ func dialFirst(ctx context.Context, addrs []string, dial func(context.Context, s
 			started++
 			next = time.After(nextAddrDelay)
 		}
+
 		select {
 		case a := <-results:
 			if a.err == nil {

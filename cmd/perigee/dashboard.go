@@ -31,11 +31,13 @@ func newDashboard(t *clusterTarget) *cobra.Command {
 				return fmt.Errorf("--listen: %w", err)
 			}
 			defer l.Close()
+
 			_, hangUp, err := t.connect(cmd.Context()) // report a wrong context here, not in the browser
 			if err != nil {
 				return err
 			}
 			hangUp()
+
 			printLink := func(link string) {
 				if t.jsonOutput {
 					_ = printJSON(cmd.OutOrStdout(), map[string]string{"url": link}) // the dashboard works without its output
@@ -51,6 +53,7 @@ func newDashboard(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			printLink(server.Link())
 			fmt.Fprintln(cmd.ErrOrStderr(), "stop: Ctrl-C")
 			if !noOpen && !t.jsonOutput && display.NewProgress(cmd.OutOrStdout()).IsTerminal {
@@ -59,6 +62,7 @@ func newDashboard(t *clusterTarget) *cobra.Command {
 			return server.Serve(cmd.Context())
 		},
 	}
+
 	c.Flags().StringVar(&listen, "listen", "", fmt.Sprintf("loopback `ADDRESS` as IP:PORT (default: 127.0.0.1:%d, or a free port)", dashboard.DefaultPort))
 	c.Flags().BoolVar(&noOpen, "no-open", false, "only print the link, without opening a browser")
 	return c

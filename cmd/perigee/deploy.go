@@ -78,6 +78,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			"  perigee deploy --if-revision 3f9a1b2c4d5e    # fail if another revision is live",
 		RunE: d.run,
 	}
+
 	f := c.Flags()
 	f.StringVar(&d.until, "wait", "all", "`REPLICAS` to wait for: all, a region, a group or a number; 0 does not wait, and a duration sets the timeout")
 	f.DurationVar(&d.timeout, "timeout", time.Minute, "maximum `DURATION` to wait for replicas, and for the connection to return during an upload")
@@ -277,6 +278,7 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *adm
 	if s.SplitStatus != nil && s.SplitStatus.Candidate == d.Revision {
 		return reportSplitDeploy(t, cmd, d, s, wait)
 	}
+
 	if t.jsonOutput {
 		if err := printJSON(cmd.OutOrStdout(), struct {
 			admin.Deployed
@@ -296,6 +298,7 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *adm
 		for _, u := range s.URLs {
 			fmt.Fprintf(w, "  %s\n", u)
 		}
+
 		printPrivateAccess(w, &s.Live.Manifest)
 		printInstances(w, s)
 		if !s.Expires.IsZero() {
@@ -314,6 +317,7 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *adm
 			fmt.Fprintf(w, "try it from here: perigee invoke %s\n", s.Name)
 		}
 	}
+
 	var problems []string
 	if err := checkServing(s, d.Revision, wait); err != nil {
 		problems = append(problems, err.Error())

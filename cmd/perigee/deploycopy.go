@@ -35,6 +35,7 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.UserClie
 	if err != nil {
 		return nil, err
 	}
+
 	source, wanted := "", perigee.Environment{Of: m.Environment.Of, Name: d.copyData}
 	for _, f := range functions {
 		switch {
@@ -48,12 +49,14 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.UserClie
 	if source == "" {
 		return nil, fmt.Errorf("--copy-data: %s is not deployed: `perigee ls` lists all functions", wanted)
 	}
+
 	if isOpenToAnyone(m) {
 		fmt.Fprintf(stderr, "warning: anyone can open this preview, which gets the data of %s: set password_secret in [environments.preview], as `perigee help websites` shows\n", source)
 	}
 	if p, err = d.target.nodeForCopy(ctx, p, source, m); err != nil {
 		return nil, err
 	}
+
 	show := display.NewProgress(stderr)
 	defer show.ClearPending()
 	show.ShowPending("copying the data of %s", source)
@@ -61,6 +64,7 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.UserClie
 	if err != nil {
 		return nil, fmt.Errorf("copy the data of %s: %w", source, err)
 	}
+
 	for _, k := range copied.Stores {
 		show.PrintStep("copied %s", k.Describe())
 	}

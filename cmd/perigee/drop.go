@@ -143,6 +143,7 @@ func (t *clusterTarget) dropAllStores(ctx context.Context, p *admin.UserClient, 
 		if err != nil {
 			return err
 		}
+
 		var remaining, failure error
 		for _, k := range s.All() {
 			if k.Role == state.KeptHome || k.Role == state.KeptCopy || k.Role == state.KeptRemoved {
@@ -151,6 +152,7 @@ func (t *clusterTarget) dropAllStores(ctx context.Context, p *admin.UserClient, 
 			if k.Role != state.KeptRemoved {
 				continue
 			}
+
 			if primary == nil {
 				if primary, err = t.allowedNode(ctx, p, function); err != nil {
 					return err
@@ -163,6 +165,7 @@ func (t *clusterTarget) dropAllStores(ctx context.Context, p *admin.UserClient, 
 			}
 			failure = errors.Join(failure, err)
 		}
+
 		for _, h := range s.Groups() {
 			if h.Trouble != "" {
 				remaining = errors.New(h.Trouble)
@@ -170,6 +173,7 @@ func (t *clusterTarget) dropAllStores(ctx context.Context, p *admin.UserClient, 
 				remaining = fmt.Errorf("%s: %s", h.Node, why)
 			}
 		}
+
 		if remaining == nil || time.Now().After(deadline) {
 			return errors.Join(remaining, failure)
 		}

@@ -34,6 +34,7 @@ func addEnvironmentFlags(t *clusterTarget, c *cobra.Command) {
 			addEnvironmentFlags(t, sub)
 		}
 	}
+
 	_, operands, _ := strings.Cut(c.Use, " ")
 	operands = strings.TrimPrefix(operands, "[")
 	takesProject := strings.HasPrefix(operands, "DIR")
@@ -44,10 +45,12 @@ func addEnvironmentFlags(t *clusterTarget, c *cobra.Command) {
 	if !takesProject && !strings.HasPrefix(operands, "FUNCTION") && functionFlag == nil {
 		return
 	}
+
 	c.Flags().String("env", "", "use the environment with this `NAME`, such as staging, instead of production")
 	if c.Name() != "dev" {
 		c.Flags().String("preview", "", "use the preview of this `BRANCH`; without a value, of the current Git or CI branch")
 	}
+
 	run := c.RunE
 	c.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		dir := "."
@@ -59,6 +62,7 @@ func addEnvironmentFlags(t *clusterTarget, c *cobra.Command) {
 		if t.environment, err = parseEnvironmentFlags(cmd, dir); err != nil {
 			return err
 		}
+
 		switch {
 		case t.environment.Name == "" || takesProject:
 		case functionFlag != nil && functionFlag.Changed:

@@ -45,6 +45,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			var primary *admin.StateHome
 			var primaryErr error // the placement is worth printing without it
 			if s.Live.Manifest.KeepsState() {
@@ -56,6 +57,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			}
 			routes, hints := measuredRoutes(cmd.Context(), p, s), shapeHints(cmd.Context(), p, s.Name)
 			computing := computeHint(cmd.Context(), p, s.Live)
+
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), struct {
 					*admin.FunctionStatus
@@ -65,6 +67,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 					Compute string           `json:"compute_hint,omitempty"`
 				}{s, primary, routes, hints, computing})
 			}
+
 			if err := explainPlacement(cmd, s, routes); err != nil {
 				return err
 			}
@@ -76,10 +79,12 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			if s.Live.Manifest.KeepsState() && primaryErr == nil {
 				explainState(cmd.OutOrStdout(), s.Name, primary)
 			}
+
 			printHints(cmd.OutOrStdout(), hints)
 			if computing != "" {
 				fmt.Fprintf(cmd.OutOrStdout(), "hint: %s\n", computing)
 			}
+
 			if primaryErr != nil && p.Key != nil && checkKeyScope(cmd.Context(), p, &perigee.Manifest{Name: s.Name}) != nil {
 				fmt.Fprintf(cmd.OutOrStdout(), "\nThe state is not shown: %v\n", primaryErr)
 				return nil
@@ -128,10 +133,12 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin
 	}
 	rules = append(rules, describeRuntime(&s.Live.Manifest)...)
 	fmt.Fprintf(w, "%s, revision %s, %s\n  %s\n\n", s.Name, s.Live.ID, s.Live.Size, strings.Join(rules, "\n  "))
+
 	is := map[perigee.NodeID]perigee.Warmth{}
 	for _, h := range s.Holders {
 		is[h.Node] = h.Warmth
 	}
+
 	out := display.NewTable("NODE", "REGION", "PLANNED", "ACTUAL", "REASON")
 	for _, v := range s.Plan.Verdicts {
 		plan := "-"
@@ -150,6 +157,7 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin
 	if err := out.Write(w); err != nil {
 		return err
 	}
+
 	if s.Calls != nil {
 		fmt.Fprintf(w, "\nCalled %s.\n", formatRequestRates(s.Calls))
 	}
@@ -160,6 +168,7 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin
 	if err := explainRoutes(w, routes); err != nil {
 		return err
 	}
+
 	for _, u := range s.Plan.Unsatisfied {
 		fmt.Fprintf(w, "\nmissing: %s\n", u)
 	}
@@ -258,12 +267,14 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 	} else {
 		fmt.Fprintf(w, "A client in %s reaches %s in %s%s.\n", e.Client, e.Entry, e.Region, away)
 	}
+
 	if e.Nearer != nil {
 		fmt.Fprint(w, formatNearerGateway(e.Nearer))
 	}
 	if s := e.Split; s != nil {
 		fmt.Fprintf(w, "Traffic split: %s.\n", s.Text())
 	}
+
 	if r := e.Refusal; r != nil {
 		fmt.Fprintf(w, "%s responds with %d: %s\n", e.Function, r.Status, r.Detail)
 	} else if best := e.Candidates[0]; best.Reason == edgeproxy.ReasonCached {
@@ -287,6 +298,7 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 		if err := out.Write(w); err != nil {
 			return err
 		}
+
 		if best.Reason == placement.ReasonNearData {
 			fmt.Fprintf(w, "\nNETWORK includes the route's round trips to its data. To see them: perigee explain placement %s\n", e.Function)
 		}
@@ -297,6 +309,7 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 			fmt.Fprintf(w, "\n%s is ejected: %s.\nIt gets only probes until it recovers. To find the cause: perigee logs %s --node %[1]s\n", x.Node, x.Cause, x.Function)
 		}
 	}
+
 	if len(e.Notes) > 0 {
 		fmt.Fprintf(w, "\n%s\n", strings.Join(e.Notes, "\n"))
 	}
@@ -310,6 +323,7 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 			return err
 		}
 	}
+
 	if len(e.Changes) > 0 {
 		fmt.Fprintln(w, "\nTo change the result:")
 		for _, c := range e.Changes {
@@ -352,6 +366,7 @@ func newWhatIf(t *clusterTarget) *cobra.Command {
 			if err := parseWhatIfFlags(&ask, add, rate); err != nil {
 				return err
 			}
+
 			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
@@ -361,6 +376,7 @@ func newWhatIf(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
+
 			o, err := p.WhatIf(cmd.Context(), ask)
 			if err != nil {
 				return err
@@ -376,6 +392,7 @@ func newWhatIf(t *clusterTarget) *cobra.Command {
 			return err
 		},
 	}
+
 	f := c.Flags()
 	f.StringArrayVar(&lose, "lose", nil, "remove the nodes in a `PLACE`: a region, a group, node:ID or label:KEY=VALUE (repeatable)")
 	f.StringArrayVar(&add, "add", nil, "add nodes, given as `REGION=NUMBER` (repeatable)")
@@ -427,12 +444,14 @@ func printWhatIfOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 		fmt.Fprintf(w, "Added: %s\n", display.List(o.Added))
 	}
 	fmt.Fprintf(w, "Functions: %d unchanged, %d changed. Bundles to copy: %d (%s)\n", o.Same, len(o.Functions), o.Copies, o.Bytes)
+
 	for _, f := range o.Functions {
 		fmt.Fprintf(w, "\n%s: %s -> %s", f.Function, formatReplicas(f.Before), formatReplicas(f.After))
 		if f.Copy > 0 {
 			fmt.Fprintf(w, ", copies %s", f.Copy)
 		}
 		fmt.Fprintln(w)
+
 		if f.Calls != nil {
 			fmt.Fprintf(w, "  called %s\n", formatRequestRates(f.Calls))
 		}
@@ -441,6 +460,7 @@ func printWhatIfOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 				fmt.Fprintf(w, "  %s saves its callers %d ms of total latency per second\n", id, gain)
 			}
 		}
+
 		out := display.NewTable("  CLIENT REGION", "LATENCY NOW", "RUNS IN", "LATENCY AFTER", "RUNS IN")
 		for _, way := range f.Ways {
 			then, runs := display.MillisRounded(way.Then), string(way.Runs)
@@ -455,6 +475,7 @@ func printWhatIfOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 		if err := printRouteChanges(w, &f); err != nil {
 			return err
 		}
+
 		for _, u := range f.Unsatisfied {
 			fmt.Fprintln(w, "  missing: "+u)
 		}
@@ -462,6 +483,7 @@ func printWhatIfOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 			fmt.Fprintln(w, "  relaxed: "+u)
 		}
 	}
+
 	for _, s := range o.Overload {
 		fmt.Fprintf(w, "\noverloaded: %s\n", s)
 	}

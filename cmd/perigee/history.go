@@ -32,6 +32,7 @@ func newHistory(t *clusterTarget) *cobra.Command {
 					return usageError{perigee.CheckLabel(q.Function)}
 				}
 			}
+
 			now := time.Now()
 			if q.Since, err = parseTimeBound(since, now); err != nil {
 				return usageErrorf("--since: %w", err)
@@ -45,6 +46,7 @@ func newHistory(t *clusterTarget) *cobra.Command {
 			if q.Limit < 0 {
 				return usageErrorf("--limit %d: use a positive number, or 0 for all changes", q.Limit)
 			}
+
 			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
@@ -53,6 +55,7 @@ func newHistory(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			out := display.NewTable("TIME", "BY", "CHANGE")
 			out.EmptyMessage = "no changes match: check the names with `perigee ls` and `perigee key ls`, or widen the period"
 			for _, c := range h.Changes {
@@ -64,6 +67,7 @@ func newHistory(t *clusterTarget) *cobra.Command {
 			return err
 		},
 	}
+
 	f := c.Flags()
 	f.StringVar(&since, "since", "", "show only changes at or after this `TIME`")
 	f.StringVar(&until, "until", "", "show only changes before this `TIME`")

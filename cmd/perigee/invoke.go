@@ -42,6 +42,7 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			s, _, err := p.Function(cmd.Context(), args[0]) // a node's own 404 would look like the function's
 			if err != nil {
 				return err
@@ -54,9 +55,11 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
+
 			return t.invoke(cmd, p, args[0], r)
 		},
 	}
+
 	f := c.Flags()
 	f.StringVarP(&method, "method", "X", "", "HTTP `METHOD` (default GET, or POST with --data)")
 	f.StringVarP(&data, "data", "d", "", "request `BODY`; @FILE reads a file and @- reads standard input")
@@ -132,6 +135,7 @@ func (t *clusterTarget) invoke(cmd *cobra.Command, p *admin.UserClient, function
 		return err
 	}
 	defer resp.Body.Close()
+
 	receipt := resp.Header.Get(edgeproxy.ReceiptHeader)
 	if t.jsonOutput {
 		b, err := io.ReadAll(resp.Body)
@@ -141,6 +145,7 @@ func (t *clusterTarget) invoke(cmd *cobra.Command, p *admin.UserClient, function
 		if last := resp.Trailer.Get(edgeproxy.ReceiptHeader); last != "" {
 			receipt = last
 		}
+
 		out := invokeResult{Status: resp.StatusCode, Header: resp.Header, Receipt: receipt, Body: string(b)}
 		out.Parts = traffic.ParseParts(cmp.Or(resp.Trailer.Get(edgeproxy.HeaderTiming), resp.Header.Get(edgeproxy.HeaderTiming)))
 		if !utf8.Valid(b) {
@@ -155,6 +160,7 @@ func (t *clusterTarget) invoke(cmd *cobra.Command, p *admin.UserClient, function
 			fmt.Fprintf(cmd.ErrOrStderr(), "receipt: %s\n", receipt)
 		}
 		printParts(cmd.ErrOrStderr(), "spent", resp.Header)
+
 		if n, err := io.Copy(cmd.OutOrStdout(), resp.Body); err != nil {
 			return truncatedResponseError(perigee.Bytes(n), err)
 		}
@@ -163,6 +169,7 @@ func (t *clusterTarget) invoke(cmd *cobra.Command, p *admin.UserClient, function
 		}
 		printParts(cmd.ErrOrStderr(), "spent in total", resp.Trailer)
 	}
+
 	if resp.StatusCode >= 400 {
 		return errAlreadyPrinted
 	}

@@ -47,6 +47,7 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 			if err := checkKeyFlags(cmd.Flags(), spec.Name, ci, addrs); err != nil {
 				return err
 			}
+
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
@@ -55,10 +56,12 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 				spec.Name = cmp.Or(spec.Name, "ci")
 				return createCredential(t, cmd, p, spec, addrs)
 			}
+
 			token, err := p.CreateToken(cmd.Context(), spec)
 			if err != nil {
 				return err
 			}
+
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.SecretString(), "id": token.ID(), "signer": token.Signer, "scope": spec.Scope, "use": "perigee login TOKEN"})
 			}
@@ -67,6 +70,7 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 			return nil
 		},
 	}
+
 	f := c.Flags()
 	f.DurationVar(&spec.TTL, "ttl", time.Hour, "`DURATION` until the token expires; the key itself does not expire")
 	f.StringVar(&spec.Name, "name", "", "`NAME` of the key, as shown in the history (default with --ci: ci)")
@@ -105,6 +109,7 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			keys := []admin.TokenStatus{}
 			out := display.NewTable("KEY", "ROLE", "FUNCTIONS", "HOSTS", "PLACEMENTS", "STATE", "ACCOUNTS", "NAME")
 			for _, k := range tokens {
@@ -112,6 +117,7 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 					continue
 				}
 				keys = append(keys, k)
+
 				state := "good"
 				if k.KeyRevoked {
 					state = "revoked"
@@ -128,6 +134,7 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 				}
 				out.AddRow(k.Redeemed, role, formatPatterns(k.Scope.Functions), formatPatterns(k.Scope.Hosts), formatPatterns(k.Scope.Placements), state, accounts, k.Name)
 			}
+
 			return t.printTable(cmd, keys, out)
 		},
 	}

@@ -42,6 +42,7 @@ func newLogin(t *clusterTarget) *cobra.Command {
 			if err := checkContextName(name, token); err != nil {
 				return err
 			}
+
 			in, err := join.Login(cmd.Context(), token)
 			if err != nil {
 				return err
@@ -53,10 +54,12 @@ func newLogin(t *clusterTarget) *cobra.Command {
 			if err := useContext(name); err != nil {
 				return err
 			}
+
 			return t.printResult(cmd, map[string]any{"context": name, "cluster": in.Cluster, "role": in.Role, "key": in.ID},
 				"logged in to cluster %s with role %s (key %s), context %q\nnext: perigee status, perigee deploy DIR%s\n", in.Cluster, in.Role, in.ID, name, contextOverrideNote())
 		},
 	}
+
 	c.Flags().StringVar(&name, "name", name, "save the context under this `NAME`")
 	return c
 }

@@ -30,6 +30,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return usageErrorf("--since: %w", err)
 			}
+
 			p, err := t.clientForLogs(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -41,6 +42,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 				}
 				q.Since, _ = parseTimeBound(since, s.Now.Time().Local()) // the text is valid
 			}
+
 			q.Node = perigee.NodeID(on)
 			err = p.Logs(cmd.Context(), args[0], q, func(e admin.LogEvent) error {
 				return printLogEvent(cmd.OutOrStdout(), cmd.ErrOrStderr(), &e, t.jsonOutput)
@@ -51,6 +53,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 			return err
 		},
 	}
+
 	f := c.Flags()
 	f.BoolVarP(&q.Follow, "follow", "f", false, "stream new lines until interrupted")
 	f.StringVar(&since, "since", "", "show only lines at or after this `TIME`, or of this age, like 10m")

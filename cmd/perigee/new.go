@@ -79,6 +79,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			if err := checkEmptyDir(dir); err != nil {
 				return err
 			}
+
 			copyGuest := lang == "go" && guest == ""
 			var err error
 			if copyGuest {
@@ -89,6 +90,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			files, err := writeTemplate(dir, lang, struct{ Name, Crate, Version, Compatibility, Guest string }{name, strings.ReplaceAll(name, "-", "_"), perigee.Version, defaults.Current, guest})
 			if err != nil {
 				return err
@@ -96,6 +98,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			if copyGuest {
 				files = append(files, guestModuleDir)
 			}
+
 			if lang == "js" || lang == "ts" || lang == "python" {
 				p, err := project.Load(dir, project.Options{})
 				if err != nil {
@@ -107,6 +110,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 				}
 				files = append(files, filepath.Base(types))
 			}
+
 			n, next := newProjectResult{Name: name, Dir: dir, Files: files}, &display.Table{}
 			for _, step := range nextSteps(dir, name) {
 				n.NextCommands = append(n.NextCommands, step[0])
@@ -115,6 +119,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), n)
 			}
+
 			fmt.Fprintf(cmd.OutOrStdout(), "created %s: %s\nnext:\n", dir, strings.Join(files, " "))
 			err = next.Write(cmd.OutOrStdout())
 			if test := templateTests[lang]; test != "" {
@@ -123,6 +128,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			return err
 		},
 	}
+
 	c.Flags().StringVar(&lang, "lang", "go", "`LANGUAGE`: go, ts, js, python, rust, c (a CGI program) or site (static files)")
 	c.Flags().StringVar(&guest, "guest", "", "use the Go guest module in this `DIR` instead of a copy")
 	return c

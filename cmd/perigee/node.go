@@ -40,6 +40,7 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			out := display.NewTable("NODE", "REGION", "STATE", "ADDRESS", "RTT", "TRANSPORT", "LOADED", "ROLES", "VERSION", "CLOCK", "CERTIFICATE")
 			for _, n := range nodes {
 				state, rtt := string(n.State), display.Millis(time.Duration(n.RTT))
@@ -58,6 +59,7 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 				if n.Self {
 					rtt = "this node"
 				}
+
 				addr, clock := n.Addr.String(), formatClockOffset(n.ClockOff)
 				if !n.Addr.IsValid() {
 					addr = ""
@@ -69,6 +71,7 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 				if n.Relay != "" {
 					over += " " + string(n.Relay)
 				}
+
 				warm := 0
 				for _, w := range n.Revisions {
 					if w == perigee.Warm {
@@ -79,6 +82,7 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 				if n.Containers.Workerd != "" {
 					version += ", workerd " + n.Containers.Workerd
 				}
+
 				out.AddRow(string(n.ID), string(n.Region), state, addr, rtt, over, fmt.Sprint(warm), display.List(n.Roles), version,
 					clock, formatDaysLeft(n.Expires))
 			}
@@ -155,6 +159,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			id, token := perigee.NodeID(args[0]), rand.Text()
 			if lose { // before the lock, which could expire during the question
 				if err := confirmStateLoss(cmd, p, id); err != nil {
@@ -164,9 +169,11 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 			if !now {
 				warnIfLastAllowedNode(cmd, p, func(n admin.NodeStatus) bool { return n.ID == id })
 			}
+
 			lock, err := lockRemoval(cmd.Context(), p, id, token, now, display.NewProgress(cmd.ErrOrStderr()))
 			ctx, cancel := context.WithTimeout(cmd.Context(), removalStepTimeout)
 			defer cancel()
+
 			var nodes []admin.NodeStatus
 			if err == nil {
 				nodes, err = p.Nodes(ctx)
@@ -183,6 +190,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 					fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
 				}
 			}
+
 			if err == nil && !now {
 				err = drainForRemoval(cmd.Context(), p, id, nodes, cmd.ErrOrStderr(), func() (err error) {
 					// The wait may outlast the lock, and other nodes may fail after the check above.
@@ -200,6 +208,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 				p.UnlockRemoval(ctx, token)
 				return err
 			}
+
 			ctx, cancel = context.WithTimeout(cmd.Context(), removalStepTimeout)
 			defer cancel()
 			ack, err := p.Revoke(ctx, record.Revoke{Node: id})
@@ -207,6 +216,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 				p.UnlockRemoval(ctx, token) // does nothing after a timeout, when the request may still take effect
 				return fmt.Errorf("%w; repeat the command, or restart %s if `perigee node ls` shows it as draining", err, id)
 			}
+
 			if slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return string(n.ID) == args[0] && n.HasRole(perigee.RoleSigner) }) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "the node was a signer, so its disk holds the cluster's CA keys: "+
 					"anyone with that disk can read the signed records and issue\ncertificates for hosts that do "+
@@ -216,6 +226,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, ack, "%s removed; recorded on %s\nits name can't be used again; stop it, and save any data that only it has with `perigee node export FILE`\n", args[0], display.List(ack.Stored))
 		},
 	}
+
 	c.Flags().BoolVar(&lose, "lose-state", false, "remove the node even if a function's state depends on it, which may lose data")
 	c.Flags().BoolVar(&now, "now", false, "revoke the node without draining it, which fails its running requests")
 	return c

@@ -60,6 +60,7 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 			if minLevel > feature.Level {
 				return fmt.Errorf("--min-level is %d, but this release has the feature level %d", minLevel, feature.Level)
 			}
+
 			path, err := t.configPath()
 			if err != nil {
 				return err
@@ -75,6 +76,7 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 			if id != "" {
 				cfg.ID = id
 			}
+
 			logger, flushLog := newQueuedLogger(cmd.ErrOrStderr(), cfg)
 			defer flushLog()
 			slog.SetDefault(logger)
@@ -82,6 +84,7 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 			if check {
 				return r.checkConfig(t, cmd)
 			}
+
 			defer handleNodeSignals(cmd.Context(), logger)()
 			heap.TuneGC()
 			heap.Limit(cmp.Or(int64(cfg.Memory), int64(machine.Memory()/2)) / 2) // the guests' memory is outside Go's heap
@@ -93,10 +96,12 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 					r.predecessor.ReportFailure(err)
 				}
 			}()
+
 			if err := r.openConfiguredFiles(); err != nil {
 				return r.noteTokenStillValid(joinToken, err)
 			}
 			defer r.accessLog.Close()
+
 			if fresh {
 				if err := set.write(path); err != nil {
 					return r.noteTokenStillValid(joinToken, err)
@@ -113,12 +118,14 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
+
 			if r.joined.ID != "" {
 				fmt.Fprintf(r.stdout, "joined as %s in %s\n", r.joined.ID, r.joined.Region)
 			}
 			return r.run(cmd.Context())
 		},
 	}
+
 	c.Flags().StringVar(&joinToken, "join", "", "join a cluster with this `TOKEN` from \"perigee token create\"")
 	c.Flags().StringVar(&id, "id", "", "node `ID` to request when joining (default: the region and a number)")
 	c.Flags().BoolVar(&check, "check", false, "validate the configuration and data directory, then exit")
@@ -208,6 +215,7 @@ func (r *nodeRunner) listenAndJoin(ctx context.Context, joinToken string) (err e
 		return fmt.Errorf("data directory %s belongs to no cluster: create one with `perigee cluster init`, or join "+
 			"one with --join TOKEN", r.dataDir())
 	}
+
 	var token identity.Token
 	if joinToken != "" {
 		if token, err = identity.ParseToken(joinToken); err != nil && !member {
@@ -220,6 +228,7 @@ func (r *nodeRunner) listenAndJoin(ctx context.Context, joinToken string) (err e
 		}
 		r.cfg.Peers = append(r.cfg.Peers, token.Addrs...)
 	}
+
 	if r.predecessor != nil {
 		return nil // the socket is inherited from the old process
 	}
@@ -229,11 +238,13 @@ func (r *nodeRunner) listenAndJoin(ctx context.Context, joinToken string) (err e
 	if member {
 		return nil
 	}
+
 	defer func() {
 		if err != nil {
 			r.close()
 		}
 	}()
+
 	if err := r.checkPorts(); err != nil {
 		return err
 	}
@@ -243,6 +254,7 @@ func (r *nodeRunner) listenAndJoin(ctx context.Context, joinToken string) (err e
 	} else if tcp != nil {
 		defer tcp.Close() // the node reopens it according to its configuration
 	}
+
 	r.joined, err = join.Join(ctx, join.JoinConfig{
 		Dir:       r.dataDir(),
 		Token:     token,

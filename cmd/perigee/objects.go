@@ -95,6 +95,7 @@ func newObjectsLs(t *clusterTarget) *cobra.Command {
 			if len(args) == 0 {
 				return t.listAllNamespaces(cmd)
 			}
+
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -102,10 +103,12 @@ func newObjectsLs(t *clusterTarget) *cobra.Command {
 			if len(args) == 1 {
 				return t.listClasses(cmd, p, args[0])
 			}
+
 			p, err = t.listingClient(cmd.Context(), p, args[0], jurisdiction)
 			if err != nil {
 				return err
 			}
+
 			all, query := objectapi.Page{Objects: []objectapi.Object{}}, url.Values{"active": {strconv.FormatBool(active)}, "jurisdiction": {strings.ToLower(jurisdiction)}}
 			if all.Next, err = pages.fetch(query, func() (int, string, error) {
 				var page objectapi.Page
@@ -120,6 +123,7 @@ func newObjectsLs(t *clusterTarget) *cobra.Command {
 			}); err != nil {
 				return err
 			}
+
 			out := display.NewTable("ID", "NAME", "SIZE", "ALARM", "STATE", "SOCKETS", "NODE")
 			out.EmptyMessage = "no matching objects"
 			for _, o := range all.Objects {
@@ -128,6 +132,7 @@ func newObjectsLs(t *clusterTarget) *cobra.Command {
 			return errors.Join(t.printPage(cmd, all, out, all.Next), reportOmitted(cmd.ErrOrStderr(), all.Omitted))
 		},
 	}
+
 	pages.register(c, "ID")
 	c.Flags().BoolVar(&active, "active", false, "list only objects that are awake or have WebSockets")
 	c.Flags().StringVar(&jurisdiction, "jurisdiction", "", "also list the objects of the jurisdiction with this `NAME` (default: the first that the function uses)")

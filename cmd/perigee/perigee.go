@@ -88,12 +88,14 @@ func newRoot(t *clusterTarget) *cobra.Command {
 		t.completeSuggestions(cmd)
 		return checkSelectors(cmd, args)
 	}
+
 	f := root.PersistentFlags()
 	f.StringVar(&t.configFile, "config", "", "connect to the local node configured by this node.toml `FILE`")
 	f.StringVar(&t.contextName, "context", "", "connect to the cluster of the context with this `NAME`")
 	f.StringVar(&t.expectedCluster, "cluster", "", "connect only if the selected cluster has this `ID`")
 	f.StringVar(&t.keyFile, "key", "", "sign with the key in this `FILE`")
 	f.BoolVar(&t.jsonOutput, "json", false, "print JSON output")
+
 	add := func(id string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: id, Title: id + ":"})
 		for _, c := range commands {
@@ -101,6 +103,7 @@ func newRoot(t *clusterTarget) *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
+
 	add("Develop", newNewCommand(t), newDev(t), newCheck(t), newBuild(t), newTypes(t))
 	add("Release", newDeploy(t), newPreview(t), newSplit(t), newPromote(t), newRollback(t), newRunCommand(t), newSecret(t), newRmCommand(t))
 	add("Inspect", newLsCommand(t), newShowCommand(t), newInvoke(t), newLogs(t), newTail(t), newStatus(t), newHistory(t), newDashboard(t))
@@ -111,10 +114,12 @@ func newRoot(t *clusterTarget) *cobra.Command {
 	root.AddCommand(newAdmitCommand(), newLicenses(), newVersion(t))
 	root.AddCommand(helpTopics()...)
 	root.AddCommand(websitesHelpTopic())
+
 	addEnvironmentFlags(t, root)
 	addYesFlags(root)
 	applyConventions(root)
 	addDeclarationsToHelp(root)
+
 	// Cobra lists a topic as if it were a command.
 	root.SetUsageTemplate(strings.Replace(root.UsageTemplate(), "{{rpad .CommandPath .CommandPathPadding}}", "{{.Root.Name}} help {{rpad .Name .NamePadding}}", 1))
 	root.SetHelpCommand(newHelp())

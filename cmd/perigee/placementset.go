@@ -70,6 +70,7 @@ func newPlacementSet(t *clusterTarget) *cobra.Command {
 			if err := ch.validateFlags(); err != nil {
 				return err
 			}
+
 			act := t.signingClient
 			if ch.dryRun {
 				act = t.adminClient
@@ -81,6 +82,7 @@ func newPlacementSet(t *clusterTarget) *cobra.Command {
 			return ch.run(t, cmd, p, args[0], wait)
 		},
 	}
+
 	f := c.Flags()
 	f.StringVar(&ch.file, "file", "", "read all rules from this `FILE`: a perigee.toml, its directory, or - for standard input")
 	f.BoolVar(&ch.useManifest, "manifest", false, "restore the rules from the live revision's manifest")
@@ -247,6 +249,7 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Us
 	if err != nil {
 		return err
 	}
+
 	m := live.Live.Manifest
 	if ch.file != "" && policy.Near == "" { // the table means the same as in a deploy
 		release, err := p.Compatibility(ctx, &perigee.Manifest{Name: name})
@@ -260,6 +263,7 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Us
 			fmt.Fprintf(cmd.ErrOrStderr(), "hint: with the defaults of release %s, a missing near means %q: --near '' places each route by measurement\n", release.Release, policy.Near)
 		}
 	}
+
 	if policy != nil {
 		m.Placement = *policy
 	}
@@ -267,6 +271,7 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Us
 	if err != nil {
 		return err
 	}
+
 	if ch.dryRun {
 		if err := t.printTable(cmd, &plan, planTable(&plan, live)); err != nil {
 			return err
@@ -280,10 +285,12 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Us
 		warnOfLeftovers(ctx, cmd.ErrOrStderr(), p, name, plan.Verdicts)
 		return checkSatisfiable(&plan)
 	}
+
 	d, err := p.SetPlacement(ctx, name, policy, perigee.RevisionID(ch.expectedRevision))
 	if err != nil {
 		return err
 	}
+
 	before := live.Head
 	if !d.Changed {
 		before = perigee.Digest{}
@@ -295,6 +302,7 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Us
 	if err != nil {
 		return err
 	}
+
 	err = reportPlacement(t, cmd, d, s, planTable(&plan, live), wait)
 	if d.Changed {
 		t.reportReplication(cmd, p, name, "", min(wait.Timeout, settleTimeout))

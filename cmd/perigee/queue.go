@@ -34,6 +34,7 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			out := display.NewTable("FUNCTION", "QUEUE", "PATH", "WAITING", "OLDEST", "DEAD")
 			out.EmptyMessage = "no function has a queue within this key's scope"
 			unreadable := 0
@@ -53,6 +54,7 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 				}
 				out.AddRow(s.Function, s.Queue, cmp.Or(s.Path, "(no trigger)"), waiting, oldest, dead)
 			}
+
 			if err := t.printTable(cmd, list, out); err != nil || unreadable == 0 {
 				return err
 			}

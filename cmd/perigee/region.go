@@ -78,6 +78,7 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 			if info.Point, ok = parsePoint(at); !ok {
 				return usageErrorf("--at %q: want latitude and longitude in degrees, like --at 60.17,24.94", at)
 			}
+
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
@@ -86,16 +87,19 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			regions := perigee.NewRegions(all)
 			old, _ := regions.Lookup(info.Code)
 			info = completeRegion(info, old, cmd.Flags().Changed("group"))
 			if err := confirmRegionChange(cmd, p, regions, info); err != nil {
 				return err
 			}
+
 			ack, err := p.AddRegion(cmd.Context(), info)
 			if err != nil {
 				return err
 			}
+
 			// Scripts written for earlier releases may give any text as the country, so this is not an error.
 			if _, known := geo.CountryGroups()[strings.ToUpper(country)]; country != "" && !known {
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: --country %q is not an ISO 3166-1 code like FI, so no groups are derived from it: "+
@@ -109,6 +113,7 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, ack, "region %s added; recorded on %s\n", info.Code, display.List(ack.Stored))
 		},
 	}
+
 	f := c.Flags()
 	f.StringVar(&at, "at", "", "coordinates in degrees, given as `LAT,LON` (required)")
 	f.StringVar(&city, "city", "", "`NAME` of the city")

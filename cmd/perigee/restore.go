@@ -55,6 +55,7 @@ func newRestore(t *clusterTarget) *cobra.Command {
 			"  perigee restore --resume us.backup\n  perigee restore --check eu.backup",
 		RunE: r.run,
 	}
+
 	f := c.Flags()
 	r.register(f)
 	f.BoolVar(&r.check, "check", false, "check the signatures of backup files and change nothing")
@@ -65,6 +66,7 @@ func newRestore(t *clusterTarget) *cobra.Command {
 	f.BoolVar(&r.allowRevokedKey, "allow-revoked-key", false, "with --at, proceed although --key was revoked later, or later revocations cannot be read")
 	f.BoolVar(&r.drill, "drill", false, "create a copy for practice, which cannot affect production")
 	r.settings.register(f)
+
 	f.StringVar(&r.function, "function", "", "restore only this `FUNCTION`, into the running cluster")
 	f.BoolVar(&r.dataOnly, "data-only", false, "with --function, keep the live revision")
 	f.StringVar(&r.store, "store", "", "with --function, restore only the database, bucket or blob store with this `NAME`")
@@ -84,6 +86,7 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	case !r.resume && r.function == "":
 		return r.restoreCluster(cmd, args)
 	}
+
 	p, err := r.target.adminClient(cmd.Context())
 	if err != nil {
 		return err
@@ -94,22 +97,26 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	if !r.resume {
 		saveRecentWrites(cmd, p, r.function)
 	}
+
 	sources, err := r.openForCluster(cmd, r.target, p, args)
 	if err != nil {
 		return err
 	}
 	warnIfOutdated(cmd, sources[0], r.function)
 	defer warnOfBypassed(cmd, sources[0])
+
 	c := r.target.forRestore(cmd, p)
 	for _, s := range sources {
 		s.Meter = func(label string, size int64) io.Writer { return c.show.StartTransfer(label, size) }
 	}
 	r.warnIfNoSecrets(cmd, sources[0])
 	defer r.bucket.showProgress(c.show)()
+
 	if r.resume {
 		warnOfLags(cmd, sources[0])
 		return errors.Join(r.loadSecrets(cmd, c, sources[0]), r.target.resumeRestore(cmd, c, sources))
 	}
+
 	source, err := c.Select(cmd.Context(), sources, r.function, r.store == "")
 	if err != nil {
 		return err
@@ -117,6 +124,7 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	for _, name := range append([]string{r.function}, source.Backup.Cells(r.function)...) {
 		warnIfStale(cmd, source.Backup, name)
 	}
+
 	if r.store != "" {
 		return r.restoreStore(cmd, c, source)
 	}

@@ -34,6 +34,7 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	if err != nil {
 		return err
 	}
+
 	key, err := r.recoveryKey(r.target, m.Config)
 	if err != nil {
 		return err
@@ -43,6 +44,7 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	if m.files, err = r.open(cmd, r.target, args, key, nil); err != nil {
 		return err
 	}
+
 	source, show := m.files[0], display.NewProgress(cmd.ErrOrStderr())
 	if err := r.checkLaterChanges(cmd, source, record.KeyIDOf(key.Public().(ed25519.PublicKey))); err != nil {
 		return err
@@ -55,6 +57,7 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	if err != nil {
 		return err
 	}
+
 	secrets, err := r.chooseSecrets(cmd, source)
 	if err != nil {
 		return err
@@ -62,6 +65,7 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	if r.secrets {
 		r.repeatFlags = " --secrets"
 	}
+
 	cfg := join.RestoreConfig{
 		FoundConfig: join.FoundConfig{
 			Dir:    join.Dir(m.Data),
@@ -85,6 +89,7 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 		m.selectFlag = " --config " + suggest.Quote(m.Config)
 		r.repeatFlags += m.selectFlag
 	}
+
 	if source.Offsite != nil {
 		m.resumeArgs = r.repeat(source)
 	} else {
@@ -95,12 +100,14 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 		defer f.Close()
 		cfg.Backup = f
 	}
+
 	done := r.bucket.showProgress(show)
 	err = m.write(cmd, &r.settings, cfg)
 	done()
 	if err != nil {
 		return err
 	}
+
 	r.target.suggestNewCluster(m.Config)
 	if err := m.saveOldSettings(cmd.Context(), source); err != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the settings of the old nodes were not saved: %v\n", err)
@@ -267,6 +274,7 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	if t.jsonOutput {
 		return printJSON(cmd.OutOrStdout(), m)
 	}
+
 	w := cmd.OutOrStdout()
 	from := fmt.Sprintf("the backup that %s took at", m.Backup.Node)
 	if m.resumeArgs != "" {
@@ -274,6 +282,7 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	}
 	fmt.Fprintf(w, "cluster %s restored to epoch %d from %s %s; this machine is its first node, %s in %s\n",
 		m.Cluster, m.Epoch, from, m.Backup.Made.Format("2006-01-02 15:04:05 MST"), m.Node, m.Region)
+
 	for _, f := range m.Backup.Fallbacks {
 		fmt.Fprintf(w, "%s: rolled back to revision %s, which was serving because the rollout of %s had failed or had no result yet\n", f.Function, f.Serving, f.Failed)
 	}
@@ -289,6 +298,7 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	for _, key := range m.Revoked {
 		fmt.Fprintf(w, "key %s was revoked later, and stays revoked\n", key)
 	}
+
 	if len(m.Secrets) > 0 {
 		fmt.Fprintf(w, "loaded these secrets: %s\n", display.List(m.Secrets))
 	}
@@ -301,6 +311,7 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	if m.resumeArgs != "" && !m.Drill {
 		fmt.Fprintln(w, "continuous backup is off: unless this is a drill, run `perigee backup enable SERVICE` once the node is up")
 	}
+
 	keyFlag := ""
 	if key, err := filepath.Abs(t.keyFile); err == nil && t.keyFile != "" && !exists(m.OperatorKey) {
 		keyFlag = " --key " + suggest.Quote(key) // later commands look for a key only next to node.toml
@@ -312,6 +323,7 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 		function, name, _ := strings.Cut(s, "/")
 		fmt.Fprintf(w, "set this secret again once a node that may run the function is up: perigee secret set %s %s%s\n", function, name, m.selectFlag+keyFlag)
 	}
+
 	if m.Drill {
 		_, err := fmt.Fprintf(w, "this is a drill: triggers, alarms, outbound calls, certificate orders and writes to S3 are off\n"+
 			"give every command%s, so that it cannot reach production\nnext: %s\n", m.selectFlag+keyFlag, m.NextCommand)

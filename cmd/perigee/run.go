@@ -164,10 +164,12 @@ func (r *runCommand) execute(cmd *cobra.Command) (info command.Info, err error) 
 	if err != nil {
 		return info, err
 	}
+
 	handle := command.Info{ID: r.request.ID, Node: r.request.Node}.Handle()
 	at, incomplete := command.Cursor{Start: starts, Stop: r.stop != ""}, false
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
+
 	receive := func(s command.Status) {
 		if at.Start && r.interactive {
 			go func() { // a read from a terminal cannot be interrupted, so nothing waits for this
@@ -183,6 +185,7 @@ func (r *runCommand) execute(cmd *cobra.Command) (info command.Info, err error) 
 		if r.stop != "" {
 			return
 		}
+
 		if s.Withheld && !incomplete {
 			fmt.Fprintln(stderr, "warning: the output is withheld, because the connected node is outside the function's residency")
 		} else if s.Lost > 0 {
@@ -197,6 +200,7 @@ func (r *runCommand) execute(cmd *cobra.Command) (info command.Info, err error) 
 			}
 		}
 	}
+
 	info, err = command.Follow(ctx, at, r.call, receive)
 	if err != nil && ctx.Err() != nil && starts {
 		if cmd.Context().Err() == nil {
@@ -206,6 +210,7 @@ func (r *runCommand) execute(cmd *cobra.Command) (info command.Info, err error) 
 		defer cancel()
 		info, err = command.Follow(stopping, command.Cursor{From: at.From, Stop: true}, r.call, receive)
 	}
+
 	if err != nil && (ctx.Err() != nil || !errors.As(err, new(command.Refusal))) {
 		err = fmt.Errorf("%w; the command may still be running: follow it with `perigee run --attach %s %s`, or end it with --stop instead of --attach", err, handle, r.request.Function)
 	}
@@ -271,6 +276,7 @@ func (r *runCommand) chooseReplica(ctx context.Context, p *admin.UserClient) err
 	if err != nil {
 		return err
 	}
+
 	revision := fn.Live.ID
 	if r.revision != "" {
 		revision = perigee.RevisionID(r.revision)
@@ -280,6 +286,7 @@ func (r *runCommand) chooseReplica(ctx context.Context, p *admin.UserClient) err
 	} else if remote.RolloutStopped(fn, revision) && fn.Rollout.Before != "" {
 		revision = fn.Rollout.Before // the one that serves
 	}
+
 	best, problem := -1, "none of its replicas is up"
 	for _, n := range nodes {
 		at := slices.IndexFunc(fn.Holders, func(h admin.Holder) bool { return h.Node == n.ID && h.Planned })
@@ -294,6 +301,7 @@ func (r *runCommand) chooseReplica(ctx context.Context, p *admin.UserClient) err
 			problem = fmt.Sprintf("%s runs an earlier release, which ignores --interactive and --entrypoint: upgrade it", n.ID)
 			continue
 		}
+
 		score := 2 * int(n.Revisions[revision]) // a warm replica is where the function is meant to run
 		if n.Self {
 			score++
@@ -302,6 +310,7 @@ func (r *runCommand) chooseReplica(ctx context.Context, p *admin.UserClient) err
 			best, r.request.Node, r.request.Revision = score, n.ID, revision
 		}
 	}
+
 	if best < 0 && r.node != "" && !strings.HasPrefix(problem, r.node+" runs") {
 		problem = r.node + " is unknown or not up: see `perigee node ls`"
 	}

@@ -50,6 +50,7 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			if err := perigee.CheckEnvName(name); err != nil {
 				return usageErrorf("NAME: %v", err)
 			}
+
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
@@ -58,6 +59,7 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			value, err := readSecret(cmd, name)
 			if err != nil {
 				return err
@@ -66,10 +68,12 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			t.warnOfUnusedSecret(cmd, p, args[0], name, dir)
 			return t.printResult(cmd, change, "%s of %s is set, readable by %s; change recorded on %s\n", name, args[0], display.List(change.Sealed), display.List(change.Stored))
 		},
 	}
+
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
 	addSecretChangeFlags(c)
 	return c
@@ -165,6 +169,7 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			m := cmp.Or(t.selected, &perigee.Manifest{Name: args[0]})
 			if fn, _, err := p.Function(cmd.Context(), args[0]); err == nil {
 				m = &fn.Live.Manifest
@@ -177,6 +182,7 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			out := display.NewTable("SECRET", "AGE", "KEY", "USED", "SEALED TO")
 			out.EmptyMessage = fmt.Sprintf("no secrets: `perigee secret set %s NAME` creates one", args[0])
 			for _, s := range list {
@@ -217,6 +223,7 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			for _, s := range list {
 				if s.Name == args[1] {
 					warning, err := secretRemovalWarning(cmd, p, args[0], args[1])

@@ -38,6 +38,7 @@ func newSecretImport(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			names := slices.Sorted(maps.Keys(values))
+
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
@@ -46,10 +47,12 @@ func newSecretImport(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			change, err := t.changeSecrets(cmd, p, function, values, policy)
 			if err != nil {
 				return err
 			}
+
 			if unused := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(m.SecretNames(), name) }); len(unused) > 0 {
 				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s does not receive %s until you deploy a manifest that lists them under secrets\n", function, display.List(unused))
 			}
@@ -59,6 +62,7 @@ func newSecretImport(t *clusterTarget) *cobra.Command {
 			}{change, names}, "set %s of %s, readable by %s; change recorded on %s\n", display.List(names), function, display.List(change.Sealed), display.List(change.Stored))
 		},
 	}
+
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
 	addSecretChangeFlags(c)
 	return c
@@ -81,6 +85,7 @@ func readSecretsFile(cmd *cobra.Command, file string) (map[string][]byte, error)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", file, err)
 	}
+
 	entries, problems := dotenv.Parse(file, text)
 	values := map[string][]byte{}
 	for _, e := range entries {
@@ -98,6 +103,7 @@ func readSecretsFile(cmd *cobra.Command, file string) (map[string][]byte, error)
 			problems = append(problems, strict.Problem{File: file, Line: e.Line, Column: 1, Key: e.Name, Text: problem})
 		}
 	}
+
 	slices.SortStableFunc(problems, func(a, b strict.Problem) int { return cmp.Compare(a.Line, b.Line) })
 	switch {
 	case len(problems) > 0:

@@ -95,6 +95,7 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 	if err != nil {
 		return err
 	}
+
 	var watched perigee.RevisionID // the candidate when the command started
 	var shownAt time.Time
 	progress := display.NewProgress(cmd.ErrOrStderr())
@@ -114,6 +115,7 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 	if err != nil {
 		return err
 	}
+
 	s := f.SplitStatus
 	switch w := cmd.OutOrStdout(); {
 	case t.jsonOutput:
@@ -123,6 +125,7 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 	default:
 		err = printSplit(w, name, s)
 	}
+
 	switch {
 	case err != nil || watched == f.Live.ID: // the candidate was promoted
 		return err

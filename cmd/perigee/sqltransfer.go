@@ -47,6 +47,7 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 	if source == "-" {
 		path, source = "", "standard input"
 	}
+
 	show := display.NewProgress(cmd.ErrOrStderr())
 	show.ShowPending("checking %s", source)
 	converted, err := sqltool.Convert(cmd.Context(), path, cmd.InOrStdin(), scratch)
@@ -60,6 +61,7 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 	if err := checkImportLimits(cmd, db, scratch); err != nil {
 		return fmt.Errorf("check %s: %w; nothing was changed", source, err)
 	}
+
 	if converted.Orphans > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: a foreign key has no parent row in %s: PRAGMA foreign_key_check lists them\n", display.Plural(converted.Orphans, "row"))
 	}
@@ -72,6 +74,7 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 	if err := confirmChange(cmd, &db, fmt.Sprintf("the import replaces all tables of %s", db)); err != nil {
 		return err
 	}
+
 	file, err := os.Open(scratch)
 	if err != nil {
 		return err
@@ -81,6 +84,7 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 	if err != nil {
 		return err
 	}
+
 	result, err := db.Import(cmd.Context(), show.StartTransfer("sending the database", info.Size()).Reader(file))
 	show.ClearPending()
 	if err != nil {
@@ -124,6 +128,7 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 			if args[2] != "-" && exists(args[2]) {
 				return fmt.Errorf("%s already exists: choose another name, or remove it", args[2])
 			}
+
 			db, err := t.database(cmd.Context(), args[0], args[1])
 			if err != nil {
 				return err
@@ -133,6 +138,7 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			defer body.Close()
+
 			show := display.NewProgress(cmd.ErrOrStderr())
 			transfer := show.StartTransfer("receiving the database", 0)
 			download := transfer.Reader(body)
@@ -143,6 +149,7 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 				defer show.ClearPending()
 				return writeExport(cmd.Context(), download, cmd.OutOrStdout(), dump)
 			}
+
 			err = atomicfile.WriteFunc(args[2], func(f *os.File) error { return errors.Join(writeExport(cmd.Context(), download, f, dump), f.Sync()) })
 			show.ClearPending()
 			if err != nil {
@@ -151,6 +158,7 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, map[string]any{"file": args[2], "bytes": int64(transfer.Done)}, "exported %s (%s) to %s\n", db, display.Size(transfer.Done), args[2])
 		},
 	}
+
 	c.Flags().BoolVar(&dump, "dump", false, "write SQL statements instead of a SQLite file")
 	c.Flags().StringVar(&at, "at", "", "export an earlier version; `POINT` is as for perigee sql restore")
 	return c

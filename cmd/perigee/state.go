@@ -53,6 +53,7 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 				cmd.SetOut(suggest.Verbatim(cmd.OutOrStdout()))
 				return t.listKeys(cmd, args)
 			}
+
 			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
@@ -61,6 +62,7 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), s)
 			}
@@ -378,6 +380,7 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			if auto {
 				if err := p.MoveStateAutomatically(cmd.Context(), args[0]); err != nil {
 					return err
@@ -387,6 +390,7 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 				}
 				return t.printResult(cmd, struct{}{}, "the primary of the state of %s now follows its traffic\n", args[0])
 			}
+
 			start := time.Now()
 			if err := moveState(cmd.Context(), p, args[0], perigee.NodeID(args[1]), display.NewProgress(cmd.ErrOrStderr())); err != nil {
 				return err
@@ -394,6 +398,7 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, struct{}{}, "moved the state of %s to %s in %.1f s\n", args[0], args[1], time.Since(start).Seconds())
 		},
 	}
+
 	cmd.Flags().BoolVar(&auto, "auto", false, "let the primary move to the allowed node where requests wait least")
 	return cmd
 }

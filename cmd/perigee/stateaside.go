@@ -34,6 +34,7 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			node, id, _ := strings.Cut(args[1], "/")
 			warnOfShorterTTLs(cmd, p, args[0], id, perigee.RevisionID(revision))
 			if err := warnOfOpenings(cmd, p, args[0], perigee.RevisionID(revision)); err != nil {
@@ -42,6 +43,7 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 			if err := confirmOutage(cmd, fmt.Sprintf("the copy %s replaces all data of %s, and the writes that it lacks are set aside", args[1], args[0])); err != nil {
 				return err
 			}
+
 			if revision == "" {
 				err = p.ReinstateState(cmd.Context(), args[0], perigee.NodeID(node), id)
 			} else {
@@ -50,6 +52,7 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			err = t.printResult(cmd, map[string]string{"primary": node}, "reinstated the state of %s on %s; the state that it replaces is set aside\n", args[0], node)
 			if err == nil {
 				t.reportReplication(cmd, p, args[0], "", settleTimeout)
@@ -57,6 +60,7 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 			return err
 		},
 	}
+
 	c.Flags().StringVar(&revision, "revision", "", "make this `REVISION` live in the same step, so that no other one runs on the data")
 	return c
 }

@@ -37,6 +37,7 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			name := args[1]
 			if fn, _, err := p.Function(cmd.Context(), key.Function); err == nil && id == "" { // a removed function has only stored names
 				_, name = findStore(&fn.Live.Manifest, name)
@@ -48,6 +49,7 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 			if key.Cell == 0 {
 				key.Cell = cellOfAsideID(s.Objects, id)
 			}
+
 			isNamespace, narrowed := namesNamespace(s, name), cmd.Flags().Changed("jurisdiction")
 			switch {
 			case isNamespace && id == "" && key.Cell == 0 && (len(s.Cells) > 0 || narrowed):
@@ -57,6 +59,7 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 			case isNamespace && len(s.Cells) > 0:
 				fmt.Fprintf(cmd.ErrOrStderr(), "note: the archive has only the objects of cell %d: `perigee state ls %s` lists the others\n", key.Cell, key.Function)
 			}
+
 			k, err := findBucket(cmd.Context(), p, key, name, id)
 			if err == nil && key.Cell != 0 && p.Remote() { // other nodes may not be allowed to relay it
 				p, err = t.via(cmd.Context(), p, k.Node)
@@ -67,6 +70,7 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 			if k.Location != "" {
 				return fmt.Errorf("the objects of %s are in %s: copy them with the tools of that service, or with `perigee blob get`", k.Bucket, k.Location)
 			}
+
 			lines, err := p.ExportBucket(cmd.Context(), k)
 			if err != nil {
 				return err
@@ -78,6 +82,7 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 			return err
 		},
 	}
+
 	c.Flags().StringVar(&id, "id", "", "export the bucket with this `ID` in the output of state ls; NODE/ID selects one node's copy")
 	c.Flags().StringVar(&jurisdiction, "jurisdiction", "", "export only the Durable Objects of this `JURISDICTION`: eu, fedramp or none")
 	return c

@@ -37,11 +37,13 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			lost := cellsWithoutMajority(before, args[0])
 			// A working primary must not stand in the way of its cells.
 			if r := before.Homes[args[0]].Replication; len(lost) > 0 && r != nil && at == "" && !force {
 				at = string(r.Primary)
 			}
+
 			plan, err := p.PlanFailOver(cmd.Context(), args[0], perigee.NodeID(at), force)
 			if err != nil {
 				return err
@@ -58,17 +60,20 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			case plan.Outcome == admin.PromotionDone:
 				fmt.Fprintln(cmd.ErrOrStderr(), formatCopyAge(plan))
 			}
+
 			if plan.Outcome != admin.PromotionUnnecessary || len(cells) > 0 {
 				if err := confirmOutage(cmd, fmt.Sprintf("%s loses the writes that are missing or unreadable in the promoted copy", args[0])); err != nil {
 					return err
 				}
 			}
+
 			result, err := p.FailOverState(cmd.Context(), args[0], perigee.NodeID(at), force)
 			if err != nil {
 				return err
 			}
 			cells, err = promoteCells(cmd.Context(), cells.names(), p.FailOverState)
 			errCells = errors.Join(errCells, err)
+
 			var s admin.State
 			if t.jsonOutput {
 				if s, err = p.State(cmd.Context(), args[0]); err != nil {
@@ -82,6 +87,7 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			return errors.Join(err, errCells)
 		},
 	}
+
 	c.Flags().StringVar(&at, "at", "", "`NODE` whose copy to promote (default: the most recent copy on a running node)")
 	c.Flags().BoolVar(&force, "force", false, "promote even if the primary is up, or the copy is incomplete or damaged")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "show which copy would be promoted and how old it is, and change nothing")

@@ -96,6 +96,7 @@ func replicationTable(primaries map[string]admin.StateHome) (out *display.Table)
 	if !slices.ContainsFunc(slices.Collect(maps.Values(primaries)), func(h admin.StateHome) bool { return len(h.ReadReplicas) > 0 }) {
 		columns = columns[:len(columns)-1]
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(primaries)) {
 		r := primaries[name].Replication
 		if r == nil {
@@ -104,6 +105,7 @@ func replicationTable(primaries map[string]admin.StateHome) (out *display.Table)
 		if out == nil {
 			out = display.NewTable(columns...)
 		}
+
 		var others []string
 		for _, c := range r.Replicas {
 			switch {
@@ -116,6 +118,7 @@ func replicationTable(primaries map[string]admin.StateHome) (out *display.Table)
 				others = append(others, string(c.Node)+" (not current)")
 			}
 		}
+
 		guarantee, latency, failover := string(r.Guarantee), "disk", "manual"
 		if r.Changing {
 			guarantee += ", changing"
@@ -131,6 +134,7 @@ func replicationTable(primaries map[string]admin.StateHome) (out *display.Table)
 		case state.GuaranteeSingle:
 			failover = "none"
 		}
+
 		row := []string{name, cmp.Or(string(r.Primary), "-"), cmp.Or(display.List(others), "-"), guarantee, latency, failover, cmp.Or(listReadReplicas(primaries[name]), "-")}
 		out.AddRow(row[:len(columns)]...)
 	}
@@ -213,6 +217,7 @@ func checkStateSurvives(ctx context.Context, p *admin.UserClient, id perigee.Nod
 		if err != nil {
 			return false, err
 		}
+
 		var blocked []string
 		var reason string
 		changing, groups := true, s.Groups()
@@ -233,6 +238,7 @@ func checkStateSurvives(ctx context.Context, p *admin.UserClient, id perigee.Nod
 				changing = changing && h.Replication != nil && h.Replication.Changing
 			}
 		}
+
 		switch {
 		case len(blocked) == 0:
 			return needsHandover, nil
@@ -267,6 +273,7 @@ func removalObstacle(function string, h admin.StateHome, id perigee.NodeID) stri
 		}
 		return ""
 	}
+
 	var member, voter bool
 	var voters, remaining int
 	var missing []perigee.NodeID
@@ -283,6 +290,7 @@ func removalObstacle(function string, h admin.StateHome, id perigee.NodeID) stri
 			missing = append(missing, c.Node)
 		}
 	}
+
 	switch {
 	case !member || remaining > voters/2 || (!voter && r.Primary != ""):
 		return ""

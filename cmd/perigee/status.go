@@ -44,10 +44,12 @@ func newStatus(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			if !isDrill(s.Problems) { // its hosts must keep pointing at production
 				s.Health = withProblems(s.Health, checkDNSRecords(cmd.Context(), p, s.Domain))
 			}
 			t.completeAdvice(s.Problems)
+
 			if !t.jsonOutput {
 				printHealth(cmd.OutOrStdout(), s.Health, verbose)
 			}
@@ -60,6 +62,7 @@ func newStatus(t *clusterTarget) *cobra.Command {
 			return nil
 		},
 	}
+
 	c.Flags().BoolVar(&check, "check", false, "exit with status 1 unless the verdict is healthy")
 	c.Flags().BoolVarP(&verbose, "verbose", "v", false, "also print the remedies of hints, with their costs")
 	return c

@@ -50,6 +50,7 @@ func newTail(t *clusterTarget) *cobra.Command {
 			if cmd.Flags().Changed("id") {
 				return lookUpRequest(cmd, t, q.Function, id)
 			}
+
 			q.Follow = !noFollow
 			if noFollow && !cmd.Flags().Changed("last") {
 				q.Last = defaultLastRequests
@@ -57,6 +58,7 @@ func newTail(t *clusterTarget) *cobra.Command {
 			return tailRequests(cmd, t, q)
 		},
 	}
+
 	f := c.Flags()
 	f.StringSliceVar(&q.Status, "status", nil, "comma-separated `STATUSES`: codes like 404, classes like 5xx, refused, exception, or error for 5xx, refused, exception, broken off and abandoned together")
 	f.StringSliceVar(&q.Method, "method", nil, "comma-separated HTTP `METHODS`")
@@ -155,6 +157,7 @@ func lookUpRequest(cmd *cobra.Command, t *clusterTarget, function, id string) er
 	if err != nil {
 		return usageErrorf("--id: %v", err)
 	}
+
 	ctx := cmd.Context()
 	p, err := clientForRequests(cmd, t, function)
 	if err != nil {
@@ -166,6 +169,7 @@ func lookUpRequest(cmd *cobra.Command, t *clusterTarget, function, id string) er
 			found, err = p.LookupRequest(ctx, id)
 		}
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -179,6 +183,7 @@ func lookUpRequest(cmd *cobra.Command, t *clusterTarget, function, id string) er
 	case function != "" && found.Request.Function != function:
 		return fmt.Errorf("request %s did not go to %s: run `perigee tail --id %[1]s` without the function", id, function)
 	}
+
 	report := requestReport{Request: found.Request, Events: found.Events}
 	if report.Node != "" && !report.CacheHit {
 		q := admin.LogsQuery{Node: report.Node, Since: report.Time.Add(-time.Minute)} // the clocks of the two nodes may differ
@@ -197,6 +202,7 @@ func lookUpRequest(cmd *cobra.Command, t *clusterTarget, function, id string) er
 			fmt.Fprintf(cmd.ErrOrStderr(), "%s: logs unavailable: %v\n", report.Node, err)
 		}
 	}
+
 	if t.jsonOutput {
 		return printJSON(cmd.OutOrStdout(), report)
 	}

@@ -40,6 +40,7 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			spec.Region, spec.Kind, spec.TTL = perigee.Region(region), record.TokenKind(role), ttl
+
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
@@ -49,10 +50,12 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
+
 			token, err := p.CreateToken(cmd.Context(), spec)
 			if err != nil {
 				return err
 			}
+
 			use := "perigee login TOKEN"
 			if spec.Kind == record.TokenNode {
 				use = "perigee node run --join TOKEN"
@@ -65,6 +68,7 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 			return nil
 		},
 	}
+
 	f := c.Flags()
 	f.Var((*regionFlag)(&region), "region", "`REGION` of the node that will join")
 	f.StringVar(&role, "role", "node", "`ROLE` to grant: node, deploy or operator")

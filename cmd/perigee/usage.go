@@ -33,6 +33,7 @@ func newUsage(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			function := ""
 			if len(args) > 0 {
 				function = args[0]
@@ -40,6 +41,7 @@ func newUsage(t *clusterTarget) *cobra.Command {
 			if month != "" || hours != 0 {
 				return printPeriodUsage(t, cmd, p, function, month, hours)
 			}
+
 			u, err := p.Usage(cmd.Context(), function)
 			if err != nil {
 				return err
@@ -50,6 +52,7 @@ func newUsage(t *clusterTarget) *cobra.Command {
 			return printUsage(cmd.OutOrStdout(), &u)
 		},
 	}
+
 	c.Flags().StringVar(&month, "month", "", "show this `MONTH` (UTC), like 2026-12")
 	c.Flags().IntVar(&hours, "hours", 0, "show each of the last `N` hours, up to 744")
 	return c
