@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/perigee-edge/perigee/internal/sys/filelock"
 )
 
 // dirLock is a file lock held by every Runtime that uses a directory. The OS releases it when a process dies.
@@ -22,7 +22,7 @@ func lockDir(dir string) (l dirLock, exclusive bool, err error) {
 	if l.f, err = os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return l, false, fmt.Errorf("lock the code cache: %w", err)
 	}
-	if unix.Flock(int(l.f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+	if filelock.TryLock(l.f) == nil {
 		return l, true, nil
 	}
 	if err := l.lockShared(); err != nil {
@@ -33,7 +33,7 @@ func lockDir(dir string) (l dirLock, exclusive bool, err error) {
 
 // lockShared takes the lock in shared mode, downgrading an exclusive lock.
 func (l dirLock) lockShared() error {
-	if err := unix.Flock(int(l.f.Fd()), unix.LOCK_SH); err != nil {
+	if err := filelock.LockShared(l.f); err != nil {
 		return fmt.Errorf("lock the code cache: %w", err)
 	}
 	return nil
@@ -49,7 +49,7 @@ func acquireCompilationLock(ctx context.Context, dir string) (unlock func(), err
 	}
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+	for filelock.TryLock(f) != nil {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

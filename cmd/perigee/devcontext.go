@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"github.com/perigee-edge/perigee/internal/cli/dev"
+	"github.com/perigee-edge/perigee/internal/sys/filelock"
 	"github.com/perigee-edge/perigee/node/join"
 )
 
@@ -43,10 +43,10 @@ func claimDevContext() (*devContext, error) {
 		}
 
 		// If the file system has no locks, any existing context may belong to a running session.
-		err := syscall.Flock(int(c.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		err := filelock.TryLock(c.lock)
 		isAbandoned := err == nil && exists(filepath.Join(c.dir, dev.CAFile))
 		_, errContext := os.Stat(c.dir)
-		isUnused := errContext != nil && !errors.Is(err, syscall.EWOULDBLOCK)
+		isUnused := errContext != nil && !errors.Is(err, filelock.ErrHeld)
 		if isAbandoned || isUnused {
 			return c, nil
 		}

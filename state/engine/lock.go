@@ -3,9 +3,9 @@ package engine
 import (
 	"errors"
 	"os"
-	"syscall"
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/sys/filelock"
 )
 
 // ErrLocked is returned if another process is using the directory.
@@ -13,16 +13,9 @@ var ErrLocked = group.ErrLocked
 
 // lockFile takes an exclusive lock on a file. Two servers that share a directory would lose writes.
 func lockFile(path string) (*os.File, error) {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, err
+	f, err := filelock.Open(path)
+	if errors.Is(err, filelock.ErrHeld) {
+		return nil, ErrLocked
 	}
-	err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-	if errors.Is(err, syscall.EWOULDBLOCK) {
-		err = ErrLocked
-	}
-	if err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
+	return f, err
 }

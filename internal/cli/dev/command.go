@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/filelock"
 )
 
 // runCommand deploys the projects without watching them, and returns the result of Command.
@@ -41,7 +41,7 @@ func lockProject(ctx context.Context, dir string) (unlock func()) {
 	if err != nil {
 		return func() {} // the build reports it
 	}
-	for errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK) {
+	for errors.Is(filelock.TryLock(f), filelock.ErrHeld) {
 		if !backoff.Sleep(ctx, 20*time.Millisecond) {
 			break
 		}

@@ -4,7 +4,8 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"syscall"
+
+	"github.com/perigee-edge/perigee/internal/sys/filelock"
 )
 
 // dataLocks lets only one session save a function's stores, because each save replaces whole files. A session that came second
@@ -27,7 +28,7 @@ func (l *dataLocks) claim(dir string) {
 	if err != nil {
 		return
 	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+	if err := filelock.TryLock(f); errors.Is(err, filelock.ErrHeld) {
 		f.Close()
 		l.foreign = append(l.foreign, dir)
 		return

@@ -7,9 +7,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
+	"github.com/perigee-edge/perigee/internal/sys/filelock"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
@@ -46,7 +46,7 @@ func install(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil { // the tests of two packages may run at once
+	if err := filelock.Lock(lock); err != nil { // the tests of two packages may run at once
 		t.Fatal(err)
 	}
 	wanted, err := lock.Stat()
