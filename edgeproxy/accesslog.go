@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // accessLogQueueSize is the number of lines that can wait to be written. Further lines are dropped and counted,
@@ -116,8 +117,8 @@ func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 
 	// A node outside the host's residency must not record who asked for what.
 	if v.excludingResidencyRule == "" {
-		line.Client, line.Path = v.meta.clientIP, truncateBytes(r.URL.EscapedPath(), maxLoggedValueBytes)
-		line.Agent, line.Referer = truncateBytes(r.Header.Get("User-Agent"), maxLoggedValueBytes), withoutQuery(r.Header.Get("Referer"))
+		line.Client, line.Path = v.meta.clientIP, truncate.Bytes(r.URL.EscapedPath(), maxLoggedValueBytes)
+		line.Agent, line.Referer = truncate.Bytes(r.Header.Get("User-Agent"), maxLoggedValueBytes), withoutQuery(r.Header.Get("Referer"))
 	}
 
 	if by, passed := conn.SessionOf(r.Context()).PassedFrom(); passed {
@@ -136,7 +137,7 @@ func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 		line.Function = v.fn.Name
 	}
 	if v.err != nil {
-		line.Error = truncateBytes(v.err.Error(), maxLoggedValueBytes)
+		line.Error = truncate.Bytes(v.err.Error(), maxLoggedValueBytes)
 	}
 
 	b, err := json.Marshal(&line)
@@ -155,8 +156,6 @@ func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 // maxLoggedValueBytes is the maximum length of a client-supplied value in the log, in bytes.
 const maxLoggedValueBytes = 1024
 
-func truncateBytes(s string, maxLen int) string { return s[:min(len(s), maxLen)] }
-
 func millis(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
 // withoutQuery removes the parts of a URL that may contain secrets: user info, query and fragment.
@@ -169,5 +168,5 @@ func withoutQuery(s string) string {
 		return ""
 	}
 	u.User, u.RawQuery, u.Fragment = nil, "", ""
-	return truncateBytes(u.String(), maxLoggedValueBytes)
+	return truncate.Bytes(u.String(), maxLoggedValueBytes)
 }

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // This file preserves the cause of a response that breaks off, so that neither the client's departure nor the connection
@@ -53,7 +55,7 @@ func (a *hopResponseWriter) setFaultTrailer(err error) {
 	h[http.TrailerPrefix+headerHopFault] = []string{string(guest.Kind)}
 	h[http.TrailerPrefix+headerHopDetail] = []string{strings.TrimSpace(sanitizeHeaderValue(guest.Detail))}
 	h[http.TrailerPrefix+headerHopLimit] = []string{guest.Limit}
-	h[http.TrailerPrefix+headerHopException] = []string{url.PathEscape(truncateBytes(a.result.Exception, maxFaultDetailBytes))}
+	h[http.TrailerPrefix+headerHopException] = []string{url.PathEscape(truncate.Bytes(a.result.Exception, maxFaultDetailBytes))}
 }
 
 func hasFaultTrailer(h http.Header) bool { return len(h[http.TrailerPrefix+headerHopFault]) > 0 }
@@ -62,7 +64,7 @@ func hasFaultTrailer(h http.Header) bool { return len(h[http.TrailerPrefix+heade
 func (v *requestState) readFault(h http.Header) error {
 	if text := h[headerHopException]; len(text) > 0 {
 		decoded, _ := url.PathUnescape(text[0]) // empty if invalid
-		v.exception = strings.Clone(truncateBytes(decoded, maxFaultDetailBytes))
+		v.exception = strings.Clone(truncate.Bytes(decoded, maxFaultDetailBytes))
 	}
 	fault := h[headerHopFault]
 	if len(fault) == 0 {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -204,7 +205,7 @@ func (v *requestState) outcomeOf(err error) (_ replicastats.Outcome, cause strin
 	case err == nil:
 		return replicastats.Succeeded, ""
 	case failed && isFault && guest.Kind != FaultBudget:
-		return replicastats.Failed, "fault " + truncateBytes(string(guest.Kind), 40)
+		return replicastats.Failed, "fault " + truncate.Bytes(string(guest.Kind), 40)
 	case failed && exceededLimit(err, nil) == LimitTimeout && !v.response.headerWritten():
 		return replicastats.Failed, "fault " + string(FaultDeadline)
 	}

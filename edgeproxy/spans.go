@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // Spans receives finished spans. Record must not block.
@@ -117,7 +118,7 @@ func (v *requestState) recordSpan(elapsed time.Duration) {
 
 	// A node outside the host's residency must not record what was asked for.
 	if v.excludingResidencyRule == "" {
-		s.Attributes = append(s.Attributes, slog.String("url.path", truncateBytes(v.clientRequest.URL.EscapedPath(), maxLoggedValueBytes)))
+		s.Attributes = append(s.Attributes, slog.String("url.path", truncate.Bytes(v.clientRequest.URL.EscapedPath(), maxLoggedValueBytes)))
 		s.Attributes = appendTotals(s.Attributes, v.breakdown(elapsed).parts(elapsed))
 	}
 	if v.fn != nil {

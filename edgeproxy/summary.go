@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // RequestSummary describes a finished request to Config.Observe. Like the access log, it has no query string, and no
@@ -92,7 +93,7 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 	// These strings share memory with the whole request line, which an observer would otherwise keep alive.
 	if len(r.Method)+len(r.Host)+len(r.RequestURI)+len(s.Path) > maxSummaryTextBytes {
 		for _, text := range [...]*string{&s.Method, &s.Host, &s.Path} {
-			*text = strings.Clone(truncateBytes(*text, maxSummaryTextBytes))
+			*text = strings.Clone(truncate.Bytes(*text, maxSummaryTextBytes))
 		}
 	}
 

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // LimitError reports that an outbound concurrency limit or the response size limit was exceeded.
@@ -298,7 +299,7 @@ func closeBody(r *http.Request) {
 	}
 }
 
-func truncateForMessage(s string) string { return s[:min(len(s), 80)] }
+func truncateForMessage(s string) string { return truncate.Bytes(s, 80) }
 
 // limitedResponseBody is a metered, size-limited response body that releases the request's slot when it is finished.
 type limitedResponseBody struct {

@@ -1,8 +1,6 @@
 package mailbox
 
 import (
-	"strings"
-
 	"github.com/perigee-edge/perigee/internal/host/socket"
 )
 
@@ -247,9 +245,4 @@ func (s *stream) releaseChannelLocked() {
 		m.outgoing--
 	}
 	m.channels--
-}
-
-// shorten cuts a text at a character boundary.
-func shorten(text string, bytes int) string {
-	return strings.ToValidUTF8(text[:min(len(text), bytes)], "")
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // A guest that returns an object's WebSocket to its own caller is not needed for the messages. The host joins the two
@@ -108,7 +109,7 @@ func (j *joint) Deliver(f Frame) {
 			j.conn.Next()
 		}
 	case FrameClose:
-		j.conn.Close(f.Code, shorten(string(f.Data), maxReasonBytes))
+		j.conn.Close(f.Code, truncate.UTF8(string(f.Data), maxReasonBytes))
 	default:
 		j.conn.Close(socket.CloseInternalError, "")
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // The mailbox of a Durable Object outlives its instances. It keeps the calls that none has taken, and the sockets that can
@@ -246,7 +247,7 @@ const maxErrorBytes = 4 << 10
 
 // abortOp implements object.abort(reason, requested). It ends the instance, and does not return.
 func (m *Mailbox) abortOp(c *hostcall.Call) (any, error) {
-	m.guest.End(&Reset{Code: socket.CloseInternalError, Reason: shorten(c.String(0), maxErrorBytes), Requested: c.Bool(1)})
+	m.guest.End(&Reset{Code: socket.CloseInternalError, Reason: truncate.UTF8(c.String(0), maxErrorBytes), Requested: c.Bool(1)})
 	c.Charge(1)
 	return nil, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // Ops returns the host operations, for the mailbox that from finds in the context of a call. from returns nil while the
@@ -242,7 +243,7 @@ func (s *stream) closeOp(c *hostcall.Call) (socket.SendResult, error) {
 	const maxReasonBytes = 300
 	code, reason := c.Int(1), c.String(2)
 	if s.channel != nil {
-		s.sendFrame(CloseFrame(code, shorten(reason, maxErrorBytes)))
+		s.sendFrame(CloseFrame(code, truncate.UTF8(reason, maxErrorBytes)))
 		return socket.Closed, nil
 	}
 	if s.conn != nil {

@@ -3,6 +3,8 @@ package strict
 import (
 	"fmt"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // Problem is a validation error, with its position in a file if known.
@@ -25,9 +27,9 @@ func (p Problem) Error() string {
 		b.WriteString(": ")
 	}
 	if p.Key != "" {
-		b.WriteString(truncate(p.Key, maxQuotedKeyBytes) + ": ")
+		b.WriteString(truncate.WithEllipsis(p.Key, maxQuotedKeyBytes) + ": ")
 	}
-	b.WriteString(truncate(p.Text, maxMessageBytes))
+	b.WriteString(truncate.WithEllipsis(p.Text, maxMessageBytes))
 	return b.String()
 }
 
@@ -36,13 +38,6 @@ const (
 	maxQuotedKeyBytes = 120
 	maxMessageBytes   = 600
 )
-
-func truncate(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	return strings.ToValidUTF8(s[:n], "") + "…"
-}
 
 // Problems is an error that holds one or more problems in file order.
 type Problems []Problem

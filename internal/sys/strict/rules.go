@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // Rule says what to do about a key in the configuration of another tool. It is Accepted, Ignored, Rejected, a Table or
@@ -98,7 +100,7 @@ func (c *keyChecker) check(path string, value any, rule Rule) {
 		table, _ := value.(map[string]any)
 		for _, key := range slices.Sorted(maps.Keys(table)) {
 			child, _ := rule.Lookup(key)
-			c.check(strings.TrimPrefix(path+"."+truncate(key, maxQuotedKeyBytes), "."), table[key], child)
+			c.check(strings.TrimPrefix(path+"."+truncate.WithEllipsis(key, maxQuotedKeyBytes), "."), table[key], child)
 		}
 	}
 }
@@ -107,7 +109,7 @@ func (c *keyChecker) check(path string, value any, rule Rule) {
 func (c *keyChecker) checkItems(path string, value any, rule Rule) bool {
 	items, isList := value.([]any)
 	for i, item := range items {
-		c.check(fmt.Sprintf("%s[%d]", truncate(path, maxMessageBytes), i), item, rule)
+		c.check(fmt.Sprintf("%s[%d]", truncate.WithEllipsis(path, maxMessageBytes), i), item, rule)
 	}
 	return isList
 }
