@@ -9,6 +9,25 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
+func (s *Snapshot) clockProblems() []admin.Problem {
+	severity := admin.SeverityWarning
+	if s.Clocks.Off.Abs() > gossip.MaxClockOff { // the node rejects changes
+		severity = admin.SeverityCritical
+	}
+	return s.ownProblems(admin.ProblemClock, severity, "perigee node ls", clockWarnings(s.Clocks, s.Now))
+}
+
+// clockProblemsForPeers reports this node's clock skew in words that make sense when another node shows them.
+func (s *Snapshot) clockProblemsForPeers() []admin.Problem {
+	off := s.Clocks.Off.Abs()
+	if off <= gossip.MaxClockOff {
+		return nil
+	}
+	return s.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
+		fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", s.Self.ID, off.Round(100*time.Millisecond)),
+	})
+}
+
 // clockWarnings returns warnings about clock skew and about records with timestamps in the future.
 func clockWarnings(c gossip.Clocks, now time.Time) (out []string) {
 	if c.Off.Abs() > gossip.MaxClockOff {

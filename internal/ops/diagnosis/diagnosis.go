@@ -1,14 +1,11 @@
 // Package diagnosis finds the problems that `perigee status` reports, with their causes and next steps. It is a pure
 // function of a Snapshot: it does no I/O and reads no clock. Package monitor gathers the facts.
 //
-// To report a new problem, describe it in package problemkind, write a rule and call it from Snapshot.Problems. If only
-// one node can see the problem, also add its facts to Local, and call the rule from Snapshot.LocalProblems.
+// To report a new problem, describe it in package problemkind, write a rule and list it in Snapshot.rules. If only
+// one node can see the problem, also add its facts to Local.
 package diagnosis
 
 import (
-	"cmp"
-	"fmt"
-	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -129,48 +126,6 @@ type Local struct {
 	ContainerFiles    []worker.ContainerFiles
 	SandboxError      error // why the sandbox service does not respond
 	WorkerdError      error // why the node cannot use the workerd on its machine
-}
-
-// Problems returns all problems, and the messages that also belong in Status.Worries.
-func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
-	warnings := s.warnings()
-	return slices.Concat(
-		s.drillNotice(),
-		RegionProblems(s.View, s.Members),
-		warnings,
-		stoppedNodeProblems(s.View, s.Members),
-		s.processProblems(cmp.Or(s.NotReady, s.TakingOver)),
-		s.deployProblems(),
-		s.scheduleProblems(),
-		ingressProblems(s.View),
-		s.ownDNSProblems(),
-		s.ejectionProblems(),
-		s.issuerProblems(),
-		s.presentedCertificateProblems(),
-		fewStateNodesProblems(s.View),
-		refusedCallProblems(s.View),
-		s.detourProblems(),
-		s.linkProblems(),
-		s.State.placementHints(),
-		s.State.jurisdictionHints(),
-		RegionLossHints(s.View, s.View.Desired.ByName()...),
-		s.State.DistantReplicaHints(s.View.Desired.ByName()...),
-		s.distantGatewayHints(),
-	), messages(warnings)
-}
-
-// LocalProblems returns the problems that only this node can see, for the status of another node. It uses neither
-// Functions nor State.
-func (s *Snapshot) LocalProblems() []admin.Problem {
-	problems := slices.Concat(s.processProblems(s.NotReady), s.localWarnings(), s.ownDNSProblems(), s.ejectionProblems(), s.issuerProblems(), s.detourProblems(), s.linkProblems(), s.expiryProblems(), s.distantGatewayHints())
-	problems = append(problems, s.presentedCertificateProblems()...)
-	problems = append(problems, s.scheduleProblems()...)
-	if off := s.Clocks.Off.Abs(); off > gossip.MaxClockOff {
-		problems = append(problems, s.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
-			fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", s.Self.ID, off.Round(100*time.Millisecond)),
-		})...)
-	}
-	return problems
 }
 
 // processProblems reports that this node is not ready, or has a problem with its disk.

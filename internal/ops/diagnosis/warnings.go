@@ -13,25 +13,22 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// warnings returns the problems whose messages also appear in Status.Worries. Each message names its subject and the
-// next step. The file problems.go finds the other problems.
-func (s *Snapshot) warnings() []admin.Problem {
-	clocks, clockSeverity := s.Clocks, admin.SeverityWarning
-	if clocks.Off.Abs() > gossip.MaxClockOff { // the node rejects changes
-		clockSeverity = admin.SeverityCritical
-	}
+// clusterWarnings returns the warnings about the cluster's operators, members, functions and state.
+func (s *Snapshot) clusterWarnings() []admin.Problem {
 	return slices.Concat(
 		clusterProblems(admin.ProblemNoOperator, admin.SeverityCritical, "perigee key ls", noOperatorKeyWarning(s.Operators)),
 		s.memberWarnings(),
 		s.outageWarnings(),
 		s.State.warnings(s.Now),
-		s.ownProblems(admin.ProblemClock, clockSeverity, "perigee node ls", clockWarnings(clocks, s.Now)),
-		s.expiryProblems(),
+	)
+}
+
+// connectionWarnings returns the warnings about certificates, and about this node's connections to its peers.
+func (s *Snapshot) connectionWarnings() []admin.Problem {
+	return slices.Concat(
 		s.ownProblems(admin.ProblemNodeIsolated, admin.SeverityCritical, "perigee node ls", s.IsolationWarnings),
 		clusterProblems(admin.ProblemCertificate, admin.SeverityWarning, "perigee cert ls", slices.Concat(s.CertificateWarnings, s.caExpiryWarnings())),
 		s.ownProblems(admin.ProblemTransport, admin.SeverityWarning, "perigee node ls", s.tcpFallbackWarning()),
-		s.localWarnings(),
-		outdatedEngineWarnings(s.View),
 	)
 }
 

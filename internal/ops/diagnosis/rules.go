@@ -1,0 +1,86 @@
+package diagnosis
+
+import (
+	"cmp"
+
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// problemRule finds problems, and says where they are shown.
+type problemRule struct {
+	shownIn outputs
+	find    func() []admin.Problem
+}
+
+type outputs uint8
+
+const (
+	// ownStatus is the status that this node reports.
+	ownStatus outputs = 1 << iota
+	// ownWorries repeats a message of ownStatus in Status.Worries. The message must name its subject and the next step.
+	ownWorries
+	// peerStatus is the status of the other nodes, for a problem that only this node can see. The rule must use neither
+	// Snapshot.Functions nor Snapshot.State.
+	peerStatus
+)
+
+// rules lists all rules. Problems of equal severity are shown in this order.
+func (s *Snapshot) rules() []problemRule {
+	return []problemRule{
+		{ownStatus, s.drillNotice},
+		{ownStatus, func() []admin.Problem { return RegionProblems(s.View, s.Members) }},
+		{peerStatus, func() []admin.Problem { return s.processProblems(s.NotReady) }},
+		{ownStatus | ownWorries, s.clusterWarnings},
+		{ownStatus | ownWorries, s.clockProblems},
+		{ownStatus | peerStatus | ownWorries, s.expiryProblems},
+		{ownStatus | ownWorries, s.connectionWarnings},
+		{ownStatus | peerStatus | ownWorries, s.localWarnings},
+		{ownStatus | ownWorries, func() []admin.Problem { return outdatedEngineWarnings(s.View) }},
+		{ownStatus, func() []admin.Problem { return stoppedNodeProblems(s.View, s.Members) }},
+		{ownStatus, func() []admin.Problem { return s.processProblems(cmp.Or(s.NotReady, s.TakingOver)) }},
+		{ownStatus, s.deployProblems},
+		{ownStatus | peerStatus, s.scheduleProblems},
+		{ownStatus, func() []admin.Problem { return ingressProblems(s.View) }},
+		{ownStatus | peerStatus, s.ownDNSProblems},
+		{ownStatus | peerStatus, s.ejectionProblems},
+		{ownStatus | peerStatus, s.issuerProblems},
+		{ownStatus | peerStatus, s.presentedCertificateProblems},
+		{ownStatus, func() []admin.Problem { return fewStateNodesProblems(s.View) }},
+		{ownStatus, func() []admin.Problem { return refusedCallProblems(s.View) }},
+		{ownStatus | peerStatus, s.detourProblems},
+		{ownStatus | peerStatus, s.linkProblems},
+		{ownStatus, func() []admin.Problem { return s.State.placementHints() }},
+		{ownStatus, func() []admin.Problem { return s.State.jurisdictionHints() }},
+		{ownStatus, func() []admin.Problem { return RegionLossHints(s.View, s.View.Desired.ByName()...) }},
+		{ownStatus, func() []admin.Problem { return s.State.DistantReplicaHints(s.View.Desired.ByName()...) }},
+		{ownStatus | peerStatus, s.distantGatewayHints},
+		{peerStatus, s.clockProblemsForPeers},
+	}
+}
+
+// Problems returns all problems, and the messages that also belong in Status.Worries.
+func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
+	var warnings []admin.Problem
+	for _, rule := range s.rules() {
+		if rule.shownIn&ownStatus == 0 {
+			continue
+		}
+
+		found := rule.find()
+		problems = append(problems, found...)
+		if rule.shownIn&ownWorries != 0 {
+			warnings = append(warnings, found...)
+		}
+	}
+	return problems, messages(warnings)
+}
+
+// LocalProblems returns the problems that only this node can see, for the status of another node.
+func (s *Snapshot) LocalProblems() (problems []admin.Problem) {
+	for _, rule := range s.rules() {
+		if rule.shownIn&peerStatus != 0 {
+			problems = append(problems, rule.find()...)
+		}
+	}
+	return problems
+}
