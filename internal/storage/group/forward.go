@@ -30,7 +30,56 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		return nil, err
 	}
 
-	v, key, r := s.cfg.View(), c.Key(), c.Request
+	key, r := c.Key(), c.Request
+	ctx, cancel := context.WithCancelCause(r.Context())
+	stopWatching := s.cancelAtElectionOrTimeout(cancel, node, c, hasAlternative)
+
+	out := forwardedRequest(ctx, c.Kind.PeerPath+"/"+key.String()+"/"+c.Name, c)
+	if c.Repeatable {
+		out = out.WithContext(idempotent.WithRetry(ctx))
+	}
+
+	// If the body is withdrawn before it is read, the call has had no effect and may be sent again.
+	var body *withdrawableBody
+	if c.RepeatIfRefused && !c.Repeatable && out.ContentLength > 0 {
+		body = &withdrawableBody{ReadCloser: out.Body}
+		out.Body = body
+	}
+
+	c.started = true // from here on, the call may have had an effect
+	resp, err := s.cfg.Control(node).RoundTrip(out)
+	stopWatching()
+
+	if cause := context.Cause(ctx); cause != nil || err != nil {
+		if err == nil { // the body of a canceled request cannot be read
+			resp.Body.Close()
+		}
+		err = cmp.Or(cause, err)
+		cancel(nil)
+		if r.Context().Err() != nil {
+			return nil, context.Cause(r.Context())
+		}
+
+		// unreachable can shorten the time for retries. unanswered says that the outcome is unknown, so that only a
+		// Repeatable call is sent again.
+		return nil, &retryError{
+			text:        fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", key, node, s.cfg.Self.ID, err),
+			unreachable: !errors.Is(err, errNewElection),
+			unanswered:  body == nil || !body.withdraw(),
+		}
+	}
+
+	if c.EndsAtFailover && (resp.ContentLength < 0 || resp.ContentLength > onePacketBytes) {
+		s.cancelAtFailover(ctx, cancel, key, node)
+	}
+	resp.Request, resp.Body = r, &cancelingBody{resp.Body, ctx, cancel}
+	return checkRedirect(resp)
+}
+
+// cancelAtElectionOrTimeout watches a call that is forwarded to a node. It does not call cancel once stop has returned. It
+// ignores elections for the state of an earlier release (election is 0), which cannot tell a repeated write from a new one.
+func (s *Service) cancelAtElectionOrTimeout(cancel context.CancelCauseFunc, node perigee.NodeID, c *Call, hasAlternative bool) (stop func()) {
+	v, key := s.cfg.View(), c.Key()
 	timeout, primary, election := forwardTimeout, s.primaryOf(v, key), s.latestElection(v, key)
 
 	// The full timeout is not worth waiting for if the node is gone, or if another replica may answer the call.
@@ -39,9 +88,6 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		timeout = primaryDownWait
 	}
 
-	// If the response is slow, a watcher cancels the request after an election or the timeout. It ignores elections
-	// for the state of an earlier release (election is 0), which cannot tell a repeated write from a new one.
-	ctx, cancel := context.WithCancelCause(r.Context())
 	answered := make(chan struct{})
 	var decided sync.Once // either the response or the cancellation comes first
 	watch := time.AfterFunc(maxRetryPause, func() {
@@ -75,45 +121,10 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		decided.Do(func() { cancel(errors.New("the node did not respond in time")) })
 	})
 
-	out := forwardedRequest(ctx, c.Kind.PeerPath+"/"+key.String()+"/"+c.Name, c)
-	if c.Repeatable {
-		out = out.WithContext(idempotent.WithRetry(ctx))
+	return func() {
+		decided.Do(func() { close(answered) })
+		watch.Stop()
 	}
-	var body *withdrawableBody
-	if c.RepeatIfRefused && !c.Repeatable && out.ContentLength > 0 {
-		body = &withdrawableBody{ReadCloser: out.Body}
-		out.Body = body
-	}
-
-	c.started = true // from here on, the call may have had an effect
-	resp, err := s.cfg.Control(node).RoundTrip(out)
-	decided.Do(func() { close(answered) })
-	watch.Stop()
-
-	if cause := context.Cause(ctx); cause != nil || err != nil {
-		if err == nil { // the body of a canceled request cannot be read
-			resp.Body.Close()
-		}
-		err = cmp.Or(cause, err)
-		cancel(nil)
-		if r.Context().Err() != nil {
-			return nil, context.Cause(r.Context())
-		}
-
-		// unreachable can shorten the time for retries. unanswered says that the outcome is unknown, so that only a
-		// Repeatable call is sent again.
-		return nil, &retryError{
-			text:        fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", key, node, s.cfg.Self.ID, err),
-			unreachable: !errors.Is(err, errNewElection),
-			unanswered:  body == nil || !body.withdraw(),
-		}
-	}
-
-	if c.EndsAtFailover && (resp.ContentLength < 0 || resp.ContentLength > onePacketBytes) {
-		s.cancelAtFailover(ctx, cancel, key, node)
-	}
-	resp.Request, resp.Body = r, &cancelingBody{resp.Body, ctx, cancel}
-	return checkRedirect(resp)
 }
 
 // forwardedRequest returns a call in the form for another process, with the original URL in the query.
