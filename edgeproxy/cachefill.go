@@ -500,9 +500,9 @@ func (f *cacheFill) addClient() {
 	f.clientCount++
 }
 
-// removeClient records that a client stopped waiting for the response. When the last one leaves, the fill is canceled,
-// unless the response is being cached, in which case it has abandonedCacheFillTimeout to finish.
-func (f *cacheFill) removeClient() {
+// leaveAndCancelIfUnneeded records that a client stopped waiting for the response. When the last one leaves, the fill is
+// canceled, unless the response is being cached, in which case it has abandonedCacheFillTimeout to finish.
+func (f *cacheFill) leaveAndCancelIfUnneeded() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.clientCount--

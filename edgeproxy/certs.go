@@ -272,9 +272,9 @@ func (c *certManager) loadOrIssue(ctx context.Context, name string) error {
 	return err
 }
 
-// enforceResidency deletes the keys of hosts whose TLS this node may no longer terminate, within seconds of a policy
+// deleteExcludedKeysLoop deletes the keys of hosts whose TLS this node may no longer terminate, within seconds of a policy
 // change. It runs until ctx is canceled.
-func (c *certManager) enforceResidency(ctx context.Context) error {
+func (c *certManager) deleteExcludedKeysLoop(ctx context.Context) error {
 	tick := time.NewTicker(residencyCheckInterval)
 	defer tick.Stop()
 	var seen *perigee.Desired

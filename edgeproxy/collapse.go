@@ -26,7 +26,7 @@ func (v *requestState) copyExecutionInfo(r executionInfo) {
 // waitForCacheFill waits while another client's identical request fetches the response. It returns the resulting cache
 // entry if this request can use it.
 func (v *requestState) waitForCacheFill(ctx context.Context, f *cacheFill, q *cacheLookup) (*cache.Entry, error) {
-	defer f.removeClient()
+	defer f.leaveAndCancelIfUnneeded()
 	timer := time.NewTimer(collapsedRequestWaitTimeout)
 	defer timer.Stop()
 	select {
@@ -51,7 +51,7 @@ func (v *requestState) waitForCacheFill(ctx context.Context, f *cacheFill, q *ca
 
 // serveAsFillLeader streams the function's response to the client whose cache miss triggered the request.
 func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan *cache.Plan) error {
-	defer f.removeClient() // the last client to leave cancels the fill, unless its response is being cached
+	defer f.leaveAndCancelIfUnneeded()
 	gone := func() error { return v.rootCause(ctx, context.Cause(ctx)) }
 
 	for hasHeader := false; !hasHeader; {

@@ -78,7 +78,7 @@ func (e *encoderPool) release(c contentCoding, enc compressor) {
 }
 
 // negotiateCompression chooses a content coding for the response and updates the headers. Only the entry gateway
-// does so; see compressHop for the way between nodes.
+// does so; see compressBetweenNodes for the way between nodes.
 func (a *responseWriter) negotiateCompression(status int, h http.Header) {
 	if a.encoders == nil || status == http.StatusNoContent || status == http.StatusPartialContent {
 		return
@@ -123,9 +123,10 @@ func shouldCompress(h http.Header) bool {
 	return len(kind) == 1 && compressible(kind[0]) && mayTransform(h)
 }
 
-// compressHop has the mesh compress a response on its way to the gateway, which receives the original bytes. It leaves out
-// the same responses as the gateway does, because a function may forbid compression so that lengths reveal no secrets.
-func compressHop(w hopResponder, h http.Header) {
+// compressBetweenNodes has the mesh compress a response on its way to the gateway, which receives the original bytes. It
+// leaves out the same responses as the gateway does, because a function may forbid compression so that lengths reveal no
+// secrets.
+func compressBetweenNodes(w hopResponder, h http.Header) {
 	if link, ok := w.(interface{ Compress() }); ok && shouldCompress(h) {
 		link.Compress()
 	}

@@ -31,7 +31,7 @@ func (v *requestState) beginEarlyUpload() {
 		return
 	}
 
-	account := v.proxy.earlyUploads.Open()
+	account := v.proxy.replayBufferMemory.Open()
 	reserve := account.Take
 	if b.chunked { // most of these are small, so they must leave a part of the budget to the others
 		size, reserve = maxEarlyUploadBytes, account.Grow
@@ -72,8 +72,8 @@ func (b *replayableBody) setFrontReader(v *attemptBodyReader) {
 	}
 }
 
-// releaseReservation ends any loan when the request is over.
-func (b *replayableBody) releaseReservation() {
+// returnBorrowedMemory ends any loan when the request is over.
+func (b *replayableBody) returnBorrowedMemory() {
 	if b == nil {
 		return
 	}

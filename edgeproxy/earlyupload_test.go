@@ -62,7 +62,7 @@ func TestUploadThatWasSentEarlySurvivesRefusalButNeverRunsTwice(t *testing.T) {
 			if rec.Code != status || (status == 200 && !bytes.Equal(rec.Body.Bytes(), upload)) {
 				t.Errorf("length %d, %s: got %d with %d bytes", length, code, rec.Code, rec.Body.Len())
 			}
-			equal(t, "memory afterwards", p.earlyUploads.Used(), 0)
+			equal(t, "memory afterwards", p.replayBufferMemory.Used(), 0)
 		}
 	}
 }
@@ -75,7 +75,7 @@ func TestEarlyUploadsBorrowMemoryOnlyUntilAcceptance(t *testing.T) {
 	p = newProxy(t, nearWithRelease("0.5"), "wdc-1", failing(errors.New("never here")), newHops().on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
 		start, body := readEarly(r, size-1) // the client is slow to send the last byte
 		acceptHop(r)
-		early, usedAfterAcceptance, r.Body = int64(len(start)), p.earlyUploads.Used(), body
+		early, usedAfterAcceptance, r.Body = int64(len(start)), p.replayBufferMemory.Used(), body
 		return answers(string(start))(r)
 	}), withAcceptCallback)
 	upload := func() {
@@ -85,7 +85,7 @@ func TestEarlyUploadsBorrowMemoryOnlyUntilAcceptance(t *testing.T) {
 	upload()
 	equal(t, "bytes sent early", early, size-1)
 	equal(t, "memory after the acceptance", usedAfterAcceptance, 0)
-	p.earlyUploads.Open().Take(earlyUploadBudget - size + 1)
+	p.replayBufferMemory.Open().Take(earlyUploadBudget - size + 1)
 	upload()
 	equal(t, "bytes that may be sent early when the budget is used up", early, maxReplayBufferBytes)
 }

@@ -123,7 +123,7 @@ func (v *requestState) cleanUpAndLog() {
 		// Reading on for a moment lets a client that is still uploading get the response instead of a reset.
 		v.stallGuard.setFinalReadDeadline(lingerTimeout)
 	}
-	v.body.releaseReservation() // returns any memory that was borrowed for a larger replay buffer
+	v.body.returnBorrowedMemory()
 	v.response.releaseEncoder()
 	v.stallGuard.extendWriteDeadline() // covers net/http's final flush
 

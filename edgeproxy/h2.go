@@ -23,7 +23,7 @@ func (p *Proxy) limitHTTP2(server *http.Server) {
 	serve := func(c net.Conn, h http.Handler, prefaced bool) {
 		ctx := h.(interface{ BaseContext() context.Context }).BaseContext() // as in http2.ConfigureServer
 		limited := conn.NewBudgetConn(c, p.cfg.StallTimeout, &conn.SessionOf(ctx).Budget, p.metrics.connsClosedForFrameFlood.Inc, prefaced)
-		limited = flow.NewHTTP2Conn(limited, p.uploadWindows.Open(), prefaced)
+		limited = flow.NewHTTP2Conn(limited, p.flowWindowMemory.Open(), prefaced)
 		h2.ServeConn(limited, &http2.ServeConnOpts{Context: ctx, Handler: h, BaseConfig: baseConfig, SawClientPreface: prefaced})
 	}
 

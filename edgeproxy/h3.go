@@ -132,7 +132,7 @@ func (h *http3Server) run(ctx context.Context) error {
 	defer h.socket.Close()
 	defer h.conns.Wait()
 	defer h.transport.Close() // its only error comes from closing the socket
-	l, err := h.transport.Listen(h.p.withSessionTickets(&tls.Config{
+	l, err := h.transport.Listen(h.p.withClusterTicketKeys(&tls.Config{
 		MinVersion:     tls.VersionTLS13,
 		NextProtos:     []string{http3.NextProtoH3},
 		GetCertificate: h.p.certs.getCertificate,
@@ -219,7 +219,7 @@ func (h *http3Server) serveConn(ctx context.Context, conn *quic.Conn) {
 	}
 
 	// allowWindowIncrease charges this account, so that the unread uploads of all connections share one budget.
-	account := h.p.uploadWindows.Open()
+	account := h.p.flowWindowMemory.Open()
 	defer account.Close()
 	h.windowAccounts.Store(conn, account)
 	defer h.windowAccounts.Delete(conn)

@@ -390,8 +390,7 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 	}
 	_, a.hasContentLength = h["Content-Length"]
 	if a.mayCompress && !a.upgraded {
-		// This affects only the link between the nodes. The gateway receives the original bytes.
-		compressHop(a.w, h)
+		compressBetweenNodes(a.w, h)
 	}
 
 	a.w.WriteHeader(status)

@@ -67,8 +67,8 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 		// WatchReplies helps to tell a client that has half-closed its connection from one that is gone.
 		server.Handler, server.ConnState = plainHTTPHandler{p}, conn.WatchReplies
 	} else {
-		// The ticket keys are cluster-wide, so that a client can resume its TLS session on another gateway.
-		server.TLSConfig = p.withSessionTickets(&tls.Config{
+		// A client can resume its TLS session on another gateway.
+		server.TLSConfig = p.withClusterTicketKeys(&tls.Config{
 			MinVersion:     tls.VersionTLS12,
 			GetCertificate: p.certs.getCertificate,
 			NextProtos:     []string{"h2", "http/1.1", acme.Protocol},

@@ -94,9 +94,9 @@ func (v *requestState) findNearerGateway(client netip.Addr, hint bool) (n Nearer
 	return n
 }
 
-// redirectToNearer advertises a nearer gateway and redirects to it if possible. It returns false if the request should
-// be served here.
-func (v *requestState) redirectToNearer(client netip.Addr) bool {
+// advertiseOrRedirectToNearer advertises a nearer gateway and redirects to it if possible. It returns false if the request
+// should be served here.
+func (v *requestState) advertiseOrRedirectToNearer(client netip.Addr) bool {
 	n := v.findNearerGateway(client, v.response.altSvc != "")
 	if n.AltSvc != "" {
 		v.response.altSvc = n.AltSvc

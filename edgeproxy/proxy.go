@@ -21,14 +21,14 @@ import (
 
 // Proxy serves a node's client requests and the requests that other nodes forward to it. It is safe for concurrent use.
 type Proxy struct {
-	cfg             Config
-	log             *slog.Logger
-	metrics         *Metrics
-	peers           *peerStatsTable
-	functionRouting *routingTable
-	buffers         *bufferPool
-	uploadWindows   *flow.Budget
-	earlyUploads    *flow.Budget
+	cfg                Config
+	log                *slog.Logger
+	metrics            *Metrics
+	peers              *peerStatsTable
+	functionRouting    *routingTable
+	buffers            *bufferPool
+	flowWindowMemory   *flow.Budget
+	replayBufferMemory *flow.Budget
 
 	rateLimiter   *ratelimit.Limiter
 	guesses       *guessLimiter
@@ -85,8 +85,8 @@ func New(cfg Config) (*Proxy, error) {
 	countEjected := func() int { return len(p.Ejected()) }
 	p.metrics.countEjected.Store(&countEjected)
 
-	p.uploadWindows = flow.NewBudget(uploadWindowBudget) // for the growth of HTTP/2 and HTTP/3 flow control windows
-	p.earlyUploads = flow.NewBudget(earlyUploadBudget)   // for enlarging the replay buffers of bodies that go to peers
+	p.flowWindowMemory = flow.NewBudget(uploadWindowBudget)
+	p.replayBufferMemory = flow.NewBudget(earlyUploadBudget)
 	if !cfg.DisableCompression {
 		p.encoders = newEncoderPool()
 	}
@@ -196,13 +196,10 @@ func (p *Proxy) Run(ctx context.Context) error {
 		p.certs.start(ctx)
 		group.Go(func() error { return p.certs.deleteExpired(failed) })
 
-		// This loop deletes the keys of hosts whose TLS this node may no longer terminate.
-		group.Go(func() error { return p.certs.enforceResidency(failed) })
+		group.Go(func() error { return p.certs.deleteExcludedKeysLoop(failed) })
 	}
 
-	// This loop blocks no requests. It erases route names from the statistics of functions that were removed, or whose
-	// residency excludes this node.
-	group.Go(func() error { return p.enforceRouteResidency(failed) })
+	group.Go(func() error { return p.forgetExcludedRoutesLoop(failed) })
 
 	defer context.AfterFunc(ctx, p.cancelLifetime)()
 	for _, l := range p.listeners {

@@ -66,9 +66,9 @@ func (s *revisionStats) routeTracker(c *placement.RouteCost) *replicastats.Track
 	return t
 }
 
-// enforceRouteResidency calls forgetExcludedRoutes until ctx is canceled. It does not wait for a change of the View,
+// forgetExcludedRoutesLoop calls forgetExcludedRoutes until ctx is canceled. It does not wait for a change of the View,
 // because requests can bring a name back for a moment after one.
-func (p *Proxy) enforceRouteResidency(ctx context.Context) error {
+func (p *Proxy) forgetExcludedRoutesLoop(ctx context.Context) error {
 	tick := time.NewTicker(routeResidencyInterval)
 	defer tick.Stop()
 	for {

@@ -251,8 +251,7 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 		p.cfg.Gateways.NoteArrival(v.host, client, cmp.Or(v.receipt.Via, p.cfg.Region), v.startedAt)
 	}
 
-	// Even if it does not redirect, redirectToNearer may advertise a nearer gateway in Alt-Svc.
-	if !v.redirectToNearer(client) && v.checkPassword(client) {
+	if !v.advertiseOrRedirectToNearer(client) && v.checkPassword(client) {
 		v.runFunction(w)
 	}
 }

@@ -18,8 +18,8 @@ type sessionTicketConfigCache struct {
 	byKeys map[[32]byte]*tls.Config
 }
 
-// withSessionTickets configures base to use the shared ticket keys. Tickets never allow early data (0-RTT).
-func (p *Proxy) withSessionTickets(base *tls.Config) *tls.Config {
+// withClusterTicketKeys configures base to use the shared ticket keys. Tickets never allow early data (0-RTT).
+func (p *Proxy) withClusterTicketKeys(base *tls.Config) *tls.Config {
 	if p.cfg.TicketKeys == nil {
 		return base
 	}

@@ -162,7 +162,7 @@ func TestRecordTakesEffectOnlyIfAuthorMayWriteItsKind(t *testing.T) {
 	}
 	t.Run("a second genesis", func(t *testing.T) {
 		raw := w.sign("operator", nil, &record.Genesis{Cluster: w.cluster, Operator: pub("operator"), Root: w.root.Cert().Raw})
-		if _, err := w.parser().parse(raw); RuleOf(err) != RuleRight {
+		if _, err := w.parser().parseUnverified(raw); RuleOf(err) != RuleRight {
 			t.Errorf("parse: %v, want rule %s", err, RuleRight)
 		}
 	})
@@ -288,7 +288,7 @@ func TestTokenRedemptionWithWrongSignerOrProofIsRefused(t *testing.T) {
 	}
 	t.Run("chain of another cluster", func(t *testing.T) {
 		raw := w.redeem("tok", "new", onNode("new-1"), func(r *record.Redeem) { r.Chain = foreign.chain(signerClaims("fra-1")) })
-		if _, err := w.parser().parse(raw); RuleOf(err) != RuleShape {
+		if _, err := w.parser().parseUnverified(raw); RuleOf(err) != RuleShape {
 			t.Errorf("parse: %v, want rule %s", err, RuleShape)
 		}
 	})

@@ -21,7 +21,7 @@ func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntr
 	var entries, unknown []*recordEntry
 	seen := map[perigee.Digest]bool{}
 	for _, raw := range raws {
-		e, err := c.parser.parse(raw) // checks only the form, and not the signature
+		e, err := c.parser.parseUnverified(raw)
 		if err != nil {
 			return nil, err
 		}

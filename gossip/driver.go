@@ -116,8 +116,8 @@ func (g *Gossip) scheduleTick(t time.Time) {
 	}
 }
 
-// tickLoop delivers Tick events when the Core requests them.
-func (g *Gossip) tickLoop(ctx context.Context) {
+// coreTimersLoop delivers Tick events when the Core requests them.
+func (g *Gossip) coreTimersLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		g.stateMu.Lock()
 		at := g.nextTick

@@ -64,7 +64,7 @@ func TestBackupRestoreKeepsUserRecordsButNotNodesOrUnusedTokens(t *testing.T) {
 		"redeemed after the backup": {oldRedeem, RuleEpoch},
 		"the genesis before":        {p.epochs[0].Raw, ""},
 	} {
-		if _, err := p.parse(c.raw); RuleOf(err) != c.want {
+		if _, err := p.parseUnverified(c.raw); RuleOf(err) != c.want {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}
 	}

@@ -49,7 +49,7 @@ func (c *crowd) of(entries []*recordEntry) *recordSet {
 }
 
 func (c *crowd) entry(p record.Payload, parents ...perigee.Digest) *recordEntry {
-	e, err := c.parsing.parse(c.sign("operator", parents, p))
+	e, err := c.parsing.parseUnverified(c.sign("operator", parents, p))
 	c.must(err)
 	e.authorKey = pub("operator")
 	c.all = append(c.all, e)

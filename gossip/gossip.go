@@ -105,7 +105,7 @@ type Gossip struct {
 	wakeObserveLoop  chan struct{} // capacity 1; never closed
 	clockOffsetKnown atomic.Bool
 	clusterTime      clustertime.Clock
-	nodeJoined       atomic.Bool // a node joined since the last iteration of observeLoop
+	nodeJoined       atomic.Bool // a node joined since the last iteration of rebuildObservedLoop
 	running          atomic.Bool
 
 	memberlistMu sync.Mutex             // keeps Leave from using a list that was shut down

@@ -22,9 +22,9 @@ const (
 	joinConcurrency = 8               // addresses tried concurrently while this node has no peers
 )
 
-// joinLoop joins the cluster and keeps trying to reach lost members. This heals partitions that last longer than
+// joinAndHealLoop joins the cluster and keeps trying to reach lost members. This heals partitions that last longer than
 // memberlist remembers dead nodes.
-func (g *Gossip) joinLoop(ctx context.Context, list *memberlist.Memberlist) {
+func (g *Gossip) joinAndHealLoop(ctx context.Context, list *memberlist.Memberlist) {
 	delay := joinMinBackoff
 	for ctx.Err() == nil {
 		seeds := g.conf.Seeds()
@@ -40,9 +40,9 @@ func (g *Gossip) joinLoop(ctx context.Context, list *memberlist.Memberlist) {
 	}
 }
 
-// recheckLoop contacts each member that was declared dead, within deathGracePeriod. Its refutation travels in datagrams, and
-// may miss this node.
-func (g *Gossip) recheckLoop(ctx context.Context, list *memberlist.Memberlist) {
+// recheckDeadMembersLoop contacts each member that was declared dead, within deathGracePeriod. Its refutation travels in
+// datagrams, and may miss this node.
+func (g *Gossip) recheckDeadMembersLoop(ctx context.Context, list *memberlist.Memberlist) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {

@@ -157,7 +157,7 @@ func (c *Core) replayIncrementally(entries []*recordEntry) (rest []*recordEntry)
 
 // loadRecord loads one more record from the log. It returns the record if it is unusable.
 func (c *Core) loadRecord(raw []byte) (opaque [][]byte) {
-	e, err := c.parser.parse(raw)
+	e, err := c.parser.parseUnverified(raw)
 	if err != nil || c.Holds(record.ID(raw)) {
 		return [][]byte{raw}
 	}

@@ -247,7 +247,7 @@ func (c *Core) acceptOrDeferRecords(now time.Time, entries []*recordEntry, store
 func (c *Core) parseAll(now time.Time, raws [][]byte) (entries []*recordEntry) {
 	parsed := make([]*recordEntry, len(raws))
 	errs := make([]error, len(raws))
-	parallelFor(len(raws), func(i int) { parsed[i], errs[i] = c.parser.parse(raws[i]) })
+	parallelFor(len(raws), func(i int) { parsed[i], errs[i] = c.parser.parseUnverified(raws[i]) })
 	for i, e := range parsed {
 		if errs[i] != nil {
 			c.countRejection(RuleOf(errs[i]))

@@ -116,8 +116,8 @@ func samePeer(p, q *perigee.Peer) bool {
 		maps.Equal(p.Objects, q.Objects)
 }
 
-// observeLoop rebuilds the Observed part of the View after each change and once a second.
-func (g *Gossip) observeLoop(ctx context.Context) {
+// rebuildObservedLoop rebuilds the Observed part of the View after each change and once a second.
+func (g *Gossip) rebuildObservedLoop(ctx context.Context) {
 	aging := time.NewTicker(maxObservedRefreshInterval)
 	defer aging.Stop()
 	for ctx.Err() == nil {
@@ -152,8 +152,8 @@ func (g *Gossip) nodeCounts() (near, all int) {
 	return near, len(nodes)
 }
 
-// statusLoop signs and publishes this node's status whenever it is due.
-func (g *Gossip) statusLoop(ctx context.Context) {
+// publishStatusLoop signs and publishes this node's status whenever it is due.
+func (g *Gossip) publishStatusLoop(ctx context.Context) {
 	for !g.localStatus.hasLeft() {
 		if d := g.untilStatusDue(time.Now()); d > 0 {
 			timer := time.NewTimer(d)

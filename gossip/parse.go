@@ -66,7 +66,7 @@ func (p *recordParser) currentEpoch() clusterEpoch { return p.epochs[len(p.epoch
 // genesisEntries returns the genesis record of each epoch.
 func (p *recordParser) genesisEntries() (entries []*recordEntry, err error) {
 	for _, ep := range p.epochs {
-		e, err := p.parse(ep.Raw)
+		e, err := p.parseUnverified(ep.Raw)
 		if err != nil {
 			return nil, fmt.Errorf("genesis record: %w", err)
 		}
@@ -76,9 +76,11 @@ func (p *recordParser) genesisEntries() (entries []*recordEntry, err error) {
 	return entries, nil
 }
 
-// parse decodes a record and checks that it is well formed; authState verifies the signature. A panic during validation
-// becomes a rejection, so that a bad record cannot crash every node it reaches.
-func (p *recordParser) parse(raw []byte) (*recordEntry, error) { return p.parseRecord(raw, false) }
+// parseUnverified decodes a record and checks that it is well formed; authState verifies the signature. A panic during
+// validation becomes a rejection, so that a bad record cannot crash every node it reaches.
+func (p *recordParser) parseUnverified(raw []byte) (*recordEntry, error) {
+	return p.parseRecord(raw, false)
+}
 
 // parseRecord is like parse, but uses the fast decoder if the record comes from this node's authenticated snapshot
 // (sealed).

@@ -44,11 +44,11 @@ func TestNodeWithHighestNumberedHomeRecordIsStoragePrimary(t *testing.T) {
 		} else {
 			bad.Chain = w.chain(perigee.NodeClaims{ID: "fra-1", Region: "fra"})
 		}
-		if _, err := w.parser().parse(w.sign("fra-1", nil, bad)); err == nil {
+		if _, err := w.parser().parseUnverified(w.sign("fra-1", nil, bad)); err == nil {
 			t.Errorf("%+v was taken", bad)
 		}
 	}
-	if _, err := w.parser().parse(w.claimPrimary("fra-1", "a", 1)); err != nil {
+	if _, err := w.parser().parseUnverified(w.claimPrimary("fra-1", "a", 1)); err != nil {
 		t.Error(err)
 	}
 }
@@ -72,7 +72,7 @@ func TestClaimsOfCellsLastUntilTheCellsAreDeleted(t *testing.T) {
 	}
 	for _, bad := range []record.Home{{Cell: 1, Cells: list()}, {Cells: list(one, one)}, {Cells: list(perigee.Cell{Anchor: "a"})}, {Cells: list(perigee.Cell{Number: 1, Anchor: "../a"})}} {
 		bad.Number = 1
-		if _, err := w.parser().parse(claim(bad)); err == nil {
+		if _, err := w.parser().parseUnverified(claim(bad)); err == nil {
 			t.Errorf("%+v was taken", bad)
 		}
 	}

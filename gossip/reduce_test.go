@@ -457,7 +457,7 @@ func TestPlacementInDeployRecordOverridesManifest(t *testing.T) {
 	if got := ruleOf(s, f, bad, w); got != RuleManifest {
 		t.Errorf("rule %q, want %q", got, RuleManifest)
 	}
-	if _, err := w.parser().parse(w.sign("operator", nil, &record.Pointer{Function: "f", Placement: &perigee.Policy{}})); RuleOf(err) != RuleShape {
+	if _, err := w.parser().parseUnverified(w.sign("operator", nil, &record.Pointer{Function: "f", Placement: &perigee.Policy{}})); RuleOf(err) != RuleShape {
 		t.Errorf("a removal with a placement: %v, want rule %s", err, RuleShape)
 	}
 }

@@ -48,15 +48,13 @@ func (g *Gossip) Run(ctx context.Context) error {
 	g.setMemberlist(list)
 
 	spawn := func(f func(context.Context)) { wg.Go(func() { f(ctx) }) }
-	spawn(g.observeLoop) // rebuilds View.Observed
-	spawn(g.statusLoop)  // publishes this node's status
-	spawn(g.tickLoop)    // fires the timers of the Core, the state machine that step drives
-	spawn(g.peersLoop)   // saves the peers' addresses in peers.json
+	spawn(g.rebuildObservedLoop)
+	spawn(g.publishStatusLoop)
+	spawn(g.coreTimersLoop)
+	spawn(g.peersLoop) // saves the peers' addresses in peers.json
 
-	// joinLoop keeps running after the join, to heal partitions. recheckLoop contacts members that were just declared
-	// dead, because their refutation may have missed this node.
-	spawn(func(ctx context.Context) { g.joinLoop(ctx, list) })
-	spawn(func(ctx context.Context) { g.recheckLoop(ctx, list) })
+	spawn(func(ctx context.Context) { g.joinAndHealLoop(ctx, list) })
+	spawn(func(ctx context.Context) { g.recheckDeadMembersLoop(ctx, list) })
 	g.setGoroutineStarter(spawn)
 	g.step(Start{}) // lets the Core call peers
 

@@ -569,7 +569,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		e, err := w.parser().parse(raw)
+		e, err := w.parser().parseUnverified(raw)
 		if err != nil {
 			if RuleOf(err) == "" {
 				t.Errorf("refused without a rule: %v", err)

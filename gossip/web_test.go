@@ -84,7 +84,7 @@ func TestMalformedSharedTLSDataIsRefused(t *testing.T) {
 		"expiry":   func(p *record.SharedTLSData) { p.Expires = -1 },
 		"no chain": func(p *record.SharedTLSData) { p.Chain = nil },
 	} {
-		if _, err := w.parser().parse(w.issued("fra-1", "hello.com", roles, edit)); RuleOf(err) != RuleShape {
+		if _, err := w.parser().parseUnverified(w.issued("fra-1", "hello.com", roles, edit)); RuleOf(err) != RuleShape {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -178,7 +178,7 @@ func (w *world) parsed(raws ...[]byte) []*recordEntry {
 	w.t.Helper()
 	var entries []*recordEntry
 	for _, raw := range raws {
-		e, err := w.parser().parse(raw)
+		e, err := w.parser().parseUnverified(raw)
 		w.must(err)
 		entries = append(entries, e)
 	}

@@ -35,7 +35,7 @@ func (f *Fleet) WithProfiles(profile func(function string) *Profile) *Fleet {
 	return &out
 }
 
-func (f *Fleet) profileOf(function string) *Profile {
+func (f *Fleet) roundTripProfileOf(function string) *Profile {
 	if f.profile == nil {
 		return nil
 	}

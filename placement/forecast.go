@@ -36,7 +36,7 @@ func (f *Fleet) Demand(v *perigee.View, fn *perigee.Function) (*Calls, []Offer) 
 	if calls == nil {
 		return nil, nil
 	}
-	calls.profile = f.profileOf(fn.Name)
+	calls.profile = f.roundTripProfileOf(fn.Name)
 	d := f.planner.newScalingSimulation(v, fn, calls, newRTTCache(f.planner.regionCatalogue), &draftBuffers{})
 	d.recomputePlan()
 	return calls, d.latencyGainsByRegion()
@@ -71,7 +71,7 @@ func (pl *Planner) scaleToSteadyState(v *perigee.View, fn *perigee.Function, cal
 	d := pl.newScalingSimulation(v, fn, calls, w, at)
 	for before := -1; d.replicaChanges != before; {
 		before = d.replicaChanges
-		d.run()
+		d.adjustReplicas()
 	}
 	return d
 }

@@ -167,7 +167,11 @@ func (d *scalingRound) placeForPastDemand() bool {
 			d.onDemandReplicas[i] = onDemandReplica{Optional: o, addedAt: d.now}
 		}
 	}
-	return best != nil && d.recordMove() // recordMove charges the rate limit on moves, and always returns true
+	if best == nil {
+		return false
+	}
+	d.recordMove()
+	return true
 }
 
 // servesPastDemand reports whether the i-th on-demand replica is cheap, and useful to the past requests.

@@ -92,7 +92,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			c, reviewInterval, f.activeAt = calls[name], busyReviewInterval, now
 		}
 		if now.Sub(f.activeAt) < idleReviewInterval {
-			c.profile = fleet.profileOf(name) // the round trips that each route makes to its data
+			c.profile = fleet.roundTripProfileOf(name)
 		} else { // asking for the profile of an idle function would keep the nodes exchanging it
 			c.profile = f.traffic.profile
 		}
@@ -111,16 +111,16 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 		if review || f.needsRound(pl, c, v) {
 			f.lastPlanner, f.traffic = pl, c
 			c.divideByRoute(d.fn, v)
-			d.run() // adds, moves and drops replicas for the current traffic
+			d.adjustReplicas()
 
-			// mayMove reports whether replicaMoveTokens allows another change. If it does not, the round may have left work.
-			if review && d.mayMove() {
+			// A round that has used up its allowance may have left work.
+			if review && d.hasMoveAllowance() {
 				placed = d.placeForPastDemand()
 				if !placed { // after a placement, the review stays due, so that a later step can place the next replica
 					f.reviewedAt = now
 				}
 			}
-			f.reachedSteadyState = d.replicaChanges == 0 && d.mayMove() && !f.hasUnsettledReplica(now)
+			f.reachedSteadyState = d.replicaChanges == 0 && d.hasMoveAllowance() && !f.hasUnsettledReplica(now)
 		}
 	}
 	s.restored = nil

@@ -47,19 +47,19 @@ type scalingRound struct {
 	totalLatency      float64            // total latency with the current plan
 }
 
-func (d *scalingRound) run() {
+func (d *scalingRound) adjustReplicas() {
 	d.refillMoveTokens()
 	d.onDemandReplicas = slices.DeleteFunc(d.onDemandReplicas, func(c onDemandReplica) bool { return !d.canHost(c.Node) })
 	d.recomputePlan()
 
-	for len(d.onDemandReplicas) < MaxOptional && d.mayMove() {
+	for len(d.onDemandReplicas) < MaxOptional && d.hasMoveAllowance() {
 		improved := d.addBestReplica() || d.moveReplica()
 		if !improved {
 			break
 		}
 		d.recomputePlan()
 	}
-	for d.mayMove() && d.dropWorstReplica() {
+	for d.hasMoveAllowance() && d.dropWorstReplica() {
 		d.recomputePlan()
 	}
 	d.updateLatencyGains()
@@ -71,13 +71,12 @@ func (d *scalingRound) refillMoveTokens() {
 	d.lastRefill = d.now
 }
 
-func (d *scalingRound) mayMove() bool { return d.skipDelays || d.replicaMoveTokens >= 1 }
+func (d *scalingRound) hasMoveAllowance() bool { return d.skipDelays || d.replicaMoveTokens >= 1 }
 
-// recordMove consumes a move token and returns true.
-func (d *scalingRound) recordMove() bool {
+// recordMove consumes a move token.
+func (d *scalingRound) recordMove() {
 	d.replicaMoveTokens--
 	d.replicaChanges++
-	return true
 }
 
 // canHost reports whether a node can host a replica of the function.
@@ -210,7 +209,8 @@ func (d *scalingRound) addBestReplica() bool {
 	for _, o := range best {
 		d.onDemandReplicas = append(d.onDemandReplicas, onDemandReplica{Optional: o, addedAt: d.now})
 	}
-	return d.recordMove()
+	d.recordMove()
+	return true
 }
 
 // moveReplica moves a replica older than minReplicaAge to a better node.
@@ -232,7 +232,8 @@ func (d *scalingRound) moveReplica() bool {
 		return false
 	}
 	d.onDemandReplicas[at] = onDemandReplica{Optional: perigee.Optional{Node: best.id, Gain: secondsToMillis(most)}, addedAt: d.now}
-	return d.recordMove()
+	d.recordMove()
+	return true
 }
 
 // dropWorstReplica removes the replica with the lowest gain, if the gain has stayed below the threshold and the
@@ -262,7 +263,8 @@ func (d *scalingRound) dropWorstReplica() bool {
 		return false
 	}
 	d.onDemandReplicas = slices.Delete(d.onDemandReplicas, at, at+1)
-	return d.recordMove()
+	d.recordMove()
+	return true
 }
 
 // removalCost returns the added latency without the i-th on-demand replica, and whether another node would replace it

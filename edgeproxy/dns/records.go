@@ -88,9 +88,9 @@ func parseRecord(line string) (dns.RR, error) {
 	return rr, err
 }
 
-// recordsAt returns the configured records and pending challenges of a name, which must not be changed. exists is also
-// true for a name that only has records below it.
-func (s *Server) recordsAt(v *perigee.View, name string) (records []dns.RR, exists bool) {
+// configuredAndChallengeRecords returns the configured records and pending challenges of a name, which must not be
+// changed. exists is also true for a name that only has records below it.
+func (s *Server) configuredAndChallengeRecords(v *perigee.View, name string) (records []dns.RR, exists bool) {
 	records, exists = s.records[name]
 	for _, value := range challengesAt(v, name) {
 		head := dns.RR_Header{Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: uint32(challengeTTL / time.Second)}

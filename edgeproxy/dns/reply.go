@@ -67,7 +67,7 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 	view := s.conf.View()
 	routeHost := s.routeHostFor(view.Desired, name) // the name itself, its wildcard, or a host whose CNAME target it is
 	isHost, isNameServer := routeHost != "", slices.Contains(s.conf.Servers, name)
-	records, exists := s.recordsAt(view, name) // configured records and pending ACME challenges
+	records, exists := s.configuredAndChallengeRecords(view, name)
 	exists = exists || isHost || s.isApexOrAncestor(view.Desired, name, zone)
 	hasGeneratedRecords := isHost || isNameServer || name == zone
 	wantsAddress := q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA

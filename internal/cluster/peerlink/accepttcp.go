@@ -53,8 +53,8 @@ func (d *handshakeLimiter) release(from netip.Addr) {
 	}
 }
 
-// acceptTCP accepts TCP connections until the listener is closed.
-func (l *Link) acceptTCP() {
+// acceptTCPTunnels accepts TCP connections until the listener is closed.
+func (l *Link) acceptTCPTunnels() {
 	conf := tunnelTLSConfig(l.serverTLS())
 	d := &handshakeLimiter{bySource: map[netip.Addr]int{}}
 	for {

@@ -51,10 +51,10 @@ type conn struct {
 	remote   netip.AddrPort     // address at connection time; the peer may migrate
 	openedAt time.Time
 
-	relayed   bool // the packets take a detour
-	watchable bool // a direct shared connection whose peer answers pings
-	pings     pingState
-	arrivals  arrivals
+	relayed            bool // the packets take a detour
+	answersDirectPings bool // a direct shared connection whose peer answers pings
+	pings              pingState
+	arrivals           arrivals
 
 	bypassed     context.Context // done once the connection's path has failed while another one reaches the peer
 	markBypassed context.CancelFunc
@@ -88,7 +88,7 @@ func newConn(q *quic.Conn, p protocol, outbound bool) *conn {
 		c.key, _ = certs[0].PublicKey.(ed25519.PublicKey)
 	}
 	_, c.relayed = q.RemoteAddr().(relayAddr)
-	c.watchable = p.isShared() && !c.relayed && q.ConnectionState().SupportsDatagrams.Remote
+	c.answersDirectPings = p.isShared() && !c.relayed && q.ConnectionState().SupportsDatagrams.Remote
 	c.bypassed, c.markBypassed = context.WithCancel(context.Background())
 	c.responseWindow.Store(initialWindow)
 	c.lastUse.Store(c.openedAt.UnixNano())

@@ -157,7 +157,7 @@ func (t *routeTable) awaitDetour(ctx context.Context, peer perigee.NodeID, delay
 			return
 		}
 		if first {
-			t.doubt(peer, began)
+			t.startRelaySearch(peer, began)
 		}
 		var active, imminent bool
 		t.with(peer, func(r *route) { active, imminent = r.active, !r.doubtSince.IsZero() && r.proven(time.Now()) })
@@ -168,8 +168,8 @@ func (t *routeTable) awaitDetour(ctx context.Context, peer perigee.NodeID, delay
 	}
 }
 
-// doubt records that the direct path to a peer has been silent since a time, and starts the search for a relay.
-func (t *routeTable) doubt(peer perigee.NodeID, since time.Time) {
+// startRelaySearch records that the direct path to a peer has been silent since a time, and starts the search for a relay.
+func (t *routeTable) startRelaySearch(peer perigee.NodeID, since time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r, now := t.route(peer), time.Now()
@@ -182,7 +182,7 @@ func (t *routeTable) doubt(peer perigee.NodeID, since time.Time) {
 
 // examine tests the direct path to a peer that has reported trouble with it. No connection may exist that pings could test.
 func (t *routeTable) examine(peer perigee.NodeID) {
-	if slices.ContainsFunc(t.link.conns.connsToNode(peer), func(c *conn) bool { return c.outbound && c.watchable && c.alive() }) {
+	if slices.ContainsFunc(t.link.conns.connsToNode(peer), func(c *conn) bool { return c.outbound && c.answersDirectPings && c.alive() }) {
 		return
 	}
 	t.mu.Lock()
@@ -263,7 +263,7 @@ func (t *routeTable) startDetour(r *route, now time.Time) {
 			continue
 		}
 		c.retire()
-		if c.watchable {
+		if c.answersDirectPings {
 			l.spawn(func() { l.bypassUnlessAnswered(c) })
 		}
 	}
@@ -299,7 +299,7 @@ func (l *Link) clearDialBackoff(peer perigee.NodeID) {
 
 // admitPath prepares a registered connection for its path, or returns why it may not use that path.
 func (l *Link) admitPath(c *conn) error {
-	if c.watchable {
+	if c.answersDirectPings {
 		l.spawn(func() { l.readPings(c) })
 	}
 	from, relayed := c.quicConn.RemoteAddr().(relayAddr)

@@ -32,14 +32,21 @@ const (
 	startWithdrawn                        // nothing will follow the head
 )
 
-// permitStart must be called before anything is sent after the head. If confirm is set and nothing has been sent yet, it
-// sends a confirm frame. It returns false if the request was withdrawn.
-func (x *clientStream) permitStart(confirm bool) bool {
+// startSignal is how the worker learns that it may start a request.
+type startSignal int
+
+const (
+	byBodyData     startSignal = iota // which the caller sends next
+	byConfirmFrame                    // unless the start is already permitted
+)
+
+// permitStart must be called before anything is sent after the head. It returns false if the request was withdrawn.
+func (x *clientStream) permitStart(signal startSignal) bool {
 	x.permissionMu.Lock()
 	defer x.permissionMu.Unlock()
 	if x.permission == startWithheld {
 		x.permission = startPermitted
-		if confirm {
+		if signal == byConfirmFrame {
 			w := frameWriter{w: x.stream}
 			w.writeFrame(frameConfirm, func(b []byte) []byte { return b })
 			_ = w.flush() // reading the response reports the error
@@ -101,7 +108,7 @@ func (b *earlyBody) Read(p []byte) (int, error) {
 	}
 	n, err := b.ReadCloser.Read(p)
 	b.remaining -= int64(n)
-	if !b.x.permitStart(false) {
+	if !b.x.permitStart(byBodyData) {
 		return 0, errWithdrawn
 	}
 	return n, err

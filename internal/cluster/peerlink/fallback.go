@@ -285,7 +285,7 @@ func (l *Link) switchPeerToTCP(addr netip.AddrPort, t *tunnel) {
 			continue
 		}
 		c.retireAlone()
-		if c.watchable {
+		if c.answersDirectPings {
 			l.spawn(func() { l.bypassUnlessAnswered(c) })
 		}
 	}

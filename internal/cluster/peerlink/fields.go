@@ -58,6 +58,9 @@ func isForwardableHeader(name string) bool {
 	return !strings.HasPrefix(name, http.TrailerPrefix)
 }
 
+// validateHeaderFrame validates headers that have a frame to themselves.
+func validateHeaderFrame(h http.Header) error { return validateHeaders(h, 0) }
+
 // validateHeaders validates headers and checks that they fit in a header frame whose other parts take the given number
 // of bytes.
 func validateHeaders(h http.Header, others int) error {

@@ -19,7 +19,7 @@ const flushPollInterval = 5 * time.Millisecond
 func (l *Link) Flush(ctx context.Context) {
 	var all sync.WaitGroup
 	for _, c := range l.conns.snapshot() {
-		if c.proto == protoPeer && !c.outbound && c.watchable {
+		if c.proto == protoPeer && !c.outbound && c.answersDirectPings {
 			all.Go(func() {
 				for l.peerIsReading(ctx, c) && backoff.Sleep(ctx, pathTick) {
 				}

@@ -174,8 +174,7 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 		case t == framePiece && onStream:
 			err = r.enterPiece(size)
 		case t == frameFinished && onStream && r.stream.hasReadFromLanes():
-			// This also tells the sender that its lanes are free.
-			r.stream.finishReading()
+			r.stream.finishReadingAndFreeLanes()
 			err = io.EOF
 		case t < firstSkippableFrameType || t == frameInterimResponse:
 			return t, size, nil

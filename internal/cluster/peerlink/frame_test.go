@@ -241,7 +241,7 @@ func BenchmarkRequestHead(b *testing.B) {
 	b.ReportAllocs()
 	var buf []byte
 	for b.Loop() {
-		if err := validateHeaders(h.header, 0); err != nil {
+		if err := validateHeaderFrame(h.header); err != nil {
 			b.Fatal(err)
 		}
 		buf = h.append(buf[:0])

@@ -167,10 +167,9 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	repeatable := hasBody(r) && r.GetBody != nil && r.ContentLength <= earlyBodyLimit(r)
 	bodyMayLead := repeatable && head.flags&flagExpectContinue == 0
 	if bodyMayLead && h.current && !inDoubt {
-		// The first bytes of the body also permit the start. A request that may run twice need not stay withdrawable until
-		// then, so permitStart(true) sends a confirm frame at once.
+		// The first bytes of the body also permit the start. A request that may run twice need not stay withdrawable until then.
 		if h.idempotent {
-			x.permitStart(true) // the body of a WebSocket begins only after the response
+			x.permitStart(byConfirmFrame) // the body of a WebSocket begins only after the response
 		}
 		accepted = make(chan struct{})
 		bodyCopy, err := x.sendEarly(r, accepted)
@@ -207,7 +206,7 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	}
 
 	// The acceptance is void if the request was withdrawn while the reply was overdue.
-	if !x.permitStart(true) {
+	if !x.permitStart(byConfirmFrame) {
 		return nil, h.classifyAcceptFailure(x, seen, os.ErrDeadlineExceeded)
 	}
 	if f, ok := ctx.Value(acceptCallbackKey{}).(func(perigee.Load)); ok {
@@ -219,8 +218,8 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 		close(accepted)
 		closeBody(r)
 	case hasBody(r):
-		// This only saves the body. With 100-continue, the upload starts when the worker's handler reads it.
-		x.deferUpload(r)
+		// With 100-continue, the upload starts when the worker's handler reads the body.
+		x.saveBodyForUpload(r)
 		if head.flags&flagExpectContinue == 0 || !a.supportsExpectContinue {
 			x.startUpload()
 		}

@@ -19,8 +19,8 @@ type quietWatch struct {
 	askedAt int64 // bytes written when the last quiet frame was sent
 }
 
-// watchForQuiet starts the timer unless it is running, or the body has a known end.
-func (s *stream) watchForQuiet() {
+// moveToCommonLaneWhenQuiet starts the timer unless it is running, or the body has a known end.
+func (s *stream) moveToCommonLaneWhenQuiet() {
 	if w := &s.send.quiet; !w.running && s.send.declared == 0 {
 		w.running, w.written = true, s.send.written
 		time.AfterFunc(quietLaneInterval, s.leaveLaneIfQuiet)
@@ -47,7 +47,7 @@ func (s *stream) leaveLaneIfQuiet() {
 			return
 		}
 	}
-	s.watchForQuiet()
+	s.moveToCommonLaneWhenQuiet()
 }
 
 // moveToCommonLane asks the receiver to open the common lane if there is none.

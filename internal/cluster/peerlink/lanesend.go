@@ -190,7 +190,13 @@ func (ls *laneSet) joinCommon(written int64) *sendLane {
 	return ls.common[i]
 }
 
-// release ends a body's use of a lane.
+// Values for the argument reusable of laneSet.release.
+const (
+	reuseLane = true
+	closeLane = false
+)
+
+// release ends a body's use of a lane. The common lane always stays open.
 func (ls *laneSet) release(lane *sendLane, reusable bool) {
 	switch {
 	case lane.common:

@@ -143,12 +143,12 @@ func (l *Link) run(ctx context.Context) error {
 	}
 	defer ln.Close()
 
-	// The port also carries membership packets and reachability probes, which are not QUIC. readPackets handles those.
-	// quic-go does not queue them until it is first asked for one.
+	// The port also carries membership packets and reachability probes. quic-go does not queue them until it is first asked
+	// for one.
 	enableNonQUICPackets(l.udpTransport)
 	failed := make(chan error, 3) // one slot for each accept loop, so that none blocks after run returns
 	l.spawn(func() { failed <- l.acceptQUIC(ln) })
-	l.spawn(func() { l.readPackets(l.udpTransport) })
+	l.spawn(func() { l.readNonQUICPackets(l.udpTransport) })
 	l.spawn(l.closeIdleLoop)
 
 	if l.cfg.TCP != nil {
@@ -159,8 +159,8 @@ func (l *Link) run(ctx context.Context) error {
 		defer tln.Close()
 		enableNonQUICPackets(l.tcpTransport)
 		l.spawn(func() { failed <- l.acceptQUIC(tln) })
-		l.spawn(func() { l.readPackets(l.tcpTransport) })
-		l.spawn(l.acceptTCP) // accepts the tunnels whose packets feed tcpTransport
+		l.spawn(func() { l.readNonQUICPackets(l.tcpTransport) })
+		l.spawn(l.acceptTCPTunnels)
 	}
 
 	if l.cfg.Members != nil { // relays are enabled

@@ -27,9 +27,9 @@ func enableNonQUICPackets(tr *quic.Transport) {
 	_, _, _ = tr.ReadNonQUICPacket(ended, nil) // returns immediately
 }
 
-// readPackets moves non-QUIC packets from quic-go's 32-entry queue to the Link's queue. New packets are dropped when it
+// readNonQUICPackets moves non-QUIC packets from quic-go's 32-entry queue to the Link's queue. New packets are dropped when it
 // is full, which is safe because the membership protocol retransmits.
-func (l *Link) readPackets(tr *quic.Transport) {
+func (l *Link) readNonQUICPackets(tr *quic.Transport) {
 	b := make([]byte, MaxPacket)
 	for {
 		n, from, err := tr.ReadNonQUICPacket(l.runCtx, b)

@@ -170,8 +170,7 @@ func (l *Link) pingDirectPaths(now time.Time, conns []*conn) {
 	}
 	byPeer, members := map[perigee.NodeID]watched{}, l.relays.directory.Load()
 	for _, c := range conns {
-		// watchable means a direct shared connection whose peer answers pings.
-		pingable := c.outbound && c.watchable && c.alive()
+		pingable := c.outbound && c.answersDirectPings && c.alive()
 		if !pingable || !members.has(c.claims.ID) {
 			continue
 		}
@@ -204,8 +203,7 @@ func (l *Link) pingDirectPaths(now time.Time, conns []*conn) {
 
 		// The slack keeps a node that is short of CPU time from blaming the path for its own delay.
 		if w.conn.overdue(now.Add(-l.starvation.slack())) {
-			// This starts the search for a relay to the peer.
-			l.routes.doubt(w.conn.claims.ID, since)
+			l.routes.startRelaySearch(w.conn.claims.ID, since)
 		}
 		l.ping(w.conn, now, interval)
 	}

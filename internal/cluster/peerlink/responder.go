@@ -183,7 +183,7 @@ func (w *responder) writeInterim(status int, h http.Header) {
 // sendEarlyHints sends 103 Early Hints on a best-effort basis.
 func (w *responder) sendEarlyHints() {
 	answered := w.refused || w.finished || w.status != 0
-	if answered || w.earlyHintsSent >= maxEarlyHints || validateHeaders(w.header, 0) != nil {
+	if answered || w.earlyHintsSent >= maxEarlyHints || validateHeaderFrame(w.header) != nil {
 		return
 	}
 	w.earlyHintsSent++
@@ -266,7 +266,7 @@ func (w *responder) bufferResponseHeader(status int) error {
 	w.status = status
 	size, err := contentLength(w.header)
 	if err == nil {
-		err = validateHeaders(w.header, 0) // also checks that they fit in a frame, with 0 extra bytes set aside
+		err = validateHeaderFrame(w.header)
 	}
 	if err != nil {
 		w.w.discard()
@@ -401,7 +401,7 @@ func (w *responder) trailer() http.Header {
 			t[bare] = values
 		}
 	}
-	if validateHeaders(t, 0) != nil {
+	if validateHeaderFrame(t) != nil {
 		return nil
 	}
 	return t

@@ -94,7 +94,7 @@ func (l *Link) watchSilence(now time.Time, conns []*conn) {
 		switch {
 		case l.cfg.Down(c.claims.ID) && l.Gone(c.claims.ID):
 			l.spawn(func() { c.close(closeCodeUnresponsive, "the peer is down and has stopped sending packets") })
-		case c.watchable && c.streams.Load() > 0:
+		case c.answersDirectPings && c.streams.Load() > 0:
 			l.sendPing(c, datagramPing, resetPadding)
 		}
 	}

@@ -32,7 +32,7 @@ type stream struct {
 	*quic.Stream
 	conn *conn
 
-	writeMu sync.Mutex      // held by the writer, which is a caller or the timer of watchForQuiet
+	writeMu sync.Mutex      // held by the writer, which is a caller or the timer of moveToCommonLaneWhenQuiet
 	send    sendProgress    // belongs to the writer
 	receive receiveProgress // belongs to the reader
 
@@ -244,7 +244,7 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 	}
 	out, err := lane.quicConn.OpenUniStream()
 	if err != nil {
-		s.conn.lanes.release(lane, false) // not reusable, so it is closed unless it is the common lane
+		s.conn.lanes.release(lane, closeLane)
 		return nil
 	}
 
@@ -271,7 +271,7 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 	}
 	if err != nil {
 		out.CancelWrite(quic.StreamErrorCode(ResetCanceled))
-		go s.conn.lanes.release(lane, true) // only this stream has failed, so another body may use the lane
+		go s.conn.lanes.release(lane, reuseLane) // only this stream has failed
 		return err
 	}
 
@@ -282,7 +282,7 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 	s.send.lane, s.send.arrivedAt = lane, now
 	s.out, s.moves = out, append(s.moves, move{lane, out, stats.BytesSent})
 	if !lane.common {
-		s.watchForQuiet() // a body of unknown length moves to the common lane once it sends little
+		s.moveToCommonLaneWhenQuiet()
 	}
 	return out.SetWriteDeadline(s.writeDeadline)
 }
@@ -346,8 +346,8 @@ func (s *stream) Read(p []byte) (n int, err error) {
 
 func (s *stream) hasReadFromLanes() bool { return s.in != nil || s.receive.hasPieces }
 
-// finishReading handles a finished frame, and tells the sender that its lanes are free.
-func (s *stream) finishReading() {
+// finishReadingAndFreeLanes handles a finished frame, and tells the sender that its lanes are free.
+func (s *stream) finishReadingAndFreeLanes() {
 	s.receive.finished = true
 	s.CancelRead(quic.StreamErrorCode(ResetNone))
 }

@@ -104,7 +104,7 @@ func (s *stream) suitsStripes() bool {
 	}
 
 	// A tunnel or a leg has a congestion window of its own, which all stripes would share.
-	return c.watchable && tunnelOf(c.quicConn) == nil
+	return c.answersDirectPings && tunnelOf(c.quicConn) == nil
 }
 
 // carriesWrites reports whether this side sends a control request of unknown length, as replication does. Such a stream

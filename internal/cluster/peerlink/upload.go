@@ -12,12 +12,12 @@ import (
 
 // sendBody starts copying the request's body.
 func (x *clientStream) sendBody(r *http.Request) {
-	x.deferUpload(r)
+	x.saveBodyForUpload(r)
 	x.startUpload()
 }
 
-// deferUpload saves the request body for startUpload.
-func (x *clientStream) deferUpload(r *http.Request) {
+// saveBodyForUpload saves the request body for startUpload.
+func (x *clientStream) saveBodyForUpload(r *http.Request) {
 	if !hasBody(r) {
 		return
 	}
@@ -86,7 +86,7 @@ func (x *clientStream) copyFrames(r *http.Request) error {
 		}
 	}
 
-	if trailer := r.Trailer; len(trailer) > 0 && validateHeaders(trailer, 0) == nil {
+	if trailer := r.Trailer; len(trailer) > 0 && validateHeaderFrame(trailer) == nil {
 		w.writeFrame(frameEnd, func(b []byte) []byte { return appendHeaders(appendLoad(b, perigee.Load{}), trailer) })
 	}
 	return w.flush()
