@@ -135,7 +135,7 @@ func (s *Service) serveChunkStream(r *http.Request, peer perigee.NodeClaims) (*h
 // storeChunks reads only as many chunks as the log can take, so that flow control paces the sender.
 func (s *Service) storeChunks(ctx context.Context, r *http.Request, peer perigee.NodeClaims, outcomes chan<- chan bool) {
 	defer close(outcomes)
-	id, flight := storeID{r.PathValue("function"), r.PathValue("name")}, s.newTransfer()
+	id, flight := storeID{r.PathValue("function"), r.PathValue("name")}, s.newWindowedTransfer()
 	limited := &io.LimitedReader{R: r.Body}
 	for chunks := decoder.NewDecoder(limited); ctx.Err() == nil; {
 		var chunk streamedChunk

@@ -50,8 +50,8 @@ func (l *located) errNoSuchStore() error {
 	return &Error{http.StatusBadRequest, codeNoSuchStore, fmt.Sprintf("%s has no blob store %q: write [blob.%[2]s] in its perigee.toml", l.function, l.name)}
 }
 
-// locate asks the primary. It creates a declared store that does not exist.
-func (l *located) locate(ctx context.Context) (*place, error) {
+// locateAtPrimary asks the primary. It creates a declared store that does not exist.
+func (l *located) locateAtPrimary(ctx context.Context) (*place, error) {
 	for range 2 {
 		began := time.Now()
 		out, err := l.call(ctx, l.storeID, &request{Read: readPlace})
@@ -93,7 +93,7 @@ func (l *located) knownPlace() *place {
 	case ok && p.leased():
 		if time.Until(p.leaseEnd) < l.cfg.Lease/2 {
 			l.cfg.Groups.StartJob("locate blob store "+l.name, l.function, func(ctx context.Context) {
-				_, _ = l.locate(ctx) // the request after the lease reports an error
+				_, _ = l.locateAtPrimary(ctx) // the request after the lease reports an error
 			})
 		}
 		return p
@@ -129,7 +129,7 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 
 	for p, began := l.knownPlace(), time.Now(); time.Since(began) < maxPauseWait; p = nil {
 		if p == nil {
-			if p, err = l.locate(ctx); err != nil {
+			if p, err = l.locateAtPrimary(ctx); err != nil {
 				return err
 			}
 		}
@@ -170,7 +170,7 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 		if isWrite {
 			return l.confirmWrite(ctx, p, s, written)
 		}
-		if now, errLocate := l.locate(ctx); errLocate != nil || now.Epoch == p.Epoch {
+		if now, errLocate := l.locateAtPrimary(ctx); errLocate != nil || now.Epoch == p.Epoch {
 			return cmp.Or(errLocate, err)
 		}
 	}
@@ -188,7 +188,7 @@ func (l *located) recordWrite(ctx context.Context, written []string, err error) 
 
 // confirmWrite makes sure that a move takes along a write to a service.
 func (l *located) confirmWrite(ctx context.Context, p *place, s Store, keys []string) error {
-	now, err := l.locate(ctx)
+	now, err := l.locateAtPrimary(ctx)
 	if err == nil && now.Epoch == p.Epoch && now.Phase != store.Copying {
 		return nil
 	}
@@ -197,7 +197,7 @@ func (l *located) confirmWrite(ctx context.Context, p *place, s Store, keys []st
 		err = l.step(ctx, store.OpBlobMove, store.BlobOp{Step: store.NoteChanges, Epoch: p.Epoch, Keys: keys})
 	}
 	if _, moved := errors.AsType[*movedError](err); moved {
-		now, errLocate := l.locate(ctx)
+		now, errLocate := l.locateAtPrimary(ctx)
 		hasLeftService := errLocate == nil && now.Location != p.Location && now.Phase != store.Copying
 		if hasLeftService && len(keys) > 0 {
 			_ = s.Delete(ctx, keys...) // it would only take up space

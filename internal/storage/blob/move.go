@@ -345,7 +345,7 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool, maxSize
 		if _, ok := m.dest.(embedded); ok {
 			return nil
 		}
-		p, err := m.locate(ctx) // always asks the primary
+		p, err := m.locateAtPrimary(ctx)
 		if err == nil && (p.Phase != store.Copying || p.Mover != m.id) {
 			return errMoveConflict
 		}
@@ -406,7 +406,7 @@ func (o *Object) equals(etag string, m Metadata) bool {
 
 // finishCleaning empties the service that a move has left, if there is one, and returns the store's place.
 func (m *mover) finishCleaning(ctx context.Context) (*place, error) {
-	p, err := m.locate(ctx)
+	p, err := m.locateAtPrimary(ctx)
 	if err != nil || p.Phase != store.Cleaning {
 		return p, err
 	}
@@ -416,7 +416,7 @@ func (m *mover) finishCleaning(ctx context.Context) (*place, error) {
 	if err := m.step(ctx, store.OpBlobMove, store.BlobOp{Step: store.EndMove, Epoch: p.Epoch}); err != nil {
 		return nil, err
 	}
-	return m.locate(ctx)
+	return m.locateAtPrimary(ctx)
 }
 
 func (m *mover) clean(ctx context.Context, p *place) error {
@@ -426,7 +426,7 @@ func (m *mover) clean(ctx context.Context, p *place) error {
 	}
 	old := service.open(m.storeID)
 	if err := eachPage(ctx, old, func(keys []string) error {
-		if now, err := m.locate(ctx); err != nil || now.Phase != store.Cleaning || now.Epoch != p.Epoch {
+		if now, err := m.locateAtPrimary(ctx); err != nil || now.Phase != store.Cleaning || now.Epoch != p.Epoch {
 			return cmp.Or[error](err, errMoveConflict)
 		}
 		return old.Delete(ctx, keys...)

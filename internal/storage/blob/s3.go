@@ -101,8 +101,7 @@ func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (_ *Object, 
 	case o.Range != nil && !ok:
 		err = ErrRange
 	case wanted.Length != info.Size || info.Size < 0:
-		// result also records this as a failure of the service.
-		err = s.result(ctx, fmt.Errorf("its response has %d bytes instead of %d", info.Size, wanted.Length))
+		err = s.recordOutcome(ctx, fmt.Errorf("its response has %d bytes instead of %d", info.Size, wanted.Length))
 	case o.Range != nil:
 		object.Range = &wanted
 	}
@@ -216,11 +215,11 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 	}()
 	select {
 	case err := <-done:
-		if err := s.result(ctx, err); err != nil {
+		if err := s.recordOutcome(ctx, err); err != nil {
 			return nil, err
 		}
 	case <-ctx.Done():
-		return nil, s.result(ctx, ctx.Err())
+		return nil, s.recordOutcome(ctx, ctx.Err())
 	}
 
 	page := s.pageOf(&listed, o)

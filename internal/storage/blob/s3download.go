@@ -36,7 +36,7 @@ func (d *s3Download) Read(p []byte) (n int, err error) {
 		case err == nil || n > 0: // the next read repeats an error
 			return n, nil
 		case cuts == s3Attempts || d.ctx.Err() != nil:
-			d.err = d.store.result(d.ctx, err)
+			d.err = d.store.recordOutcome(d.ctx, err)
 		default:
 			d.err = d.resume()
 		}

@@ -71,7 +71,7 @@ func repeat(ctx context.Context, repeatable func(error) bool, attempt func() err
 
 // do makes a request that is safe to repeat, and translates its outcome.
 func (s *s3Service) do(ctx context.Context, request func() error) error {
-	return s.result(ctx, repeat(ctx, isTransient, request))
+	return s.recordOutcome(ctx, repeat(ctx, isTransient, request))
 }
 
 // impatientTransport ends a request when the service makes no progress. Time spent waiting for the sender of the request's

@@ -90,8 +90,8 @@ func (s *s3Service) open(id storeID) s3Store {
 	return s3Store{s3Service: s, prefix: s.cfg.Prefix + id.function + "/" + id.name + "/"}
 }
 
-// result translates the outcome of a request, and remembers whether the service works.
-func (s *s3Service) result(ctx context.Context, err error) error {
+// recordOutcome translates the outcome of a request, and remembers whether the service works.
+func (s *s3Service) recordOutcome(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil { // the client has left or the service hangs, and a check tells which
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -55,7 +55,7 @@ func (s s3Store) newBody(ctx context.Context, body io.Reader, size int64) (b *s3
 func (s s3Store) send(ctx context.Context, b *s3Body, repeatable func(error) bool, request func(body io.Reader, size int64, md5 string) error) error {
 	if b.rest == nil {
 		sum := md5.Sum(b.data)
-		return s.result(ctx, repeat(ctx, repeatable, func() error {
+		return s.recordOutcome(ctx, repeat(ctx, repeatable, func() error {
 			return request(bytes.NewReader(b.data), int64(len(b.data)), base64.StdEncoding.EncodeToString(sum[:]))
 		}))
 	}
@@ -65,7 +65,7 @@ func (s s3Store) send(ctx context.Context, b *s3Body, repeatable func(error) boo
 	if cause := b.rest.err.Load(); err != nil && cause != nil {
 		return *cause
 	}
-	return s.result(ctx, err)
+	return s.recordOutcome(ctx, err)
 }
 
 // Put implements Store. A body that needs several requests becomes a multipart upload, which cannot be conditional here.
@@ -268,7 +268,7 @@ func (s s3Store) CompleteUpload(ctx context.Context, key, id string, parts []Par
 		info, err = s.client.CompleteMultipartUpload(ctx, s.cfg.Bucket, name, id, list, minio.PutObjectOptions{})
 		return err
 	})
-	if err := s.result(ctx, err); err != nil {
+	if err := s.recordOutcome(ctx, err); err != nil {
 		return nil, err
 	}
 	object, err := s.Head(ctx, key) // the response has neither the size nor the metadata

@@ -113,8 +113,8 @@ func splitIntoChunks(op store.Op) (ops []store.Op) {
 // The first chunk is sent alone. It fails if the size or the conditions rule the upload out, before the rest is read.
 func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, size int64, args store.BlobOp, finish func(*store.BlobOp)) (err error) {
 	chunks, chunksCtx := errgroup.WithContext(ctx)
-	flight := e.newTransfer() // an adaptive window that limits the chunks in flight
-	var stream *chunkStream   // chunks.Wait closes it
+	flight := e.newWindowedTransfer()
+	var stream *chunkStream // chunks.Wait closes it
 	sum := md5.New()
 	defer func() {
 		if err != nil && args.Offset > 0 {

@@ -64,7 +64,7 @@ type transfer struct {
 	inFlight int
 }
 
-func (s *Service) newTransfer() *transfer {
+func (s *Service) newWindowedTransfer() *transfer {
 	return &transfer{budget: s.budget, finished: make(chan struct{}, 1), window: newWindow(chunksInFlight)}
 }
 

@@ -24,7 +24,7 @@ func TestWindowsFillALinkWithoutALongQueue(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s, slots := &Service{budget: semaphore.NewWeighted(nodeWindowBytes)}, limiter{least: chunksInFlight}
-			flight := s.newTransfer()
+			flight := s.newWindowedTransfer()
 			var mu sync.Mutex
 			var freeAt time.Time
 			var all sync.WaitGroup
@@ -62,7 +62,7 @@ func TestWindowsFillALinkWithoutALongQueue(t *testing.T) {
 func TestTransfersShareTheBudgetAndNeverWaitForIt(t *testing.T) {
 	s := &Service{budget: semaphore.NewWeighted(10 * store.BlobChunkBytes)}
 	fill := func() (*transfer, int) {
-		flight, n := s.newTransfer(), 0
+		flight, n := s.newWindowedTransfer(), 0
 		for range 100 {
 			flight.observe(time.Second, true)
 		}

@@ -60,12 +60,10 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 			return nil, context.Cause(r.Context())
 		}
 
-		// unreachable can shorten the time for retries. unanswered says that the outcome is unknown, so that only a
-		// Repeatable call is sent again.
 		return nil, &retryError{
-			text:        fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", key, node, s.cfg.Self.ID, err),
-			unreachable: !errors.Is(err, errNewElection),
-			unanswered:  body == nil || !body.withdraw(),
+			text:           fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", key, node, s.cfg.Self.ID, err),
+			unreachable:    !errors.Is(err, errNewElection),
+			outcomeUnknown: body == nil || !body.withdraw(),
 		}
 	}
 

@@ -27,10 +27,10 @@ func (p *StatusError) Error() string { return p.Text }
 
 // retryError means that another attempt at a request may succeed.
 type retryError struct {
-	text        string
-	primary     perigee.NodeID // where to try next, if known
-	unreachable bool           // the node did not answer
-	unanswered  bool           // the call was sent, and its outcome is unknown
+	text           string
+	primary        perigee.NodeID // where to try next, if known
+	unreachable    bool           // the node did not answer, which can shorten the time for retries
+	outcomeUnknown bool           // the call was sent, so only a Repeatable one may be sent again
 }
 
 func (e *retryError) Error() string { return e.text }

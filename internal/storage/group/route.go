@@ -78,7 +78,7 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 		s.hastenMembers(key)
 
 		// A refusal shows that such a call has had no effect. Without an answer, its outcome is unknown.
-		if c.RepeatIfRefused && !c.Repeatable && !retry.unanswered {
+		if c.RepeatIfRefused && !c.Repeatable && !retry.outcomeUnknown {
 			c.started = false
 		}
 		if c.started && !c.Repeatable {

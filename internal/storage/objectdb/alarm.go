@@ -185,7 +185,7 @@ func (t *term) attempt(a Alarm) (settled bool) {
 	// A handler that succeeds deletes or replaces its alarm, so an unchanged token means a failed attempt.
 	var stored store.Alarm
 	err := t.group.View(func(tx *store.Tx) error { stored = tx.ObjectDetails(tx.Database(a.database())).Alarm; return nil })
-	if (err == nil && stored.Token != a.Token) || t.check() != nil {
+	if (err == nil && stored.Token != a.Token) || t.endIfSuperseded() != nil {
 		return true
 	}
 

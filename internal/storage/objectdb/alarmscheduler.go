@@ -50,7 +50,7 @@ func (t *term) run() {
 	t.alarms.expect(longAgo)
 	for {
 		leaderChanged := t.group.LeaderChanged() // before the check, so that no change is missed
-		if t.check() != nil {                    // also ends the term if the group has moved on
+		if t.endIfSuperseded() != nil {
 			return
 		}
 

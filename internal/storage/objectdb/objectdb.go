@@ -202,7 +202,7 @@ func (s *Service) Lead(g *replica.Group) error {
 func (s *Service) termOf(g *replica.Group) (*term, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if t := s.terms[g]; t != nil && t.check() == nil {
+	if t := s.terms[g]; t != nil && t.endIfSuperseded() == nil {
 		t.startCell()
 		return t, nil
 	}
@@ -235,8 +235,8 @@ func (t *term) startCell() {
 	}
 }
 
-// check ends the term if the group has moved on, and returns an error once it has ended.
-func (t *term) check() error {
+// endIfSuperseded ends the term if the group has moved on, and returns an error once it has ended.
+func (t *term) endIfSuperseded() error {
 	if err := t.group.CheckTerm(t.number); err != nil {
 		t.end(endCause(err))
 	}

@@ -101,7 +101,7 @@ func (st *Storage) ticket(needs assurance) *Ticket {
 		if st.term.group.LeadsAlone() {
 			needs = unchecked
 		}
-		_ = st.term.check() // ends the storage's context too
+		_ = st.term.endIfSuperseded() // ends the storage's context too
 	}
 	switch err := context.Cause(st.ctx); {
 	case err != nil:
@@ -137,7 +137,7 @@ func (st *Storage) complete(ticket *Ticket, commits pagedb.Pending, needs assura
 			err = t.group.Barrier(t.ctx)
 		}
 		if err == nil {
-			err = t.check() // the barrier may have succeeded in a later term
+			err = t.endIfSuperseded() // the barrier may have succeeded in a later term
 		}
 		if err == nil {
 			err = t.checkEpoch(st.ref, st.file.Epoch())

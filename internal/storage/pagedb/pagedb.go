@@ -135,8 +135,8 @@ func NewSet(c Config) *Set {
 	return &Set{cfg: c, databases: map[databaseKey]*database{}}
 }
 
-// acquire returns the present state of a database. The caller must lower its count of users afterwards.
-func (s *Set) acquire(key databaseKey) (*database, error) {
+// addUser returns the present state of a database. The caller must lower its count of users afterwards.
+func (s *Set) addUser(key databaseKey) (*database, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	d := s.databases[key]

@@ -35,8 +35,7 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 	t := transaction{active: true}
 	if f.set != nil { // a read-only copy has neither locks nor batches
 
-		// acquire takes no write lock. It counts a user of the database's shared state, which is replaced in a new term.
-		if t.db, err = f.set.acquire(f.key); err != nil {
+		if t.db, err = f.set.addUser(f.key); err != nil {
 			return err
 		}
 

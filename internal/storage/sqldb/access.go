@@ -17,14 +17,14 @@ type target struct {
 // Resolve returns the function that owns the database [sql.NAME] of a manifest, and the database's stored name. It fails
 // unless the owner consents and its rules allow the node.
 func Resolve(v *perigee.View, m *perigee.Manifest, name string, node perigee.NodeClaims) (function, database string, err error) {
-	t, e := resolve(v, m, name, node)
+	t, e := resolveOwner(v, m, name, node)
 	if e != nil {
 		return "", "", e
 	}
 	return t.Function, t.Database, nil
 }
 
-func resolve(v *perigee.View, m *perigee.Manifest, name string, node perigee.NodeClaims) (target, *sqlapi.Error) {
+func resolveOwner(v *perigee.View, m *perigee.Manifest, name string, node perigee.NodeClaims) (target, *sqlapi.Error) {
 	declared, ok := storekind.SQL.Named(m, name)
 	if !ok {
 		return target{}, sqlapi.Errorf(sqlapi.CodeCantOpen, sqlapi.NotFound, "%s has no database %.80q: declare it with [sql.NAME] in perigee.toml", m.Name, name)

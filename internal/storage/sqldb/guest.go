@@ -88,7 +88,7 @@ func (t *Transport) serve(r *http.Request) *reply {
 	}
 
 	name := databaseName(r)
-	owner, e := resolve(s.cfg.View(), t.manifest, name, s.cfg.Self) // the database may be one that another function shares
+	owner, e := resolveOwner(s.cfg.View(), t.manifest, name, s.cfg.Self)
 	if e != nil {
 		return failure(e)
 	}

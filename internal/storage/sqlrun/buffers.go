@@ -14,9 +14,9 @@ const (
 	partBytes = 256 << 10
 )
 
-// reserve makes the call's buffers.Lease cover a number of bytes in addition to the finished results and parts. If it
+// reserveOrAbort makes the call's buffers.Lease cover a number of bytes in addition to the finished results and parts. If it
 // returns false, it has aborted the call.
-func (r *run) reserve(bytes int) bool {
+func (r *run) reserveOrAbort(bytes int) bool {
 	missing := r.resultBytes + r.partsBytes + bytes - r.reservedBytes - reserveStepBytes
 	return missing <= 0 || r.growLease(max(missing, reserveStepBytes))
 }
@@ -52,7 +52,7 @@ func (r *run) awaitLease(lease *buffers.Lease, bytes int) (err error) {
 	}
 
 	r.startMeter()
-	r.pool.grantMemory(r.conn)
+	r.pool.raiseMemoryLimit(r.conn)
 	return err
 }
 

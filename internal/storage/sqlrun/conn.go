@@ -138,7 +138,7 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	// The library is built without the grammar for UPDATE and DELETE with a LIMIT, which D1 accepts.
 	if errors.Is(err, sqlite3.ERROR) {
 		if change := sqlapi.ParseLimitedChange(text); change != nil {
-			return p, c.prepareLimited(p, change) // rewrites it with a subquery on the table's key, so it is not cached
+			return p, c.prepareLimitAsSubquery(p, change)
 		}
 	}
 	if err != nil || stmt == nil {

@@ -55,7 +55,7 @@ func (d Direct) Exec(sql string, each func(Row) bool, args ...any) bool {
 }
 
 // Reserve waits for the memory of a result that has reached a size. If it returns false, the call has failed.
-func (d Direct) Reserve(bytes int) bool { return d.r.reserve(bytes) }
+func (d Direct) Reserve(bytes int) bool { return d.r.reserveOrAbort(bytes) }
 
 // Changes returns the number of rows that the last statement has changed.
 func (d Direct) Changes() int64 { return d.r.conn.sqlite.Changes() }

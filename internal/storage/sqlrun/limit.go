@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
 
-// prepareLimited prepares an UPDATE or DELETE with a LIMIT. The result depends on the table's key, so it is not cached.
-func (c *conn) prepareLimited(p *prepared, change *sqlapi.LimitedChange) error {
+// prepareLimitAsSubquery prepares an UPDATE or DELETE with a LIMIT. The result depends on the table's key, so it is not cached.
+func (c *conn) prepareLimitAsSubquery(p *prepared, change *sqlapi.LimitedChange) error {
 	key, err := c.rowKey(change.Schema, change.Table)
 	if err == nil && !change.Rewritable {
 		err = fmt.Errorf("%w: LIMIT is not supported in an UPDATE with FROM, or with named parameters and a parameter in RETURNING: use WHERE (%s) IN (SELECT %[2]s FROM %s WHERE … ORDER BY … LIMIT …)",

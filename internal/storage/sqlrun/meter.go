@@ -86,7 +86,7 @@ func (r *run) check() error {
 		if r.call.Guest != nil {
 			r.pool.settleMemory(r.conn) // many guests may be waiting for their turn
 			err := r.call.Guest.Yield(r.out.Fuel)
-			r.pool.grantMemory(r.conn)
+			r.pool.raiseMemoryLimit(r.conn)
 			if err != nil {
 				r.slice.start()
 				return err
@@ -97,7 +97,7 @@ func (r *run) check() error {
 		if r.yield != nil {
 			r.pool.settleMemory(r.conn) // or the waiting statements of one function would hold all of the pool's memory
 			r.yield(timeslice.With(r.ctx, &timeslice.Share{Function: r.key.Function}))
-			r.pool.grantMemory(r.conn)
+			r.pool.raiseMemoryLimit(r.conn)
 		}
 		r.slice.start()
 	}

@@ -194,8 +194,8 @@ func (p *Pool) notifyLocked() {
 	}
 }
 
-// grantMemory lets a running connection grow. It gets at most half of what is free, so that later ones can still run.
-func (p *Pool) grantMemory(c *conn) {
+// raiseMemoryLimit lets a running connection grow. It gets at most half of what is free, so that later ones can still run.
+func (p *Pool) raiseMemoryLimit(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.needsIdleMemoryLocked() && p.evictLocked(anyConn) {

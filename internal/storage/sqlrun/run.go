@@ -25,7 +25,7 @@ type run struct {
 
 	resultBytes    int
 	partsBytes     int   // the finished parts of the current result
-	reservedBytes  int   // see reserve
+	reservedBytes  int   // see reserveOrAbort
 	totalAtStart   int64 // the connection's total changes before the call
 	hasChangedRows bool  // a statement of this call has set the connection's changes()
 	unstarted      bool  // the call leaves a deferred transaction that has neither read nor written
@@ -56,7 +56,7 @@ func (r *run) guarded() (inTransaction bool) {
 		}
 	}
 
-	r.pool.grantMemory(c) // raises SQLite's memory limit; stopMeter returns the unused part
+	r.pool.raiseMemoryLimit(c) // stopMeter returns the unused part
 
 	// The hard stop comes shortly after the context ends, unless SQLite has returned by then.
 	disarm = c.memory.armHardStop(r.ctx)
@@ -320,7 +320,7 @@ func (r *run) restart(write bool) bool {
 	r.end()
 	r.out.Discarded, r.snapshotEnded = !r.begin(write), false
 	r.startMeter()
-	r.pool.grantMemory(r.conn)
+	r.pool.raiseMemoryLimit(r.conn)
 	return !r.out.Discarded
 }
 

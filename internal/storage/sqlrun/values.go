@@ -134,9 +134,8 @@ func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 		}
 		b = append(b, closing)
 
-		// reserve charges the bytes, with partsBytes, to the node's budget for buffers. If that fails, here or in
-		// appendColumn (Discarded), the call has been aborted, and its outcome is already in r.out.
-		if r.out.Discarded || !r.reserve(len(b)) {
+		// If the call has been aborted, here or in appendColumn (Discarded), its outcome is already in r.out.
+		if r.out.Discarded || !r.reserveOrAbort(len(b)) {
 			return result, count
 		}
 
@@ -172,7 +171,7 @@ func (r *run) appendColumn(b []byte, stmt *sqlite3.Stmt, i int) []byte {
 		return sqlapi.AppendReal(b, stmt.ColumnFloat(i))
 	case sqlite3.TEXT:
 		text := stmt.ColumnRawText(i)
-		if !r.reserve(len(b) + len(text)) {
+		if !r.reserveOrAbort(len(b) + len(text)) {
 			return b
 		}
 		if c.D1 {
@@ -181,7 +180,7 @@ func (r *run) appendColumn(b []byte, stmt *sqlite3.Stmt, i int) []byte {
 		return sqlapi.AppendText(b, text)
 	case sqlite3.BLOB:
 		blob := stmt.ColumnRawBlob(i)
-		if !r.reserve(len(b) + len(blob)*len("255,")) {
+		if !r.reserveOrAbort(len(b) + len(blob)*len("255,")) {
 			return b
 		}
 		if c.D1 && !c.Object { // an array of bytes takes 16 times the blob's size in the guest

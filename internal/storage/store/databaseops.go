@@ -132,8 +132,8 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 	case OpStagePages:
 		tx.changePages(d, op.Pages, true, now)
 		d.staged, d.stagedTime = d.staged+1, now
-		// The sweep looks at the database again then, in case the writer has abandoned the transaction.
-		d.schedule(now.Add(stagedLifetime))
+		// The writer may abandon the transaction.
+		d.scheduleSweep(now.Add(stagedLifetime))
 	case OpCommitPages:
 		tx.commitPages(d, op.Pages, now)
 	case OpTidyDatabase:
@@ -149,7 +149,7 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 	case OpDropDatabase: // sweep deletes the rows, a few at a time
 		tx.exec("UPDATE databases SET name = NULL WHERE id = ?", d.id)
 		d.erasing = true // the file is erased once the rows are gone
-		d.schedule(now)
+		d.scheduleSweep(now)
 	case OpEraseHistory:
 		tx.forgetHistory(d, now)
 		d.erasing = true
@@ -191,16 +191,16 @@ func (tx *Tx) commitPages(d *Database, c *PageChange, now time.Time) {
 	}
 	if d.staged > 0 && tx.firstOverlayRow(d) != 0 {
 		d.merging = true
-		d.schedule(now)
+		d.scheduleSweep(now)
 	}
 	d.Version, d.Pages, d.Modified, d.staged = d.Version+1, c.Pages, now, 0
 	if c.NoHistory {
 		tx.forgetHistory(d, now)
 	}
 	limits := tx.HistoryLimits(d)
-	d.schedule(now.Add(limits.Age + historySlack))
+	d.scheduleSweep(now.Add(limits.Age + historySlack))
 	if tx.historyExceeds(d, limits.Size) && tx.trimHistory(d, now, 2*tidyBytes) <= 0 {
-		d.schedule(now)
+		d.scheduleSweep(now)
 	}
 }
 

@@ -23,8 +23,8 @@ func (d *Database) defaultHistoryBytes() int64 {
 	return max(d.Size(), minHistoryBytes)
 }
 
-// schedule makes sweep look at the database at a time, or earlier.
-func (d *Database) schedule(at time.Time) {
+// scheduleSweep makes sweep look at the database at a time, or earlier.
+func (d *Database) scheduleSweep(at time.Time) {
 	if d.due.IsZero() || at.Before(d.due) {
 		d.due = at
 	}
@@ -62,19 +62,19 @@ func (tx *Tx) tidy(d *Database, now time.Time, budget int) int {
 	budget = tx.mergeOverlay(d, tx.discardStaged(d, budget))
 	budget = tx.trimHistory(d, now, tx.deleteUndoPoints(d, now, budget))
 	if budget <= 0 {
-		d.schedule(now)
+		d.scheduleSweep(now)
 		tx.saveDatabase(d)
 		return budget
 	}
 	d.due = time.Time{}
 	if d.staged > 0 {
-		d.schedule(d.stagedTime.Add(stagedLifetime))
+		d.scheduleSweep(d.stagedTime.Add(stagedLifetime))
 	}
 	if first, ok := tx.endOfHistory(d, "ASC"); ok && first.version <= d.Version {
-		d.schedule(first.time.Add(tx.HistoryLimits(d).Age + historySlack))
+		d.scheduleSweep(first.time.Add(tx.HistoryLimits(d).Age + historySlack))
 	}
 	if p, ok := tx.firstUndoPoint(d); ok {
-		d.schedule(p.Expires)
+		d.scheduleSweep(p.Expires)
 	}
 	if d.erasing {
 		d.erasing, tx.deletedData = false, true

@@ -93,7 +93,7 @@ func (c *ownerChange) adopt(key []byte, row, arg Owner) {
 func (c *ownerChange) own(key []byte, row Owner) {
 	row.State, row.Peer, row.Ticket, row.Location, row.LocationEpoch = Owned, 0, 0, c.self, row.Epoch
 	if d := c.tx.objectAt(key); d != nil {
-		d.schedule(c.now) // the sweep computes when its history expires
+		d.scheduleSweep(c.now) // the sweep computes when its history expires
 		c.tx.saveDatabase(d)
 	} else {
 		row.emptySince = c.now

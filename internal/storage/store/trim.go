@@ -123,7 +123,7 @@ func (tx *Tx) applyTrim(d *Database, op *Op, now time.Time) (result OpResult) {
 
 	if budget <= 0 {
 		result.Number = 1
-		d.schedule(now) // the sweep deletes the rest of a version, should no further step come
+		d.scheduleSweep(now) // the sweep deletes the rest of a version, should no further step come
 	}
 	tx.saveDatabase(d)
 	tx.noteTrim(op.Bucket, d.OldestTime, reason == ShortDisk && d.Oldest > oldest, now)

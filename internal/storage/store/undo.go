@@ -136,11 +136,11 @@ func (undoExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
 		return tx.applyTrim(d, op, now), Succeeded
 	case op.Kind == OpLimitHistory:
 		tx.exec("INSERT OR REPLACE INTO history_limits VALUES (?, ?, ?)", d.id, int64(op.Limits.Age), op.Limits.Size)
-		d.schedule(now)
+		d.scheduleSweep(now)
 	case d.Pages > 0:
 		tx.exec("INSERT INTO undo_points VALUES (NULL, ?1, ?2, ?3, ?3, ?4, 0, ?5, 0, 0) ON CONFLICT DO UPDATE SET expires = ?5",
 			d.id, d.Version, int64(d.Pages), storedTime(d.Modified), storedTime(now.Add(UndoAge)))
-		d.schedule(now.Add(UndoAge))
+		d.scheduleSweep(now.Add(UndoAge))
 	}
 	tx.saveDatabase(d)
 	return OpResult{}, Succeeded
@@ -234,7 +234,7 @@ func (tx *Tx) foldChange(d *Database, c changeHeader) (cost int) {
 // forgetHistory makes the present version the only one that can be restored. The next sweeps delete the others.
 func (tx *Tx) forgetHistory(d *Database, now time.Time) {
 	d.Oldest, d.OldestTime = d.Version, now
-	d.schedule(now)
+	d.scheduleSweep(now)
 	if tx.uses(Undo) {
 		tx.exec("UPDATE undo_points SET expires = 0 WHERE db = ?", d.id)
 	}
