@@ -69,7 +69,7 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 
 	module := digest.Sum(wasm)
 	r.moduleBundles.add(module, d)
-	if rec, err := r.readCompileRecord(module); err == nil { // also verifies that the code is intact and suits this engine and CPU
+	if rec, err := r.readVerifiedCompileRecord(module); err == nil {
 		return rec, nil
 	}
 
@@ -86,7 +86,7 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 	}
 	defer unlock()
 
-	rec, err := r.readCompileRecord(module) // another caller may have compiled it while we waited
+	rec, err := r.readVerifiedCompileRecord(module) // another caller may have compiled it while we waited
 	if err == nil {
 		return rec, nil
 	}

@@ -27,13 +27,13 @@ type backgroundWork struct {
 	timeout        time.Duration
 	client         *abi.Client
 
-	outlivesClient atomic.Bool // the guest keeps running after its client disconnects
-	requested      bool        // the guest has asked for background work
-	delivered      atomic.Bool // the client has the whole response
-	timedOut       atomic.Bool // the request was canceled at its deadline
-	timerOnce      sync.Once
-	deadline       atomic.Pointer[time.Time]
-	responseDone   chan Usage // receives the usage when the response is complete; nil unless the guest has its own goroutine
+	survivesDisconnect atomic.Bool // the guest keeps running after its client disconnects
+	requested          bool        // the guest has asked for background work
+	delivered          atomic.Bool // the client has the whole response
+	timedOut           atomic.Bool // the request was canceled at its deadline
+	timerOnce          sync.Once
+	deadline           atomic.Pointer[time.Time]
+	responseDone       chan Usage // receives the usage when the response is complete; nil unless the guest has its own goroutine
 }
 
 // startTimeout starts the timeout for background work.
@@ -54,7 +54,7 @@ func (q *invocation) canLinger() bool { return q.background != nil && q.backgrou
 
 // serveDetached runs serve in a goroutine and returns when the response is complete. The goroutine may keep running.
 func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usage, error) {
-	// detach sets q.background. The end of ctx still cancels the guest, unless outlivesClient is set by then and the
+	// detach sets q.background. The end of ctx still cancels the guest, unless survivesDisconnect is set by then and the
 	// cause is not the deadline.
 	guestCtx, release := q.detach(ctx)
 	work := q.background
@@ -123,7 +123,7 @@ func (q *invocation) continueInBackground(answered bool) {
 	if !q.canLinger() {
 		// A program did not declare its background work. This client has to wait for it, but later ones do not.
 		if !q.preparingImage {
-			q.rev.mayOutliveClient.Store(true)
+			q.rev.hasBackgroundWork.Store(true)
 		}
 		if answered {
 			q.limitUndeclaredWork()
@@ -131,7 +131,7 @@ func (q *invocation) continueInBackground(answered bool) {
 		return
 	}
 
-	work.outlivesClient.Store(true)
+	work.survivesDisconnect.Store(true)
 	work.requested = true
 	exchange.Answer.Alone() // a disconnect now only discards the rest of the response
 

@@ -67,7 +67,7 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 	defer rev.unref()
 
 	// Wait acquires an instance, and waits briefly if there is no memory for one.
-	i, err := rev.module.Wait(ctx, true) // true allows a pooled instance
+	i, err := rev.module.Wait(ctx, allowPooled)
 	if err != nil {
 		return 0, usage, err
 	}

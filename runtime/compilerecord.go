@@ -69,9 +69,9 @@ func digestFileName(d perigee.Digest) string { return hex.EncodeToString(d[:]) }
 
 func compileRecordFileName(d perigee.Digest) string { return digestFileName(d) + ".json" }
 
-// readCompileRecord returns a module's compileRecord after verifying that it matches this engine and that its code is
+// readVerifiedCompileRecord returns a module's compileRecord after verifying that it matches this engine and that its code is
 // intact.
-func (r *Runtime) readCompileRecord(module perigee.Digest) (compileRecord, error) {
+func (r *Runtime) readVerifiedCompileRecord(module perigee.Digest) (compileRecord, error) {
 	var rec compileRecord
 	b, err := os.ReadFile(filepath.Join(r.config.Dir, compileRecordDir, compileRecordFileName(module)))
 	if err != nil {

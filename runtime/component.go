@@ -174,7 +174,7 @@ func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *w
 		if e.compileRecord.Skeleton != skeleton {
 			continue
 		}
-		rec, err := r.readCompileRecord(e.compileRecord.Module)
+		rec, err := r.readVerifiedCompileRecord(e.compileRecord.Module)
 		if err != nil {
 			continue
 		}
@@ -215,9 +215,9 @@ func startComponent(ctx context.Context, q *invocation) error {
 }
 
 func saveComponentState(q *invocation) (err error) {
-	q.rev.mayOutliveClient.Store(q.component.Startup().Lingers)
+	q.rev.hasBackgroundWork.Store(q.component.Startup().Lingers)
 	q.rev.utf8Headers = q.component.Startup().UTF8Headers
-	q.rev.outlivesClient = q.component.Startup().OutlivesClient
+	q.rev.survivesDisconnect = q.component.Startup().OutlivesClient
 	q.rev.advisor.applies = q.component.Startup().TakesWarmPaths && !q.instance.Shared() && !q.rev.single
 	q.rev.takesEvents = q.component.Startup().TakesEvents
 	q.rev.runsCommand = q.component.Startup().RunsCommand

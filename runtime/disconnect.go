@@ -28,12 +28,12 @@ func (q *invocation) detach(ctx context.Context) (_ context.Context, release fun
 		l.abandon()
 	})
 	q.background = l
-	if q.rev.outlivesClient {
-		q.outliveClient()
+	if q.rev.survivesDisconnect {
+		q.surviveDisconnect()
 	}
 	stop := context.AfterFunc(ctx, func() {
 		switch cause := context.Cause(ctx); {
-		case !l.outlivesClient.Load() || isDeadline(cause):
+		case !l.survivesDisconnect.Load() || isDeadline(cause):
 			end(cause)
 		case l.deadlineIsNear():
 			l.timedOut.Store(true)
@@ -72,10 +72,10 @@ func (l *backgroundWork) deadlineIsNear() bool {
 	return ok && !l.delivered.Load() && time.Until(deadline) < min(l.timeout/20, 500*time.Millisecond)
 }
 
-// outliveClient lets the guest run on if its client disconnects, and lets it see that.
-func (q *invocation) outliveClient() {
+// surviveDisconnect lets the guest run on if its client disconnects, and lets it see that.
+func (q *invocation) surviveDisconnect() {
 	if l := q.background; l != nil {
-		l.outlivesClient.Store(true)
+		l.survivesDisconnect.Store(true)
 		q.exchange.Answer.Client = l.client
 	}
 }

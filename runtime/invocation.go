@@ -93,7 +93,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		Limits:  r.limits,
 		Await:   q.awaitIO,
 		Linger:  q.continueInBackground,
-		Outlive: q.outliveClient,
+		Outlive: q.surviveDisconnect,
 		Charge:  q.chargeFuel,
 		Take:    i.Take,
 	}
@@ -146,7 +146,7 @@ func (q *invocation) initWASIPreview1() {
 		Random:   q.exchange.Draws.Random,
 		Clock:    q.exchange.Draws.Time,
 	}
-	if rev.outlivesClient {
+	if rev.survivesDisconnect {
 		c.ClientGone = func() <-chan struct{} { return q.exchange.Answer.Client.Gone() }
 	}
 	if rev.hooks.configureWASI != nil && rev.command == nil {

@@ -120,7 +120,7 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	if next == nil {
 		next = http.NotFoundHandler()
 	}
-	if rev.limitsDuration(ctx) {
+	if rev.needsOwnTimeout(ctx) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, rev.timeout, errDeadline)
 		defer cancel()
@@ -140,17 +140,16 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 
 	// The guest survives a disconnect, but next should end with the client, as it would behind a native middleware.
 	// rev.program is nil unless the module is a language engine.
-	if rev.outlivesClient && rev.program == nil {
+	if rev.survivesDisconnect && rev.program == nil {
 		next = q.withClientContext(ctx, next)
 	}
 
 	// Background work continues after Invoke returns, so it needs its own goroutine. A guest that only has to survive
-	// a disconnect needs no more than its own context. Despite the similar names, mayOutliveClient marks the first kind of
-	// guest, and outlivesClient the second.
-	if rev.mayOutliveClient.Load() {
+	// a disconnect needs no more than its own context.
+	if rev.hasBackgroundWork.Load() {
 		return q.serveDetached(ctx, next)
 	}
-	if rev.outlivesClient {
+	if rev.survivesDisconnect {
 		guestCtx, release := q.detach(ctx)
 		defer release()
 		return q.serve(guestCtx, next)
@@ -158,8 +157,8 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	return q.serve(ctx, next)
 }
 
-// limitsDuration reports whether the revision's timeout has to end a request, because its context would not do so in time.
-func (rev *revision) limitsDuration(ctx context.Context) bool {
+// needsOwnTimeout reports whether the revision's timeout has to end a request, because its context would not do so in time.
+func (rev *revision) needsOwnTimeout(ctx context.Context) bool {
 	if end, ok := ctx.Deadline(); ok {
 		return rev.timeout > 0 && time.Until(end) > rev.timeout
 	}
@@ -239,9 +238,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		r.unmapIdleRevisions() // the woken code may have exceeded the budget for mapped code
 	}
 
-	// true allows an instance from the pool. Before getInstance fails with ErrMemory, it has already tried to drop idle
-	// resident instances and to wait for memory.
-	i, err = r.getInstance(ctx, rev, true)
+	i, err = r.getInstance(ctx, rev, allowPooled)
 	if errors.Is(err, sandbox.ErrMemory) && isAlone(w) && rev.module.ExpectsMemory() {
 		// No other node can take the request, and memory should be free soon, so it waits instead of being rejected.
 		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {

@@ -15,6 +15,9 @@ var errPreempted error = &GuestError{
 	Detail: "ended to free memory for other functions, because this function holds more than its share of the node's memory budget",
 }
 
+// allowPooled is the argument with which getInstance and Module.Wait may reuse an instance.
+const allowPooled = true
+
 // getInstance returns an instance, which is new unless pooled is true. If memory is short, it first drops idle resident
 // instances, and then waits for working ones.
 func (r *Runtime) getInstance(ctx context.Context, rev *revision, pooled bool) (*sandbox.Instance, error) {

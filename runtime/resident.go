@@ -364,9 +364,7 @@ func (s *resident) supervise() {
 			busy = nil
 			timer.Reset(busyInterval)
 		case <-timer.C:
-			// enforce kills a guest that has computed without a pause, or has ignored waiting events, for limits.timeout.
-			// working says that either is going on.
-			working := watch.enforce(busyInterval)
+			working := watch.killIfStuck(busyInterval)
 			if err := meter.record(); err != nil {
 				s.stop(websocket.CloseOverloaded, "the function's budget is spent")
 			}

@@ -63,7 +63,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	if cause := context.Cause(ctx); cause != nil && !isDeadline(cause) {
 		return usage, fmt.Errorf("invoke %s: %w", rev.function, cause)
 	}
-	if rev.limitsDuration(ctx) { // ctx would not end the request within the revision's timeout
+	if rev.needsOwnTimeout(ctx) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, rev.timeout, errDeadline)
 		defer cancel()
@@ -105,9 +105,10 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	}
 
 	r.config.Metrics.inFlight.Inc()
-	end := interruptIOOnCancel(ctx, w, q.answer)
+	stopInterrupting := interruptIOOnCancel(ctx, w, q.answer)
 	defer func() {
-		end(err == nil) // stops watching ctx; the argument says whether the response is complete
+		isComplete := err == nil
+		stopInterrupting(isComplete)
 
 		// The guest outlives the request, so a read of the body that is still in progress has to be interrupted.
 		q.posted.End(func() {

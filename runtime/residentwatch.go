@@ -13,12 +13,12 @@ type residentWatch struct {
 	blocked        time.Duration // the part of that period in which the guest was found waiting for something else
 }
 
-// enforce ends a guest that has computed without a pause, or has taken none of the waiting events, for limits.timeout. It
+// killIfStuck ends a guest that has computed without a pause, or has taken none of the waiting events, for limits.timeout. It
 // reports whether either is going on, and is then called again after interval. A guest that works through a long queue is slow,
 // but not stuck.
 //
 // In a patient revision, cpuLimit counts the computation, so that only the time in which the guest blocks is left to count.
-func (w *residentWatch) enforce(interval time.Duration) (working bool) {
+func (w *residentWatch) killIfStuck(interval time.Duration) (working bool) {
 	s := w.resident
 	since, neglects := s.mailbox.Waiting()
 	neglects = neglects && s.object == nil // its input gate may hold the events back

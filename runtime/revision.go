@@ -75,8 +75,8 @@ type revision struct {
 	httpWasmFeatures          uint32         // http-wasm features that the guest enabled during startup
 	startupHandles            wasip2.Handles // component resources that the guest opened during startup
 	module                    *sandbox.Module
-	mayOutliveClient          atomic.Bool      // the guest may keep running after its client disconnects
-	outlivesClient            bool             // every request runs on after a disconnect; see disconnect.go
+	hasBackgroundWork         atomic.Bool      // the guest may keep running after Invoke returns
+	survivesDisconnect        bool             // every request runs on after a disconnect; see disconnect.go
 	mayShareStartupRandomness bool             // requests may share random values from startup
 	randStates                goRandStateAddrs // addresses of Go's random number generators in the memory image
 	compileRecord             compileRecord
@@ -256,7 +256,7 @@ func (r *Runtime) newRevision(id perigee.RevisionID, spec Spec, rec compileRecor
 	}
 
 	// A module declares background work by this import. Otherwise, the first request that has such work sets the flag.
-	rev.mayOutliveClient.Store(slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil))
+	rev.hasBackgroundWork.Store(slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil))
 	rev.refs.Store(1)
 	rev.lastRequestNanos.Store(time.Now().UnixNano())
 	return rev
@@ -345,7 +345,7 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 	if err != nil {
 		return asRefusedError(err)
 	}
-	_, rev.outlivesClient = module.Export(watchesClientExport)
+	_, rev.survivesDisconnect = module.Export(watchesClientExport)
 	_, rev.takesEvents = module.Export(residentExport)
 	if err := r.storeSkeleton(rev.compileRecord, module.Skeleton); err != nil {
 		return err

@@ -116,7 +116,7 @@ func (r *Runtime) remapCode(ctx context.Context, rev *revision) error {
 	}
 	var damaged error
 	var verify sync.WaitGroup
-	verify.Go(func() { _, damaged = r.readCompileRecord(rev.compileRecord.Module) })
+	verify.Go(func() { _, damaged = r.readVerifiedCompileRecord(rev.compileRecord.Module) })
 	err = rev.module.Wake(ctx, wasm)
 	verify.Wait()
 	damaged = errors.Join(damaged, r.checkCodeFile(rev.compileRecord))

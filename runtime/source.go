@@ -137,7 +137,7 @@ func describeRejection(summary string, report []string) (lines []string) {
 func (r *Runtime) compiledModuleFor(ctx context.Context, spec *Spec) (rec compileRecord, err error) {
 	if p := spec.Program; p != nil {
 		r.moduleBundles.add(p.Engine, spec.Digest)
-		if rec, err = r.readCompileRecord(p.Engine); err == nil {
+		if rec, err = r.readVerifiedCompileRecord(p.Engine); err == nil {
 			return rec, nil
 		}
 		if spec.Wasm, err = p.Component(ctx); err != nil {

@@ -41,22 +41,22 @@ import (
 // rollbacks. An interrupted deploy has no visible effect. Replicas keep its bundle for a while so that a retry can
 // reuse it.
 type Deployer struct {
-	self             perigee.NodeID
-	selfClaims       perigee.NodeClaims
-	gossip           *gossip.Gossip
-	store            *bundle.Store
-	replicator       *worker.Replicator
-	state            *state.Service
-	sql              *sqldb.Service
-	sqlAdmin         *sqladmin.Service
-	blobs            *blob.Service
-	objects          *objectdb.Service
-	controlTransport func(perigee.NodeID) http.RoundTripper
-	metrics          *Metrics
-	log              *slog.Logger
-	disposable       bool
-	commands         *runner.Runner
-	recordCommand    func(command.Info)
+	self                perigee.NodeID
+	selfClaims          perigee.NodeClaims
+	gossip              *gossip.Gossip
+	store               *bundle.Store
+	replicator          *worker.Replicator
+	state               *state.Service
+	sql                 *sqldb.Service
+	sqlAdmin            *sqladmin.Service
+	blobs               *blob.Service
+	objects             *objectdb.Service
+	controlTransport    func(perigee.NodeID) http.RoundTripper
+	metrics             *Metrics
+	log                 *slog.Logger
+	disposable          bool
+	commands            *runner.Runner
+	addCommandToHistory func(command.Info)
 
 	deploySemaphore chan struct{} // semaphore for concurrent deploys
 	commitMu        sync.Mutex    // serializes commits so that the second of two concurrent deploys detects the conflict
@@ -97,23 +97,23 @@ type Config struct {
 // New returns a Deployer. It starts no goroutines.
 func New(cfg Config) *Deployer {
 	return &Deployer{
-		self:             cfg.Self.ID,
-		selfClaims:       cfg.Self,
-		gossip:           cfg.Gossip,
-		store:            cfg.Store,
-		replicator:       cfg.Worker,
-		state:            cfg.State,
-		sql:              cfg.SQL,
-		blobs:            cfg.Blobs,
-		objects:          cfg.Objects,
-		controlTransport: cfg.Control,
-		metrics:          cfg.Metrics,
-		log:              cfg.Logger,
-		disposable:       cfg.Disposable,
-		deploySemaphore:  make(chan struct{}, maxConcurrentDeploys),
-		sqlAdmin:         cfg.SQLAdmin,
-		commands:         cfg.Commands,
-		recordCommand:    cfg.RecordCommand,
+		self:                cfg.Self.ID,
+		selfClaims:          cfg.Self,
+		gossip:              cfg.Gossip,
+		store:               cfg.Store,
+		replicator:          cfg.Worker,
+		state:               cfg.State,
+		sql:                 cfg.SQL,
+		blobs:               cfg.Blobs,
+		objects:             cfg.Objects,
+		controlTransport:    cfg.Control,
+		metrics:             cfg.Metrics,
+		log:                 cfg.Logger,
+		disposable:          cfg.Disposable,
+		deploySemaphore:     make(chan struct{}, maxConcurrentDeploys),
+		sqlAdmin:            cfg.SQLAdmin,
+		commands:            cfg.Commands,
+		addCommandToHistory: cfg.RecordCommand,
 	}
 }
 

@@ -47,10 +47,10 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 			continue
 		}
 
-		// An unreachable database is no obstacle if the live revision has already applied these migrations. stateObstacle
-		// checks placement, not the network: the current rules hold until the deploy is recorded, and may exclude this node.
+		// An unreachable database is no obstacle if the live revision has already applied these migrations. The current rules hold
+		// until the deploy is recorded, and may exclude this node.
 		v := d.gossip.View()
-		if obstacle := d.stateObstacle(v, fn.Name); obstacle != nil && err == nil {
+		if obstacle := d.checkPlacementAllowsState(v, fn.Name); obstacle != nil && err == nil {
 			if hasSameMigrations(v.Desired.Functions[fn.Name], fn.Live, name) {
 				continue
 			}

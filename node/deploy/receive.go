@@ -137,7 +137,7 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 	answer, bad, asked, err := d.replicator.Answered(ctx, fn.Live.ID)
 	var obstacle error
 	if v := d.gossip.View(); len(v.Desired.Homes[fn.Name]) > 0 {
-		obstacle = d.stateObstacle(v, fn.Name)
+		obstacle = d.checkPlacementAllowsState(v, fn.Name)
 	}
 	switch {
 	case err != nil && obstacle != nil:

@@ -83,7 +83,7 @@ func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on peri
 
 	// Follow polls until the command ends. It repeats a failed call for a while, unless the error is a Refusal.
 	info, err := command.Follow(ctx, command.Cursor{Start: true}, call, func(s command.Status) {
-		d.recordCommand(s.Info) // for this node's history of changes
+		d.addCommandToHistory(s.Info)
 		if !started {
 			event(admin.StepRelease, fn.Live.Manifest.Release, nil)
 		}

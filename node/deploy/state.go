@@ -57,9 +57,9 @@ func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Functio
 	return d.assignStatePrimary(ctx, fn, d.self)
 }
 
-// stateObstacle explains why this node cannot reach a function's state during a deploy, and returns nil if it can. The current
-// rules hold until the deploy is recorded.
-func (d *Deployer) stateObstacle(v *perigee.View, function string) error {
+// checkPlacementAllowsState explains why this node cannot reach a function's state during a deploy, and returns nil if it
+// can. The current rules hold until the deploy is recorded.
+func (d *Deployer) checkPlacementAllowsState(v *perigee.View, function string) error {
 	if rule, ok := group.MayHandle(v, function, d.selfClaims); !ok {
 		return fmt.Errorf("the current placement excludes %s (%s): first move the function with `perigee placement set %s` "+
 			"and --file perigee.toml or flags like --pin, then deploy with --placement manifest", d.self, rule, function)

@@ -164,7 +164,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	if err := b.openRecords(records); err != nil {
 		return nil, err
 	}
-	b.summarize(bundles, kept)
+	b.listMissingContents(bundles, kept)
 	return b, nil
 }
 
@@ -174,8 +174,8 @@ func (b *Backup) openRecords(records [][]byte) (err error) {
 	return err
 }
 
-// summarize compares the records with the bundles and the state that the backup has.
-func (b *Backup) summarize(bundles map[perigee.Digest]bool, kept map[string]bool) {
+// listMissingContents compares the records with the bundles and the state that the backup has.
+func (b *Backup) listMissingContents(bundles map[perigee.Digest]bool, kept map[string]bool) {
 	past := b.metadataHistory.Desired()
 	b.Fallbacks = slices.DeleteFunc(b.Fallbacks, func(f backup.Fallback) bool {
 		fn := past.Functions[f.Function]

@@ -89,7 +89,7 @@ func (cfg FoundConfig) createCluster(c *clusterBootstrap, regions *perigee.Regio
 	if err := perigee.CheckLabel(string(cfg.ID)); err != nil {
 		return nil, fmt.Errorf("node id: %w", err)
 	}
-	if err := checkRegion(cfg.Region, regions); err != nil {
+	if err := checkRegionInCatalogue(cfg.Region, regions); err != nil {
 		return nil, err
 	}
 
@@ -196,7 +196,7 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 	return err
 }
 
-func checkRegion(r perigee.Region, regions *perigee.Regions) error {
+func checkRegionInCatalogue(r perigee.Region, regions *perigee.Regions) error {
 	if err := perigee.CheckLabel(string(r)); err != nil {
 		return fmt.Errorf("region: %w", err)
 	}

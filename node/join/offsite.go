@@ -74,8 +74,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 		}
 	}
 
-	// summarize compares the records with these contents, and lists the functions whose code or state is missing.
-	b.summarize(files, kept)
+	b.listMissingContents(files, kept)
 	return b, nil
 }
 

@@ -24,7 +24,7 @@ const maxSeedPeers = 32
 // handleJoin handles POST /join, which admits a new node.
 func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	var req joinRequest
-	p, err := decodeSigned(r, raw, &req) // verifies nothing: verifyTokenProofs checks p once the token is known
+	p, err := decodeUnverified(r, raw, &req) // verifyTokenProofs checks p once the token is known
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 		}
 	}
 
-	if err := checkRegion(t.Token.Region, desired.Regions); err != nil { // it must be in the cluster's catalogue
+	if err := checkRegionInCatalogue(t.Token.Region, desired.Regions); err != nil {
 		return nil, newRequestError(http.StatusConflict, "%v", err)
 	}
 	if err := checkLevel(s.gossip.View(), s.membership.Genesis.Drill, r.Header.Get(levelHeader)); err != nil {
@@ -163,7 +163,7 @@ func (s *Server) seedPeers() (out []*perigee.Peer) {
 // handleLogin handles POST /login, which registers a user's key.
 func (s *Server) handleLogin(r *http.Request, raw []byte) (any, error) {
 	var req loginRequest
-	p, err := decodeSigned(r, raw, &req)
+	p, err := decodeUnverified(r, raw, &req)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 // handleRenew handles a peer's POST /renew.
 func (s *Server) handleRenew(r *http.Request, raw []byte) (any, error) {
 	var req renewRequest
-	p, err := decodeSigned(r, raw, &req)
+	p, err := decodeUnverified(r, raw, &req)
 	if err != nil {
 		return nil, err
 	}

@@ -183,7 +183,7 @@ func (s *RevocationCheck) checkClusterRestored(ctx context.Context, addr string,
 // handleMembershipCheck returns the records that removed the requesting node, whose certificate may have expired.
 func (s *Server) handleMembershipCheck(r *http.Request, raw []byte) (any, error) {
 	var req membershipRequest
-	p, err := decodeSigned(r, raw, &req)
+	p, err := decodeUnverified(r, raw, &req)
 	if err != nil {
 		return nil, err
 	}

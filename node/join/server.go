@@ -266,8 +266,8 @@ type signedRequestProofs struct {
 	conn                               tls.ConnectionState
 }
 
-// decodeSigned decodes a signed request into req and returns its unverified proofs.
-func decodeSigned(r *http.Request, raw []byte, req any) (p signedRequestProofs, err error) {
+// decodeUnverified decodes a signed request into req and returns its unverified proofs.
+func decodeUnverified(r *http.Request, raw []byte, req any) (p signedRequestProofs, err error) {
 	var env signedRequest
 	if err := record.Unmarshal(raw, &env); err != nil {
 		return p, newRequestError(http.StatusBadRequest, "bad request: %v", err)

@@ -60,9 +60,9 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 		case <-c.taken:
 			s.observeAlarmStart(a)
 		case <-ctx.Done():
-			// The call is closed as if its caller had left. restart only tells the instance to stop, and does not wait for that.
+			// The call is closed as if its caller had left.
 			c.receive(mailbox.CloseFrame(socket.CloseAbnormal, ""))
-			c.object.restart() // a retry must not run beside the handler
+			c.object.requestRestart() // a retry must not run beside the handler
 			return context.Cause(ctx)
 		case f := <-answer:
 			if len(c.taken) > 0 { // select may choose the answer although the start was signaled first

@@ -61,7 +61,7 @@ func (t *term) pause(ctx context.Context, ref objectdb.Ref, ifBusy locality.IfBu
 		resume()
 		return nil, locality.ErrBusy
 	}
-	o.restart()
+	o.requestRestart()
 	select {
 	case <-p.stopped:
 		return resume, nil

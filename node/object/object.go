@@ -89,7 +89,7 @@ func (o *object) describe() Active {
 	return a
 }
 
-func (o *object) restart() {
+func (o *object) requestRestart() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.endLife != nil {
@@ -101,7 +101,7 @@ var restarting = &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Durable 
 
 // closeSockets ends the life of an object that has no instance. Only its goroutine may call it.
 func (o *object) closeSockets() {
-	o.restart()
+	o.requestRestart()
 	o.mailbox.Detach(restarting)
 	o.life = nil
 }
@@ -111,7 +111,7 @@ func (o *object) run() {
 	defer o.meter.Release()
 
 	// No instance follows when run returns, so restart only cancels o.life.
-	defer o.restart()
+	defer o.requestRestart()
 
 	t := o.term
 	var failingSince time.Time
@@ -197,8 +197,8 @@ func (o *object) awaitRetry() {
 func (o *object) runInstance() *mailbox.Reset {
 	t, s := o.term, o.term.service
 
-	// If the revision has changed, codeFor ends the life of every object in the namespace, including this one.
-	c, err := t.codeFor(o.ref.Namespace)
+	// A new revision ends the life of every object in the namespace, including this one.
+	c, err := t.switchToCurrentCode(o.ref.Namespace)
 	if err != nil {
 		return &mailbox.Reset{Code: socket.CloseRestart, Reason: err.Error()}
 	}

@@ -29,7 +29,7 @@ func (o *object) checkOwner() bool {
 	if elsewhere, ok := errors.AsType[*objectdb.ElsewhereError](err); ok {
 		t.mu.Lock() // see term.admit
 		defer t.mu.Unlock()
-		o.mailbox.Reject(redirectFrame(elsewhere.Cell, elsewhere.Known))
+		o.mailbox.Reject(redirectFrame(elsewhere))
 	} else if errors.Is(err, replica.ErrNotLeader) {
 		t.abort(errTermEnded)
 	} else if t.check() {
@@ -105,10 +105,14 @@ const (
 	codeSuccessor = 2 // plus the number of the cell
 )
 
-func redirectFrame(successor uint16, known bool) mailbox.Frame {
-	if !known {
+func redirectFrame(elsewhere *objectdb.ElsewhereError) mailbox.Frame {
+	if !elsewhere.Known {
 		return mailbox.Frame{Kind: mailbox.FrameRefused, Code: codeElsewhere}
 	}
+	return successorFrame(elsewhere.Cell)
+}
+
+func successorFrame(successor uint16) mailbox.Frame {
 	return mailbox.Frame{Kind: mailbox.FrameRefused, Code: codeSuccessor + int(successor)}
 }
 

@@ -158,7 +158,7 @@ func (s *Service) Active(function string) (list []Active) {
 func (s *Service) Reset(function, namespace string, id [32]byte) {
 	for _, t := range s.termsOf(function) {
 		if o := t.find(objectdb.Ref{Function: function, Namespace: namespace, ID: id}); o != nil {
-			o.restart()
+			o.requestRestart()
 		}
 	}
 }

@@ -202,8 +202,7 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	if claimable && t.objects[ref] == nil {
 		release()
 
-		// true says that the next cell is known, so the redirect names it.
-		c.reply(redirectFrame(*c.head.claimant, true))
+		c.reply(successorFrame(*c.head.claimant))
 		return true
 	}
 
@@ -266,8 +265,8 @@ func (t *term) retire(o *object) bool {
 	return true
 }
 
-// codeFor returns the code that should run a namespace's objects now, and stops the instances of any other.
-func (t *term) codeFor(namespace string) (*code, error) {
+// switchToCurrentCode returns the code that should run a namespace's objects now, and stops the instances of any other.
+func (t *term) switchToCurrentCode(namespace string) (*code, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	rev, class, err := t.service.runner.ObjectRevision(t.key.Function, namespace)
@@ -298,7 +297,7 @@ func (t *term) watch(ctx context.Context) {
 		namespaces := slices.Collect(maps.Keys(t.codes))
 		t.mu.Unlock()
 		for _, namespace := range namespaces {
-			_, _ = t.codeFor(namespace) // the next call reports a failure
+			_, _ = t.switchToCurrentCode(namespace) // the next call reports a failure
 		}
 		select {
 		case <-ctx.Done():

@@ -126,7 +126,7 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 			case strings.HasPrefix(e.Key, live):
 				c.scheduleMessage(ctx, e, firstScan && upgrading)
 			case strings.HasPrefix(e.Key, dead):
-				c.trackUndeliveredMessage(c.deadLetterKeys, c.queueID, e.Key) // only for the operator's warnings
+				c.trackForWarnings(c.deadLetterKeys, c.queueID, e.Key)
 			}
 			c.sendDueMessage(ctx) // new and due messages take turns
 		}
@@ -263,7 +263,7 @@ func (c *consumer) sendDueMessage(ctx context.Context) bool {
 func (c *consumer) addToBatch(ctx context.Context, m storedMessage) {
 	t, ok := c.triggerForMessage(c.queueID, c.declaredTriggers, m.Message)
 	if !ok {
-		c.trackUndeliveredMessage(c.messageKeysWithoutTrigger, c.queueID, m.key)
+		c.trackForWarnings(c.messageKeysWithoutTrigger, c.queueID, m.key)
 	}
 	if !ok || !slices.Contains(c.activeTriggers, t) {
 		c.messagesAwaitingTrigger[m.key] = m.Due

@@ -17,8 +17,8 @@ const (
 	warningCheckTimeout        = time.Second
 )
 
-// trackUndeliveredMessage adds a message key to r.deadLetterKeys or r.messageKeysWithoutTrigger.
-func (r *Runner) trackUndeliveredMessage(keys map[queueID][]string, j queueID, key string) {
+// trackForWarnings adds a message key to r.deadLetterKeys or r.messageKeysWithoutTrigger.
+func (r *Runner) trackForWarnings(keys map[queueID][]string, j queueID, key string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	last := keys[j]

@@ -54,9 +54,9 @@ func (s *Issuer) registerAccount(ctx context.Context) error {
 	return s.publishAndWait(ctx, s.accountEntryName(), time.Time{}, s.withSettings(a))
 }
 
-// accountKeyRotationDue reports whether this issuer should rotate the account key, because a removed node knows it or an earlier
-// rotation was interrupted.
-func (s *Issuer) accountKeyRotationDue(view *perigee.View) bool {
+// accountKeyExposedOrHalfRotated reports whether this issuer should rotate the account key, because a removed node knows
+// it or an earlier rotation was interrupted.
+func (s *Issuer) accountKeyExposedOrHalfRotated(view *perigee.View) bool {
 	e := view.Desired.Web[s.accountEntryName()]
 	if !s.hasAccount(view) || s.acmeDirectoryURL() == "" {
 		return false

@@ -155,7 +155,7 @@ func (s *Issuer) awaitClockCheck(ctx context.Context) {
 func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) time.Duration {
 	again := issuerCheckInterval
 	view := s.gossip.View()
-	s.followSharedSettings(view) // adopts the cluster's ACME settings where this node has none, and sets settingsUnshared
+	s.reconcileACMESettings(view)
 
 	begin := func(name string, e *perigee.WebEntry, f func(ctx context.Context, o *certOrder) error) {
 		s.mu.Lock()
@@ -168,8 +168,7 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 			o.certVersion = 0 // discard the cached renewal time
 		}
 
-		// A result of 0 also marks the order as running, so that it starts only once. runOrderAttempt clears the mark.
-		wait := s.timeUntilDueLocked(o, e, now)
+		wait := s.claimIfDueLocked(o, e, now)
 		s.mu.Unlock()
 
 		if wait > 0 {
@@ -182,7 +181,7 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 	// Work on the ACME account is tracked like an order, under the CA's URL. Issuers take turns to create a missing account.
 	names := s.namesNeedingCerts(view)
 	switch {
-	case s.accountKeyRotationDue(view): // not by age: a removed node knows the key, or a rotation was interrupted
+	case s.accountKeyExposedOrHalfRotated(view):
 		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.rotateAccountKey(ctx) })
 	case s.settingsUnshared && s.hasAccount(view):
 		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.shareOwnSettings(ctx) })

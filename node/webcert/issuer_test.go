@@ -64,12 +64,12 @@ func TestFailingOrdersBackOffWithinDailyLimit(t *testing.T) {
 	s, o, now := &Issuer{}, &certOrder{}, time.Unix(1e9, 0)
 	orders := 0
 	for end := now.Add(23 * time.Hour); now.Before(end); {
-		wait := s.timeUntilDueLocked(o, nil, now)
+		wait := s.claimIfDueLocked(o, nil, now)
 		if wait > 0 {
 			now = now.Add(wait)
 			continue
 		}
-		if s.timeUntilDueLocked(o, nil, now) == 0 {
+		if s.claimIfDueLocked(o, nil, now) == 0 {
 			t.Fatal("two orders at once")
 		}
 		orders++
@@ -104,7 +104,7 @@ func TestCertificateOrderIsDueAtRenewalTimeOrOnRequest(t *testing.T) {
 		"good, and asked for":    {e, &certOrder{certVersion: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now.Add(time.Hour), renewalRequested: true}, 0},
 		"running, and asked for": {e, &certOrder{Running: true, renewalRequested: true}, issuerCheckInterval},
 	} {
-		if got := s.timeUntilDueLocked(c.o, c.e, now); got != c.want {
+		if got := s.claimIfDueLocked(c.o, c.e, now); got != c.want {
 			t.Errorf("%s: wait %v, want %v", name, got, c.want)
 		}
 	}

@@ -70,8 +70,8 @@ func nextEarlyReplacement(orders []time.Time, leaf *x509.Certificate) time.Time 
 	return belowLimitAt(orders, maxCertsPerWeek, min(week, leaf.NotAfter.Sub(leaf.NotBefore)))
 }
 
-// recordOrder records an order before it is placed, unless a limit postpones it.
-func (s *Issuer) recordOrder(ctx context.Context, name string, o *certOrder, hasCertificate bool) (at time.Time, err error) {
+// countOrderWithinLimits records an order before it is placed, unless a limit postpones it.
+func (s *Issuer) countOrderWithinLimits(ctx context.Context, name string, o *certOrder, hasCertificate bool) (at time.Time, err error) {
 	now := time.Now()
 	s.mu.Lock()
 	if err := s.checkLimitsLocked(o, hasCertificate, now); err != nil {
@@ -86,7 +86,7 @@ func (s *Issuer) recordOrder(ctx context.Context, name string, o *certOrder, has
 
 func (s *Issuer) checkLimitsLocked(o *certOrder, hasCertificate bool, now time.Time) error {
 	if now.Before(belowLimitAt(o.recentOrders, maxOrdersPerDay, orderLimitWindow)) {
-		return errWaitingForIssuer // timeUntilDueLocked reports it
+		return errWaitingForIssuer // claimIfDueLocked reports it
 	}
 	if o.operatorWaits {
 		return nil

@@ -40,8 +40,9 @@ type certOrder struct {
 	validation        validationState
 }
 
-// timeUntilDueLocked returns the time until an order is due. If it returns 0, it has marked the order as running.
-func (s *Issuer) timeUntilDueLocked(o *certOrder, e *perigee.WebEntry, now time.Time) time.Duration {
+// claimIfDueLocked marks a due order as running, until runOrderAttempt ends, and returns 0. For any other order, it
+// returns the time to wait.
+func (s *Issuer) claimIfDueLocked(o *certOrder, e *perigee.WebEntry, now time.Time) time.Duration {
 	knowsRenewalTime := e != nil && !o.renewalRequested && o.certVersion == e.Version
 	switch {
 	case o.Running:
@@ -202,9 +203,9 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	}
 	s.mu.Unlock()
 
-	// recordOrder also enforces the limits, which reserve a share of the orders for names without a certificate. It counts
-	// the order before it is placed, and clears renewalRequested. uncountFailedOrder undoes both.
-	counted, err := s.recordOrder(ctx, name, o, old != nil)
+	// The limits reserve a share of the orders for names without a certificate. Counting clears renewalRequested, and
+	// uncountFailedOrder undoes both.
+	counted, err := s.countOrderWithinLimits(ctx, name, o, old != nil)
 	if err != nil {
 		return err
 	}

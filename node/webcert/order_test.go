@@ -471,7 +471,7 @@ func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 	if n := ca.Orders(mine); n != 1 {
 		t.Errorf("%d orders here, want 1", n)
 	}
-	left := s.issuer.timeUntilDueLocked(o, nil, time.Now())
+	left := s.issuer.claimIfDueLocked(o, nil, time.Now())
 	if first := 24*time.Hour - (maxOrdersPerDay-1)*time.Hour; left < first-time.Hour || left > first || !strings.Contains(o.Error, "10 certificate orders in a day") {
 		t.Errorf("the next may begin in %v (%s), want some less than %v", left, o.Error, first)
 	}

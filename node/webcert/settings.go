@@ -52,8 +52,8 @@ func (a *sharedAccount) declare(id perigee.NodeID, own acme.Config) bool {
 	return true
 }
 
-// followSharedSettings uses the cluster's settings wherever this node has none, and notes whether it has any to share.
-func (s *Issuer) followSharedSettings(view *perigee.View) {
+// reconcileACMESettings uses the cluster's settings wherever this node has none, and notes whether it has any to share.
+func (s *Issuer) reconcileACMESettings(view *perigee.View) {
 	if s.settingsCheckedFor == view.Desired {
 		return
 	}
