@@ -69,7 +69,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, race and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k race test-newest-go test-site test-apps test-languages test-protocols test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear test-v8-memory release test-systemd
+	$(MAKE) -k race test-newest-go test-site test-apps test-languages test-protocols test-production test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear test-v8-memory release test-systemd
 
 .PHONY: test-wear
 test-wear: bin/v8/workerd ## repeat each kind of operation and check that nothing grows or stays behind (Linux on amd64; TIMES)
@@ -115,6 +115,19 @@ bin/clients/package.json: internal/test/protocols/testdata/package.json
 	[ -x $(@D)/tools/bin/rclone ] || micromamba create -y -q -p $(CURDIR)/$(@D)/tools -c conda-forge rclone=1.73 boto3=1.43 nodejs=24
 	cp $< $@
 	cd $(@D) && PATH="$$PWD/tools/bin:$$PATH" npm install --ignore-scripts --no-audit --no-fund || { rm $(CURDIR)/$@; false; }
+
+.PHONY: test-production
+test-production: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed bin/proxies ## follow "Going to production" behind nginx and Caddy (Debian, root; needs curl, openssl and micromamba; BINARY)
+	for proxy in nginx caddy; do \
+		PATH="$(CURDIR)/bin/proxies/usr/sbin:$(CURDIR)/bin/proxies/usr/bin:$$PATH:$(CURDIR)/bin/seaweedfs/bin" \
+			internal/test/production/run.sh $(or $(BINARY),bin/perigee) $$proxy || exit 1; \
+	done
+
+# The packages are only unpacked, because installing them would start their services.
+bin/proxies:
+	mkdir -p $@.tmp
+	cd $@.tmp && apt-get download nginx caddy && dpkg -x nginx_*.deb . && dpkg -x caddy_*.deb . && rm *.deb
+	mv $@.tmp $@
 
 .PHONY: test-compat
 test-compat: bin/perigee bin/seaweedfs/bin/weed bin/v8/workerd ## check that the APIs and data of earlier releases still work (Linux; needs curl, jq, openssl, python3, runc, tini, npm and micromamba)

@@ -1,0 +1,18 @@
+#!/bin/sh
+# Stands in for systemctl in the namespaces of run.sh, and runs the commands of the three units.
+set -eu
+
+node() { exec setpriv --reuid perigee --regid perigee --clear-groups perigee --config /etc/perigee/node.toml node "$1"; }
+
+case $* in
+'cat perigee'*) ;;
+'enable --now perigee'*)
+	ln -sT "$work/engines" /var/lib/perigee/code
+	chown -R perigee: /var/lib/perigee
+	(node run) >"$work/node.log" 2>&1 &
+	;;
+'reload perigee') node upgrade ;;
+'reload nginx') nginx -s reload ;;
+'reload caddy') caddy reload --config /etc/caddy/Caddyfile ;;
+*) echo "unexpected command: systemctl $*" >&2; exit 1 ;;
+esac
