@@ -15,6 +15,9 @@ async function testSearch(page) {
   for (const [query, target] of [
     ["wildcard certificate", "operate/tls.html"],
     ["dead letter", "write/triggers.html"],
+    ["cron", "write/triggers.html"],
+    ["out of memory", "operate/troubleshooting.html"],
+    ["nginx", "operate/production.html"],
     ["pin_exempt", "deploy/placement.html"],
     ["wasi.md", "index.html"], // a page that a message of release 0.6 names
   ]) {
