@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -173,6 +174,21 @@ func TestGatewayOutsideResidencyForwardsTLSWithoutDecrypting(t *testing.T) {
 		t.Errorf("without TLS: %s to %q", resp.Status, resp.Header.Get("Location"))
 	}
 	equal(t, "runs", w.local.runs.Load(), 6)
+}
+
+func TestGatewayOutsideResidencyDoesNotRedirectHTTPSFromProxy(t *testing.T) {
+	w := newPassWorld(t, newLocal(whoAsks), func(c *Config) {
+		c.Trusted = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
+	})
+
+	for scheme, want := range map[string]int{"http": http.StatusPermanentRedirect, "https": http.StatusMisdirectedRequest} {
+		r := newRequest(t, "GET", "http://"+testHost+"/", nil)
+		r.Header.Set("X-Forwarded-For", "198.51.100.1")
+		r.Header.Set("X-Forwarded-Proto", scheme)
+		resp, _ := do(t, client(t, w.outside, w.ca, false), r)
+		equal(t, "status for "+scheme, resp.StatusCode, want)
+	}
+	equal(t, "runs", w.local.runs.Load(), 0)
 }
 
 func newRequest(t *testing.T, method, url string, body io.Reader) *http.Request {

@@ -178,7 +178,7 @@ func (v *requestState) rewordRefusal(pr *errorResponse) {
 	unavailable := refusal.Cause == placement.CauseAllowedDown || refusal.Cause == placement.CauseAllTried || refusal.Cause == placement.CauseNoCopy
 	switch {
 	case v.excludingResidencyRule != "" && v.targetFunction == nil: // the rule is new, and the client can repeat the request
-		*pr = *v.proxy.residencyError(v.clientRequest, v.host, v.excludingResidencyRule)
+		*pr = *v.residencyError()
 	case unavailable && len(v.view.Desired.Unset(&v.fn.Live.Manifest)) > 0:
 		pr.message, pr.responsibleRule = fmt.Sprintf("The function %q cannot start, because one of its secrets has no value.", v.fn.Name), ""
 		pr.remedy = "`perigee status` names the secret."

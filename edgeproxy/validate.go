@@ -27,7 +27,7 @@ func (v *requestState) validateAndRoute() *errorResponse {
 		return pr
 	}
 	if v.excludingResidencyRule != "" {
-		return v.proxy.residencyError(r, v.host, v.excludingResidencyRule)
+		return v.residencyError()
 	}
 	if pr := checkMethodAndHeaders(r); pr != nil {
 		return pr
@@ -130,17 +130,23 @@ func (v *requestState) noRouteError(path string) *errorResponse {
 }
 
 // residencyError rejects a request for a host whose plaintext this node may not see. The request came over plain
-// HTTP, or over a TLS connection opened before the policy changed.
-func (p *Proxy) residencyError(r *http.Request, host, rule string) *errorResponse {
+// HTTP, through a proxy that decrypted it, or over a TLS connection opened before the policy changed.
+func (v *requestState) residencyError() *errorResponse {
 	pr := &errorResponse{
 		status:          http.StatusMisdirectedRequest,
 		causeLabel:      "residency",
-		responsibleRule: rule,
-		message:         fmt.Sprintf("This node, in %s, may not see requests for %q.", p.cfg.Region, truncateForDisplay(host)),
+		responsibleRule: v.excludingResidencyRule,
+		message:         fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, truncateForDisplay(v.host)),
 		remedy:          "Use https: encrypted connections are passed through to a permitted node.",
 	}
-	if r.TLS == nil {
-		pr.status, pr.location = http.StatusPermanentRedirect, p.httpsURL(r, host)
+	if v.clientRequest.TLS != nil {
+		return pr
+	}
+
+	if v.meta.scheme == "https" { // a redirect would lead to the same proxy again
+		pr.remedy = "Point the host's DNS records only at proxies and nodes inside the function's residency."
+	} else {
+		pr.status, pr.location = http.StatusPermanentRedirect, v.proxy.httpsURL(v.clientRequest, v.host)
 	}
 	return pr
 }
