@@ -28,24 +28,29 @@ type AsideCopy struct {
 // AsideID returns the AsideCopy.ID of a database.
 func AsideID(s replica.Stored) string { return strconv.FormatInt(s.Since.UnixNano(), 36) }
 
-// unusedCopies returns a function's set-aside databases, or the damaged ones that nothing has replaced, oldest first. If
-// function is "", it returns those of all functions.
-func unusedCopies(st *Storage, function string, damaged bool) []replica.Stored {
+// setAsideCopies returns the unused copies that are intact.
+func setAsideCopies(st *Storage, function string) []replica.Stored {
+	return slices.DeleteFunc(unusedCopies(st, function), func(s replica.Stored) bool { return s.Damaged })
+}
+
+// damagedCopies returns the unused copies that are damaged, and that nothing has replaced.
+func damagedCopies(st *Storage, function string) []replica.Stored {
+	return slices.DeleteFunc(unusedCopies(st, function), func(s replica.Stored) bool { return !s.Damaged || s.Note().Replaced })
+}
+
+// unusedCopies returns a function's databases that are out of service, oldest first. If function is "", it returns those of
+// all functions.
+func unusedCopies(st *Storage, function string) []replica.Stored {
 	if st == nil {
 		return nil
 	}
 
 	unused, _ := st.Replicas.Unused() // Run logs this error
-	return slices.DeleteFunc(unused, func(s replica.Stored) bool {
-		if s.Damaged != damaged || (function != "" && s.Name != function) {
-			return true
-		}
-		return damaged && s.Note().Replaced
-	})
+	return slices.DeleteFunc(unused, func(s replica.Stored) bool { return function != "" && s.Name != function })
 }
 
 func (s *Service) asideCopies(v *perigee.View, st *Storage, function string) (list []AsideCopy) {
-	for _, stored := range unusedCopies(st, "", false) {
+	for _, stored := range setAsideCopies(st, "") {
 		if !KeyNamed(stored.Name).isSelectedBy(function) {
 			continue
 		}
@@ -89,7 +94,7 @@ func (s *Service) findAside(ctx context.Context, key Key, id string) (*Storage, 
 	if err != nil {
 		return nil, replica.Stored{}, err
 	}
-	for _, stored := range unusedCopies(st, key.String(), false) {
+	for _, stored := range setAsideCopies(st, key.String()) {
 		if stored.Name == key.String() && AsideID(stored) == id {
 			return st, stored, nil
 		}

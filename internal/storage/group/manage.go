@@ -80,19 +80,8 @@ func (s *Service) Promote(ctx context.Context, key Key, force bool) error {
 // force.
 func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	self, h := s.cfg.Self.ID, key.LatestHome(s.cfg.View())
-
-	// For a cell without a primary, Home says why, for example that there is no such cell. Its errors about an existing
-	// primary are ignored, because a promotion is meant to replace that node.
-	if known, err := key.Home(s.cfg.View()); known == nil && key.Cell != 0 {
+	if err := s.checkPromotable(key, h); err != nil {
 		return err
-	}
-	if h == nil {
-		return errors.New("the function has no state")
-	}
-
-	// The placement rules do not stop a node that is already the primary or has a replica.
-	if rule, ok := key.MayStore(s.cfg.View(), s.cfg.Self); !ok && h.Node != self && s.CellReplica(s.cfg.View(), key) == nil {
-		return fmt.Errorf("node %s may not store this state: %s", self, rule)
 	}
 
 	st, err := s.AwaitStorage(ctx)
@@ -105,20 +94,23 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 
 	// g is also nil if a newer group has superseded this node's replica.
 	g := s.CellReplica(s.cfg.View(), key)
-	var abandoned []replica.Stored // too damaged to start
+	var damaged []replica.Stored // they could not be started
 	if g == nil && h.Node == self {
-		// true selects the damaged copies instead of those that were set aside.
-		abandoned = unusedCopies(st, key.String(), true)
+		damaged = damagedCopies(st, key.String())
 	}
 
-	switch {
-	case len(abandoned) == 0 && (g == nil || !g.Status().HasData):
+	hasCopy := len(damaged) > 0 || (g != nil && g.Status().HasData)
+	if !hasCopy {
 		if key.Cell != 0 {
 			return fmt.Errorf("%s has no copy of this cell: choose a node that `perigee state ls %s` lists for it", self, key.Function)
 		}
 		// The only copy that this node can still have is in the format of an earlier release.
 		return s.legacy.Promote(ctx, st, key.Function, h, force)
-	case len(abandoned) > 0 || errors.Is(g.Status().Fault, store.ErrDamaged):
+	}
+
+	// A damaged or outdated copy may lack writes. An intact one needs no promotion while its group has a primary.
+	switch {
+	case len(damaged) > 0 || errors.Is(g.Status().Fault, store.ErrDamaged):
 		if !force {
 			return fmt.Errorf("the copy on %s is damaged: --force keeps the keys that are still readable", self)
 		}
@@ -135,7 +127,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	generation, lostKeys := s.nextGeneration(st, key), 0
 	if g == nil { // salvage the newest of the damaged copies
 		// The last two arguments apply only to intact copies.
-		lostKeys, err = st.Replicas.Reinstate(abandoned[len(abandoned)-1], newGroupID(generation), generation, false, store.Restore{})
+		lostKeys, err = st.Replicas.Reinstate(damaged[len(damaged)-1], newGroupID(generation), generation, false, store.Restore{})
 	} else {
 		lostKeys, err = st.Replicas.Promote(key.String(), newGroupID(generation), generation)
 	}
@@ -145,6 +137,24 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 
 	s.log.Warn("this node was promoted to the primary of a function's state", "function", key.String(), "before", h.Node, "unreadable_keys", lostKeys)
 	s.AnnounceNewGroup(ctx, key)
+	return nil
+}
+
+// checkPromotable returns an error if the state does not exist, or this node may not store it. h is its latest Home record.
+func (s *Service) checkPromotable(key Key, h *perigee.Home) error {
+	// For a cell without a primary, Home says why, for example that there is no such cell. Its errors about an existing
+	// primary are ignored, because a promotion is meant to replace that node.
+	if known, err := key.Home(s.cfg.View()); known == nil && key.Cell != 0 {
+		return err
+	}
+	if h == nil {
+		return errors.New("the function has no state")
+	}
+
+	// The placement rules do not stop a node that is already the primary or has a replica.
+	if rule, ok := key.MayStore(s.cfg.View(), s.cfg.Self); !ok && h.Node != s.cfg.Self.ID && s.CellReplica(s.cfg.View(), key) == nil {
+		return fmt.Errorf("node %s may not store this state: %s", s.cfg.Self.ID, rule)
+	}
 	return nil
 }
 

@@ -40,7 +40,7 @@ func (s *Service) Replace(ctx context.Context, st *Storage, key Key, db *store.D
 	}
 	s.AnnounceNewGroup(context.WithoutCancel(ctx), key)
 
-	for _, stored := range unusedCopies(st, key.String(), false) {
+	for _, stored := range setAsideCopies(st, key.String()) {
 		if origin.Restored && stored.Note().Group == origin.Group {
 			aside = AsideID(stored)
 		}

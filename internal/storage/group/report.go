@@ -249,7 +249,7 @@ func (s *Service) LostHere(key Key) bool {
 
 // hasDamagedCopy reports whether this node has given up a damaged replica, which may be partly readable.
 func (s *Service) hasDamagedCopy(key Key) bool {
-	return len(unusedCopies(s.storage.Load(), key.String(), true)) > 0
+	return len(damagedCopies(s.storage.Load(), key.String())) > 0
 }
 
 // standbyMayBeBehind reports whether this node, a primary without a usable copy, may have acknowledged writes that its standby
