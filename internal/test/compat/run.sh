@@ -37,7 +37,7 @@ check backup-kept
 check state-kept
 check forks-kept
 for version in 0.3 0.4 0.5 0.6 0.7; do check behaviour-kept $version; done
-for name in api-kept old-data-opens calls-kept mixed cells-kept usage-upgrade; do check $name; done
+for name in api-kept old-data-opens calls-kept deletion-waits mixed cells-kept usage-upgrade; do check $name; done
 wait
 
 cat "$failures"
