@@ -95,8 +95,8 @@ export class Connection {
     if (!connections.delete(this)) return;
     this.opener.sockets--;
 
-    const graceMs = Math.max(settings.limitMs, this.opener.hasSharedClient ? reconnectMs : 0);
-    this.opener.expiresAt = Math.max(this.opener.expiresAt, Date.now() + graceMs);
+    if (this.opener.hasSharedClient) this.opener.reconnectsUntil = Date.now() + reconnectMs;
+    this.opener.expiresAt = Math.max(this.opener.expiresAt, Date.now() + settings.limitMs);
   }
 
   /** A pool sends a queued query in the async context of the socket's opener, so any request of that time may be its author. */

@@ -54,6 +54,8 @@ export class Lifetime {
   sockets = 0;
   /** Set once another request has used one of its sockets. */
   hasSharedClient = false;
+  /** The time until which that client may connect again. */
+  reconnectsUntil = 0;
   /** Whether each timer repeats. @type {Map<unknown, boolean> | undefined} */
   timers;
   /** The bodies of its calls that it may never read. @type {ReadableStream[]} */
@@ -63,7 +65,7 @@ export class Lifetime {
 
   /** A driver handles a socket's data in the async context that opened the socket, also for later requests. */
   get isExpired() {
-    return this.hasEnded && this.sockets === 0 && Date.now() >= this.expiresAt;
+    return this.hasEnded && this.sockets === 0 && Date.now() >= Math.max(this.expiresAt, this.reconnectsUntil);
   }
 
   /** Reports whether its handler or its background work is still running. */
