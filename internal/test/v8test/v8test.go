@@ -9,8 +9,11 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync"
 	"testing"
 	"testing/fstest"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -46,7 +49,13 @@ const config :Workerd.Config = (
 )
 
 // Program is a loaded program.
-type Program struct{ executor *process.Executor }
+type Program struct {
+	executor *process.Executor
+
+	mu     sync.Mutex // guards the fields below
+	log    strings.Builder
+	billed time.Duration
+}
 
 // Start bundles and loads a script. calls receives its outbound requests, whose contexts have their scope.Scope. The
 // function has the current defaults, unless an option changes its manifest.
@@ -61,14 +70,15 @@ func Start(t *testing.T, script string, calls http.HandlerFunc, options ...func(
 		t.Fatal(err)
 	}
 
-	executor := process.New(process.Config{
+	p := &Program{}
+	p.executor = process.New(process.Config{
 		Memory:  64 * perigee.GiB,
-		Lines:   func(l runtime.Line) { t.Log(l.Text) },
+		Lines:   func(l runtime.Line) { p.addLine(t, l.Text) },
 		Changed: func() {},
 		Metrics: process.NewMetrics(prometheus.NewRegistry()),
 		Logger:  slog.New(slog.DiscardHandler),
 	})
-	t.Cleanup(executor.Close)
+	t.Cleanup(p.executor.Close)
 
 	m := perigee.Manifest{Name: "app", Runtime: "v8", Container: &perigee.Container{Protocol: perigee.ProtocolHTTP}}
 	m.Limits.Memory = 128 * perigee.MiB
@@ -77,20 +87,34 @@ func Start(t *testing.T, script string, calls http.HandlerFunc, options ...func(
 		option(&m)
 	}
 
-	err = executor.Load(t.Context(), process.Spec{
+	err = p.executor.Load(t.Context(), process.Spec{
 		Revision:    &perigee.Revision{ID: revision, Manifest: m},
 		Process:     bundle.Process{Command: []string{executable, "serve", "config.capnp"}, Port: port},
 		Probe:       httptest.NewRequest(http.MethodGet, "http://app.test/", nil),
 		Outbound:    handlerTransport(calls),
 		CallContext: func(call, _ context.Context) context.Context { return call },
-		Record:      func(process.Usage) error { return nil },
+		Record:      p.addUsage,
 		Attribution: &process.Attribution{},
 		ChildFiles:  childFiles(built.Files[engine.V8Script], &m),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Program{executor}
+	return p
+}
+
+func (p *Program) addLine(t *testing.T, line string) {
+	t.Log(line)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.log.WriteString(line + "\n")
+}
+
+func (p *Program) addUsage(used process.Usage) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.billed += used.Time
+	return nil
 }
 
 func childFiles(script []byte, m *perigee.Manifest) fstest.MapFS {
@@ -122,6 +146,20 @@ func (p *Program) Head(ctx context.Context, path string) (http.Header, error) {
 	w := httptest.NewRecorder()
 	_, err := p.executor.Invoke(ctx, revision, w, httptest.NewRequest(http.MethodHead, "http://app.test"+path, nil))
 	return w.Header(), err
+}
+
+// Log returns the program's output so far.
+func (p *Program) Log() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.log.String()
+}
+
+// BilledTime returns the time that has been recorded so far, which happens every process.MeterInterval.
+func (p *Program) BilledTime() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.billed
 }
 
 type handlerTransport http.HandlerFunc

@@ -2,6 +2,7 @@
 import { env } from 'cloudflare:workers';
 import { node, workURL } from './bindings.js';
 import { activity, current, expiredError, ignore } from './lifetime.js';
+import { canceledCall } from './warnings.js';
 import { trackOnAccept } from './websockets.js';
 
 /** @type {Service['fetch']} */
@@ -11,7 +12,10 @@ async function fetch(input, init) {
 
   // A rejection lets the program release its locks, but a loop that ignores errors would then never pause.
   const lifetime = current();
-  if (!lifetime.admit()) return lifetime.isRunaway ? new Promise(ignore) : Promise.reject(expiredError());
+  if (!lifetime.admit()) {
+    lifetime.warn(canceledCall);
+    return lifetime.isRunaway ? new Promise(ignore) : Promise.reject(expiredError());
+  }
   activity.runaway ||= lifetime.isRunaway;
 
   const signal = signalOf(input, lifetime);

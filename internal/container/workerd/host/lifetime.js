@@ -1,6 +1,7 @@
 // All requests share one context of workerd, which therefore cleans up after none of them. A Lifetime does that instead.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { settings } from './bindings.js';
+import { canceledCall, canceledInterval, canceledTimeout, warnRarely } from './warnings.js';
 
 const { clearTimeout } = globalThis;
 
@@ -8,6 +9,9 @@ const { clearTimeout } = globalThis;
 const maxOverruns = 20;
 
 const maxBodies = 64;
+
+/** The script leaves timeouts up to this length behind when it limits the work of waitUntil (js/v8/run.ts). */
+const maxWorkTimerMs = Math.max(1000, settings.limitMs);
 
 /** The requests that have not ended, by token, oldest first. @type {Map<string, Lifetime>} */
 export const running = new Map();
@@ -44,6 +48,7 @@ export class Lifetime {
   handler;
   /** The pending promises of waitUntil. */
   work = 0;
+  hadWork = false;
   /** The calls that have no response yet. */
   calls = 0;
   /** The calls that have ended. Each may have read under a lease. */
@@ -56,7 +61,7 @@ export class Lifetime {
   hasSharedClient = false;
   /** The time until which that client may connect again. */
   reconnectsUntil = 0;
-  /** Whether each timer repeats. @type {Map<unknown, boolean> | undefined} */
+  /** @type {Map<unknown, { kind: TimerKind, ms: number }> | undefined} */
   timers;
   /** The bodies of its calls that it may never read. @type {ReadableStream[]} */
   bodies = [];
@@ -79,7 +84,7 @@ export class Lifetime {
 
   /** Reports whether it waits for something that will end by itself, which an interval does not. */
   get isWaiting() {
-    return this.work + this.calls > 0 || [...(this.timers?.values() ?? [])].includes(false);
+    return this.work + this.calls > 0 || [...(this.timers?.values() ?? [])].some(({ kind }) => kind !== 'interval');
   }
 
   /** Records that its code runs. */
@@ -120,14 +125,36 @@ export class Lifetime {
 
   cancel() {
     lingering.delete(this);
-    this.timers?.forEach((_, timer) => clearTimer(timer));
+    this.timers?.forEach((_, timer) => this.dropTimer(timer));
     this.discardBodies();
+    if (this.calls > 0) this.warn(canceledCall);
     this.controller?.abort(expiredError());
     this.controller = undefined;
   }
 
   clearIntervals() {
-    this.timers?.forEach((repeats, timer) => repeats && clearTimer(timer));
+    this.timers?.forEach(({ kind }, timer) => kind === 'interval' && this.dropTimer(timer));
+  }
+
+  /**
+   * Clears a timer that the program still expects to fire.
+   * @param {unknown} timer
+   */
+  dropTimer(timer) {
+    const { kind, ms = 0 } = this.timers?.get(timer) ?? {};
+    clearTimer(timer);
+
+    const mayBeWorkTimer = this.hadWork && ms <= maxWorkTimerMs;
+    if (kind === 'timeout' && !mayBeWorkTimer) this.warn(canceledTimeout);
+    if (kind === 'interval' && this.hasClient) this.warn(canceledInterval);
+  }
+
+  /**
+   * An overdue request has already been reported.
+   * @param {string} message
+   */
+  warn(message) {
+    if (!this.isOverdue) warnRarely(message);
   }
 
   /** @param {ReadableStream} body */
@@ -149,7 +176,7 @@ export const unattributed = Object.assign(new Lifetime(), { hasEnded: true });
 
 export const current = () => lifetimes.getStore() ?? unattributed;
 
-export const expiredError = () => new Error('the call was canceled, because its request has ended: pass the work to ctx.waitUntil, or raise limits.timeout');
+export const expiredError = () => new Error(canceledCall);
 
 /** @param {unknown} timer */
 export function forgetTimer(timer) {

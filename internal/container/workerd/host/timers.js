@@ -6,27 +6,29 @@ import { activity, clearTimer, current, forgetTimer, lingering, timerOwners } fr
 /** workerd allows 10,000 timers in a context. Beyond this number, those of ended requests make room. */
 const crowdedTimers = 5000;
 
+const nativeSetTimeout = globalThis.setTimeout;
+
 /**
  * @param {Function} set
- * @param {boolean} repeats
+ * @param {TimerKind} kind
  * @param {unknown[]} args
  */
-function setTimer(set, repeats, [callback, ...rest]) {
+function setTimer(set, kind, [callback, ...rest]) {
   if (typeof callback !== 'function') return set(callback, ...rest);
   if (timerOwners.size >= crowdedTimers) makeRoom();
 
   const lifetime = current();
   const timer = set(/** @this {unknown} @param {unknown[]} args */ function (...args) {
-    if (lifetime.isExpired) return clearTimer(timer);
-    if (!repeats) forgetTimer(timer);
+    if (lifetime.isExpired) return lifetime.dropTimer(timer);
+    if (kind !== 'interval') forgetTimer(timer);
     lifetime.touch();
     activity.runaway ||= lifetime.isRunaway;
     return Reflect.apply(callback, this, args);
   }, ...rest);
 
   timerOwners.set(timer, lifetime);
-  (lifetime.timers ??= new Map()).set(timer, repeats);
-  if (!lifetime.admit()) clearTimer(timer);
+  (lifetime.timers ??= new Map()).set(timer, { kind, ms: Number(rest[0] ?? 0) });
+  if (!lifetime.admit()) lifetime.dropTimer(timer);
   return timer;
 }
 
@@ -38,8 +40,8 @@ function makeRoom() {
 }
 
 // A proxy keeps the properties that util.promisify looks for.
-const setTimeout = new Proxy(globalThis.setTimeout, { apply: (set, _, args) => setTimer(set, false, args) });
-const setInterval = new Proxy(globalThis.setInterval, { apply: (set, _, args) => setTimer(set, true, args) });
+const setTimeout = new Proxy(nativeSetTimeout, { apply: (set, _, args) => setTimer(set, 'timeout', args) });
+const setInterval = new Proxy(globalThis.setInterval, { apply: (set, _, args) => setTimer(set, 'interval', args) });
 const setImmediate = new Proxy(globalThis.setImmediate, {
   apply(set, self, args) {
     current().tolerate();
@@ -50,7 +52,8 @@ Object.assign(globalThis, { setTimeout, setInterval, setImmediate, clearTimeout:
 
 AbortSignal.timeout = (ms) => {
   const controller = new AbortController();
-  setTimeout(() => controller.abort(new DOMException('The operation was aborted due to timeout', 'TimeoutError')), ms);
+  const abort = () => controller.abort(new DOMException('The operation was aborted due to timeout', 'TimeoutError'));
+  setTimer(nativeSetTimeout, 'signal', [abort, ms]);
   return controller.signal;
 };
 

@@ -38,3 +38,6 @@ interface Notice {
   timedOut?: string[];
   ended?: Record<string, number>;
 }
+
+/** A signal is the timer of AbortSignal.timeout, which a program cannot clear. */
+type TimerKind = 'timeout' | 'interval' | 'signal';

@@ -9,5 +9,6 @@ export function waitUntil(promise) {
   const lifetime = current();
   const done = () => lifetime.work--;
   lifetime.work++;
+  lifetime.hadWork = true;
   promise.then(done, done);
 }
