@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/perigee-edge/perigee/internal/lang/engine"
 )
 
 func TestOptionalModulesAreBundledOnlyIfUsed(t *testing.T) {
@@ -25,6 +27,22 @@ func TestOptionalModulesAreBundledOnlyIfUsed(t *testing.T) {
 		}
 		if got := strings.Contains(string(p.Files[scriptName]), "// perigee:js/"+tt.module+".ts"); got != tt.included || len(p.Notes) > 0 {
 			t.Errorf("%s: %s included: %t, warnings: %q", tt.program, tt.module, got, p.Notes)
+		}
+	}
+}
+
+func TestOnlyAWSSDKGetsDOMParserOnV8(t *testing.T) {
+	for message, want := range map[string]bool{"DOMParser XML parsing error.": true, "invalid XML": false} {
+		program := `export default async (request) => {
+			const xml = new DOMParser().parseFromString(await request.text(), 'application/xml');
+			if (xml.getElementsByTagName('parsererror').length > 0) throw new Error(` + quoteJS(message) + `);
+		}`
+		p, err := Bundle(write(t, map[string]string{"app.js": program}), "app.js", Options{V8: &Compatibility{}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Contains(string(p.Files[engine.V8Script]), "// perigee:js/node/internal/domparser.ts"); got != want {
+			t.Errorf("a parser that throws %q gets DOMParser: %t, want %t", message, got, want)
 		}
 	}
 }

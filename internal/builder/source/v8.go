@@ -50,6 +50,10 @@ var replacedOnV8 = map[string]string{
 // builtIntoWorkerd lists the Platform.Modules whose behaviour workerd has by itself.
 var builtIntoWorkerd = []string{"js/platform/status-text.ts", "js/platform/websocket-fetch.ts"}
 
+// awsXMLError identifies the XML parser of the AWS SDK, even in minified code. It needs DOMParser, which workerd lacks.
+// Other programs do not get that global, because their packages may rely on its absence.
+const awsXMLError = "DOMParser XML parsing error"
+
 // v8Bundler bundles a program a second time, for workerd. Its Durable Objects and commands run from the first bundle.
 type v8Bundler struct {
 	*resolver
@@ -156,7 +160,12 @@ func (v *v8Bundler) entryModule(program *Program, file string, o Options) string
 	if o.V8UserAgent && program.hasModule(computedRequireModule) {
 		text += "import 'perigee:js/v8/node-user-agent.ts';\n"
 	}
-	if containsWord(programText(program.Files[scriptName]), "WebSocket") {
+
+	code := programText(program.Files[scriptName])
+	if containsWord(code, awsXMLError) {
+		text += "import 'perigee:js/node/internal/domparser.ts';\n"
+	}
+	if containsWord(code, "WebSocket") {
 		text += "import 'perigee:js/v8/websocket-options.ts';\n"
 	}
 	return text + fmt.Sprintf("%sexport default await serve(program, %s);\n", v.platform.importProgram(file), quoteJS(file))
