@@ -56,7 +56,7 @@ func TestCallsOnV8BelongToTheirRequests(t *testing.T) {
 		c.get("fra-1", "app/late?late")
 		c.await("the work", func() bool { return c.get("fra-1", "app/read?late").body == "committed" })
 	})
-	c.run("a deploy ends WebSockets and event streams", testV8Restart)
+	c.run("a deploy closes WebSockets and lets event streams finish", testV8Restart)
 }
 
 func testV8Restart(t *testing.T, c cluster) {
@@ -81,10 +81,10 @@ func testV8Restart(t *testing.T, c cluster) {
 	if err := <-closed; websocket.CloseStatus(err) != websocket.StatusServiceRestart {
 		t.Errorf("the WebSocket: %v", err)
 	}
-	if _, err := io.Copy(io.Discard, events.Body); err != nil {
-		t.Errorf("the event stream: %v", err)
-	}
 	c.await("the old code's close listener", func() bool { return c.get("fra-1", "app/read?closed").body == "1012" })
+	if body, err := io.ReadAll(events.Body); err != nil || !strings.HasSuffix(string(body), "data: done\n\n") {
+		t.Errorf("the event stream has %q, %v, want its last event", body, err)
+	}
 }
 
 func testV8Log(t *testing.T, c cluster) {

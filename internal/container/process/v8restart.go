@@ -6,14 +6,13 @@ import (
 	"encoding/binary"
 	"io"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
-// When a process on V8 is retired, its WebSockets and event streams end, so that their clients connect to its successor.
+// When a process on V8 is retired, its WebSockets end, so that their clients connect to its successor.
 
 // closeReplyTimeout is how long a client and the program have to complete the closing handshake.
 const closeReplyTimeout = 2 * time.Second
@@ -107,11 +106,6 @@ func (s *restartingSocket) restart() {
 	_, _ = io.WriteString(s.toClient, restartFrame) // the client may have left
 	s.toClient = io.Discard
 	time.AfterFunc(closeReplyTimeout, func() { s.ReadWriteCloser.Close() })
-}
-
-// isResumableStream recognizes the response to an EventSource. A stream that answers a POST cannot be repeated, and may finish.
-func isResumableStream(r *http.Request, resp *http.Response) bool {
-	return r.Method == http.MethodGet && resp.ContentLength < 0 && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/event-stream")
 }
 
 // awaitCloseEvents gives a retired process time to handle the ends of its WebSockets. a may be nil.

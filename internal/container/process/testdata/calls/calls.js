@@ -1,6 +1,8 @@
 import { connect } from 'cloudflare:sockets';
 import { DurableObject } from 'cloudflare:workers';
 
+let closedSockets = 0;
+
 /** @param {number} ms */
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
@@ -61,11 +63,22 @@ const routes = {
     return new Response(socket.readable).text();
   },
   dial: (_env, address) => nextMessage(new WebSocket(`ws://${address}/`)),
-  events: () => new Response(new ReadableStream({ start: (c) => void setInterval(() => c.enqueue(Uint8Array.of(10)), 100) }), {
-    headers: { 'content-type': 'text/event-stream' },
-  }),
+  events() {
+    const send = (controller, text) => controller.enqueue(new TextEncoder().encode(text));
+    const closedBefore = closedSockets;
+    let remaining = 5; // after the next WebSocket has closed
+    async function pull(controller) {
+      await sleep(100);
+      if (closedSockets === closedBefore || remaining-- > 0) return send(controller, '\n');
+
+      send(controller, 'data: done\n\n');
+      controller.close();
+    }
+    return new Response(new ReadableStream({ pull }), { headers: { 'content-type': 'text/event-stream' } });
+  },
   socket(env, key) {
     const [client, server] = Object.values(new WebSocketPair());
+    server.addEventListener('close', () => closedSockets++);
     server.accept();
     if (key) server.addEventListener('close', ({ code }) => sleep(100).then(() => env.NOTES.put(key, `${code}`)));
     server.addEventListener('message', async () => server.send(await routes.transaction(env).catch(String)));
