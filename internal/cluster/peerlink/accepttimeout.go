@@ -99,3 +99,14 @@ func (h *hop) withdraw(x *clientStream) bool {
 	awaitsConfirm := h.current || x.conn.supportsConfirmFrame.Load()
 	return awaitsConfirm && x.withdraw()
 }
+
+// acceptTimeout leaves time to send one lost packet again. On a new connection that takes more than three round trips, because
+// QUIC at first assumes that they vary by half (RFC 9002, sections 5.3 and 6.2.1).
+func acceptTimeout(c *conn, floor time.Duration) time.Duration {
+	const maxAckDelay = 26 * time.Millisecond // as advertised by quic-go
+
+	rtt := c.rtt()
+	deviation := min(c.quicConn.ConnectionStats().MeanDeviation, rtt/2) // a past stall must not delay a failover
+	probeTimeout := rtt + 4*deviation + maxAckDelay
+	return max(floor, 3*rtt, probeTimeout+rtt+maxAckDelay)
+}

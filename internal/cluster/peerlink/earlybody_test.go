@@ -109,7 +109,7 @@ func connected(t *testing.T, wantRuns int32, test func(t *testing.T, w *lossyWor
 		w := &lossyWorld{world: newWorld(t)}
 		w.net.Router = w
 		a, b := w.pair(t, echoing(&ran))
-		hopCode(t, a, "b")
+		settleRTT(t, a)
 		time.Sleep(time.Second)
 		ran.Store(0)
 		test(t, w, a, b)

@@ -26,7 +26,7 @@ import (
 //  3. A *StreamError. The exchange failed after the request was accepted.
 //  4. The cause of r's context, or an error about r itself.
 //
-// A worker has max(Config.MinAcceptTimeout, 3 round trips) to reply. After that the call gives up if the request cannot
+// A worker has at least Config.MinAcceptTimeout and 3 round trips to reply. After that the call gives up if the request cannot
 // have started, or if it is idempotent and no packet has arrived. Otherwise it waits as if the request had been accepted.
 //
 // If r has GetBody and declares at most 64 KiB, a copy of its body follows the head immediately, which saves a round trip.
@@ -154,7 +154,7 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 		head.flags = head.flags&^flagNoBody | flagRequireConfirm
 	}
 
-	seen, sent, wait := c.packetsReceived(), time.Now(), max(l.cfg.MinAcceptTimeout, 3*c.rtt())
+	seen, sent, wait := c.packetsReceived(), time.Now(), acceptTimeout(c, l.cfg.MinAcceptTimeout)
 	x, err := startRequest(ctx, c, &head, sent.Add(wait))
 	if err != nil {
 		return nil, h.classifySendFailure(c, seen, err)

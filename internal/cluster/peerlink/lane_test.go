@@ -341,6 +341,7 @@ func TestLargeBodyThroughputRecoversAfterPacketLoss(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		w.lossy.Store(true)
+		w.count.Store(-1) // lose the request, which usually takes a new connection: the peer must not count as silent
 		time.AfterFunc(40*2*oneWay, func() { w.lossy.Store(false) })
 		if rounds := download(t, a, size); rounds > 40+45 {
 			t.Errorf("a download with 40 round trips of loss took %d", rounds)

@@ -52,7 +52,7 @@ func (l *Link) DialRaw(ctx context.Context, addr netip.AddrPort) (net.Conn, erro
 // opens a stream when its packets go unanswered, so the next stream should be able to try another transport.
 func (l *Link) retireIfUnresponsive(c *conn) {
 	seen := c.packetsReceived()
-	time.AfterFunc(max(l.cfg.MinAcceptTimeout, 3*c.rtt()), func() {
+	time.AfterFunc(acceptTimeout(c, l.cfg.MinAcceptTimeout), func() {
 		if c.packetsReceived() == seen {
 			c.retire()
 		}

@@ -65,6 +65,14 @@ func (w *world) config(h http.HandlerFunc) func(*Config) {
 	}
 }
 
+// settleRTT connects to b, and sends requests until the connection has its usual accept timeout.
+func settleRTT(t *testing.T, a *Link) {
+	t.Helper()
+	for range 5 {
+		hopCode(t, a, "b")
+	}
+}
+
 // downWhileCut stands in for the membership protocol.
 func (w *world) downWhileCut(c *Config) {
 	c.Members = func() map[perigee.NodeID]bool { return nil }
@@ -228,6 +236,7 @@ func TestRequestsToDeadPeerFailQuickly(t *testing.T) {
 			}
 			accepting(rw, r)
 		})
+		settleRTT(t, a)
 		long, err := a.RoundTripHop("b", request(t, "GET", "http://f/long", ""))
 		if err != nil {
 			t.Fatal(err)
