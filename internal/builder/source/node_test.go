@@ -96,3 +96,14 @@ func TestDataFilesAreBundledOnlyIfListedUnderInclude(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedBuildOfNodeJSServerForV8NamesTheCause(t *testing.T) {
+	dir := write(t, map[string]string{
+		"app.js":                             "import { load } from '@nestjs/core'; export default load",
+		"node_modules/@nestjs/core/index.js": "export const load = () => import('@nestjs/microservices')",
+	})
+	_, err := Bundle(dir, "app.js", Options{V8: &Compatibility{}})
+	if err == nil || !strings.Contains(err.Error(), "V8 runs no Node.js server") {
+		t.Errorf("the error does not name the cause: %v", err)
+	}
+}

@@ -95,7 +95,8 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 		return err
 	}
 
-	program.Notes = append(program.Notes, p.v8Warnings(program)...)
+	warnings := p.v8Warnings(program)
+	program.Notes = append(program.Notes, warnings...)
 
 	v := &v8Bundler{resolver: p, files: map[string][]byte{}}
 	r := esbuild.Build(esbuild.BuildOptions{
@@ -116,7 +117,9 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 		Plugins:        []esbuild.Plugin{{Name: "perigee", Setup: v.setup}},
 	})
 	if len(r.Errors) > 0 {
-		return errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))
+		// A failed build prints no notes, but these may name its cause.
+		lines := append([]string{formatMessages(r.Errors, esbuild.ErrorMessage)}, warnings...)
+		return errors.New(strings.Join(lines, "\n"))
 	}
 
 	output := map[string][]byte{}
