@@ -63,7 +63,7 @@ func (p *parking) release(receiver Peer) bool {
 }
 
 func (p *parking) expire() {
-	if c := p.channel; p.release(c) {
+	if c := p.channel; p.release(c) && isRegistered(c) {
 		c.send(c.ctx, CloseFrame(socket.CloseAbnormal, ""))
 	}
 }
@@ -107,3 +107,9 @@ type jointReceiver struct{ joint *joint }
 func (r jointReceiver) Message(m socket.Message)       { r.joint.message(m) }
 func (r jointReceiver) Closed(code int, reason string) { r.joint.closed(code, reason) }
 func (jointReceiver) Writable()                        {}
+
+// isRegistered reports whether Bridge.open has finished, so that c.object may be used, and the channel is not yet closed.
+func isRegistered(c *bridged) bool {
+	_, ok := c.bridge.channels.Load(c.name)
+	return ok
+}
