@@ -69,7 +69,7 @@ func (d *Deployer) serveBundleOffer(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	answer := bundleOfferReplySend
-	if d.store.Has(fn.Live.Bundle) {
+	if d.replicator.KeepIfStored(fn.Live.Bundle, bundleOfferTimeout) { // the next request has no archive
 		answer = bundleOfferReplyAlreadyStored
 	}
 	if len(d.store.MissingLayers(&fn.Live.Manifest)) > 0 {

@@ -292,3 +292,20 @@ func (r *Replicator) sweepLocked(store *bundle.Store, isNeeded func(perigee.Dige
 		r.needsBundleGC = true
 	}
 }
+
+// KeepIfStored reports whether this node has a bundle, and if so protects it from deletion for a time.
+func (r *Replicator) KeepIfStored(d perigee.Digest, duration time.Duration) bool {
+	release := r.Use(d)
+	if !r.store.Has(d) {
+		release()
+		return false
+	}
+
+	time.AfterFunc(duration, func() {
+		release()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.needsBundleGC = true
+	})
+	return true
+}
