@@ -53,7 +53,7 @@ type levelHistory struct {
 	mu     sync.Mutex // guards the fields below
 	state  savedLevels
 	dirty  bool
-	uptime time.Duration // of this process, at state.Clock
+	uptime time.Duration // how long this process had run at state.Clock
 }
 
 // savedLevels is stored in peers.json, which every release rewrites when it starts. So the file also shows whether

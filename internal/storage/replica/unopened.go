@@ -33,7 +33,7 @@ type unopened struct {
 	held   []heldMessage // guarded by Host.mu
 
 	opening  chan struct{} // has a value during an attempt, which owns the fields below
-	err      error         // of the last attempt
+	err      error         // the result of the last attempt
 	failedAt time.Time
 }
 
