@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,10 +19,17 @@ func expiringIn(d time.Duration) string {
 	return fmt.Sprint("text/plain", store.ExpiresParameter, time.Now().Add(d).Unix())
 }
 
-// keysInOrder follows all pages of a listing by key.
+// keysInOrder follows all pages of a listing by key. It repeats a request if the node asks for that, which happens
+// when a busy machine cannot index a NATS bucket within one request.
 func (w *world) keysInOrder(query string) (keys []string) {
 	for from := ""; ; {
-		status, body, _ := w.ask("ams-1", "GET", cartURL+"?order=key&from="+from+query, "")
+		var status int
+		var body string
+		w.until("the keys are indexed", func() bool {
+			status, body, _ = w.ask("ams-1", "GET", cartURL+"?order=key&from="+from+query, "")
+			return status != http.StatusServiceUnavailable || !strings.Contains(body, "still being indexed")
+		})
+
 		var page List
 		if err := json.Unmarshal([]byte(body), &page); err != nil {
 			w.t.Fatalf("status %d: %s", status, body)

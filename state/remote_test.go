@@ -80,7 +80,7 @@ func (w *world) natsCluster() (servers []*server.Server, c engine.RemoteConfig) 
 
 // The bucket is also an ordinary one for other NATS clients, and survives the loss of a server.
 func TestExternalNATSBucketBehavesLikeBuiltIn(t *testing.T) {
-	t.Parallel()
+	// This test is not parallel, because its NATS servers use real timeouts and would wait behind tests that only compute.
 	buckets := map[string]perigee.Bucket{
 		"cart":  {Store: perigee.StoreNATS},
 		"short": {Store: perigee.StoreNATS, TTL: perigee.Duration(100 * time.Millisecond)},
