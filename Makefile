@@ -19,7 +19,8 @@ VULNDB    ?= https://vuln.go.dev
 # Packages start in this order. Package node takes the longest and mostly waits, so it must not be among the last.
 PACKAGES  ?= ./node ./...
 # Most slow tests wait for timers or other processes, so more of them run in parallel than there are cores.
-TESTFLAGS ?= -timeout 30m -p 4 -parallel 4
+PARALLELTESTS = 4
+TESTFLAGS ?= -timeout 30m -p 4 -parallel $(PARALLELTESTS)
 
 export CGO_ENABLED ?= 0
 
@@ -177,8 +178,8 @@ test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed bin/pebble bin/v8
 
 # These packages are slow under the race detector, and have no concurrent code.
 sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|internal/builder/(project|pyproject)|placement|schedule
-# QUICK=1 selects the gateway, the runtimes, the storage and cluster packages, and whole nodes.
-quickrace = ./node ./state ./edgeproxy/... ./runtime/... ./gossip ./usage $(addprefix ./node/,join webcert worker) \
+# QUICK=1 selects the gateway, the runtimes, the storage and cluster packages, and whole nodes. The slowest start first.
+quickrace = ./node ./internal/cluster/peerlink ./state ./edgeproxy/... ./runtime/... ./gossip ./usage $(addprefix ./node/,join webcert worker) \
 	./internal/storage/... ./internal/cluster/... \
 	./internal/container/... $(addprefix ./internal/host/,egress hostcall mailbox socket) ./internal/cli/devcluster
 racepackages = go list $(if $(QUICK),$(quickrace),$(PACKAGES)) | grep -Ev '/perigee/($(sequential))$$'
@@ -193,6 +194,8 @@ raceflags = -race $(foreach pattern,$(uninstrumented),-gcflags=$(pattern)=-race=
 
 # By default, each instrumented process sleeps for a second before it exits, and nodes start one to compile each guest.
 race race-guests: export GORACE ?= atexit_sleep_ms=0
+# Instrumented tests mostly compute, so running more of them at once only makes them miss their timeouts.
+race: PARALLELTESTS = 2
 
 .PHONY: race-build
 race-build: ## compile what the target race needs, without running it
