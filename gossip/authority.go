@@ -320,7 +320,7 @@ func grantsHaveSamePublicKey(grants []permissionGrant) bool {
 }
 
 func (a *authState) checkMayStoreRedemption(e *recordEntry, r *record.Redeem) *RefusedError {
-	if e.authorKey == nil && !e.fromSnapshot && e.rec.Verify(e.signerKey) != nil {
+	if !e.hasValidNodeSignature() {
 		return newRefusedError(RuleSignature, "node %s did not sign this token redemption, or it was changed since", e.signer.ID)
 	}
 	e.authorKey = e.signerKey
@@ -343,7 +343,7 @@ func (a *authState) checkMayStoreRedemption(e *recordEntry, r *record.Redeem) *R
 // may write a record.Home, because it can only do what the primary for a function's storage can,
 // and a record.GoodRevision, because it can only retain a revision that a user has deployed.
 func (a *authState) checkMayStoreNodeRecord(e *recordEntry) *RefusedError {
-	if e.authorKey == nil && e.rec.Verify(e.signerKey) != nil {
+	if !e.hasValidNodeSignature() {
 		return newRefusedError(RuleSignature, "node %s did not sign this record, or it was changed since", e.signer.ID)
 	}
 	e.authorKey = e.signerKey

@@ -310,6 +310,46 @@ func TestSnapshotRecordsAreVerifiedUnlessThisNodeWroteTheSnapshot(t *testing.T) 
 	}
 }
 
+// Every removed preview leaves markers that nodes have signed, so verifying them again would slow down each start.
+func TestNodeSignaturesAreVerifiedUnlessThisNodeWroteTheSnapshot(t *testing.T) {
+	w := newWorld(t)
+	n := w.node("fra-1", "fra")
+	marker, err := record.Decode(w.sign("fra-1", nil, &record.Home{Function: "cart", Number: 10, ClosedAt: 7, Chain: w.chain(signerClaims("fra-1"))}))
+	w.must(err)
+	marker.HLC++
+	forged, err := record.Marshal(marker)
+	w.must(err)
+
+	body := appendEntry(appendEntry(nil, w.genesis), forged)
+	sealedWith := func(key []byte) []byte {
+		return slices.Concat([]byte(snapshotMagic), (&recordLog{macKey: key}).mac(body), body)
+	}
+	for _, tt := range []struct {
+		name, file string
+		content    []byte
+		admit      bool
+	}{
+		{"the log", logFileName, slices.Concat([]byte(logMagic), body), false},
+		{"another node's snapshot", snapshotFileName, sealedWith([]byte("x")), false},
+		{"its own snapshot", snapshotFileName, sealedWith(snapshotMACKey(n.conf.Identity.Key())), true},
+	} {
+		sim := simdisk.New()
+		sim.Put("/state/"+tt.file, tt.content)
+		conf := n.conf
+		conf.FS, conf.Logger = sim, slog.New(slog.DiscardHandler)
+
+		// The second start shows that compaction does not seal a rejected record.
+		for start := range 2 {
+			g, err := New(conf)
+			w.must(err)
+			if got := len(g.View().Desired.DeletedGroups) > 0; got != tt.admit {
+				t.Errorf("%s, start %d: the forged marker takes effect: %v, want %v", tt.name, start+1, got, tt.admit)
+			}
+			w.must(g.log.compact(nil))
+		}
+	}
+}
+
 func TestNodeStartsDespiteUnreadableFiles(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")

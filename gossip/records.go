@@ -60,6 +60,13 @@ func (e *recordEntry) isNodeRecord() bool {
 	return e.rec.Kind == record.KindWeb || e.rec.Kind == record.KindHome || e.rec.Kind == record.KindGood
 }
 
+// hasValidNodeSignature reports whether the node in the record's certificate chain has signed it. The key is part of the
+// record, so an earlier verification by this node still holds.
+func (e *recordEntry) hasValidNodeSignature() bool {
+	alreadyVerified := e.authorKey != nil || e.fromSnapshot
+	return alreadyVerified || e.rec.Verify(e.signerKey) == nil
+}
+
 // functionName returns the function name of a revision, deployment (pointer), secret or good revision record, and ""
 // for other records.
 func (e *recordEntry) functionName() string {
