@@ -79,7 +79,7 @@ func (n *Node) ownsCode() bool {
 // trimNeeds lists the replicas whose recent log an earlier release cannot apply.
 func (n *Node) trimNeeds() (needs []levelNeed) {
 	for _, name := range n.retention.RecentlyTrimmed(time.Now()) {
-		needs = append(needs, levelNeed{uint32(feature.TrimmedHistory), "the history of " + name + " was shortened less than a day ago"})
+		needs = append(needs, levelNeed{level: uint32(feature.TrimmedHistory), reason: "the history of " + name + " was shortened less than a day ago"})
 	}
 	return needs
 }

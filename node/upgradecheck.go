@@ -22,8 +22,9 @@ const maxNamedNeeds = 10
 
 // levelNeed is a part of the cluster's data that a release below some feature level would misread.
 type levelNeed struct {
-	level  uint32
-	reason string
+	level     uint32
+	reason    string
+	permanent bool // nothing that an operator does can end the need
 }
 
 // checkUpgradeProgram runs a program with --check to verify that it would start with this node's settings and data.
@@ -44,11 +45,11 @@ func (n *Node) checkUpgradeProgram(ctx context.Context, program string) error {
 	}
 
 	if level > 0 && bytes.Contains(out, []byte("--min-level")) {
-		remedy := "change or remove these first (see docs/operate/upgrading.md), or stay on release " + perigee.Version
+		explanation := explainRefusal(needs, refusingLevel(out))
 		if program == n.cfg.Command[0] {
-			remedy += ". Put that release back at this path now, because the node's next start would run the older one"
+			explanation += ". Put that release back at this path now, because the node's next start would run the older one"
 		}
-		return fmt.Errorf("upgrade: %s is too old for the cluster, so nothing was changed: %s: %s", program, describeUnmet(needs, refusingLevel(out)), remedy)
+		return fmt.Errorf("upgrade: %s is too old for the cluster, so nothing was changed: %s", program, explanation)
 	}
 	if output := bytes.TrimSpace(out[:min(len(out), maxErrorOutputBytes)]); len(output) > 0 {
 		err = fmt.Errorf("%w: %s", err, output)
@@ -67,23 +68,27 @@ func (n *Node) levelNeeds() (needs []levelNeed) {
 
 	isRetired := func(c perigee.Cell) bool { return c.Pending && c.Directory }
 	for _, name := range feature.FunctionsWithCells(v) {
-		needs = append(needs, levelNeed{uint32(feature.Cells), "function " + name + " has placed Durable Objects in several cells"})
+		needs = append(needs, levelNeed{level: uint32(feature.Cells), reason: "function " + name + " has placed Durable Objects in several cells"})
 		if slices.ContainsFunc(v.Desired.Homes[name][0].Cells.All(), isRetired) {
-			needs = append(needs, levelNeed{uint32(feature.RetiredCells), "function " + name + " has a retired cell"})
+			needs = append(needs, levelNeed{level: uint32(feature.RetiredCells), reason: "function " + name + " has a retired cell"})
 		}
 	}
 
 	if len(v.Desired.DeletedGroups) > 0 {
-		needs = append(needs, levelNeed{uint32(feature.DeletedGroups), "the replicas of a removed function or preview have been deleted"})
+		needs = append(needs, levelNeed{
+			level:     uint32(feature.DeletedGroups),
+			reason:    "the replicas of a removed function or preview have been deleted",
+			permanent: true,
+		})
 	}
 
 	for _, b := range n.gossip.Backups() {
 		if !b.Off && !b.Former {
-			needs = append(needs, levelNeed{uint32(feature.BackupHistories), "continuous backup to " + b.Service + " is on"})
+			needs = append(needs, levelNeed{level: uint32(feature.BackupHistories), reason: "continuous backup to " + b.Service + " is on"})
 		}
 	}
 	if n.isDrill() {
-		needs = append(needs, levelNeed{uint32(feature.Drills), "the cluster is a recovery drill"})
+		needs = append(needs, levelNeed{level: uint32(feature.Drills), reason: "the cluster is a recovery drill", permanent: true})
 	}
 	return needs
 }
@@ -93,7 +98,7 @@ func (n *Node) levelNeeds() (needs []levelNeed) {
 func functionNeeds(fn *perigee.Function, rollout *placement.Rollout) (needs []levelNeed) {
 	add := func(subject string, m *perigee.Manifest) {
 		if level := min(bundle.NeededLevel(m), feature.Level); level > 0 {
-			needs = append(needs, levelNeed{level, subject + " uses " + bundle.UnsupportedManifestKey(m, level-1)})
+			needs = append(needs, levelNeed{level: level, reason: subject + " uses " + bundle.UnsupportedManifestKey(m, level-1)})
 		}
 	}
 
@@ -102,7 +107,7 @@ func functionNeeds(fn *perigee.Function, rollout *placement.Rollout) (needs []le
 	add("function "+fn.Name, &live)
 
 	if fn.Split != nil {
-		needs = append(needs, levelNeed{uint32(feature.Splits), "function " + fn.Name + " has a traffic split"})
+		needs = append(needs, levelNeed{level: uint32(feature.Splits), reason: "function " + fn.Name + " has a traffic split"})
 		add("the candidate in the traffic split of "+fn.Name, &fn.Split.Candidate.Manifest)
 	}
 	for _, rev := range fn.Kept {
@@ -132,6 +137,16 @@ func refusingLevel(output []byte) uint32 {
 	}
 	level, _ := strconv.ParseUint(string(match[1]), 10, 32) // the pattern matches only digits
 	return uint32(level)
+}
+
+// explainRefusal says why a release with the given level is too old, and what to do. If a reason is permanent, it leaves
+// out the others, so that nobody changes or removes functions in vain.
+func explainRefusal(needs []levelNeed, level uint32) string {
+	permanent := slices.DeleteFunc(slices.Clone(needs), func(need levelNeed) bool { return !need.permanent })
+	if reasons := describeUnmet(permanent, level); reasons != "" {
+		return reasons + ": this cannot be undone (see docs/operate/upgrading.md), so stay on release " + perigee.Version
+	}
+	return describeUnmet(needs, level) + ": change or remove these first (see docs/operate/upgrading.md), or stay on release " + perigee.Version
 }
 
 // describeUnmet lists the reasons why a release with the given level is too old.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
@@ -36,6 +37,21 @@ func TestOnlyRevisionsThatMayServeCloseTheWayBack(t *testing.T) {
 		needs := functionNeeds(&c.fn, c.rollout)
 		if got := describeUnmet(needs, level); got != c.want || (minimumLevel(needs) > level) != (c.want != "") {
 			t.Errorf("level %d because of %q, want %q", minimumLevel(needs), got, c.want)
+		}
+	}
+}
+
+func TestRefusalAdvisesChangesOnlyIfTheyOpenTheWayBack(t *testing.T) {
+	needs := []levelNeed{
+		{level: 12, reason: "a new key"},
+		{level: 11, reason: "deleted replicas", permanent: true},
+	}
+	for level, want := range map[uint32]string{
+		10: "deleted replicas: this cannot be undone",
+		11: "a new key: change or remove these first",
+	} {
+		if got := explainRefusal(needs, level); !strings.HasPrefix(got, want) {
+			t.Errorf("level %d: got %q, want the prefix %q", level, got, want)
 		}
 	}
 }
