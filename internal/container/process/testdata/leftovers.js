@@ -2,7 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 
 const hour = 3_600_000;
-const call = () => fetch('http://origin.test/done').then((response) => response.text(), (error) => error.message);
+const call = () => fetch('http://origin.test/done').then((response) => response.text()).catch((error) => error.message);
 const tick = () => setTimeout(tick, 50);
 
 let next = Promise.withResolvers();
