@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
@@ -54,6 +55,13 @@ type uplink struct {
 	sent   atomic.Int64
 }
 
+// newUplink logs in, and waits until all nodes know the key. A replica itself waits only briefly for an unknown one.
+func newUplink(t *testing.T, f *devcluster.Cluster, scope record.Scope) *uplink {
+	u := &uplink{adminCaller: loginWith(t, f, scope)}
+	noError(t, f.WaitInSync(t.Context()))
+	return u
+}
+
 func (u *uplink) Write(b []byte) (int, error) {
 	u.sent.Add(int64(len(b)))
 	return len(b), nil
@@ -88,7 +96,7 @@ func (u *uplink) deploy(t *testing.T, fn function, opt admin.DeployOptions, whol
 func TestRedeploySendsOnlyTheDifference(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
-	u := &uplink{adminCaller: loginWith(t, f, record.Scope{Functions: []string{"shop*"}})}
+	u := newUplink(t, f, record.Scope{Functions: []string{"shop*"}})
 
 	site := packPhotoSite(t, "shop", "first", "fra", "wdc")
 	warm(t, f, "shop", u.wantShare(t, site, site, 0.99, 1.02).Revision)
@@ -110,7 +118,7 @@ func TestEnvironmentStartsFromBundleOnAnotherNode(t *testing.T) {
 	s, _, err := f.Operator().Function(t.Context(), "shop")
 	noError(t, err)
 
-	u := &uplink{adminCaller: loginWith(t, f, record.Scope{})}
+	u := newUplink(t, f, record.Scope{})
 	for _, m := range f.Members() {
 		if !slices.Contains(s.Plan.Holders, m.ID()) {
 			staging := packPhotoSite(t, "shop-staging", "second", string(m.Region()))
@@ -124,7 +132,7 @@ func TestEnvironmentStartsFromBundleOnAnotherNode(t *testing.T) {
 func TestInterruptedUploadResumes(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
-	u := &uplink{adminCaller: loginWith(t, f, record.Scope{})}
+	u := newUplink(t, f, record.Scope{})
 	uploads := func(id perigee.NodeID) (total int64) {
 		paths, _ := filepath.Glob(f.Member(id).Dir.Path("bundles") + "/tmp/upload.*")
 		for _, path := range paths {
@@ -175,7 +183,7 @@ func TestInterruptedUploadResumes(t *testing.T) {
 func TestDeployFallsBackToTheWholeBundle(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
-	u := &uplink{adminCaller: loginWith(t, f, record.Scope{})}
+	u := newUplink(t, f, record.Scope{})
 	for _, region := range []string{"fra", "wdc"} {
 		site := packPhotoSite(t, region, region, region)
 		u.wantShare(t, site, bytes.NewReader(make([]byte, site.Size)), 1, 1.02) // the result has the wrong digest
@@ -191,7 +199,7 @@ func TestUploadCannotUseBundleOutsideTheKeysScope(t *testing.T) {
 	f := cluster(t, "fra", "wdc")
 	shop, staging := packPhotoSite(t, "shop", "secret", "fra"), packPhotoSite(t, "shop-staging", "secret", "fra")
 	deploy(t, f, shop)
-	u := &uplink{adminCaller: loginWith(t, f, record.Scope{Functions: []string{"shop-*"}})}
+	u := newUplink(t, f, record.Scope{Functions: []string{"shop-*"}})
 
 	recordsOf := func(p *admin.UserClient) []byte {
 		revision := signAs(t, p, nil, &record.Revision{Manifest: *staging.Manifest, Bundle: staging.Digest, Size: perigee.Bytes(staging.Size)})

@@ -52,6 +52,7 @@ type inventory map[string]int
 // checkEmptied removes all functions, lets their retention end, and compares the cluster with the new one.
 func (c *cluster) checkEmptied(t *testing.T, whenNew inventory) {
 	c.client.CloseIdleConnections()
+	must(t, c.WaitInSync(t.Context())) // the gateway may still list a preview that has just been removed
 	for name := range c.gateway.View().Desired.Functions {
 		_, err := c.Operator().Remove(t.Context(), name)
 		must(t, err)
