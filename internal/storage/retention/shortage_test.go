@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -32,8 +33,18 @@ type world struct {
 	settled bool
 }
 
+// inWorld runs a test in fake time, in which a busy machine can neither cause an election nor make a step time out.
+func inWorld(t *testing.T, ids []perigee.NodeID, test func(*testing.T, *world)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // goroutines may still wait for timers
+		test(t, newWorld(t, ids...))
+	})
+}
+
 func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 	w := &world{Cluster: storagetest.New(t, perigee.Manifest{Name: "shop"}, ids...), t: t, nodes: map[perigee.NodeID]*retention.Service{}, settled: true}
+	w.Delay = func(_, _ perigee.NodeID) time.Duration { return time.Millisecond }
 	w.deploy(perigee.Database{}, perigee.ObjectClass{})
 	for _, id := range ids {
 		w.Start(id, func(groups *group.Service) func() {
@@ -129,81 +140,81 @@ func (w *world) fileBytes() (size int64) {
 }
 
 func TestLargestHistoryGivesWayOnlyIfThatEndsTheShortage(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, "fra")
-	w.create("main", 4)
-	w.create(cart(1), 8)
-	w.create(cart(2), 2)
+	inWorld(t, []perigee.NodeID{"fra"}, func(t *testing.T, w *world) {
+		w.create("main", 4)
+		w.create(cart(1), 8)
+		w.create(cart(2), 2)
 
-	w.free("fra", 12*mib, 20*mib)
-	w.expectMiB("after a hopeless shortage", cart(1), 8)
-	w.settled = false
-	w.free("fra", mib, mib)
-	w.expectMiB("just after an upgrade", cart(1), 8)
+		w.free("fra", 12*mib, 20*mib)
+		w.expectMiB("after a hopeless shortage", cart(1), 8)
+		w.settled = false
+		w.free("fra", mib, mib)
+		w.expectMiB("just after an upgrade", cart(1), 8)
 
-	w.settled = true
-	before := w.fileBytes()
-	w.free("fra", mib, 4*mib)
-	w.expectMiB("after a small shortage", cart(1), 4)
-	w.expectMiB("after a small shortage", cart(2), 2)
-	w.expectMiB("after a small shortage", "main", 4)
-	if freed := before - w.fileBytes(); freed < 2*mib {
-		t.Errorf("the files shrank by only %d bytes", freed)
-	}
+		w.settled = true
+		before := w.fileBytes()
+		w.free("fra", mib, 4*mib)
+		w.expectMiB("after a small shortage", cart(1), 4)
+		w.expectMiB("after a small shortage", cart(2), 2)
+		w.expectMiB("after a small shortage", "main", 4)
+		if freed := before - w.fileBytes(); freed < 2*mib {
+			t.Errorf("the files shrank by only %d bytes", freed)
+		}
 
-	w.deploy(perigee.Database{HistorySize: perigee.GiB}, perigee.ObjectClass{})
-	w.free("fra", mib, 20*mib)
-	w.expectMiB("after a large shortage", cart(1), 1)
-	w.expectMiB("after a large shortage", cart(2), 1)
-	w.expectMiB("with an explicit limit", "main", 4)
+		w.deploy(perigee.Database{HistorySize: perigee.GiB}, perigee.ObjectClass{})
+		w.free("fra", mib, 20*mib)
+		w.expectMiB("after a large shortage", cart(1), 1)
+		w.expectMiB("after a large shortage", cart(2), 1)
+		w.expectMiB("with an explicit limit", "main", 4)
 
-	s, later := w.nodes["fra"], time.Now().Add(2*store.TrimMemory)
-	if losses := s.Losses(time.Now()); len(losses) != 1 || !strings.Contains(losses[0], "the class Cart of shop") || len(s.Losses(later)) > 0 {
-		t.Errorf("losses = %q, and later %q", losses, s.Losses(later))
-	}
-	if len(s.RecentlyTrimmed(time.Now())) != 1 || len(s.RecentlyTrimmed(later)) > 0 {
-		t.Error("the way back to the previous release must close for a day")
-	}
+		s, later := w.nodes["fra"], time.Now().Add(2*store.TrimMemory)
+		if losses := s.Losses(time.Now()); len(losses) != 1 || !strings.Contains(losses[0], "the class Cart of shop") || len(s.Losses(later)) > 0 {
+			t.Errorf("losses = %q, and later %q", losses, s.Losses(later))
+		}
+		if len(s.RecentlyTrimmed(time.Now())) != 1 || len(s.RecentlyTrimmed(later)) > 0 {
+			t.Error("the way back to the previous release must close for a day")
+		}
+	})
 }
 
 func TestPrimaryTrimsOnlyForAVoterThatItNeeds(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, "fra", "ams", "lon")
-	w.AwaitMajority("shop")
-	w.create("main", 3)
+	inWorld(t, []perigee.NodeID{"fra", "ams", "lon"}, func(t *testing.T, w *world) {
+		w.AwaitMajority("shop")
+		w.create("main", 3)
 
-	w.free("ams", mib, 20*mib)
-	_, err := group.RequestFromPeer(t.Context(), link{"ams", w.nodes["fra"]}, http.MethodPost, "/state/trim/shop?store=main&keep=0", http.NoBody)
-	if err == nil {
-		t.Error("the primary accepted the request of a voter that it can do without")
-	}
-	w.expectMiB("while the others have room", "main", 3)
+		w.free("ams", mib, 20*mib)
+		_, err := group.RequestFromPeer(t.Context(), link{"ams", w.nodes["fra"]}, http.MethodPost, "/state/trim/shop?store=main&keep=0", http.NoBody)
+		if err == nil {
+			t.Error("the primary accepted the request of a voter that it can do without")
+		}
+		w.expectMiB("while the others have room", "main", 3)
 
-	// Disks of one size fill at the same moment.
-	for _, id := range []perigee.NodeID{"ams", "lon"} {
-		w.ChangePeer(id, func(p *perigee.Peer) { p.Full = true })
-	}
-	poll.Until(t, "the primary knows of the full disks", func() bool { return w.nodes["fra"].Groups.CheckSpace(w.primary().Status()) != nil })
-	poll.Until(t, "the history is trimmed", func() bool {
-		return w.nodes["ams"].Free(t.Context(), mib, 20*mib) == nil && w.history("main")/mib == 1
+		// Disks of one size fill at the same moment.
+		for _, id := range []perigee.NodeID{"ams", "lon"} {
+			w.ChangePeer(id, func(p *perigee.Peer) { p.Full = true })
+		}
+		poll.Until(t, "the primary knows of the full disks", func() bool { return w.nodes["fra"].Groups.CheckSpace(w.primary().Status()) != nil })
+		poll.Until(t, "the history is trimmed", func() bool {
+			return w.nodes["ams"].Free(t.Context(), mib, 20*mib) == nil && w.history("main")/mib == 1
+		})
 	})
 }
 
 func TestClassStaysWithinItsTotalLimit(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, "fra")
-	w.create(cart(1), 6)
-	w.create(cart(2), 3)
-	w.create(cart(3), 1)
+	inWorld(t, []perigee.NodeID{"fra"}, func(t *testing.T, w *world) {
+		w.create(cart(1), 6)
+		w.create(cart(2), 3)
+		w.create(cart(3), 1)
 
-	w.deploy(perigee.Database{}, perigee.ObjectClass{HistorySize: 7 * mib})
-	poll.Until(t, "the limit is stored and holds", func() bool {
-		summary, err := w.primary().Summary()
-		return err == nil && summary.Namespaces[0].HistoryBytes <= 7*mib && summary.Namespaces[0].History.Size == 7*mib
+		w.deploy(perigee.Database{}, perigee.ObjectClass{HistorySize: 7 * mib})
+		poll.Until(t, "the limit is stored and holds", func() bool {
+			summary, err := w.primary().Summary()
+			return err == nil && summary.Namespaces[0].HistoryBytes <= 7*mib && summary.Namespaces[0].History.Size == 7*mib
+		})
+		w.expectMiB("within the limit", cart(1), 2)
+		w.expectMiB("within the limit", cart(3), 1)
+		if losses := w.nodes["fra"].Losses(time.Now()); len(losses) > 0 {
+			t.Errorf("a limit is reported as a disk problem: %q", losses)
+		}
 	})
-	w.expectMiB("within the limit", cart(1), 2)
-	w.expectMiB("within the limit", cart(3), 1)
-	if losses := w.nodes["fra"].Losses(time.Now()); len(losses) > 0 {
-		t.Errorf("a limit is reported as a disk problem: %q", losses)
-	}
 }
