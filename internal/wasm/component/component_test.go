@@ -60,13 +60,13 @@ func TestLinkErrorNamesRuleThatUnsupportedComponentBreaks(t *testing.T) {
 		rule  string
 		words string
 	}{
-		"no component":   {[]byte(wasmtest.Preamble), "component", ""},
-		"another export": {replace("http/incoming-handler@0.2.0", "http/incoming-hurdler@0.2.0"), "handler", "wasi:http/incoming-hurdler@0.2.0"},
-		"WASI 0.3":       {replace("wasi:http/types@0.2.4", "wasi:http/types@0.3.0"), "wasi-0.3", "wasi:http/types@0.3.0"},
-		"handler of 0.3": {replace("handler@0.2.0", "handler@0.3.0"), "wasi-0.3", "wasm32-wasip2"},
-		"UTF-16":         {replace("\x03\x00\x03\x00\x04\x00", "\x03\x01\x03\x00\x04\x00"), "encoding", "UTF-8"},
-		"async":          {replace("\x03\x00\x03\x00\x04\x00", "\x03\x06\x03\x00\x04\x00"), "async", "WASI 0.3"},
-		"cut":            {[]byte(good[:len(good)-9]), "", ""},
+		"no component":         {[]byte(wasmtest.Preamble), "component", ""},
+		"another export":       {replace("http/incoming-handler@0.2.0", "http/incoming-hurdler@0.2.0"), "handler", "wasi:http/incoming-hurdler@0.2.0"},
+		"0.2's handler as 0.3": {replace("handler@0.2.0", "handler@0.3.0"), "handler", "wasi:http/handler@0.3"},
+		"draft of 0.3":         {wasmtest.Component(&wasmtest.Module{}, [2]string{"wasi:http/types@0.3.0-rc-2025-09-16", "f"}), "wasi-0.3", "rc-2025-09-16"},
+		"UTF-16":               {replace("\x03\x00\x03\x00\x04\x00", "\x03\x01\x03\x00\x04\x00"), "encoding", "UTF-8"},
+		"threads":              {wasmtest.Cat(good, wasmtest.Section(8, 1, 0x26)), "async", "threads"},
+		"cut":                  {[]byte(good[:len(good)-9]), "", ""},
 	} {
 		_, err := Link(tt.b, everything)
 		var e *wasmbin.Error

@@ -2,8 +2,8 @@ package component
 
 import "github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 
-// Linking does not need types, with one exception. Two definitions of wasi:keyvalue/batch are in use under the same
-// version, and their get-many functions have the same core signature but different results:
+// Linking needs types for readElementSize and for one function. Two definitions of wasi:keyvalue/batch are in use under the
+// same version, and their get-many functions have the same core signature but different results:
 //
 //	upstream  list<option<tuple<string, list<u8>>>>
 //	Spin      list<tuple<string, option<list<u8>>>>
@@ -21,6 +21,9 @@ const (
 	typeFunc      = 0x40
 	typeComponent = 0x41
 	typeInstance  = 0x42
+	typeAsyncFunc = 0x43
+	typeFuture    = 0x65
+	typeStream    = 0x66
 	typeBorrow    = 0x68
 	typeOwn       = 0x69
 	typeResult    = 0x6a
@@ -41,11 +44,10 @@ type typeRef struct {
 	index   int
 }
 
-// typeShape is the part of a type that distinguishes the two definitions of get-many. Types that are defined elsewhere
-// have the zero shape.
+// typeShape is the part of a type that linking needs. Types that are defined elsewhere have the zero shape.
 type typeShape struct {
 	kind          byte
-	innerType     *typeShape           // the result of a function, the success type of a result, or the element of a list
+	innerType     *typeShape           // the result of a function, the success type of a result, or an element
 	exportedFuncs map[string]typeShape // the exported functions of an instance
 }
 
@@ -54,11 +56,7 @@ func (s *componentScope) hostImportName(r *wasmbin.Reader, from componentItem, n
 	if from.iface != batchInterface || name != getManyFuncName || from.typ == nil {
 		return name
 	}
-	section, t := from.typ.section, typeShape{}
-	for range from.typ.index + 1 {
-		t = (&typeReader{Reader: &section, linker: s.linker}).readDefinition()
-	}
-	switch t.exportedFuncs[getManyFuncName].unwrap(typeFunc).unwrap(typeResult).unwrap(typeList).kind {
+	switch s.parseType(from.typ).exportedFuncs[getManyFuncName].unwrap(typeFunc).unwrap(typeResult).unwrap(typeList).kind {
 	case typeOption:
 		return getManyFuncName
 	case typeTuple:
@@ -66,6 +64,15 @@ func (s *componentScope) hostImportName(r *wasmbin.Reader, from componentItem, n
 	}
 	panicInvalid(r.Pos, "type", "function %s of interface %s has an unsupported result type: use the WIT definition in examples/wit or the one from Spin", getManyFuncName, batchInterface)
 	return ""
+}
+
+// parseType parses a type, for which it has to pass those that precede it in its section.
+func (s *componentScope) parseType(ref *typeRef) (t typeShape) {
+	section := ref.section
+	for range ref.index + 1 {
+		t = (&typeReader{Reader: &section, linker: s.linker}).readDefinition()
+	}
+	return t
 }
 
 func (t typeShape) unwrap(kind byte) typeShape {
@@ -89,6 +96,8 @@ func (r *typeReader) readDefinition() typeShape {
 	switch t.kind {
 	case typeList, typeOption:
 		t.innerType = r.readValueType()
+	case typeStream, typeFuture:
+		t.innerType = r.readOptionalType()
 	case typeOwn, typeBorrow:
 		r.U32()
 	case typeTuple:
@@ -107,7 +116,7 @@ func (r *typeReader) readDefinition() typeShape {
 		if r.Byte() == 1 {
 			r.U32() // skip the index of the resource's destructor
 		}
-	case typeFunc:
+	case typeFunc, typeAsyncFunc:
 		r.forEachItem(r.skipField)
 		if r.Byte() == 0 {
 			t.innerType = r.readValueType()
@@ -165,8 +174,11 @@ func (r *typeReader) readDeclaration(funcs map[string]typeShape) {
 func (r *typeReader) readValueType() *typeShape {
 	start := r.Pos
 	i := r.U32()
-	if (r.Pos == start+1 && i >= typeString) || int64(i) >= int64(len(r.types)) {
-		return nil
+	switch {
+	case r.Pos == start+1 && i >= typeString:
+		return &typeShape{kind: byte(i)}
+	case int64(i) >= int64(len(r.types)):
+		return &typeShape{}
 	}
 	return &r.types[i]
 }
