@@ -33,7 +33,22 @@ type backgroundWork struct {
 	timedOut           atomic.Bool // the request was canceled at its deadline
 	timerOnce          sync.Once
 	deadline           atomic.Pointer[time.Time]
-	responseDone       chan Usage // receives the usage when the response is complete; nil unless the guest has its own goroutine
+	responseDone       chan Usage  // receives the usage when the response is complete; nil unless the guest has its own goroutine
+	usageAtResponse    Usage       // the usage when the response was complete
+	exitTimer          *time.Timer // see exitGracePeriod; may be nil
+}
+
+// exitGracePeriod is how long Invoke waits for a standalone component to exit after its response. Most do so at once, and
+// their instance and concurrency slot are then free for the client's next request.
+const exitGracePeriod = 5 * time.Millisecond
+
+// reportResponse lets Invoke return while the guest keeps running.
+func (l *backgroundWork) reportResponse(u Usage) {
+	l.startTimeout()
+	select {
+	case l.responseDone <- u:
+	default: // the end of the response was already reported
+	}
 }
 
 // startTimeout starts the timeout for background work.
@@ -71,34 +86,43 @@ func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usag
 		var res result
 		defer func() {
 			res.panicked = recover()
+			if work.exitTimer != nil {
+				work.exitTimer.Stop()
+			}
 			release()
 			ended <- res
 		}()
 		res.usage, res.err = q.serve(guestCtx, next)
 	}()
 
+	var usage Usage
 	select {
+	case usage = <-work.responseDone:
 	case res := <-ended:
 		if res.panicked != nil {
 			panic(res.panicked) // on the caller's goroutine, as Invoke promises
 		}
-		return res.usage, res.err
-	case u := <-work.responseDone:
-		// The guest is still running. Its result can now reach only the log and the usage records.
-		go func() {
-			res := <-ended
-			if res.panicked != nil {
-				res.err = fmt.Errorf("panic: %v", res.panicked)
-			}
-			if res.err != nil {
-				q.rev.logger.Warn("background work of a function failed after the response was sent", "err", res.err)
-			}
-			if w, ok := q.writer.(BackgroundAccounter); ok {
-				w.Rest(res.usage, res.err)
-			}
-		}()
-		return u, nil
+		if res.err == nil || !work.delivered.Load() {
+			return res.usage, res.err
+		}
+		usage = work.usageAtResponse
+		ended <- res
 	}
+
+	// The client has its response. The guest's result can now reach only the log and the usage records.
+	go func() {
+		res := <-ended
+		if res.panicked != nil {
+			res.err = fmt.Errorf("panic: %v", res.panicked)
+		}
+		if res.err != nil {
+			q.rev.logger.Warn("background work of a function failed after the response was sent", "err", res.err)
+		}
+		if w, ok := q.writer.(BackgroundAccounter); ok {
+			w.Rest(res.usage, res.err)
+		}
+	}()
+	return usage, nil
 }
 
 // detachedContext is the context of a guest that may keep running after its client disconnects.
@@ -156,11 +180,13 @@ func (q *invocation) continueInBackground(answered bool) {
 	}
 	exchange.Request.Body = nil
 
-	work.startTimeout()
-	select {
-	case work.responseDone <- q.usage():
-	default: // the end of the response was already reported
+	usage := q.usage()
+	work.usageAtResponse = usage
+	if q.rev.isStandaloneComponent() {
+		work.exitTimer = time.AfterFunc(exitGracePeriod, func() { work.reportResponse(usage) })
+		return
 	}
+	work.reportResponse(usage)
 }
 
 // limitUndeclaredWork applies the timeout to background work that runs as a part of the request. With Spec.Patient, the

@@ -41,7 +41,7 @@ func (e *ErrRefused) Error() string {
 const (
 	ABIHTTPWasm  = "http-wasm" // an http-wasm handler
 	ABICGI       = "cgi"       // a WASI command that speaks CGI/1.1
-	ABIComponent = "wasi-http" // a wasi:http 0.2 component
+	ABIComponent = "wasi-http" // a wasi:http 0.2 or 0.3 component
 )
 
 // Report describes a module that has passed validation.
@@ -143,7 +143,7 @@ func Inspect(ctx context.Context, admit []string, wasm []byte) (_ Report, err er
 }
 
 // supportedABIsText is appended to errors about an unsupported ABI.
-const supportedABIsText = "this release runs components of wasi:http 0.2, http-wasm handlers, which are core modules that export memory, handle_request and handle_response (Go programs become one with the package guest), and WASI commands as CGI programs"
+const supportedABIsText = "this release runs components of wasi:http 0.2 and 0.3, http-wasm handlers, which are core modules that export memory, handle_request and handle_response (Go programs become one with the package guest), and WASI commands as CGI programs"
 
 // asRefusedError converts a wasmbin validation error to an *ErrRefused.
 func asRefusedError(err error) error {

@@ -157,7 +157,7 @@ func linkComponent(wasm []byte) ([]byte, error) {
 		}
 	}
 	if len(missing) > 0 {
-		return nil, &ErrRefused{Rule: "imports", Detail: fmt.Sprintf("the component needs %s, which this release does not provide; components may import wasi:http 0.2 and related WASI interfaces (docs/write/languages.md)", summarizeList(missing))}
+		return nil, &ErrRefused{Rule: "imports", Detail: fmt.Sprintf("the component needs %s, which this release does not provide; components may import wasi:http 0.2 or 0.3 and related WASI interfaces (docs/write/languages.md)", strings.Join(missing, "; "))}
 	}
 	return linked.Module, nil
 }
@@ -183,6 +183,11 @@ func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *w
 		return rec, r.writeCompileRecord(rec) == nil
 	}
 	return compileRecord{}, false
+}
+
+// isStandaloneComponent reports whether the guest is a component other than one of Perigee's engines.
+func (rev *revision) isStandaloneComponent() bool {
+	return rev.compileRecord.Report.ABI == ABIComponent && rev.program == nil
 }
 
 // startComponent runs a component's initialization functions.
@@ -215,7 +220,7 @@ func startComponent(ctx context.Context, q *invocation) error {
 }
 
 func saveComponentState(q *invocation) (err error) {
-	q.rev.hasBackgroundWork.Store(q.component.Startup().Lingers)
+	q.rev.hasBackgroundWork.Store(q.rev.isStandaloneComponent() || q.component.Startup().Lingers)
 	q.rev.utf8Headers = q.component.Startup().UTF8Headers
 	q.rev.survivesDisconnect = q.component.Startup().OutlivesClient
 	q.rev.advisor.applies = q.component.Startup().TakesWarmPaths && !q.instance.Shared() && !q.rev.single
@@ -266,6 +271,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 		StaticFiles:      q.rev.outboundTransport,
 
 		Lingers:     q.canLinger(),
+		Standalone:  q.rev.isStandaloneComponent(),
 		SkipWarmUp:  q.rev.discardedWarmUp != nil,
 		Shared:      q.instance.Shared(),
 		Primed:      q.rev.primed,

@@ -256,7 +256,7 @@ func (r *Runtime) newRevision(id perigee.RevisionID, spec Spec, rec compileRecor
 	}
 
 	// A module declares background work by this import. Otherwise, the first request that has such work sets the flag.
-	rev.hasBackgroundWork.Store(slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil))
+	rev.hasBackgroundWork.Store(rev.isStandaloneComponent() || slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil))
 	rev.refs.Store(1)
 	rev.lastRequestNanos.Store(time.Now().UnixNano())
 	return rev

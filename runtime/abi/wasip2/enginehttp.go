@@ -131,10 +131,7 @@ func (c *Call) incomingBodyReader(call *hostcall.Call) *asyncBodyReader {
 
 func (c *Call) requestBody() *asyncBodyReader {
 	if c.jsClientExchange.requestBody == nil {
-		c.jsClientExchange.requestBody = c.newBodyReader(c.Request.Body, true, func(int) error { return nil })
-		if c.Request.Body == nil || c.Request.Body == http.NoBody {
-			c.jsClientExchange.requestBody.err = io.EOF
-		}
+		c.jsClientExchange.requestBody = c.newClientReader()
 	}
 	return c.jsClientExchange.requestBody
 }

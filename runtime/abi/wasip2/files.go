@@ -46,8 +46,11 @@ func (c *Call) putFileResult(p uint64, err error) {
 // putFileError writes an error result at p. The payload offset, at, depends on the alignment of the success type.
 func (c *Call) putFileError(p, at uint64, err error) {
 	code, _ := fileErrorOf(err)
+	if c.wasi3Layout {
+		code = wasi3FileError(err)
+	}
 	c.putUint8(p, 1)
-	c.putUint8(p+at, code)
+	c.putUint8(p+c.payloadOffset(at), code)
 }
 
 var fileFunctions = []hostFunction{
@@ -70,11 +73,11 @@ var fileFunctions = []hostFunction{
 			flags |= descriptorFlagMutateDirectory
 		}
 		c.putUint8(p[1], 0)
-		c.putUint8(p[1]+1, flags)
+		c.putUint8(p[1]+c.payloadOffset(1), flags)
 	}},
 	{"[method]descriptor.get-type", "ii:", func(c *Call, p []uint64) {
 		c.putUint8(p[1], 0)
-		c.putUint8(p[1]+1, fileTypeOf(getResource[*descriptor](c, p[0]).info.Mode()))
+		c.putFileType(p[1]+c.payloadOffset(1), getResource[*descriptor](c, p[0]).info.Mode())
 	}},
 	{"[method]descriptor.is-same-object", "ii:i", func(c *Call, p []uint64) {
 		same := getResource[*descriptor](c, p[0]).path == getResource[*descriptor](c, p[1]).path
@@ -197,14 +200,17 @@ const (
 	typeRegular   = 6
 )
 
-func fileTypeOf(mode fs.FileMode) byte {
+func (c *Call) putFileType(at uint64, mode fs.FileMode) {
 	switch {
+	case c.wasi3Layout:
+		c.putWASI3FileType(at, mode)
 	case mode.IsDir():
-		return typeDirectory
+		c.putUint8(at, typeDirectory)
 	case mode.IsRegular():
-		return typeRegular
+		c.putUint8(at, typeRegular)
+	default:
+		c.putUint8(at, typeUnknown)
 	}
-	return typeUnknown
 }
 
 // tempDir returns the writable /tmp directory, or nil if it is disabled or the bundle contains its own.
@@ -243,11 +249,11 @@ func (c *Call) setModified(name string, timestamp []uint64) error {
 		return syscall.EROFS
 	}
 	n, err := c.tempDir().Find(name)
-	switch {
+	switch kind := byte(timestamp[0]); {
 	case err != nil:
-	case timestamp[0] == now:
+	case kind == now:
 		n.SetModTime(time.Now())
-	case timestamp[0] == given:
+	case kind == given:
 		n.SetModTime(time.Unix(int64(timestamp[1]), int64(timestamp[2])))
 	}
 	return err
@@ -354,7 +360,10 @@ func (c *Call) putStat(p uint64, name string, err error) {
 		return
 	}
 	c.putUint8(p, 0)
-	c.putUint8(p+8, fileTypeOf(info.Mode()))
+	c.putFileType(p+8, info.Mode())
+	if c.wasi3Layout {
+		p += 8 // the type is that much larger
+	}
 	c.putUint64(p+16, 1) // link count
 	c.putUint64(p+24, uint64(info.Size()))
 	modified := info.ModTime()
@@ -414,16 +423,22 @@ func (w *tempFileWriter) write(c *Call, b []byte) error {
 }
 
 func (c *Call) openWriteStream(handle, result uint64, at int64) {
-	d := getResource[*descriptor](c, handle)
-	if c.databases().Has(d.path) && at != appendOffsetSentinel {
-		c.putHandle(result, &databaseWriter{d.path, at})
+	out, err := c.fileWriter(getResource[*descriptor](c, handle), at)
+	if err != nil {
+		c.putFileError(result, 4, err)
 		return
 	}
-	if d.node == nil {
-		c.putFileError(result, 4, syscall.EROFS)
-		return
+	c.putHandle(result, out)
+}
+
+func (c *Call) fileWriter(d *descriptor, at int64) (outputStream, error) {
+	switch {
+	case c.databases().Has(d.path) && at != appendOffsetSentinel:
+		return &databaseWriter{d.path, at}, nil
+	case d.node == nil:
+		return nil, syscall.EROFS
 	}
-	c.putHandle(result, &tempFileWriter{d.node, at})
+	return &tempFileWriter{d.node, at}, nil
 }
 
 // fileInputStream is an input-stream that reads a file from an offset.
@@ -522,9 +537,7 @@ func readAt(c *Call, p []uint64) {
 // dirEntryStream holds the remaining entries of a directory-entry-stream.
 type dirEntryStream struct{ list []fs.DirEntry }
 
-func readDirectory(c *Call, p []uint64) {
-	d := getResource[*descriptor](c, p[0])
-	list, err := []fs.DirEntry(nil), error(nil)
+func (c *Call) listDirectory(d *descriptor) (list []fs.DirEntry, err error) {
 	switch {
 	case !d.info.IsDir():
 		err = syscall.ENOTDIR
@@ -538,6 +551,11 @@ func readDirectory(c *Call, p []uint64) {
 			err = nil
 		}
 	}
+	return list, err
+}
+
+func readDirectory(c *Call, p []uint64) {
+	list, err := c.listDirectory(getResource[*descriptor](c, p[0]))
 	if err != nil {
 		c.putFileError(p[1], 4, err)
 		return
@@ -555,6 +573,6 @@ func readDirectoryEntry(c *Call, p []uint64) {
 	first := e.list[0]
 	e.list = e.list[1:]
 	c.putUint8(p[1]+4, 1)
-	c.putUint8(p[1]+8, fileTypeOf(first.Type()))
+	c.putFileType(p[1]+8, first.Type())
 	putList(c, p[1]+12, first.Name())
 }

@@ -17,6 +17,7 @@ func (c *Call) putUint32(p uint64, v uint64) {
 	littleEndian.PutUint32(c.Room(c.mod, uint32(p), 4), uint32(v))
 }
 func (c *Call) putUint64(p uint64, v uint64) { littleEndian.PutUint64(c.Room(c.mod, uint32(p), 8), v) }
+func (c *Call) getUint8(p uint64) byte       { return c.Room(c.mod, uint32(p), 1)[0] }
 func (c *Call) getUint32(p uint64) uint64 {
 	return uint64(littleEndian.Uint32(c.Room(c.mod, uint32(p), 4)))
 }

@@ -1,7 +1,6 @@
 package wasip2
 
 import (
-	"context"
 	"reflect"
 	"slices"
 	"time"
@@ -74,6 +73,7 @@ func poll(c *Call, p []uint64) {
 // waitUntilReady blocks until at least one pollable is ready and returns the indexes of the ready ones.
 func (c *Call) waitUntilReady(list ...pollable) (ready []int) {
 	for {
+		jobEvents := c.advanceJobs() // A handler of WASI 0.3 may block in a function of 0.2.
 		events := make([]pollEvent, len(list))
 		for i, p := range list {
 			events[i] = p()
@@ -89,7 +89,7 @@ func (c *Call) waitUntilReady(list ...pollable) (ready []int) {
 		if ready != nil {
 			return ready
 		}
-		c.waitForEvents(events)
+		c.waitForEvents(append(events, jobEvents...))
 	}
 }
 
@@ -136,10 +136,7 @@ func (c *Call) waitForEvents(events []pollEvent) {
 		}
 	})
 	c.pollsOneSource = false
-
-	if c.ctx.Err() != nil {
-		c.Fail(context.Cause(c.ctx))
-	}
+	c.abortIfCanceled()
 }
 
 // endlessTimeout is the length above which a timeout stands for none. Python's event loop always sets one.
@@ -154,7 +151,10 @@ func (c *Call) flushResponse() {
 		return
 	}
 
-	headersDue := c.jsClientExchange.flushHeadersOnWait && !c.Answer.Sent()
+	c.releaseClientAfterUpload()
+
+	streams := c.config.Standalone && !c.responseEnded()
+	headersDue := (streams || c.jsClientExchange.flushHeadersOnWait) && !c.Answer.Sent()
 	if c.Answer.Waits() || headersDue {
 		c.Await(func() { c.Must(c.Answer.Flush()) })
 	}

@@ -16,6 +16,7 @@ type networkCapability struct{}
 
 // The error codes of wasi:sockets that are used here.
 const (
+	socketOK                          = 0 // stands for success, because the host never reports the code "unknown"
 	socketErrAccessDenied             = 1
 	socketErrNotSupported             = 2
 	socketErrInvalidArgument          = 3
@@ -25,6 +26,7 @@ const (
 	socketErrInvalidState             = 9
 	socketErrNewSocketLimit           = 10
 	socketErrConnectionRefused        = 14
+	socketErrConnectionReset          = 15
 	socketErrPermanentResolverFailure = 20
 )
 
@@ -34,14 +36,10 @@ type resolvedAddresses []netip.Addr
 var nameLookupFunctions = []hostFunction{
 	{"resolve-addresses", "iiii:", func(c *Call, p []uint64) {
 		getResource[networkCapability](c, p[0])
-		name := c.readString(p[1], p[2])
-		addr, err := netip.ParseAddr(name)
-		if err != nil {
-			if len(name) > maxHostNameBytes {
-				c.putResourceError(p[3], socketErrPermanentResolverFailure)
-				return
-			}
-			addr = c.hostNames.placeholder(name)
+		addr, ok := c.resolveName(c.readString(p[1], p[2]))
+		if !ok {
+			c.putResourceError(p[3], socketErrPermanentResolverFailure)
+			return
 		}
 		c.putHandle(p[3], &resolvedAddresses{addr})
 	}},
@@ -61,6 +59,17 @@ var nameLookupFunctions = []hostFunction{
 		p[0] = c.addResource(pollable(func() pollEvent { return pollEvent{} }))
 	}},
 	{"[resource-drop]resolve-address-stream", "i:", dropResource},
+}
+
+// resolveName parses an IP address, or returns the placeholder for a host name.
+func (c *Call) resolveName(name string) (netip.Addr, bool) {
+	if addr, err := netip.ParseAddr(name); err == nil {
+		return addr, true
+	}
+	if len(name) > maxHostNameBytes {
+		return netip.Addr{}, false
+	}
+	return c.hostNames.placeholder(name), true
 }
 
 // putAddress writes an ip-address variant. IPv6 addresses consist of eight 16-bit integers.
@@ -83,9 +92,17 @@ type tcpSocket struct {
 	family uint64
 	peer   netip.AddrPort
 	socket *socket.Socket // nil before start-connect
+
+	// WASI 0.3 only.
+	canSend, canReceive bool // the socket is connected, and that stream has not been opened yet
+	sharers             int  // owners beyond the first: like the handle, each stream keeps the connection open
 }
 
 func (s *tcpSocket) drop(*Call) {
+	if s.sharers > 0 {
+		s.sharers--
+		return
+	}
 	if s.socket != nil {
 		s.socket.Close()
 	}
@@ -165,8 +182,11 @@ func returnNotSupported(at uint64) func(*Call, []uint64) {
 }
 
 func (c *Call) putSocketError(p, at uint64, code byte) {
+	if c.wasi3Layout {
+		code = wasi3SocketErrors[code]
+	}
 	c.putUint8(p, 1)
-	c.putUint8(p+at, code)
+	c.putUint8(p+c.payloadOffset(at), code)
 }
 
 // putSocketAddress writes an ip-socket-address as a result.
@@ -194,27 +214,36 @@ func createTCPSocket(c *Call, p []uint64) {
 func startConnect(c *Call, p []uint64) {
 	s, result := getResource[*tcpSocket](c, p[0]), p[14]
 	getResource[networkCapability](c, p[1])
-	if s.socket != nil {
-		c.putSocketError(result, 1, socketErrInvalidState)
+	if code := s.connect(c, p[2:]); code != socketOK {
+		c.putSocketError(result, 1, code)
 		return
 	}
+	c.putUint8(result, 0)
+}
+
+// connect starts to connect to a flattened ip-socket-address (family, port, address fields).
+func (s *tcpSocket) connect(c *Call, p []uint64) (code byte) {
+	if s.socket != nil {
+		return socketErrInvalidState
+	}
+
 	var addr netip.Addr
-	if p[2] == 0 {
-		addr = netip.AddrFrom4([4]byte{byte(p[4]), byte(p[5]), byte(p[6]), byte(p[7])})
+	if p[0] == 0 {
+		addr = netip.AddrFrom4([4]byte{byte(p[2]), byte(p[3]), byte(p[4]), byte(p[5])})
 	} else {
 		var b [16]byte
 		for i := range 8 {
-			b[2*i], b[2*i+1] = byte(p[5+i]>>8), byte(p[5+i])
+			b[2*i], b[2*i+1] = byte(p[3+i]>>8), byte(p[3+i])
 		}
 		addr = netip.AddrFrom16(b)
 	}
-	s.peer = netip.AddrPortFrom(addr, uint16(p[3]))
+	s.peer = netip.AddrPortFrom(addr, uint16(p[1]))
 	if s.peer.Port() == 0 || addr.IsUnspecified() {
-		c.putSocketError(result, 1, socketErrInvalidArgument)
-		return
+		return socketErrInvalidArgument
 	}
+
 	s.socket = c.config.Connect(c.dialAddress(s.peer))
-	c.putUint8(result, 0)
+	return socketOK
 }
 
 // dialAddress returns "host:port" for a, translating a placeholder address back to its host name.

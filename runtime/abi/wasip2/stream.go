@@ -79,6 +79,11 @@ func (c *Call) readFromStream(stream, n uint64, wait bool) ([]byte, error) {
 	} else if !in.ready().isReady() {
 		return nil, nil
 	}
+	return c.readAvailable(in, n)
+}
+
+// readAvailable reads up to n bytes from a stream that is ready.
+func (c *Call) readAvailable(in inputStream, n uint64) ([]byte, error) {
 	if _, isFile := in.(*fileInputStream); !isFile {
 		c.databaseFiles.AfterInput()
 	}
@@ -188,6 +193,7 @@ type asyncBodyReader struct {
 	isClientBody bool              // this is the incoming request's body
 	countBytes   func(n int) error // accounts for the bytes read
 	onEOF        func()            // is called when the guest has read to the end; may be nil
+	readAhead    []byte            // data that precedes buf; see Call.readAhead
 	buf          []byte            // data that the guest has not consumed yet
 	err          error             // returned once buf is drained
 	flushDelay   time.Duration     // see enginerelay.go
@@ -203,6 +209,9 @@ func (c *Call) newBodyReader(in io.Reader, client bool, count func(int) error) *
 }
 
 func (s *asyncBodyReader) ready() pollEvent {
+	if len(s.readAhead) > 0 {
+		return pollEvent{}
+	}
 	if s.readDone != nil {
 		if s.readInProgress() {
 			return pollEvent{done: s.readDone}
@@ -233,6 +242,12 @@ func (s *asyncBodyReader) readInProgress() bool {
 }
 
 func (s *asyncBodyReader) read(_ *Call, n int) ([]byte, error) {
+	if len(s.readAhead) > 0 {
+		b := s.readAhead[:min(n, len(s.readAhead))]
+		s.readAhead = s.readAhead[len(b):]
+		return b, s.countBytes(len(b))
+	}
+
 	if len(s.buf) == 0 {
 		if s.err != nil && s.onEOF != nil {
 			s.onEOF()

@@ -1,0 +1,80 @@
+package wasip2
+
+import (
+	"net/http"
+	"time"
+)
+
+// A standalone component ends its response by finishing the body, and whatever it does afterwards is background work.
+// Programs in an engine say so themselves; see enginebackground.go.
+
+// readAheadTimeout is how long a finished response waits for the rest of a small request body.
+const readAheadTimeout = 20 * time.Millisecond
+
+// endResponse delivers a finished response while the handler keeps running.
+func (c *Call) endResponse() {
+	if !c.config.Standalone || !c.config.Lingers {
+		return
+	}
+	c.abortIfCanceled()
+	c.databaseFiles.BeforeOutput()
+
+	if c.needsClient() && c.Request.ContentLength <= maxRetainedBodyBytes {
+		c.readAhead(c.clientReader())
+	}
+	if !c.needsClient() {
+		c.Linger(true)
+		return
+	}
+
+	// Releasing the connection would cut off an upload that the handler may still read.
+	c.Linger(false)
+	c.Await(func() {
+		c.Must(c.Answer.Finish())
+		c.Must(c.Answer.Flush())
+	})
+	c.Answer.Leave()
+	c.upload.holdsClient = true
+}
+
+// clientUpload is the state of the request body that the guest reads through wasi:http.
+type clientUpload struct {
+	reader      *asyncBodyReader // nil until it is needed
+	dropped     bool             // the guest can no longer read the body
+	holdsClient bool             // the response was sent, but the connection is kept for the body
+}
+
+// needsClient reports whether the guest may still read a part of the request body that has not arrived.
+func (c *Call) needsClient() bool {
+	if c.upload.dropped || c.Request.Body == nil || c.Request.Body == http.NoBody {
+		return false
+	}
+	s := c.upload.reader
+	return s == nil || s.readInProgress() || s.err == nil
+}
+
+// readAhead moves the part of a small body that arrives promptly into memory.
+func (c *Call) readAhead(s *asyncBodyReader) {
+	var kept []byte
+	deadline := time.Now().Add(readAheadTimeout)
+	for len(kept) <= maxRetainedBodyBytes && c.waitReadable(s, deadline) && s.err == nil {
+		kept, s.buf = c.Keep(kept, s.buf), nil
+	}
+	s.readAhead = kept
+}
+
+// releaseClientAfterUpload releases a connection that endResponse has kept, if the guest no longer needs it.
+func (c *Call) releaseClientAfterUpload() {
+	if c.upload.holdsClient && !c.needsClient() {
+		c.upload.holdsClient = false
+		c.Linger(true)
+	}
+}
+
+// releaseClientAfterFailure keeps a handler's failure from aborting a response that endResponse has sent.
+func (c *Call) releaseClientAfterFailure() (err error) {
+	defer recoverAbort(&err)
+	c.upload.dropped = true
+	c.releaseClientAfterUpload()
+	return nil
+}
