@@ -266,6 +266,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 		MemoryLimit:      q.instance.MemoryLimit(),
 		Resolve:          q.resolver(),
 		Databases:        q.rev.databases,
+		Stores:           q.rev.spec.Stores,
 		DiscardedPreload: q.rev.discardedPreload,
 		WarmPaths:        q.rev.spec.warm,
 		StaticFiles:      q.rev.outboundTransport,

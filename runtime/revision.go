@@ -40,6 +40,7 @@ type Spec struct {
 
 	Databases *sqlfile.Databases // the replicated databases that a Program opens as files; nil means none
 	Objects   mailbox.Objects    // the Durable Objects that a Program may call; nil means none
+	Stores    wasip2.StoreNames  // the stores that a component opens by label
 
 	// Isolation controls which state requests share. With "request" or "", they share nothing. With "image", they share
 	// only random values generated during startup. With "fresh", the guest is restarted for each request. With

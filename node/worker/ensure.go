@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 )
 
 // errStopping is returned for work that is canceled by shutdown.
@@ -320,6 +321,7 @@ func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) *guestSpec
 		Spec: runtime.Spec{
 			Function:  m.Name,
 			Digest:    rev.Bundle,
+			Stores:    wasip2.StoreNamesOf(m),
 			Wasm:      b.Wasm,
 			Program:   r.sourceProgram(rev, b),
 			Files:     zoneinfo.Files(b.Files),

@@ -103,7 +103,7 @@ var referenceSections = []referenceSection{
 		intro:   "Each table `[sql.NAME]` declares a [database](../data/sql.md). The name is a DNS label.",
 		prefix:  "sql.",
 		keys: []referenceKey{
-			{"binding", "The name on a JavaScript program's `env`. The default is the database's name in upper case.", ""},
+			{"binding", "The name on a JavaScript program's `env`. The default is the database's name in upper case. A component can also open the database by this name.", ""},
 			{"file", "The path at which a Python or Go program opens the database.", ""},
 			{"size", "The size limit, at least `1MiB`. The default is `10GiB`.", ""},
 			{"reads", "[`local`](../data/sql.md#local-reads), or `primary`, which also applies to JavaScript's sessions. The default is the function's `reads`.", ""},

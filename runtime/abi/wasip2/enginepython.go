@@ -16,10 +16,7 @@ const HostExchangeImport = hostCallInterface + ".exchange"
 
 // exchangeHostCallFrames implements exchange(request frame) and returns the reply frame.
 func exchangeHostCallFrames(c *Call, p []uint64) {
-	if c.hostCalls == nil {
-		c.hostCalls = &hostCallState{session: c.newSession()}
-	}
-	putList(c, p[2], c.hostCalls.session.Call(c.Room(c.mod, uint32(p[0]), uint32(p[1]))))
+	putList(c, p[2], c.hostCallState().session.Call(c.Room(c.mod, uint32(p[0]), uint32(p[1]))))
 }
 
 // requestHead implements http.head(), which replaces seven calls of wasi:http. It returns lines with the method, the

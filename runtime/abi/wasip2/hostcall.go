@@ -111,10 +111,7 @@ const maxPooledRequestBytes = 2 << 20
 // hostCall implements call(step, address of the frame buffer, length). It returns the number of bytes put into the
 // buffer.
 func hostCall(c *Call, p []uint64) {
-	if c.hostCalls == nil {
-		c.hostCalls = &hostCallState{session: c.newSession()}
-	}
-	h, step, length := c.hostCalls, p[0], int(p[2])
+	h, step, length := c.hostCallState(), p[0], int(p[2])
 	window := c.Room(c.mod, uint32(p[1]), frameBufferBytes)
 	if step > frameStepReadReply || (step != frameStepBeginRequest && length > frameBufferBytes) {
 		c.Trap("invalid host call: transfer step %d is unknown or its length of %d bytes is out of range", step, length)
@@ -156,6 +153,13 @@ func clientProtocol(ctx context.Context) int {
 func reportFailure(c *Call, _ *hostcall.Call) (any, error) {
 	c.Log.MarkFailed()
 	return nil, nil
+}
+
+func (c *Call) hostCallState() *hostCallState {
+	if c.hostCalls == nil {
+		c.hostCalls = &hostCallState{session: c.newSession()}
+	}
+	return c.hostCalls
 }
 
 func (c *Call) newSession() *hostcall.Session {

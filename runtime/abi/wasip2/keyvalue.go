@@ -2,7 +2,7 @@ package wasip2
 
 import (
 	"bytes"
-	"encoding/json"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -22,28 +22,10 @@ type bucketName string
 
 var keyValueStoreFunctions = []hostFunction{
 	{"open", "iii:", openBucket},
-	{"[method]bucket.get", "iiii:", func(c *Call, p []uint64) {
-		v, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodGet, c.readString(p[1], p[2]), nil))
-		c.putStoredValue(p[3], v, err)
-	}},
-	{"[method]bucket.set", "iiiiii:", func(c *Call, p []uint64) {
-		_, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodPut, c.readString(p[1], p[2]), c.Read(c.mod, uint32(p[3]), uint32(p[4]))))
-		c.putStoreResult(p[5], 4, err)
-	}},
-	{"[method]bucket.delete", "iiii:", func(c *Call, p []uint64) {
-		_, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodDelete, c.readString(p[1], p[2]), nil))
-		c.putStoreResult(p[3], 4, err)
-	}},
-	{"[method]bucket.exists", "iiii:", func(c *Call, p []uint64) {
-		v, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodHead, c.readString(p[1], p[2]), nil))
-		if !c.putStoreResult(p[3], 4, err) {
-			return
-		}
-		c.putUint8(p[3]+4, 0)
-		if v != nil {
-			c.putUint8(p[3]+4, 1)
-		}
-	}},
+	{"[method]bucket.get", "iiii:", getKey},
+	{"[method]bucket.set", "iiiiii:", setKey},
+	{"[method]bucket.delete", "iiii:", deleteKey},
+	{"[method]bucket.exists", "iiii:", keyExists},
 	{"[method]bucket.list-keys", "iiiii:", listKeys},
 	{"[resource-drop]bucket", "i:", dropResource},
 }
@@ -178,7 +160,8 @@ func (c *Call) storeRoundTrip(r *http.Request, err error) (*storedValue, error) 
 	return c.awaitStoreResponse(sent)
 }
 
-func (c *Call) awaitStoreResponse(sent *outbound.Sent) (*storedValue, error) {
+// readStoreResponse waits for a response and its whole body.
+func (c *Call) readStoreResponse(sent *outbound.Sent) (*http.Response, []byte, error) {
 	c.waitUntilReady(func() pollEvent { return pollEvent{done: sent.Done} })
 	resp, err := sent.Result()
 	var body []byte
@@ -191,6 +174,11 @@ func (c *Call) awaitStoreResponse(sent *outbound.Sent) (*storedValue, error) {
 	if err == nil {
 		err = c.config.Outbound.Count(len(body))
 	}
+	return resp, body, err
+}
+
+func (c *Call) awaitStoreResponse(sent *outbound.Sent) (*storedValue, error) {
+	resp, body, err := c.readStoreResponse(sent)
 	switch {
 	case err != nil:
 		return nil, err
@@ -238,7 +226,9 @@ func (c *Call) sendStoreBatch(n uint64, request func(i uint64) (*http.Request, e
 // openBucket (name, result) opens a bucket. The local transport checks the name without contacting the bucket's
 // primary.
 func openBucket(c *Call, p []uint64) {
-	b, result := bucketName(c.readString(p[0], p[1])), p[2]
+	label, result := cmp.Or(c.readString(p[0], p[1]), "default"), p[2]
+	b := bucketName(cmp.Or(c.config.Stores.Buckets[label], label))
+
 	err := perigee.CheckLabel(string(b))
 	missing := err != nil
 	if !missing {
@@ -248,7 +238,7 @@ func openBucket(c *Call, p []uint64) {
 		missing = hasStatus(err, http.StatusBadRequest) || outbound.Code(err) == outbound.Denied
 	}
 	if missing {
-		c.Log.Line(slog.LevelWarn, fmt.Appendf(nil, "wasi:keyvalue: there is no bucket %.80q: declare a bucket as [state.NAME] in perigee.toml and open it by that NAME", b))
+		c.Log.Line(slog.LevelWarn, fmt.Appendf(nil, "there is no bucket %.80q: declare [state.NAME] in perigee.toml with that NAME or binding, or list it in key_value_stores in spin.toml", label))
 		c.putResourceError(result, storeErrNoSuchStore)
 		return
 	}
@@ -257,25 +247,34 @@ func openBucket(c *Call, p []uint64) {
 	}
 }
 
-// listKeys (bucket, optional cursor, result) returns a page of keys and an optional cursor for the next page.
-func listKeys(c *Call, p []uint64) {
-	b, result := getResource[bucketName](c, p[0]), p[4]
-	var page struct {
-		Keys []struct{ Key string }
-		Next string
-	}
-	v, err := c.storeRoundTrip(b.listRequest(c.readOptionalString(p[1:])), nil)
-	if err == nil {
-		err = json.Unmarshal(v.data, &page)
-	}
-	if !c.putStoreResult(result, 4, err) {
+// getKey (bucket, key, result) returns an optional value.
+func getKey(c *Call, p []uint64) {
+	v, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodGet, c.readString(p[1], p[2]), nil))
+	c.putStoredValue(p[3], v, err)
+}
+
+// setKey (bucket, key, value, result) writes a value.
+func setKey(c *Call, p []uint64) {
+	_, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodPut, c.readString(p[1], p[2]), c.Read(c.mod, uint32(p[3]), uint32(p[4]))))
+	c.putStoreResult(p[5], 4, err)
+}
+
+// deleteKey (bucket, key, result) also succeeds for a missing key.
+func deleteKey(c *Call, p []uint64) {
+	_, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodDelete, c.readString(p[1], p[2]), nil))
+	c.putStoreResult(p[3], 4, err)
+}
+
+// keyExists (bucket, key, result) returns a bool.
+func keyExists(c *Call, p []uint64) {
+	v, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodHead, c.readString(p[1], p[2]), nil))
+	if !c.putStoreResult(p[3], 4, err) {
 		return
 	}
-	at := c.putArray(result+4, len(page.Keys), 8, 4)
-	for i, k := range page.Keys {
-		putList(c, at+8*uint64(i), k.Key)
+	c.putUint8(p[3]+4, 0)
+	if v != nil {
+		c.putUint8(p[3]+4, 1)
 	}
-	c.putOptionalString(result+12, page.Next)
 }
 
 // increment (bucket, key, delta, result) returns the sum.

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/tetratelabs/wazero/sys"
+
+	"github.com/perigee-edge/perigee/internal/cluster/spin"
 )
 
 var environmentFunctions = []hostFunction{
@@ -22,14 +24,16 @@ var environmentFunctions = []hostFunction{
 func (c *Call) sortedEnv() [][2]string {
 	pairs := make([][2]string, 0, len(c.config.Env))
 	for _, name := range slices.Sorted(maps.Keys(c.config.Env)) {
-		pairs = append(pairs, [2]string{name, c.config.Env[name]})
+		if !spin.Env(c.config.Env).Hides(name) {
+			pairs = append(pairs, [2]string{name, c.config.Env[name]})
+		}
 	}
 	return pairs
 }
 
 var configFunctions = []hostFunction{
 	{"get", "iii:", func(c *Call, p []uint64) {
-		v, ok := c.config.Env[c.readString(p[0], p[1])]
+		v, ok := c.configValue(c.readString(p[0], p[1]))
 		c.putUint8(p[2], 0)
 		c.putUint8(p[2]+4, 0)
 		if ok {
@@ -39,8 +43,32 @@ var configFunctions = []hostFunction{
 	}},
 	{"get-all", "i:", func(c *Call, p []uint64) {
 		c.putUint8(p[0], 0)
-		c.putPairs(p[0]+4, c.sortedEnv())
+		c.putPairs(p[0]+4, c.configValues())
 	}},
+}
+
+// configValue returns a value of wasi:config: a variable in a Spin application, and otherwise an environment variable.
+func (c *Call) configValue(name string) (value string, ok bool) {
+	if env := spin.Env(c.config.Env); env.IsApp() {
+		value, err := env.Variable(name)
+		return value, err == nil
+	}
+	value, ok = c.config.Env[name]
+	return value, ok
+}
+
+func (c *Call) configValues() (pairs [][2]string) {
+	env := spin.Env(c.config.Env)
+	if !env.IsApp() {
+		return c.sortedEnv()
+	}
+
+	for _, name := range env.VariableNames() {
+		if value, ok := c.configValue(name); ok {
+			pairs = append(pairs, [2]string{name, value})
+		}
+	}
+	return pairs
 }
 
 // exitFunctions unwind the guest. The module is not closed, so that its instance can be restored.
