@@ -86,6 +86,9 @@ func (p *Project) completeGoManifest() error {
 // packModule packs a WebAssembly function. It builds a Go program from source if the project names the source, or if
 // the module is a Go server that could not receive requests as it was built.
 func (p *Project) packModule(ctx context.Context, progress io.Writer) (*bundle.Archive, error) {
+	if p.spinApp != nil {
+		return p.packSpin()
+	}
 	if isGo(p.entryFile) {
 		if !exists(p.Dir, p.entryFile) {
 			return nil, fmt.Errorf("source: %s does not exist in %s", p.entryFile, p.Dir)

@@ -131,7 +131,6 @@ func TestUnsupportedPlatformsAreNamed(t *testing.T) {
 	expectPacked(t, vite, "refused", "Vite app without a server")
 	expectPacked(t, netlify, "refused", "Netlify")
 	expectPacked(t, netlify.with(files{"server.js": worker}), "only server.js is deployed")
-	expectPacked(t, files{"spin.toml": ""}, "refused", "Spin")
 	expectPacked(t, files{"Cargo.toml": "", "wrangler.toml": "main = 'build/index.js'\nbuild.command = 'worker-build --release'"}, "refused", "workers-rs", `runtime = "v8"`)
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
@@ -84,9 +83,6 @@ func (p *Project) explainMissingProgram() error {
 	switch {
 	case p.hasNetlifyFunctions():
 		return fmt.Errorf("%s: %s", p.Dir, netlifyAdvice)
-	case exists(p.Dir, "spin.toml"):
-		return fmt.Errorf("%s is a Spin application, whose spin.toml and host interfaces are not supported: "+
-			"set wasm in perigee.toml to a component that imports only WASI (see docs/write/languages.md), or %s", p.Dir, advice.Container)
 	case pkg.dependsOn("vite") && exists(p.Dir, "index.html"):
 		return fmt.Errorf("%s is a Vite app without a server: build it, and deploy its output as a static site (see docs/write/static-sites.md)", p.Dir)
 	case exists(p.Dir, "netlify.toml"):

@@ -1,5 +1,5 @@
 // Package project loads a function from the author's machine and packs it. Besides perigee.toml it understands
-// projects that were written for Cloudflare Workers and Pages, Vercel, AWS Lambda, Deno and Node.js. Their
+// projects that were written for Cloudflare Workers and Pages, Vercel, AWS Lambda, Spin, Deno and Node.js. Their
 // configuration completes the manifest, and keys in perigee.toml take precedence.
 //
 // Bindings and routing tables are compiled into the program (see js/platform in package source), so nodes need no
@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/builder/spintoml"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
@@ -71,6 +72,8 @@ type Project struct {
 	impliedSecrets       int                       // how many of the manifest's secrets the project has not listed
 
 	missingParts []error // see lacksPart
+
+	spinApp *spintoml.App // nil unless spin.toml describes the function
 
 	refusalOfNewDefaults error // why the project was loaded with the defaults of an earlier release
 	choosesIsolation     bool  // perigee.toml has the key isolation
@@ -143,13 +146,16 @@ func IsSourceFile(path string) bool {
 // IsConfigured reports whether a directory has a file that can define environments, even if the file is unusable.
 func IsConfigured(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, bundle.ManifestName))
-	return err == nil || wrangler.Find(dir) != ""
+	return err == nil || wrangler.Find(dir) != "" || exists(dir, spintoml.FileName)
 }
 
-// IsSharedConfig reports whether a path names a Wrangler configuration or the manifest beside one. Such a file is
+// IsSharedConfig reports whether a path names a Wrangler or Spin configuration or the manifest beside one. Such a file is
 // only meaningful together with its directory.
 func IsSharedConfig(path string) bool {
 	name := filepath.Base(path)
+	if (name == bundle.ManifestName || name == spintoml.FileName) && exists(filepath.Dir(path), spintoml.FileName) {
+		return true
+	}
 	return (name == bundle.ManifestName || strings.HasPrefix(name, "wrangler.")) && wrangler.Find(filepath.Dir(path)) != ""
 }
 
@@ -214,6 +220,9 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		if p.realDir, err = realPath(dir); err != nil || (m.Container == nil && m.Wasm != "" && m.Source == "") {
 			return p, nil // a module needs no detection, and a missing directory is reported below
 		}
+		if p.isSpinApp(file) {
+			return p, p.applySpin(top, isWritten)
+		}
 		if m.Container != nil || (m.Source == "" && file == "" && wrangler.Find(dir) == "") {
 			err = p.detectLambdaContainer(isWritten)
 		}
@@ -242,13 +251,14 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		if err := p.explainMissingProgram(); err != nil {
 			return nil, err
 		}
-		if readErr != nil && hasNativeProject(dir) && !pyproject.IsProject(dir) {
+		isUnknown := readErr != nil && m.Wasm == ""
+		if isUnknown && hasNativeProject(dir) && !pyproject.IsProject(dir) {
 			return nil, fmt.Errorf("found no program in %s that runs as WebAssembly: name its source file, or %s: %w", dir, advice.Container, readErr)
 		}
-		if readErr != nil && pyproject.IsProject(dir) {
+		if isUnknown && pyproject.IsProject(dir) {
 			return nil, fmt.Errorf("cannot detect the entry point of the Python project in %s: name its file or module:attribute on the command line, or as source in %s", dir, bundle.ManifestName)
 		}
-		if readErr != nil {
+		if isUnknown {
 			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js, Python or Go project: %w", bundle.ManifestName, dir, readErr)
 		}
 	} else if err := p.completeManifest(file, named); err != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/cluster/spin"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
 
@@ -128,7 +129,8 @@ func (f *function) isBuildOutput(path string) bool {
 			return true
 		}
 	}
-	return err == nil && m.Build != "" && (m.Source != "" || m.Container != nil) && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
+	mayUseFramework := m.Source != "" || m.Container != nil || spin.Env(m.Env).IsApp()
+	return err == nil && m.Build != "" && mayUseFramework && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
 		return name == "dist" || name == "build" || name == "out" || strings.Contains(name, ".timestamp-") // Vite's temporary configuration
 	})
 }

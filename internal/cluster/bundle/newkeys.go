@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/cluster/redirect"
 	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/internal/cluster/spin"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/schedule"
@@ -128,6 +129,7 @@ var manifestKeyLevels = []struct {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Event == EventProblem })
 	}},
 	{uint32(feature.TrimmedHistory), classHistoryManifestKey, limitsClassHistory},
+	{11, spinManifestKey, func(m *perigee.Manifest) bool { return spin.Env(m.Env).IsApp() }},
 	{11, `reads_cookie without reads = "local" for the whole function`, hasCookieOnlyForStores},
 }
 
@@ -142,6 +144,7 @@ const (
 const (
 	hostCallsManifestKey = "feature_level"
 	largeSiteManifestKey = "files with more than 10,000 entries"
+	spinManifestKey      = "spin.toml"
 )
 
 // UnsupportedManifestKey returns a key in m that a node at the given level does not support, or "" if there is none.
@@ -194,6 +197,9 @@ func UnsupportedStorageKey(m *perigee.Manifest, level uint32) string {
 func ErrUnknownKey(key string, nodes ...string) error {
 	if key == engineManifestKey {
 		return fmt.Errorf("this release's JavaScript or Python engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
+	}
+	if key == spinManifestKey {
+		return fmt.Errorf("the earlier release on %s cannot run a Spin application: upgrade there first", strings.Join(nodes, ", "))
 	}
 	if key == largeSiteManifestKey {
 		return fmt.Errorf("the earlier release on %s accepts at most %d static files and directories: upgrade there first", strings.Join(nodes, ", "), MaxEntries)

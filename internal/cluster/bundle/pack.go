@@ -67,6 +67,8 @@ type Contents struct {
 	Selector  selection.Selector // chooses among the files in Manifest.Files
 	StaticDir string             // the directory of the static files, relative to Selector.Dir
 	RuleFiles map[string][]byte  // used instead of the static files with these names
+
+	Placed map[string]selection.Entry // files by their names in the bundle, used instead of those that Selector chooses
 }
 
 // PackContents is like Pack with prepared contents.
@@ -195,14 +197,6 @@ func (p *packer) findModule(m *perigee.Manifest) ([]sourceFile, error) {
 // listStaticFiles lists the static files in archive order.
 func (p *packer) listStaticFiles(m *perigee.Manifest) ([]sourceFile, error) {
 	dir := cleanPath(m.Files)
-	info, err := p.root.Lstat(dir)
-	if err != nil {
-		return nil, err
-	}
-	if !info.IsDir() {
-		return nil, fmt.Errorf("%s is %s: name a directory", dir, describeFileType(info.Mode()))
-	}
-
 	list, err := p.selectStaticFiles(m)
 	if err != nil {
 		return nil, err
@@ -234,6 +228,19 @@ func (p *packer) listStaticFiles(m *perigee.Manifest) ([]sourceFile, error) {
 
 // selectStaticFiles lists the files that the selector allows, and records its warnings.
 func (p *packer) selectStaticFiles(m *perigee.Manifest) (list []sourceFile, _ error) {
+	if p.Placed != nil {
+		return p.placedFiles()
+	}
+
+	dir := cleanPath(m.Files)
+	info, err := p.root.Lstat(dir)
+	if err != nil {
+		return nil, err
+	}
+	if !info.IsDir() {
+		return nil, fmt.Errorf("%s is %s: name a directory", dir, describeFileType(info.Mode()))
+	}
+
 	top := path.Clean(p.StaticDir)
 	selector := withManifestRules(p.Selector, m, top)
 	entries, err := selector.List(top)
@@ -248,14 +255,28 @@ func (p *packer) selectStaticFiles(m *perigee.Manifest) (list []sourceFile, _ er
 		switch {
 		case e.Reason != "":
 		case !e.Mode.IsRegular():
-			return nil, fmt.Errorf("%s is %s: a bundle holds only regular files, so copy or remove it", e.Name, describeFileType(e.Mode))
+			return nil, errIrregularFile(e)
 		case isRuleFile:
 			list = append(list, inMemory(filesPrefix+name, text))
 		default:
-			list = append(list, sourceFile{path: path.Join(cleanPath(m.Files), name), name: filesPrefix + norm.NFC.String(name), size: e.Size})
+			list = append(list, sourceFile{path: path.Join(dir, name), name: filesPrefix + norm.NFC.String(name), size: e.Size})
 		}
 	}
 	return list, nil
+}
+
+func (p *packer) placedFiles() (list []sourceFile, _ error) {
+	for name, e := range p.Placed {
+		if !e.Mode.IsRegular() {
+			return nil, errIrregularFile(e)
+		}
+		list = append(list, sourceFile{path: e.Name, name: filesPrefix + norm.NFC.String(name), size: e.Size})
+	}
+	return list, nil
+}
+
+func errIrregularFile(e selection.Entry) error {
+	return fmt.Errorf("%s is %s: a bundle holds only regular files, so copy or remove it", e.Name, describeFileType(e.Mode))
 }
 
 // checkFallbackPagesExist checks that the fallback and not_found pages are among the static files.

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/spin"
 )
 
 const maxAssetPatterns = 100
@@ -24,7 +25,8 @@ func (c *manifestChecker) checkPlatformCompatKeys(m *perigee.Manifest) {
 	}
 
 	hasOtherUpstream := m.Next != "" && m.Next != upstreamStaticFiles
-	if m.Source == "" || m.Files == "" || hasOtherUpstream {
+	hasProgram := m.Source != "" || spin.Env(m.Env).IsApp()
+	if !hasProgram || m.Files == "" || hasOtherUpstream {
 		c.addProblem("assets", `[assets] needs the keys source and files, and the key next must be "files"`)
 	}
 	if m.Fallback != "" || m.NotFound != "" {
