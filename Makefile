@@ -70,7 +70,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, race and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k race test-newest-go test-site test-apps test-languages test-protocols test-production test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear test-v8-memory release test-systemd
+	$(MAKE) -k race test-newest-go test-site test-apps test-languages test-protocols test-production test-spin test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear test-v8-memory release test-systemd
 
 .PHONY: test-wear
 test-wear: bin/v8/workerd ## repeat each kind of operation and check that nothing grows or stays behind (Linux on amd64; TIMES)
@@ -85,6 +85,10 @@ test-newest-go: ## run the target test with the Go release in NEWESTGO, which th
 test-cell-backups: bin/seaweedfs/bin/weed ## restore Durable Objects in cells after S3 outages and lost nodes (needs micromamba)
 	PATH="$$PATH:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_CELL_BACKUPS=1 PERIGEE_LONG=1 \
 		$(MAKE) test PACKAGES=./cmd/perigee TESTFLAGS='$(TESTFLAGS) -run ObjectsThatWereMoving|LostCells'
+
+.PHONY: test-spin
+test-spin: ## run a Spin application on three nodes and kill its primary (needs Rust with the target wasm32-wasip2)
+	PERIGEE_SPIN=1 $(MAKE) test PACKAGES=./cmd/perigee TESTFLAGS='$(TESTFLAGS) -run SpinApp'
 
 .PHONY: test-traces
 test-traces: bin/rotel ## export the trace of a request through Rotel, an OpenTelemetry collector (needs pip)
