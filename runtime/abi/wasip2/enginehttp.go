@@ -165,14 +165,18 @@ func (c *Call) readSmallText(s *asyncBodyReader, length int64) (any, error) {
 // response, after which an HTTP/1 server may discard the request body.
 func (c *Call) waitReadable(s *asyncBodyReader, deadline time.Time) bool {
 	if e := s.ready(); !e.isReady() {
-		c.Await(func() {
-			select {
-			case <-e.done:
-			case <-time.After(time.Until(deadline)):
-			}
-		})
+		c.awaitRead(e, deadline)
 	}
 	return s.ready().isReady()
+}
+
+func (c *Call) awaitRead(e pollEvent, deadline time.Time) {
+	c.Await(func() {
+		select {
+		case <-e.done:
+		case <-time.After(time.Until(deadline)):
+		}
+	})
 }
 
 // bodyReadable implements the event http.readable(handle).

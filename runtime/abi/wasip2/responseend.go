@@ -19,8 +19,9 @@ func (c *Call) endResponse() {
 	c.abortIfCanceled()
 	c.databaseFiles.BeforeOutput()
 
-	if c.needsClient() && c.Request.ContentLength <= maxRetainedBodyBytes {
-		c.readAhead(c.clientReader())
+	deadline := time.Now().Add(readAheadTimeout)
+	for e := c.readAhead(); e.done != nil && time.Now().Before(deadline); e = c.readAhead() {
+		c.awaitRead(e, deadline)
 	}
 	if !c.needsClient() {
 		c.Linger(true)
@@ -35,13 +36,19 @@ func (c *Call) endResponse() {
 	})
 	c.Answer.Leave()
 	c.upload.holdsClient = true
+	c.startJob(c.readAhead, func() bool {
+		done := c.readAhead().done == nil
+		c.releaseClientAfterUpload()
+		return done
+	})
 }
 
 // clientUpload is the state of the request body that the guest reads through wasi:http.
 type clientUpload struct {
-	reader      *asyncBodyReader // nil until it is needed
-	dropped     bool             // the guest can no longer read the body
-	holdsClient bool             // the response was sent, but the connection is kept for the body
+	reader        *asyncBodyReader // nil until it is needed
+	retainedBytes int              // how much readAhead has kept
+	dropped       bool             // the guest can no longer read the body
+	holdsClient   bool             // the response was sent, but the connection is kept for the body
 }
 
 // needsClient reports whether the guest may still read a part of the request body that has not arrived.
@@ -53,14 +60,18 @@ func (c *Call) needsClient() bool {
 	return s == nil || s.readInProgress() || s.err == nil
 }
 
-// readAhead moves the part of a small body that arrives promptly into memory.
-func (c *Call) readAhead(s *asyncBodyReader) {
-	var kept []byte
-	deadline := time.Now().Add(readAheadTimeout)
-	for len(kept) <= maxRetainedBodyBytes && c.waitReadable(s, deadline) && s.err == nil {
-		kept, s.buf = c.Keep(kept, s.buf), nil
+// readAhead moves a small request body into memory as it arrives. It returns the event of its pending read, or the zero
+// event if no more can or must be kept.
+func (c *Call) readAhead() pollEvent {
+	for c.needsClient() && c.Request.ContentLength <= maxRetainedBodyBytes && c.upload.retainedBytes <= maxRetainedBodyBytes {
+		s := c.clientReader()
+		if e := s.fill(); e.done != nil {
+			return e
+		}
+		c.upload.retainedBytes += len(s.buf)
+		s.readAhead, s.buf = c.Keep(s.readAhead, s.buf), nil
 	}
-	s.readAhead = kept
+	return pollEvent{}
 }
 
 // releaseClientAfterUpload releases a connection that endResponse has kept, if the guest no longer needs it.

@@ -212,6 +212,11 @@ func (s *asyncBodyReader) ready() pollEvent {
 	if len(s.readAhead) > 0 {
 		return pollEvent{}
 	}
+	return s.fill()
+}
+
+// fill starts a read if buf is empty, and returns its event.
+func (s *asyncBodyReader) fill() pollEvent {
 	if s.readDone != nil {
 		if s.readInProgress() {
 			return pollEvent{done: s.readDone}
