@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/wasm/component"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
@@ -64,8 +65,8 @@ const pageBytes = 64 << 10
 // untrusted input and runs in linear time. For a component it skips the function bodies, which Admit rejects only if
 // they are malformed, and Report.Code is 0.
 func Check(wasm []byte) (Report, error) {
-	core, component, err := wasm, wasmbin.Sniff(wasm) == wasmbin.Component, error(nil)
-	if component {
+	core, isComponent, err := wasm, wasmbin.Sniff(wasm) == wasmbin.Component, error(nil)
+	if isComponent {
 		core, _, err = linkWithoutCode(wasm)
 	}
 	if err != nil {
@@ -75,10 +76,10 @@ func Check(wasm []byte) (Report, error) {
 	if err != nil {
 		return Report{}, asRefusedError(err)
 	}
-	if component {
+	if isComponent {
 		m.Code = 0
 	}
-	return buildReport(m, component, wasm)
+	return buildReport(m, isComponent, wasm)
 }
 
 // checkAndLink is like Check, but also validates a component's code and returns its linked form (nil for core modules).
@@ -96,7 +97,7 @@ func checkAndLink(wasm []byte, link func([]byte) (*wasmbin.Rewritten, error)) (R
 }
 
 // buildReport describes m, which is a core module or the result of linking a component.
-func buildReport(m *wasmbin.Module, component bool, wasm []byte) (rep Report, err error) {
+func buildReport(m *wasmbin.Module, isComponent bool, wasm []byte) (rep Report, err error) {
 	rep = Report{
 		Size:      perigee.Bytes(len(wasm)),
 		Code:      perigee.Bytes(m.Code),
@@ -113,7 +114,7 @@ func buildReport(m *wasmbin.Module, component bool, wasm []byte) (rep Report, er
 		rep.Imports = append(rep.Imports, im.Module+"."+im.Name)
 	}
 	slices.Sort(rep.Imports)
-	if component {
+	if isComponent {
 		rep.ABI = ABIComponent
 	} else if rep.ABI, err = abiOf(m); err != nil {
 		return Report{}, err
@@ -290,6 +291,9 @@ var goPackagesWithRandomInit = []string{
 
 // moduleWarnings describes behavior of the module that may surprise its author.
 func moduleWarnings(m *wasmbin.Module, abi string, wasm []byte) (out []string) {
+	if _, isEngine := m.Export(component.InitializeExport); abi == ABIComponent && !isEngine {
+		out = absentImportWarnings(wasm)
+	}
 	for _, name := range goPackagesWithRandomInit {
 		if abi != ABICGI && bytes.Contains(wasm, []byte(name+".init")) {
 			out = append(out, name+" reads random bytes or the time during startup, so the guest restarts for each request, which takes milliseconds; isolation = \"image\" avoids this, but all requests then share the derived values, including IDs")

@@ -162,6 +162,22 @@ func linkComponent(wasm []byte) ([]byte, error) {
 	return linked.Module, nil
 }
 
+// absentImportWarnings names the missing interfaces that linkComponent tolerates although the guest could call them.
+func absentImportWarnings(wasm []byte) []string {
+	var absent []string
+	for _, f := range component.Imports(wasm) {
+		iface, name, _ := strings.Cut(f, "#")
+		needsUDPSocket := strings.HasPrefix(iface, "wasi:sockets/")
+		if !needsUDPSocket && !wasip2.Provided(iface, name) {
+			absent = append(absent, iface)
+		}
+	}
+	if absent == nil {
+		return nil
+	}
+	return []string{"the component imports " + strings.Join(slices.Compact(absent), ", ") + ", which this release does not provide: a request that calls them fails"}
+}
+
 // reuseCompiledCode avoids compiling a component by reusing the compiled code of one that differs only in its data. It
 // returns false if the cache has no such component.
 func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *wasmbin.Rewritten) (compileRecord, bool) {

@@ -97,7 +97,7 @@ func (c checkResult) addRows(out *display.Table) {
 	}
 }
 
-// summarizeImports counts the imported functions for each host module or WASI 0.2 package.
+// summarizeImports counts the imported functions for each host module or WASI package.
 func summarizeImports(imports []string) string {
 	count := map[string]int{}
 	for _, im := range imports {

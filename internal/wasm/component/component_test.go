@@ -114,6 +114,7 @@ func TestLinkDoesNotPanicOnCorruptInput(t *testing.T) {
 // FuzzLink links arbitrary files.
 func FuzzLink(f *testing.F) {
 	f.Add(wasmtest.AnswerComponent("hello"))
+	f.Add(wasmtest.WASI3Script(wasmtest.Respond))
 	f.Fuzz(linkAny)
 }
 

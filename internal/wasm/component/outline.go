@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"hash"
+	"slices"
 
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
@@ -20,6 +21,23 @@ func Outline(b []byte) (outline []byte, code [sha256.Size]byte, err error) {
 	outline = o.buildOutline(wasmbin.Reader{Data: b, End: len(b)}, false, 0)
 	o.codeHash.Sum(code[:0])
 	return outline, code, nil
+}
+
+// Imports returns the host functions that a component imports, sorted and in the form of Linked.MissingImports. It
+// returns nil for a file that Link rejects.
+func Imports(b []byte) []string {
+	if wasmbin.Sniff(b) != wasmbin.Component {
+		return nil
+	}
+	outline, _, err := Outline(b)
+	if err != nil {
+		return nil
+	}
+	linked, err := Link(outline, func(string, string) bool { return false })
+	if err != nil {
+		return nil
+	}
+	return slices.Compact(slices.Sorted(slices.Values(linked.MissingImports)))
 }
 
 type outliner struct{ codeHash hash.Hash }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tetratelabs/wazero"
 
+	"github.com/perigee-edge/perigee/internal/wasm/component"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
@@ -41,7 +42,7 @@ func TestHostCallsWithRandomOrderAndArgumentsNeverCrashHost(t *testing.T) {
 		}
 	}
 	named := func(name string) imported {
-		return all[slices.IndexFunc(all, func(f imported) bool { return f.name == name })]
+		return all[slices.IndexFunc(all, func(f imported) bool { return f.name == name && !strings.HasSuffix(f.iface, component.WASI3Suffix) })]
 	}
 	// The guest creates these before its random calls. They get the handles 3 to 12, after those of its request.
 	made := []imported{

@@ -16,12 +16,19 @@ func (m *Module) ImportMemory(module, name string) {
 // Component wraps m in a component as toolchains do. m must import "memory" from "env" and export "handle". uses lists
 // its interface imports, such as {"wasi:http/types@0.2.0", "[method]fields.get"}. A second module in the component
 // provides the memory and the allocator.
-func Component(m *Module, uses ...[2]string) []byte {
+func Component(m *Module, uses ...[2]string) []byte { return wrapComponent(m, false, uses) }
+
+// builtins is the interface in uses whose function names are the encodings of built-in functions.
+const builtins = "builtins"
+
+// wrapComponent implements Component. If async is set, m is a WASI 0.3 handler that also exports "callback".
+func wrapComponent(m *Module, async bool, uses [][2]string) []byte {
 	var memory Module
 	memory.Memory(4, 0)
 	next := memory.Global(64 << 10)
 	memory.Export("cabi_realloc", 0, memory.Func("iiii:i", 0, // bump allocator with 8-byte alignment
 		0x23, next, 0x23, next, 0x20, 3, 0x6a, Const(7), 0x6a, Const(-8), 0x71, 0x24, next))
+	const withAsync, withCallback = "\x06", "\x07"
 	const utf8, withMemory, withRealloc = "\x00", "\x03\x00", "\x04\x00"
 
 	var ifaces []string
@@ -49,8 +56,15 @@ func Component(m *Module, uses ...[2]string) []byte {
 		if resource, drops := strings.CutPrefix(u[1], "[resource-drop]"); drops {
 			out = Cat(out, Section(6, Vec(Cat(3, 0, from, Name(resource)))), Section(8, Vec(Cat(3, types))))
 			types++
+		} else if u[0] == builtins {
+			out = Cat(out, Section(8, Vec(Cat(u[1]))))
 		} else {
-			out = Cat(out, Section(6, Vec(Cat(1, 0, from, Name(u[1])))), Section(8, Vec(Cat(1, 0, funcs, 3, utf8, withMemory, withRealloc))))
+			options := Cat(3, utf8, withMemory, withRealloc)
+			name, lowersAsync := strings.CutPrefix(u[1], "[async]")
+			if lowersAsync {
+				options = Cat(3, withAsync, withMemory, withRealloc)
+			}
+			out = Cat(out, Section(6, Vec(Cat(1, 0, from, Name(name)))), Section(8, Vec(Cat(1, 0, funcs, options))))
 			funcs++
 		}
 		functions[from] = append(functions[from], Cat(Name(u[1]), 0, i+1))
@@ -62,11 +76,30 @@ func Component(m *Module, uses ...[2]string) []byte {
 		given = append(given, Cat(Name(ifaces[i]), 0x12, i+2))
 	}
 	instances = append(instances, Cat(0, 1, Vec(given...)))
-	return Cat(out, Section(2, Vec(instances...)),
-		Section(6, Vec(Cat(0, 0, 1, len(instances), Name("handle")))),
-		Section(8, Vec(Cat(0, 0, len(uses)+1, 1, withMemory, 0))),
+	out = Cat(out, Section(2, Vec(instances...)), Section(6, Vec(Cat(0, 0, 1, len(instances), Name("handle")))))
+
+	export, options := HandlerInterface, Cat(1, withMemory)
+	if async {
+		out = Cat(out, Section(6, Vec(Cat(0, 0, 1, len(instances), Name("callback")))))
+		export, options = "wasi:http/handler@0.3.0", Cat(3, withMemory, withAsync, withCallback, len(uses)+2)
+	}
+	return Cat(out,
+		Section(8, Vec(Cat(0, 0, len(uses)+1, options, 0))),
 		Section(5, Vec(Cat(1, Vec(Cat(0, Name("handle"), 1, funcs))))),
-		Section(11, Vec(Cat(0, Name(HandlerInterface), 5, len(ifaces), 0))))
+		Section(11, Vec(Cat(0, Name(export), 5, len(ifaces), 0))))
+}
+
+// ImportingComponent returns a component that imports functions without parameters and does nothing.
+func ImportingComponent(iface string, names ...string) []byte {
+	var m Module
+	var uses [][2]string
+	for _, name := range names {
+		m.Import(iface, name, ":")
+		uses = append(uses, [2]string{iface, name})
+	}
+	m.ImportMemory("env", "memory")
+	m.Export("handle", 0, m.Func("ii:", 0))
+	return Component(&m, uses...)
 }
 
 // AnswerComponent returns a component that responds to every request with text. Texts of equal length produce identical
