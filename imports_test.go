@@ -76,7 +76,7 @@ var groups = map[string][]string{
 	"internal/ops/offsite": {"internal/sys", "internal/cluster", "internal/storage", "gossip", "placement", "node/admin"},
 
 	// These run on the user's machine.
-	"internal/builder": {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "internal/storage/sqlapi", "edgeproxy/geo", "schedule"},
+	"internal/builder": {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "internal/storage/sqlapi", "internal/wasm/component", "edgeproxy/geo", "schedule"},
 	"internal/cli":     commandImports,
 	"cmd":              commandImports,
 

@@ -105,6 +105,8 @@ const (
 	// StatedLevels refuses a function whose Manifest.FeatureLevel is above the node's level.
 	StatedLevels Feature = 11
 
+	// WASI3 links components that import WASI 0.3, Spin's interfaces or all of the first draft of wasi:keyvalue.
+	WASI3 Feature = 11
 	// Argon2 provides all variants and inputs of Argon2 as a host call.
 	Argon2 Feature = 7
 	// EventConnections keeps the transactions of a resident instance's events apart, and lets it use any number of names for
