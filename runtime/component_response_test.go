@@ -28,7 +28,7 @@ func (h *scriptedHandler) Flush()                          { h.onFlush() }
 func (h *scriptedHandler) Rest(_ runtime.Usage, err error) { h.background <- err }
 
 func (h *scriptedHandler) serve(ctx context.Context, body io.Reader) (runtime.Usage, error) {
-	h.ResponseRecorder, h.background = httptest.NewRecorder(), make(chan error, 1)
+	h.ResponseRecorder = httptest.NewRecorder()
 	return h.runtime.Invoke(ctx, "script", h, httptest.NewRequest(http.MethodPost, "/", body), nil)
 }
 
@@ -51,7 +51,7 @@ func inBothWASIVersions(t *testing.T, spec runtime.Spec, steps []wasmtest.Step, 
 			if err := r.Load(t.Context(), "script", spec); err != nil {
 				t.Fatal(err)
 			}
-			test(t, &scriptedHandler{runtime: r, onFlush: func() {}})
+			test(t, &scriptedHandler{runtime: r, onFlush: func() {}, background: make(chan error, 10)})
 		})
 	}
 }

@@ -144,6 +144,9 @@ func TestRevisionsWithTheSameCodeCountOnceAndSleepTogether(t *testing.T) {
 				t.Errorf("%s: %q, %v", text, w.Body, err)
 			}
 		}
+		for metricValue(t, registry, "perigee_runtime_inflight_requests") > 0 { // A component may exit after its response.
+			time.Sleep(time.Millisecond)
+		}
 		if got := metricValue(t, registry, "perigee_runtime_sleeps_total"); got != wantSleeps {
 			t.Errorf("%v revisions went to sleep, want %v", got, wantSleeps)
 		}
