@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -75,6 +76,18 @@ func (p *Project) skipsTrigger(t perigee.Trigger) bool {
 func (p *Project) setPlatformVariable(name, value string) {
 	if p.inherits(bundle.InheritVariables) {
 		p.setVariable(name, value)
+	}
+}
+
+// addPlatformOutbound adds rules from another platform's configuration. An environment gets those that may reach
+// production only if it inherits them.
+func (p *Project) addPlatformOutbound(production *perigee.Manifest, rules []string) {
+	m := p.Manifest
+	for _, rule := range rules {
+		reachesProduction := strings.HasPrefix(rule, origin.TCP+"://") || bundle.IsOwnOrigin(production, rule)
+		if !slices.Contains(m.Outbound, rule) && (!reachesProduction || p.inherits(bundle.InheritOutbound)) {
+			m.Outbound = append(m.Outbound, rule)
+		}
 	}
 }
 

@@ -89,6 +89,9 @@ func (p *Project) packModule(ctx context.Context, progress io.Writer) (*bundle.A
 	if p.spinApp != nil {
 		return p.packSpin()
 	}
+	if p.cargoArtifact != "" || p.washComponent != "" {
+		return p.packComponent(ctx)
+	}
 	if isGo(p.entryFile) {
 		if !exists(p.Dir, p.entryFile) {
 			return nil, fmt.Errorf("source: %s does not exist in %s", p.entryFile, p.Dir)

@@ -3,7 +3,7 @@
 // configuration completes the manifest, and keys in perigee.toml take precedence.
 //
 // Bindings and routing tables are compiled into the program (see js/platform in package source), so nodes need no
-// knowledge of other platforms' files. Loading runs no other program, but packing may run uv, pip or go.
+// knowledge of other platforms' files. Loading runs no other program, but packing may run uv, pip, go or cargo.
 package project
 
 import (
@@ -73,7 +73,9 @@ type Project struct {
 
 	missingParts []error // see lacksPart
 
-	spinApp *spintoml.App // nil unless spin.toml describes the function
+	spinApp       *spintoml.App // nil unless spin.toml describes the function
+	cargoArtifact string        // the component that Cargo.toml describes, relative to Cargo's target directory
+	washComponent string        // the component that wash's configuration names
 
 	refusalOfNewDefaults error // why the project was loaded with the defaults of an earlier release
 	choosesIsolation     bool  // perigee.toml has the key isolation
@@ -229,7 +231,7 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		if err != nil || m.Container != nil {
 			return p, err
 		}
-		return p, p.detectPlatform(file, readErr == nil)
+		return p, p.detectProgram(file, readErr == nil, top, isWritten)
 	}
 	p, err := detect(m, o)
 	if errors.Is(err, errIsProduction) {
@@ -259,7 +261,7 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 			return nil, fmt.Errorf("cannot detect the entry point of the Python project in %s: name its file or module:attribute on the command line, or as source in %s", dir, bundle.ManifestName)
 		}
 		if isUnknown {
-			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js, Python or Go project: %w", bundle.ManifestName, dir, readErr)
+			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js, Python, Go, Rust or Spin project: %w", bundle.ManifestName, dir, readErr)
 		}
 	} else if err := p.completeManifest(file, named); err != nil {
 		return nil, err

@@ -13,7 +13,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/spintoml"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/cluster/spin"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
@@ -130,7 +129,6 @@ func declareSpinStores[S any](p *Project, kind *storekind.Kind, labels []string,
 func (p *Project) applySpinHosts(production *perigee.Manifest) error {
 	const advice = "change the entry, or replace the list with outbound in " + bundle.ManifestName
 
-	m := p.Manifest
 	for _, entry := range p.spinApp.Component.Hosts {
 		expanded, err := spin.Expand(entry, p.plainSpinValue)
 		if err != nil {
@@ -143,13 +141,7 @@ func (p *Project) applySpinHosts(production *perigee.Manifest) error {
 		if !exact {
 			p.warn("allowed_outbound_hosts: %q has no exact equivalent, and becomes %q: for other ports or protocols, %s", entry, rules, advice)
 		}
-
-		for _, rule := range rules {
-			reachesProduction := strings.HasPrefix(rule, origin.TCP+"://") || bundle.IsOwnOrigin(production, rule)
-			if !slices.Contains(m.Outbound, rule) && (!reachesProduction || p.inherits(bundle.InheritOutbound)) {
-				m.Outbound = append(m.Outbound, rule)
-			}
-		}
+		p.addPlatformOutbound(production, rules)
 	}
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -64,17 +63,9 @@ func (p *Project) packSpin() (archive *bundle.Archive, _ error) {
 	return archive, nil
 }
 
-// readSpinComponent reads the component, which in a Cargo workspace is outside the project's directory.
 func (p *Project) readSpinComponent() ([]byte, error) {
 	file := p.spinApp.Source
-	if !filepath.IsAbs(file) {
-		file = filepath.Join(p.realDir, file)
-	}
-	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("there is no file %s: build the component first, or correct source in %s", file, spintoml.FileName)
-	}
-
-	wasm, err := os.ReadFile(file)
+	wasm, err := p.readBuiltFile(file)
 	if err == nil && !bytes.HasPrefix(wasm, []byte(componentPreamble)) {
 		return nil, fmt.Errorf("%s is not a WebAssembly component: build it with a current Spin SDK (in Rust, for the target wasm32-wasip2)", file)
 	}

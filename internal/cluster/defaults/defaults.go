@@ -92,6 +92,8 @@ var (
 	IgnoredFiles   = add("0.8", mayPackFiles, "`.perigeeignore` also hides static files and files in included directories, and a credential in such a directory or in `container.add` is packed only if the project names it", "These files are deployed, with a warning")
 	ServerIsNoSite = add("0.8", hasAssets, "A Vercel project whose server would not run fails the deploy, and the directory of an app is not published because it has an `index.html`", "Its files are published without the server's entry point, with a warning")
 
+	WashProjects = add("0.8", isBuiltScript, "A wasmCloud project deploys the component that its wash configuration names", "A script or other program in its directory takes precedence")
+
 	KeptSockets = add("0.8", (*perigee.Manifest).RunsOnV8, "On V8, requests share `/tmp` and sockets, so pools work, and a request's timeouts and calls have `limits.timeout` to finish", "They end with their request")
 	OwnReads    = add("0.8", mayLeaseOnV8, "On V8, a request's output waits only for its own leased reads, and a function with a `tcp://` rule uses no lease", "It waits for the reads of all requests in the process")
 
@@ -156,6 +158,8 @@ func hasAssets(m *perigee.Manifest) bool    { return !m.Assets.IsZero() }
 func hasDatabases(m *perigee.Manifest) bool { return len(m.SQL) > 0 }
 func hasStorage(m *perigee.Manifest) bool   { return len(m.State)+len(m.SQL)+len(m.Blobs) > 0 }
 func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m.SQL)+len(m.Blobs) > 0 }
+
+func isBuiltScript(m *perigee.Manifest) bool { return strings.HasPrefix(m.Source, "dist/") }
 
 func sendsStatements(m *perigee.Manifest) bool { return hasDatabases(m) && !isPython(m) }
 
