@@ -87,8 +87,8 @@ test-cell-backups: bin/seaweedfs/bin/weed ## restore Durable Objects in cells af
 		$(MAKE) test PACKAGES=./cmd/perigee TESTFLAGS='$(TESTFLAGS) -run ObjectsThatWereMoving|LostCells'
 
 .PHONY: test-spin
-test-spin: ## run a Spin application on three nodes and kill its primary (needs Rust with the target wasm32-wasip2)
-	PERIGEE_SPIN=1 $(MAKE) test PACKAGES=./cmd/perigee TESTFLAGS='$(TESTFLAGS) -run SpinApp'
+test-spin: ## run a Spin application on three nodes and kill its primary, and test the Rust template and guide (needs Rust with the target wasm32-wasip2)
+	PERIGEE_SPIN=1 $(MAKE) test PACKAGES=./cmd/perigee TESTFLAGS='$(TESTFLAGS) -run SpinApp|RustTemplate'
 
 .PHONY: test-traces
 test-traces: bin/rotel ## export the trace of a request through Rotel, an OpenTelemetry collector (needs pip)

@@ -38,7 +38,16 @@ var templateRequirements = map[string]string{
 }
 
 // templateTests has the command that runs a template's tests against the function.
-var templateTests = map[string]string{"go": "go test", "js": "node --test", "ts": "node --test", "python": "pytest"}
+var templateTests = map[string]string{
+	"go":     "go test",
+	"js":     "node --test",
+	"ts":     "node --test",
+	"python": "pytest",
+	"rust":   "cargo test -- --include-ignored",
+}
+
+// templateSecrets has the secret that a template needs before its first deploy.
+var templateSecrets = map[string]string{"rust": "API_KEY"}
 
 // staticSiteModule is the module of a static site. It exports a memory and two functions. handle_request returns 1,
 // which passes the request to the file server, and handle_response does nothing.
@@ -91,7 +100,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 				return err
 			}
 
-			files, err := writeTemplate(dir, lang, struct{ Name, Crate, Version, Compatibility, Guest string }{name, strings.ReplaceAll(name, "-", "_"), perigee.Version, defaults.Current, guest})
+			files, err := writeTemplate(dir, lang, struct{ Name, Version, Compatibility, Guest string }{name, perigee.Version, defaults.Current, guest})
 			if err != nil {
 				return err
 			}
@@ -112,7 +121,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			}
 
 			n, next := newProjectResult{Name: name, Dir: dir, Files: files}, &display.Table{}
-			for _, step := range nextSteps(dir, name) {
+			for _, step := range nextSteps(dir, name, templateSecrets[lang]) {
 				n.NextCommands = append(n.NextCommands, step[0])
 				next.AddRow(step[0], "# "+step[1])
 			}
@@ -199,11 +208,14 @@ func writeProjectFile(path, text string) error {
 }
 
 // nextSteps returns suggested commands and their descriptions.
-func nextSteps(dir, name string) [][2]string {
+func nextSteps(dir, name, secret string) [][2]string {
 	program := os.Args[0]
-	return [][2]string{
+	steps := [][2]string{
 		{program + " dev " + dir, "runs the function in three regions and reloads on changes"},
 		{program + " --context dev invoke " + name, "sends the function a request; run this in another terminal"},
-		{program + " deploy " + dir, "deploys the function to your cluster"},
 	}
+	if secret != "" {
+		steps = append(steps, [2]string{fmt.Sprintf("%s secret set %s %s --dir %s", program, name, secret, dir), "sets the function's secret in your cluster"})
+	}
+	return append(steps, [2]string{program + " deploy " + dir, "deploys the function to your cluster"})
 }

@@ -12,18 +12,18 @@ import (
 
 // The test creates a project for each language whose toolchain is installed and fast. The project must build, pass its
 // own test and pass `perigee check`. TestExamplesInOtherLanguagesBuildAndRespond in package runtime covers JavaScript
-// and Python.
+// and Python. Rust takes minutes, and has its own test.
 func TestGeneratedProjectBuildsAndPassesItsOwnTest(t *testing.T) {
 	if testing.Short() {
-		t.Skip("builds with the toolchains of three languages")
+		t.Skip("builds with the toolchains of two languages")
 	}
 	t.Setenv("PERIGEE_HOME", t.TempDir())
-	for lang, test := range map[string]string{"js": "true", "ts": "true", "go": "go test -trimpath .", "rust": "cargo test --lib", "c": "./test.sh"} {
+	for lang, test := range map[string]string{"js": "true", "ts": "true", "go": "go test -trimpath .", "c": "./test.sh"} {
 		t.Run(lang, func(t *testing.T) {
 			if lang != "js" && lang != "ts" {
 				need.Long(t)
 			}
-			if lang == "rust" || lang == "c" {
+			if lang == "c" {
 				need.Toolchain(t, lang)
 			}
 			t.Setenv("GOPROXY", "off") // a new Go project must build without downloads
