@@ -28,6 +28,7 @@ func serveResident() {
 	if registeredHandler == nil {
 		panic(noHandlerMessage)
 	}
+	dropHeadroom()
 	host.Invocations++
 	host.Places = func() int {
 		places, _ := callHostForNumber("mailbox.places") // earlier releases have a fixed limit

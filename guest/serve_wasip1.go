@@ -121,6 +121,11 @@ func handleResponse(reqCtx, isError uint32) {
 //go:wasmexport perigee_warm_up
 func warmUp() {
 	runWarmUpHooks()
+	preallocate()
+}
+
+// preallocate obtains the memory that every request needs.
+func preallocate() {
 	runWarmUpRequests()
 	preallocatedExchange = newHostExchange()
 }
