@@ -27,6 +27,7 @@ type coreDefinition struct {
 
 // moduleInstance is an instance of a core module.
 type moduleInstance struct {
+	binary          []byte // the whole module
 	sections        [wasmbin.SectionDataCount + 1]wasmbin.Reader
 	types           [][]byte // encoded function types
 	imports         [4][]*coreDefinition
@@ -61,7 +62,7 @@ func (l *linker) instantiate(r wasmbin.Reader, args map[string]coreExports) core
 		}
 		panic(err)
 	}
-	m := &moduleInstance{}
+	m := &moduleInstance{binary: r.Data[r.Pos:r.End]}
 	for r.Pos += preambleSize; r.Pos < r.End; {
 		id := r.Byte()
 		if c := r.Sub(r.U32()); id != wasmbin.SectionCustom {

@@ -10,7 +10,7 @@ import (
 )
 
 // Outline returns a copy of a component with its function bodies replaced by traps. Linking the outline is much faster
-// than linking b, and gives the same imports, exports, globals and initial memory.
+// than linking b, and gives the same imports, exports, globals, function names and initial memory.
 //
 // code is a digest of everything that determines the linked code. If two components have the same digest and their
 // linked outlines differ only in data, then so do their full linked modules. This is the case for two programs built by
@@ -61,6 +61,7 @@ func (o outliner) buildOutline(r wasmbin.Reader, core bool, depth int) wasmbin.E
 		c := r.Sub(r.U32())
 		content := wasmbin.Encoder(c.Data[c.Pos:c.End])
 		switch {
+		case core && id == wasmbin.SectionCustom && isNameSection(c): // names do not affect the code
 		case id == wasmbin.SectionCustom:
 			continue
 		case !core && (id == sectionModule || id == sectionComponent):

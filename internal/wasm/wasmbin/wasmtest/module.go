@@ -11,7 +11,7 @@ import (
 // Module is a module under construction. Import functions before adding others: indices count
 // imports first.
 type Module struct {
-	types, imports, funcs, tables, memory, globals, exports, bodies, data [][]byte
+	types, imports, funcs, tables, memory, globals, exports, bodies, data, names [][]byte
 
 	start          []byte
 	nextFuncIndex  int
@@ -173,7 +173,15 @@ func (m *Module) Bytes() []byte {
 	}
 	add(10, m.bodies)
 	add(11, m.data)
+	if m.names != nil {
+		out = append(out, Section(0, Name("name"), Section(1, Vec(m.names...)))...)
+	}
 	return out
+}
+
+// NameFunc adds a function to the name section. Call it in the order of the indices.
+func (m *Module) NameFunc(f int, name string) {
+	m.names = append(m.names, Cat(ULEB128(uint64(f)), Name(name)))
 }
 
 // Const encodes an i32.const instruction.

@@ -1,0 +1,37 @@
+// Package demangle turns the symbols that Rust writes into a module's name section back into paths.
+package demangle
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+var (
+	legacySymbolPattern = regexp.MustCompile(`^_ZN(.+)17h[0-9a-f]{16}E`)
+	legacyEscapes       = strings.NewReplacer("..", "::", "$LT$", "<", "$GT$", ">", "$LP$", "(", "$RP$", ")", "$RF$", "&", "$BP$", "*",
+		"$C$", ",", "$u20$", " ", "$u2b$", "+", "$u3b$", ";", "$u3d$", "=", "$u5b$", "[", "$u5d$", "]", "$u7b$", "{", "$u7d$", "}")
+)
+
+// Rust returns the path of a symbol in Rust's legacy mangling, without its hash. It returns any other name unchanged.
+func Rust(symbol string) string {
+	match := legacySymbolPattern.FindStringSubmatch(symbol)
+	if match == nil {
+		return symbol
+	}
+
+	var path []string
+	for rest := match[1]; rest != ""; {
+		text := strings.TrimLeft(rest, "0123456789")
+		length, err := strconv.Atoi(rest[:len(rest)-len(text)])
+		if err != nil || length > len(text) {
+			return symbol
+		}
+		name := text[:length]
+		if strings.HasPrefix(name, "_$") { // An identifier cannot begin with an escape.
+			name = name[1:]
+		}
+		path, rest = append(path, legacyEscapes.Replace(name)), text[length:]
+	}
+	return strings.Join(path, "::")
+}
