@@ -10,9 +10,9 @@ import (
 
 var pollFunctions = []hostFunction{
 	{"poll", "iii:", poll},
-	{"[method]pollable.block", "i:", func(c *Call, p []uint64) { c.waitUntilReady(getResource[pollable](c, p[0])) }},
+	{"[method]pollable.block", "i:", func(c *Call, p []uint64) { c.waitUntilReady(c.getPollable(p[0])) }},
 	{"[method]pollable.ready", "i:i", func(c *Call, p []uint64) {
-		e := getResource[pollable](c, p[0])()
+		e := c.getPollable(p[0])()
 		p[0] = 0
 		if e.isReady() {
 			c.noteExpiry(e)
@@ -50,6 +50,24 @@ func (e pollEvent) isReady() bool {
 // pollable returns the next event to wait for and starts any I/O needed to trigger it.
 type pollable func() pollEvent
 
+// stdioPollable is the pollable of a standard stream, which wasi-libc keeps after the first write. It has no state, so its
+// handle can be saved with a memory snapshot.
+type stdioPollable struct{}
+
+func (c *Call) subscribeToStream(stream interface{ ready() pollEvent }) (handle uint64) {
+	if _, ok := stream.(stdio); ok {
+		return c.addResource(stdioPollable{})
+	}
+	return c.addResource(pollable(stream.ready))
+}
+
+func (c *Call) getPollable(handle uint64) pollable {
+	if handle-1 < uint64(len(c.handles)) && c.handles[handle-1] == (stdioPollable{}) {
+		return alwaysReady
+	}
+	return getResource[pollable](c, handle)
+}
+
 // poll implements wasi:io/poll.poll.
 func poll(c *Call, p []uint64) {
 	n := uint32(p[1])
@@ -61,7 +79,7 @@ func poll(c *Call, p []uint64) {
 	}
 	list := make([]pollable, n)
 	for i := range list {
-		list[i] = getResource[pollable](c, c.getUint32(p[0]+4*uint64(i)))
+		list[i] = c.getPollable(c.getUint32(p[0]+4*uint64(i)))
 	}
 	ready := c.waitUntilReady(list...)
 	at := c.putArray(p[2], len(ready), 4, 4)

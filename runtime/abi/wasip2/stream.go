@@ -20,7 +20,7 @@ var streamFunctions = []hostFunction{
 	{"[method]input-stream.blocking-read", "iIi:", func(c *Call, p []uint64) { streamRead(c, p, true) }},
 	{"[method]input-stream.skip", "iIi:", func(c *Call, p []uint64) { streamSkip(c, p, false) }},
 	{"[method]input-stream.blocking-skip", "iIi:", func(c *Call, p []uint64) { streamSkip(c, p, true) }},
-	{"[method]input-stream.subscribe", "i:i", func(c *Call, p []uint64) { p[0] = c.addResource(pollable(getResource[inputStream](c, p[0]).ready)) }},
+	{"[method]input-stream.subscribe", "i:i", func(c *Call, p []uint64) { p[0] = c.subscribeToStream(getResource[inputStream](c, p[0])) }},
 	{"[resource-drop]input-stream", "i:", dropResource},
 
 	{"[method]output-stream.check-write", "ii:", checkWrite},
@@ -34,7 +34,7 @@ var streamFunctions = []hostFunction{
 	{"[method]output-stream.blocking-write-zeroes-and-flush", "iIi:", func(c *Call, p []uint64) { c.writeToStream(p[0], p[2], make([]byte, min(p[1], maxChunkBytes)), true) }},
 	{"[method]output-stream.flush", "ii:", returnNoneOrOK},
 	{"[method]output-stream.blocking-flush", "ii:", returnNoneOrOK},
-	{"[method]output-stream.subscribe", "i:i", func(c *Call, p []uint64) { p[0] = c.addResource(pollable(getResource[outputStream](c, p[0]).ready)) }},
+	{"[method]output-stream.subscribe", "i:i", func(c *Call, p []uint64) { p[0] = c.subscribeToStream(getResource[outputStream](c, p[0])) }},
 	{"[method]output-stream.splice", "iiIi:", func(c *Call, p []uint64) { streamSplice(c, p, false) }},
 	{"[method]output-stream.blocking-splice", "iiIi:", func(c *Call, p []uint64) { streamSplice(c, p, true) }},
 	{"[resource-drop]output-stream", "i:", dropResource},
