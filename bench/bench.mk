@@ -263,6 +263,10 @@ bench-fuel: ## slowdown from fuel metering in compiled programs and interpreters
 	npm install --prefix bin/fuel --no-audit --no-fund --ignore-scripts $(QUICKJS)
 	$(call benchmark,fuel) $(BENCH)
 
+.PHONY: bench-snapshot
+bench-snapshot: ## fuel of a request with startup heaps of different sizes, and with the key warm
+	@PERIGEE_SHARED_CODE=1 go test -trimpath $(wazeroflag) -run '^$$' -bench '^BenchmarkSnapshot' -benchtime 1x -v ./runtime | $(FIGURES)
+
 .PHONY: bench-crypto
 bench-crypto: ## time of PBKDF2 and SHA-256 in JavaScript, divided by the time in Node.js (needs node)
 	@PERIGEE_SHARED_CODE=1 go test -trimpath $(wazeroflag) -run '^$$' -bench '^BenchmarkHostCrypto$$' -benchtime 1x -v ./runtime | $(FIGURES)

@@ -100,7 +100,7 @@ func (r *Runtime) cacheEntries() (entries []codeCacheEntry, orphans []string) {
 			continue
 		}
 
-		e.files = append(e.files, r.codePath(e.compileRecord), r.skeletonPath(e.compileRecord), r.linkedComponentPath(e.compileRecord))
+		e.files = append(e.files, r.codePath(e.compileRecord), r.skeletonPath(e.compileRecord), r.linkedComponentPath(e.compileRecord), r.functionNamesPath(e.compileRecord))
 		e.files = slices.DeleteFunc(e.files, func(file string) bool {
 			referenced[file] = true
 			info, err := os.Stat(file)

@@ -55,7 +55,7 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 		spec.Limits.Memory = perigee.DefaultMemory
 	}
 	// A module starts with the network available, as a process would. An engine can only start from an image.
-	spec.Isolation = "fresh"
+	spec.Isolation, spec.Warm = "fresh", nil
 	if spec.Program != nil {
 		spec.Isolation = "image"
 	}

@@ -284,7 +284,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 		Databases:        q.rev.databases,
 		Stores:           q.rev.spec.Stores,
 		DiscardedPreload: q.rev.discardedPreload,
-		WarmPaths:        q.rev.spec.warm,
+		WarmPaths:        q.rev.spec.Warm,
 		StaticFiles:      q.rev.outboundTransport,
 
 		Lingers:     q.canLinger(),

@@ -62,6 +62,9 @@ type invocation struct {
 	background       *backgroundWork // nil if the guest must stop when its client disconnects
 	cpuLimit         cpuLimit
 	timeline         *timeline.Timeline // set by run
+
+	offline           *offlineServices // set for the optional steps of a compiled guest's startup
+	runtimeClockReads int              // the last result of runtimeClockReadsExport
 }
 
 // newInvocation connects an instance to a request, its response, the log and the network. It runs no guest code.
@@ -375,6 +378,8 @@ func (q *invocation) connect(address string) *socket.Socket {
 		return q.shared.sockets.Open(q.shared.pool.Context(context.WithoutCancel(q.ctx)), address) // A pool may connect for a later request.
 	}
 	switch q.requestSockets(); {
+	case q.offline != nil:
+		return q.sockets.Failed(q.offline.refuse())
 	case q.exchange.Phase == abi.Starting:
 		return q.sockets.Failed(errors.New("a function cannot connect while it starts, because its startup state is copied for each request: connect in the request handler"))
 	case q.rev.dial == nil:
@@ -422,7 +427,16 @@ func (q *invocation) abortIfCanceled() {
 }
 
 // classifyError builds the error that Invoke returns from wazero's error, err, and any error recorded in the exchange.
+// If the guest is at fault, it logs where the guest was.
 func (q *invocation) classifyError(ctx context.Context, err error, when string) error {
+	cause := q.findCause(ctx, err, when)
+	if _, failed := errors.AsType[*GuestError](cause); failed && cause != errPreempted {
+		q.logStackTrace(err)
+	}
+	return cause
+}
+
+func (q *invocation) findCause(ctx context.Context, err error, when string) error {
 	if cause := context.Cause(ctx); cause == errPreempted {
 		return cause
 	}

@@ -20,7 +20,7 @@ const (
 // openMailbox returns the instance's mailbox, or nil during startup. In an ordinary request, it carries only the events
 // of the sockets and channels that the guest opens.
 func (q *invocation) openMailbox() *mailbox.Mailbox {
-	if q.exchange.Phase == abi.Starting {
+	if q.exchange.Phase == abi.Starting || q.preparingImage {
 		return nil
 	}
 	if q.mailbox == nil {

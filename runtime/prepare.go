@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,13 +42,17 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 		q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}})
 		defer q.close()
 		q.preparingImage, q.exchange.Await = true, clock.countWaits(q.exchange.Await)
-		return q.startForImage(ctx)
+		if err := q.startForImage(ctx); err != nil || rev.program != nil {
+			return err
+		}
+		return q.finishModuleStartup(ctx, clock)
 	})
 
 	if errors.Is(err, sandbox.ErrMemory) && r.isMemoryMostlyTaken() { // Without an image, it would stay slow after the overload.
 		return fmt.Errorf("%w: %w", errStartupStarved, err)
 	}
 	if err != nil && rev.program == nil {
+		rev.startupHandles, rev.httpWasmFeatures = nil, 0 // They belong to the image.
 		rev.reportRestarts(ctx, err, clock.used())
 	}
 	return err
@@ -72,6 +77,9 @@ func (q *invocation) startForImage(ctx context.Context) error {
 		if rev.program != nil {
 			err = q.startupError(q.classifyError(ctx, err, "during startup"), output)
 		}
+		return err
+	}
+	if err := q.discountRuntimeClockReads(); err != nil {
 		return err
 	}
 	if err := q.checkStateFitsImage(); err != nil {
@@ -129,13 +137,28 @@ func (q *invocation) checkStartupRandomness() error {
 	return nil
 }
 
+// discardFailedStep reports whether err comes from an optional step of the startup, which the next attempt will skip.
+func (rev *revision) discardFailedStep(err error) bool {
+	fault, isFault := errors.AsType[*warmUpFault](err)
+	switch {
+	case isFault && rev.discardedWarmUp == nil:
+		rev.discardedWarmUp = fault
+	case errors.Is(err, errSettlingDiscarded):
+		rev.discardedSettling = true
+	default:
+		return false
+	}
+	return true
+}
+
 // errPreloadDiscarded means that a program has to be started again, without its optional startup work.
 var errPreloadDiscarded = errors.New("the program discarded its startup")
 
-// warmUpFault means that a program has to be started again, without its warm-up requests.
+// warmUpFault means that a guest has to be started again, without its warm-up requests.
 type warmUpFault struct {
 	path       string // the path of the request that caused the fault, or "" if it is unknown
 	unfinished bool   // true if the request did not finish, and false if it drew random values
+	cause      string // replaces both explanations for a compiled guest
 }
 
 func (f *warmUpFault) Error() string {
@@ -147,7 +170,7 @@ func (f *warmUpFault) Error() string {
 	if f.unfinished {
 		cause = "does not finish during startup, which waits at most 2 s for timers: choose a path that waits less"
 	}
-	return "the setting warm is ignored because " + request + " " + cause
+	return "the setting warm is ignored because " + request + " " + cmp.Or(f.cause, cause)
 }
 
 const topLevelRandomnessWarning = "top-level code draws random values, which all requests share: generate ids and keys inside the handler"
@@ -177,12 +200,17 @@ func (q *invocation) checkProgramRandomness() error {
 	return nil
 }
 
-// reportStartupWarnings logs the warnings of a program, and adds them to the result of StartWarning.
+// reportStartupWarnings reports the warnings of a program.
 func (q *invocation) reportStartupWarnings() {
 	warnings := q.component.Startup().Warnings
 	if fault := q.rev.discardedWarmUp; fault != nil && fault.unfinished {
 		warnings = append([]string{fault.Error()}, warnings...)
 	}
+	q.addStartupWarnings(warnings)
+}
+
+// addStartupWarnings logs warnings, and adds them to the result of StartWarning.
+func (q *invocation) addStartupWarnings(warnings []string) {
 	for _, warning := range warnings {
 		q.exchange.Log.Line(slog.LevelWarn, []byte(warning))
 		if !strings.Contains(q.rev.startupWarning, warning) { // A revision may be prepared more than once.

@@ -26,6 +26,10 @@ func sharedValuesCause(startup string) *restartCause {
 
 // reportRestarts warns about a module for which prepareImage has failed with err, after a startup of the given duration.
 func (rev *revision) reportRestarts(ctx context.Context, err error, startup time.Duration) {
+	if _, isFault := errors.AsType[*warmUpFault](err); isFault || errors.Is(err, errSettlingDiscarded) {
+		return // Another attempt follows.
+	}
+
 	cause, known := errors.AsType[*restartCause](err)
 	switch {
 	case known:
@@ -42,6 +46,9 @@ func (rev *revision) reportRestarts(ctx context.Context, err error, startup time
 	startsOnce := rev.spec.Isolation == "shared" || rev.single
 	if crashed || alwaysRestarts || startsOnce {
 		rev.logger.Debug("guest starts without a snapshot", "err", err)
+		if len(rev.spec.Warm) > 0 && !crashed {
+			rev.startupWarning = fmt.Sprintf("the setting warm is ignored because the function has no snapshot: %v", cause)
+		}
 		return
 	}
 

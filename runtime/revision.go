@@ -34,6 +34,7 @@ type Spec struct {
 	Limits   perigee.Limits    // zero Memory means the default; zero Timeout, Fuel and Concurrency mean unlimited
 	Env      map[string]string // the guest's environment
 	Args     []string          // a module's command-line arguments, after the function's name
+	Warm     []string          // warm-up paths for a module or component, or for a Program that was bundled without any
 	Outbound http.RoundTripper // authorizes and sends outbound requests; nil denies them
 	Dial     socket.Dialer     // authorizes and opens TCP connections; nil denies them
 	Resolve  socket.Resolver   // answers the DNS queries of a Program; nil refuses them
@@ -53,7 +54,6 @@ type Spec struct {
 
 	command *Command // set by RunCommand
 	private bool     // a copy for WarmAdvice, which logs nothing
-	warm    []string // warm-up paths for a private copy
 }
 
 // Line is a line of guest output, sanitized for display in a terminal.
@@ -100,7 +100,8 @@ type revision struct {
 	logRate                   *abi.LogRate
 	onLogLine                 func(abi.Line) // receives guest log lines; may be nil
 
-	discardedWarmUp *warmUpFault // why the program skips its warm-up requests; nil = it does not
+	discardedWarmUp   *warmUpFault // why the guest skips its warm-up requests; nil = it does not
+	discardedSettling bool         // the module skips beforeSnapshotExport
 
 	discardedPreload string // why the program skips its optional startup work; "" = it does not
 	utf8Headers      bool   // the program's header values are UTF-8
@@ -196,6 +197,9 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 	}
 	if rec.Report.ABI == ABIComponent && spec.Program == nil && spec.Isolation == "shared" {
 		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
+	}
+	if rec.Report.ABI == ABICGI && len(spec.Warm) > 0 {
+		return nil, &ErrRefused{Rule: "warm", Detail: "the function is a CGI program, which starts anew for each request; remove the key warm"}
 	}
 
 	rev := r.newRevision(id, spec, rec)
@@ -303,14 +307,16 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 	if err := r.mapCode(ctx, rev, wasm, o); err != nil {
 		return err
 	}
+	if rev.program == nil {
+		r.storeFunctionNames(rev.compileRecord, wasm)
+	}
 
 	// If optional startup work spoils the image, the guest starts again without that work.
 	err := r.prepareImage(ctx, rev) // other revisions can map their code meanwhile
 	if errors.Is(err, errPreloadDiscarded) {
 		err = r.prepareImage(ctx, rev)
 	}
-	if fault, ok := errors.AsType[*warmUpFault](err); ok {
-		rev.discardedWarmUp = fault
+	for rev.discardFailedStep(err) {
 		err = r.prepareImage(ctx, rev)
 	}
 	if err == nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"path"
 	"regexp"
 	"slices"
@@ -149,7 +148,7 @@ func (r *Runtime) measureWarmGain(ctx context.Context, rev *revision, paths []st
 // responds with status 200, and why the warm-up was discarded, if it was.
 func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []string) (fuel map[string]uint64, discarded *warmUpFault, err error) {
 	spec := of.spec
-	spec.Dial, spec.Resolve, spec.private, spec.warm = nil, nil, true, warm
+	spec.Dial, spec.Resolve, spec.private, spec.Warm = nil, nil, true, warm
 	spec.Outbound = offlineTransport{spec.Outbound}
 	if spec.Databases != nil {
 		readOnly := *spec.Databases
@@ -166,15 +165,7 @@ func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []s
 		if err != nil {
 			return nil, nil, err
 		}
-		request := &http.Request{
-			Method:     http.MethodGet,
-			Host:       "localhost",
-			URL:        &url.URL{Path: p},
-			RequestURI: p,
-			Header:     http.Header{},
-			Body:       http.NoBody,
-		}
-		q := newInvocation(r, rev, i, discardWriter{}, request)
+		q := newInvocation(r, rev, i, discardWriter{}, newWarmUpRequest(p))
 		limited, cancel := context.WithTimeoutCause(ctx, programInitTimeout, errDeadline)
 		ok := q.run(limited, http.NotFoundHandler()) == nil && q.exchange.Answer.Status() == http.StatusOK
 		cancel()

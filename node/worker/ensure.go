@@ -315,6 +315,11 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 // newSpec describes a revision to an executor, which is enough to prepare it.
 func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) *guestSpec {
 	m := &rev.Manifest
+	var warm []string
+	if m.Source == "" { // A program has its paths in its bundle.
+		warm = m.WarmPaths()
+	}
+
 	return &guestSpec{
 		rev:       rev,
 		processes: b.Processes,
@@ -328,6 +333,7 @@ func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) *guestSpec
 			Limits:    m.Limits,
 			Isolation: m.Isolation,
 			Args:      m.Args,
+			Warm:      warm,
 			Patient:   defaults.IsPatient(m),
 		},
 	}

@@ -128,6 +128,7 @@ var manifestKeyLevels = []struct {
 	{10, `on[].event = "problem"`, func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Event == EventProblem })
 	}},
+	{11, "warm with wasm or a Go source", func(m *perigee.Manifest) bool { return m.Warm != "" && m.Source == "" }},
 	{uint32(feature.TrimmedHistory), classHistoryManifestKey, limitsClassHistory},
 	{11, spinManifestKey, func(m *perigee.Manifest) bool { return spin.Env(m.Env).IsApp() }},
 	{11, `reads_cookie without reads = "local" for the whole function`, hasCookieOnlyForStores},

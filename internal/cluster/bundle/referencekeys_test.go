@@ -39,7 +39,7 @@ var referenceSections = []referenceSection{
 			{"release", "A [command that each deploy runs](../deploy/commands.md#release-commands) before its revision serves. Without the key, the `release:` line of a `Procfile` applies.", "Up to 1,024 bytes; commands joined with `&&`; `\"\"` for none"},
 			{"commands", "The JavaScript files that [`perigee run`](../deploy/commands.md#javascript) can run. Without the key, they are those of the database scripts in `package.json`.", "Relative paths or glob patterns"},
 			{"args", "The command-line arguments of a Go program or a WebAssembly module, such as `[\"serve\"]`.", "A list of strings; not with JavaScript or Python"},
-			{"warm", "The path of a warm-up request that a `source` program handles at startup, or a list of such paths. This can make later requests several times faster.", "At most 16 paths, each like `route[].path`"},
+			{"warm", "The path of a warm-up request that a `source` program or a `wasm` module handles at startup, or a list of such paths. This can make later requests several times faster.", "At most 16 paths, each like `route[].path`"},
 			{"async_stacks", "Whether JavaScript stack traces include the callers before an `await`, which slows each `await` down. Without the key, they do in `perigee dev` and with a `compatibility` before 0.6.", ""},
 			{"startup_hooks", "`false` turns off all [startup code that is specific to a library](../write/javascript.md), in JavaScript and Python. Requests may then be slower. The default is `true`.", ""},
 			{"engine_pydantic", "Deploys a Python project that pins another pydantic 2 with [the engine's version](../write/python.md#dependencies).", ""},

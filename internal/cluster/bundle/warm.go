@@ -62,8 +62,11 @@ func withWarmList(m *perigee.Manifest) any {
 func (c *manifestChecker) checkWarmUpPaths(m *perigee.Manifest) {
 	paths := m.WarmPaths()
 	switch {
-	case len(paths) > 0 && m.Source == "":
-		c.addProblem("warm", "warm requires source, because only source programs can be warmed up: remove the key warm")
+	case len(paths) > 0 && m.Source == "" && (m.Wasm == "" || m.Container != nil):
+		c.addProblem("warm", "warm requires source or wasm, because only they start from a snapshot: remove the key warm")
+		return
+	case len(paths) > 0 && m.Source == "" && m.Isolation == "fresh":
+		c.addProblem("warm", `with isolation = "fresh", there is no snapshot to warm up: remove one of the two keys`)
 		return
 	case len(paths) > MaxWarmPaths:
 		c.addProblem("warm", "the list has %d paths: use at most %d", len(paths), MaxWarmPaths)

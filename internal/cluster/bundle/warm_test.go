@@ -38,3 +38,20 @@ func TestManifestWarmKeyAcceptsOnePathOrList(t *testing.T) {
 		}
 	}
 }
+
+func TestWarmForModuleNeedsSnapshotAndUpgradedNodes(t *testing.T) {
+	const manifest = "name = 'a'\nwarm = '/'\n"
+	m, err := ParseManifest("f.toml", []byte(manifest+"wasm = 'a.wasm'"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if old, current := UnsupportedManifestKey(m, 10), UnsupportedManifestKey(m, 11); !strings.HasPrefix(old, "warm") || current != "" {
+		t.Errorf("the unsupported key is %q at level 10 and %q at level 11", old, current)
+	}
+
+	for _, keys := range []string{"files = 'public'", "wasm = 'a.wasm'\nisolation = 'fresh'"} {
+		if _, err := ParseManifest("f.toml", []byte(manifest+keys)); err == nil || !strings.Contains(err.Error(), "snapshot") {
+			t.Errorf("%s: got %v, want an error about the snapshot", keys, err)
+		}
+	}
+}
