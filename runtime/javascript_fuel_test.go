@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -116,17 +117,13 @@ func TestCommonAPIsStayWithinTheirFuel(t *testing.T) {
 	r, spec := open(t, runtime.Config{Dir: enginetest.CodeDir(t), Lines: func(runtime.Line) {}}), productionSpec(t, script)
 	shared := spec
 	shared.Isolation = "shared"
-
-	// If a program's startup leaves the engine's table of names nearly full, each request that adds names pays for its
-	// growth. That is not the cost of an API, and it cannot also happen to a program with a few more names.
-	padded := productionSpec(t, script+"globalThis.names = Array.from({ length: 200 }, (_, i) => Symbol('name' + i));")
-	if err := errors.Join(r.Load(t.Context(), "isolated", spec), r.Load(t.Context(), "padded", padded), r.Load(t.Context(), "shared", shared)); err != nil {
+	if err := errors.Join(r.Load(t.Context(), "isolated", spec), r.Load(t.Context(), "shared", shared)); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range cases {
 		fuel := c.limit + 1
 		for attempt := 0; attempt < 100 && fuel > c.limit; attempt++ { // A body that is a millisecond late takes a slower path.
-			id, req := []perigee.RevisionID{"isolated", "padded"}[attempt%2], browserRequest("https://shop.example/"+c.name)
+			id, req := perigee.RevisionID("isolated"), browserRequest("https://shop.example/"+c.name)
 			switch c.name {
 			case "shared":
 				id = "shared"
@@ -209,5 +206,31 @@ func TestShortcutsAgreeWithTheGeneralPaths(t *testing.T) {
 	}
 	if w, _, err := invoke(t, r, "f", req); err != nil || w.Body.String() != tricky+"|192.0.2.1|false" {
 		t.Errorf("got %q, %v", w.Body, err)
+	}
+}
+
+// Each program fills the tables a little more than the last, by no more than a request adds, until all have had to grow.
+func TestJavaScriptRequestsDoNotGrowTheEnginesTables(t *testing.T) {
+	t.Parallel()
+	const script = `
+		const add = {
+			names: (prefix) => Array.from({ length: 450 }, (_, i) => Symbol(prefix + i)),
+			shapes: () => Array.from({ length: 110 }, () => ({ [Symbol()]: 0 })),
+		};
+		globalThis.kept = Array.from({ length: %d }, (_, i) => [add.names('startup' + i + '-'), add.shapes()]);
+		export default (request) => (add[request.url.split('/').pop()]('request'), new Response('a'))`
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	runs := map[string][]uint64{}
+	for steps := 1; steps <= 8; steps++ {
+		spec := javaScriptSpec(t, fmt.Sprintf(script, steps), source.Options{})
+		for path, fuel := range fuelByPath(t, r, spec, "/names", "/shapes") {
+			runs[path] = append(runs[path], fuel)
+		}
+	}
+
+	for path, fuel := range runs {
+		if slices.Max(fuel) > slices.Min(fuel)*11/10 {
+			t.Errorf("the fuel of %s depends on the startup: %d", path, fuel)
+		}
 	}
 }

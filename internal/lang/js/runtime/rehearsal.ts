@@ -8,6 +8,7 @@ import { now } from '../web/performance.ts';
 import { dispatch, type Handler } from './dispatch.ts';
 import { nodeSettings } from './engine.ts';
 import { newExchange } from './exchange.ts';
+import { growFullTables } from './tables.ts';
 
 /** The source and the flags of the regular expressions in the bundle (internal/builder/source/patterns.go). */
 declare function perigeePatterns(): [source: string, flags: string][];
@@ -108,5 +109,6 @@ export async function rehearse(): Promise<void> {
   for (const handler of handlers) {
     for (const method of ['GET', 'POST']) await dispatch(handler, 'http://localhost/?a=1', method);
   }
+  growFullTables();
   if (nodeSettings) emptyNursery();
 }
