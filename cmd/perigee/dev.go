@@ -28,7 +28,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 		Short: "Run functions locally and reload them when files change, or run their tests",
 		Long: "Start a local cluster with one node per region and simulated latency between the regions. The function is\n" +
 			"deployed to it, and deployed again whenever one of its files changes.\n\n" +
-			"DIR contains a perigee.toml, a Workers, Vercel, Lambda, Spin, Deno, Node.js, Python or Cargo project, or a Go server.\n" +
+			"DIR contains a perigee.toml, or a Workers, Vercel, Lambda, Spin, Deno, Node.js, Python, Go or Cargo project.\n" +
 			"It defaults to the current directory. FILE is a JavaScript, TypeScript or Python file. A file, or a project\n" +
 			"without a perigee.toml, runs on one node unless you pass --regions.\n\n" +
 			"Several projects run in one cluster, where they can call each other and share stores. Each gets its own port.\n" +
