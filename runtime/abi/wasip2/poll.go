@@ -58,6 +58,9 @@ func (c *Call) subscribeToStream(stream interface{ ready() pollEvent }) (handle 
 	if _, ok := stream.(stdio); ok {
 		return c.addResource(stdioPollable{})
 	}
+	if body, ok := stream.(*asyncBodyReader); ok {
+		body.readGrace = 0 // this guest waits by itself
+	}
 	return c.addResource(pollable(stream.ready))
 }
 
@@ -79,7 +82,7 @@ func poll(c *Call, p []uint64) {
 	}
 	list := make([]pollable, n)
 	for i := range list {
-		list[i] = c.getPollable(c.getUint32(p[0]+4*uint64(i)))
+		list[i] = c.getPollable(c.getUint32(p[0] + 4*uint64(i)))
 	}
 	ready := c.waitUntilReady(list...)
 	at := c.putArray(p[2], len(ready), 4, 4)

@@ -74,6 +74,10 @@ func (c *Call) readFromStream(stream, n uint64, wait bool) ([]byte, error) {
 	if n == 0 {
 		return nil, nil
 	}
+
+	if body, ok := in.(*asyncBodyReader); ok && !wait {
+		body.awaitArrivedData()
+	}
 	if wait {
 		c.waitUntilReady(in.ready)
 	} else if !in.ready().isReady() {
@@ -197,6 +201,7 @@ type asyncBodyReader struct {
 	buf          []byte            // data that the guest has not consumed yet
 	err          error             // returned once buf is drained
 	flushDelay   time.Duration     // see enginerelay.go
+	readGrace    time.Duration     // what is left of maxReadGrace
 	nextReadSize int               // buffer size for the next read
 	readDone     chan struct{}     // closed once the background read has set buf and err; nil if idle
 }
@@ -213,6 +218,25 @@ func (s *asyncBodyReader) ready() pollEvent {
 		return pollEvent{}
 	}
 	return s.fill()
+}
+
+// maxReadGrace is the total time that the non-blocking reads of one request body may wait.
+const maxReadGrace = 50 * time.Millisecond
+
+// awaitArrivedData gives the background read time to finish. On other hosts, a non-blocking read returns the data that
+// has already arrived, and some guests therefore never poll, and take an empty result for the end of the body.
+func (s *asyncBodyReader) awaitArrivedData() {
+	event := s.ready()
+	if s.readGrace <= 0 || event.isReady() {
+		return
+	}
+
+	start := time.Now()
+	select {
+	case <-event.done:
+	case <-time.After(s.readGrace):
+	}
+	s.readGrace -= time.Since(start)
 }
 
 // fill starts a read if buf is empty, and returns its event.
