@@ -173,3 +173,13 @@ func TestSpinVariablesAreConfigurationButNotEnvironment(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestDroppedSpinConnectionGivesUpItsTemporaryTables(t *testing.T) {
+	g := newStoreGuest(t, `{"results":[{"rows":[]}]}`)
+	conn, _ := g.call(openConnection, "default")
+	g.call(executeToList, conn, "CREATE TEMP TABLE t (n)", uint64(0), uint64(0))
+	g.call(dropResource, conn)
+	if len(g.requests) != 2 || !strings.Contains(g.requests[1], `"close":true`) {
+		t.Errorf("the connection was not closed: %q", g.requests)
+	}
+}

@@ -20,7 +20,7 @@ import (
 type sqlConnection struct {
 	database, name string
 
-	mayHoldLock  bool // a transaction is open, or the last call failed
+	used         bool // the node knows the connection
 	lastRowID    int64
 	changes      int64
 	changesStale bool // the last statement may have reset changes
@@ -230,7 +230,7 @@ func (conn *sqlConnection) execute(c *Call, statement sqlapi.Statement) (*sqlapi
 	conn.changesStale = conn.changes != 0
 
 	response, err := conn.send(c, sqlapi.Request{Statements: []sqlapi.Statement{statement}})
-	conn.mayHoldLock = err != nil || response.Transaction
+	conn.used = true
 	if err != nil {
 		return nil, err
 	}
@@ -274,9 +274,10 @@ func (conn *sqlConnection) send(c *Call, request sqlapi.Request) (*sqlapi.Respon
 	return &response, nil
 }
 
-// drop rolls back an open transaction, whose lock would block the guest's other connections.
+// drop ends an open transaction and removes temporary tables. Either occupies one of the function's few connections to
+// SQLite. The node answers without waiting for the primary.
 func (conn *sqlConnection) drop(c *Call) {
-	if conn.mayHoldLock {
+	if conn.used {
 		_, _ = conn.send(c, sqlapi.Request{Close: true}) // otherwise it ends with the request
 	}
 }
