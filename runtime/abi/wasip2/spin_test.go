@@ -183,3 +183,52 @@ func TestDroppedSpinConnectionGivesUpItsTemporaryTables(t *testing.T) {
 		t.Errorf("the connection was not closed: %q", g.requests)
 	}
 }
+
+const constraintReply = `{"error":{"message":"UNIQUE constraint failed","name":"SQLITE_CONSTRAINT"}}`
+
+func TestFaultySpinStatementFailsItsFutureOrIsLogged(t *testing.T) {
+	for _, reads := range []bool{true, false} {
+		var log strings.Builder
+		g := newStoreGuest(t, constraintReply)
+		g.Log = abi.NewLog(slog.New(slog.NewTextHandler(&log, nil)), abi.NewLogRate(), new(atomic.Int64))
+		conn, _ := g.call(openConnection, "default")
+		if _, ok := g.call(executeToStream, conn, "INSERT", uint64(0), uint64(0)); !ok {
+			t.Fatal("the call itself failed")
+		}
+
+		future := g.getUint32(resultAddress + 16)
+		if reads {
+			code, ok := g.call(taskImports()["future.read"].run, future)
+			if ok || code != sqlErrIO || g.readStringAt(resultAddress+8) != "UNIQUE constraint failed" {
+				t.Errorf("the error was lost: case %d", code)
+			}
+		}
+		g.call(taskImports()["future.drop-readable"].run, future)
+		if logged := strings.Contains(log.String(), "UNIQUE"); logged == reads {
+			t.Errorf("future read: %v, log: %q", reads, log.String())
+		}
+	}
+}
+
+func TestUnavailableDatabaseFailsTheSpinCallItself(t *testing.T) {
+	for _, cause := range []string{`{"name":"SQLITE_BUSY"}`, `{"name":"SQLITE_ERROR","reason":"transaction_lost"}`} {
+		g := newStoreGuest(t, `{"error":`+cause+`}`)
+		conn, _ := g.call(openConnection, "default")
+		if _, ok := g.call(executeToStream, conn, "INSERT", uint64(0), uint64(0)); ok {
+			t.Errorf("%s: the call succeeded", cause)
+		}
+	}
+}
+
+func TestViolatedConstraintChangesNoRows(t *testing.T) {
+	g := newStoreGuest(t, `{"results":[{"rows":[],"changes":1}]}`, constraintReply, `{"results":[{"rows":[[1]]}]}`)
+	conn, _ := g.call(openConnection, "default")
+	for _, want := range []uint64{1, 0} {
+		g.call(executeToList, conn, "INSERT", uint64(0), uint64(0))
+		stack := []uint64{conn}
+		changedRows(g.Call, stack)
+		if stack[0] != want {
+			t.Errorf("got %d changes, want %d", stack[0], want)
+		}
+	}
+}

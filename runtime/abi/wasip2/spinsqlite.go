@@ -89,10 +89,16 @@ func executeToList(c *Call, p []uint64) {
 }
 
 // executeToStream (connection, statement, parameters, result) returns the columns, a stream of rows and a future with the
-// outcome. The statement has already ended, so an error reaches even a guest that never reads the future.
+// outcome. As in Spin, the future reports a faulty statement. Other errors, such as a failover, fail the call itself, so
+// that a guest which never reads the future does not lose a valid write unnoticed.
 func executeToStream(c *Call, p []uint64) {
 	result := p[5]
 	table, err := c.executeSQL(p)
+	end := &statementOutcome{outcome: outcome{settled: true, put: c.putSQLOutcome}}
+	if hasSQLiteCode(err, "SQLITE_ERROR", "SQLITE_CONSTRAINT", "SQLITE_MISMATCH") {
+		end.err, err = err, nil
+	}
+
 	var release func()
 	if err == nil {
 		release, err = c.reserveForStream(table.size)
@@ -105,7 +111,37 @@ func executeToStream(c *Call, p []uint64) {
 	c.putUint8(result, 0)
 	c.putStrings(result+4, table.columns)
 	c.putUint32(result+12, c.addListStream(len(table.rows), 8, func(at uint64, i int) { c.putSQLRow(at, table.rows[i]) }, release))
-	c.putUint32(result+16, c.addReadyFuture(func(at uint64) { c.putUint8(at, 0) }))
+	c.putUint32(result+16, c.addReader(futureReader, end))
+}
+
+// hasSQLiteCode reports whether SQLite itself has failed with one of the named result codes.
+func hasSQLiteCode(err error, names ...string) bool {
+	e, ok := errors.AsType[*sqlapi.Error](err)
+	return ok && e.Reason == "" && slices.Contains(names, e.Name)
+}
+
+func (c *Call) putSQLOutcome(at uint64, err error) {
+	c.putUint8(at, 0)
+	if err != nil {
+		c.putErrorText(at, sqlErrIO, err)
+	}
+}
+
+// statementOutcome is the future of a statement. It logs an error that the guest ignores.
+type statementOutcome struct {
+	outcome
+	read bool
+}
+
+func (o *statementOutcome) copyTo(c *Call, at, n uint64) uint64 {
+	o.read = true
+	return o.outcome.copyTo(c, at, n)
+}
+
+func (o *statementOutcome) close(c *Call) {
+	if o.err != nil && !o.read {
+		c.Log.Line(slog.LevelWarn, fmt.Appendf(nil, "a SQL statement failed, and the function did not check its result: %v", o.err))
+	}
 }
 
 // sqlTable is the result of a statement. Its rows stay encoded until the guest reads them.
@@ -231,6 +267,9 @@ func (conn *sqlConnection) execute(c *Call, statement sqlapi.Statement) (*sqlapi
 
 	response, err := conn.send(c, sqlapi.Request{Statements: []sqlapi.Statement{statement}})
 	conn.used = true
+	if hasSQLiteCode(err, "SQLITE_CONSTRAINT") { // The node keeps the count of the last successful statement.
+		conn.changes, conn.changesStale = 0, false
+	}
 	if err != nil {
 		return nil, err
 	}

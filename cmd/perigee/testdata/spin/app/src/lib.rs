@@ -81,7 +81,7 @@ async fn check_sql() -> Result<()> {
     let values = [Value::Integer(i64::MIN), Value::Real(1.0), Value::text("{\"text\":\0ü"), Value::Blob(vec![]), Value::Null];
     let rows = db.execute("SELECT ?, ?, ?, ?, ?", values.clone()).await?.collect().await?;
     ensure!(format!("{:?}", rows[0].values) == format!("{values:?}"));
-    ensure!(matches!(db.execute("SELECT x", []).await, Err(sqlite::Error::Io(e)) if e.contains("no such column")));
+    ensure!(matches!(db.execute("SELECT x", []).await?.result().await, Err(sqlite::Error::Io(e)) if e.contains("no such column")));
     ensure!(query(&db, "SELECT CAST(x'ff' AS TEXT)").await.is_err());
 
     query(&db, "CREATE TABLE t (n)").await?;
