@@ -10,6 +10,7 @@ import (
 // A guest imports an async function of WIT in either of two forms. The synchronous form blocks like any other function.
 // The asynchronous form stores its result in memory and returns one of these states, with a subtask unless it has returned.
 const (
+	subtaskStarting = 0 // the guest must keep the parameters in its memory
 	subtaskStarted  = 1
 	subtaskReturned = 2
 	subtaskCanceled = 4
@@ -39,9 +40,13 @@ func (c *Call) runSubtask(op operation) {
 }
 
 func (c *Call) startSubtask(op operation) (status uint64) {
+	return c.addSubtask(op)<<4 | subtaskStarted
+}
+
+func (c *Call) addSubtask(op operation) (handle uint64) {
 	w := &waitable{kind: subtask}
 	w.start(c, op)
-	return c.addWaitable(w)<<4 | subtaskStarted
+	return c.addWaitable(w)
 }
 
 // returnWhen returns the operation of a subtask that stores its result with put.
@@ -77,7 +82,7 @@ func asyncForm(f hostFunction, layout string) hostFunction {
 		params = "i"
 	}
 
-	return hostFunction{component.AsyncPrefix + f.name, params + "i:i", func(c *Call, p []uint64) {
+	run := func(c *Call, p []uint64) {
 		args, resultAt := p, p[len(params)]
 		if inMemory {
 			args = append(c.loadParams(p[0], layout), resultAt)
@@ -90,6 +95,17 @@ func asyncForm(f hostFunction, layout string) hostFunction {
 		case "I":
 			c.putUint64(resultAt, args[0])
 		}
+	}
+
+	return hostFunction{component.AsyncPrefix + f.name, params + "i:i", func(c *Call, p []uint64) {
+		// The call blocks all of the guest's tasks. Background work must let the one that writes the body go first.
+		if isBodyDue := c.responseSet && !c.responseEnded() && !c.Answer.Sent(); isBodyDue {
+			args := slices.Clone(p)
+			p[0] = c.addSubtask(returnWhen(alwaysReady, func() { run(c, args) }))<<4 | subtaskStarting
+			return
+		}
+
+		run(c, p)
 		p[0] = subtaskReturned
 	}}
 }

@@ -180,3 +180,25 @@ func TestStreamsOfWASI3KeepTheirSocketOpen(t *testing.T) {
 	g.expect(copied(4), "stream.write", writer, g.text("ping"), 4)
 	g.expectStream(received, "ping from db.example:5432")
 }
+
+func TestBlockingCallOfBackgroundWorkLetsTheResponseGoFirst(t *testing.T) {
+	g := newTaskGuest(t, nil, nil)
+	trailers, writer := g.ends("future.new")
+	response, _ := g.pair("[static]response.new", g.call("[constructor]fields"), 0, 0, trailers)
+	g.call("task.return", 0, response)
+
+	store := asyncForm(hostFunction{"store", "i:I", func(_ *Call, p []uint64) {
+		if !g.released {
+			t.Error("the client waits for the call")
+		}
+		p[0]++
+	}}, "")
+	status, err := g.try(store, 'a', bufferAt)
+	if err != nil || status&0xf != subtaskStarting {
+		t.Fatalf("status %#x, %v", status, err)
+	}
+
+	g.call("future.write", writer, zerosAt)
+	g.expectEvent(event{subtask, status >> 4, subtaskReturned}, status>>4)
+	g.expectMemory(bufferAt, "b")
+}
