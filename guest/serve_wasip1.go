@@ -3,6 +3,7 @@ package guest
 import (
 	"math/rand/v2"
 	"net/http"
+	"runtime"
 	"unsafe"
 
 	"github.com/perigee-edge/perigee/guest/internal/host"
@@ -122,6 +123,22 @@ func handleResponse(reqCtx, isError uint32) {
 func warmUp() {
 	runWarmUpHooks()
 	preallocate()
+	startupGoroutines = runtime.NumGoroutine()
+}
+
+// startupGoroutines is the number of goroutines before the gateway's warm-up requests.
+var startupGoroutines int
+
+// afterWarmRequest runs the work that a warm-up request has handed to other goroutines, which every request would
+// otherwise find in the snapshot and repeat. It returns the number of new goroutines that remain.
+//
+//go:wasmexport perigee_after_warm_request
+func afterWarmRequest() uint32 {
+	const rounds = 64 // One goroutine may wake another.
+	for range rounds {
+		runtime.Gosched()
+	}
+	return uint32(max(runtime.NumGoroutine()-startupGoroutines, 0))
 }
 
 // preallocate obtains the memory that every request needs.

@@ -14,14 +14,17 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 )
 
-// Optional exports of a module whose language has a garbage collector; see docs/reference/guest-abi.md.
+// Optional exports of a module whose language has a scheduler or a garbage collector; see docs/reference/guest-abi.md.
 const (
+	afterWarmRequestExport  = "perigee_after_warm_request"
 	beforeSnapshotExport    = "perigee_before_snapshot"
 	runtimeClockReadsExport = "perigee_runtime_clock_reads"
 )
 
 // errSettlingDiscarded means that a module has to be started again, without a call of beforeSnapshotExport.
 var errSettlingDiscarded = errors.New("the module's last step before the snapshot failed")
+
+var errTasksRemain = errors.New("leaves a goroutine or task unfinished, which every request would continue: start it during startup, or choose another path")
 
 // finishModuleStartup serves the warm-up requests of a compiled guest that has started, and lets it settle its heap.
 // Language engines do both themselves.
@@ -61,6 +64,9 @@ func (q *invocation) serveWarmUp(ctx context.Context, clock *startupClock, path 
 	ctx = w.bindContext(ctx)
 	err = q.rev.hooks.serve(ctx, w, w.offline)
 	if err == nil {
+		err = w.finishWarmUpTasks()
+	}
+	if err == nil {
 		err = w.discountRuntimeClockReads()
 	}
 	q.runtimeClockReads = w.runtimeClockReads
@@ -80,6 +86,19 @@ func (q *invocation) serveWarmUp(ctx context.Context, clock *startupClock, path 
 	return w.exchange.Answer.Status(), nil
 }
 
+// finishWarmUpTasks calls afterWarmRequestExport, so that the rules for a warm-up request also cover its background work.
+func (q *invocation) finishWarmUpTasks() error {
+	finish := q.instance.Function(afterWarmRequestExport)
+	if finish == nil {
+		return nil
+	}
+	results, err := finish.Call(q.startupContext())
+	if len(results) == 1 && uint32(results[0]) > 0 {
+		return errTasksRemain
+	}
+	return err
+}
+
 // whyWarmUpIsUnusable describes what a warm-up request that ended with err has done wrong, or returns "".
 func (q *invocation) whyWarmUpIsUnusable(err error) string {
 	const sharingRemedy = `, which all requests would share: choose another path, or accept that with isolation = "image"`
@@ -93,6 +112,8 @@ func (q *invocation) whyWarmUpIsUnusable(err error) string {
 		return "uses storage, the network or next, which are unavailable during startup: choose a path that needs none of them"
 	case q.ctx.Err() != nil:
 		return "exceeds the time limit of the startup: choose fewer or faster paths"
+	case errors.Is(err, errTasksRemain):
+		return err.Error()
 	case err != nil:
 		return fmt.Sprintf("fails (%v): fix the error or choose another path", q.classifyError(q.ctx, err, ""))
 	case q.instance.Denied() != "":

@@ -62,6 +62,23 @@ func TestGoCollectorDoesNotSpoilTheSnapshot(t *testing.T) {
 	})
 }
 
+func TestRequestsDoNotInheritGoroutinesOfWarmUp(t *testing.T) {
+	if runtime.Instrumented > 1 {
+		t.Skip("each load takes seconds under the race detector, and the guest has one thread")
+	}
+	r := open(t, runtime.Config{})
+	for work, tt := range map[string]struct{ finished, warning string }{
+		"none":  {"1", ""},
+		"sleep": {"0", "leaves a goroutine or task unfinished"},
+		"clock": {"0", "reads the time of day"},
+	} {
+		t.Run(work, func(t *testing.T) {
+			expectStartup(t, r, runtime.Spec{Wasm: testguest(t), Warm: []string{"/spawn?work=" + work}}, tt.warning)
+			expectResponseFromImage(t, r, "/spawned", tt.finished)
+		})
+	}
+}
+
 // countingGuest responds with the number of requests that its memory has seen. Before that, it runs the given code.
 func countingGuest(code func(m *Module) []byte) []byte {
 	const loadByte, storeByte, add = 0x2d, 0x3a, 0x6a
