@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"sync/atomic"
+	"time"
 
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
@@ -61,7 +62,7 @@ func (q *invocation) serveWarmUp(ctx context.Context, clock *startupClock, path 
 	w.outbound = outbound.NewCall(w.exchange, w.offline)
 	w.outbound.Wake = func() func() { return w.requestSockets().NotifyGuest }
 
-	ctx = w.bindContext(ctx)
+	ctx = w.bindContext(hiddenDeadline{ctx})
 	err = q.rev.hooks.serve(ctx, w, w.offline)
 	if err == nil {
 		err = w.finishWarmUpTasks()
@@ -85,6 +86,12 @@ func (q *invocation) serveWarmUp(ctx context.Context, clock *startupClock, path 
 	}
 	return w.exchange.Answer.Status(), nil
 }
+
+// hiddenDeadline is a context that expires without saying when. A Go guest that learns of a deadline reads the time of day
+// to apply it, which would spoil the warm-up of every handler that uses its request's context.
+type hiddenDeadline struct{ context.Context }
+
+func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // finishWarmUpTasks calls afterWarmRequestExport, so that the rules for a warm-up request also cover its background work.
 func (q *invocation) finishWarmUpTasks() error {

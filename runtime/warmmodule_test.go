@@ -126,6 +126,14 @@ func TestWarmUpOfModuleIsKeptOnlyIfRequestsMayShareIt(t *testing.T) {
 	}
 }
 
+func TestWarmUpOfModuleSeesNoDeadline(t *testing.T) {
+	wasm := countingGuest(func(m *Module) []byte {
+		deadline := m.Import("perigee_http", "deadline", ":I")
+		return Cat(Call(deadline), Const64(0), 0x59, 0x04, 0x40, 0x00, 0x0b) // if deadline() >= 0 { unreachable }
+	})
+	expectStartup(t, open(t, runtime.Config{}), runtime.Spec{Wasm: wasm, Warm: []string{"/"}}, "")
+}
+
 func TestWarmUpOfModuleReachesNoService(t *testing.T) {
 	services := roundTripperFunc(func(r *http.Request) (*http.Response, error) {
 		t.Errorf("the warm-up has requested %s", r.URL)
