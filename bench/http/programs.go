@@ -20,8 +20,9 @@ type program struct {
 	name         string
 	build        func(context.Context) error // may be nil
 	servers      []server
-	seconds      int  // the length of a turn, if one second has too few requests
-	sameResponse bool // all servers run the same source, so their responses must be equal
+	routes       []string // paths without their slash, each measured as NAME_ROUTE instead of target
+	seconds      int      // the length of a turn, if one second has too few requests
+	sameResponse bool     // all servers run the same source, so their responses must be equal
 }
 
 // request is the GET that a program is measured with.

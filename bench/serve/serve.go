@@ -124,10 +124,11 @@ func (n *Node) DeployDir(ctx context.Context, name, settings string, flags ...st
 	return err
 }
 
-// StartWasmtime serves a component with a new instance per request, which is wasmtime's default for WASI 0.2.
-// It uses the pooling allocator, the fastest setting.
-func StartWasmtime(ctx context.Context, component, addr string) (*exec.Cmd, error) {
-	c := exec.CommandContext(ctx, "../bin/wasmtime", "serve", "-S", "cli", "-O", "pooling-allocator=y", "--addr", addr, component)
+// StartWasmtime serves a component with the pooling allocator, the fastest setting. By default, wasmtime creates an
+// instance for each request with WASI 0.2, and reuses instances with 0.3.
+func StartWasmtime(ctx context.Context, component, addr string, flags ...string) (*exec.Cmd, error) {
+	args := append([]string{"serve", "-S", "cli", "-O", "pooling-allocator=y", "--addr", addr}, flags...)
+	c := exec.CommandContext(ctx, "../bin/wasmtime", append(args, component)...)
 	return c, c.Start()
 }
 
