@@ -182,6 +182,8 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 		Skeleton:  result.Module,
 		Report:    *result.Report,
 		CreatedAt: time.Now().UTC(),
+
+		DirectJumps: result.Report.ABI != ABIComponent,
 	}
 	if rec.CodeDigest, rec.Size, err = digestFile(codeFiles[0]); err != nil {
 		return compileRecord{}, err

@@ -43,6 +43,10 @@ type compileRecord struct {
 	Report     Report         `json:"report"`
 	CreatedAt  time.Time      `json:"made"`
 	Checksum   perigee.Digest `json:"sum"` // checksum of the record's JSON with Checksum zeroed
+
+	// DirectJumps marks code that release 0.7 cannot load. That release ignores the field, so it finds the checksum wrong and
+	// compiles the module again.
+	DirectJumps bool `json:"direct_jumps,omitempty"`
 }
 
 func (rec compileRecord) checksum() perigee.Digest {
@@ -52,6 +56,21 @@ func (rec compileRecord) checksum() perigee.Digest {
 		return perigee.Digest{} // unreachable: numbers and strings always encode
 	}
 	return digest.Sum(b)
+}
+
+// rewriteCoreModule instruments a module in the way in which it was compiled.
+func (rec compileRecord) rewriteCoreModule(wasm []byte) (*wasmbin.Rewritten, error) {
+	recorded, other := wasmbin.Rewrite, wasmbin.RewriteWithoutDirectJumps
+	if !rec.DirectJumps {
+		recorded, other = other, recorded
+	}
+	module, err := recorded(wasm)
+	if err != nil || digest.Sum(module.Skeleton) == rec.Skeleton {
+		return module, err
+	}
+
+	// During an upgrade, the compiler process may belong to another release than the node that wrote the record.
+	return other(wasm)
 }
 
 // compilerFingerprint identifies everything that compiled code depends on. Code compiled for a different CPU model must not be

@@ -28,7 +28,7 @@ import (
 // language engine takes half a second and a node may have many such components.
 func (r *Runtime) instrumentModule(rec compileRecord, wasm []byte) (*wasmbin.Rewritten, error) {
 	if rec.Report.ABI != ABIComponent {
-		return wasmbin.Rewrite(wasm)
+		return rec.rewriteCoreModule(wasm)
 	}
 	if linked, err := r.readLinkedComponent(rec); err == nil {
 		return linked, nil

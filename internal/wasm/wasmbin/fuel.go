@@ -22,6 +22,7 @@ const (
 	opI64Const     = 0x42
 	opF32Const     = 0x43
 	opF64Const     = 0x44
+	opI32Eqz       = 0x45
 	opI64LtS       = 0x53
 	opI64LeS       = 0x57
 	opI64GeS       = 0x59
@@ -152,6 +153,11 @@ type funcRewriter struct {
 	hasInlineBulkOps bool   // the function contains bulk operations that are metered inline
 	fuelSumLocal     uint32 // local that accumulates fuel in a function with loops
 	bulkLengthLocal  uint32 // scratch local for the length of a bulk operation
+
+	// The scan's state for dispatch.go.
+	dispatch                     dispatchLoop // the latest one
+	lastOffset, secondLastOffset int          // offsets of the two previous instructions
+	pastOpening                  bool         // there was a rewritePoint other than the start of a block or loop
 
 	hasRemainderOps        [2]bool   // whether i32 and i64 remainder instructions must be replaced by divisions
 	remainderScratchLocals [2]uint32 // first of two scratch locals for i32 and i64 remainder operands
@@ -316,6 +322,9 @@ func (f *funcRewriter) emitInstructions(wrapped bool) {
 			f.out.appendOp(p.op, label(p.labelOrFuncIndex))
 			f.inputCopiedUpTo = p.nextOffset
 		case opBrTable:
+			if p.hasEntryShortcut {
+				f.emitEntryShortcut(p, label)
+			}
 			if openLoops > 0 {
 				f.copyInputUpTo(p.offset + 1)
 				labels := Reader{Data: f.Data, Pos: f.inputCopiedUpTo, End: p.nextOffset}

@@ -10,7 +10,7 @@ import (
 )
 
 // RewriterVersion identifies Rewrite's output for a GOARCH. It changes whenever that output does or an unsafe module is
-// newly rejected, to invalidate previously compiled code.
+// newly rejected, to invalidate previously compiled code. Direct jumps are the exception; see RewriteWithoutDirectJumps.
 func RewriterVersion(arch string) int {
 	if arch == arm64 {
 		return 10
@@ -106,12 +106,19 @@ func (r *Rewritten) WithDataFrom(outline *Rewritten) *Rewritten {
 //   - Image. Active data segments move to Image. They are replaced by empty passive segments, which is how memory.init
 //     sees them after instantiation, or removed if no instruction refers to a segment.
 //   - Bounds checks. Accesses to several fields of one object share a check (bounds.go).
+//   - Jumps. Go's calls and forward jumps bypass the br_table at the start of each function (dispatch.go).
 //   - Addresses. Constants of 2 GiB and more are hidden from the compiler, which would sign-extend them (address.go).
 //   - State. Mutable globals are exported under private names.
 //
 // The start function is exported as StartExport, and custom sections are removed. Results and traps are unchanged,
 // except when a budget is exhausted. Operand types are left for the compiler to validate.
 func Rewrite(b []byte) (*Rewritten, error) { return RewriteForArch(runtime.GOARCH, b) }
+
+// RewriteWithoutDirectJumps returns what Rewrite did in release 0.7, whose compiled code thus stays usable. The next
+// RewriterVersion makes it unnecessary, and can give direct jumps to linked modules too.
+func RewriteWithoutDirectJumps(b []byte) (*Rewritten, error) {
+	return rewrite(runtime.GOARCH, b, previouslyCompiledModule)
+}
 
 // RewriteLinked is like Rewrite for a module linked from a component. Toolchains embed a pre-initialized language
 // engine in each program, so programs differ only in data, global values and initial memory size. RewriteLinked omits
@@ -133,6 +140,7 @@ type inputKind int
 
 const (
 	plainModule inputKind = iota
+	previouslyCompiledModule
 	linkedModule
 	linkedOutline
 )
@@ -157,7 +165,9 @@ func rewrite(arch string, b []byte, kind inputKind) (out *Rewritten, err error) 
 		w = newRewriter(module)
 		w.result.foldedGlobals = folded
 	}
-	w.expandRemainders, w.hideConstants, w.isLinkedComponent = arch == arm64, arch != arm64, kind != plainModule
+	w.expandRemainders, w.hideConstants = arch == arm64, arch != arm64
+	w.isLinkedComponent = kind == linkedModule || kind == linkedOutline
+	w.directJumps = kind == plainModule
 	w.writeModule()
 	return &w.result, nil
 }
@@ -178,6 +188,7 @@ type rewriter struct {
 	largeSegmentSizes                                                        map[uint32]uint32       // bytes of the passive segments longer than a chunk
 	expandRemainders                                                         bool                    // remainders are computed by divisions
 	hideConstants                                                            bool                    // see hideHighConstants
+	directJumps                                                              bool                    // see dispatchLoop
 	isLinkedComponent                                                        bool                    // omit initial data and global values; see RewriteLinked
 
 	// Scratch buffers for the current function.

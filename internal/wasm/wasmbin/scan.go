@@ -11,6 +11,7 @@ type rewritePoint struct {
 	endsLoop           bool
 	skipFuelPrepayment bool // this ends a block whose branches do not charge fuel in advance for the code after it
 	endsFunction       bool
+	hasEntryShortcut   bool // see emitEntryShortcut
 }
 
 // openBlock is an entry on the control stack during scanRewritePoints.
@@ -28,10 +29,12 @@ func (f *funcRewriter) scanRewritePoints() (total int64) {
 		p := rewritePoint{offset: f.Pos}
 		p.op = f.Byte()
 		more, found := f.scanInstruction(&p)
+		f.secondLastOffset, f.lastOffset = f.lastOffset, p.offset
 		cost += more
 		if !found {
 			continue
 		}
+		f.pastOpening = f.pastOpening || (p.op != opBlock && p.op != opLoop)
 		p.nextOffset, p.segmentFuelCost = f.Pos, cost
 		f.rewritePoints = append(f.rewritePoints, p)
 		total, cost = total+cost, 0
@@ -48,6 +51,9 @@ func (f *funcRewriter) scanInstruction(p *rewritePoint) (cost int64, found bool)
 	case immBlockType:
 		f.readSignedLEB(33)
 		f.pushBlock(p)
+		if p.op == opLoop && f.directJumps {
+			f.noteDispatchLoop(p)
+		}
 		if p.op == opIf {
 			return instructionFuel, true
 		}
@@ -59,9 +65,13 @@ func (f *funcRewriter) scanInstruction(p *rewritePoint) (cost int64, found bool)
 		return 0, true
 	case immLabel:
 		p.labelOrFuncIndex = f.U32()
+		if label, ok := f.directLabel(p); ok {
+			p.labelOrFuncIndex, cost = label, dispatchFuel
+		}
 		f.recordBranch(p.labelOrFuncIndex, false)
-		return instructionFuel, true
+		return cost + instructionFuel, true
 	case immBrTable:
+		p.hasEntryShortcut = f.directJumps && f.selectsResumePoint()
 		for n := f.U32() + 1; n > 0; n-- {
 			f.recordBranch(f.U32(), true)
 		}
