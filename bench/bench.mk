@@ -25,8 +25,9 @@ bin/front: bin/perigee bin/pebble bin/caddy
 	GOBIN=$(CURDIR)/bin go install $(H2SPEC)
 
 .PHONY: bench-readme
-bench-readme: ## the figures of the README and the manual, in one run (Debian, root; needs wrk, etcd, runc, tini, npm, pip and micromamba)
+bench-readme: ## the figures of the README and the manual, in one run (Debian, root; needs wrk, etcd, runc, tini, npm, pip, cargo, libsqlite3-dev and micromamba)
 	@$(MAKE) -s -j1 bench-http BENCH="-only go,hello,hono,react,flask,express,django -skip warm,shared,wasmtime,caddy_workerd"
+	@$(MAKE) -s -j1 bench-http BENCH="-only rust_p2,rust_p3,go_catalog -cpu -rounds 9"
 	@$(MAKE) -s -j1 bench BENCH=-hop
 	@$(MAKE) -s -j1 bench-containers BENCH="-only express,react,django,start"
 	@$(MAKE) -s -j1 bench-journeys ONLY=defaults,local,five
@@ -248,7 +249,7 @@ bench-runtime: ## the runtime compared with other engines (Linux; needs a C comp
 		CGO_LDFLAGS="-L$$lib/linux-$$(uname -m) -lwasmtime -lm -ldl -pthread" go build -o ../bin/bench . && ../bin/bench $(BENCH)
 
 .PHONY: bench-http
-bench-http: bin/perigee $(if $(findstring caddy,$(BENCH)),,bin/caddy) node24 ## real programs compared with workerd, Node.js, gunicorn, native Go and wasmtime serve (needs wrk, runc, tini, Node.js 24 or micromamba, pip and cargo); BENCH="-only NAME -rounds 3" selects
+bench-http: bin/perigee $(if $(findstring caddy,$(BENCH)),,bin/caddy) node24 ## real programs compared with workerd, Node.js, gunicorn, native code and wasmtime serve (needs wrk, runc, tini, Node.js 24 or micromamba, pip and cargo); BENCH="-only NAME -rounds 3" selects
 	-$(if $(findstring -baseline,$(BENCH))$(findstring wasmtime,$(BENCH)),,$(MAKE) bin/wasmtime)
 	mkdir -p bin/http && echo '{}' >bin/http/package.json
 	npm install --prefix bin/http --no-audit --no-fund $(WORKERD) $(HTTPAPPS)
