@@ -190,7 +190,7 @@ func (c *Call) awaitStoreResponse(sent *outbound.Sent) (*storedValue, error) {
 	return &storedValue{body, resp.Header.Get("Etag")}, nil
 }
 
-// batchConcurrency is the number of concurrent requests in a batch, half of outbound.Limits.Open.
+// batchConcurrency is the number of concurrent requests in a batch.
 const batchConcurrency = 8
 
 // sendStoreBatch sends n requests and passes the responses to each in order. It stops at the first error.

@@ -12,6 +12,7 @@ var pollFunctions = []hostFunction{
 	{"poll", "iii:", poll},
 	{"[method]pollable.block", "i:", func(c *Call, p []uint64) { c.waitUntilReady(c.getPollable(p[0])) }},
 	{"[method]pollable.ready", "i:i", func(c *Call, p []uint64) {
+		c.advanceQueue()
 		e := c.getPollable(p[0])()
 		p[0] = 0
 		if e.isReady() {
@@ -123,7 +124,7 @@ func (c *Call) noteExpiry(e pollEvent) {
 
 // waitForEvents flushes the response and blocks until one of the events fires.
 func (c *Call) waitForEvents(events []pollEvent) {
-	events = slices.DeleteFunc(events, func(e pollEvent) bool { return e.internal })
+	events = slices.DeleteFunc(events, func(e pollEvent) bool { return e.internal || e.done == never })
 
 	// The cases are the request's cancellation, then the events' channels, and last a timer for the earliest deadline.
 	var wakeAt time.Time
