@@ -30,7 +30,7 @@ func (l left) Flush() {
 // The guest may continue after its response is complete or its client has disconnected.
 func TestGuestMayWorkAfterResponseUntilTimeout(t *testing.T) {
 	need.LongOrRace(t)
-	lines, mayFinish := make(chan string, 10), make(chan struct{}, 10)
+	lines, mayFinish := make(chan string, 100), make(chan struct{}, 10)
 	r := open(t, runtime.Config{Lines: func(l runtime.Line) {
 		select {
 		case <-mayFinish:
@@ -73,5 +73,9 @@ func TestGuestMayWorkAfterResponseUntilTimeout(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	close(mayFinish)
 	<-w.rest // limits.timeout ends it
+	if len(lines) == 0 || !strings.HasPrefix(<-lines, "stack trace") {
+		t.Error("the timeout of the background work logged no stack trace")
+	}
 }
