@@ -231,13 +231,26 @@ mutants: ## remove each safeguard listed in a mutants.txt and check that its tes
 bombs: ## give the runtime hostile modules of every kind and size (Linux)
 	PERIGEE_BOMBS=1 PERIGEE_LONG=1 go test -trimpath -count=1 -run '^(TestResourceBombsAreRefusedQuickly|TestProcessKeepsServingWhileLoadingModulesBuiltToExhaustResources)$$' -v ./internal/wasm/wasmbin ./runtime
 
+# Each version has its own directory, so that a new one is installed.
+staticcheck = bin/$(notdir $(STATICCHECK))/staticcheck
+govulncheck = bin/$(notdir $(GOVULNCHECK))/govulncheck
+
+.PHONY: analyzers
+analyzers: $(staticcheck) $(govulncheck) ## install the programs that lint and vuln run
+
+$(staticcheck):
+	GOBIN=$(CURDIR)/$(@D) go install -trimpath $(STATICCHECK)
+
+$(govulncheck):
+	GOBIN=$(CURDIR)/$(@D) go install -trimpath $(GOVULNCHECK)
+
 .PHONY: lint
-lint: ## run gofmt, go vet and staticcheck
+lint: $(staticcheck) ## run gofmt, go vet and staticcheck
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "gofmt -w $$out"; exit 1; fi
 	for module in . guest bench/front packaging; do go vet -C $$module -trimpath ./... || exit 1; done
 	cd bench && go vet -trimpath $$(go list ./... | grep /bench/) # the root package needs wasmtime's C library
 	for module in guest/go.mod examples/*/go.mod; do GOOS=wasip1 GOARCH=wasm go vet -C $$(dirname $$module) ./... || exit 1; done
-	GOFLAGS="$$(go env GOFLAGS) -trimpath" go run $(STATICCHECK) ./...
+	GOFLAGS="$$(go env GOFLAGS) -trimpath" $(staticcheck) ./...
 
 .PHONY: lint-python
 lint-python: bin/lint/bin/mypy ## lint Python files and type-check those that are not tests (needs python3)
@@ -250,8 +263,8 @@ bin/lint/bin/mypy:
 	bin/lint/bin/pip install -q $(PYTHONLINT)
 
 .PHONY: vuln
-vuln: ## check dependencies for known vulnerabilities; VULNDB=file://… works offline
-	go run -trimpath $(GOVULNCHECK) -db $(VULNDB) ./...
+vuln: $(govulncheck) ## check dependencies for known vulnerabilities; VULNDB=file://… works offline
+	$(govulncheck) -db $(VULNDB) ./...
 
 .PHONY: cross
 cross: ## build for every supported system
