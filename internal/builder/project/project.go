@@ -17,6 +17,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/advice"
@@ -37,6 +38,7 @@ type Project struct {
 	Manifest *perigee.Manifest
 	Unnamed  bool     // no configuration names the function, so the name comes from its file or directory
 	Inputs   []string // after Pack: the files that were bundled into the program
+	Choice   string   // one line that says which output of the build is deployed; "" = none was detected
 
 	AssumesCompatibility bool // neither the project nor Options names the release in Manifest.Compatibility
 
@@ -71,7 +73,8 @@ type Project struct {
 	emailRestrictions    map[string]map[string]any // by send_email binding; see js/platform/email-sender.ts
 	impliedSecrets       int                       // how many of the manifest's secrets the project has not listed
 
-	missingParts []error // see lacksPart
+	buildOutputs []string // the deployed paths that the build script writes, relative to Dir; they may not exist yet
+	missingParts []error  // see lacksPart
 
 	spinApp       *spintoml.App // nil unless spin.toml describes the function
 	cargoArtifact string        // the component that Cargo.toml describes, relative to Cargo's target directory
@@ -95,6 +98,8 @@ type Options struct {
 	Compatibility string // the release whose defaults apply if the project names none; "" = unknown
 
 	ContainerNodes []perigee.ContainerSupport // the nodes that could run a container; nil = unknown
+
+	BuildStarted time.Time // when the build that has just run began; zero = none has run
 }
 
 // TakesAllSecrets reports whether the function expects every secret that is set for it. Wrangler binds them all, so its
