@@ -105,6 +105,7 @@ func (b *builder) addAdapter(source []byte) error {
 			return err
 		}
 		files["lambda.go"], files["lambda/triggers.go"] = overlayFile("lambda"), overlayFile("lambda_triggers")
+		files["lambda.go"] = fmt.Appendf(files["lambda.go"], "\nvar headerSpellings = %#v\n", headerSpellings(source))
 	}
 	files["config.go"] = fmt.Appendf(nil, "package perigeeadapter\n\nconst functionName, lambdaHTTP, usesPgx, sendsURLHost, keepsMemory = %q, %q, %t, %t, %t\n\nvar queueByPath = %#v\n",
 		b.Function, cmp.Or(b.LambdaHTTP, inferLambdaHTTPFormat(source)), b.imports("github.com/jackc/pgx/v5/pgconn"), b.SendsURLHost, b.KeepsMemory, b.Queues)

@@ -91,13 +91,16 @@ func last(values []string) string { return values[len(values)-1] }
 var rewrittenHeaders = []string{"Authorization", "Host", "User-Agent", "X-Forwarded-For", "X-Forwarded-Port", "X-Forwarded-Proto"}
 
 // spellHeaders returns the headers for format 1.0. Only a REST API keeps the client's spelling. That is lower case from
-// HTTP/2 on. For HTTP/1, net/http has replaced it with the conventional one.
+// HTTP/2 on. For HTTP/1, net/http has replaced it with the canonical one, so the handler's own spelling stands in for it.
 func spellHeaders(r *http.Request, o Options) map[string][]string {
 	all, spelled := r.Header.Clone(), map[string][]string{}
 	all.Set("Host", r.Host)
 	for name, values := range all {
-		if o.Gateway != "" || (r.ProtoMajor > 1 && !slices.Contains(rewrittenHeaders, name)) {
+		isRewritten := slices.Contains(rewrittenHeaders, name)
+		if o.Gateway != "" || (r.ProtoMajor > 1 && !isRewritten) {
 			name = strings.ToLower(name)
+		} else if !isRewritten {
+			name = cmp.Or(o.HeaderSpellings[name], name)
 		}
 		spelled[name] = values
 	}

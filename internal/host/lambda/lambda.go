@@ -18,6 +18,9 @@ type Options struct {
 	RoutePath      string            // such as "/users/{id}"; "" or "$default" = the default route
 	PathParameters map[string]string // percent-encoded, as in the URL
 	Queue          string            // the queue's name in SQS events
+
+	// HeaderSpellings maps canonical header names to those that the handler looks up in the events of a REST API.
+	HeaderSpellings map[string]string `json:"-"`
 }
 
 // Response is the HTTP response for a handler's result.

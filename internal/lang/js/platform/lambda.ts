@@ -127,6 +127,8 @@ async function callHandler(handler: LambdaHandler, request: Request, options: Op
   if (!trigger && body.byteLength > maxPayload) return tooLarge();
   const call = { ...options, function: config.name, queue: trigger?.name, method: request.method, url: request.url, headers: [...request.headers] };
   const event = JSON.parse(trigger?.input ?? host<string>('lambda.event', call, body));
+  const isRestEvent = options.version === '1.0' && !options.gateway && !request.headers.has('perigee-trigger');
+  if (isRestEvent) [event.headers, event.multiValueHeaders].forEach(acceptAnySpelling);
   const result = await new Promise((resolve, reject) => {
     const callback: Callback = (error, value) => (error === null || error === undefined ? resolve(value) : reject(error));
     const returned = handler(event, lambdaContext(request, callback), callback);
@@ -137,6 +139,19 @@ async function callHandler(handler: LambdaHandler, request: Request, options: Op
   if (result instanceof Response) return result; // from awslambda.streamifyResponse
   const [head, content] = splitHead<ResponseInit>(host('lambda.response', call, JSON.stringify(result) ?? 'null'));
   return createResponse(content, head);
+}
+
+/**
+ * A REST API keeps the client's spelling, such as X-GitHub-Event, but the gateway knows only the canonical X-Github-Event.
+ * The proxy is the prototype because structuredClone rejects proxies. Libraries still take the headers for a plain object.
+ */
+function acceptAnySpelling(headers: Record<string, unknown>): void {
+  const canonical = (name: string | symbol) => String(name).toLowerCase().replace(/(^|-)[a-z]/g, (start) => start.toUpperCase());
+  const fallback = new Proxy(Object.prototype, {
+    has: (base, name) => name in base || Object.hasOwn(headers, canonical(name)),
+    get: (base, name, receiver) => (name in base ? Reflect.get(base, name, receiver) : Object.getOwnPropertyDescriptor(headers, canonical(name))?.value),
+  });
+  Object.setPrototypeOf(headers, fallback);
 }
 
 function lambdaContext(request: Request, done: Callback): object {

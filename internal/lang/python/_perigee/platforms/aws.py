@@ -46,6 +46,34 @@ class LambdaContext:
         sys.stdout.write(str(message))
 
 
+class RestHeaders(dict[str, Any]):
+    """A REST API keeps the client's spelling, such as X-GitHub-Event, but the gateway knows only the canonical X-Github-Event."""
+
+    def _key(self, name: Any) -> Any:
+        if super().__contains__(name) or not isinstance(name, str):
+            return name
+        canonical = '-'.join(word.capitalize() for word in name.split('-'))
+        return canonical if super().__contains__(canonical) else name
+
+    def __contains__(self, name: object) -> bool:
+        return super().__contains__(self._key(name))
+
+    def __getitem__(self, name: str) -> Any:
+        return super().__getitem__(self._key(name))
+
+    def __delitem__(self, name: str) -> None:
+        super().__delitem__(self._key(name))
+
+    def get(self, name: str, default: Any = None, /) -> Any:
+        return super().get(self._key(name), default)
+
+    def pop(self, name: str, /, *default: Any) -> Any:
+        return super().pop(self._key(name), *default)
+
+    def copy(self) -> 'RestHeaders':
+        return RestHeaders(self)
+
+
 def define_environment() -> None:
     """Provides Lambda's variables and log output. Other programs must not get the variables, because packages detect Lambda by them."""
     os.environ.setdefault('AWS_LAMBDA_FUNCTION_NAME', config.get('name', ''))
@@ -101,7 +129,10 @@ def invoke(handler: Callable[..., Any], exchange: Exchange, **route: object) -> 
         'method': exchange.method, 'url': exchange.url, 'headers': exchange.headers_with_host(), **route,
     }
     try:
-        result = handler(json.loads(trigger.get('input') or host.call('lambda.event', call, stream.getvalue())), LambdaContext(exchange))
+        event = json.loads(trigger.get('input') or host.call('lambda.event', call, stream.getvalue()))
+        if call['version'] == '1.0' and not call['gateway'] and not triggered:
+            event.update(headers=RestHeaders(event['headers']), multiValueHeaders=RestHeaders(event['multiValueHeaders']))
+        result = handler(event, LambdaContext(exchange))
         payload = result if isinstance(result, bytes) else to_json(result).encode(errors='backslashreplace')
         line, _, body = host.call('lambda.response', call, payload).partition(b'\n')
     except Exception:
