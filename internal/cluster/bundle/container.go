@@ -22,7 +22,7 @@ const LambdaEmulator = "aws-lambda-rie"
 // Messages that both the builder and the nodes give.
 const (
 	LambdaEmulatorWarning = `the image starts AWS's Lambda emulator, which takes raw events from anyone: set container.protocol = "lambda", or "http" if you want that server`
-	KeepDataAdvice        = "keep records in [sql] or an external database, and uploads in [blob] or S3"
+	KeepDataAdvice        = "add [sql.main] to perigee.toml and open http://main.sql.internal with a libSQL client, or use an external database; keep uploads in [blob] or S3"
 )
 
 // Process says how to start a container. It is the image's configuration with the manifest's keys applied. An image's

@@ -8,6 +8,7 @@ from types import ModuleType
 from typing import Any
 
 from .. import host
+from ..program import ROOT
 
 DATE_FUNCTIONS = 'date', 'time', 'datetime', 'julianday', 'unixepoch', 'strftime'
 URI_POSITION = 6  # among the arguments that follow the database
@@ -23,7 +24,12 @@ class Connection(Base):  # type: ignore[misc]
     def __init__(self, database: Any, *args: Any, **options: Any) -> None:
         if len(args) <= URI_POSITION and (uri := bundled_uri(os.fsdecode(database), options.get('uri', False))):
             database, options['uri'] = uri, True
-        super().__init__(database, *args, **options)
+        try:
+            super().__init__(database, *args, **options)
+        except _sqlite3.OperationalError as error:
+            if error.sqlite_errorcode == _sqlite3.SQLITE_CANTOPEN:
+                error.args = (f'{error}{advice_for(os.fsdecode(database))}',)  # SQLAlchemy and Django would drop a note.
+            raise
         register = super().create_function
         register('random', 0, lambda: int.from_bytes(os.urandom(8), signed=True))
         register('randomblob', 1, lambda size: os.urandom(max(1, int(size or 0))))
@@ -49,6 +55,18 @@ def bundled_uri(database: str, is_uri: bool) -> str | None:
     if path.startswith(('/tmp/', '/.sql/')) or not os.path.isfile(path):
         return None
     return f'file:{urllib.parse.quote(path)}?{query}&immutable=1'
+
+
+def advice_for(database: str) -> str:
+    """Returns the end of the message for a file that cannot be created. Unlike the deploy, it knows a computed path."""
+    if database.startswith('file:'):
+        database = urllib.parse.unquote(urllib.parse.urlsplit(database).path)
+    path = os.path.abspath(database)
+    if path.startswith(('/tmp/', '/.sql/')):
+        return ''
+    file = path.removeprefix(ROOT + '/')
+    name = 'main' if default_factory is Connection else 'NAME'  # Another file may be main.
+    return f': to keep this database, set sql.{name}.file = "{file}" at the top of perigee.toml (see docs/data/sql.md)'
 
 
 def date_function(name: str, *args: object) -> object:
