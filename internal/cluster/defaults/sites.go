@@ -7,6 +7,8 @@ func IsPlainSite(m *perigee.Manifest) bool {
 	return m.Files != "" && m.Assets.IsZero() && (m.Next == "" || m.Next == "files")
 }
 
+func hasRuleFiles(m *perigee.Manifest) bool { return hasAssets(m) || IsPlainSite(m) }
+
 // mayPackFiles is true for every module, because the manifest does not list the default directories of a Go program.
 func mayPackFiles(m *perigee.Manifest) bool {
 	if hasImage(m) {
