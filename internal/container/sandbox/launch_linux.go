@@ -15,6 +15,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/perigee-edge/perigee/internal/sys/filelock"
 )
 
 // launch checks the machine, and starts the server as a child process in new namespaces.
@@ -103,7 +105,7 @@ func lockDir(path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := filelock.TryLock(dir); err != nil {
 		dir.Close()
 		return nil, fmt.Errorf("another sandbox service uses the directory %s: %w", path, err)
 	}
