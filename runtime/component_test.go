@@ -44,7 +44,7 @@ func TestComponentsThatDifferOnlyInDataShareCompiledCode(t *testing.T) {
 	}
 	for range 2 {
 		if w, usage, err := invoke(t, r, "fresh", get("/")); err != nil || w.Body.String() != "good day" || usage.Start != runtime.StartFresh {
-			t.Errorf("started anew: %q, %+v, %v", w.Body, usage, err)
+			t.Errorf("restarted: %q, %+v, %v", w.Body, usage, err)
 		}
 	}
 	err = r.Load(t.Context(), "shared", runtime.Spec{Function: "shared", Wasm: wasmtest.AnswerComponent("good day"), Isolation: "shared"})

@@ -199,7 +199,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
 	}
 	if rec.Report.ABI == ABICGI && len(spec.Warm) > 0 {
-		return nil, &ErrRefused{Rule: "warm", Detail: "the function is a CGI program, which starts anew for each request; remove the key warm"}
+		return nil, &ErrRefused{Rule: "warm", Detail: "the function is a CGI program, which restarts for each request; remove the key warm"}
 	}
 
 	rev := r.newRevision(id, spec, rec)

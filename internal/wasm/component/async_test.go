@@ -17,8 +17,8 @@ func TestBuiltinsAreImportedUnderNamesThatIncludeTheirOperands(t *testing.T) {
 		{"\x66\x00", "\x0e\x01", "stream.new/0"},
 		{"\x66\x01\x7d", "\x0e\x01", "stream.new/1"},
 		{"\x65\x01\x75", "\x15\x01", "future.new/8"},
-		{"\x66\x01\x73", "\x0e\x01", "stream.new"}, // of strings
-		{"\x65\x01\x00", "\x15\x01", "future.new"}, // of a defined type
+		{"\x66\x01\x73", "\x0e\x01", "stream.new"}, // the stream carries strings
+		{"\x65\x01\x00", "\x15\x01", "future.new"}, // the future carries a defined type
 		{"\x66\x00", "\x0f\x01\x01\x06", "[async]stream.read"},
 		{"\x66\x00", "\x0a\x7f\x01", "context.get/1"},
 	} {
