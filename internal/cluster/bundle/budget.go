@@ -12,8 +12,8 @@ func (c *manifestChecker) checkBudget(m *perigee.Manifest) {
 	} else if b.Amount.Float() == 0 {
 		c.addProblem("budget.amount", "the budget must be greater than 0: raise it, or remove the function")
 	}
-	c.checkOneOf("budget.for", b.For, perigee.BudgetFunction, perigee.BudgetAccount)
-	c.checkOneOf("budget.then", b.Then, perigee.BudgetStop, perigee.BudgetThrottle, perigee.BudgetWarn)
+	c.checkEmptyOrOneOf("budget.for", b.For, perigee.BudgetFunction, perigee.BudgetAccount)
+	c.checkEmptyOrOneOf("budget.then", b.Then, perigee.BudgetStop, perigee.BudgetThrottle, perigee.BudgetWarn)
 	if b.For == perigee.BudgetAccount && m.Account == "" {
 		c.addProblem("budget.for", `an account budget requires an account: add account = "…"`)
 	}

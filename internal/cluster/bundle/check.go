@@ -163,13 +163,13 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkStaticPage("fallback", m.Fallback, m)
 	c.checkStaticPage("not_found", m.NotFound, m)
 
-	c.checkOneOf("receipt", m.Receipt, "full", "region", "off")
-	c.checkOneOf("replication", m.Replication, perigee.ReplicationSync, perigee.ReplicationAsync)
-	c.checkOneOf("reads", m.Reads, "primary", "local", "strict")
+	c.checkEmptyOrOneOf("receipt", m.Receipt, "full", "region", "off")
+	c.checkEmptyOrOneOf("replication", m.Replication, perigee.ReplicationSync, perigee.ReplicationAsync)
+	c.checkEmptyOrOneOf("reads", m.Reads, "primary", "local", "strict")
 	c.checkReadsCookie(m)
 	c.checkObjectPlacement(m)
-	c.checkOneOf("steer", m.Steer, "off", steeringModePrefer, "force")
-	c.checkOneOf("isolation", m.Isolation, isolationPerRequest, "image", "fresh", "shared", "single")
+	c.checkEmptyOrOneOf("steer", m.Steer, "off", steeringModePrefer, "force")
+	c.checkEmptyOrOneOf("isolation", m.Isolation, isolationPerRequest, "image", "fresh", "shared", "single")
 
 	c.checkUpstream(m.Next)
 	c.checkOutbound(m.Outbound)
@@ -274,8 +274,7 @@ func (c *manifestChecker) checkOutbound(list []string) {
 	}
 }
 
-// checkOneOf checks that value is empty or one of the allowed values.
-func (c *manifestChecker) checkOneOf(key, value string, allowed ...string) {
+func (c *manifestChecker) checkEmptyOrOneOf(key, value string, allowed ...string) {
 	if value == "" || slices.Contains(allowed, value) {
 		return
 	}
@@ -358,7 +357,7 @@ func (c *manifestChecker) checkCache(m *perigee.Cache) {
 	if !m.Enabled && hasOtherKeys {
 		c.addProblem("cache.enabled", "this key is required by the other keys of cache: set it to true, or remove them")
 	}
-	c.checkOneOf("cache.cookies", m.Cookies, perigee.CookiesBypass, perigee.CookiesStrip, perigee.CookiesPass)
+	c.checkEmptyOrOneOf("cache.cookies", m.Cookies, perigee.CookiesBypass, perigee.CookiesStrip, perigee.CookiesPass)
 
 	if len(m.Headers) > maxCacheKeyHeaders {
 		c.addProblem("cache.headers", `there are %d headers: use at most %d, or "*"`, len(m.Headers), maxCacheKeyHeaders)
@@ -425,7 +424,7 @@ func (c *manifestChecker) checkBuckets(all map[string]perigee.Bucket) {
 		if err := perigee.CheckLabel(name); err != nil {
 			c.addProblem(key, "%v", err)
 		}
-		c.checkOneOf(key+".store", b.Store, perigee.StoreNATS)
+		c.checkEmptyOrOneOf(key+".store", b.Store, perigee.StoreNATS)
 		if b.Reads == "local" && b.Store == perigee.StoreNATS {
 			c.addProblem(key+".reads", "a bucket in NATS has no copies on the nodes: remove this key or store")
 		}

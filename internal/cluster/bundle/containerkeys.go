@@ -120,11 +120,10 @@ func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 		c.addProblem("container.port", "%d is out of range: use 1 to %d", container.Port, maxPort)
 	}
 	for i, arch := range container.Architectures {
-		c.checkOneOf(fmt.Sprintf("container.architectures[%d]", i), arch, Architectures()...)
+		c.checkEmptyOrOneOf(fmt.Sprintf("container.architectures[%d]", i), arch, Architectures()...)
 	}
 
-	// The protocol may be omitted: checkOneOf also accepts "".
-	c.checkOneOf("container.protocol", container.Protocol, perigee.ProtocolHTTP, perigee.ProtocolH2C, perigee.ProtocolLambda, perigee.ProtocolNone)
+	c.checkEmptyOrOneOf("container.protocol", container.Protocol, perigee.ProtocolHTTP, perigee.ProtocolH2C, perigee.ProtocolLambda, perigee.ProtocolNone)
 	if m.IsBackgroundWorker() {
 		c.checkBackgroundWorker(m)
 	}
@@ -158,7 +157,7 @@ func (c *manifestChecker) checkContainerFiles(k *perigee.Container) {
 	default:
 		c.checkImagePath("container.add_to", k.AddTo)
 	}
-	c.checkOneOf("container.files", k.Files, perigee.FilesOnDisk, perigee.FilesInMemory)
+	c.checkEmptyOrOneOf("container.files", k.Files, perigee.FilesOnDisk, perigee.FilesInMemory)
 	if k.Disk != 0 && k.Files == perigee.FilesInMemory {
 		c.addProblem("container.disk", "files in memory count toward limits.memory: remove this key or container.files")
 	} else if k.Disk != 0 && k.Disk < minContainerDisk {

@@ -236,7 +236,7 @@ func checkEnvironmentTables(top *perigee.Manifest, doc *strict.Doc) error {
 		}
 		c.checkWrittenV8Keys(top, &table, doc, prefix+".")
 		for i, part := range table.Inherit {
-			c.checkOneOf(fmt.Sprintf("%s.inherit[%d]", prefix, i), part, InheritVariables, InheritOutbound, InheritTriggers)
+			c.checkEmptyOrOneOf(fmt.Sprintf("%s.inherit[%d]", prefix, i), part, InheritVariables, InheritOutbound, InheritTriggers)
 		}
 		for i, r := range table.Routes {
 			if r.Host != "" && slices.ContainsFunc(top.Routes, func(o perigee.Route) bool { return o.Host == r.Host && samePath(o, r) }) {

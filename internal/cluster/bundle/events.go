@@ -23,8 +23,8 @@ func (c *manifestChecker) checkEventTrigger(key string, m *perigee.Manifest, t *
 	if t.Prefix != "" && t.State == "" {
 		c.addProblem(key+".prefix", "prefix applies only to state triggers: remove it, or set the key state to a bucket name")
 	}
-	c.checkOneOf(key+".event", t.Event, perigee.EventDeploy, perigee.EventNodeDied, EventProblem)
-	c.checkOneOf(key+".webhook", t.Webhook, webhook.Schemes()...)
+	c.checkEmptyOrOneOf(key+".event", t.Event, perigee.EventDeploy, perigee.EventNodeDied, EventProblem)
+	c.checkEmptyOrOneOf(key+".webhook", t.Webhook, webhook.Schemes()...)
 	if err := perigee.CheckEnvName(t.Secret); t.Webhook != "" && err != nil {
 		c.addProblem(key+".secret", "name the secret that signs the webhook, and set its value with `perigee secret set`: %v", err)
 	}

@@ -89,7 +89,7 @@ func isObjectKey(name string, class perigee.ObjectClass) bool {
 // checkObjectPlacement rejects a request to place objects that would have no effect.
 func (c *manifestChecker) checkObjectPlacement(m *perigee.Manifest) {
 	const key = "object_placement"
-	c.checkOneOf(key, m.ObjectPlacement, perigee.ObjectsNearUsers, perigee.ObjectsAtPrimary)
+	c.checkEmptyOrOneOf(key, m.ObjectPlacement, perigee.ObjectsNearUsers, perigee.ObjectsAtPrimary)
 	switch {
 	case m.ObjectPlacement != perigee.ObjectsNearUsers:
 	case m.Replication == perigee.ReplicationAsync:

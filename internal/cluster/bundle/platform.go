@@ -12,7 +12,7 @@ const maxAssetPatterns = 100
 
 // checkPlatformCompatKeys checks the keys for programs that were written for other platforms.
 func (c *manifestChecker) checkPlatformCompatKeys(m *perigee.Manifest) {
-	c.checkOneOf("lambda.http", m.Lambda.HTTP, "2.0", "1.0", "alb", "off")
+	c.checkEmptyOrOneOf("lambda.http", m.Lambda.HTTP, "2.0", "1.0", "alb", "off")
 	for i, name := range m.Include {
 		if err := checkPath(name); err != nil {
 			c.addProblem(fmt.Sprintf("include[%d]", i), "%v", err)
@@ -33,8 +33,8 @@ func (c *manifestChecker) checkPlatformCompatKeys(m *perigee.Manifest) {
 		c.addProblem("assets", "fallback and not_found cannot be combined with [assets]: use assets.not_found_handling")
 	}
 
-	c.checkOneOf("assets.html_handling", a.HTMLHandling, "auto-trailing-slash", "force-trailing-slash", "drop-trailing-slash", "none")
-	c.checkOneOf("assets.not_found_handling", a.NotFoundHandling, "none", "single-page-application", "404-page")
+	c.checkEmptyOrOneOf("assets.html_handling", a.HTMLHandling, "auto-trailing-slash", "force-trailing-slash", "drop-trailing-slash", "none")
+	c.checkEmptyOrOneOf("assets.not_found_handling", a.NotFoundHandling, "none", "single-page-application", "404-page")
 
 	if len(a.RunWorkerFirst) > maxAssetPatterns {
 		c.addProblem("assets.run_worker_first", "there are %d patterns: use at most %d", len(a.RunWorkerFirst), maxAssetPatterns)

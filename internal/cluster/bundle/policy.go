@@ -26,8 +26,8 @@ func (c *manifestChecker) checkPlacement(p *perigee.Policy) {
 	if _, err := perigee.ParseNear(p.Near); err != nil {
 		c.addProblem("placement.near", "%v", err)
 	}
-	c.checkOneOf("placement.survive", p.Survive, perigee.SurviveNode, perigee.SurviveZone, perigee.SurviveRegion)
-	c.checkOneOf("placement.on_unsatisfiable", p.OnUnsatisfiable, perigee.OnReject, perigee.OnDegrade)
+	c.checkEmptyOrOneOf("placement.survive", p.Survive, perigee.SurviveNode, perigee.SurviveZone, perigee.SurviveRegion)
+	c.checkEmptyOrOneOf("placement.on_unsatisfiable", p.OnUnsatisfiable, perigee.OnReject, perigee.OnDegrade)
 }
 
 func (c *manifestChecker) checkPinExempt(p *perigee.Policy) {

@@ -19,7 +19,7 @@ func (c *manifestChecker) checkStores(m *perigee.Manifest) {
 		used := map[[2]string]string{}
 		for _, s := range stores {
 			c.checkSharing(m.Name, s)
-			c.checkOneOf(s.Key()+".reads", s.Reads, "primary", "local")
+			c.checkEmptyOrOneOf(s.Key()+".reads", s.Reads, "primary", "local")
 			if s.External != "" && m.Environment.Name == perigee.PreviewEnvironment {
 				c.addProblem(s.Key()+".store", "a preview cannot use an external store, because its data must be deleted when it expires: remove this key")
 			}

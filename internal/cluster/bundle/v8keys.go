@@ -15,7 +15,7 @@ func (c *manifestChecker) checkRuntime(m *perigee.Manifest) {
 		c.addProblem("runtime", "this key does not apply to [container]: remove one of them")
 		return
 	}
-	c.checkOneOf("runtime", m.Runtime, "wasm", "v8")
+	c.checkEmptyOrOneOf("runtime", m.Runtime, "wasm", "v8")
 	if !m.RunsOnV8() {
 		return
 	}
