@@ -126,8 +126,8 @@ func (s *knownPeers) update(v *perigee.View, now time.Time) (news []perigee.Node
 	return news, changed
 }
 
-// peersLoop tracks peer addresses, logs state changes and saves peers.json.
-func (g *Gossip) peersLoop(ctx context.Context) {
+// trackAndSavePeersLoop tracks peer addresses, logs state changes and saves peers.json.
+func (g *Gossip) trackAndSavePeersLoop(ctx context.Context) {
 	g.knownPeers.mu.Lock()
 	g.knownPeers.startedAt = time.Now()
 	g.knownPeers.mu.Unlock()

@@ -51,7 +51,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	spawn(g.rebuildObservedLoop)
 	spawn(g.publishStatusLoop)
 	spawn(g.coreTimersLoop)
-	spawn(g.peersLoop) // saves the peers' addresses in peers.json
+	spawn(g.trackAndSavePeersLoop)
 
 	spawn(func(ctx context.Context) { g.joinAndHealLoop(ctx, list) })
 	spawn(func(ctx context.Context) { g.recheckDeadMembersLoop(ctx, list) })

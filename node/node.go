@@ -148,7 +148,7 @@ type Node struct {
 	adminSocket    *admin.Socket
 	healthListener net.Listener // serves /livez, /readyz and /metrics; nil if disabled
 	readiness      readiness
-	learningRoutes atomic.Bool // see awaitRoutes
+	learningRoutes atomic.Bool // see awaitFunctionLocations
 
 	advertisedAddr netip.AddrPort // where peers reach the mesh port
 

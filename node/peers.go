@@ -69,8 +69,8 @@ func (n *Node) requireMember(exemptPrefix string, h http.Handler) http.Handler {
 	})
 }
 
-// relayMembers returns the other members that can relay and accept relayed packets, and whether each is running.
-func (n *Node) relayMembers() map[perigee.NodeID]bool {
+// relayCapablePeers returns the other members that can relay and accept relayed packets, and whether each is running.
+func (n *Node) relayCapablePeers() map[perigee.NodeID]bool {
 	v, members := n.View(), map[perigee.NodeID]bool{}
 	for id, p := range v.Observed.Nodes {
 		canRelay := id != n.ID() && feature.Supports(p, feature.Relays)

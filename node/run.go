@@ -110,8 +110,7 @@ func (n *Node) Run(ctx context.Context) error {
 
 	n.readiness.markStarted(time.Now())
 
-	// During an upgrade, awaitTakeover waits until this process is ready to serve.
-	if !n.awaitTakeover(ctx, failed) { // the previous process keeps serving
+	if !n.awaitReadyToTakeOver(ctx, failed) { // the previous process keeps serving
 		stopComponents(slices.Concat([]runningComponent{traffic, geo, admin}, inner, []runningComponent{link}, dns))
 		return context.Cause(failed)
 	}
@@ -121,7 +120,7 @@ func (n *Node) Run(ctx context.Context) error {
 
 	// The outer components bring in requests and triggers, so they stop first.
 	startGateway := sync.OnceValue(func() runningComponent { return start("edgeproxy", n.proxy.Run) })
-	n.awaitRoutes(ctx, failed, func() { startGateway() }) // a restarted node first learns where the functions run
+	n.awaitFunctionLocations(ctx, failed, func() { startGateway() })
 	outer := []runningComponent{
 		start("object placement", n.objects.FollowUsers),
 		start("cron", n.cron.Run),
@@ -140,8 +139,7 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	n.log.Info("node running", "region", n.Claims().Region, "cluster", n.membership.Genesis.Cluster, "https", n.HTTPSAddr(), "mesh", n.cfg.Socket.LocalAddr().String())
 
-	// notifyPredecessor tells the previous process to exit, now that this one serves.
-	parts := slices.Concat(outer, []runningComponent{admin}, inner, []runningComponent{link}, dns, n.notifyPredecessor(start), health)
+	parts := slices.Concat(outer, []runningComponent{admin}, inner, []runningComponent{link}, dns, n.tellPredecessorToExit(start), health)
 
 	upgrades := n.upgradeRequests
 	for running := true; running; {

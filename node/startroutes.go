@@ -11,13 +11,13 @@ import (
 // routeSettleTime is how long routing may lag behind the View on a busy machine.
 const routeSettleTime = time.Second
 
-// awaitRoutes waits until a restarted node knows where all functions run. The wait is limited, because the other nodes may be
-// down.
+// awaitFunctionLocations waits until a restarted node knows where all functions run. The wait is limited, because the other
+// nodes may be down.
 //
 // Connections wait in the listeners' queues only until the node has found its peers. It then calls startGateway, perhaps
 // repeatedly, and each request waits for its own function; see expectsReplica.
-func (n *Node) awaitRoutes(ctx, failed context.Context, startGateway func()) {
-	if n.cfg.Predecessor != nil { // awaitTakeover has waited
+func (n *Node) awaitFunctionLocations(ctx, failed context.Context, startGateway func()) {
+	if n.cfg.Predecessor != nil { // awaitReadyToTakeOver has waited
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, startupSyncTimeout)

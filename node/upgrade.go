@@ -431,9 +431,9 @@ func (n *Node) inheritSockets(p *handover.Predecessor) {
 	}
 }
 
-// awaitTakeover waits during an upgrade until this process is ready, and reports progress to the previous process. It
+// awaitReadyToTakeOver waits during an upgrade until this process is ready, and reports progress to the previous process. It
 // returns whether this process should start serving.
-func (n *Node) awaitTakeover(ctx, failed context.Context) bool {
+func (n *Node) awaitReadyToTakeOver(ctx, failed context.Context) bool {
 	p := n.cfg.Predecessor
 	if p == nil {
 		return true
@@ -470,8 +470,8 @@ func (n *Node) awaitTakeover(ctx, failed context.Context) bool {
 	}
 }
 
-// notifyPredecessor tells the previous process to exit and records when it has.
-func (n *Node) notifyPredecessor(start func(string, func(context.Context) error) runningComponent) []runningComponent {
+// tellPredecessorToExit also starts a component that records when the previous process has exited.
+func (n *Node) tellPredecessorToExit(start func(string, func(context.Context) error) runningComponent) []runningComponent {
 	p := n.cfg.Predecessor
 	if p == nil {
 		return nil

@@ -313,7 +313,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Addr:               n.peerAddr,
 		NodeAt:             n.peerAt,
 		Level:              n.peerLevel,
-		Members:            n.relayMembers, // the peers that can relay packets
+		Members:            n.relayCapablePeers,
 		Down:               n.peerIsDown,
 		DisableCompression: n.cfg.NoCompression,
 		Hops:               n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),

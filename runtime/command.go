@@ -93,7 +93,7 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 	} else if err != nil && err != errNoCommands {
 		err = q.classifyError(ctx, err, "")
 	}
-	return status, q.finish(), err // finish also releases the instance
+	return status, q.finishAndRelease(), err
 }
 
 func (q *invocation) runCommand(ctx context.Context) error {

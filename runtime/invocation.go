@@ -327,8 +327,8 @@ func (q *invocation) close() {
 	}
 }
 
-// finish records the final usage and releases the instance.
-func (q *invocation) finish() Usage {
+// finishAndRelease records the final usage and releases the instance.
+func (q *invocation) finishAndRelease() Usage {
 	q.releaseCPU()
 	q.close()
 	q.settleHostWork()

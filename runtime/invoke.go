@@ -171,7 +171,7 @@ func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage,
 	defer r.releaseRevision(rev)
 	q.instance.OnPreempt(q.preempt)
 	defer func() {
-		usage = q.finish()
+		usage = q.finishAndRelease()
 		r.config.Metrics.inFlight.Dec()
 		r.config.Metrics.droppedLogBytes.Add(float64(q.droppedLogBytes.Load()))
 		r.config.Metrics.invokeSeconds.Observe(usage.Wall.Seconds())

@@ -167,7 +167,7 @@ func (s *resident) run() {
 	s.kill(nil)
 	s.publishUsage()
 	s.q.instanceReusable = false
-	s.q.finish()
+	s.q.finishAndRelease()
 	s.countMemory(0)
 	s.runtime.residents.remove(s)
 	close(s.ended)

@@ -145,7 +145,7 @@ func (r *Runtime) post(ctx context.Context, rev *revision, b *mailbox.Binding, w
 	if err != nil {
 		s.countMemory(0)
 		s.kill(nil)
-		s.q.finish()
+		s.q.finishAndRelease()
 		lease.Release()
 		return nil, nil, false, r.asOverload(rev, err)
 	}

@@ -169,7 +169,7 @@ func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []s
 		limited, cancel := context.WithTimeoutCause(ctx, programInitTimeout, errDeadline)
 		ok := q.run(limited, http.NotFoundHandler()) == nil && q.exchange.Answer.Status() == http.StatusOK
 		cancel()
-		if usage := q.finish(); ok {
+		if usage := q.finishAndRelease(); ok {
 			fuel[p] = usage.Fuel
 		}
 	}

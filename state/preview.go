@@ -81,7 +81,7 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 
 	now := time.Now()
 	for _, cell := range slices.Backward(staged.cells) { // cell 0 needs the stores of all others
-		err := cell.db.Update(false, func(tx *store.Tx) error {
+		err := cell.db.Update(store.NoSync, func(tx *store.Tx) error {
 			err := s.keepDeclared(tx, source, m, &copied)
 			tx.Detach(now)
 			old := tx.Settings()

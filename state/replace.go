@@ -30,7 +30,7 @@ func (s *Service) Replace(ctx context.Context, function string, next func() ([]b
 	if err := s.checkReplaceable(function); err != nil {
 		return "", err
 	}
-	err = db.Update(false, func(tx *store.Tx) error {
+	err = db.Update(store.NoSync, func(tx *store.Tx) error {
 		if g := st.Replicas.Group(function); g != nil { // no ETag or bookmark of the present state may be issued again
 			tx.Fork(g.Status().Settings.Number+1, time.Now())
 			settings := tx.Settings()

@@ -82,7 +82,7 @@ func (s *Service) stageDump(st *group.Storage, function string, dump dumpSource)
 	})
 	err = cmp.Or(err, loader.finish())
 	if err == nil && empty {
-		err = db.Update(false, func(tx *store.Tx) error {
+		err = db.Update(store.NoSync, func(tx *store.Tx) error {
 			tx.SetSettings(store.Settings{Chooser: store.ChosenAutomatically})
 			return nil
 		})
@@ -157,14 +157,14 @@ func (s *Service) createGroupFromDump(ctx context.Context, st *group.Storage, fu
 }
 
 // loadDumpPart adds a part of a bucket dump to a database that is not in service yet.
-func loadDumpPart(db *store.DB, part []byte, durable bool) error {
+func loadDumpPart(db *store.DB, part []byte, mode store.SyncMode) error {
 	in := bufio.NewReader(bytes.NewReader(part))
 	line, err := in.ReadBytes('\n')
 	var header dumpHeader
 	if err := errors.Join(err, json.Unmarshal(line, &header)); err != nil {
 		return err
 	}
-	return db.Update(durable, func(tx *store.Tx) error {
+	return db.Update(mode, func(tx *store.Tx) error {
 		tx.SetSettings(store.Settings{
 			Number:  max(tx.Settings().Number, header.Number+1),
 			Async:   !header.Sync,
@@ -252,7 +252,7 @@ func (r *Restorer) add(function string, part []byte) error {
 		if err != nil {
 			return err
 		}
-		r.databases[function] = &dumpLoader{db: db, durable: true}
+		r.databases[function] = &dumpLoader{db: db, syncMode: store.Sync}
 		if err := r.syncDirs(); err != nil {
 			return err
 		}
@@ -271,7 +271,7 @@ func (r *Restorer) Rebuild(function string, create func(dir string) (*store.DB, 
 		return err
 	}
 	defer db.Close()
-	return errors.Join(db.Update(true, forkSnapshot), r.syncDirs())
+	return errors.Join(db.Update(store.Sync, forkSnapshot), r.syncDirs())
 }
 
 func (r *Restorer) syncDirs() error {

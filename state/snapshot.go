@@ -84,8 +84,8 @@ func (s *Service) serveSnapshot(r *http.Request, _ perigee.NodeClaims) (*http.Re
 
 // dumpLoader fills a database that is not in service yet with the parts of a dump in either format.
 type dumpLoader struct {
-	db      *store.DB
-	durable bool // sync each part of a bucket dump, and the end of a snapshot
+	db       *store.DB
+	syncMode store.SyncMode // applies to each part of a bucket dump, and to the end of a snapshot
 
 	snapshot *io.PipeWriter // set between the first and the last part of a snapshot
 	loaded   chan error
@@ -94,7 +94,7 @@ type dumpLoader struct {
 func (l *dumpLoader) add(part []byte) error {
 	piece, isSnapshot := bytes.CutPrefix(part, []byte(backup.SnapshotPrefix))
 	if !isSnapshot {
-		return loadDumpPart(l.db, part, l.durable)
+		return loadDumpPart(l.db, part, l.syncMode)
 	}
 	if l.snapshot == nil {
 		r, w := io.Pipe()
@@ -112,7 +112,7 @@ func (l *dumpLoader) add(part []byte) error {
 	if err := l.close(); err != nil {
 		return err
 	}
-	return l.db.Update(l.durable, forkSnapshot)
+	return l.db.Update(l.syncMode, forkSnapshot)
 }
 
 // forkSnapshot lets a copy continue on its own. The original may have gone on, so its ETags and bookmarks must not be reused.

@@ -191,7 +191,7 @@ func TestSalvageNamesWhatItHasLost(t *testing.T) {
 	s.Close()
 	path := must(filepath.Glob(filepath.Join(s.cfg.Dir, "*", function+"*", "state.db")))[0]
 	db := store.Open(filepath.Dir(path))
-	w.must(db.Update(true, func(tx *store.Tx) error { tx.DeleteLog(0, 1<<62); return nil })) // it has the same bytes
+	w.must(db.Update(store.Sync, func(tx *store.Tx) error { tx.DeleteLog(0, 1<<62); return nil })) // it has the same bytes
 	w.until("the log to be erased", func() bool { return must(db.Erase()) })
 	db.Close()
 	file := must(os.ReadFile(path))

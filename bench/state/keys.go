@@ -102,7 +102,7 @@ func fill(ctx context.Context, stateDir string, keys keySet) (file string, err e
 	db, value, now := store.Open(dirs[0]), make([]byte, valueSize), time.Now()
 	defer db.Close()
 	for first, total := 0, keys.users*keysPerUser; first < total && err == nil; first += keysPerTransaction {
-		err = db.Update(false, func(tx *store.Tx) error {
+		err = db.Update(store.NoSync, func(tx *store.Tx) error {
 			b := tx.Bucket(bucket)
 			for i := first; i < min(first+keysPerTransaction, total); i++ {
 				tx.Import(b, store.Entry{

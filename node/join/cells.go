@@ -93,7 +93,7 @@ func (b *Backup) RebuildGroup(ctx context.Context, r *offsite.Reader, name, dir 
 		err = b.checkHistory(key, info.Group)
 	}
 	if err == nil && key.Cell == 0 {
-		err = db.Update(false, func(tx *store.Tx) error { b.completeRegistry(tx, name); return nil })
+		err = db.Update(store.NoSync, func(tx *store.Tx) error { b.completeRegistry(tx, name); return nil })
 	}
 	if err != nil {
 		db.Close()

@@ -47,8 +47,8 @@ func newBindings(cfg Config) *bindings {
 	}
 }
 
-// connectGuest adds a revision's variables, secrets and transports to spec.
-func (bs *bindings) connectGuest(ctx context.Context, rev *perigee.Revision, b *bundle.Bundle, spec *guestSpec) (t guestTransports, err error) {
+// addEnvAndTransports adds a revision's variables, secrets and transports to spec. The secrets' keys may come from peers.
+func (bs *bindings) addEnvAndTransports(ctx context.Context, rev *perigee.Revision, b *bundle.Bundle, spec *guestSpec) (t guestTransports, err error) {
 	if t, err = bs.newGuestTransports(rev, b); err != nil {
 		return t, err
 	}

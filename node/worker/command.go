@@ -61,8 +61,7 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	spec := r.newSpec(rev, b)
 	spec.command = process.CommandOptions{Stdin: job.Stdin(), Entrypoint: job.Entrypoint, Release: job.Info.Release}
 
-	// connectGuest adds the variables, secrets and outbound transports to spec.
-	transports, err := r.bindings.connectGuest(ctx, &asCaller, b, spec)
+	transports, err := r.bindings.addEnvAndTransports(ctx, &asCaller, b, spec)
 	defer transports.close()
 	if err != nil {
 		return 0, err

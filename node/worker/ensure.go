@@ -166,7 +166,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 		return err
 	}
 
-	if err := r.checkCanRun(rev); err != nil { // this node cannot run the revision's container or V8 process
+	if err := r.checkNodeSupportsRuntime(rev); err != nil {
 		if to != perigee.Held || !r.store.HasRevision(rev) {
 			return err
 		}
@@ -281,8 +281,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	}
 
 	if to == perigee.Warm {
-		// connectGuest also fills in spec: its variables, its transports and its secrets, whose keys may come from peers.
-		if h.transports, err = r.bindings.connectGuest(ctx, rev, b, spec); err != nil {
+		if h.transports, err = r.bindings.addEnvAndTransports(ctx, rev, b, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 

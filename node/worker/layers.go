@@ -67,8 +67,8 @@ func (r *Replicator) UseRevision(rev *perigee.Revision) (release func()) {
 	}
 }
 
-// checkCanRun returns an error if a revision needs a process that this node cannot run.
-func (r *Replicator) checkCanRun(rev *perigee.Revision) error {
+// checkNodeSupportsRuntime returns an error if a revision needs a process that this node cannot run.
+func (r *Replicator) checkNodeSupportsRuntime(rev *perigee.Revision) error {
 	if r.v8.runsOnlyObjects(&rev.Manifest) {
 		return nil
 	}

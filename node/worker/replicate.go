@@ -313,7 +313,7 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 	}
 
 	onDisk := r.store.HasRevision(rev)
-	if (!onDisk || to == perigee.Warm) && r.checkCanRun(rev) != nil {
+	if (!onDisk || to == perigee.Warm) && r.checkNodeSupportsRuntime(rev) != nil {
 		return
 	}
 	if !onDisk && len(r.Holders(rev.ID)) == 0 {

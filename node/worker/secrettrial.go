@@ -58,7 +58,7 @@ func (r *Replicator) tryRevision(ctx context.Context, rev *perigee.Revision, cha
 		return err
 	}
 	guest, h := r.newSpec(rev, b), &localRevision{rev: rev}
-	h.transports, err = r.bindings.connectGuest(ctx, proposed, b, guest)
+	h.transports, err = r.bindings.addEnvAndTransports(ctx, proposed, b, guest)
 	defer h.transports.close()
 	if err != nil {
 		return err

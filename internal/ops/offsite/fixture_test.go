@@ -80,7 +80,7 @@ func (f *fixture) count(n int) (commands []store.LogEntry) {
 		time.Sleep(time.Hour)
 		c := &store.Command{ID: store.NewRequestID(time.Now()), Time: time.Now().UnixMilli(), Ops: []store.Op{{Kind: store.OpAdd, Bucket: "kv", Key: "n", Delta: 1}}}
 		index := uint64(len(f.times))
-		check(f.db.Update(false, func(tx *store.Tx) error { tx.Apply(index, c); return nil }))
+		check(f.db.Update(store.NoSync, func(tx *store.Tx) error { tx.Apply(index, c); return nil }))
 		commands, f.times = append(commands, store.LogEntry{Index: index, Data: c.Encode()}), append(f.times, time.Now())
 	}
 	return commands

@@ -113,7 +113,7 @@ func (g *groupContents) load(c Copy, r io.Reader) (err error) {
 }
 
 func (g *groupContents) apply(changes []byte, until time.Time) error {
-	return g.db.Update(false, func(tx *store.Tx) error {
+	return g.db.Update(store.NoSync, func(tx *store.Tx) error {
 		for len(changes) > 0 {
 			index, c, rest, err := cutCommand(changes)
 			if err != nil {

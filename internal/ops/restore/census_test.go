@@ -22,7 +22,7 @@ func TestCensusNamesObjectThatIsInNoCell(t *testing.T) {
 		away.Objects = append(away.Objects, store.Owner{Object: store.ObjectDatabase("Room", id), State: store.Away, Location: 3, LocationEpoch: 1})
 	}
 	objects := census{kept: {found: true}}
-	err = db.Update(false, func(tx *store.Tx) error {
+	err = db.Update(store.NoSync, func(tx *store.Tx) error {
 		for _, op := range []store.Op{{Kind: store.OpFreeze, Owners: &store.OwnerOp{Generation: 1}}, {Kind: store.OpCorrect, Owners: away}} {
 			tx.Apply(1, &store.Command{ID: store.NewRequestID(time.Now()), Time: time.Now().UnixMilli(), Ops: []store.Op{op}})
 		}

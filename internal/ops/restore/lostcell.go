@@ -90,7 +90,7 @@ func (c *lostCell) send(ctx context.Context, node perigee.NodeID, dial Dialer) e
 			return present[namespace][id.String()]
 		}
 		err := c.source.Rebuild(ctx, c.survivors, func(name string, survivor Data) error {
-			return survivor.DB().Update(false, func(from *store.Tx) error { return c.adopt(data.DB(), from, group.KeyNamed(name).Cell, isPresent) })
+			return survivor.DB().Update(store.NoSync, func(from *store.Tx) error { return c.adopt(data.DB(), from, group.KeyNamed(name).Cell, isPresent) })
 		})
 		if err != nil {
 			return err
@@ -106,7 +106,7 @@ func (c *lostCell) send(ctx context.Context, node perigee.NodeID, dial Dialer) e
 
 // adopt copies the missing objects from the backup of a surviving cell.
 func (c *lostCell) adopt(to *store.DB, from *store.Tx, cell uint16, isPresent func(string, objectid.ID) bool) error {
-	return to.Update(false, func(tx *store.Tx) error {
+	return to.Update(store.NoSync, func(tx *store.Tx) error {
 		for _, n := range from.Namespaces() {
 			for _, o := range from.UncoverCopies(n, cell) {
 				if c.takes(o) && !isPresent(n.Name, o.ID()) {

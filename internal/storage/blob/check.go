@@ -45,7 +45,7 @@ func (s *Service) checkService(ctx context.Context, location string, p *perigee.
 	if err := s.checkRegion(location, p); err != nil {
 		return err
 	}
-	return s.services[location].check(ctx)
+	return s.services[location].verifyCapabilities(ctx)
 }
 
 // CheckChange returns an error if a function must not become next, by a deploy or a change of placement. It refuses a
@@ -64,12 +64,12 @@ func (s *Service) CheckPromotion(ctx context.Context, next *perigee.Function) er
 // placement rules. Unless regionsOnly is set, a new or changed store must also name the location of its objects, and its
 // service must pass a check.
 func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regionsOnly bool) error {
-	// storesOf omits the stores that belong to other functions. A store's field Store is its location.
-	v, stores := s.cfg.View(), s.storesOf(&next.Live.Manifest)
+	// A store's field Store is its location.
+	v, stores := s.cfg.View(), s.storesOwnedBy(&next.Live.Manifest)
 	var live map[string]perigee.BlobStore
 	newRules := true
 	if fn := v.Desired.Functions[next.Name]; fn != nil {
-		live, newRules = s.storesOf(&fn.Live.Manifest), !reflect.DeepEqual(fn.Policy(), next.Policy())
+		live, newRules = s.storesOwnedBy(&fn.Live.Manifest), !reflect.DeepEqual(fn.Policy(), next.Policy())
 	}
 
 	isNew := func(name string) bool {
@@ -175,7 +175,7 @@ func (s *Service) warnings() (warnings []string) {
 		if _, allowed := group.MayHandle(v, function, s.cfg.Self); !allowed || len(fn.Live.Manifest.Blobs) == 0 {
 			continue
 		}
-		stores := s.storesOf(&fn.Live.Manifest)
+		stores := s.storesOwnedBy(&fn.Live.Manifest)
 		for _, name := range slices.Sorted(maps.Keys(stores)) {
 			location := stores[name].Store
 			if p, ok := s.places.Load(storeID{function, name}); ok {

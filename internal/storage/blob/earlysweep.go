@@ -39,7 +39,7 @@ func (s *Service) sweepShouldWait(ctx context.Context, g *replica.Group, name st
 	if err != nil || b == nil || fn == nil {
 		return false
 	}
-	if b.Garbage > SizeLimit(s.storesOf(&fn.Live.Manifest)[name]) || s.cfg.Groups.NeedsSpaceAtOnce(b.Garbage) {
+	if b.Garbage > SizeLimit(s.storesOwnedBy(&fn.Live.Manifest)[name]) || s.cfg.Groups.NeedsSpaceAtOnce(b.Garbage) {
 		return false
 	}
 

@@ -63,7 +63,7 @@ func TestCheckAcceptsServicesThatOnlyBackupsCanUse(t *testing.T) {
 		if err := b.Check(t.Context()); (err == nil) != usable || (usable && b.Conditional() != (status == http.StatusPreconditionFailed)) {
 			t.Errorf("status %d: conditional = %v: %v", status, b.Conditional(), err)
 		}
-		if s := newS3Service("vault", c, nil); s.check(t.Context()) == nil || s.backupOnly.Load() != usable {
+		if s := newS3Service("vault", c, nil); s.verifyCapabilities(t.Context()) == nil || s.backupOnly.Load() != usable {
 			t.Errorf("status %d: blob stores can use the service, or backupOnly is %v", status, !usable)
 		}
 	}

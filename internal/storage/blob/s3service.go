@@ -46,7 +46,7 @@ type s3Service struct {
 	spools    *spoolSpace
 	originals *lru.Cache[listedVersion, original]
 
-	verified   atomic.Bool // the service has passed check
+	verified   atomic.Bool // the service has passed verifyCapabilities
 	backupOnly atomic.Bool // it has failed the last check, but works for backups
 
 	mu        sync.Mutex // guards the fields below
@@ -138,9 +138,9 @@ func (s *s3Service) recordOutcome(ctx context.Context, err error) error {
 	return err
 }
 
-// check finds out whether the service accepts this node's writes and honours their conditions. Some services ignore them,
-// and would let every client win a race for a key.
-func (s *s3Service) check(ctx context.Context) error {
+// verifyCapabilities finds out whether the service accepts this node's writes and honours their conditions. Some services
+// ignore them, and would let every client win a race for a key.
+func (s *s3Service) verifyCapabilities(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	err := s.invalid

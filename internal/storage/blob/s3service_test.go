@@ -32,7 +32,7 @@ func TestServiceThatHangsIsCheckedAndReported(t *testing.T) {
 	if due, failure := s.health(time.Now()); err == nil || !due || failure != nil {
 		t.Fatalf("after a request that ended with %v: due = %v, failure = %v", err, due, failure)
 	}
-	err = s.check(briefly())
+	err = s.verifyCapabilities(briefly())
 	if due, failure := s.health(time.Now()); err == nil || due || failure == nil || !strings.Contains(failure.Error(), "does not answer") {
 		t.Errorf("after a check that ended with %v: due = %v, failure = %v", err, due, failure)
 	}

@@ -83,7 +83,7 @@ func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64
 
 	// Some services ignore conditions, and would let every client win a race for a key.
 	if conditional && !s.verified.Load() {
-		if err := s.check(ctx); err != nil { // tries conditional writes on the service, and sets verified
+		if err := s.verifyCapabilities(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -120,11 +120,11 @@ func (s *Service) open(function, name string, m *perigee.Manifest) *located {
 	}
 	l := &located{Service: s, storeID: storeID{function, name}}
 	if m != nil {
-		l.declaration, l.declared = s.storesOf(m)[name]
+		l.declaration, l.declared = s.storesOwnedBy(m)[name]
 		l.policy = &m.Placement
 	}
 	if fn != nil {
-		if live, ok := s.storesOf(&fn.Live.Manifest)[name]; ok {
+		if live, ok := s.storesOwnedBy(&fn.Live.Manifest)[name]; ok {
 			l.declaration, l.declared = live, true
 		}
 		l.policy = fn.Policy()
@@ -132,8 +132,8 @@ func (s *Service) open(function, name string, m *perigee.Manifest) *located {
 	return l
 }
 
-// storesOf returns the stores that a manifest owns, by their stored names.
-func (s *Service) storesOf(m *perigee.Manifest) map[string]perigee.BlobStore {
+// storesOwnedBy returns the stores that a manifest owns, by their stored names.
+func (s *Service) storesOwnedBy(m *perigee.Manifest) map[string]perigee.BlobStore {
 	stores := make(map[string]perigee.BlobStore, len(m.Blobs))
 	for name, declared := range m.Blobs {
 		if s.cfg.EmbedAll {

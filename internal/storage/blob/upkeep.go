@@ -83,11 +83,11 @@ func (s *Service) applyUpkeep(ctx context.Context, g *replica.Group, now time.Ti
 func (s *Service) storeChanges(v *perigee.View, function string, stores []*store.BlobStore, now time.Time) (ops []store.Op) {
 	var live, fallback map[string]perigee.BlobStore
 	if fn := v.Desired.Functions[function]; fn != nil {
-		if live = s.storesOf(&fn.Live.Manifest); len(live)+len(stores) == 0 {
+		if live = s.storesOwnedBy(&fn.Live.Manifest); len(live)+len(stores) == 0 {
 			return nil
 		}
 		if m := s.cfg.Groups.Fallback(v, fn); m != nil {
-			fallback = s.storesOf(m)
+			fallback = s.storesOwnedBy(m)
 		}
 	}
 	step := func(name string, step store.BlobStep) {
@@ -127,7 +127,7 @@ func (s *Service) noticesOf(fn *perigee.Function, stores []*store.BlobStore) (no
 	}
 	for _, b := range stores {
 		command := fmt.Sprintf("perigee blob move %s %s --to", fn.Name, b.Name)
-		switch declared, ok := s.storesOf(&fn.Live.Manifest)[b.Name]; {
+		switch declared, ok := s.storesOwnedBy(&fn.Live.Manifest)[b.Name]; {
 		case b.Move.Phase == store.Copying:
 			notices = append(notices, fmt.Sprintf("blob store %s of %s is being moved: if that command has stopped, continue with `%s %s`", b.Name, fn.Name, command, LocationName(b.Move.Other)))
 		case b.Move.Phase == store.Cleaning:
@@ -155,7 +155,7 @@ func (s *Service) tick(now time.Time) {
 	}
 	for location, service := range s.services {
 		if due, _ := service.health(now); due && !s.isOnlyForBackups(location) {
-			s.cfg.Groups.StartJob("check "+location, "", func(ctx context.Context) { _ = service.check(ctx) }) // warnings reports the result
+			s.cfg.Groups.StartJob("check "+location, "", func(ctx context.Context) { _ = service.verifyCapabilities(ctx) }) // warnings reports the result
 		}
 	}
 }

@@ -168,7 +168,7 @@ func (s *Service) reinstate(ctx context.Context, st *Storage, key Key, stored re
 	}
 	generation, restore := s.nextGeneration(st, key), s.newRestore(ctx, key)
 	keep := key.meetsLiveCells(s.cfg.View(), stored.Note().Era) || expiresUnder(revisionAfter(fn, restore), stored)
-	_, err = st.Replicas.Reinstate(stored, newGroupID(generation), generation, keep, restore)
+	_, err = st.Replicas.Reinstate(stored, newGroupID(generation), generation, replica.ReinstateOptions{KeepOriginal: keep, Restore: restore})
 	return err
 }
 

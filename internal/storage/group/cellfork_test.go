@@ -42,7 +42,7 @@ func (w *world) stage(id perigee.NodeID, key group.Key) (*group.Storage, *store.
 	w.must(err)
 	w.t.Cleanup(db.Close)
 	if g := st.Replicas.Group(key.String()); g != nil {
-		w.must(db.Update(false, func(tx *store.Tx) error {
+		w.must(db.Update(store.NoSync, func(tx *store.Tx) error {
 			tx.SetSettings(g.Status().Settings)
 			return nil
 		}))

@@ -46,7 +46,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		out.Body = body
 	}
 
-	c.started = true // from here on, the call may have had an effect
+	c.mayHaveRun = true
 	resp, err := s.cfg.Control(node).RoundTrip(out)
 	stopWatching()
 

@@ -189,7 +189,7 @@ func (s *Service) found(ctx context.Context, function string, generation func(*p
 
 	// Without a Chooser, the group would pass for one of an earlier release, whose primary does not follow its traffic.
 	// The write need not be durable, because CreateGroup syncs the database.
-	if err := db.Update(false, func(tx *store.Tx) error {
+	if err := db.Update(store.NoSync, func(tx *store.Tx) error {
 		tx.SetSettings(store.Settings{Chooser: store.ChosenAutomatically})
 		return nil
 	}); err != nil {

@@ -109,7 +109,7 @@ type Call struct {
 	// counts as demand for a read replica. With AllowStale, MaxAge replaces MaxStaleness.
 	LocalRead bool
 
-	started      bool                      // the call may have reached a handler
+	mayHaveRun   bool
 	operation    *placement.StateOperation // how the primary counts the call; nil if it does not
 	offer        offer
 	confirmation replica.Confirmation // of the latest attempt, if this node has answered it as the primary
@@ -119,8 +119,8 @@ type Call struct {
 // Key returns the group that the call is for.
 func (c *Call) Key() Key { return Key{c.Function, c.Cell} }
 
-// Started reports whether a call that has failed may have had an effect.
-func (c *Call) Started() bool { return c.started }
+// MayHaveRun reports whether a call that has failed may have had an effect.
+func (c *Call) MayHaveRun() bool { return c.mayHaveRun }
 
 // HeaderRequestID carries the store.RequestID of a write between nodes, in hexadecimal.
 const HeaderRequestID = "Perigee-Request-Id"

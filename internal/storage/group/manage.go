@@ -114,7 +114,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 		if !force {
 			return fmt.Errorf("the copy on %s is damaged: --force keeps the keys that are still readable", self)
 		}
-	case mayBeReplaced(h, g, self):
+	case leadsDespiteLaterLeader(h, g, self):
 		// This replica considers itself the leader, but the Home record names a later leader of the same group.
 		if !force {
 			return fmt.Errorf("the copy on %s may be outdated, because %s was the primary later: --force promotes it anyway", self, h.Node)
@@ -126,8 +126,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	// The copy becomes a new group, whose higher generation supersedes the old one.
 	generation, lostKeys := s.nextGeneration(st, key), 0
 	if g == nil { // salvage the newest of the damaged copies
-		// The last two arguments apply only to intact copies.
-		lostKeys, err = st.Replicas.Reinstate(damaged[len(damaged)-1], newGroupID(generation), generation, false, store.Restore{})
+		lostKeys, err = st.Replicas.Reinstate(damaged[len(damaged)-1], newGroupID(generation), generation, replica.ReinstateOptions{})
 	} else {
 		lostKeys, err = st.Replicas.Promote(key.String(), newGroupID(generation), generation)
 	}

@@ -294,7 +294,7 @@ func (s *CellService) foundCell(ctx context.Context, key Key, group uint64) erro
 		return err
 	}
 	defer st.Replicas.Discard(db)
-	err = db.Update(false, func(tx *store.Tx) error {
+	err = db.Update(store.NoSync, func(tx *store.Tx) error {
 		tx.SetSettings(store.Settings{Number: generationOf(group), Chooser: store.ChosenAutomatically})
 		s.groups.prepareFork(key, group, false, tx)
 		if len(key.allClaims(s.cfg.View())) > 0 { // other cells may still refuse the tickets of a predecessor

@@ -33,7 +33,7 @@ func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
 	}
 	resp, err := s.serveLocal(c)
 	switch {
-	case err != nil && !c.started && s.isClosed(): // another replica may be about to take over
+	case err != nil && !c.mayHaveRun && s.isClosed(): // another replica may be about to take over
 		return nil, RetryLater("%v", err)
 	case c.Kind.CarriesProofs || c.confirmation == replica.Confirmation{}:
 	case err == nil:
@@ -71,7 +71,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 
 	// This replica may still lead although the Home record, which announces the primary, names a later leader. It then
 	// serves nothing until checkRivals has compared the copies.
-	if h := key.LatestHome(v); mayBeReplaced(h, g, s.cfg.Self.ID) {
+	if h := key.LatestHome(v); leadsDespiteLaterLeader(h, g, s.cfg.Self.ID) {
 		return nil, &retryError{text: replacedPrimaryText(key, s.cfg.Self.ID, h), primary: h.Node}
 	}
 
@@ -82,7 +82,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 
 	ctx, cancel := context.WithTimeout(r.Context(), failoverWait)
 	defer cancel()
-	c.started = true // the call may have an effect from here on
+	c.mayHaveRun = true
 
 	// This runs the kind's handler once and sets c.confirmation. A change of leadership meanwhile does not interrupt the
 	// handler. It voids the confirmation's leader, and can fail a read whose sender offered a proof of leadership.

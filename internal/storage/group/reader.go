@@ -258,8 +258,8 @@ func (s *Service) ReadReplicas(function string) map[string]ReadReplica {
 	return list
 }
 
-// recheckReaders makes the readers compare themselves with the View at once.
-func (s *Service) recheckReaders() {
+// notifyLocalReadersOfView makes the readers compare themselves with the View at once.
+func (s *Service) notifyLocalReadersOfView() {
 	for _, entry := range s.readers.Range {
 		select {
 		case entry.(*reader).changed <- struct{}{}:

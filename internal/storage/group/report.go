@@ -135,7 +135,7 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 	switch {
 	case h == nil:
 		return r
-	case g != nil && mayBeReplaced(h, g, self): // g still leads, but h names a later leader
+	case g != nil && leadsDespiteLaterLeader(h, g, self):
 		r.Warning, r.Outdated = replacedPrimaryText(key, self, h), true
 	case g != nil:
 		r.Warning = s.replicaWarning(v, key, g.Status())

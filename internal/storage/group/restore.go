@@ -56,7 +56,7 @@ func (s *Service) Reserve(ctx context.Context, key Key, db *store.DB) error {
 		return nil
 	}
 
-	return db.Update(false, func(tx *store.Tx) error {
+	return db.Update(store.NoSync, func(tx *store.Tx) error {
 		saved := tx.Settings().Restore
 		heldForAnother := saved.Pending && saved.Revision != "" && saved.Revision != id
 		if heldForAnother && id != AnyRevision {

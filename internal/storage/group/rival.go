@@ -22,9 +22,9 @@ func leadershipTerm(status replica.Status) uint64 {
 	return status.Term
 }
 
-// mayBeReplaced reports whether a replica leads although the Home record h names a later leader of its group. Such a leader
-// serves nothing until checkRivals has cleared it.
-func mayBeReplaced(h *perigee.Home, g *replica.Group, self perigee.NodeID) bool {
+// leadsDespiteLaterLeader reports whether a replica leads although the Home record h names a later leader of its group.
+// Such a leader serves nothing until checkRivals has cleared it.
+func leadsDespiteLaterLeader(h *perigee.Home, g *replica.Group, self perigee.NodeID) bool {
 	namesAnotherNode := h != nil && h.Node != self
 	return namesAnotherNode && g.Reads() && namesLaterLeader(h, g.Status())
 }

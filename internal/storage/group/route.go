@@ -79,9 +79,9 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 
 		// A refusal shows that such a call has had no effect. Without an answer, its outcome is unknown.
 		if c.RepeatIfRefused && !c.Repeatable && !retry.outcomeUnknown {
-			c.started = false
+			c.mayHaveRun = false
 		}
-		if c.started && !c.Repeatable {
+		if c.mayHaveRun && !c.Repeatable {
 			return nil, UnavailableError(c, s.explainLostMajority(key, retry))
 		}
 
@@ -118,7 +118,7 @@ func (key Key) awaitNewCell(ctx context.Context, began time.Time, pause time.Dur
 // reports it.
 func (s *Service) primaryOf(v *perigee.View, key Key) perigee.NodeID {
 	if g := s.CellReplica(v, key); g != nil {
-		if h := key.LatestHome(v); mayBeReplaced(h, g, s.cfg.Self.ID) {
+		if h := key.LatestHome(v); leadsDespiteLaterLeader(h, g, s.cfg.Self.ID) {
 			return h.Node
 		}
 		if g.Reads() {
@@ -197,7 +197,7 @@ func (s *Service) explainLostMajority(key Key, failure *retryError) error {
 
 // UnavailableError returns the final error for a call that got no usable answer. It says if the outcome is unknown.
 func UnavailableError(c *Call, cause error) error {
-	if !c.ReadOnly && (c.started || !c.RepeatIfRefused) {
+	if !c.ReadOnly && (c.mayHaveRun || !c.RepeatIfRefused) {
 		return Errorf(http.StatusServiceUnavailable, "%v; the write may or may not have been applied", cause)
 	}
 	if c.AllowStale || c.Kind.ServeStale == nil || c.RepeatIfRefused {
@@ -213,7 +213,7 @@ func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
 	if _, allowed := c.Key().MayStore(v, s.cfg.Self); g == nil || !allowed {
 		return nil
 	}
-	if s.checkRestore(v, g, c) != nil || mayBeReplaced(c.Key().LatestHome(v), g, s.cfg.Self.ID) {
+	if s.checkRestore(v, g, c) != nil || leadsDespiteLaterLeader(c.Key().LatestHome(v), g, s.cfg.Self.ID) {
 		return nil
 	}
 

@@ -104,8 +104,7 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	fullCheck := v.Desired != r.desired || nodes != r.nodesFingerprint || now.After(r.fullCheckAt)
 	if fullCheck {
 		r.desired, r.nodesFingerprint, r.fullCheckAt = v.Desired, nodes, now.Add(fullCheckInterval)
-		// A reader serves a function's local reads from a copy on this node, and must notice a change of placement.
-		r.recheckReaders()
+		r.notifyLocalReadersOfView()
 		for _, k := range r.kinds {
 			// Expire drops only cached data.
 			if k.Expire != nil {
@@ -128,9 +127,9 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	}
 
 	if fullCheck {
-		// The groups that this node leads choose their members again. cleanUp deletes copies that are no longer needed.
+		// The groups that this node leads choose their members again.
 		st.Replicas.Replan()
-		r.jobs.start("cleanup", "", func(ctx context.Context) { r.cleanUp(ctx, st) })
+		r.jobs.start("cleanup", "", func(ctx context.Context) { r.maintainStateDirectory(ctx, st) })
 	}
 	if r.legacy.Pending() && (fullCheck || ticked) {
 		// This converts the buckets of all functions from the format of an earlier release, in the background.

@@ -198,7 +198,7 @@ func (s *Service) createGroup(st *Storage, key Key, generation uint64, db *store
 	}
 	generation = max(generation, generationAboveCells(v, key))
 	group := newGroupID(generation)
-	if err := db.Update(false, func(tx *store.Tx) error {
+	if err := db.Update(store.NoSync, func(tx *store.Tx) error {
 		s.prepareFork(key, group, origin.Group != 0 || !hasHadCells(v, key.Function), tx)
 		if tx.Settings().Uses&store.Cells != 0 { // even an empty copy must be reconciled with the other cells
 			tx.Fork(generation, time.Now())

@@ -179,7 +179,7 @@ func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 		return nil, err
 	}
 
-	c.started = true
+	c.mayHaveRun = true
 	resp, err := s.otherProcess().RoundTrip(forwardedRequest(r.Context(), fmt.Sprintf("%s/%d/%s/%s", c.Kind.ProcessPath, h.Number, c.Key(), c.Name), c))
 	if err == nil {
 		resp.Request = r

@@ -73,8 +73,8 @@ func (s *Service) needsLaterRelease(v *perigee.View, key Key) bool {
 	return feature.TooNew(fn) || (fallback != nil && fallback.FeatureLevel > feature.Level)
 }
 
-// cleanUp deletes damaged copies that are no longer needed, and lets each Kind clean up.
-func (s *Service) cleanUp(ctx context.Context, st *Storage) {
+// maintainStateDirectory deletes damaged copies that are no longer needed, and lets each Kind clean up.
+func (s *Service) maintainStateDirectory(ctx context.Context, st *Storage) {
 	unused, err := st.Replicas.Unused()
 	v := s.cfg.View()
 	for _, stored := range unused {

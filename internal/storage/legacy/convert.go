@@ -158,7 +158,7 @@ func (s *Reader) convertBuckets(ctx context.Context, st *group.Storage, buckets 
 			return nil, fmt.Errorf("bucket %s: %w", b.Info().Name, err)
 		}
 	}
-	if err := db.Update(false, func(tx *store.Tx) error { tx.SetSettings(settings); return nil }); err != nil {
+	if err := db.Update(store.NoSync, func(tx *store.Tx) error { tx.SetSettings(settings); return nil }); err != nil {
 		st.Replicas.Discard(db)
 		return nil, err
 	}

@@ -122,7 +122,7 @@ func (w *cellWorld) start(c *testCell, found bool) {
 	if found {
 		db, err := host.Stage()
 		w.must(err)
-		w.must(db.Update(false, c.replay))
+		w.must(db.Update(store.NoSync, c.replay))
 		w.must(host.Found(name, 1, db))
 	}
 	p := &process{host: host, group: host.Group(name)}

@@ -92,11 +92,17 @@ func (h *Host) DeleteUnused(s Stored) error {
 	return h.withUnused(s, func() error { return h.Delete(s.Dir) })
 }
 
+// ReinstateOptions apply only to an intact database.
+type ReinstateOptions struct {
+	KeepOriginal bool          // by default, the original is deleted once its copy is in service
+	Restore      store.Restore // becomes the copy's Settings.Restore
+}
+
 // Reinstate starts a new group from a database that Unused has listed, as Promote does from a replica. Any present replica
-// is set aside. Of a damaged database, it keeps the readable part and returns the number of lost keys. An intact original is
-// deleted unless keep is set, and its copy gets restore as its Settings.Restore. group is the ID of the new group. number
-// is its lowest possible Settings.Number, which begins the version of every new write, so that no ETag is used twice.
-func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore store.Restore) (lostKeys int, err error) {
+// is set aside. Of a damaged database, it keeps the readable part and returns the number of lost keys. group is the ID of
+// the new group. number is its lowest possible Settings.Number, which begins the version of every new write, so that no
+// ETag is used twice.
+func (h *Host) Reinstate(s Stored, group, number uint64, options ReinstateOptions) (lostKeys int, err error) {
 	err = h.withUnused(s, func() error {
 		if old := h.Group(s.Name); old != nil && old.group >= group {
 			return fmt.Errorf("the state of %s was replaced in the meantime", s.Name)
@@ -122,11 +128,11 @@ func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore stor
 		// Copy omits the log. As in Promote, any entry in it may have been acknowledged, so the remaining ones are
 		// applied. The update need not be durable, because create syncs the database.
 		if err := db.View(func(original *store.Tx) error {
-			return staged.Update(false, func(tx *store.Tx) error {
+			return staged.Update(store.NoSync, func(tx *store.Tx) error {
 				var old persistentState
 				original.Meta(stateRecord, &old)
 				_, err := applyRemainingLog(original, tx, old.Applied)
-				tx.SetRestore(restore)
+				tx.SetRestore(options.Restore)
 				h.cfg.Forking(s.Name, group, true, tx) // lets the caller edit the copy, which has been out of service
 				h.fork(tx, state, number, Origin{})    // unlike a promotion, this records no Origin
 				return err
@@ -135,7 +141,7 @@ func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore stor
 			return err
 		}
 
-		if err := h.create(s.Name, staged, state); err != nil || keep {
+		if err := h.create(s.Name, staged, state); err != nil || options.KeepOriginal {
 			return err
 		}
 		db.Close()

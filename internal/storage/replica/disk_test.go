@@ -90,7 +90,7 @@ func TestBusyReplicasReturnUnusedSpaceToAFullDisk(t *testing.T) {
 		c.put("k", "1")
 		const unused = 4 << 20
 		for _, name := range []string{"a", "b"} {
-			c.must(c.group(name).db.Load().Update(false, func(tx *store.Tx) error {
+			c.must(c.group(name).db.Load().Update(store.NoSync, func(tx *store.Tx) error {
 				tx.AppendLog(store.LogEntry{Index: 1 << 40, Data: make([]byte, unused)})
 				tx.DeleteLog(1<<40, 1<<40)
 				return nil

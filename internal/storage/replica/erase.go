@@ -53,7 +53,7 @@ func (g *Group) erase() error {
 			return err
 		}
 		next.Compacted, next.CompactedTerm = next.Erase, term
-		if err := db.Update(false, func(tx *store.Tx) error {
+		if err := db.Update(store.NoSync, func(tx *store.Tx) error {
 			tx.DeleteLog(0, next.Compacted)
 			tx.SetMeta(stateRecord, next)
 			return nil
@@ -66,7 +66,7 @@ func (g *Group) erase() error {
 		return err
 	}
 	next.Erase = 0
-	if err := db.Update(false, func(tx *store.Tx) error { tx.SetMeta(stateRecord, next); return nil }); err != nil {
+	if err := db.Update(store.NoSync, func(tx *store.Tx) error { tx.SetMeta(stateRecord, next); return nil }); err != nil {
 		return err
 	}
 	g.state = next

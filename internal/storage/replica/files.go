@@ -149,7 +149,7 @@ func (h *Host) KeepAside(name string, db *store.DB) error {
 
 // install writes the Raft state into a staged database, syncs it, and moves it into a subdirectory.
 func (h *Host) install(db *store.DB, subdir, name string, state persistentState) (*store.DB, error) {
-	err := db.Update(true, func(tx *store.Tx) error { tx.SetMeta(stateRecord, state); return nil })
+	err := db.Update(store.Sync, func(tx *store.Tx) error { tx.SetMeta(stateRecord, state); return nil })
 	db.Close()
 	if err != nil {
 		return nil, err

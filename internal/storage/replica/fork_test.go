@@ -246,7 +246,7 @@ func TestLearnerRemovedByOutdatedVoterKeepsItsNewerWrites(t *testing.T) {
 			c.t.Errorf("the note is %+v", aside.Note())
 		}
 		c.setTarget(withLearner("b", "a"))
-		_, err := c.host("b").Reinstate(aside, 2, 0, false, store.Restore{})
+		_, err := c.host("b").Reinstate(aside, 2, 0, ReinstateOptions{})
 		c.must(err)
 		c.awaitAside("a")
 		c.expect("k", "forgotten")
@@ -261,7 +261,7 @@ func (c *cluster) forgetLineage(name string) {
 	state, err := readState(db)
 	state.HasLineage, state.LastWrite = false, 0
 	c.must(err)
-	c.must(db.Update(true, func(tx *store.Tx) error { tx.SetMeta(stateRecord, state); return nil }))
+	c.must(db.Update(store.Sync, func(tx *store.Tx) error { tx.SetMeta(stateRecord, state); return nil }))
 }
 
 func TestRestoredOldCopyFromEarlierReleaseCannotOverwriteCurrentData(t *testing.T) {

@@ -52,7 +52,7 @@ func (h *Host) FoundAfter(origin Origin, name string, group uint64, db *store.DB
 			return fmt.Errorf("%s already has a replica of %s", h.cfg.Self, name)
 		}
 		state := h.foundingState(group)
-		if err := db.Update(false, func(tx *store.Tx) error { tx.SetMeta(lineageRecord, foundingLineage(state.ID, origin)); return nil }); err != nil {
+		if err := db.Update(store.NoSync, func(tx *store.Tx) error { tx.SetMeta(lineageRecord, foundingLineage(state.ID, origin)); return nil }); err != nil {
 			return err
 		}
 		return h.create(name, db, state)
@@ -124,7 +124,7 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 		err := g.fault
 		if !errors.Is(err, store.ErrDamaged) {
 			// true makes the transaction survive a power cut.
-			err = db.Update(true, func(tx *store.Tx) error {
+			err = db.Update(store.Sync, func(tx *store.Tx) error {
 				// The old leader may have acknowledged entries that this replica does not know to be committed.
 				last, err := applyRemainingLog(tx, tx, g.state.Applied)
 				if !complete {
@@ -193,7 +193,7 @@ func (h *Host) salvage(name string, damaged *store.DB, state persistentState, nu
 	if lostKeys, err = store.Salvage(damaged, staged); err != nil {
 		return 0, err
 	}
-	if err := staged.Update(false, func(tx *store.Tx) error {
+	if err := staged.Update(store.NoSync, func(tx *store.Tx) error {
 		h.cfg.Forking(name, state.Group, false, tx)
 		h.fork(tx, state, number, Origin{})
 		return nil

@@ -95,7 +95,7 @@ func (r *ReadReplica) apply(frame feedFrame, in *bufio.Reader) error {
 			return err
 		}
 	}
-	if err := db.Update(false, func(tx *store.Tx) error {
+	if err := db.Update(store.NoSync, func(tx *store.Tx) error {
 		for i, c := range commands {
 			tx.Apply(frame.Commands[i].Index, c)
 		}

@@ -77,8 +77,13 @@ func (g *Group) handleReady(rd raft.Ready) error {
 	out.lineage = g.lineage // the history of terms and voters, which apply extends
 	if len(rd.Entries) > 0 || len(rd.CommittedEntries) > 0 || rd.MustSync {
 		// An applied change of membership must not be forgotten, or the replica could count votes with an old one.
-		durable := rd.MustSync || slices.ContainsFunc(rd.CommittedEntries, func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal })
-		if err := g.db.Load().Update(durable, func(tx *store.Tx) error {
+		changesMembers := slices.ContainsFunc(rd.CommittedEntries, func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal })
+		mode := store.NoSync
+		if rd.MustSync || changesMembers {
+			mode = store.Sync
+		}
+
+		if err := g.db.Load().Update(mode, func(tx *store.Tx) error {
 			g.raftLog.write(tx, rd.Entries)
 			err := g.apply(tx, rd.CommittedEntries, &next, &out)
 			if tx.DeletedData() {

@@ -39,7 +39,7 @@ func (g *Group) shortenLog() error {
 	}
 
 	next := g.state
-	err := g.db.Load().Update(false, func(tx *store.Tx) error {
+	err := g.db.Load().Update(store.NoSync, func(tx *store.Tx) error {
 		g.compact(tx, &next, shortDiskLog)
 		if next.Compacted != g.state.Compacted {
 			tx.SetMeta(stateRecord, next)

@@ -85,7 +85,7 @@ func (g *Group) sleep(common uint64, upToDate bool) {
 	if term, err := g.raftLog.Term(common); err == nil && common > g.state.Compacted {
 		next := g.state
 		next.Compacted, next.CompactedTerm = common, term
-		if err := g.db.Load().Update(false, func(tx *store.Tx) error {
+		if err := g.db.Load().Update(store.NoSync, func(tx *store.Tx) error {
 			tx.DeleteLog(0, common)
 			tx.SetMeta(stateRecord, next)
 			return nil
@@ -114,7 +114,7 @@ func (g *Group) shrink() {
 		return
 	}
 	more := false
-	err := g.db.Load().Update(false, func(tx *store.Tx) error { more = tx.Shrink(1 << 20); return nil })
+	err := g.db.Load().Update(store.NoSync, func(tx *store.Tx) error { more = tx.Shrink(1 << 20); return nil })
 	if err != nil && !errors.Is(err, store.ErrDiskFull) {
 		g.fail(err)
 	} else if err == nil && more {

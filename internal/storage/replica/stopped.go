@@ -40,7 +40,7 @@ func (c StoppedCopy) View(f func(*store.Tx) error) error {
 	if err != nil || state.Applied == 0 {
 		return cmp.Or(err, ErrNoData)
 	}
-	err = db.Update(false, func(tx *store.Tx) error {
+	err = db.Update(store.NoSync, func(tx *store.Tx) error {
 		if _, err := applyRemainingLog(tx, tx, state.Applied); err != nil {
 			return err
 		}

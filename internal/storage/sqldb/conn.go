@@ -367,7 +367,7 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 	defer cancel()
 	groupCall := s.newGroupCall(ctx, c.key, message, append(encodeHead(message.callHead), body...))
 	resp, err := s.cfg.Groups.Route(groupCall)
-	if err != nil && !groupCall.Started() {
+	if err != nil && !groupCall.MayHaveRun() {
 		return nil, err
 	} else if err != nil {
 		return nil, unansweredError{err}

@@ -10,7 +10,7 @@ func salvageBlobs(from, to *DB) (lost int, err error) {
 		return 0, err
 	}
 	copies := map[int64]*BlobStore{} // by the ID in from
-	if err := to.Update(false, func(tx *Tx) error {
+	if err := to.Update(NoSync, func(tx *Tx) error {
 		for _, s := range stores {
 			copies[s.id], lost = new(*s), lost+int(s.Objects)
 			tx.insertBlobStore(copies[s.id])
@@ -55,7 +55,7 @@ func noteLostBlobs(to *DB, stores []*BlobStore, copies map[int64]*BlobStore) (er
 func salvageBlob(from, to *DB, s *BlobStore, b *Blob) (intact bool, err error) {
 	target := &Blob{Token: b.Token, Key: b.Key, ETag: b.ETag, Metadata: b.Metadata, store: s.id, state: blobUploading}
 	for done := false; !done; {
-		if err := to.Update(false, func(tx *Tx) error {
+		if err := to.Update(NoSync, func(tx *Tx) error {
 			if target.id == 0 {
 				tx.insertBlob(target, s.Created)
 			}

@@ -13,8 +13,8 @@ import (
 const walName = fileName + "-wal"
 
 // write commits a log entry and returns the size of the write-ahead log.
-func write(t *testing.T, db *DB, index uint64, durable bool) int {
-	must(t, db.Update(durable, func(tx *Tx) error {
+func write(t *testing.T, db *DB, index uint64, mode SyncMode) int {
+	must(t, db.Update(mode, func(tx *Tx) error {
 		tx.AppendLog(LogEntry{Index: index, Data: fmt.Appendf(nil, "entry %d.", index)})
 		return nil
 	}))
@@ -54,7 +54,7 @@ func TestDamageToSyncedCommitsIsDetected(t *testing.T) {
 	db, synced := newDB(t), 0
 	db.Release()
 	for i := range uint64(5) {
-		synced = write(t, db, i, true)
+		synced = write(t, db, i, Sync)
 	}
 	check := func(name string, powerCut bool, alter func([]byte) []byte) {
 		copied := afterCrash(t, db, powerCut, alter)
@@ -74,7 +74,7 @@ func TestDamageToSyncedCommitsIsDetected(t *testing.T) {
 	if n, err := countEntries(deleted); !errors.Is(err, ErrDamaged) {
 		t.Errorf("deleted: %d entries, %v; want ErrDamaged", n, err)
 	}
-	write(t, db, 5, false)
+	write(t, db, 5, NoSync)
 	// Each field of the header and of a frame's header, and pages of the first and the last synced commit.
 	for _, offset := range []int{0, 3, 7, 10, 15, 16, 20, 24, 31, 35, 39, 40, 44, 48, 55, 100, synced - 1} {
 		check(fmt.Sprint("offset ", offset), true, flipAt(offset))
@@ -83,9 +83,9 @@ func TestDamageToSyncedCommitsIsDetected(t *testing.T) {
 
 func TestPowerCutIsNotReportedAsCorruption(t *testing.T) {
 	db := newDB(t)
-	synced := write(t, db, 0, true)
+	synced := write(t, db, 0, Sync)
 	for i := range uint64(5) {
-		write(t, db, 1+i, false)
+		write(t, db, 1+i, NoSync)
 	}
 	rng := rand.New(rand.NewPCG(1, 0))
 	for i := range 30 {
@@ -97,7 +97,7 @@ func TestPowerCutIsNotReportedAsCorruption(t *testing.T) {
 		if n, err := countEntries(copied); err != nil || n == 0 {
 			t.Fatalf("%d entries, %v", n, err)
 		}
-		write(t, copied, 100, true) // leaves frames of the lost commits behind its own
+		write(t, copied, 100, Sync) // leaves frames of the lost commits behind its own
 		if _, err := countEntries(afterCrash(t, copied, false, func(wal []byte) []byte { return wal })); err != nil {
 			t.Fatalf("after a second crash: %v", err)
 		}
@@ -107,8 +107,8 @@ func TestPowerCutIsNotReportedAsCorruption(t *testing.T) {
 // The database file may be ahead of the last durable commit, so a shorter log would mix old pages with new ones.
 func TestDamageToCheckpointedCommitIsDetected(t *testing.T) {
 	db := newDB(t)
-	write(t, db, 0, true)
-	size := write(t, db, 1, false)
+	write(t, db, 0, Sync)
+	size := write(t, db, 1, NoSync)
 	must(t, db.writer.sqlite.Exec("PRAGMA wal_checkpoint(PASSIVE)"))
 	if _, err := countEntries(afterCrash(t, db, false, flipAt(size-1))); !errors.Is(err, ErrDamaged) {
 		t.Errorf("got %v, want ErrDamaged", err)
@@ -118,7 +118,7 @@ func TestDamageToCheckpointedCommitIsDetected(t *testing.T) {
 func TestCorruptWALOfOpenDatabaseIsReportedAndNotCheckpointed(t *testing.T) {
 	for _, read := range []bool{true, false} {
 		db := newDB(t)
-		write(t, db, 0, true)
+		write(t, db, 0, Sync)
 		path := filepath.Join(db.Dir(), walName)
 		wal, err := os.ReadFile(path)
 		must(t, errors.Join(err, os.WriteFile(path, []byte(strings.ReplaceAll(string(wal), "entry 0.", "entry 1.")), 0o600)))
@@ -128,7 +128,7 @@ func TestCorruptWALOfOpenDatabaseIsReportedAndNotCheckpointed(t *testing.T) {
 		if n, err := countEntries(db); !errors.Is(err, ErrDamaged) {
 			t.Errorf("read %v: %d entries, %v; want ErrDamaged", read, n, err)
 		}
-		if err := db.Update(true, func(*Tx) error { return nil }); !errors.Is(err, ErrDamaged) {
+		if err := db.Update(Sync, func(*Tx) error { return nil }); !errors.Is(err, ErrDamaged) {
 			t.Errorf("read %v: Update = %v, want ErrDamaged", read, err)
 		}
 	}
@@ -138,7 +138,7 @@ func TestCorruptWALOfOpenDatabaseIsReportedAndNotCheckpointed(t *testing.T) {
 func TestUnsyncedTransactionLargerThanCacheSurvivesCrashOfProcess(t *testing.T) {
 	const entries = 200
 	db := newDB(t)
-	must(t, db.Update(false, func(tx *Tx) error {
+	must(t, db.Update(NoSync, func(tx *Tx) error {
 		tx.exec("PRAGMA cache_size = 10")
 		for range 2 {
 			tx.DeleteLog(0, entries)

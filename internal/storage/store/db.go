@@ -135,9 +135,18 @@ func Open(dir string) *DB {
 // Dir returns the database's directory.
 func (db *DB) Dir() string { return db.dir }
 
-// Update runs f in a write transaction, which is rolled back if f or any statement fails. If durable is false, a power
-// cut may undo the transaction, but only together with all later ones.
-func (db *DB) Update(durable bool, f func(*Tx) error) (err error) {
+// SyncMode says whether Update waits for the disk.
+type SyncMode int
+
+const (
+	// NoSync lets a power cut undo the transaction, but only together with all later ones.
+	NoSync SyncMode = iota
+	// Sync makes the transaction and all earlier ones durable.
+	Sync
+)
+
+// Update runs f in a write transaction, which is rolled back if f or any statement fails.
+func (db *DB) Update(mode SyncMode, f func(*Tx) error) (err error) {
 	db.writing <- struct{}{}
 	defer func() { <-db.writing }()
 	db.mu.Lock()
@@ -157,7 +166,7 @@ func (db *DB) Update(durable bool, f func(*Tx) error) (err error) {
 			db.writer = nil
 		}
 	}()
-	if err := db.writer.setDurable(durable); err != nil {
+	if err := db.writer.setDurable(mode == Sync); err != nil {
 		return err
 	}
 	if err := db.commits.write(db.writer, db.dir, f); err != nil {

@@ -49,7 +49,7 @@ func newDB(t testing.TB) *DB {
 
 func update(t testing.TB, db *DB, f func(*Tx)) {
 	t.Helper()
-	must(t, db.Update(false, func(tx *Tx) error { f(tx); return nil }))
+	must(t, db.Update(NoSync, func(tx *Tx) error { f(tx); return nil }))
 }
 
 func view(t testing.TB, db *DB, f func(*Tx)) {
@@ -93,7 +93,7 @@ func TestFailedTransactionsRollBack(t *testing.T) {
 					err = cause.(error)
 				}
 			}()
-			return db.Update(true, func(tx *Tx) error { fill(tx, Bucket{Name: "b"}, 1, ""); return test.f(tx) })
+			return db.Update(Sync, func(tx *Tx) error { fill(tx, Bucket{Name: "b"}, 1, ""); return test.f(tx) })
 		}()
 		update(t, db, func(*Tx) {})
 		if !errors.Is(err, test.want) || digest(t, db) != before {
@@ -107,7 +107,7 @@ func TestClosedDatabaseReturnsErrClosed(t *testing.T) {
 	db.Close()
 	must(t, os.RemoveAll(db.Dir()))
 	nothing := func(*Tx) error { return nil }
-	for _, err := range []error{db.View(nothing), db.Update(false, nothing), db.Verify()} {
+	for _, err := range []error{db.View(nothing), db.Update(NoSync, nothing), db.Verify()} {
 		if !errors.Is(err, ErrClosed) {
 			t.Errorf("got %v, want ErrClosed", err)
 		}
@@ -147,7 +147,7 @@ func TestConcurrentReadsNeverSeePartialBatch(t *testing.T) {
 				var err error
 				switch i {
 				case 0:
-					err = db.Update(true, func(tx *Tx) error {
+					err = db.Update(Sync, func(tx *Tx) error {
 						tx.Apply(1, newCommand(epoch, Op{Kind: OpAdd, Bucket: "b", Key: "x", Delta: 1}, Op{Kind: OpAdd, Bucket: "b", Key: "y", Delta: 1}))
 						return nil
 					})

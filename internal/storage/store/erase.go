@@ -24,7 +24,7 @@ func (db *DB) Erase() (done bool, err error) { return db.erase(maxRewriteBytes) 
 
 func (db *DB) erase(maxRewrite int64) (done bool, err error) {
 	var rewrite, more bool
-	if err := db.Update(false, func(tx *Tx) error {
+	if err := db.Update(NoSync, func(tx *Tx) error {
 		used := (tx.queryInt("PRAGMA page_count") - tx.queryInt("PRAGMA freelist_count")) * tx.queryInt("PRAGMA page_size")
 		if rewrite = used <= maxRewrite; !rewrite {
 			more = tx.Shrink(0)
@@ -45,7 +45,7 @@ func (db *DB) Reclaim() (more bool, err error) {
 	if err := db.View(func(tx *Tx) error { unused = tx.queryInt("PRAGMA freelist_count"); return nil }); err != nil || unused < 2*reclaimStepPages {
 		return false, err
 	}
-	if err := db.Update(false, func(tx *Tx) error {
+	if err := db.Update(NoSync, func(tx *Tx) error {
 		tx.exec(fmt.Sprintf("PRAGMA incremental_vacuum(%d)", reclaimStepPages))
 		return nil
 	}); err != nil {

@@ -25,7 +25,7 @@ func TestDroppedBucketIsErasedFromFiles(t *testing.T) {
 			apply := func(ops ...Op) {
 				t.Helper()
 				index++
-				must(db.Update(false, func(tx *Tx) error {
+				must(db.Update(NoSync, func(tx *Tx) error {
 					tx.Apply(index, &Command{ID: NewRequestID(time.Now()), Time: time.Now().UnixMilli(), Ops: ops})
 					deleted = tx.DeletedData()
 					return nil

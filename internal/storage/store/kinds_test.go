@@ -7,7 +7,7 @@ import (
 
 // A table that is missing here would be left out of every backup and of every new replica.
 func TestSnapshotsHaveEveryTableAndColumn(t *testing.T) {
-	must(t, emptyDB(t).Update(false, func(tx *Tx) error {
+	must(t, emptyDB(t).Update(NoSync, func(tx *Tx) error {
 		for _, e := range extensions {
 			tx.use(e.layout().bit)
 		}

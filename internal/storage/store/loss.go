@@ -20,5 +20,5 @@ func (db *DB) noteLoss(l Loss) error {
 	if l.Count <= 0 {
 		return nil
 	}
-	return db.Update(false, func(tx *Tx) error { tx.SetMeta(lossesName, append(tx.Losses(), l)); return nil })
+	return db.Update(NoSync, func(tx *Tx) error { tx.SetMeta(lossesName, append(tx.Losses(), l)); return nil })
 }

@@ -168,7 +168,7 @@ func (objectExtension) salvage(from, to *DB) (lost int, err error) {
 		return 0, err
 	}
 	s := objectSalvage{from: from, targets: map[int64]*Namespace{}, whole: map[int64]int64{}}
-	if err := to.Update(false, func(tx *Tx) error {
+	if err := to.Update(NoSync, func(tx *Tx) error {
 		for _, n := range sources {
 			s.targets[n.id] = tx.createNamespace(*n)
 		}

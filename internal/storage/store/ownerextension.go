@@ -265,7 +265,7 @@ func (ownerExtension) salvage(from, to *DB) (lost int, err error) {
 			return 0, err
 		}
 	}
-	return lost, to.Update(false, func(tx *Tx) error { tx.SetMeta(ownershipName, state); return nil })
+	return lost, to.Update(NoSync, func(tx *Tx) error { tx.SetMeta(ownershipName, state); return nil })
 }
 
 // salvageOwners copies the rows of a namespace up to the first unreadable one.

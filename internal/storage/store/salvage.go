@@ -19,7 +19,7 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 	if err := from.View(func(tx *Tx) error { buckets, settings = tx.Buckets(), tx.Settings(); return nil }); err != nil {
 		return 0, err
 	}
-	if err := to.Update(false, func(tx *Tx) error { tx.SetSettings(settings); return nil }); err != nil {
+	if err := to.Update(NoSync, func(tx *Tx) error { tx.SetSettings(settings); return nil }); err != nil {
 		return 0, err
 	}
 

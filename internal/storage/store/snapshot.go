@@ -88,7 +88,7 @@ func (tx *Tx) writeRows(w io.Writer, exceptMeta []string) error {
 	return errors.Join(out.WriteByte(0), out.Flush())
 }
 
-// ReadSnapshot fills an empty database from a snapshot. The data is durable after the next durable Update.
+// ReadSnapshot fills an empty database from a snapshot. The data is durable after the next Update with Sync.
 func (db *DB) ReadSnapshot(in *bufio.Reader) error {
 	var tables []table // nil until the settings have arrived, which are in the first table
 	return db.Load(func(tx *Tx) (size int, err error) {
@@ -188,11 +188,11 @@ func readColumn(in *bufio.Reader) (value any, size int, err error) {
 }
 
 // Load calls step until it returns io.EOF, and groups the calls into transactions of a suitable size. step returns
-// roughly how many bytes it wrote. The data is durable after the next durable Update.
+// roughly how many bytes it wrote. The data is durable after the next Update with Sync.
 func (db *DB) Load(step func(*Tx) (size int, err error)) error {
 	defer db.Release() // drops the large cache
 	for done := false; !done; {
-		err := db.Update(false, func(tx *Tx) error {
+		err := db.Update(NoSync, func(tx *Tx) error {
 			tx.fail(tx.conn.sqlite.Exec("PRAGMA cache_size = -32768")) // keys arrive in random order
 			for total := 0; total < loadBatchBytes && tx.err == nil; {
 				size, err := step(tx)

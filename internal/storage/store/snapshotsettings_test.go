@@ -15,7 +15,7 @@ func FuzzSnapshotSettings(f *testing.F) {
 	}
 	defer db.Close()
 	var snapshot bytes.Buffer
-	err = db.Update(false, func(tx *Tx) error {
+	err = db.Update(NoSync, func(tx *Tx) error {
 		tx.SetMeta("another record", 1)
 		tx.SetSettings(Settings{Uses: Cells, Cells: new(perigee.CellRegistry).With(perigee.Cell{Number: 3})})
 		return tx.WriteSnapshot(&snapshot)

@@ -24,7 +24,7 @@ func withWALTest(t *testing.T, test func(*testing.T, *DB)) {
 // overwrite writes about 10 MiB a second to the same row, and returns the largest size of the log.
 func overwrite(t *testing.T, db *DB, total int) (peak int64) {
 	for i := range total >> 20 {
-		err := db.Update(false, func(tx *Tx) error {
+		err := db.Update(NoSync, func(tx *Tx) error {
 			tx.setRecord("filler", bytes.Repeat([]byte{byte(i)}, 1<<20))
 			return nil
 		})
