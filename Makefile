@@ -70,7 +70,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, race and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k race test-newest-go test-site test-apps test-languages test-protocols test-production test-spin test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear test-v8-memory release test-systemd
+	$(MAKE) -k race test-newest-go test-site test-apps test-starters test-languages test-protocols test-production test-spin test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear test-v8-memory release test-systemd
 
 .PHONY: test-wear
 test-wear: bin/v8/workerd ## repeat each kind of operation and check that nothing grows or stays behind (Linux on amd64; TIMES)
@@ -110,6 +110,13 @@ test-languages: bin/perigee bin/dotnet ## run the container examples in seven la
 
 bin/dotnet:
 	micromamba create -y -q -p $(CURDIR)/$@ -c conda-forge 'dotnet-sdk=10.*' 'dotnet-aspnetcore=10.*'
+
+# The projects are kept outside the repository, whose ignore files and modules would apply to them.
+.PHONY: test-starters
+test-starters: $(if $(BINARY),,bin/perigee bin/v8/workerd) node24 ## deploy the starters of frameworks and use them in Chromium (Debian; needs runc, tini and micromamba; ONLY, WORK, BINARY)
+	PATH="$(CURDIR)/bin/v8:$(REFERENCE_PATH)" PERIGEE_STARTERS=$(abspath $(or $(BINARY),bin/perigee)) \
+		go test -trimpath -vet=off ./internal/test/starters -v -count 1 -timeout 2h -run '/^($(or $(ONLY),.*))$$' \
+		-projects $(abspath $(or $(WORK),$(HOME)/.cache/perigee-starters))
 
 .PHONY: test-protocols
 test-protocols: bin/perigee bin/seaweedfs/bin/weed bin/clients/package.json ## run libSQL and S3 clients and a browser against a node (Debian; needs runc, micromamba and Chromium)

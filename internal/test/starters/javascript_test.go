@@ -1,0 +1,151 @@
+package starters
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
+const (
+	npmInstall   = "\ncd $NAME && npm install --no-audit --no-fund"
+	generateNest = "npx -y @nestjs/cli@12.0.15 new $NAME --package-manager npm --skip-git --skip-install --skip-skills"
+)
+
+var javaScriptStarters = []starter{
+	{
+		name:     "vite",
+		generate: "npx -y create-vite@9.4.1 $NAME --template react-ts --no-interactive --no-immediate" + npmInstall,
+		check:    checkVite,
+	},
+	{
+		name:     "sveltekit",
+		generate: "npx -y sv@0.17.1 create $NAME --template minimal --types ts --no-add-ons --no-install" + npmInstall,
+		check:    checkSvelteKit,
+	},
+	{
+		name:     "tanstack",
+		generate: "npx -y @tanstack/cli@0.71.0 create $NAME --framework React --blank --no-install --no-toolchain --no-git --no-intent --yes" + npmInstall,
+		check:    checkTanStack,
+	},
+	{
+		name:     "next",
+		generate: "npx -y create-next-app@16.4.3 $NAME --yes --no-tailwind --no-eslint --use-npm --skip-install --disable-git --no-agent-feedback" + npmInstall,
+		check:    checkNext,
+	},
+	{name: "nest", generate: generateNest + " --no-observe" + npmInstall, check: checkNest},
+	{name: "nest-observe", generate: generateNest + npmInstall, check: checkNestWithObserve},
+	{name: "nuxt", check: checkNuxt},
+	{name: "astro", check: checkAstro},
+	{name: "astro-server", check: checkAstroServer},
+	{name: "react-router", check: checkReactRouter},
+}
+
+func checkVite(a *app) {
+	a.edit("src/App.tsx", "Get started", "First edition")
+	checkSite(a, "src/App.tsx")
+}
+
+func checkAstro(a *app) {
+	checkSite(a, "src/pages/guests.astro")
+}
+
+// checkSite deploys a starter without a server, before and after an edit of the page /guests.
+func checkSite(a *app, source string) {
+	home := a.origin("https")
+	a.deploy()
+	a.browse(page{URL: home}, page{URL: home + "/guests", Heading: "First edition", Counter: true})
+
+	a.edit(source, "First edition", "Second edition")
+	a.deploy()
+	a.browse(page{URL: home + "/guests", Heading: "Second edition", Counter: true})
+}
+
+func checkSvelteKit(a *app) {
+	g := addGuestbook(a, "src/routes/guests")
+	a.runPrintedCommand(a.refusal())
+	g.checkDeploys("src/routes/guests/+page.svelte")
+	g.checkInContainer()
+}
+
+func checkTanStack(a *app) {
+	g := addGuestbook(a, "src")
+	g.checkDeploys("src/routes/guests.tsx")
+	g.checkOnV8()
+}
+
+func checkNext(a *app) {
+	// The build would download the fonts.
+	a.edit("app/layout.tsx", `import .*next/font/google";|const geist[^;]*;| className=\{.*\}`, "")
+	g := addGuestbook(a, "app/guests")
+	a.savePrintedContainer(a.refusal())
+	g.checkDeploys("app/guests/page.tsx")
+}
+
+func checkNest(a *app) {
+	addNestGuestbook(a).checkDeploys("src/guests.controller.ts")
+}
+
+// checkNestWithObserve has the generator's default telemetry agent, which needs a thread. It reports to the app itself.
+func checkNestWithObserve(a *app) {
+	a.edit("src/app.module.ts", "serviceId:", "endpoint: 'http://127.0.0.1:' + process.env.PORT, $0")
+	must(a.t, os.CopyFS(a.dir, os.DirFS(a.testdata("nest"))))
+	g := addNestGuestbook(a)
+	a.savePrintedContainer(a.refusal())
+	g.checkDeploys("src/guests.controller.ts")
+}
+
+func addNestGuestbook(a *app) *guestbook {
+	a.edit("src/app.module.ts", `\A`, "import { GuestsController } from './guests.controller.js';\n")
+	a.edit("src/app.module.ts", `\[AppController`, "$0, GuestsController")
+	g := addGuestbook(a, "src")
+	g.hasCounter = false
+	return g
+}
+
+func checkNuxt(a *app) {
+	a.edit("app/app.vue", "NuxtWelcome", "NuxtPage")
+	g := addGuestbook(a, "server")
+	g.checkDeploys("app/pages/guests.vue")
+	g.checkInContainer()
+}
+
+func checkAstroServer(a *app) {
+	g := addGuestbook(a, "src")
+	a.runPrintedCommand(a.refusal())
+	g.checkDeploys("src/pages/guests.astro")
+	g.checkInContainer()
+}
+
+func checkReactRouter(a *app) {
+	// The browser would download the fonts.
+	a.edit("app/root.tsx", `(?s)export const links.*?\n\];`, "")
+	a.edit("app/routes.ts", `\)\]`, `), { path: "guests", file: "routes/guests.tsx" }]`)
+	g := addGuestbook(a, "app")
+	g.checkDeploys("app/routes/guests.tsx")
+	g.checkOnV8()
+}
+
+var (
+	printedCommand  = regexp.MustCompile(`(?m)^[ \t]+np[mx] .*`)
+	printedManifest = regexp.MustCompile(`(?m)^[ \t]+name += .*\n(?:[ \t].*\n|\n)*`)
+)
+
+func (a *app) runPrintedCommand(message string) {
+	a.t.Helper()
+	commands := printedCommand.FindAllString(message, -1)
+	if len(commands) != 1 {
+		a.t.Fatalf("the message must have one command: got %q", commands)
+	}
+	a.shell(commands[0])
+}
+
+func (a *app) savePrintedContainer(message string) {
+	a.t.Helper()
+	manifest := printedManifest.FindString(message)
+	if !strings.Contains(manifest, "[container]") {
+		a.t.Fatal("the message has no manifest of a container")
+	}
+	must(a.t, os.WriteFile(filepath.Join(a.dir, "perigee.toml"), []byte(manifest), 0o644))
+	a.useLocalImage("node")
+}

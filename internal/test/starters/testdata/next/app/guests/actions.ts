@@ -1,0 +1,7 @@
+"use server";
+
+import { sign } from "./guestbook";
+
+export async function submit(_guests: string, form: FormData) {
+  return sign(String(form.get("name")));
+}
