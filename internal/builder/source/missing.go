@@ -16,6 +16,8 @@ import (
 var (
 	unresolvedPattern = regexp.MustCompile(`^Could not resolve "(.*)"$`)
 	noLoaderPattern   = regexp.MustCompile(`^No loader is configured for ".*" files: (.*)$`)
+
+	importedPackagePattern = regexp.MustCompile(`^(@[\w.-]+/)?\w[\w.-]*`)
 )
 
 // missingModule is a name that a file requires, or a file that is not a module if name is empty.

@@ -8,7 +8,6 @@ package source
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -262,7 +261,7 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 		return nil, err
 	}
 	if len(r.Errors) > 0 {
-		return nil, errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))
+		return nil, bundlingError(dir, r.Errors)
 	}
 	out := &Program{Files: map[string][]byte{}}
 	// Framework builds are full of bare imports of built-in modules, which have no effect.

@@ -118,7 +118,7 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 	})
 	if len(r.Errors) > 0 {
 		// A failed build prints no notes, but these may name its cause.
-		lines := append([]string{formatMessages(r.Errors, esbuild.ErrorMessage)}, warnings...)
+		lines := append([]string{bundlingError(p.dir, r.Errors).Error()}, warnings...)
 		return errors.New(strings.Join(lines, "\n"))
 	}
 
