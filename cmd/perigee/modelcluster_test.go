@@ -51,7 +51,7 @@ func newCommandCluster(t *testing.T, nodes int, codeDir string) *commandCluster 
 func startCommandCluster(t *testing.T, cfg devcluster.Config) *commandCluster {
 	dir, err := os.MkdirTemp("/dev/shm", "perigee-model") // most of a command's time would otherwise go to fsync
 	if err != nil {
-		dir, err = os.MkdirTemp("", "model") // t.TempDir can be too long for a socket's path
+		dir, err = os.MkdirTemp("", "model")
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/sys/unixsock"
 )
 
 // ListenSocket creates the admin socket, accessible only to the current user. It replaces a stale socket left by a
@@ -110,14 +111,19 @@ func errNotSocket(path string) error {
 const maxSocketPathBytes = 100
 
 // SocketPath returns path if it is short enough for a Unix socket. Otherwise it derives a short path in the temporary
-// directory from it.
+// directory from it, or in /tmp if that is still too long.
 func SocketPath(path string) string {
 	abs, err := filepath.Abs(path)
 	if err != nil || len(abs) <= maxSocketPathBytes {
 		return path
 	}
-	name := digest.Sum([]byte(abs))
-	return filepath.Join(os.TempDir(), "perigee-"+hex.EncodeToString(name[:6])+".sock")
+
+	sum := digest.Sum([]byte(abs))
+	name := "perigee-" + hex.EncodeToString(sum[:6]) + ".sock"
+	if short := filepath.Join(os.TempDir(), name); unixsock.Fits(short) {
+		return short
+	}
+	return filepath.Join(unixsock.ShortTempDir, name)
 }
 
 // dialSocket connects to an admin socket after checking its owner. In a world-writable directory, another user could

@@ -11,8 +11,8 @@ import (
 
 // TestAdminSocketIsOwnerOnlyAndReplacesStaleSocketFile checks the socket's permissions, and what happens if its path already exists.
 func TestAdminSocketIsOwnerOnlyAndReplacesStaleSocketFile(t *testing.T) {
-	dir := t.TempDir()
-	path := filepath.Join(dir, "s")
+	t.Chdir(t.TempDir()) // socket paths must be short
+	const path = "s"
 	l, err := ListenSocket(path)
 	if err != nil {
 		t.Fatal(err)
@@ -37,17 +37,28 @@ func TestAdminSocketIsOwnerOnlyAndReplacesStaleSocketFile(t *testing.T) {
 	if b, err := os.ReadFile(path); err != nil || string(b) != "precious" {
 		t.Errorf("the file is %q, %v", b, err)
 	}
-	_, err = ListenSocket(filepath.Join(dir, "none", "s"))
+	_, err = ListenSocket("none/s")
 	member.WantErr(t, "no directory", err, "admin socket")
-	_, err = NewSocketClient(filepath.Join(dir, "nobody")).Status(t.Context())
+	_, err = NewSocketClient("nobody").Status(t.Context())
 	member.WantErr(t, "nobody listens", err, "nobody")
+}
 
+func TestLongSocketPathMovesToATemporaryDirectoryThatFits(t *testing.T) {
+	t.Chdir("/")
 	if got := SocketPath("short"); got != "short" {
 		t.Errorf("short path: %s", got)
 	}
-	long := filepath.Join(dir, strings.Repeat("long", 30), "admin.sock")
-	got := SocketPath(long)
-	if len(got) > maxSocketPathBytes || got != SocketPath(long) || got == SocketPath(long+"x") || filepath.Dir(got) != filepath.Clean(os.TempDir()) {
-		t.Errorf("long path: %s", got)
+
+	deep := strings.Repeat("/long", 20)
+	long := deep + "/admin.sock"
+	for tempDir, want := range map[string]string{"/var/tmp/": "/var/tmp", deep: "/tmp"} {
+		t.Setenv("TMPDIR", tempDir)
+		got := SocketPath(long)
+		if len(got) > maxSocketPathBytes || filepath.Dir(got) != want {
+			t.Errorf("with TMPDIR=%s: got %s, want a short path in %s", tempDir, got, want)
+		}
+		if got != SocketPath(long) || got == SocketPath(long+"x") {
+			t.Errorf("%s does not identify its original path", got)
+		}
 	}
 }

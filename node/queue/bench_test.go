@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/unixsock"
 	"github.com/perigee-edge/perigee/queue"
 )
 
@@ -59,7 +60,7 @@ func (quiet) Cleanup(func())    {}
 func listen(dir, name string, h http.HandlerFunc) {
 	path := filepath.Join(dir, name)
 	_ = os.Remove(path)
-	l, err := net.Listen("unix", path)
+	l, err := unixsock.Listen(path)
 	if err != nil {
 		panic(err)
 	}
@@ -71,8 +72,8 @@ var transports sync.Map // by socket path
 
 func ask(dir, name string, r *http.Request) (*http.Response, error) {
 	path := filepath.Join(dir, name)
-	t, _ := transports.LoadOrStore(path, &http.Transport{MaxIdleConnsPerHost: 32, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", path)
+	t, _ := transports.LoadOrStore(path, &http.Transport{MaxIdleConnsPerHost: 32, DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return unixsock.Dial(path)
 	}})
 	return t.(*http.Transport).RoundTrip(r)
 }
@@ -131,11 +132,7 @@ func TestAcknowledgedMessagesSurviveKills(t *testing.T) {
 	if os.Getenv("PERIGEE_FIGURES") != "" {
 		messages, kills = 100_000, 50
 	}
-	dir, err := os.MkdirTemp("", "queue") // socket paths must be short
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	dir := t.TempDir()
 	came := make([]atomic.Int32, messages)
 	var arrived, twice atomic.Int64
 	ledger := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -150,7 +147,7 @@ func TestAcknowledgedMessagesSurviveKills(t *testing.T) {
 			twice.Add(1)
 		}
 	})}
-	l, err := net.Listen("unix", filepath.Join(dir, "ledger"))
+	l, err := unixsock.Listen(filepath.Join(dir, "ledger"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/unixsock"
 )
 
 // Client is a node's access to a service. It keeps no connection of its own, so it survives restarts of the service. It is
@@ -121,7 +122,7 @@ func (c *Client) call(ctx context.Context, req request) (response, error) {
 
 // open sends the first request of a new connection.
 func (c *Client) open(ctx context.Context, req request) (*net.UnixConn, response, error) {
-	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: c.socket})
+	dialed, err := unixsock.Dial(c.socket)
 	if err != nil {
 		remedy := "start it with `systemctl enable --now perigee-sandbox`; if it fails, `journalctl -u perigee-sandbox` says why"
 		if errors.Is(err, fs.ErrPermission) {
@@ -129,6 +130,8 @@ func (c *Client) open(ctx context.Context, req request) (*net.UnixConn, response
 		}
 		return nil, response{}, fmt.Errorf("%w: %v: %s", ErrUnavailable, err, remedy)
 	}
+	conn := dialed.(*net.UnixConn)
+
 	req.Owner = c.owner
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	resp, err := exchange(conn, req)

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/perigee-edge/perigee/internal/sys/filelock"
+	"github.com/perigee-edge/perigee/internal/sys/unixsock"
 )
 
 // launch checks the machine, and starts the server as a child process in new namespaces.
@@ -114,10 +115,7 @@ func lockDir(path string) (*os.File, error) {
 
 // listenUnix listens at path, and replaces the socket of a service that has stopped.
 func listenUnix(path string) (*os.File, error) {
-	if limit := len(unix.RawSockaddrUnix{}.Path) - 1; len(path) > limit {
-		return nil, fmt.Errorf("the socket path %s has more than %d bytes: choose a shorter one", path, limit)
-	}
-	if conn, err := net.Dial("unix", path); err == nil {
+	if conn, err := unixsock.Dial(path); err == nil {
 		conn.Close()
 		return nil, fmt.Errorf("another service listens at %s", path)
 	}
@@ -127,14 +125,13 @@ func listenUnix(path string) (*os.File, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
 		return nil, err
 	}
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path})
+	l, err := unixsock.Listen(path)
 	if err != nil {
 		return nil, err
 	}
 	defer l.Close()
-	l.SetUnlinkOnClose(false)
 	if err := os.Chmod(path, 0o660); err != nil {
 		return nil, err
 	}
-	return l.File()
+	return l.(*net.UnixListener).File()
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/unixsock"
 )
 
 // During an upgrade two processes serve requests, but only one owns the state directory. The other one forwards to it
@@ -119,9 +120,8 @@ func (s *Service) listenForOtherProcess() *http.Server {
 		return nil
 	}
 	_ = os.Remove(s.cfg.Socket) // left by a killed process
-	l, err := net.Listen("unix", s.cfg.Socket)
+	l, err := unixsock.Listen(s.cfg.Socket)
 	if err == nil {
-		l.(*net.UnixListener).SetUnlinkOnClose(false) // the file may belong to the next process by then
 		err = os.Chmod(s.cfg.Socket, 0o600)
 	}
 	if err != nil {
@@ -161,8 +161,8 @@ func (s *Service) otherProcess() http.RoundTripper {
 	return &http.Transport{
 		DisableKeepAlives:  true,
 		DisableCompression: true,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", s.cfg.Socket)
+		DialContext: func(context.Context, string, string) (net.Conn, error) {
+			return unixsock.Dial(s.cfg.Socket)
 		},
 	}
 }
