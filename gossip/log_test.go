@@ -95,7 +95,7 @@ func TestLogFileIsPrivateAndRecreatedIfRemoved(t *testing.T) {
 		t.Error("an append to a file that was removed works as if it was there")
 	}
 	if err := l.append(sampleRecords(1)); err != nil {
-		t.Errorf("the append after it, which writes the file anew: %v", err)
+		t.Errorf("the append after it, which rewrites the file: %v", err)
 	}
 }
 

@@ -85,7 +85,7 @@ func TestArchivingLoginRecordsDoesNotChangeClusterMetadata(t *testing.T) {
 			t.Error("a packed copy that rotted is used")
 		}
 		if !bytes.Equal(packed.conf.FS.(*simdisk.Disk).Get("/state/"+snapshotFileName), plain.conf.FS.(*simdisk.Disk).Get("/state/"+snapshotFileName)) {
-			t.Error("a start wrote the snapshot anew")
+			t.Error("a start rewrote the snapshot")
 		}
 		try := func(what string, records ...[]byte) {
 			t.Helper()
@@ -107,7 +107,7 @@ func TestArchivingLoginRecordsDoesNotChangeClusterMetadata(t *testing.T) {
 		rev, ptr = w.deploy("p6", manifest("shop-6", "x.example.com"))
 		try("what it signs then", rev, ptr)
 		if packed.core.records.archivedLogins == nil {
-			t.Error("nothing was older than the settled logins, and they were judged anew")
+			t.Error("nothing was older than the settled logins, and they were checked again")
 		}
 
 		w.must(packed.log.compact(nil)) // compacts from the archived records
@@ -123,7 +123,7 @@ func TestArchivingLoginRecordsDoesNotChangeClusterMetadata(t *testing.T) {
 		}
 		compare("with records that were away")
 		if packed.core.records.archivedLogins != nil {
-			t.Error("older records came, and the logins were not judged anew")
+			t.Error("older records came, and the logins were not checked again")
 		}
 		if _, ok := packed.Person(keyID("p5")); ok {
 			t.Error("a login with a token that was revoked before counts")

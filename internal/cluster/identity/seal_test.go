@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 var secretContext = SealContext{Cluster: "0123456789abcdef", Kind: "secret", Name: "shop/DB_URL", Version: 7}
 

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 // testKey returns a key that is the same in every run.
 func testKey(n byte) ed25519.PrivateKey {
