@@ -122,7 +122,7 @@ func checkPath(ctx context.Context, admit []string, path string, o project.Optio
 		c.addProblem(err)
 	case info.IsDir() || project.IsSourceFile(path):
 		c.checkProject(path, o)
-	case project.IsSharedConfig(path) || (o.Environment.Name != "" && filepath.Base(path) == bundle.ManifestName):
+	case project.IsSharedConfig(path) || project.IsSiteManifest(path) || (o.Environment.Name != "" && filepath.Base(path) == bundle.ManifestName):
 		c.checkProject(filepath.Dir(path), o)
 	case o.Environment.Name != "":
 		c.addProblem(errors.New("--env and --preview need a project: name its directory"))

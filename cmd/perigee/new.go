@@ -49,15 +49,6 @@ var templateTests = map[string]string{
 // templateSecrets has the secret that a template needs before its first deploy.
 var templateSecrets = map[string]string{"rust": "API_KEY"}
 
-// staticSiteModule is the module of a static site. It exports a memory and two functions. handle_request returns 1,
-// which passes the request to the file server, and handle_response does nothing.
-const staticSiteModule = "\x00asm\x01\x00\x00\x00" +
-	"\x01\x0a\x02\x60\x00\x01\x7e\x60\x02\x7f\x7f\x00" + // types: () -> i64, (i32, i32) -> ()
-	"\x03\x03\x02\x00\x01" + // functions
-	"\x05\x03\x01\x00\x01" + // a memory of one page
-	"\x07\x2d\x03\x06memory\x02\x00\x0ehandle_request\x00\x00\x0fhandle_response\x00\x01" +
-	"\x0a\x09\x02\x04\x00\x42\x01\x0b\x02\x00\x0b" // i64.const 1; nothing
-
 // newProjectResult is the output of `perigee new --json`.
 type newProjectResult struct {
 	Name         string   `json:"name"`
@@ -189,10 +180,6 @@ func writeTemplate(dir, lang string, about any) (files []string, err error) {
 		files = append(files, name)
 		return writeProjectFile(filepath.Join(dir, filepath.FromSlash(name)), text.String())
 	})
-	if err == nil && lang == "site" {
-		files = append(files, "site.wasm")
-		err = writeProjectFile(filepath.Join(dir, "site.wasm"), staticSiteModule)
-	}
 	return files, err
 }
 

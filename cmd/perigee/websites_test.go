@@ -138,7 +138,6 @@ func newRecipe(t *testing.T, reader guideReader, text string) *recipe {
 	r := &recipe{guideReader: reader}
 	r.t, r.dir = t, t.TempDir()
 	r.run("mkdir -p public/admin public/fonts")
-	r.save("site.wasm", staticSiteModule)
 	for _, name := range []string{"index.html", "maintenance.html", "admin/index.html", "fonts/a.woff2"} {
 		r.save("public/"+name, name)
 	}
@@ -161,7 +160,7 @@ func newRecipe(t *testing.T, reader guideReader, text string) *recipe {
 
 // saveManifest completes the recipe's keys to the manifest of a static site, or of its program if it has one.
 func (r *recipe) saveManifest() {
-	program := "wasm = 'site.wasm'\nfiles = 'public'\n"
+	program := "files = 'public'\n"
 	switch source, err := os.ReadFile(filepath.Join(r.dir, "app.js")); {
 	case string(source) == protectedApp:
 		program = "source = 'app.js'\nfiles = 'public'\n"

@@ -1,12 +1,14 @@
 package worker
 
 import (
+	"bytes"
 	"io/fs"
 	"net/http"
 	"strconv"
 	"strings"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/host/assets"
 )
 
 // hasAsset reports whether a request matches a static file, for a manifest with [assets]. Triggers and RPC calls always
@@ -16,9 +18,25 @@ func (s *staticSite) hasAsset(r *http.Request) bool {
 	return !isCall && r.Header.Get(edgeproxy.HeaderTrigger) == "" && s.router.Handles(r)
 }
 
+// routeAsset adds the manifest's fallback and not_found pages to the router's decision.
+func (s *staticSite) routeAsset(r *http.Request) assets.Result {
+	result := s.router.Route(r)
+	if result.Status != http.StatusNotFound || result.File != "" {
+		return result
+	}
+
+	switch {
+	case s.spaFallbackFile == "" || !isHTMLPagePath(r.URL.Path):
+		return assets.Result{Status: http.StatusNotFound, File: s.notFoundFile}
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		return assets.Result{Status: http.StatusMethodNotAllowed}
+	}
+	return assets.Result{Status: http.StatusOK, File: s.spaFallbackFile}
+}
+
 // serveAsset serves a static file according to the routing rules in the manifest's [assets] table.
 func (s *staticSite) serveAsset(w http.ResponseWriter, r *http.Request) {
-	result, h := s.router.Route(r), w.Header()
+	result, h := s.routeAsset(r), w.Header()
 	if result.File != "" {
 		h.Set("Cache-Control", "public, max-age=0, must-revalidate")
 	}
@@ -43,7 +61,7 @@ func (s *staticSite) serveAsset(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "500 the file cannot be read", http.StatusInternalServerError)
 		return
 	}
-	h.Set("Content-Type", mediaType(result.File))
+	h.Set("Content-Type", detectContentType(result.File, bytes.NewReader(page)))
 	h.Set("Content-Length", strconv.Itoa(len(page)))
 	w.WriteHeader(result.Status)
 	if r.Method != http.MethodHead {

@@ -15,6 +15,10 @@ import (
 // detectProgram finds the program of a project that is not a container. Components come last, because projects in other
 // languages can have a Cargo.toml too.
 func (p *Project) detectProgram(file string, hasManifest bool, production *perigee.Manifest, isWritten func(key string) bool) error {
+	if p.prefersPageFolder(file) {
+		return p.usePageFolder()
+	}
+
 	if !p.prefersWash(file) {
 		err := p.detectPlatform(file, hasManifest)
 		if found := p.entryFile != "" || p.platform.Functions != nil || p.platform.HasWranglerConfig; found || err != nil {
@@ -25,7 +29,10 @@ func (p *Project) detectProgram(file string, hasManifest bool, production *perig
 	if findWashConfig(p.Dir) != "" {
 		return p.applyWash(production, isWritten)
 	}
-	return p.detectCargo()
+	if err := p.detectCargo(); err != nil {
+		return err
+	}
+	return p.detectSite()
 }
 
 // packComponent packs the component of a Cargo or wash project.

@@ -254,6 +254,10 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		if err := p.completeLambdaContainer(); err != nil {
 			return nil, err
 		}
+	} else if p.isSite() {
+		if err := p.nameAfterPath(""); err != nil {
+			return nil, err
+		}
 	} else if p.entryFile == "" && p.platform.Functions == nil {
 		if err := p.explainMissingProgram(); err != nil {
 			return nil, err

@@ -181,8 +181,6 @@ func (c *manifestChecker) checkSourceOrModule(m *perigee.Manifest) {
 	switch {
 	case m.Source != "":
 		c.checkSource(m)
-	case m.Wasm == "" && m.Files != "":
-		c.addProblem("wasm", "static files need a program that serves them: start with `perigee new NAME --lang site`, or set source or wasm")
 	case m.Wasm == "":
 		c.addProblem("wasm", "the program is missing: set source to its entry file, set wasm to its module, or add [container]")
 	default:

@@ -84,7 +84,7 @@ func TestParseManifestErrorsNamePositionAndCause(t *testing.T) {
 	for _, tt := range []struct{ text, want string }{
 		{"wasm = 'a.wasm'\n", `f.toml: name: the name is empty: use 1 to 63 of a-z, 0-9 and '-'`},
 		{"name = 'a'\n", `f.toml: wasm: the program is missing: set source to its entry file, set wasm to its module, or add [container]`},
-		{"name = 'a'\nfiles = 'public'\n", "f.toml: wasm: static files need a program that serves them: start with `perigee new NAME --lang site`, or set source or wasm"},
+		{"name = 'a'\nfiles = 'public'\n", "f.toml: wasm: the program is missing: set source to its entry file, set wasm to its module, or add [container]"},
 		{head + "[limits]\nmemroy = 1\n", `f.toml:4:1: unknown key "memroy" in [limits]; did you mean "memory"?`},
 		{head + "[limits]\nmemory = '1000KiB'\n", `f.toml:4:1: limits.memory: 1000KiB is not a whole number of Wasm pages: use a multiple of 64KiB`},
 		{head + "[limits]\ntimeout = '-1s'\n", `f.toml:4:11: limits.timeout: duration "-1s": want a number and a unit, like "30s" or "1m30s"`},

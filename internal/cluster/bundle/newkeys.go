@@ -130,6 +130,7 @@ var manifestKeyLevels = []struct {
 	}},
 	{11, "warm with wasm or a Go source", func(m *perigee.Manifest) bool { return m.Warm != "" && m.Source == "" }},
 	{uint32(feature.TrimmedHistory), classHistoryManifestKey, limitsClassHistory},
+	{11, siteManifestKey, isSite},
 	{11, spinManifestKey, func(m *perigee.Manifest) bool { return spin.Env(m.Env).IsApp() }},
 	{11, `reads_cookie without reads = "local" for the whole function`, hasCookieOnlyForStores},
 }
@@ -145,6 +146,7 @@ const (
 const (
 	hostCallsManifestKey = "feature_level"
 	largeSiteManifestKey = "files with more than 10,000 entries"
+	siteManifestKey      = "files without source or wasm"
 	spinManifestKey      = "spin.toml"
 )
 
@@ -198,6 +200,9 @@ func UnsupportedStorageKey(m *perigee.Manifest, level uint32) string {
 func ErrUnknownKey(key string, nodes ...string) error {
 	if key == engineManifestKey {
 		return fmt.Errorf("this release's JavaScript or Python engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
+	}
+	if key == siteManifestKey {
+		return fmt.Errorf("the earlier release on %s cannot serve a site without a program: upgrade there first", strings.Join(nodes, ", "))
 	}
 	if key == spinManifestKey {
 		return fmt.Errorf("the earlier release on %s cannot run a Spin application: upgrade there first", strings.Join(nodes, ", "))

@@ -59,3 +59,10 @@ func TestProgramWithEventConnectionsIsRefusedOnLevel7(t *testing.T) {
 		t.Errorf("level 7 lacks %q, and this release %q", old, current)
 	}
 }
+
+func TestSiteWithoutProgramNeedsUpgradedNodesWithAnyDefaults(t *testing.T) {
+	m := &perigee.Manifest{Wasm: SiteWasm, Files: "public", Compatibility: "0.7"}
+	if level := NeededLevel(m); level != 11 {
+		t.Errorf("got level %d", level)
+	}
+}

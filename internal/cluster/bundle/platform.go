@@ -10,6 +10,11 @@ import (
 
 const maxAssetPatterns = 100
 
+// SiteWasm is the value of Manifest.Wasm for a site without a program, whose module the builder supplies.
+const SiteWasm = "(static site)"
+
+func isSite(m *perigee.Manifest) bool { return m.Wasm == SiteWasm }
+
 // checkPlatformCompatKeys checks the keys for programs that were written for other platforms.
 func (c *manifestChecker) checkPlatformCompatKeys(m *perigee.Manifest) {
 	c.checkEmptyOrOneOf("lambda.http", m.Lambda.HTTP, "2.0", "1.0", "alb", "off")
@@ -25,11 +30,14 @@ func (c *manifestChecker) checkPlatformCompatKeys(m *perigee.Manifest) {
 	}
 
 	hasOtherUpstream := m.Next != "" && m.Next != upstreamStaticFiles
-	hasProgram := m.Source != "" || spin.Env(m.Env).IsApp()
-	if !hasProgram || m.Files == "" || hasOtherUpstream {
-		c.addProblem("assets", `[assets] needs the keys source and files, and the key next must be "files"`)
+	supportsAssets := m.Source != "" || isSite(m) || spin.Env(m.Env).IsApp()
+	if !supportsAssets || m.Files == "" || hasOtherUpstream {
+		c.addProblem("assets", `[assets] needs the key files and cannot be combined with wasm, and the key next must be "files"`)
 	}
-	if m.Fallback != "" || m.NotFound != "" {
+
+	namesPages := m.Fallback != "" || m.NotFound != ""
+	mayNamePages := isSite(m) && a.NotFoundHandling == ""
+	if namesPages && !mayNamePages {
 		c.addProblem("assets", "fallback and not_found cannot be combined with [assets]: use assets.not_found_handling")
 	}
 

@@ -57,7 +57,7 @@ func assumptionWarnings(subject string, entries []Entry) []string {
 	}
 
 	return []string{fmt.Sprintf("a function that was created before release %s still deploys these %s: %s; "+
-		"to leave them out in every case, set compatibility = %[1]q in perigee.toml", defaults.IgnoredFiles.Release, subject, join(list))}
+		"to leave them out in every case, set compatibility = %[1]q in perigee.toml", defaults.IgnoredFiles.Release, subject, JoinNames(list))}
 }
 
 // LegacyWarnings is the part of Warnings that names the files which a new function would leave out.
@@ -80,7 +80,7 @@ func (s Selector) LegacyWarnings(entries []Entry) []string {
 		fate += " whose request the module passes on"
 	}
 	return []string{fmt.Sprintf("these files are %s: %s; to leave them out, set compatibility = %q in perigee.toml",
-		fate, join(list), defaults.IgnoredFiles.Release)}
+		fate, JoinNames(list), defaults.IgnoredFiles.Release)}
 }
 
 func summarize(entries []Entry, reason string) []string {
@@ -101,10 +101,11 @@ func Describe(entries []Entry) string {
 			list = append(list, e.Name+" ("+e.Reason+")")
 		}
 	}
-	return join(list)
+	return JoinNames(list)
 }
 
-func join(list []string) string {
+// JoinNames sorts a list, and returns its beginning for a message.
+func JoinNames(list []string) string {
 	const maxListed = 20
 
 	slices.Sort(list)

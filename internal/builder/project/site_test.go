@@ -1,0 +1,56 @@
+package project
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestFilesWithoutProgramAreSiteUnlessThatPublishesServer(t *testing.T) {
+	const (
+		page   = `<script type="module" src="./main.js"></script>`
+		server = `require("node:http").createServer(() => {}).listen(3000)`
+	)
+	for name, c := range map[string]struct {
+		files      files
+		path, want string
+	}{
+		"one page":          {files{"index.html": ""}, "", `"name":"my-app"`},
+		"browser scripts":   {files{"index.html": page, "main.js": `import "./app.js"`, "app.js": "export default 1", "worker.js": "onmessage = f"}, "", "[]\nfiles[app.js index.html main.js worker.js]"},
+		"pages under api":   {files{"index.html": "", "api/index.html": ""}, "", "files[api/index.html index.html]"},
+		"private files":     {files{"index.html": "", ".gitignore": "notes", "notes": "", ".hidden": "", "prod.env": "A=b", "README.md": "", "perigee.toml": "", ".well-known/a": ""}, "", "files[.well-known/a index.html]"},
+		"ignored output":    {files{".git/HEAD": "", ".gitignore": "dist/*", "package.json": "{}", "dist/index.html": "", "dist/.env": ""}, "dist", "files[index.html]"},
+		"only files":        {files{"perigee.toml": "files = 'www/'", "www/a.html": "", "notes": ""}, "", "[]\nfiles[a.html]"},
+		"earlier defaults":  {files{"perigee.toml": "files = 'www'\ncompatibility = '0.6'", "www/a": "", "www/b": "", ".perigeeignore": "b"}, "", "files[a]"},
+		"asset rules":       {files{"perigee.toml": "files = 'www'\nassets.html_handling = 'none'", "www/a": ""}, "", `{"html_handling":"none","not_found_handling":"404-page"}`},
+		"missing fallback":  {files{"perigee.toml": "files = 'www'\nfallback = '200.html'", "www/a": ""}, "", "there is no 200.html"},
+		"missing directory": {files{"perigee.toml": "files = 'www'"}, "", "www does not exist"},
+		"outside":           {files{"perigee.toml": "files = '..'"}, "", "without '..'"},
+		"whole project":     {files{"perigee.toml": "files = './'", "package.json": "{}", "node_modules/a/b.js": server, "index.html": ""}, "", "files[index.html]"},
+
+		"detected program":  {files{"index.html": "", "app.js": worker}, "", `"source":"app.js"`},
+		"program and files": {files{"perigee.toml": "files = 'www'", "www/a": "", "app.js": worker}, "", `"source":"app.js"`},
+		"earlier function":  {files{"perigee.toml": "compatibility = '0.7'", "index.html": page, "main.js": "export default () => new Response()"}, "", `"source":"main.js"`},
+		"forgotten module":  {files{"perigee.toml": "name = 'a'\nfiles = 'data'\n[state.a]", "data/a": ""}, "", "the program is missing"},
+		"project file":      {files{"index.html": "", "Gemfile": ""}, "", "[container]"},
+		"nested servers":    {files{"index.html": "", "backend/run.js": server, "mail.PHP": ""}, "", "source (backend/run.js, mail.PHP)"},
+		"named with server": {files{"perigee.toml": "files = '.'", "server.js": server}, "", "source (server.js)"},
+		"listed sources":    {files{"index.html": "", "a.rb": "", "b.rb": "", ".perigeeignore": "a.rb\n!b.rb"}, "", "files[b.rb index.html]"},
+	} {
+		summary, _, err := describe(filepath.Join(c.files.write(t), c.path))
+		if err != nil {
+			summary = err.Error()
+		}
+		if !strings.Contains(summary, c.want) {
+			t.Errorf("%s: want %q in %s", name, c.want, summary)
+		}
+	}
+}
+
+func TestDownloadedPageDoesNotPublishHomeDirectory(t *testing.T) {
+	home := files{"index.html": "", "taxes.pdf": ""}.write(t)
+	t.Setenv("HOME", home)
+	if summary, _, err := describe(home); err == nil {
+		t.Errorf("packed %s", summary)
+	}
+}
