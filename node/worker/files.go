@@ -27,6 +27,7 @@ type staticSite struct {
 	rules              *assets.SiteRules // nil unless a site without [assets] applies _redirects or _headers
 	spaFallbackFile    string            // single-page app fallback file; "" = none
 	notFoundFile       string            // file for 404 responses; "" = plain text
+	hasNoProgram       bool
 	modTime            time.Time
 	lastModifiedHeader string // the revision's creation time as an HTTP date; files have no timestamps
 }
@@ -34,6 +35,7 @@ type staticSite struct {
 func newStaticSite(rev *perigee.Revision, b *bundle.Bundle) *staticSite {
 	m := &rev.Manifest
 	s := &staticSite{files: b.Files, modTime: rev.Created, lastModifiedHeader: rev.Created.UTC().Format(http.TimeFormat)}
+	s.hasNoProgram = m.Wasm == bundle.SiteWasm
 	if m.Fallback != "" {
 		s.spaFallbackFile = path.Clean(m.Fallback)
 	}
@@ -89,7 +91,11 @@ func (s *staticSite) handlerFor(clientPath, guestPath string) http.Handler {
 
 // serve serves a file. clientPath is the client's original path, or "" to disable redirects.
 func (s *staticSite) serve(w http.ResponseWriter, r *http.Request, clientPath string) {
+	isBarePrefix := r.URL.Path == "/" && clientPath != "" && !strings.HasSuffix(clientPath, "/")
+
 	switch {
+	case s.hasNoProgram && isBarePrefix: // the router does not see the prefix that a route has stripped
+		redirectTrailingSlash(w, r, clientPath, true)
 	case s.router != nil:
 		s.serveAsset(w, r)
 	case s.rules != nil:

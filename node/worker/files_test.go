@@ -227,7 +227,7 @@ func TestSiteMissingFileIsNotCacheable(t *testing.T) {
 func TestFallbackForNavigationsIsNotAFileForEveryClient(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{}, map[string]string{"index.html": "app", "site.css": "p{}"})
 	var err error
-	if s.router, err = assets.New(s.files, perigee.Assets{NotFoundHandling: "single-page-application"}); err != nil {
+	if s.router, err = assets.New(s.files, &perigee.Manifest{Assets: perigee.Assets{NotFoundHandling: "single-page-application"}}); err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]bool{"/site.css": true, "/api/orders": false} {

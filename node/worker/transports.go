@@ -30,9 +30,9 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		o.staticFiles = newStaticSite(rev, b)
 		o.nextHandler = o.staticFiles
 		if !m.Assets.IsZero() {
-			o.staticFiles.router, err = assets.New(b.Files, m.Assets)
+			o.staticFiles.router, err = assets.New(b.Files, m)
 		} else if defaults.IsPlainSite(m) && defaults.SiteRules.AppliesTo(m) {
-			o.staticFiles.rules, err = assets.NewSiteRules(b.Files, m.Fallback)
+			o.staticFiles.rules, err = assets.NewSiteRules(b.Files, m)
 		}
 	} else if o.originProxy, err = e.Next(m.Name, m.Next); err == nil {
 		o.nextHandler = o.originProxy

@@ -88,6 +88,9 @@ func (p *Project) packBundle(dir string, m *perigee.Manifest, c bundle.Contents)
 
 	c.StaticDir, c.RuleFiles = filepath.ToSlash(cmp.Or(p.staticDir, m.Files)), rules
 	archive, err := bundle.PackContents(dir, m, c)
+	if err == nil && len(rules) > 0 {
+		err = p.checkSiteRules(archive)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -7,11 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/host/assets"
 )
 
-// prepareSiteRules validates _redirects and _headers and returns their texts for the bundle, or warns that the
+// prepareSiteRules returns the texts of _redirects and _headers for the bundle, or warns that the
 // function's defaults ignore them.
 func (p *Project) prepareSiteRules() (_ assets.RuleTexts, warnings []string, _ error) {
 	m := p.Manifest
@@ -32,11 +33,40 @@ func (p *Project) prepareSiteRules() (_ assets.RuleTexts, warnings []string, _ e
 			strings.Join(names, " and "), defaults.SiteRules.Release)}, nil
 	}
 
-	if err == nil {
-		err = texts.Check(m)
-	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", filepath.Join(p.Dir, p.staticDir), err)
 	}
 	return texts, nil, nil
+}
+
+// checkSiteRules tries the rules on the files that a node will have, and adds its warnings to the archive.
+func (p *Project) checkSiteRules(archive *bundle.Archive) error {
+	b, err := bundle.Read(archive.Open(), bundle.Limits{})
+	if err != nil {
+		return err
+	}
+
+	found, err := assets.Check(b.Files, p.Manifest)
+	if err == nil {
+		err = p.refuseLoops(found.Loops)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", filepath.Join(p.Dir, p.staticDir), err)
+	}
+
+	for _, loop := range found.Loops {
+		archive.Notes = append(archive.Notes, loop.Error())
+	}
+	archive.Notes = append(archive.Notes, found.Warnings...)
+	archive.FeatureLevel = max(archive.FeatureLevel, found.FeatureLevel)
+	return nil
+}
+
+// refuseLoops returns nil if the function may be from an earlier release, because its other pages work.
+func (p *Project) refuseLoops(loops []error) error {
+	mayBeEarlier := p.AssumesCompatibility && !p.isSite()
+	if mayBeEarlier || !defaults.RedirectLoopsRefused.AppliesTo(p.Manifest) {
+		return nil
+	}
+	return errors.Join(loops...)
 }

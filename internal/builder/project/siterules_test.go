@@ -13,8 +13,12 @@ func TestSiteRulesAndRateLimitsAreAppliedOrNamed(t *testing.T) {
 	)
 	for _, c := range []struct{ manifest, redirects, want string }{
 		{site, "/a /b", "\n[]\nfiles[_redirects index.html]"},
-		{site, "/a /b 301!", "_redirects:1: invalid status"},
-		{site, "/* /index.html 200", "set fallback"},
+		{site, "/a /b 418", "_redirects:1: invalid status"},
+		{site + "compatibility = '0.7'", "/a /b 301!", `"feature_level":11`},
+		{site + "compatibility = '0.7'", "/* /index.html 200", "set fallback"},
+		{site + "compatibility = '0.7'", "/a /a", "\n[_redirects:1: this rule redirects forever"},
+		{site + "compatibility = '0.8'", "/a /a", "public: _redirects:1: this rule redirects forever"},
+		{program + "files = 'public'", "/* /index.html 200", "in place of the program"},
 		{site + "fallback = 'index.html'", "/* /index.html 200", "\n[]\nfiles"},
 		{site + "compatibility = '0.6'", "/a /b 301!", "the rules in _redirects have no effect"},
 		{program + "files = 'public'", "/a", "_redirects:1: expected"},

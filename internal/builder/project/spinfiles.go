@@ -55,6 +55,9 @@ func (p *Project) packSpin() (archive *bundle.Archive, _ error) {
 		archive, err = p.packBundle(p.Dir, p.Manifest, bundle.Contents{Wasm: wasm, Selector: selector})
 	} else {
 		archive, err = bundle.PackContents(p.Dir, p.Manifest, bundle.Contents{Wasm: wasm, Placed: placed})
+		if err == nil && !p.Manifest.Assets.IsZero() {
+			err = p.checkSiteRules(archive)
+		}
 	}
 	if err != nil {
 		return nil, err

@@ -103,7 +103,7 @@ var (
 	PageFolders             = add("0.8", isJavaScript, "A folder with `index.html` and no server or project file is a static site", "A script such as `app.js` beside the page runs as the program")
 	CloudflareConfigRefused = add("0.8", isSource, "A project that only `cloudflare.config.ts` configures fails the deploy", "It goes live without the variables and bindings of that file, with a warning")
 
-	FilesBeforeRewrites  = add("0.8", hasRuleFiles, "A rewrite in `_redirects` from a pattern to one page skips the files that exist, unless its status is `200!`", "It replaces them, including scripts and images, with a warning")
+	FilesBeforeRewrites  = add("0.8", hasRuleFiles, "A rewrite in `_redirects` from a pattern skips the files that exist, unless its status is `200!`", "It replaces them, including scripts and images, with a warning")
 	RedirectLoopsRefused = add("0.8", hasRuleFiles, "A rule in `_redirects` that redirects forever fails the deploy", "It is deployed, with a warning")
 )
 

@@ -19,6 +19,7 @@ import (
 type Router struct {
 	files               fs.FS
 	config              perigee.Assets
+	hasProgram          bool
 	workerFirstPatterns []*regexp.Regexp
 	assetsFirstPatterns []*regexp.Regexp // the run_worker_first patterns that start with "!"
 	ruleSet
@@ -32,9 +33,9 @@ type Result struct {
 }
 
 // New returns the router for a set of files. It fails if _headers or _redirects is invalid.
-func New(files fs.FS, config perigee.Assets) (*Router, error) {
-	rt := &Router{files: files, config: config}
-	for _, pattern := range config.RunWorkerFirst {
+func New(files fs.FS, m *perigee.Manifest) (*Router, error) {
+	rt := &Router{files: files, config: m.Assets, hasProgram: m.Source != ""}
+	for _, pattern := range m.Assets.RunWorkerFirst {
 		pattern, negated := strings.CutPrefix(pattern, "!")
 		if decoded, err := url.PathUnescape(pattern); err == nil {
 			pattern = decoded
@@ -49,21 +50,37 @@ func New(files fs.FS, config perigee.Assets) (*Router, error) {
 			rt.workerFirstPatterns = append(rt.workerFirstPatterns, re)
 		}
 	}
-	if err := rt.read(files, rt.checkCatchAll); err != nil {
+	if err := rt.read(files, m, rt); err != nil {
 		return nil, err
 	}
 	return rt, nil
 }
 
-// checkCatchAll is the router's catchAllCheck.
 func (rt *Router) checkCatchAll() (redundant bool, _ error) {
 	switch {
 	case rt.config.HTMLHandling == "none":
 		return false, nil
 	case rt.config.NotFoundHandling == "single-page-application":
 		return true, nil
+	case rt.redirects.filesFirst && rt.hasProgram:
+		return false, errors.New(`this rule would answer every request in place of the program: remove it and set not_found_handling to "single-page-application"`)
+	case rt.redirects.filesFirst:
+		return false, nil
 	}
 	return false, errors.New(`this rule redirects forever: remove it and set not_found_handling to "single-page-application"`)
+}
+
+func (rt *Router) fileAt(urlPath string) string {
+	file, _ := rt.lookupFile(cleanURLPath(urlPath))
+	return file
+}
+
+func (rt *Router) redirectOf(u *url.URL) string {
+	r := &http.Request{Method: http.MethodGet, URL: u}
+	if location := rt.Route(r).Location; location != "" && rt.Handles(r) {
+		return location
+	}
+	return ""
 }
 
 // Handles reports whether a client's request is served from the files, without running the program.
@@ -92,11 +109,13 @@ func (rt *Router) Route(r *http.Request) Result { return rt.route(r, true) }
 
 func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 	u := r.URL
-	if status, target := rt.redirects.match(u); status == http.StatusOK {
+	rule, target := rt.redirects.match(u)
+	if rule.status == http.StatusOK {
 		u = target
-	} else if status != 0 {
-		return Result{Status: status, Location: target.String()}
+	} else if rule.status != 0 {
+		return Result{Status: rule.status, Location: target.String()}
 	}
+
 	name := cleanURLPath(u.Path)
 	file, canonical := rt.lookupFile(name)
 	status := http.StatusOK
@@ -109,6 +128,13 @@ func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return Result{Status: http.StatusMethodNotAllowed}
 	}
+
+	// A redirect from a rewrite's destination could match the rule again. A path with ".." still needs it, for the reason below.
+	keepsURL := rule.status == http.StatusOK && (rule.forced || rt.redirects.filesFirst)
+	if keepsURL && name == u.Path && cleanURLPath(r.URL.Path) == r.URL.Path {
+		return Result{Status: status, File: file[1:]}
+	}
+
 	// Redirect to the canonical encoding of the path, so that /%61dmin cannot bypass a program that guards /admin.
 	if location := escapePath(canonical); location != u.EscapedPath() {
 		if r.URL.RawQuery != "" {
@@ -148,7 +174,7 @@ func (rt *Router) lookupFile(name string) (file, canonical string) {
 			}
 		}
 	}
-	if rt.isServableFile(name) {
+	if isServableFile(rt.files, name) {
 		return name, name
 	}
 	return "", name
@@ -156,7 +182,7 @@ func (rt *Router) lookupFile(name string) (file, canonical string) {
 
 // fileForCanonicalPath returns the file whose canonical path is name, or "".
 func (rt *Router) fileForCanonicalPath(name string) string {
-	if !strings.HasSuffix(name, ".html") && rt.isServableFile(name) {
+	if !strings.HasSuffix(name, ".html") && isServableFile(rt.files, name) {
 		return name
 	}
 	for _, page := range rt.candidateHTMLFiles(name) {
@@ -169,7 +195,7 @@ func (rt *Router) fileForCanonicalPath(name string) string {
 
 // candidateHTMLFiles returns the HTML files that a path may refer to, the closest match first.
 func (rt *Router) candidateHTMLFiles(name string) (pages []string) {
-	if strings.HasSuffix(name, ".html") && rt.isServableFile(name) {
+	if strings.HasSuffix(name, ".html") && isServableFile(rt.files, name) {
 		return []string{name}
 	}
 	stem, isFolder := trimHTMLSuffixes(name)
@@ -178,7 +204,7 @@ func (rt *Router) candidateHTMLFiles(name string) (pages []string) {
 		candidates[0], candidates[1] = candidates[1], candidates[0]
 	}
 	for _, page := range candidates {
-		if rt.isServableFile(page) {
+		if isServableFile(rt.files, page) {
 			pages = append(pages, page)
 		}
 	}
@@ -206,7 +232,7 @@ func (rt *Router) canonicalPath(page string) string {
 func (rt *Router) notFoundPage(name string) (file string, status int) {
 	switch rt.config.NotFoundHandling {
 	case "single-page-application":
-		if rt.isServableFile("/index.html") {
+		if isServableFile(rt.files, "/index.html") {
 			return "/index.html", http.StatusOK
 		}
 	case "404-page":
@@ -218,7 +244,7 @@ func (rt *Router) notFoundPage(name string) (file string, status int) {
 			if _, err := fs.Stat(rt.files, path.Join(".", name[:i])); err != nil {
 				break
 			}
-			if page := name[:i] + "/404.html"; rt.isServableFile(page) {
+			if page := name[:i] + "/404.html"; isServableFile(rt.files, page) {
 				file = page
 			}
 		}
@@ -227,11 +253,11 @@ func (rt *Router) notFoundPage(name string) (file string, status int) {
 }
 
 // isServableFile reports whether an absolute path names a file that may be served.
-func (rt *Router) isServableFile(name string) bool {
+func isServableFile(files fs.FS, name string) bool {
 	name, ok := strings.CutPrefix(name, "/")
-	if !ok || name == headersFile || name == redirectsFile {
+	if !ok || isRuleFile(name) {
 		return false
 	}
-	info, err := fs.Stat(rt.files, name)
+	info, err := fs.Stat(files, name)
 	return err == nil && !info.IsDir()
 }

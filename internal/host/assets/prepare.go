@@ -7,12 +7,11 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
-// This file runs on the author's machine. A node's parser neither gains nor loses syntax, so deployed revisions keep
-// their meaning, and nodes of every release agree about a new one.
+// This file runs on the author's machine. Deployed revisions therefore keep their meaning, and nodes of every release
+// agree about the encoding and the comments of a new one.
 
 // basicAuthHeader is Netlify's way to require a login. Its value is the password.
 const basicAuthHeader = "Basic-Auth"
@@ -57,14 +56,3 @@ func PrepareRules(files fs.FS) (RuleTexts, error) {
 // ErrBasicAuth reports a login in _headers.
 var ErrBasicAuth = errors.New("the header Basic-Auth protects nothing here: remove the line, set password_secret in perigee.toml " +
 	"(see docs/write/websites.md), and choose a new password if this one has been deployed")
-
-// Check returns the error with which a node would refuse the rules of a function.
-func (t RuleTexts) Check(m *perigee.Manifest) error {
-	var rules ruleSet
-	if m.Assets.IsZero() {
-		return rules.parse(t, siteCatchAllCheck(m.Fallback))
-	}
-
-	router := Router{config: m.Assets}
-	return rules.parse(t, router.checkCatchAll)
-}

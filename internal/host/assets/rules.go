@@ -1,18 +1,18 @@
 package assets
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
 	"net/url"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 const (
@@ -22,6 +22,7 @@ const (
 	maxRulesFileBytes = 2 << 20 // bytes in each of the two files
 	maxPatternRules   = 100     // per file; limited because every request is matched against all of them
 	maxLineBytes      = 2000
+	maxReportedLines  = 20
 )
 
 // ruleSet holds the rules of _redirects and _headers.
@@ -30,16 +31,17 @@ type ruleSet struct {
 	headerRules []headerRule
 }
 
-// catchAllCheck decides about the rule "/* /index.html". Single-page apps bring it from hosts where files take precedence over rules.
-type catchAllCheck func() (redundant bool, _ error)
-
-func (s *ruleSet) read(files fs.FS, checkCatchAll catchAllCheck) error {
+func (s *ruleSet) read(files fs.FS, m *perigee.Manifest, server fileServer) error {
 	texts, err := readRuleTexts(files)
 	if err != nil {
 		return err
 	}
-	return s.parse(texts, checkCatchAll)
+
+	s.redirects = redirectRules{static: map[string]redirectRule{}, server: server, filesFirst: defaults.FilesBeforeRewrites.AppliesTo(m)}
+	return errors.Join(texts.forEachLine(redirectsFile, s.redirects.add), texts.forEachLine(headersFile, s.parseHeadersLine))
 }
+
+func isRuleFile(name string) bool { return name == redirectsFile || name == headersFile }
 
 func readRuleTexts(files fs.FS) (RuleTexts, error) {
 	texts := RuleTexts{}
@@ -63,33 +65,27 @@ func readRuleTexts(files fs.FS) (RuleTexts, error) {
 
 func checkRulesSize(name string, size int64) error {
 	if size > maxRulesFileBytes {
-		return fmt.Errorf("%s is larger than %d MiB", name, maxRulesFileBytes>>20)
+		return fmt.Errorf("%s is larger than %d MiB: combine rules with * or :name", name, maxRulesFileBytes>>20)
 	}
 	return nil
 }
 
-func (s *ruleSet) parse(texts RuleTexts, checkCatchAll catchAllCheck) error {
-	err := texts.forEachLine(redirectsFile, func(line string) error { return s.parseRedirectsLine(line, checkCatchAll) })
-	if err != nil {
-		return err
-	}
-	return texts.forEachLine(headersFile, s.parseHeadersLine)
-}
-
-// forEachLine calls add for each line of a rules file that is not empty or a comment.
-func (t RuleTexts) forEachLine(name string, add func(line string) error) error {
+// forEachLine calls add for each line of a rules file that is not empty or a comment, and collects the errors.
+func (t RuleTexts) forEachLine(name string, add func(number int, line string) error) error {
+	var errs []error
 	for i, line := range strings.Split(strings.TrimPrefix(string(t[name]), "\ufeff"), "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' || len(errs) == maxReportedLines {
 			continue
 		}
+
 		if len(line) > maxLineBytes {
-			return fmt.Errorf("%s:%d: the line is longer than %d bytes", name, i+1, maxLineBytes)
-		}
-		if err := add(line); err != nil {
-			return fmt.Errorf("%s:%d: %w", name, i+1, err)
+			errs = append(errs, fmt.Errorf("%s:%d: the line is longer than %d bytes: shorten it, or send this response from a program", name, i+1, maxLineBytes))
+		} else if err := add(i+1, line); err != nil {
+			errs = append(errs, fmt.Errorf("%s:%d: %w", name, i+1, err))
 		}
 	}
-	return nil
+	return errors.Join(errs...)
 }
 
 var placeholderPattern = regexp.MustCompile(`:([A-Za-z]\w*)`)
@@ -123,88 +119,6 @@ func normalizePath(pattern string) string {
 	return b.String()
 }
 
-// redirectRules holds the rules of _redirects. The first matching rule applies.
-type redirectRules struct {
-	static  map[string]redirectRule // rules without placeholders, by path, except those that an earlier pattern also matches
-	dynamic []redirectRule
-}
-
-type redirectRule struct {
-	pattern *regexp.Regexp // nil in a static rule
-	target  string
-	status  int // 200 serves the target without a redirect
-}
-
-func (s *ruleSet) parseRedirectsLine(line string, checkCatchAll catchAllCheck) (err error) {
-	line, _, _ = strings.Cut(line, " #")
-	fields := strings.Fields(line)
-	if len(fields) < 2 || len(fields) > 3 || strings.Contains(fields[0], "://") {
-		return errors.New("expected a path, a destination and an optional status code")
-	}
-	from, rule := normalizePath("/"+strings.TrimPrefix(fields[0], "/")), redirectRule{target: fields[1], status: http.StatusFound}
-	if len(fields) == 3 {
-		rule.status, _ = strconv.Atoi(fields[2]) // 0 is rejected below
-	}
-	absolute := strings.Contains(rule.target, "://") && rule.target[0] != '/'
-	if !absolute {
-		rule.target = "/" + strings.TrimPrefix(rule.target, "/")
-	}
-	switch {
-	case !slices.Contains([]int{200, 301, 302, 303, 307, 308}, rule.status):
-		return fmt.Errorf("invalid status %q: use 200, 301, 302, 303, 307 or 308", fields[2])
-	case rule.status == http.StatusOK && absolute:
-		return errors.New("a rule with status 200 rewrites the request, so its destination must be a path")
-	case from == "/*" && rule.target == "/index.html":
-		if redundant, err := checkCatchAll(); redundant || err != nil {
-			return err
-		}
-	}
-	r := &s.redirects
-	if !strings.Contains(from, "*") && !placeholderPattern.MatchString(from) {
-		if r.static == nil {
-			r.static = map[string]redirectRule{}
-		}
-		if r.find(from).status == 0 {
-			r.static[from] = rule
-		}
-		return nil
-	}
-	if len(r.dynamic) == maxPatternRules {
-		return fmt.Errorf("the file has more than %d redirect rules with placeholders", maxPatternRules)
-	}
-	rule.pattern, err = compilePattern(from)
-	r.dynamic = append(r.dynamic, rule)
-	return err
-}
-
-// find returns the rule for a path with its placeholders expanded, or the zero rule.
-func (r *redirectRules) find(escapedPath string) redirectRule {
-	if rule, ok := r.static[escapedPath]; ok {
-		return rule
-	}
-	for _, rule := range r.dynamic {
-		if match := rule.pattern.FindStringSubmatch(escapedPath); match != nil {
-			rule.target = expandPlaceholders(rule.target, rule.pattern, match)
-			if rule.target[0] == '/' { // the text matched by * must not turn a path into //host
-				rule.target = "/" + strings.TrimLeft(rule.target, "/")
-			}
-			return rule
-		}
-	}
-	return redirectRule{}
-}
-
-// match returns the status and destination for a URL. The status is 0 if no rule applies.
-func (r *redirectRules) match(u *url.URL) (status int, target *url.URL) {
-	rule := r.find(u.EscapedPath())
-	target, err := url.Parse(rule.target)
-	if rule.status == 0 || err != nil {
-		return 0, nil
-	}
-	target.RawQuery = cmp.Or(target.RawQuery, u.RawQuery)
-	return rule.status, target
-}
-
 // headerRule is one block of _headers.
 type headerRule struct {
 	pattern       *regexp.Regexp
@@ -213,17 +127,17 @@ type headerRule struct {
 	removeHeaders []string
 }
 
-func (s *ruleSet) parseHeadersLine(line string) error {
+func (s *ruleSet) parseHeadersLine(_ int, line string) error {
 	if withHost := strings.HasPrefix(line, "https://"); withHost || line[0] == '/' {
 		if len(s.headerRules) == maxPatternRules {
-			return fmt.Errorf("the file has more than %d header rules", maxPatternRules)
+			return fmt.Errorf("the file has more than %d header rules: combine paths with * or :name", maxPatternRules)
 		}
 		pattern, err := compilePattern(normalizePath(line))
 		s.headerRules = append(s.headerRules, headerRule{pattern: pattern, matchesHost: withHost})
 		return err
 	}
 	if len(s.headerRules) == 0 {
-		return errors.New("expected a path before the first header")
+		return errors.New("expected a path before the first header: write /* above it for all files")
 	}
 	rule := &s.headerRules[len(s.headerRules)-1]
 	if name, ok := strings.CutPrefix(line, "! "); ok {
