@@ -27,6 +27,7 @@ import (
 type checkResult struct {
 	Path     string          `json:"path"`
 	OK       bool            `json:"ok"`
+	Detected string          `json:"detected,omitempty"` // the output of a build that would be deployed
 	Problems []string        `json:"problems,omitempty"`
 	Warnings []string        `json:"warnings,omitempty"`
 	Report   *runtime.Report `json:"report,omitempty"`
@@ -74,7 +75,9 @@ func newCheck(t *clusterTarget) *cobra.Command {
 // addRows adds a row for each problem and warning, and an "accepted" row if there are no problems.
 func (c checkResult) addRows(out *display.Table) {
 	lines := []string{"accepted"}
-	if c.Report != nil {
+	if c.Detected != "" {
+		lines[0] += ": " + c.Detected
+	} else if c.Report != nil {
 		r := c.Report
 		lines[0] = fmt.Sprintf("accepted: %s, %s, %d functions, %s of initial memory, %s of machine code in %.1f s", r.ABI, display.Size(r.Size), r.Functions, display.Size(r.MemoryMin), display.Size(r.Compiled), float64(r.Compile)/1e3)
 		if modules := summarizeImports(r.Imports); modules != "" {
@@ -166,6 +169,7 @@ func (c *checkResult) checkProject(path string, o project.Options) {
 		c.addProblem(err)
 		return
 	}
+	c.Detected = p.Choice
 	c.Warnings = append(c.Warnings, archive.Notes...)
 	if m.Source == "" {
 		c.checkModule(archive.Wasm)

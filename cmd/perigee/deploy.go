@@ -50,7 +50,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "deploy [DIR|FILE]",
 		Short: "Deploy a directory or source file",
-		Long: "Deploy runs the manifest's build command, validates the function and uploads a revision signed with\n" +
+		Long: "Deploy runs the project's build, validates the function and uploads a revision signed with\n" +
 			"your key. One node compiles it and another stores a copy before it goes live. The command then waits\n" +
 			"until the revision has passed its canary and the planned replicas are warm (loaded and ready to serve).\n\n" +
 			"If the manifest has a release command, it runs once before the revision serves, and its failure stops\n" +
@@ -88,7 +88,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	f.StringVarP(&d.opt.Message, "message", "m", "", "one line of `TEXT` that says what changed (default: the subject of the Git commit)")
 	f.Var(&d.ttl, "ttl", "with --preview, the `DURATION` after this deploy at which the preview expires (default 7d)")
 	f.StringVar(&d.copyData, "copy-data", "", "start a new preview with a copy of the data of this `ENVIRONMENT`, such as production or staging")
-	f.BoolVar(&d.noBuild, "no-build", false, "skip the manifest's build command")
+	f.BoolVar(&d.noBuild, "no-build", false, "skip the manifest's build command, or the build script of package.json")
 	f.BoolVar(&d.dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
 	return c
 }

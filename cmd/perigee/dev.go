@@ -76,6 +76,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 	f.StringSliceVar(&d.OutboundAllow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
 	f.StringVar(&d.StateFile, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
 	f.StringVar(&dataDir, "data", "", "keep SQL databases, blobs and Durable Objects in this `DIR` (default: one for each project, beside the saved contexts)")
+	f.BoolVar(&d.NoBuild, "no-build", false, "skip the project's build, and reload when its output changes")
 	f.BoolVarP(&d.Verbose, "verbose", "v", false, "print the nodes' logs")
 	f.BoolVar(&d.Tour, "tour", false, "demonstrate placement and failover: call the function from each region, pin it to one and stop that region, kill the primary of a counter, and let a route move to its data")
 	f.BoolVar(&d.ExitAfterTour, "once", false, "with --tour, exit after the tour, with status 1 if a step had an unexpected result")
@@ -122,6 +123,9 @@ func checkDevFlags(d *dev.Config, listen string) (err error) {
 	}
 	if d.Tour && len(d.Projects) > 1 {
 		return usageErrorf("--tour shows one function: name only one directory")
+	}
+	if d.Tour && d.NoBuild {
+		return usageErrorf("--tour builds its function: leave out --no-build")
 	}
 	if d.ExitAfterTour && !d.Tour {
 		return usageErrorf("--once requires --tour")

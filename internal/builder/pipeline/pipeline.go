@@ -7,14 +7,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os/exec"
 	"path/filepath"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -30,17 +28,29 @@ func BuildWith(ctx context.Context, path string, o project.Options, build bool, 
 	if err != nil {
 		return nil, nil, err
 	}
-	if build && p.Manifest.Build != "" {
-		if err := runBuild(ctx, p.Dir, p.Manifest.Build, stderr); err != nil {
+
+	isNested := isInsideBuildScript(p)
+	runsScript := build && p.RunsBuildScript() && !isNested
+	if runsScript || (o.Dev && !isNested) {
+		defer lockProject(ctx, p.Dir)()
+	}
+
+	if runsScript || (build && p.Manifest.Build != "") {
+		o.BuildStarted = time.Now()
+		if err := runBuild(ctx, p, o, stderr); err != nil {
 			return p, nil, err
 		}
 		if p, err = project.Load(path, o); err != nil { // a framework's build may generate configuration
 			return nil, nil, err
 		}
 	}
+
 	archive, err := p.PackContext(ctx, stderr, finish)
 	if err != nil {
 		return p, nil, err
+	}
+	if p.Choice != "" {
+		fmt.Fprintln(stderr, p.Choice)
 	}
 	for _, note := range archive.Notes {
 		fmt.Fprintf(stderr, "warning: %s\n", note)
@@ -52,20 +62,6 @@ func BuildWith(ctx context.Context, path string, o project.Options, build bool, 
 		return p, nil, fmt.Errorf("%s: %w", filepath.Join(p.Dir, p.Manifest.Wasm), err)
 	}
 	return p, archive, nil
-}
-
-func runBuild(ctx context.Context, dir, command string, stderr io.Writer) error {
-	c := exec.CommandContext(ctx, "sh", "-c", command)
-	c.Dir, c.Stdout, c.Stderr = dir, suggest.Verbatim(stderr), suggest.Verbatim(stderr)
-	c.WaitDelay = time.Second // child processes may keep the output pipes open
-	err := c.Run()
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if err != nil {
-		return fmt.Errorf("build %s: %q: %w", dir, command, err)
-	}
-	return nil
 }
 
 // ProjectDir returns the directory that a command's DIR or FILE argument is in.

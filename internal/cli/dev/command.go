@@ -4,12 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
-	"time"
-
-	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/internal/sys/filelock"
 )
 
 // runCommand deploys the projects without watching them, and returns the result of Command.
@@ -32,19 +27,4 @@ func (d *session) runCommand(ctx context.Context) error {
 		return errors.Join(errs...)
 	}
 	return d.Command(functions)
-}
-
-// lockProject lets the sessions of one project build in turn, because they write the same files. If the file system has no
-// locks, or ctx is canceled, the build goes ahead without one.
-func lockProject(ctx context.Context, dir string) (unlock func()) {
-	f, err := os.Open(dir)
-	if err != nil {
-		return func() {} // the build reports it
-	}
-	for errors.Is(filelock.TryLock(f), filelock.ErrHeld) {
-		if !backoff.Sleep(ctx, 20*time.Millisecond) {
-			break
-		}
-	}
-	return func() { f.Close() }
 }

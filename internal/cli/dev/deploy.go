@@ -1,6 +1,7 @@
 package dev
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -125,8 +126,18 @@ func (f *function) tryDeploy(ctx context.Context) error {
 
 // build builds the bundle. It records the project's name and files even if that fails.
 func (f *function) build(ctx context.Context) (*project.Project, *bundle.Archive, error) {
-	defer lockProject(ctx, f.project.Dir)()
-	p, archive, err := pipeline.Build(ctx, f.Dir, f.session.projectOptions(), true, f.session.Stderr)
+	d := f.session
+	if d.NoBuild || d.Command != nil || !f.project.RunsBuildScript() {
+		f.sources = nil
+	} else {
+		f.sources = cmp.Or(f.sources, &buildSources{isLog: d.isOwnOutput})
+		f.sources.beginBuild(f.project)
+	}
+
+	p, archive, err := pipeline.Build(ctx, f.Dir, d.projectOptions(), !d.NoBuild, d.Stderr)
+	if f.sources != nil {
+		f.sources.endBuild(cmp.Or(p, f.project), err, d.Stderr)
+	}
 	if p != nil {
 		f.trackInputs(p)
 		err = errors.Join(err, f.setName(p.Manifest.Name))

@@ -44,6 +44,7 @@ type Config struct {
 	RouteHost           bool     // functions see the HTTPS address of their first route instead of the browser's
 	OutboundAllow       []string // outbound_allow of the nodes
 	StateFile           string   // file that preserves buckets and queues between runs; "" = none
+	NoBuild             bool     // run neither build commands nor build scripts
 	Verbose             bool     // print the nodes' logs
 	Tour, ExitAfterTour bool
 

@@ -81,7 +81,12 @@ func (f *function) redeployOnChange(ctx context.Context) {
 		case err := <-w.Errors:
 			fmt.Fprintf(f.session.Stderr, "watch %s: %v\n", f.Dir, err)
 		case <-quiet.C:
-			names := seen.changedFiles(changed)
+			var names []string
+			if f.sources != nil {
+				names = abbreviate(f.sources.edited())
+			} else {
+				names = seen.changedFiles(changed)
+			}
 			clear(changed)
 			if len(names) > 0 {
 				fmt.Fprintf(f.session.Stderr, "\n%s%s changed\n", f.session.label(f.name), strings.Join(names, ", "))
@@ -99,7 +104,8 @@ func (f *function) trackInputs(p *project.Project) {
 		f.inputModTimes = map[string]time.Time{}
 	}
 	for _, file := range p.Inputs {
-		if !strings.Contains(file, "node_modules") {
+		isRebuilt := f.sources != nil && source.Contains(p.RealDir(), file) // sources covers the project's own files
+		if !strings.Contains(file, "node_modules") && !isRebuilt {
 			f.inputModTimes[file] = time.Time{}
 		}
 	}
@@ -120,6 +126,13 @@ func (f *function) inputsChanged() (changed bool) {
 // Framework builds contain timestamps, so reacting to their output would rebuild forever.
 func (f *function) isBuildOutput(path string) bool {
 	rel, err := filepath.Rel(f.project.Dir, path)
+	switch {
+	case f.session.NoBuild:
+		return false
+	case f.sources != nil && f.project.RunsBuildScript():
+		return f.sources.isOutput(filepath.Join(f.project.RealDir(), rel))
+	}
+
 	m := f.project.Manifest
 	if c := m.Container; err == nil && c != nil && m.Build != "" {
 		top, _, _ := strings.Cut(filepath.ToSlash(rel), "/")
@@ -131,9 +144,11 @@ func (f *function) isBuildOutput(path string) bool {
 	}
 	mayUseFramework := m.Source != "" || m.Container != nil || spin.Env(m.Env).IsApp()
 	return err == nil && m.Build != "" && mayUseFramework && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
-		return name == "dist" || name == "build" || name == "out" || strings.Contains(name, ".timestamp-") // Vite's temporary configuration
+		return name == "dist" || name == "build" || name == "out" || isViteTempFile(name)
 	})
 }
+
+func isViteTempFile(path string) bool { return strings.Contains(filepath.Base(path), ".timestamp-") }
 
 // isOwnOutput reports whether the session's output is redirected to a file. Each deploy would otherwise cause the next.
 func (d *session) isOwnOutput(path string) bool {
@@ -174,6 +189,14 @@ func (c fileDigests) changedFiles(files map[string]bool) (names []string) {
 			continue
 		}
 		c[file] = sum
+		names = append(names, file)
+	}
+	return abbreviate(names)
+}
+
+// abbreviate returns the base names of the first three files.
+func abbreviate(files []string) (names []string) {
+	for _, file := range files {
 		if len(names) < 3 {
 			names = append(names, filepath.Base(file))
 		} else if len(names) == 3 {
@@ -189,11 +212,15 @@ func watchTree(w *fsnotify.Watcher, path string) error {
 		switch {
 		case err != nil || !e.IsDir():
 			return nil // deleted in the meantime, or watched through its directory
-		case ignoredByWatcher(path) || pyproject.IsEnvironment(path) || isCacheDir(path):
+		case isUnwatchedDir(path):
 			return filepath.SkipDir
 		}
 		return w.Add(path)
 	})
+}
+
+func isUnwatchedDir(path string) bool {
+	return ignoredByWatcher(path) || pyproject.IsEnvironment(path) || isCacheDir(path)
 }
 
 // isCacheDir reports whether a directory is marked as a cache, like Cargo's target directory.
@@ -209,5 +236,5 @@ const goTempSuffix = "-go-tmp-umask"
 // are ignored too, because installing one also changes the package list.
 func ignoredByWatcher(path string) bool {
 	name := filepath.Base(path)
-	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, ".log") || strings.HasSuffix(name, goTempSuffix) || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore" && !isLocalVariablesFile(path))
+	return name == "node_modules" || name == "__pycache__" || slices.Contains([]string{".wasm", ".log", ".tsbuildinfo"}, filepath.Ext(name)) || strings.HasSuffix(name, goTempSuffix) || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore" && !isLocalVariablesFile(path))
 }

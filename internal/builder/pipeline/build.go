@@ -1,0 +1,110 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/filelock"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
+)
+
+const (
+	// CredentialEnvVar has the key of a CI job. Only a build that the user has configured inherits it.
+	CredentialEnvVar = "PERIGEE_CREDENTIAL"
+
+	// buildingEnvVar names the project whose build script is running. A script that calls perigee would otherwise start itself.
+	buildingEnvVar = "PERIGEE_BUILDING"
+
+	commandNotFound = 127 // the exit status of a shell
+)
+
+// noEditsEnv keeps package managers from changing package.json or the lock file before they run a script.
+var noEditsEnv = []string{"COREPACK_ENABLE_AUTO_PIN=0", "pnpm_config_verify_deps_before_run=false"}
+
+func isInsideBuildScript(p *project.Project) bool { return os.Getenv(buildingEnvVar) == p.RealDir() }
+
+// lockProject lets the commands of one project build in turn, because they write the same files. If the file system has no
+// locks, or ctx is canceled, the build goes ahead without one.
+func lockProject(ctx context.Context, dir string) (unlock func()) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return func() {} // the build reports it
+	}
+	for errors.Is(filelock.TryLock(f), filelock.ErrHeld) {
+		if !backoff.Sleep(ctx, 20*time.Millisecond) {
+			break
+		}
+	}
+	return func() { f.Close() }
+}
+
+// runBuild runs the configured build command, or else the build script.
+func runBuild(ctx context.Context, p *project.Project, o project.Options, stderr io.Writer) error {
+	if command := p.Manifest.Build; command != "" {
+		return explainBuildError(ctx, p, command, shellCommand(ctx, p.Dir, command, stderr).Run())
+	}
+
+	manager := source.PackageManagerOf(p.RealDir())
+	command := manager.Run("build")
+	if !manager.IsInstalled() {
+		return fmt.Errorf("build %s: cannot run `%s`, because %s is not in PATH: install it, set build in perigee.toml to another command, or use --no-build",
+			p.Dir, command, manager.Name)
+	}
+	if p.AssumesCompatibility && !o.Dev {
+		fmt.Fprintf(stderr, "note: a function that was created before release %s is deployed without this build, unless perigee.toml has compatibility = %[1]q\n",
+			defaults.BuildScripts.Release)
+	}
+
+	fmt.Fprintf(stderr, "building with `%s`\n", command)
+	c := shellCommand(ctx, p.Dir, command, stderr)
+	inherited := slices.DeleteFunc(c.Environ(), func(v string) bool { return strings.HasPrefix(v, CredentialEnvVar+"=") })
+	c.Env = slices.Concat(noEditsEnv, inherited, []string{buildingEnvVar + "=" + p.RealDir()})
+	return explainBuildError(ctx, p, command, runAsGroup(ctx, c))
+}
+
+func shellCommand(ctx context.Context, dir, command string, stderr io.Writer) *exec.Cmd {
+	c := exec.CommandContext(ctx, "sh", "-c", command)
+	c.Dir, c.Stdout, c.Stderr = dir, suggest.Verbatim(stderr), suggest.Verbatim(stderr)
+	c.WaitDelay = time.Second // child processes may keep the output pipes open
+	return c
+}
+
+// runAsGroup also stops a command's children if ctx is canceled, so that none writes into the output of the next build.
+// The command cannot prompt on the terminal, which a configured build may need to do.
+func runAsGroup(ctx context.Context, c *exec.Cmd) error {
+	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGINT) }
+
+	err := c.Run()
+	if ctx.Err() != nil && c.Process != nil {
+		_ = syscall.Kill(-c.Process.Pid, syscall.SIGKILL) // fails if all have exited
+	}
+	return err
+}
+
+// explainBuildError adds the next step to the result of a build command.
+func explainBuildError(ctx context.Context, p *project.Project, command string, err error) error {
+	if err == nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	err = fmt.Errorf("build %s: %q: %w", p.Dir, command, err)
+
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	mayLackPackages := p.RunsBuildScript() || (ok && exit.ExitCode() == commandNotFound)
+	if missing := source.CheckInstalled(p.RealDir()); missing != nil && mayLackPackages {
+		return fmt.Errorf("%v\n%w", err, missing) // without the ExitError, for which callers give general advice
+	}
+	return err
+}

@@ -1,0 +1,85 @@
+package project
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
+)
+
+// outputDirs are the usual names of the directories that only a build writes.
+var outputDirs = strings.Fields("dist build out _site .output .next .open-next .svelte-kit .vercel")
+
+// RunsBuildScript reports whether a deploy runs the build script of package.json. It does not with a Wrangler
+// configuration, whose build can select the environment.
+func (p *Project) RunsBuildScript() bool {
+	isConfigured := p.Manifest.Build != "" || p.platform.HasWranglerConfig
+	return len(p.buildOutputs) > 0 && !isConfigured && defaults.BuildScripts.AppliesTo(p.Manifest)
+}
+
+// RealDir returns Dir as an absolute path without symbolic links.
+func (p *Project) RealDir() string { return p.realDir }
+
+// BuildScriptOutputs returns the directories, or else the files, that only the build script writes. They are relative to Dir.
+func (p *Project) BuildScriptOutputs() (paths []string) {
+	for _, name := range p.buildOutputs {
+		if dir := p.generatedDirOf(name); dir != "" {
+			name = dir
+		}
+		paths = append(paths, filepath.Clean(name))
+	}
+	return paths
+}
+
+// generatedDirOf returns the part of a path up to a usual output directory, or else the part that Git ignores, or "".
+func (p *Project) generatedDirOf(name string) string {
+	if dir := outputDirOf(name); dir != "" {
+		return dir
+	}
+	return p.gitignoredPartOf(name)
+}
+
+func outputDirOf(name string) string {
+	parts := strings.Split(filepath.ToSlash(name), "/")
+	parts = parts[:1+slices.IndexFunc(parts, func(part string) bool { return slices.Contains(outputDirs, part) })]
+	if slices.Contains(parts, "src") || slices.Contains(parts, "node_modules") {
+		return ""
+	}
+	return filepath.Join(parts...)
+}
+
+// IsGitignored reports whether Git ignores an existing path of the project.
+func (p *Project) IsGitignored(name string) bool { return p.gitignoredPartOf(name) != "" }
+
+func (p *Project) gitignoredPartOf(name string) string {
+	if name == "" {
+		return ""
+	}
+
+	name = filepath.ToSlash(filepath.Clean(name))
+	entries := selection.Find(p.realDir, name)
+	if len(entries) == 1 && entries[0].Reason == selection.Gitignored && source.Contains(entries[0].Name, name) {
+		return entries[0].Name
+	}
+	return ""
+}
+
+// explainUnbuilt adds the next steps to the error of a project that lacks its build's output.
+func (p *Project) explainUnbuilt(err error) error {
+	isMissing := func(name string) bool { return !exists(p.Dir, name) }
+	lacksOutput := slices.ContainsFunc(p.buildOutputs, isMissing) || (p.platform.HasWranglerConfig && p.checkComplete() != nil)
+	if !lacksOutput || !p.options.BuildStarted.IsZero() {
+		return err
+	}
+
+	err = errors.Join(err, source.CheckInstalled(p.realDir))
+	if p.RunsBuildScript() {
+		return fmt.Errorf("%w\n`perigee deploy` runs `%s`, but `check` and --no-build do not", err, source.PackageManagerOf(p.realDir).Run("build"))
+	}
+	return err
+}
