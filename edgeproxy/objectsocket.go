@@ -25,7 +25,13 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 		return candidates, true
 	}
 
-	demand.Steer = placement.Steer{Mode: placement.SteerForce, Place: string(v.proxy.cfg.Region)}
+	// Downloading and compiling the code takes seconds, and would not shorten the path to an object at the primary.
+	region := v.proxy.cfg.Region
+	if primary := v.primaryWithAllObjects(); primary != nil && !v.hasReplicaInRegion() {
+		region = primary.Region
+	}
+
+	demand.Steer = placement.Steer{Mode: placement.SteerForce, Place: string(region)}
 	for _, c := range placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, 0).Candidates {
 		stats := v.nodeStats(c.Node, now)
 		unavailable := stats.Failing || stats.EjectedUntil.After(now) || c.Score.Wait > 0
@@ -36,6 +42,8 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 		switch {
 		case !v.hasBundle(c.Node):
 			c.Reason = placement.ReasonColdFetch
+		case region != v.proxy.cfg.Region:
+			c.Reason = placement.ReasonNearData
 		case !c.Warm:
 			c.Reason = placement.ReasonColdNearest
 		case c.Node == v.proxy.cfg.Self:
@@ -51,25 +59,31 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 	return candidates, false
 }
 
-// socketEndsAt reports whether a node is the primary, and will have the object of the handshake. That requires that all
-// objects are there, and that a new one would start there. An object that leaves later closes its sockets.
+// socketEndsAt reports whether the handshake's route follows its objects, and a node has all of them.
 func (v *requestState) socketEndsAt(id perigee.NodeID) bool {
-	claims, primary := v.view.Desired.Homes[v.fn.Name], v.view.Observed.Nodes[id]
-	hasAllObjects := len(claims) > 0 && claims[0].Node == id && len(claims[0].Cells.Ready()) == 0
-	if !hasAllObjects || primary == nil {
-		return false
+	primary := v.primaryWithAllObjects()
+	return primary != nil && primary.ID == id && v.routeCost.FollowsOwnObjects()
+}
+
+// primaryWithAllObjects returns the primary if all objects are there and a new one would start there, and otherwise nil.
+// An object that leaves later closes its sockets.
+func (v *requestState) primaryWithAllObjects() *perigee.Peer {
+	claims := v.view.Desired.Homes[v.fn.Name]
+	if len(claims) == 0 || len(claims[0].Cells.Ready()) > 0 {
+		return nil
 	}
-	if !v.routeCost.FollowsOwnObjects() || !defaults.ObjectsStartInDirectory.AppliesTo(&v.fn.Live.Manifest) {
-		return false
+	primary := v.view.Observed.Nodes[claims[0].Node]
+	if primary == nil || !defaults.ObjectsStartInDirectory.AppliesTo(&v.fn.Live.Manifest) {
+		return nil
 	}
 
 	way := placement.Away(v.view, v.proxy.cfg.Region, primary)
 	for _, n := range v.view.Observed.Nodes {
 		if placement.Away(v.view, v.proxy.cfg.Region, n)+defaults.NearbyVoter < way && hasNearbyNode(v.view, n) {
-			return false
+			return nil
 		}
 	}
-	return true
+	return primary
 }
 
 func hasNearbyNode(view *perigee.View, n *perigee.Peer) bool {

@@ -36,6 +36,38 @@ func TestFirstSocketToPlacedObjectsStaysInItsRegion(t *testing.T) {
 	}
 }
 
+func TestSocketToAnObjectAtThePrimaryWaitsForNoDownload(t *testing.T) {
+	for name, c := range map[string]struct {
+		nodes []string
+		cells *perigee.CellRegistry
+		want  string
+	}{
+		"no code in the region": {[]string{entryID + ":absent", "ams-1"}, nil, "fra-1 near-data"},
+		"a nearer replica":      {[]string{entryID + ":absent", "sjc-1"}, nil, "fra-1 near-data"},
+		"code in the region":    {[]string{entryID + ":cold"}, nil, "wdc-1 cold-nearest"},
+		"objects start here":    {[]string{entryID + ":absent", "tor-1:absent"}, nil, "wdc-1 cold-fetch"},
+		"a further cell":        {[]string{entryID + ":absent"}, &perigee.CellRegistry{Cells: []perigee.Cell{{Number: 1}}}, "wdc-1 cold-fetch"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, ca := newWorld(append(c.nodes, workerID)...), newCA(t)
+			w.change(func(m *perigee.Manifest) {
+				m.Objects, m.ObjectPlacement, m.Compatibility = map[string]perigee.ObjectClass{"Room": {}}, perigee.ObjectsNearUsers, "0.6"
+			})
+			w.setPrimary(workerID)
+			w.view.Load().Desired.Homes["hello"][0].Cells = c.cells
+			entry, _ := servingIn(t, w, ca, quicHop, wsLocal(), func(cfg *Config) { cfg.Local = wsLocal() })
+
+			ws, resp := openWS(t, entry, ca, 1)
+			defer ws.Close()
+			receipt, err := ParseReceipt(resp.Header.Get("Perigee-Receipt"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			equal(t, "node and reason", string(receipt.Node)+" "+receipt.Reason, c.want)
+		})
+	}
+}
+
 func TestHandshakeGoesToThePrimaryOnlyIfItsObjectMustBeThere(t *testing.T) {
 	for name, c := range map[string]struct {
 		third, compatibility, destination string
