@@ -10,6 +10,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
+const localReads = "reads = \"local\"\nreads_cookie = true\n"
+
 // scenario describes a site, its cluster and its users.
 type scenario struct {
 	site       *site
@@ -33,11 +35,12 @@ func allComparisons() []comparison {
 	one := &scenario{site: worker, users: users}
 	all := []comparison{
 		{"defaults", &scenario{site: worker, users: users, joining: distant}, one},
-		{"local", &scenario{
+		{"local", &scenario{site: worker, users: users, joining: distant, manifest: localReads}, one},
+		{"recommended", &scenario{
 			site:     worker,
 			users:    users,
-			joining:  distant,
-			manifest: "reads = \"local\"\nreads_cookie = true\n",
+			joining:  []perigee.Region{"ams", "wdc", "syd"},
+			manifest: localReads,
 		}, one},
 		{"five", &scenario{site: worker, users: users, joining: []perigee.Region{"wdc", "syd", "lon", "tok"}}, one},
 		{"django", &scenario{site: django, users: users, joining: distant}, &scenario{site: django, users: users}},
