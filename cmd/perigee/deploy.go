@@ -115,10 +115,11 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 	d.project.Compatibility = planned.Compatibility
 	commit, subject := gitCommit(ctx, pipeline.ProjectDir(d.dir)) // before the build, whose output could count as a change
 	d.opt.Commit, d.opt.Message = commit, cmp.Or(d.opt.Message, subject)
-	m, archive, err := d.build(ctx, p, planned.Name, stderr)
+	built, archive, err := d.build(ctx, p, planned.Name, stderr)
 	if err != nil {
 		return err
 	}
+	m := built.Manifest
 	if d.name != "" && planned.Environment.Name == "" {
 		if err := moveRoutesToDefaultHost(ctx, p, m, d.dir, stderr); err != nil {
 			return err
@@ -140,6 +141,9 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 		}
 	}
 	deployed, status, err := remote.DeployAndWait(ctx, p, d.opt, m, archive, d.wait, display.NewProgress(stderr))
+	if errors.As(err, new(*admin.StartError)) {
+		return built.OfferContainer(err)
+	}
 	if err != nil {
 		return err
 	}
@@ -229,7 +233,7 @@ func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.UserClien
 }
 
 // build builds the bundle of the function that was checked under this name.
-func (d *deployCommand) build(ctx context.Context, p *admin.UserClient, name string, stderr io.Writer) (*perigee.Manifest, *bundle.Archive, error) {
+func (d *deployCommand) build(ctx context.Context, p *admin.UserClient, name string, stderr io.Writer) (*project.Project, *bundle.Archive, error) {
 	options := d.project
 	if options.Environment.Name == "" {
 		options.Name = name // a build may generate a configuration with another name
@@ -258,7 +262,7 @@ func (d *deployCommand) build(ctx context.Context, p *admin.UserClient, name str
 	}
 	d.hints.add("isolation", built.IsolationNotice())
 	d.hints.add("reads", built.LocalReadsHint())
-	return built.Manifest, archive, nil
+	return built, archive, nil
 }
 
 // awaitState waits for the replicas of the function's state. It returns nil if there are none to wait for.

@@ -32,7 +32,7 @@ func load(dir, file string, o Options) (*Project, error) {
 // preferCompleteLayout returns p, unless it lacks a part that earlier releases did not look for, such as Nitro's build.
 func preferCompleteLayout(p *Project, file string, o Options) *Project {
 	refusal := p.checkComplete()
-	if refusal == nil {
+	if refusal == nil || len(p.buildOutputs) > 0 { // the build may still write the part
 		return p
 	}
 

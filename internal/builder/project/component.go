@@ -21,7 +21,7 @@ func (p *Project) detectProgram(file string, hasManifest bool, production *perig
 
 	if !p.prefersWash(file) {
 		err := p.detectPlatform(file, hasManifest)
-		if found := p.entryFile != "" || p.platform.Functions != nil || p.platform.HasWranglerConfig; found || err != nil {
+		if found := p.isDetected() || p.platform.HasWranglerConfig; found || err != nil {
 			return err
 		}
 	}

@@ -2,7 +2,6 @@ package project
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"path/filepath"
 	"regexp"
@@ -34,14 +33,9 @@ func (f packageFile) dependsOn(name string) bool {
 	return f.Dependencies[name] != nil || f.DevDependencies[name] != nil
 }
 
-// frameworksNeedingAdapter have no entry point until they are built for a platform.
-var frameworksNeedingAdapter = []string{"next", "nuxt", "astro", "@sveltejs/kit"}
-
-func (f packageFile) checkFramework() error {
-	if i := slices.IndexFunc(frameworksNeedingAdapter, f.dependsOn); i >= 0 {
-		return fmt.Errorf("this project uses %s: build it with its Cloudflare adapter and a Wrangler configuration, or set source and files in perigee.toml (see docs/start/migrate.md)", frameworksNeedingAdapter[i])
-	}
-	return nil
+func (f packageFile) script(name string) string {
+	command, _ := f.Scripts[name].(string)
+	return command
 }
 
 // detectEntry finds the entry point of a Node.js, Deno or Lambda project: the file that its start script runs, its
@@ -54,10 +48,7 @@ func (p *Project) detectEntry() error {
 
 	p.entryFile = p.findEntry(pkg)
 	if p.entryFile == "" {
-		return pkg.checkFramework()
-	}
-	if pkg.dependsOn("@nestjs/core") && filepath.Ext(p.entryFile) == ".ts" && p.Manifest.Build == "" {
-		return fmt.Errorf("NestJS needs decorator metadata, which only its own compiler emits: %s", buildFirstAdvice)
+		return nil
 	}
 	if p.hasNetlifyFunctions() {
 		p.warn("only %s is deployed, because %s", p.entryFile, netlifyAdvice)

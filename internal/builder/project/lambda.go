@@ -47,6 +47,9 @@ const defaultSQSBatchSize = 10 // as in AWS Lambda
 type lambdaStack struct {
 	*Project
 	variables map[string]string
+
+	// These variables are reported together, after the obstacles that no setting removes.
+	computed, conflicting map[string]bool
 }
 
 const singleHandlerAdvice = "to deploy one handler without this file, set source in perigee.toml"
@@ -96,7 +99,7 @@ func (p *Project) detectLambda() error {
 
 // applyLambdaTemplate adds a template's handlers, routes, triggers and variables.
 func (p *Project) applyLambdaTemplate(t *lambdaTemplate) error {
-	stack := &lambdaStack{p, map[string]string{}}
+	stack := &lambdaStack{Project: p, variables: map[string]string{}, computed: map[string]bool{}, conflicting: map[string]bool{}}
 	apply, keys := stack.applyServerless, serverlessKeys
 	if t.isSAM {
 		apply, keys = stack.applySAM, samKeys
@@ -104,23 +107,55 @@ func (p *Project) applyLambdaTemplate(t *lambdaTemplate) error {
 	p.jsRuntimeConfig.Lambda.Routes = []lambdaRoute{}
 	removeTrueConditions(t.root, t.root.get("Resources"), "Condition")
 	removeTrueConditions(t.root.get("resources"), t.root.get("functions"), "condition")
-	if err := p.checkKeys(t.file, t.root.value, keys); err != nil {
+	keysErr := p.checkKeys(t.file, t.root.value, keys)
+
+	err := apply(t.root)
+	hasEvents := len(p.jsRuntimeConfig.Lambda.Routes)+len(p.jsRuntimeConfig.Triggers) > 0
+	if err == nil && keysErr == nil && !hasEvents && p.Manifest.Container == nil {
+		err = errors.New("no function has an HTTP, SQS or schedule event")
+	}
+	if err := errors.Join(prefixErrors(t.file, err), keysErr, prefixErrors(t.file, stack.checkVariables())); err != nil {
 		return err
 	}
-	if err := apply(t.root); err != nil {
-		return fmt.Errorf("%s: %w", t.file, err)
-	}
-	if len(p.jsRuntimeConfig.Lambda.Routes)+len(p.jsRuntimeConfig.Triggers) == 0 && p.Manifest.Container == nil {
-		return fmt.Errorf("%s: no function has an HTTP, SQS or schedule event", t.file)
-	}
+
 	for name, value := range stack.variables {
 		p.setPlatformVariable(name, value)
 	}
 	return nil
 }
 
+// prefixErrors says where each of several joined errors is. It returns nil for nil.
+func prefixErrors(place string, err error) error {
+	if err == nil {
+		return nil
+	}
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		return fmt.Errorf("%s: %w", place, err)
+	}
+
+	var errs []error
+	for _, err := range joined.Unwrap() {
+		errs = append(errs, prefixErrors(place, err))
+	}
+	return errors.Join(errs...)
+}
+
+func (s *lambdaStack) checkVariables() error {
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(s.conflicting)) {
+		errs = append(errs, fmt.Errorf("the variable %s differs between functions, which share one environment here: deploy them separately", name))
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.computed)) {
+		errs = append(errs, fmt.Errorf("the variable %s is computed during a deploy to AWS: define it under [env] or secrets in perigee.toml", name))
+	}
+	return errors.Join(errs...)
+}
+
 // addFunction adds the code of a handler such as "src/app.handler" and applies its settings.
 func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSeconds, memoryMB int, variables ...yamlValue) (handlerRef, error) {
+	s.addVariables(variables)
+
 	var to handlerRef
 	var err error
 	switch {
@@ -147,6 +182,11 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 	if s.Manifest.Container == nil && (needsTime || needsMemory) {
 		s.warn("%s has a higher timeout or memory size than Perigee's default: set [limits] in perigee.toml if it needs them", handler)
 	}
+	return to, nil
+}
+
+// addVariables adds the variables of one function. Later tables take precedence.
+func (s *lambdaStack) addVariables(variables []yamlValue) {
 	merged := map[string]yamlValue{}
 	for _, table := range variables {
 		for _, name := range table.keys() {
@@ -158,14 +198,13 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 		switch other, seen := s.variables[name]; {
 		case s.hasVariable(name):
 		case !isLiteral || strings.Contains(value, "${"):
-			return handlerRef{}, fmt.Errorf("the variable %s is computed during a deploy to AWS: define it under [env] or secrets in perigee.toml", name)
+			s.computed[name] = true
 		case seen && other != value:
-			return handlerRef{}, fmt.Errorf("the variable %s differs between functions, which share one environment here: deploy them separately", name)
+			s.conflicting[name] = true
 		default:
 			s.variables[name] = value
 		}
 	}
-	return to, nil
 }
 
 func (s *lambdaStack) addNodeHandler(handler string) (handlerRef, error) {

@@ -128,7 +128,7 @@ func TestUnsupportedPlatformsAreNamed(t *testing.T) {
 	vite := files{"package.json": `{"devDependencies": {"vite": "7"}}`, "index.html": `<script type="module" src="/src/main.tsx">`, "src/main.tsx": ""}
 	netlify := vite.with(files{"netlify/functions/a.js": ""})
 
-	expectPacked(t, vite, "refused", "Vite app without a server")
+	expectPacked(t, vite, "refused", "found no output of Vite")
 	expectPacked(t, netlify, "refused", "Netlify")
 	expectPacked(t, netlify.with(files{"server.js": worker}), "only server.js is deployed")
 	expectPacked(t, files{"Cargo.toml": "", "wrangler.toml": "main = 'build/index.js'\nbuild.command = 'worker-build --release'"}, "refused", "workers-rs", `runtime = "v8"`)

@@ -3,6 +3,7 @@ package project
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
@@ -18,6 +19,9 @@ func (p *Project) lacksPart(format string, args ...any) {
 // checkMissingParts refuses an incomplete project. A function of an earlier release gets warnings instead, because its
 // clients may rely on the parts that do work. So does `perigee dev`, unless the project names its release.
 func (p *Project) checkMissingParts() error {
+	if len(p.obstacles) > 0 {
+		return errors.Join(slices.Concat(p.obstacles, p.missingParts)...)
+	}
 	if refusal := errors.Join(p.missingParts...); refusal != nil && defaults.MissingPartsRefused.AppliesTo(p.Manifest) {
 		if !p.AssumesCompatibility {
 			return refusal
@@ -36,6 +40,9 @@ func (p *Project) checkMissingParts() error {
 
 // checkComplete says why a source program cannot be packed whole as it is on disk.
 func (p *Project) checkComplete() error {
+	if len(p.obstacles) > 0 {
+		return errors.Join(p.obstacles...)
+	}
 	for _, name := range []string{p.entryFile, p.staticDir} {
 		if p.Manifest.Source != "" && !exists(p.Dir, name) {
 			return fmt.Errorf("%s does not exist: %s", name, buildFirstAdvice)
@@ -81,12 +88,10 @@ func (p *Project) explainMissingProgram() error {
 
 	pkg, _ := p.readPackage() // detection has reported the error
 	switch {
-	case p.hasNetlifyFunctions():
+	case p.hasNetlifyFunctions(), exists(p.Dir, "netlify.toml"):
 		return fmt.Errorf("%s: %s", p.Dir, netlifyAdvice)
-	case pkg.dependsOn("vite") && exists(p.Dir, "index.html"):
-		return fmt.Errorf("%s is a Vite app without a server: build it, and deploy its output as a static site (see docs/write/static-sites.md)", p.Dir)
-	case exists(p.Dir, "netlify.toml"):
-		return fmt.Errorf("%s: %s", p.Dir, netlifyAdvice)
+	case pkg.productionScript() != "":
+		return fmt.Errorf("%s: cannot tell which file `%s` runs: %s", p.Dir, pkg.productionCommand(), p.containerAdvice(pkg, output{}))
 	}
 	return nil
 }

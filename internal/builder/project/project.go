@@ -40,6 +40,8 @@ type Project struct {
 	Inputs   []string // after Pack: the files that were bundled into the program
 	Choice   string   // one line that says which output of the build is deployed; "" = none was detected
 
+	BuildAdvice string // the next step if the build fails; may be empty
+
 	AssumesCompatibility bool // neither the project nor Options names the release in Manifest.Compatibility
 
 	ProductionName string         // the function's name without an environment
@@ -75,6 +77,11 @@ type Project struct {
 
 	buildOutputs []string // the deployed paths that the build script writes, relative to Dir; they may not exist yet
 	missingParts []error  // see lacksPart
+	obstacles    []error  // see refuse
+
+	isFrameworkServer bool   // entryFile is an output in the table of frameworks
+	containerOffer    string // see OfferContainer
+	builtPages        string // the built front end that the project's own server has to send
 
 	spinApp       *spintoml.App // nil unless spin.toml describes the function
 	cargoArtifact string        // the component that Cargo.toml describes, relative to Cargo's target directory
@@ -82,6 +89,8 @@ type Project struct {
 
 	refusalOfNewDefaults error // why the project was loaded with the defaults of an earlier release
 	choosesIsolation     bool  // perigee.toml has the key isolation
+	choosesName          bool  // perigee.toml has the key name
+	choosesBuild         bool  // perigee.toml has the key build
 	choosesInclude       bool  // perigee.toml has the key include
 	choosesSteer         bool  // perigee.toml has the key steer
 	hasProcfileRelease   bool  // the Procfile has a release line, and the manifest has no such key
@@ -220,6 +229,8 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 			staticDir:           m.Files,
 		}
 		p.choosesIsolation = isWritten("isolation")
+		p.choosesName = isWritten("name")
+		p.choosesBuild = isWritten("build")
 		p.choosesInclude = isWritten("include")
 		p.choosesSteer = isWritten("steer")
 		p.AssumesCompatibility = m.Compatibility == "" && o.Compatibility == ""
@@ -334,29 +345,44 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 	if slices.Contains(strings.Split(filepath.ToSlash(p.entryFile), "/"), "_worker.js") { // a Pages project needs no configuration
 		p.staticIgnoreRules = pagesPrivateFiles
 	}
+
+	isNamed := p.entryFile != ""
 	detectors := []func() error{p.detectLambda, p.detectGo, p.detectPythonProject}
 	if defaults.VercelLayouts.AppliesTo(p.Manifest) {
-		detectors = []func() error{p.detectLambda, p.detectGo, p.detectVercelPython, p.detectPythonProject, p.detectNitro}
+		detectors = []func() error{p.detectLambda, p.detectGo, p.detectVercelPython, p.detectPythonProject}
 	}
+	detectors = append(detectors, p.detectBuildOutput)
 	if defaults.PagesDetection.AppliesTo(p.Manifest) {
 		detectors = append(detectors, p.detectPages)
 	}
 	for _, detect := range append(detectors, p.detectVercel, p.detectEntry, p.detectPython, p.detectPages) {
-		if p.entryFile != "" || p.platform.Functions != nil {
+		if p.isDetected() {
 			break
 		}
 		if err := detect(); err != nil {
 			return err
 		}
 	}
-	if source.IsJavaScript(p.entryFile) {
+
+	hasPlatform := p.platform.Functions != nil || p.platform.HasWranglerConfig || p.isFrameworkServer || p.isSite()
+	if !isNamed && !hasPlatform && !source.IsPython(p.entryFile) && !isGo(p.entryFile) {
+		p.addBuiltParts()
+	}
+	if source.IsJavaScript(p.entryFile) && !p.isFrameworkServer {
 		p.detectVercelFunction()
-		p.includeNitroFiles()
+	}
+	if p.runsNitroServer() && !p.isFrameworkServer && defaults.VercelLayouts.AppliesTo(p.Manifest) {
+		p.includeBuiltFiles(nitroPublicDir)
 	}
 	if source.IsSupabaseFunctions(filepath.Dir(p.realDir)) {
 		p.warn("Supabase verifies a JWT before it runs a function, and Perigee does not: check the Authorization header in your code")
 	}
 	return nil
+}
+
+// isDetected reports whether the search for the function's program is over.
+func (p *Project) isDetected() bool {
+	return p.entryFile != "" || p.platform.Functions != nil || p.isSite()
 }
 
 // completeManifest fills in the manifest of a source program. sourceNamed says that perigee.toml names the entry point.

@@ -28,7 +28,7 @@ var (
 func (p *Project) mayPublishPublicDir() bool {
 	m := p.Manifest
 	isLambda := p.jsRuntimeConfig.Lambda.Routes != nil || m.Lambda.Handler != ""
-	hasPlatform := p.platform.HasWranglerConfig || p.platform.Functions != nil || isLambda || p.runsNitroServer()
+	hasPlatform := p.platform.HasWranglerConfig || p.platform.Functions != nil || isLambda || p.runsNitroServer() || p.isFrameworkServer
 	hasOrigin := m.Next != "" && m.Next != "files"
 	return !hasPlatform && !hasOrigin && m.Files == "" && isDir(p.Dir, publicDir)
 }
@@ -36,7 +36,7 @@ func (p *Project) mayPublishPublicDir() bool {
 // publishForJavaScript serves public/ for an app of a framework that Vercel runs, and reports whether it does.
 func (p *Project) publishForJavaScript(program *source.Program) bool {
 	pkg, _ := p.readPackage() // addCommands reports the error
-	if !p.mayPublishPublicDir() || !slices.ContainsFunc(vercelFrameworks, pkg.dependsOn) {
+	if !p.mayPublishPublicDir() || !slices.ContainsFunc(serverPackages, pkg.dependsOn) {
 		return false
 	}
 

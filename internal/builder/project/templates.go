@@ -3,6 +3,7 @@ package project
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"path"
 	"path/filepath"
@@ -14,10 +15,11 @@ const samFunctionType = "AWS::Serverless::Function"
 
 // applySAM reads an AWS SAM template.
 func (s *lambdaStack) applySAM(root yamlValue) error {
+	var errs []error
 	for _, name := range root.get("Resources").keys() {
 		if resource := root.get("Resources", name); resource.get("Type").text() == samFunctionType {
 			if err := s.addSAMFunction(name, resource.get("Properties"), root.get("Globals", "Function")); err != nil {
-				return fmt.Errorf("%s: %w", name, err)
+				errs = append(errs, prefixErrors(name, err))
 			}
 			for _, layer := range append(root.get("Globals", "Function", "Layers").list(), resource.get("Properties", "Layers").list()...) {
 				id := layer.get("Ref").orElse(layer.get("Fn::Ref")).text()
@@ -25,7 +27,7 @@ func (s *lambdaStack) applySAM(root yamlValue) error {
 			}
 		}
 	}
-	return nil
+	return errors.Join(errs...)
 }
 
 // addLayer makes the modules of a Python layer importable. Its directory has a folder python, unless sam build adds that.
@@ -44,21 +46,19 @@ func (s *lambdaStack) addLayer(function, name, dir string) {
 
 func (s *lambdaStack) addSAMFunction(name string, function, globals yamlValue) error {
 	get := func(key string) yamlValue { return function.get(key).orElse(globals.get(key)) }
-	to, err := s.addFunction(get("Runtime").text(), get("CodeUri").text(), get("Handler").text(), get("Timeout").number(), get("MemorySize").number(),
+	to, codeErr := s.addFunction(get("Runtime").text(), get("CodeUri").text(), get("Handler").text(), get("Timeout").number(), get("MemorySize").number(),
 		globals.get("Environment", "Variables"), function.get("Environment", "Variables"))
-	if err != nil {
-		return err
-	}
+
+	var errs []error
 	if get("FunctionUrlConfig").value != nil {
-		if err := s.addRoute(to, "2.0", "", ""); err != nil {
-			return err
-		}
+		errs = append(errs, s.addRoute(to, "2.0", "", ""))
 	}
 	for _, id := range function.get("Events").keys() {
 		event := function.get("Events", id, "Properties")
 		if event.isDisabled() {
 			continue
 		}
+		var err error
 		switch kind := function.get("Events", id, "Type").text(); kind {
 		case "Api":
 			err = s.addRoute(to, restAPI, event.get("Method").text(), event.get("Path").text())
@@ -71,11 +71,9 @@ func (s *lambdaStack) addSAMFunction(name string, function, globals yamlValue) e
 		default:
 			err = fmt.Errorf("%s events are not supported: only Api, HttpApi, Schedule and SQS are", kind)
 		}
-		if err != nil {
-			return fmt.Errorf("event %s: %w", id, err)
-		}
+		errs = append(errs, prefixErrors("event "+id, err))
 	}
-	return nil
+	return errors.Join(append(errs, codeErr)...) // a build or a container helps with the code, but not with an event
 }
 
 // applyServerless reads the configuration of the Serverless Framework.
@@ -89,24 +87,26 @@ func (s *lambdaStack) applyServerless(root yamlValue) error {
 		}
 		s.Manifest.Name = cmp.Or(s.Manifest.Name, toDNSLabel(service))
 	}
+
+	var eventErrs, codeErrs []error
 	for _, name := range root.get("functions").keys() {
 		function := root.get("functions", name)
 		get := func(key string) yamlValue { return function.get(key).orElse(provider.get(key)) }
 		to, err := s.addFunction(get("runtime").text(), "", get("handler").text(), get("timeout").number(), get("memorySize").number(), provider.get("environment"), function.get("environment"))
+		place := "functions." + name
+		codeErrs = append(codeErrs, prefixErrors(place, err))
+
 		if url := function.get("url"); url.value != nil && !strings.EqualFold(url.text(), "false") {
-			err = cmp.Or(err, s.addRoute(to, "2.0", "", ""))
+			eventErrs = append(eventErrs, prefixErrors(place, s.addRoute(to, "2.0", "", "")))
 		}
 		version := cmp.Or(get("httpApi").get("payload").text(), "2.0")
 		for _, event := range function.get("events").list() {
 			for _, kind := range event.keys() {
-				err = cmp.Or(err, s.addServerlessEvent(to, name, kind, version, event.get(kind)))
+				eventErrs = append(eventErrs, prefixErrors(place, s.addServerlessEvent(to, name, kind, version, event.get(kind))))
 			}
 		}
-		if err != nil {
-			return fmt.Errorf("functions.%s: %w", name, err)
-		}
 	}
-	return nil
+	return errors.Join(append(eventErrs, codeErrs...)...)
 }
 
 // addServerlessEvent adds an event, which is written as a table or in a short form such as "GET /users".

@@ -33,8 +33,8 @@ type vercelFile struct {
 
 var vercelRoutingKeys = strings.Fields("rewrites redirects headers routes cleanUrls trailingSlash")
 
-// vercelFrameworks are the packages whose apps Vercel runs without configuration.
-var vercelFrameworks = []string{"express", "hono", "fastify", "koa", "h3"}
+// serverPackages are the common server frameworks. Vercel runs their apps without configuration.
+var serverPackages = []string{"express", "hono", "fastify", "koa", "h3"}
 
 var vercelKeys = strict.Table{
 	"name buildCommand outputDirectory env cleanUrls trailingSlash":                             strict.Accepted,
@@ -82,7 +82,7 @@ func (p *Project) detectVercel() error {
 		p.entryFile, p.Manifest.Include = "", slices.DeleteFunc(p.Manifest.Include, func(name string) bool { return name == "public" })
 	}
 	pkg, err := p.readPackage()
-	if err = cmp.Or(err, pkg.checkFramework()); err != nil {
+	if err != nil {
 		return err
 	}
 	ignored, err := p.readVercelIgnore()
@@ -102,7 +102,7 @@ func (p *Project) detectVercel() error {
 	p.checkVercelServices(file, keys)
 
 	routing := vercelRouting(keys)
-	if len(functions) == 0 && slices.ContainsFunc(vercelFrameworks, pkg.dependsOn) {
+	if len(functions) == 0 && slices.ContainsFunc(serverPackages, pkg.dependsOn) {
 		if err := p.detectEntry(); err != nil || p.entryFile == "" {
 			return err
 		}
@@ -134,6 +134,27 @@ func (p *Project) detectVercel() error {
 		p.withholdGitignoredFiles(c)
 	}
 	return p.applyVercelSettings(c)
+}
+
+func (p *Project) isVercelProject() bool {
+	return exists(p.Dir, "vercel.json") || exists(p.Dir, "vercel.ts") || p.hasVercelFunctions()
+}
+
+func (p *Project) hasVercelFunctions() bool {
+	ignored, _ := p.readVercelIgnore() // detectVercel reports both errors
+	functions, _ := p.vercelFunctions(vercelFile{}, ignored)
+	return len(functions) > 0
+}
+
+// followsVercelLayout reports whether detectVercel finds all parts of a project without a look at its build's output.
+func (p *Project) followsVercelLayout(pkg packageFile, f *framework, c vercelFile) bool {
+	if !f.isBundler {
+		return len(c.Builds) > 0 && f.since == defaults.BuildScripts
+	}
+
+	namesFiles := f.name != "" || c.OutputDirectory != "" || len(c.Builds) > 0 || p.Manifest.Files != ""
+	hasFinishedPages := len(p.glob("{,public/}index.html")) > 0 && p.findEntry(pkg) == ""
+	return p.isVercelProject() && (namesFiles || hasFinishedPages || p.hasVercelFunctions())
 }
 
 // readVercelFile reads vercel.json, which is optional.
@@ -261,7 +282,9 @@ func isHiddenFromVercel(file string) bool {
 
 // findVercelStaticFiles finds the static files.
 func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored vercelIgnore) {
-	switch p.staticDir = cmp.Or(p.staticDir, c.OutputDirectory); {
+	f := p.findFramework(pkg)
+	p.staticDir = cmp.Or(p.staticDir, c.OutputDirectory)
+	switch {
 	case p.staticDir != "":
 		p.staticDir = path.Clean("./" + p.staticDir) // a leading slash stands for the project
 	case len(c.Builds) > 0: // only the listed files are published, under their own paths
@@ -270,10 +293,8 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored v
 				p.staticDir, p.staticIgnoreRules = ".", cmp.Or(p.staticIgnoreRules, "*\n!*/\n")+"!"+path.Clean("/"+build.Src)+"\n"
 			}
 		}
-	case pkg.dependsOn("vite") && exists(p.Dir, "index.html"):
-		p.staticDir = "dist"
-	case pkg.dependsOn("react-scripts"):
-		p.staticDir = "build"
+	case f != nil && f.isBundler && f.name != "":
+		p.staticDir = f.outputs[0].files
 	case isDir(p.Dir, "public"):
 		p.staticDir = "public"
 	case p.jsRuntimeConfig.Vercel["app"] != nil && defaults.ServerIsNoSite.AppliesTo(p.Manifest):
@@ -287,6 +308,10 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored v
 	if p.staticDir == "" {
 		return
 	}
+	if pkg.script("build") != "" && (isInOutputDir(p.staticDir) || !exists(p.Dir, p.staticDir) || p.isGitignored(p.staticDir)) {
+		p.buildOutputs = []string{p.staticDir}
+	}
+
 	// A build's output is not uploaded to Vercel, so .vercelignore does not apply to it.
 	if dir := filepath.Clean(p.staticDir); dir == "." {
 		p.staticIgnoreRules += ignored.text + "\n" + vercelPrivateFiles

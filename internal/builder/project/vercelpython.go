@@ -168,8 +168,8 @@ func (p *Project) checkVercelPythonParts(c vercelFile, code vercelPythonCode, pk
 	if middleware := p.findScript("middleware.js"); middleware != "" {
 		parts = append(parts, middleware)
 	}
-	if i := slices.IndexFunc(frameworksNeedingAdapter, pkg.dependsOn); i >= 0 {
-		parts = append(parts, "the pages of "+frameworksNeedingAdapter[i])
+	if f := p.findFramework(pkg); f != nil && !f.isBundler && !f.ownsServerCode {
+		parts = append(parts, "the pages of "+f.name)
 	}
 	if len(parts) > 0 {
 		p.lacksPart("%s cannot run in one function with Python: deploy each language from its own directory, or set source = %q in perigee.toml to deploy only that file's app",

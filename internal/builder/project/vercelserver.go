@@ -42,7 +42,7 @@ func (p *Project) checkVercelServer(c vercelFile, pkg packageFile, functions []s
 	}
 
 	server := cmp.Or(file, pkg.serverCommand())
-	choosesFiles := p.Manifest.Files != "" || c.OutputDirectory != ""
+	choosesFiles := p.Manifest.Files != "" || c.OutputDirectory != "" || p.Choice != ""
 	runsItsCode := app != "" || (len(functions) > 0 && file == "")
 	if server == "" || choosesFiles || runsItsCode {
 		return nil

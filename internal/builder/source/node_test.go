@@ -72,7 +72,7 @@ func TestBundlerDefinesDirnameAndImportMetaOnlyIfScriptUsesThem(t *testing.T) {
 func TestDataFilesAreBundledOnlyIfListedUnderInclude(t *testing.T) {
 	dir := write(t, map[string]string{
 		"app.js": "require('fs')", "views/a/page.ejs": "", "views/.env": "", "views/.git/config": "", "unlisted.txt": "",
-		"large.bin": strings.Repeat("x", maxIncludedBytes+1),
+		"large.bin": strings.Repeat("x", MaxIncludedBytes+1),
 	})
 	p, err := Bundle(dir, "app.js", Options{Include: []string{"views"}})
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
-// maxIncludedBytes bounds the files that node:fs can read, because they are held in the function's memory.
-const maxIncludedBytes = 16 << 20
+// MaxIncludedBytes bounds the files that node:fs can read, because they are held in the function's memory.
+const MaxIncludedBytes = 16 << 20
 
 // includedFile is a file as js/node/internal/filesystem.ts expects it.
 type includedFile struct {
@@ -67,8 +67,8 @@ func (p *resolver) includedFilesModule() (string, error) {
 			return "", fmt.Errorf("cannot include %s, which %s: %s", file, backupscan.Reason, backupscan.Advice)
 		}
 		size += info.Size()
-		if size > maxIncludedBytes {
-			return "", fmt.Errorf(`the included files exceed %d MiB: in perigee.toml, serve static files with "files" and list only the others in "include"`, maxIncludedBytes>>20)
+		if size > MaxIncludedBytes {
+			return "", fmt.Errorf(`the included files exceed %d MiB: in perigee.toml, serve static files with "files" and list only the others in "include"`, MaxIncludedBytes>>20)
 		}
 		content, err := os.ReadFile(file)
 		if err != nil {

@@ -27,6 +27,10 @@ type Platform struct {
 	// one of Modules routes requests to them.
 	Functions []string
 
+	// HandlerPackage is set if the entry file exports a server build instead of a handler. The createRequestHandler of
+	// this package converts it, as in React Router.
+	HandlerPackage string
+
 	// Supplied has the files whose default exports are bindings, by name. They are evaluated between Modules and the program.
 	Supplied map[string]string
 
@@ -49,9 +53,18 @@ type ruleIndex int
 
 const dataNamespace = "perigee:data"
 
+const serverBuildProgram = `import * as build from %s;
+import { createRequestHandler } from %s;
+const handle = createRequestHandler(build, 'production');
+const program = { default: { fetch: (request) => handle(request) } };
+`
+
 // importProgram returns the statements that bind the variable "program".
 func (p *Platform) importProgram(file string) string {
 	text := p.importSupplied()
+	if p.HandlerPackage != "" {
+		return text + fmt.Sprintf(serverBuildProgram, quoteJS("./"+file), quoteJS(p.HandlerPackage))
+	}
 	if p.Functions == nil {
 		return text + fmt.Sprintf("import * as program from %s;\n", quoteJS("./"+file))
 	}

@@ -1,0 +1,265 @@
+package project
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/builder/source"
+)
+
+// This file refuses the builds that would not work as a whole. Each refusal has the command or the lines that fix it.
+
+const (
+	// adapterOutputs are the servers that adapters write for other platforms.
+	adapterOutputs = "{.vercel/output/functions,.netlify/{v1/functions,v1/edge-functions,functions-internal,edge-functions},.amplify-hosting/compute}/*"
+
+	// serverOutputs are the usual places of any server in a build.
+	serverOutputs = "{" + adapterOutputs + ",{dist,dist/*,build,out,.output}/{server,ssr}/*.{js,mjs,cjs},{dist,build,out}/{server.js,server.mjs,_worker.js}}"
+
+	// serverSources are signs of a back end that the build does not contain.
+	serverSources = "{{server,backend,api,functions}/{package.json,requirements.txt,pyproject.toml,go.mod,{index,server,app,main}.{js,mjs,ts,py}},composer.json,config.ru,index.php}"
+)
+
+// refuse records why the project cannot be packed. Callers record the most serious obstacle first.
+func (p *Project) refuse(format string, args ...any) {
+	p.obstacles = append(p.obstacles, fmt.Errorf(format, args...))
+
+	// An empty program lets the project load, so that its build can run.
+	if !p.isDetected() {
+		p.platform.Functions, p.staticDir = []string{}, cmp.Or(p.staticDir, "dist")
+	}
+}
+
+// refuseWithoutOutput handles a project that has none of its framework's outputs.
+func (p *Project) refuseWithoutOutput(pkg packageFile, f *framework, since time.Time) {
+	server := p.findWritten(serverOutputs, since)
+	switch {
+	case f.outputs == nil && f.adapter != "":
+		p.refuse("%s needs its Node.js adapter: %s", f.name, p.serverAdvice(pkg, f))
+	case f.outputs == nil:
+		p.refuse("%s needs its own Node.js server: %s", f.name, p.serverAdvice(pkg, f))
+	case exists(p.Dir, nitroServer) && p.nitroPreset() != nitroNodePreset:
+		p.refuse("%s was built with Nitro's preset %s: %s", nitroServer, p.nitroPreset(), p.nitroAdvice())
+	case server != "":
+		p.refuse("the build has a server (%s) in a layout that Perigee cannot run: %s", path.Dir(server), p.serverAdvice(pkg, f))
+	case p.options.BuildStarted.IsZero():
+		p.refuse("found no output of %s: %s", cmp.Or(f.name, "the build script"), buildFirstAdvice)
+	default:
+		p.refuse("the build has written no server or site that Perigee knows: %s", p.unknownOutputAdvice(pkg, f))
+	}
+
+	p.checkNetlifyFunctions()
+	if err := source.CheckInstalled(p.realDir); err != nil && f.outputs == nil {
+		p.refuse("%w", err)
+	}
+}
+
+// findWritten returns a path that matches a pattern and has changed since a time, or "".
+func (p *Project) findWritten(pattern string, since time.Time) string {
+	for _, name := range p.glob(pattern) {
+		if p.lastWritten(name).After(since) {
+			return name
+		}
+	}
+	return ""
+}
+
+func (p *Project) checkNetlifyFunctions() {
+	if p.hasNetlifyFunctions() {
+		p.refuse("%s", netlifyAdvice)
+	}
+}
+
+func (p *Project) checkServerOutput(f *framework, o output, since time.Time) {
+	if other := p.findWritten(adapterOutputs, since); other != "" && f.adapter != "" {
+		p.refuse("the build is for another platform (%s): %s", topDir(other), p.adapterAdvice(f))
+	}
+	if o.listens && p.Manifest.RunsOnV8() {
+		p.refuse(`%s is a Node.js server, which V8 cannot run: remove runtime = "v8"; then, for native speed, %s`, o.server, p.containerOffer)
+	}
+	if m := p.Manifest; m.Files != "" && path.Clean(m.Files) != o.files && !f.ownsServerCode {
+		p.refuse("the server %s needs the files in %s, but perigee.toml publishes %s: remove the key files", o.server, o.files, m.Files)
+	}
+
+	if o.nitroPresets == "" { // Nitro builds api/ into its server
+		p.checkNetlifyFunctions()
+		if p.hasVercelFunctions() && p.hasVercelMarker() {
+			p.refuse("the functions under api/ cannot run beside the server of %s: move them into its routes, or list api in .vercelignore", f.name)
+		}
+	}
+	if exists(p.Dir, "vercel.json") {
+		p.warn("vercel.json does not apply to the server %s: use the framework's own rules for routes, and [[on]] in perigee.toml for schedules", o.server)
+	}
+}
+
+// checkSiteOutput refuses pages that are only one part of an app.
+func (p *Project) checkSiteOutput(pkg packageFile, f *framework, o output, since time.Time) {
+	server := p.findWritten(serverOutputs, since)
+	if sources := p.glob(serverSources); f.isBundler && len(sources) > 0 {
+		server = cmp.Or(server, sources[0])
+	}
+	if f.isBundler {
+		server = cmp.Or(server, pkg.productionCommand(), pkg.serverPackage())
+	}
+	if server != "" {
+		p.refuse("the pages in %s would go live without the project's server (%s): %s\nif the pages need no server, set files = %[1]q in perigee.toml instead",
+			o.files, server, p.serverAdvice(pkg, f))
+	}
+
+	p.checkNetlifyFunctions()
+
+	if base := p.findBasePath(o.files); base != "" && len(p.Manifest.Routes) == 0 && !p.isVercelProject() {
+		p.refuse("the site is built for the path %s, so its scripts and styles would not load: build it for /, or %s", base,
+			manifestAdvice(fmt.Sprintf("route = [{ path = %q, strip_prefix = true }]", base)))
+	}
+}
+
+var prefixedAssetPattern = regexp.MustCompile(`\b(?:src|href)=["']?(/[\w.-]+)(/[\w./~-]+\.(?:js|css))\b`)
+
+// findBasePath returns the prefix under which a site's first page expects its files, or "".
+func (p *Project) findBasePath(dir string) string {
+	for _, m := range prefixedAssetPattern.FindAllStringSubmatch(string(p.readOptional(path.Join(dir, "index.html"))), -1) {
+		if base, file := m[1], m[2]; !exists(p.Dir, dir, base, file) && exists(p.Dir, dir, file) {
+			return base
+		}
+	}
+	return ""
+}
+
+var sendsFilesPattern = regexp.MustCompile(`(?i)static|sirv|sendFile|readFile|createReadStream|vite_express`)
+
+// checkPagesAreServed refuses a server that leaves the project's front end to a development server.
+func (p *Project) checkPagesAreServed(program *source.Program) error {
+	if p.builtPages == "" || slices.ContainsFunc(slices.Collect(maps.Values(program.OwnCode)), sendsFilesPattern.Match) {
+		return nil
+	}
+	return fmt.Errorf("the server %s does not send the pages in %s: to deploy both, %s", p.entryFile, p.builtPages, p.pagesAndServerAdvice(p.builtPages, p.entryFile))
+}
+
+func (p *Project) pagesAndServerAdvice(dir, server string) string {
+	return manifestAdvice(p.buildLine(), fmt.Sprintf("source = %q", server), fmt.Sprintf("files = %q", dir),
+		`assets.not_found_handling = "single-page-application"`)
+}
+
+// serverAdvice returns the step after which the project's server runs.
+func (p *Project) serverAdvice(pkg packageFile, f *framework) string {
+	if f.adapter != "" {
+		return p.adapterAdvice(f)
+	}
+	if len(p.glob("{.output,.vercel/output,.netlify,.netlify/*,dist}/nitro.json")) > 0 {
+		return p.nitroAdvice()
+	}
+
+	var built output
+	if files := p.glob("{dist,dist/*,build}/server/{index,server}.{mjs,js}"); len(files) > 0 {
+		built = output{server: files[0], listens: true}
+	}
+	return cmp.Or(p.containerAdvice(pkg, built),
+		"add the framework's Node.js adapter if it has one, and a start script to package.json that runs the server for production")
+}
+
+// unknownOutputAdvice offers a site if the project has pages in some other place, and starts no server.
+func (p *Project) unknownOutputAdvice(pkg packageFile, f *framework) string {
+	started := p.options.BuildStarted.Add(-timestampSlack)
+	page := cmp.Or(p.findWritten("*/index.html", started), p.findWritten("*/*/index.html", started), p.findWritten("*/*/dist/index.html", started))
+	if f.name == "" { // the build may only add a style sheet to finished pages
+		page = cmp.Or(page, p.findWritten("{,public/}index.html", time.Time{}))
+	}
+
+	if page == "" || pkg.productionCommand() != "" {
+		return p.serverAdvice(pkg, f)
+	}
+	return "if it is a static site, " + manifestAdvice(p.buildLine(), fmt.Sprintf("files = %q", path.Dir(page)))
+}
+
+func (p *Project) adapterAdvice(f *framework) string {
+	return "run this command, and deploy again:\n\n    " + strings.ReplaceAll(f.adapter, "MANAGER", source.PackageManagerOf(p.realDir).Name) + "\n"
+}
+
+func (p *Project) nitroAdvice() string {
+	command := "NITRO_PRESET=" + nitroNodePreset + " " + source.PackageManagerOf(p.realDir).Run("build")
+	return "remove any preset from its configuration, and " + manifestAdvice(fmt.Sprintf("build = %q", command))
+}
+
+// developmentCommandPattern matches the scripts of tools that serve a project's sources on the author's machine.
+var developmentCommandPattern = regexp.MustCompile(`\s(dev|develop|serve|preview|watch|--serve|--watch|--dev)(\s+-.*|\s+docs)?$|^(docusaurus|expo) start`)
+
+// productionScript returns the name of the script that starts the project's server, or "".
+func (f packageFile) productionScript() string {
+	for _, name := range []string{"start:prod", "start"} {
+		command := f.script(name)
+		if command != "" && command != f.script("dev") && !previewCommandPattern.MatchString(command) && !developmentCommandPattern.MatchString(command) {
+			return name
+		}
+	}
+	return ""
+}
+
+func (f packageFile) productionCommand() string { return f.script(f.productionScript()) }
+
+// containerAdvice returns the complete manifest of a container for the start script, or else for a server that listens.
+// It returns "" if the project has neither.
+func (p *Project) containerAdvice(pkg packageFile, o output) string {
+	image, command := "node:24-slim", []string{"npm", "run", pkg.productionScript()}
+	switch {
+	case slices.Contains(strings.Fields(pkg.productionCommand()), "bun"):
+		image, command[0] = "oven/bun:1-slim", "bun"
+	case pkg.productionScript() != "":
+	case o.listens:
+		command = []string{"node", o.server}
+	default:
+		return ""
+	}
+
+	var lines []string
+	if !p.choosesName {
+		lines = append(lines, fmt.Sprintf("name = %q", cmp.Or(p.options.Name, p.Manifest.Name, toDNSLabel(filepath.Base(p.realDir)), "app")))
+	}
+	if pkg.script("build") != "" {
+		lines = append(lines, p.buildLine())
+	}
+	words, _ := json.Marshal(command) // strings always encode
+	lines = append(lines, fmt.Sprintf("container.image = %q", image), `container.add = "."`, "container.command = "+strings.ReplaceAll(string(words), `","`, `", "`))
+	for _, name := range slices.Sorted(maps.Keys(o.env)) {
+		if !p.hasVariable(name) {
+			lines = append(lines, fmt.Sprintf("env.%s = %q", name, o.env[name]))
+		}
+	}
+
+	text := "to run it in a container, " + manifestAdvice(lines...)
+	if runtime.GOOS != "linux" || source.Root(p.realDir) != p.realDir {
+		text += "\nthe container gets only this directory, so its node_modules must be complete, and built for Linux (docs/write/containers.md)"
+	}
+	return text
+}
+
+// OfferContainer adds a container's manifest to the error of a built server that cannot be bundled or does not start.
+func (p *Project) OfferContainer(err error) error {
+	if p.containerOffer == "" || source.CheckInstalled(p.realDir) != nil {
+		return err
+	}
+	return fmt.Errorf("%w\nthe server may need Node.js itself: %s", err, p.containerOffer)
+}
+
+// buildLine returns the manifest's line for the build, or "" if the manifest has one.
+func (p *Project) buildLine() string {
+	if p.choosesBuild {
+		return ""
+	}
+	return fmt.Sprintf("build = %q", cmp.Or(p.Manifest.Build, source.PackageManagerOf(p.realDir).Run("build")))
+}
+
+// manifestAdvice skips empty lines. The lines have no table header, which would capture the keys of an existing file.
+func manifestAdvice(lines ...string) string {
+	lines = slices.DeleteFunc(lines, func(line string) bool { return line == "" })
+	return "put these lines at the top of perigee.toml:\n\n    " + strings.Join(lines, "\n    ") + "\n"
+}

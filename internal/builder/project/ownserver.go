@@ -1,0 +1,132 @@
+package project
+
+import (
+	"cmp"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/builder/pyproject"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+)
+
+// This file handles projects that have a build, and a server that no framework generates.
+
+var browserCodePattern = regexp.MustCompile(`\b(document|window|customElements)\.\w|\.mount\(|\bimport\b.*\.(s?css|vue|svelte)["']`)
+
+// hasOwnServer reports whether the entry point that detectEntry finds takes precedence over the framework's output.
+func (p *Project) hasOwnServer(pkg packageFile, f *framework) bool {
+	if f.ownsServerCode {
+		return false
+	}
+	entry := p.findEntry(pkg)
+	if !defaults.BuildScripts.AppliesTo(p.Manifest) {
+		return entry != ""
+	}
+
+	if started := p.startedFile(pkg); started != "" {
+		return !slices.ContainsFunc(f.outputs, func(o output) bool {
+			return slices.Contains([]string{started, started + ".js", started + "/index.js"}, o.server)
+		})
+	}
+	if entry == "" {
+		return false
+	}
+
+	code := p.readOptional(entry)
+	isServer := serverCodePattern.Match(code) || pkg.serverPackage() != ""
+	if !f.isBundler {
+		return isServer && pkg.script("build") == "" // the framework is only one of its libraries
+	}
+	isFrontEnd := strings.HasSuffix(entry, "x") || browserCodePattern.Match(code) || p.isLoadedByIndexPage(entry)
+	if isFrontEnd {
+		return serverCodePattern.Match(code) || (isServer && exportsAppPattern.Match(code) && f.name == "")
+	}
+	return isServer || f.name == "" || exportsAppPattern.Match(code)
+}
+
+// serverPackage returns a server framework that the project needs in production, or "".
+func (f packageFile) serverPackage() string {
+	for _, name := range serverPackages {
+		if f.Dependencies[name] != nil {
+			return name
+		}
+	}
+	return ""
+}
+
+// hasOtherBackEnd reports whether the project's program is in another language.
+func (p *Project) hasOtherBackEnd() bool {
+	pythonApp, _ := pyproject.Detect(p.Dir)
+	isComponent := exists(p.Dir, "Cargo.toml") || findWashConfig(p.Dir) != ""
+	return pythonApp != "" || isComponent
+}
+
+// startedFile returns the script that runs in production, or "". A build's output need not exist.
+func (p *Project) startedFile(pkg packageFile) string {
+	for _, name := range slices.Concat(scriptArguments(pkg.Scripts["start:prod"]), scriptArguments(pkg.Scripts["start"])) {
+		file := p.findScript(name)
+		isUnbuilt := source.IsJavaScript(name) || isInOutputDir(name)
+		if !strings.Contains(name, "node_modules/") && (file != "" || isUnbuilt) {
+			return path.Clean(cmp.Or(file, name))
+		}
+	}
+	return ""
+}
+
+func topDir(name string) string {
+	top, _, _ := strings.Cut(path.Clean(name), "/")
+	return top
+}
+
+func isInOutputDir(name string) bool {
+	return slices.Contains([]string{"dist", "build", "out", ".output"}, topDir(name))
+}
+
+// addBuiltParts records which parts of a project with its own server come from the build script.
+func (p *Project) addBuiltParts() {
+	pkg, _ := p.readPackage() // detection has reported the error
+	m := p.Manifest
+	server := cmp.Or(p.startedFile(pkg), p.entryFile)
+	if pkg.script("build") == "" || server == "" || (p.entryFile == "" && p.hasOtherBackEnd()) {
+		return
+	}
+
+	isBuilt := !exists(p.Dir, server) || isInOutputDir(server) || p.isGitignored(server)
+	if isBuilt {
+		p.buildOutputs = []string{server}
+	}
+	if !defaults.BuildScripts.AppliesTo(m) {
+		return
+	}
+	if p.entryFile == "" {
+		p.refuse("the start script runs %s, which does not exist: correct the script, or %s", server, buildFirstAdvice)
+		return
+	}
+
+	// The server finds these files by a path that it computes, or that Git ignores.
+	var dirs []string
+	f := p.findFramework(pkg)
+	if isBuilt || f.name != "" {
+		dirs = p.glob("{dist,build,out}/{client,public,static,browser,assets,prerendered,views}")
+	}
+	if f.name != "" && f.outputs != nil && m.Files == "" {
+		pages := f.outputs[0].files
+		p.buildOutputs = append(p.buildOutputs, pages)
+		if exists(p.Dir, pages, "index.html") {
+			dirs, p.builtPages = []string{pages}, pages
+		}
+	}
+	if len(p.buildOutputs) == 0 || p.entryFile != server {
+		return
+	}
+
+	p.Choice = "build output: the server " + server
+	p.containerOffer = p.containerAdvice(pkg, output{server: server, listens: true})
+	if len(dirs) > 0 && !p.choosesInclude && m.Files == "" && !m.RunsOnV8() {
+		m.Include = append(m.Include, dirs...)
+		p.Choice += ", which can read " + strings.Join(dirs, ", ")
+	}
+}
