@@ -80,6 +80,9 @@ var groups = map[string][]string{
 	"internal/cli":     commandImports,
 	"cmd":              commandImports,
 
+	// The rules of a site depend on its defaults, and a deploy checks them with the code that nodes run.
+	"internal/host/assets": {"internal/sys", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/selection"},
+
 	// Containers are a second way to run a function, with the same host services.
 	"internal/container": {"internal/sys", "internal/cluster", "internal/host", "runtime"},
 
