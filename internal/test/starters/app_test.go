@@ -96,6 +96,11 @@ func (a *app) appendToManifest(text string) {
 	appendToFile(a.t, filepath.Join(a.dir, "perigee.toml"), text)
 }
 
+func (a *app) prependToManifest(text string) {
+	a.appendToManifest("") // creates the file
+	a.edit("perigee.toml", `\A`, strings.ReplaceAll(text, "$", "$$"))
+}
+
 // tryDeploy runs `perigee deploy` in the project and returns its output.
 func (a *app) tryDeploy(flags ...string) (string, error) {
 	args := []string{"deploy", "--name", a.name, "--rollout", "all", "--timeout", patience.String()}
@@ -129,7 +134,7 @@ func (a *app) useLocalImage(base string) {
 	build.Stderr = a.t.Output()
 	layout, err := build.Output()
 	must(a.t, err)
-	a.edit("perigee.toml", `(?m)^\s*image .*`, fmt.Sprintf("image = %q", "oci:"+strings.TrimSpace(string(layout))))
+	a.edit("perigee.toml", `\bimage += .*`, fmt.Sprintf("image = %q", "oci:"+strings.TrimSpace(string(layout))))
 }
 
 // origin returns the app's URL for "https" or "http". Its host must be resolved to 127.0.0.1.

@@ -22,7 +22,7 @@ func (g *guestbook) checkDeploys(source string) {
 	g.deploy()
 	g.browse(page{URL: g.origin("https")}, g.form("https", "Zoë"), g.form("http", "Ada"))
 
-	g.declareBucket()
+	g.appendToManifest("env.GUESTS_URL = 'http://guests.state.internal/all'\n[state.guests]\n")
 	g.deploy("--no-build")
 	g.sign("Grace")
 
@@ -33,24 +33,18 @@ func (g *guestbook) checkDeploys(source string) {
 }
 
 func (g *guestbook) checkOnV8() {
-	g.edit("perigee.toml", `\A`, "runtime = 'v8'\n")
+	g.prependToManifest("runtime = 'v8'\n")
 	g.deploy("--no-build")
 	g.sign("Edsger")
 }
 
 // checkInContainer asks for V8, and uses the container that the refusal offers instead.
 func (g *guestbook) checkInContainer() {
-	g.edit("perigee.toml", `\A`, "runtime = 'v8'\n")
+	g.prependToManifest("runtime = 'v8'\n")
 	g.savePrintedContainer(g.refusal("--no-build"))
-	g.declareBucket()
+	g.edit("perigee.toml", "runtime = 'v8'", "")
 	g.deploy("--no-build")
 	g.sign("Barbara")
-}
-
-func (g *guestbook) declareBucket() {
-	g.appendToManifest("\n[state.guests]\n")
-	g.shell(`grep -qF '[env]' perigee.toml || echo '[env]' >>perigee.toml`)
-	g.edit("perigee.toml", `\[env\]`, "$0\nGUESTS_URL = 'http://guests.state.internal/all'")
 }
 
 // sign submits a name, and expects all earlier ones in the answer.

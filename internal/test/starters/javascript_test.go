@@ -2,7 +2,6 @@ package starters
 
 import (
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 )
@@ -128,7 +127,7 @@ func checkReactRouter(a *app) {
 
 var (
 	printedCommand  = regexp.MustCompile(`(?m)^[ \t]+np[mx] .*`)
-	printedManifest = regexp.MustCompile(`(?m)^[ \t]+name += .*\n(?:[ \t].*\n|\n)*`)
+	printedManifest = regexp.MustCompile(`(?m)(^    [\w.]+ = .*\n)+`)
 )
 
 func (a *app) runPrintedCommand(message string) {
@@ -143,9 +142,9 @@ func (a *app) runPrintedCommand(message string) {
 func (a *app) savePrintedContainer(message string) {
 	a.t.Helper()
 	manifest := printedManifest.FindString(message)
-	if !strings.Contains(manifest, "[container]") {
+	if !strings.Contains(manifest, "container.image") {
 		a.t.Fatal("the message has no manifest of a container")
 	}
-	must(a.t, os.WriteFile(filepath.Join(a.dir, "perigee.toml"), []byte(manifest), 0o644))
+	a.prependToManifest(manifest)
 	a.useLocalImage("node")
 }
