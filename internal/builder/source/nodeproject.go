@@ -52,6 +52,7 @@ func (p *resolver) setupNodeProject(b esbuild.PluginBuild) {
 		return throwingModule("ERR_DLOPEN_DISABLED", filepath.Base(a.Path)+" is a native addon, which is not supported: use a package written in JavaScript, or "+advice.Container), nil
 	})
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^@nestjs/core$`}, rejectUncompiledNestJS)
+	b.OnResolve(esbuild.OnResolveOptions{Filter: `^sharp$`, Namespace: "file"}, p.resolveSharpForAstro)
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^[@a-z][^:]*$`, Namespace: "file"}, func(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {
 		if message := deferredImportError(b, a); message != "" {
 			r.Path, r.Namespace = message, throwOnLoadNamespace
