@@ -7,6 +7,7 @@ import (
 )
 
 const (
+	svelteCLI    = "npx -y sv@0.17.1"
 	npmInstall   = "\ncd $NAME && npm install --no-audit --no-fund"
 	generateNest = "npx -y @nestjs/cli@12.0.15 new $NAME --package-manager npm --skip-git --skip-install --skip-skills"
 )
@@ -19,7 +20,7 @@ var javaScriptStarters = []starter{
 	},
 	{
 		name:     "sveltekit",
-		generate: "npx -y sv@0.17.1 create $NAME --template minimal --types ts --no-add-ons --no-install" + npmInstall,
+		generate: svelteCLI + " create $NAME --template minimal --types ts --no-add-ons --no-install" + npmInstall,
 		check:    checkSvelteKit,
 	},
 	{
@@ -136,7 +137,9 @@ func (a *app) runPrintedCommand(message string) {
 	if len(commands) != 1 {
 		a.t.Fatalf("the message must have one command: got %q", commands)
 	}
-	a.shell(commands[0])
+
+	// npx would ask before it downloads the latest release.
+	a.shell(strings.Replace(commands[0], "npx sv", svelteCLI, 1))
 }
 
 func (a *app) savePrintedContainer(message string) {
