@@ -88,7 +88,10 @@ func (c checkResult) addRows(out *display.Table) {
 		lines = nil
 	}
 	for _, p := range c.Problems {
-		lines = append(lines, "refused: "+p)
+		if isLineToCopy := p == "" || strings.HasPrefix(p, "    "); !isLineToCopy {
+			p = "refused: " + p
+		}
+		lines = append(lines, p)
 	}
 	for _, w := range c.Warnings {
 		lines = append(lines, "warning: "+w)

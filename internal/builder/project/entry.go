@@ -3,6 +3,7 @@ package project
 import (
 	"errors"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -36,6 +37,16 @@ func (f packageFile) dependsOn(name string) bool {
 func (f packageFile) script(name string) string {
 	command, _ := f.Scripts[name].(string)
 	return command
+}
+
+// otherBuildScript returns the name of a script such as docs:build, or "".
+func (f packageFile) otherBuildScript() string {
+	for _, name := range slices.Sorted(maps.Keys(f.Scripts)) {
+		if strings.HasSuffix(name, ":build") {
+			return name
+		}
+	}
+	return ""
 }
 
 // detectEntry finds the entry point of a Node.js, Deno or Lambda project: the file that its start script runs, its

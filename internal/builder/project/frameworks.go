@@ -120,12 +120,18 @@ func (p *Project) findFramework(pkg packageFile) *framework {
 		case f.since != nil && !f.since.AppliesTo(p.Manifest):
 		case f.packages != "" && !slices.ContainsFunc(strings.Fields(f.packages), pkg.dependsOn):
 		case f.file != "" && !p.hasSetting(f.file, f.setting):
-		case f.name == "" && pkg.script("build") == "":
+		case f.name == "" && !p.hasPackageBuild(pkg):
 		default:
 			return &frameworks[i]
 		}
 	}
 	return nil
+}
+
+// hasPackageBuild also counts a script with another name, if the manifest runs it and the project has no entry point.
+func (p *Project) hasPackageBuild(pkg packageFile) bool {
+	other := pkg.otherBuildScript()
+	return pkg.script("build") != "" || (other != "" && strings.Contains(p.Manifest.Build, other) && p.findEntry(pkg) == "")
 }
 
 func (p *Project) hasSetting(pattern, setting string) bool {

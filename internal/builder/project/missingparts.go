@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
@@ -92,6 +93,9 @@ func (p *Project) explainMissingProgram() error {
 		return fmt.Errorf("%s: %s", p.Dir, netlifyAdvice)
 	case pkg.productionScript() != "":
 		return fmt.Errorf("%s: cannot tell which file `%s` runs: %s", p.Dir, pkg.productionCommand(), p.containerAdvice(pkg, output{}))
+	case pkg.otherBuildScript() != "" && p.Manifest.Build == "":
+		command := source.PackageManagerOf(p.realDir).Run(pkg.otherBuildScript())
+		return fmt.Errorf("%s has no server and no script named build: %s", p.Dir, manifestAdvice(fmt.Sprintf("build = %q", command)))
 	}
 	return nil
 }

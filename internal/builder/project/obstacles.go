@@ -23,10 +23,10 @@ const (
 	adapterOutputs = "{.vercel/output/functions,.netlify/{v1/functions,v1/edge-functions,functions-internal,edge-functions},.amplify-hosting/compute}/*"
 
 	// serverOutputs are the usual places of any server in a build.
-	serverOutputs = "{" + adapterOutputs + ",{dist,dist/*,build,out,.output}/{server,ssr}/*.{js,mjs,cjs},{dist,build,out}/{server.js,server.mjs,_worker.js}}"
+	serverOutputs = "{" + adapterOutputs + ",{dist,dist/*,build,out,.output}/{server,ssr}/*.{js,mjs,cjs},{dist,build,out}/{server.js,server.mjs,_worker.js,*.php},server/entry.*.js}"
 
 	// serverSources are signs of a back end that the build does not contain.
-	serverSources = "{{server,backend,api,functions}/{package.json,requirements.txt,pyproject.toml,go.mod,{index,server,app,main}.{js,mjs,ts,py}},composer.json,config.ru,index.php}"
+	serverSources = "{{server,src/server,backend,api,functions}/{package.json,requirements.txt,pyproject.toml,go.mod,{index,server,app,main}.{js,mjs,ts,py}},composer.json,config.ru,index.php}"
 )
 
 // refuse records why the project cannot be packed. Callers record the most serious obstacle first.
@@ -41,7 +41,7 @@ func (p *Project) refuse(format string, args ...any) {
 
 // refuseWithoutOutput handles a project that has none of its framework's outputs.
 func (p *Project) refuseWithoutOutput(pkg packageFile, f *framework, since time.Time) {
-	server := p.findWritten(serverOutputs, since)
+	server := cmp.Or(p.findWritten(serverOutputs, since), p.findListeningOutput())
 	switch {
 	case f.outputs == nil && f.adapter != "":
 		p.refuse("%s needs its Node.js adapter: %s", f.name, p.serverAdvice(pkg, f))
@@ -50,7 +50,7 @@ func (p *Project) refuseWithoutOutput(pkg packageFile, f *framework, since time.
 	case exists(p.Dir, nitroServer) && p.nitroPreset() != nitroNodePreset:
 		p.refuse("%s was built with Nitro's preset %s: %s", nitroServer, p.nitroPreset(), p.nitroAdvice())
 	case server != "":
-		p.refuse("the build has a server (%s) in a layout that Perigee cannot run: %s", path.Dir(server), p.serverAdvice(pkg, f))
+		p.refuse("the build has a server (%s) in a layout that Perigee cannot run: %s", server, p.serverAdvice(pkg, f))
 	case p.options.BuildStarted.IsZero():
 		p.refuse("found no output of %s: %s", cmp.Or(f.name, "the build script"), buildFirstAdvice)
 	default:
@@ -68,6 +68,22 @@ func (p *Project) findWritten(pattern string, since time.Time) string {
 	for _, name := range p.glob(pattern) {
 		if p.lastWritten(name).After(since) {
 			return name
+		}
+	}
+	return ""
+}
+
+var importsHTTPPattern = regexp.MustCompile(`(require\w*\(|from\s*)["']((node:)?http|` + strings.Join(serverPackages, "|") + `)["']`)
+
+// findListeningOutput returns a built Node.js server that the table does not know, or "".
+func (p *Project) findListeningOutput() string {
+	if files := p.glob("{dist,dist/*,build}/server/{index,server}.{mjs,js}"); len(files) > 0 {
+		return files[0]
+	}
+
+	for _, file := range p.glob("{dist,build,out}/{server,index,main,app}.{js,mjs,cjs}") {
+		if code := p.readOptional(file); importsHTTPPattern.Match(code) && serverCodePattern.Match(code) {
+			return file
 		}
 	}
 	return ""
@@ -103,7 +119,7 @@ func (p *Project) checkServerOutput(f *framework, o output, since time.Time) {
 
 // checkSiteOutput refuses pages that are only one part of an app.
 func (p *Project) checkSiteOutput(pkg packageFile, f *framework, o output, since time.Time) {
-	server := p.findWritten(serverOutputs, since)
+	server := cmp.Or(p.findWritten(serverOutputs, since), p.findListeningOutput())
 	if sources := p.glob(serverSources); f.isBundler && len(sources) > 0 {
 		server = cmp.Or(server, sources[0])
 	}
@@ -123,13 +139,19 @@ func (p *Project) checkSiteOutput(pkg packageFile, f *framework, o output, since
 	}
 }
 
-var prefixedAssetPattern = regexp.MustCompile(`\b(?:src|href)=["']?(/[\w.-]+)(/[\w./~-]+\.(?:js|css))\b`)
+var prefixedAssetPattern = regexp.MustCompile(`\b(?:src|href)=["']?(/\w[\w./~-]+\.(?:js|css))\b`)
 
 // findBasePath returns the prefix under which a site's first page expects its files, or "".
 func (p *Project) findBasePath(dir string) string {
 	for _, m := range prefixedAssetPattern.FindAllStringSubmatch(string(p.readOptional(path.Join(dir, "index.html"))), -1) {
-		if base, file := m[1], m[2]; !exists(p.Dir, dir, base, file) && exists(p.Dir, dir, file) {
-			return base
+		url := m[1]
+		if exists(p.Dir, dir, url) {
+			continue
+		}
+		for i, c := range url {
+			if c == '/' && exists(p.Dir, dir, url[i:]) {
+				return url[:i]
+			}
 		}
 	}
 	return ""
@@ -159,12 +181,18 @@ func (p *Project) serverAdvice(pkg packageFile, f *framework) string {
 		return p.nitroAdvice()
 	}
 
-	var built output
-	if files := p.glob("{dist,dist/*,build}/server/{index,server}.{mjs,js}"); len(files) > 0 {
-		built = output{server: files[0], listens: true}
+	server := p.findListeningOutput()
+	if container := p.containerAdvice(pkg, output{server: server, listens: server != ""}); container != "" {
+		return container
 	}
-	return cmp.Or(p.containerAdvice(pkg, built),
-		"add the framework's Node.js adapter if it has one, and a start script to package.json that runs the server for production")
+
+	switch sources := p.glob(serverSources); {
+	case len(sources) == 0 || !f.isBundler:
+		return "add the framework's Node.js adapter if it has one, and a start script to package.json that runs the server for production"
+	case source.IsJavaScript(sources[0]) && f.name != "":
+		return "to deploy both, " + p.pagesAndServerAdvice(f.outputs[0].files, sources[0])
+	}
+	return "deploy the back end as its own function, set files in perigee.toml for the pages, and give both paths of one host with [[route]]"
 }
 
 // unknownOutputAdvice offers a site if the project has pages in some other place, and starts no server.
@@ -178,7 +206,12 @@ func (p *Project) unknownOutputAdvice(pkg packageFile, f *framework) string {
 	if page == "" || pkg.productionCommand() != "" {
 		return p.serverAdvice(pkg, f)
 	}
-	return "if it is a static site, " + manifestAdvice(p.buildLine(), fmt.Sprintf("files = %q", path.Dir(page)))
+
+	dir := path.Dir(page)
+	if parent := path.Dir(dir); parent != "." && len(p.glob(parent+"/*/index.html")) > 1 { // such as one directory for each language
+		dir = parent
+	}
+	return "if it is a static site, " + manifestAdvice(p.buildLine(), fmt.Sprintf("files = %q", dir))
 }
 
 func (p *Project) adapterAdvice(f *framework) string {

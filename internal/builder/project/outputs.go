@@ -13,7 +13,6 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
 // This file matches the files on disk against the table in frameworks.go. A project is loaded before and after its
@@ -56,6 +55,10 @@ func (p *Project) detectBuildOutput() error {
 	}
 
 	found, since := p.findOutput(f)
+	wroteNoSite := found.files == "" && !p.options.BuildStarted.IsZero()
+	if wroteNoSite && f.name == "" && p.mayImportServer(pkg) && p.findWritten(serverOutputs, since) == "" {
+		return nil
+	}
 	p.recordOutputs(pkg, f, found)
 
 	switch {
@@ -88,7 +91,7 @@ func (p *Project) findOutput(f *framework) (_ output, since time.Time) {
 	latest := p.lastWritten(append(paths, p.glob(serverOutputs)...)...)
 	since = latest.Add(-buildDuration)
 	if started := p.options.BuildStarted.Add(-timestampSlack); !p.options.BuildStarted.IsZero() {
-		if latest.After(started) || p.lastWritten(p.glob(buildSettings)...).After(latest) {
+		if latest.After(started) || p.lastWritten(p.glob(signsOfMovedOutput)...).After(latest) {
 			since = started
 		}
 	}
@@ -101,8 +104,8 @@ func (p *Project) findOutput(f *framework) (_ output, since time.Time) {
 	return output{}, since
 }
 
-// buildSettings are the files that can move a build's output.
-const buildSettings = "{*.config.*,package.json,angular.json}"
+// signsOfMovedOutput are a build's settings, and pages in other directories.
+const signsOfMovedOutput = "{*.config.*,.*.{js,cjs,mjs},_config.yml,package.json,angular.json,*/index.html}"
 
 func (o output) mainPath() string { return cmp.Or(o.server, o.files) }
 
@@ -120,18 +123,13 @@ func (p *Project) locate(o output) (output, bool) {
 	o.files = dirs[0]
 
 	// Most tools take public/ as an input.
-	if o.files == publicDir && !p.isGitignored(publicDir) {
+	if o.files == publicDir && !p.IsGitignored(publicDir) {
 		return o, false
 	}
 	if !exists(p.Dir, o.files, o.fallback) {
 		o.fallback = ""
 	}
 	return o, o.fallback != "" || exists(p.Dir, o.files, "index.html")
-}
-
-func (p *Project) isGitignored(name string) bool {
-	entries := selection.Find(p.realDir, filepath.ToSlash(name))
-	return len(entries) == 1 && entries[0].Reason == selection.Gitignored && len(entries[0].Name) <= len(name)
 }
 
 // lastWritten returns the latest modification at or below the paths.

@@ -55,6 +55,9 @@ func TestBuildOutputSelectsServerAndFiles(t *testing.T) {
 			builtWith("@sveltejs/kit @sveltejs/adapter-node", "node build", files{}), "build/index.js build/client/a.js"},
 		"React Router: the server build/server/index.js with the files in build/client": {
 			builtWith("@react-router/dev", "react-router-serve", files{"vercel.json": "{}", "public/a.css": ""}), "build/server/index.js build/client/index.html"},
+		"build output: the single-page app in dist": {builtWith("", "", files{"src/index.js": "import './ui.js'"}), "dist/index.html"},
+		"build output: the server server.js, which can read dist": {
+			builtWith("", "node server.js", files{"server.js": "app.use(express.static('dist'))"}), "dist/index.html"},
 		"build output: the server dist/index.mjs, which can read dist/public": {
 			builtWith("", "node dist/index.mjs", files{}), "dist/index.mjs dist/public/a.js"},
 	} {
@@ -94,11 +97,13 @@ func TestPagesDoNotGoLiveWithoutTheirServer(t *testing.T) {
 		".netlify/v1/functions": builtWith("astro", "", files{".netlify/v1/functions/ssr/ssr.mjs": ""}),
 		"dist/server/entry.js":  builtWith("vite", "", files{"dist/server/entry.js": ""}),
 		"backend/package.json":  builtWith("vite", "", files{"backend/package.json": "{}"}),
+		"dist/index.cjs":        builtWith("", "", files{"dist/index.cjs": listeningServer}),
+		"dist/mail.php":         builtWith("vite", "", files{"dist/mail.php": ""}),
 		"express":               builtWith("vite express", "", files{}),
 		"tool start":            builtWith("", "tool start", files{}),
 	} {
 		expectPacked(t, project.with(pages), "refused", "without the project's server ("+want)
-		expectPacked(t, project.with(pages).with(files{"perigee.toml": "files = 'dist'"}), "files[index.html")
+		expectPacked(t, project.with(pages).with(files{"perigee.toml": "files = 'dist'"}), "index.html")
 	}
 }
 
@@ -107,6 +112,7 @@ func TestOutputOfAnEarlierBuildIsIgnored(t *testing.T) {
 		".vercel/output/functions/a.func/index.js": "sv add",
 		"vite.config.ts": "sv add",
 		"build/index.js": "",
+		"www/index.html": `files = "www"`,
 		"README.md":      "", // the build had nothing to do
 	} {
 		started := time.Now()
@@ -134,9 +140,11 @@ func TestPrintedManifestLinesRemoveTheRefusal(t *testing.T) {
 
 		`["node", "dist/a/server/server.mjs"]`: builtWith("@angular/cli", "ng serve", files{"dist/a/browser/index.html": "", "dist/a/server/server.mjs": ""}),
 
-		`files = "www"`:        builtWith("", "", files{"www/index.html": ""}),
-		`path = "/shop"`:       builtWith("", "", files{"dist/index.html": `<script src="/shop/a.js">`, "dist/a.js": ""}),
-		`source = "server.js"`: builtWith("vite", "", files{"index.html": appPage, "dist/index.html": "", "server.js": worker}),
+		`["node", "dist/index.mjs"]`: builtWith("", "", files{"dist/public/index.html": "", "dist/index.mjs": listeningServer}),
+		`files = "dist"`:             builtWith("", "", files{"dist/en/index.html": "", "dist/de/index.html": ""}),
+		`files = "www"`:              builtWith("", "", files{"www/index.html": ""}),
+		`path = "/my/shop"`:          builtWith("", "", files{"dist/index.html": `<script src="/my/shop/a.js">`, "dist/a.js": ""}),
+		`source = "server.js"`:       builtWith("vite", "", files{"index.html": appPage, "dist/index.html": "", "server.js": worker}),
 	} {
 		o := Options{BuildStarted: time.Now()}
 		_, err := loadOrFail(t, project.write(t), o).Pack(nil)

@@ -40,11 +40,21 @@ func (p *Project) hasOwnServer(pkg packageFile, f *framework) bool {
 	if !f.isBundler {
 		return isServer && pkg.script("build") == "" // the framework is only one of its libraries
 	}
-	isFrontEnd := strings.HasSuffix(entry, "x") || browserCodePattern.Match(code) || p.isLoadedByIndexPage(entry)
-	if isFrontEnd {
+	if p.isFrontEnd(entry) {
 		return serverCodePattern.Match(code) || (isServer && exportsAppPattern.Match(code) && f.name == "")
 	}
-	return isServer || f.name == "" || exportsAppPattern.Match(code)
+	return isServer || exportsAppPattern.Match(code) || (f.name == "" && handlerPattern.Match(code))
+}
+
+func (p *Project) isFrontEnd(file string) bool {
+	hasJSX := strings.HasSuffix(file, "x")
+	return hasJSX || browserCodePattern.Match(p.readOptional(file)) || p.isLoadedByIndexPage(file)
+}
+
+// mayImportServer reports whether the project has an entry point that shows no sign of running in a browser.
+func (p *Project) mayImportServer(pkg packageFile) bool {
+	entry := p.findEntry(pkg)
+	return entry != "" && !p.isFrontEnd(entry)
 }
 
 // serverPackage returns a server framework that the project needs in production, or "".
@@ -94,7 +104,7 @@ func (p *Project) addBuiltParts() {
 		return
 	}
 
-	isBuilt := !exists(p.Dir, server) || isInOutputDir(server) || p.isGitignored(server)
+	isBuilt := !exists(p.Dir, server) || isInOutputDir(server) || p.IsGitignored(server)
 	if isBuilt {
 		p.buildOutputs = []string{server}
 	}
@@ -119,6 +129,10 @@ func (p *Project) addBuiltParts() {
 			dirs, p.builtPages = []string{pages}, pages
 		}
 	}
+	if len(p.buildOutputs) == 0 {
+		p.buildOutputs = p.outputsReadBy(pkg, server)
+		dirs = slices.DeleteFunc(slices.Clone(p.buildOutputs), func(name string) bool { return !isDir(p.Dir, name) || isInPublicDir(name) })
+	}
 	if len(p.buildOutputs) == 0 || p.entryFile != server {
 		return
 	}
@@ -129,4 +143,22 @@ func (p *Project) addBuiltParts() {
 		m.Include = append(m.Include, dirs...)
 		p.Choice += ", which can read " + strings.Join(dirs, ", ")
 	}
+}
+
+var (
+	outputPathPattern = regexp.MustCompile(`(?:static|sirv|join|resolve|readFile\w*|sendFile)\([^()\n]*["'](?:\.{0,2}/)?((?:\w+/)?(?:dist|build))["'/]`)
+	builtAssetPattern = regexp.MustCompile(`(?m)(?:^|(?:-o|--out[\w-]*)[ =])\.?/?((?:public|static)/[\w./-]*(?:\.css|\.js|build|dist))\b`)
+)
+
+// outputsReadBy returns the built files that a server sends although it is not built itself, such as a style sheet.
+func (p *Project) outputsReadBy(pkg packageFile, server string) (paths []string) {
+	matches := slices.Concat(
+		outputPathPattern.FindAllStringSubmatch(string(p.readOptional(server)), -1),
+		builtAssetPattern.FindAllStringSubmatch(pkg.script("build")+"\n"+string(p.readOptional(".gitignore")), -1))
+	for _, m := range matches {
+		paths = append(paths, m[1])
+	}
+
+	slices.Sort(paths)
+	return slices.Compact(paths)
 }

@@ -308,7 +308,7 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored v
 	if p.staticDir == "" {
 		return
 	}
-	if pkg.script("build") != "" && (isInOutputDir(p.staticDir) || !exists(p.Dir, p.staticDir) || p.isGitignored(p.staticDir)) {
+	if pkg.script("build") != "" && (isInOutputDir(p.staticDir) || !exists(p.Dir, p.staticDir) || p.IsGitignored(p.staticDir)) {
 		p.buildOutputs = []string{p.staticDir}
 	}
 

@@ -56,6 +56,9 @@ func (p *Project) checkVercelServer(c vercelFile, pkg packageFile, functions []s
 		p.warn("%v", problem)
 		return nil
 	}
+	if container := p.containerAdvice(pkg, output{}); container != "" {
+		return fmt.Errorf("%w\n%s", problem, container)
+	}
 	return problem
 }
 
