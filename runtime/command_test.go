@@ -57,7 +57,7 @@ func TestCGIProgramServesRepeatedRequests(t *testing.T) {
 			t.Errorf("%d bytes, %+v, %v", w.Body.Len(), usage, err)
 		}
 	}
-	if starts[runtime.StartReset] < 3 {
+	if starts[laterStart()] < 3 {
 		t.Errorf("starts %v", starts)
 	}
 }
@@ -85,7 +85,7 @@ func TestInstanceIsReusableAfterProcExit(t *testing.T) {
 		if err != nil || w.Body.String() != "fine\n" {
 			t.Fatalf("request %d: %q, %v", n, w.Body, err)
 		}
-		if n > 0 && usage.Start != runtime.StartReset {
+		if n > 0 && usage.Start != laterStart() {
 			t.Errorf("request %d: %s", n, usage.Start)
 		}
 	}

@@ -159,7 +159,7 @@ func TestClientDisconnectKeepsInstanceReusable(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if u.Start == runtime.StartReset {
+			if u.Start == laterStart() {
 				resets++
 			}
 		}

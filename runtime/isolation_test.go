@@ -199,7 +199,7 @@ func TestGoGuestStateIsResetBetweenRequests(t *testing.T) {
 		}
 		seen[w.Body.String()] = true
 	}
-	if starts[runtime.StartReset] < 190 {
+	if starts[laterStart()] < 190 {
 		t.Errorf("starts %v", starts)
 	}
 	if err := r.Load(t.Context(), "s", runtime.Spec{Function: "s", Wasm: testguest(t), Isolation: "shared"}); err != nil {

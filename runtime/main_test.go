@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	goruntime "runtime"
 	"sync"
 	"testing"
 
@@ -120,3 +121,11 @@ var builds sync.Mutex
 
 func hello(t testing.TB) []byte     { return build(t, filepath.Join("..", "examples", "hello")) }
 func testguest(t testing.TB) []byte { return build(t, filepath.Join("testdata", "guest")) }
+
+// laterStart returns the Usage.Start of a request that follows another. Only Linux resets an instance in place.
+func laterStart() string {
+	if goruntime.GOOS == "linux" {
+		return runtime.StartReset
+	}
+	return runtime.StartImage
+}
