@@ -18,9 +18,11 @@ SYSTEMS   ?= linux/amd64 linux/arm64 darwin/arm64
 VULNDB    ?= https://vuln.go.dev
 # Packages start in this order. Package node takes the longest and mostly waits, so it must not be among the last.
 PACKAGES  ?= ./node ./...
-# Most slow tests wait for timers or other processes, so more of them run in parallel than there are cores.
-PARALLELTESTS = 4
-TESTFLAGS ?= -timeout 30m -p 4 -parallel $(PARALLELTESTS)
+CORES     ?= $(shell CGO_ENABLED=0 go run -trimpath ./internal/test/cores)
+max = $(shell echo $$(($(1) > $(2) ? $(1) : $(2))))
+# Most slow tests wait for timers or other processes, so a small machine runs more of them in parallel than it has cores.
+PARALLELTESTS = $(call max,4,$(CORES))
+TESTFLAGS ?= -timeout 30m -p $(call max,4,$(CORES)) -parallel $(PARALLELTESTS)
 
 export CGO_ENABLED ?= 0
 
@@ -206,7 +208,7 @@ raceflags = -race $(foreach pattern,$(uninstrumented),-gcflags=$(pattern)=-race=
 # By default, each instrumented process sleeps for a second before it exits, and nodes start one to compile each guest.
 race race-guests: export GORACE ?= atexit_sleep_ms=0
 # Instrumented tests mostly compute, so running more of them at once only makes them miss their timeouts.
-race: PARALLELTESTS = 2
+race: PARALLELTESTS = $(call max,2,$(CORES) / 2)
 
 .PHONY: race-build
 race-build: ## compile what the target race needs, without running it

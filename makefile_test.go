@@ -21,3 +21,18 @@ func TestMakeFailsWhenPipedCommandFails(t *testing.T) {
 		t.Errorf("make returned %v, want a failure after the partial result:\n%s", err, out)
 	}
 }
+
+func TestParallelismFollowsTheCores(t *testing.T) {
+	for args, want := range map[string]string{
+		"test CORES=2":  "-p 4 -parallel 4 ",
+		"race CORES=2":  "-p 4 -parallel 2 ",
+		"test CORES=16": "-p 16 -parallel 16 ",
+		"race CORES=16": "-p 16 -parallel 8 ",
+	} {
+		cmd := exec.Command(need.Tool(t, "make"), strings.Fields("--dry-run "+args)...)
+		cmd.Env = []string{"PATH=" + os.Getenv("PATH")} // without the variables of an outer make
+		if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), want) {
+			t.Errorf("make %s: %v, want %q in:\n%s", args, err, want, out)
+		}
+	}
+}
