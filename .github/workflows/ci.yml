@@ -34,3 +34,26 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: .ci/run
+
+  # The tests have not yet run on either system. Remove continue-on-error once they have passed there.
+  test:
+    name: ${{ matrix.system }} (not yet run)
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { system: macOS arm64, runner: macos-15 }
+          - { system: Linux arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    continue-on-error: true
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+          check-latest: true
+      - run: make demo ONCE=1
+      - run: make test
