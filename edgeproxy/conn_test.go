@@ -22,6 +22,7 @@ import (
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 	"github.com/perigee-edge/perigee/internal/test/mutant"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
@@ -48,9 +49,10 @@ func TestBusyConnectionYieldsToOtherGoroutines(t *testing.T) {
 	}
 }
 
-// dialFrom opens a TCP connection from the given loopback address.
+// dialFrom opens a TCP connection from the given loopback address, or skips the test if the machine lacks it.
 func dialFrom(t *testing.T, from string, to net.Addr) net.Conn {
 	t.Helper()
+	need.Loopback(t, from)
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
 	c, err := d.DialContext(t.Context(), "tcp", to.String())
 	if err != nil {

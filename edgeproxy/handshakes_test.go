@@ -12,6 +12,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
@@ -57,15 +58,26 @@ func halfShake(t *testing.T, p *Proxy, ca *testCA, from string) byte {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended, came := make(chan error, 1), make(chan byte, 1)
 	go func() {
+		defer close(ended)
 		ended <- shake(t, ctx, p, ca, from, came, func(tls.ConnectionState) error { <-ctx.Done(); return ctx.Err() })
 	}()
 	t.Cleanup(func() { cancel(); <-ended })
-	return <-came
+
+	select {
+	case first := <-came:
+		return first
+	case err := <-ended:
+		if len(came) == 0 {
+			t.Fatalf("the handshake from %s got no response: %v", from, err)
+		}
+		return <-came
+	}
 }
 
 // Clients start handshakes and never complete them. Above the limit, a client must validate its address, and is then
 // served.
 func TestQUICLimitsUnvalidatedHandshakes(t *testing.T) {
+	need.Loopback(t, "127.0.0.2", "127.0.0.3")
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
 	p.h3.handshakes.Unproven, p.h3.handshakeTimeout = conn.NewLimiter(3, 2), time.Minute
@@ -84,6 +96,7 @@ func TestQUICLimitsUnvalidatedHandshakes(t *testing.T) {
 // Clients validate their addresses and then stall. Pending handshakes are limited per client and in total. Completed
 // ones do not count.
 func TestUnfinishedQUICHandshakesAreLimitedEvenAfterAddressValidation(t *testing.T) {
+	need.Loopback(t, "127.0.0.2", "127.0.0.3")
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca), func(c *Config) {
 		c.IdleTimeout = time.Hour // closing a connection also releases its handshake

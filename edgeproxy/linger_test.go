@@ -91,9 +91,9 @@ func TestHalfClosedClientStillGetsResponse(t *testing.T) {
 		t.Errorf("after the answers: %q, %v", rest, err)
 	}
 
-	balanced := serving(t, newCA(t), here, local, func(c *Config) { c.ProxyProtocol = []netip.Prefix{netip.MustParsePrefix("127.0.0.9/32")} })
+	balanced := serving(t, newCA(t), here, local, func(c *Config) { c.ProxyProtocol = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")} })
 	_, addr := balanced.Addrs()
-	behind := dialFrom(t, "127.0.0.9", addr)
+	behind := dialFrom(t, "127.0.0.1", addr)
 	fmt.Fprintf(behind, "PROXY TCP4 198.51.100.1 203.0.113.1 5000 80\r\nGET /balanced HTTP/1.0\r\nHost: %s\r\n\r\n", testHost)
 	_ = behind.(*net.TCPConn).CloseWrite()
 	if b, err := io.ReadAll(behind); !strings.HasSuffix(string(b), "/balanced after a while") || err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -50,7 +51,10 @@ func (w *world) natsCluster() (servers []*server.Server, c engine.RemoteConfig) 
 	w.must(os.WriteFile(c.Credentials, must(jwt.FormatUserConfig(token, must(user.Seed()))), 0o600))
 	w.must(os.WriteFile(c.CA, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}), 0o600))
 
-	const host = "127.0.66.1" // the routes listen here, where no other test takes ports
+	host := "127.0.66.1" // the routes listen here, where no other test takes ports
+	if !need.HasLoopback(host) {
+		host = "127.0.0.1"
+	}
 	var routes []*url.URL
 	for range 3 {
 		l := must(net.Listen("tcp", host+":0"))

@@ -19,6 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
 	"github.com/perigee-edge/perigee/internal/test/clockoffset"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // TestClusterObtainsCertificatesFromPebbleACMEServer runs the scripts in testdata/acme against Pebble, an ACME test
@@ -53,6 +54,7 @@ func runWithPebble(t *testing.T, scripts string) {
 	if dir == "" {
 		t.Skip("needs the Pebble ACME server: run `make test-all`")
 	}
+	need.Loopback(t, otherLoopbacks...)
 	testscript.Run(t, testscript.Params{
 		Dir: scripts, RequireExplicitExec: true, RequireUniqueNames: true,
 		Setup: func(env *testscript.Env) error {

@@ -199,6 +199,10 @@ func TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	workerAddr, err := furtherNodeAddr("127.0.0.2", port)
+	if err != nil {
+		t.Fatal(err)
+	}
 	folder := t.TempDir()
 	b := &bookkeeper{t: t, dir: filepath.Join(folder, "fra"), port: port, nodes: map[string]*exec.Cmd{}, client: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 8}, Timeout: time.Minute}}
 	if err := errors.Join(os.Mkdir(b.dir, 0o755), os.Mkdir(filepath.Join(folder, "wdc"), 0o755)); err != nil {
@@ -208,7 +212,7 @@ func TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled(t *testing.T) {
 	b.start("fra")
 	defer func() { b.kill("fra") }()
 	token := strings.TrimSpace(b.must("token", "create", "--region", "wdc"))
-	b.start("wdc", "--join", token, "--listen", "127.0.0.2:"+port, "--https", "", "--http", "", "--admin-http", "")
+	b.start("wdc", "--join", token, "--listen", workerAddr, "--https", "", "--http", "", "--admin-http", "")
 	defer func() { b.kill("wdc") }()
 	for deadline := time.Now().Add(time.Minute); strings.Count(b.must("node", "ls", "--json"), `"alive"`) < 2; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {

@@ -75,7 +75,9 @@ func (w withoutLeaks) Run() int {
 //	unset NAME…                      removes variables from the environment of perigee
 //
 // Each script has its own home directory, and the ports $MESH, $HTTPS, $HTTP and $ADMIN, which are free on 127.0.0.1
-// to 127.0.0.4. $ENGINE_CODE is the directory in which tests share compiled engines.
+// to 127.0.0.4. $LISTEN2 to $LISTEN4 are the mesh addresses of further nodes, and also work where only 127.0.0.1 exists.
+// A script that names another address is skipped there. $ENGINE_CODE is the directory in which tests share compiled
+// engines.
 func TestStory(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -118,18 +120,40 @@ func selectStories(t *testing.T) (files []string) {
 	if err != nil || len(all) == 0 {
 		t.Fatalf("found no scripts: %v", err)
 	}
-	if need.LongEnabled() {
-		return all
-	}
+
 	for _, file := range all {
-		if name := strings.TrimSuffix(filepath.Base(file), ".txt"); !slices.Contains(mainStories, name) {
+		name := strings.TrimSuffix(filepath.Base(file), ".txt")
+		ips := otherLoopbacksIn(t, file)
+		switch {
+		case slices.Contains(mainStories, name):
+			if len(ips) > 0 {
+				t.Errorf("%s names %v, which macOS lacks: use $LISTEN2 to $LISTEN4", file, ips)
+			}
+		case !need.LongEnabled():
 			t.Run(name, func(t *testing.T) { need.Long(t) })
+		case !need.HasLoopback(ips...):
+			t.Run(name, func(t *testing.T) { need.Loopback(t, ips...) })
+		default:
+			files = append(files, file)
 		}
 	}
+
 	for _, name := range mainStories {
 		files = append(files, "testdata/story/"+name+".txt")
 	}
+	slices.Sort(files)
 	return files
+}
+
+// otherLoopbacks are the addresses of a script's second, third and fourth node, if the machine has them.
+var otherLoopbacks = []string{"127.0.0.2", "127.0.0.3", "127.0.0.4"}
+
+func otherLoopbacksIn(t *testing.T, file string) []string {
+	script, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.DeleteFunc(slices.Clone(otherLoopbacks), func(ip string) bool { return !strings.Contains(string(script), ip) })
 }
 
 // setupStory gives a script free ports and its own home directory.
@@ -144,7 +168,24 @@ func setupStory(env *testscript.Env) error {
 		}
 		env.Setenv(name, port)
 	}
+
+	for i, ip := range otherLoopbacks {
+		addr, err := furtherNodeAddr(ip, env.Getenv("MESH"))
+		if err != nil {
+			return err
+		}
+		env.Setenv(fmt.Sprint("LISTEN", i+2), addr)
+	}
 	return nil
+}
+
+// furtherNodeAddr returns ip with the first node's port, or another port of 127.0.0.1 if the machine lacks ip. The
+// former is safer, because the tests of other packages also take ports of 127.0.0.1.
+func furtherNodeAddr(ip, port string) (string, error) {
+	if need.HasLoopback(ip) {
+		return ip + ":" + port, nil
+	}
+	return freeport.Addr("127.0.0.1")
 }
 
 // endStrays kills the processes that still run in a directory. The successor of an upgraded node is not a child of the
@@ -162,7 +203,13 @@ func endStrays(dir string) {
 
 // freePort finds a port that is free for TCP and UDP on all loopback addresses that scripts use.
 func freePort() (string, error) {
-	return freeport.Port("127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4")
+	ips := []string{"127.0.0.1"}
+	for _, ip := range otherLoopbacks {
+		if need.HasLoopback(ip) {
+			ips = append(ips, ip)
+		}
+	}
+	return freeport.Port(ips...)
 }
 
 func until(ts *testscript.TestScript, neg bool, args []string) {

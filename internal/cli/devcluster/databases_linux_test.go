@@ -236,9 +236,10 @@ func serve(t *testing.T, dir, port, name string, args ...string) {
 // freePort returns a port of databaseHost on which nothing listens.
 func freePort(t *testing.T) string {
 	t.Helper()
+	need.Loopback(t, databaseHost)
 	port, err := freeport.Port(databaseHost)
 	if err != nil {
-		t.Skip("needs all of 127.0.0.0/8 on the loopback interface, as Linux has it: ", err)
+		t.Fatal(err)
 	}
 	return port
 }

@@ -27,6 +27,7 @@ import (
 // triggers can reach these paths.
 func TestDigestExampleEmailsQueuedNotesOnSchedule(t *testing.T) {
 	need.Long(t)
+	need.Loopback(t, "127.0.22.1")
 	t.Parallel()
 	type mail struct{ To, Subject, Text, key string }
 	mails, broken := make(chan mail, 10), true
@@ -44,7 +45,7 @@ func TestDigestExampleEmailsQueuedNotesOnSchedule(t *testing.T) {
 	}))
 	l, err := net.Listen("tcp", "127.0.22.1:0")
 	if err != nil {
-		t.Skip(err) // some systems lack the rest of 127.0.0.0/8
+		t.Fatal(err)
 	}
 	service.Listener.Close()
 	service.Listener = l

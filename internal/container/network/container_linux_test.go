@@ -18,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/container/sandbox"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/sandboxtest"
 )
@@ -105,6 +106,7 @@ func portOf(l net.Listener) string { return fmt.Sprint(":", l.Addr().(*net.TCPAd
 
 // echoServer greets first, as MySQL does, and counts its connections.
 func echoServer(t *testing.T, host string) (net.Listener, *atomic.Int32) {
+	need.Loopback(t, host)
 	l, err := net.Listen("tcp", host+":0")
 	must(t, err)
 	t.Cleanup(func() { l.Close() })

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 func TestMain(m *testing.M) {
@@ -121,9 +123,10 @@ func serve(t *testing.T, h http.Handler) string {
 
 func serveOn(t *testing.T, addr string, h http.Handler) string {
 	t.Helper()
+	need.Loopback(t, netip.MustParseAddrPort(addr).Addr().String())
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
-		t.Skipf("this machine can't listen on %s: %v", addr, err)
+		t.Fatal(err)
 	}
 	s := &http.Server{Handler: h}
 	done := make(chan struct{})

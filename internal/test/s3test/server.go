@@ -59,7 +59,7 @@ func Run(ctx context.Context, weed, dir string) (*Server, error) {
 	}
 	args := []string{
 		"server", "-dir=" + dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=1024",
-		"-volume.max=32", "-volume.minFreeSpace=1MiB", "-s3", "-s3.port.iceberg=0", "-s3.localSocket=" + dir + "/s3", "-filer.localSocket=" + dir + "/filer",
+		"-volume.max=32", "-volume.minFreeSpace=1MiB", "-s3", "-s3.port.iceberg=0", "-s3.localSocket=s3", "-filer.localSocket=filer",
 		"-s3.config=" + users,
 	}
 	ports := map[string]string{}
