@@ -94,7 +94,8 @@ func runAsGroup(ctx context.Context, c *exec.Cmd) error {
 	return err
 }
 
-// explainBuildError adds the next step to the result of a build command.
+// explainBuildError adds the next step to the result of a build command. If it knows none, the error wraps the
+// exec.ExitError, for which callers have general advice.
 func explainBuildError(ctx context.Context, p *project.Project, command string, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
@@ -104,7 +105,10 @@ func explainBuildError(ctx context.Context, p *project.Project, command string, 
 	exit, ok := errors.AsType[*exec.ExitError](err)
 	mayLackPackages := p.RunsBuildScript() || (ok && exit.ExitCode() == commandNotFound)
 	if missing := source.CheckInstalled(p.RealDir()); missing != nil && mayLackPackages {
-		return fmt.Errorf("%v\n%w", err, missing) // without the ExitError, for which callers give general advice
+		return fmt.Errorf("%v\n%w", err, missing)
+	}
+	if p.BuildAdvice != "" {
+		return fmt.Errorf("%v: %s", err, p.BuildAdvice)
 	}
 	return err
 }

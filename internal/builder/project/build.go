@@ -18,15 +18,21 @@ var outputDirs = strings.Fields("dist build out _site .output .next .open-next .
 // RunsBuildScript reports whether a deploy runs the build script of package.json. It does not with a Wrangler
 // configuration, whose build can select the environment.
 func (p *Project) RunsBuildScript() bool {
-	isConfigured := p.Manifest.Build != "" || p.platform.HasWranglerConfig
+	isConfigured := p.choosesBuild || p.Manifest.Build != "" || p.platform.HasWranglerConfig
 	return len(p.buildOutputs) > 0 && !isConfigured && defaults.BuildScripts.AppliesTo(p.Manifest)
 }
 
 // RealDir returns Dir as an absolute path without symbolic links.
 func (p *Project) RealDir() string { return p.realDir }
 
-// BuildScriptOutputs returns the directories, or else the files, that only the build script writes. They are relative to Dir.
-func (p *Project) BuildScriptOutputs() (paths []string) {
+// BuildOutputs returns the directories, or else the files, that only the build writes. They are relative to Dir.
+func (p *Project) BuildOutputs() (paths []string) {
+	if p.isSite() && len(p.buildOutputs) == 0 {
+		if dir := p.generatedDirOf(p.staticDir); dir != "" {
+			return []string{dir}
+		}
+	}
+
 	for _, name := range p.buildOutputs {
 		if dir := p.generatedDirOf(name); dir != "" {
 			name = dir

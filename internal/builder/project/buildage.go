@@ -45,7 +45,7 @@ func (p *Project) staleOutputWarnings() (warnings []string) {
 
 // deployedOutputs returns the generated directories from which the bundle has files.
 func (p *Project) deployedOutputs() []string {
-	outputs := append(p.BuildScriptOutputs(), p.generatedDirOf(p.entryFile), p.generatedDirOf(p.staticDir))
+	outputs := append(p.BuildOutputs(), p.generatedDirOf(p.entryFile), p.generatedDirOf(p.staticDir))
 
 	// Git also ignores local settings and data, so only the name counts for the other files.
 	for _, name := range p.Manifest.Include {
@@ -74,7 +74,7 @@ func (p *Project) packageThatBuilds(output string) string {
 		}
 
 		pkg, _ := (&Project{Dir: dir}).readPackage() // an invalid file has no scripts
-		if pkg.Scripts["build"] != nil {
+		if pkg.script("build") != "" {
 			return dir
 		}
 		break
@@ -82,13 +82,13 @@ func (p *Project) packageThatBuilds(output string) string {
 	return ""
 }
 
-// newestFileTime looks at all files below a path, because an incremental build rewrites only some.
+// newestFileTime looks at all files below a path, because an incremental build rewrites only some. A directory's own
+// time also changes without a build.
 func (p *Project) newestFileTime(name string) (newest time.Time) {
-	_ = filepath.Walk(filepath.Join(p.realDir, name), func(_ string, info fs.FileInfo, err error) error { // packing has reported errors
-		if err == nil && info.Mode().IsRegular() && info.ModTime().After(newest) {
+	p.visit([]string{name}, func(info fs.FileInfo) {
+		if info.Mode().IsRegular() && info.ModTime().After(newest) {
 			newest = info.ModTime()
 		}
-		return nil
 	})
 	return newest
 }

@@ -69,7 +69,8 @@ func (p *Project) readModule() []byte {
 // guessedStaticUse returns the stricter rules for static files that the manifest does not name.
 func (p *Project) guessedStaticUse(dir string, isOutputDirectory bool) selection.Use {
 	// If Git ignores only some of the files, nothing tells a build's output from the author's local files.
-	isGenerated := p.Manifest.Build != "" && slices.ContainsFunc(selection.Find(p.realDir, dir), func(e selection.Entry) bool {
+	hasBuild := p.Manifest.Build != "" || p.RunsBuildScript()
+	isGenerated := hasBuild && slices.ContainsFunc(selection.Find(p.realDir, dir), func(e selection.Entry) bool {
 		return e.Name == dir && e.Reason == selection.Gitignored
 	})
 

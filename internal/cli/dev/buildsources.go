@@ -14,12 +14,13 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
 // maxRebuilds is how many builds in a row may be caused by changes during the previous one.
 const maxRebuilds = 10
 
-// buildSources decides when a build script has to run again. File events cannot, because builds write temporary files and
+// buildSources decides when a build has to run again. File events cannot, because builds write temporary files and
 // generated code beside their source, while the user may save a file at the same time.
 type buildSources struct {
 	isLog func(file string) bool // reports whether the session's output goes to a file
@@ -42,15 +43,20 @@ type fileVersion struct {
 	digest perigee.Digest
 }
 
+// comparesSources reports whether a project has a build whose outputs are known, so that the other files are its sources.
+func comparesSources(p *project.Project) bool {
+	return p.RunsBuildScript() || (p.Manifest.Build != "" && p.Manifest.Wasm == bundle.SiteWasm)
+}
+
 // beginBuild records the files that a build is about to read.
 func (s *buildSources) beginBuild(p *project.Project) {
-	s.dir, s.outputs = p.RealDir(), p.BuildScriptOutputs()
+	s.dir, s.outputs = p.RealDir(), p.BuildOutputs()
 	s.built, s.failedAt = s.read(), time.Time{}
 }
 
 // endBuild accepts the changes that the build has made itself. Any other change is left for edited to report.
 func (s *buildSources) endBuild(p *project.Project, failure error, stderr io.Writer) {
-	s.outputs = p.BuildScriptOutputs()
+	s.outputs = p.BuildOutputs()
 	now := s.read()
 
 	var doubtful []string

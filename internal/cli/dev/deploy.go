@@ -127,7 +127,7 @@ func (f *function) tryDeploy(ctx context.Context) error {
 // build builds the bundle. It records the project's name and files even if that fails.
 func (f *function) build(ctx context.Context) (*project.Project, *bundle.Archive, error) {
 	d := f.session
-	if d.NoBuild || d.Command != nil || !f.project.RunsBuildScript() {
+	if d.NoBuild || d.Command != nil || !comparesSources(f.project) {
 		f.sources = nil
 	} else {
 		f.sources = cmp.Or(f.sources, &buildSources{isLog: d.isOwnOutput})

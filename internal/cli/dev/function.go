@@ -32,7 +32,7 @@ type function struct {
 	wasLive   bool // a deploy has succeeded, so its notes have been printed
 
 	project           *project.Project     // as it was last loaded
-	sources           *buildSources        // nil unless the last deploy ran the build script
+	sources           *buildSources        // nil if file events decide when to deploy
 	inputModTimes     map[string]time.Time // modification times of the files in the last bundle
 	awaitingSecrets   *perigee.Manifest    // the function, while it waits for its secrets to be set
 	awaitingFunctions []string             // the functions that the last deploy had to do without

@@ -129,7 +129,7 @@ func (f *function) isBuildOutput(path string) bool {
 	switch {
 	case f.session.NoBuild:
 		return false
-	case f.sources != nil && f.project.RunsBuildScript():
+	case f.sources != nil && comparesSources(f.project):
 		return f.sources.isOutput(filepath.Join(f.project.RealDir(), rel))
 	}
 
