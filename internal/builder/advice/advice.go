@@ -3,3 +3,7 @@ package advice
 
 // Container is the remedy for code that cannot run as WebAssembly.
 const Container = "run the app natively with [container] in perigee.toml (docs/write/containers.md)"
+
+// JavaScriptSQLite is the remedy for a JavaScript driver that needs a file.
+const JavaScriptSQLite = "to keep a SQLite database, add the line [sql.main] to the end of perigee.toml, and open it with " +
+	"createClient({ url: 'http://main.sql.internal' }) from @libsql/client/web (docs/data/sql.md)"

@@ -24,6 +24,7 @@ func (p *Project) packContainer(ctx context.Context, progress io.Writer) (*bundl
 	if err != nil {
 		return nil, err
 	}
+	p.warnAboutDjangoContainer()
 	archive.Notes = slices.Concat(p.warnings, archive.Notes, p.volumeWarnings())
 	if defaults.HasLocalClients(p.Manifest) {
 		archive.Notes = append(archive.Notes, `every visitor seems to come from 127.0.0.1, so pages for local clients, such as Apache's /server-status, are public: set compatibility = "0.6"`)

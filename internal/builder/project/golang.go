@@ -138,8 +138,8 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 	if goProcessPattern.Match(module.Source) {
 		p.warnAboutProcesses("code that calls exec.Command")
 	}
-	if module.UsesSQL && len(m.SQL) == 0 {
-		p.warn("the program imports a SQLite driver, but the function has no database: add [sql.main] to %s, with file set to the path that the program opens", bundle.ManifestName)
+	if module.UsesSQL {
+		p.warnAboutGoDatabases(module.Source)
 	}
 	if m.Isolation != "single" {
 		p.warnings = append(p.warnings, source.GoBroadcastWarnings(module.Source)...)

@@ -91,12 +91,6 @@ func (p *Project) detectPython() error {
 
 func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source.Program, error) {
 	m, entry := p.Manifest, filepath.ToSlash(filepath.Clean(p.entryFile))
-	var databases []string
-	for _, d := range m.SQL {
-		if d.File != "" {
-			databases = append(databases, d.File)
-		}
-	}
 	contents, err := pyproject.Collect(ctx, pyproject.Config{
 		Dir:            p.realDir,
 		Entry:          entry,
@@ -106,7 +100,7 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 		Progress:       progress,
 		Layers:         p.pythonLayers,
 		EnginePydantic: m.EnginePydantic,
-		Databases:      databases,
+		Databases:      p.databaseFiles(),
 		AllowsPsycopg2: p.AssumesCompatibility || !defaults.Psycopg2Refused.AppliesTo(m),
 		ProvidesBoto3:  defaults.LambdaEnvironment.AppliesTo(m) && p.isPythonLambda(),
 	})
@@ -120,7 +114,7 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 		return !source.IsPython(name) || strings.HasPrefix(name, pyproject.LibDir+"/")
 	})
 	p.publishForPython(ownCode)
-	p.warnAboutPythonCode(ownCode)
+	p.warnAboutPythonCode(ownCode, contents.SQLiteFiles())
 
 	if m.Isolation != "single" {
 		contents.Warnings = append(contents.Warnings, source.PythonBroadcastWarnings(contents.Files)...)

@@ -102,7 +102,6 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 	c.checkPythonVersion()
 	c.addProjectMetadata()
 	c.addFlaskInstanceFolder()
-	c.adviseOnDatabases()
 	c.convertWALDatabases()
 	c.warnAboutOmissions()
 	return &c.Contents, nil

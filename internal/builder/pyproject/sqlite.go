@@ -24,32 +24,11 @@ func (c *collector) isReplicated(name string) bool {
 	})
 }
 
-// adviseOnDatabases suggests a replicated database to a project that seems to need one.
-func (c *collector) adviseOnDatabases() {
-	const advice = "to write to it, add these lines to perigee.toml: [sql.main] file = %q (see docs/data/sql.md)"
-	if len(c.Databases) > 0 {
-		return
-	}
-	for _, name := range slices.Sorted(maps.Keys(c.Files)) {
-		switch content := c.Files[name]; {
-		case isWithinDir(name, LibDir), slices.ContainsFunc(c.Include, func(included string) bool { return path.Clean(included) == name }):
-		case bytes.HasPrefix(content, []byte(sqliteMagic)):
-			c.warn("the SQLite database %s is read-only; "+advice+"; if the app only reads it, list it under include to silence this warning", name, name)
-			return
-		case path.Base(name) == "settings.py" && c.Files[djangoDatabase] == nil && usesOnlyDjangosDefaultDatabase(content):
-			c.warn("Django's database is a file, and project files are read-only; "+advice+`, and above them release = "manage.py migrate --noinput"`, djangoDatabase)
-			return
-		}
-	}
-}
-
-// djangoDatabase is the file in the settings that django-admin generates.
-const djangoDatabase = "db.sqlite3"
-
-func usesOnlyDjangosDefaultDatabase(settings []byte) bool {
-	has := func(text string) bool { return bytes.Contains(settings, []byte(text)) }
-	return has("django.db.backends.sqlite3") && has(djangoDatabase) && bytes.Count(settings, []byte("django.db.backends.")) == 1 &&
-		!has("database_url") && !has("DATABASE_URL")
+// SQLiteFiles returns the SQLite databases among the project's own files.
+func (c *Contents) SQLiteFiles() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.Files)), func(name string) bool {
+		return isWithinDir(name, LibDir) || !bytes.HasPrefix(c.Files[name], []byte(sqliteMagic))
+	})
 }
 
 // convertWALDatabases makes SQLite databases in WAL mode readable for the engine, which lacks that mode and would report

@@ -31,21 +31,3 @@ func TestLocalCopyOfReplicatedDatabaseIsLeftOut(t *testing.T) {
 		t.Errorf("files %q, warnings %q", got, c.Warnings)
 	}
 }
-
-func TestReplicatedDatabaseIsSuggestedForSQLiteFiles(t *testing.T) {
-	const settings = "DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': BASE_DIR / 'db.sqlite3'}}"
-	for _, tc := range []struct {
-		project files
-		want    string
-	}{
-		{files{"app.py": "", "data/app.db": sqliteMagic}, `[sql.main] file = "data/app.db"`},
-		{files{"app.py": "", "site/settings.py": settings}, `[sql.main] file = "db.sqlite3"`},
-		{files{"app.py": "", "site/settings.py": settings + "\nDATABASES['default'] = dj_database_url.config()"}, "[]"},
-	} {
-		c, err := Collect(t.Context(), Config{Dir: write(t, tc.project), Entry: "app.py", Engine: testEngine})
-		must(t, err)
-		if got := fmt.Sprint(c.Warnings); !strings.Contains(got, tc.want) {
-			t.Errorf("got %s, want %s", got, tc.want)
-		}
-	}
-}

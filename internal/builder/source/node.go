@@ -26,7 +26,7 @@ var unsupportedModuleAdvice = map[string]string{
 	"dgram":         "a function can use TCP but not UDP",
 	"domain":        "use AsyncLocalStorage from node:async_hooks",
 	"http2":         "use fetch or node:http",
-	"sqlite":        "use a bucket (docs/data/state.md) or a database server",
+	"sqlite":        advice.JavaScriptSQLite,
 	"vm":            "use new Function(code) to evaluate code",
 }
 
@@ -49,6 +49,13 @@ module.exports = Object.create(new Proxy({}, {
 func setupNode(b esbuild.PluginBuild) {
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^(node:.*|(` + strings.Join(nodeBuiltinModules, "|") + `)/?)$`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
 		return resolveNode(b, a)
+	})
+	b.OnResolve(esbuild.OnResolveOptions{Filter: `^bun:sqlite$`}, func(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, _ error) {
+		// A dynamic import may be optional, and an alias may replace the module.
+		if a.PluginData == nil && a.Kind == esbuild.ResolveJSImportStatement && len(resolveDefault(b, a).Errors) > 0 {
+			r.Errors = []esbuild.Message{{Text: "bun:sqlite is not supported: " + advice.JavaScriptSQLite}}
+		}
+		return r, nil
 	})
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: unsupportedNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
 		text := fmt.Sprintf(unsupportedModuleStub, quoteJS(unsupportedMessage(a.Path)))

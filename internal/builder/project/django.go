@@ -1,0 +1,113 @@
+package project
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+var (
+	djangoSettingsPattern = regexp.MustCompile(`(?m)^(ALLOWED_HOSTS|DATABASES)\s*=`)
+	djangoDebugPattern    = regexp.MustCompile(`(?m)^DEBUG\s*=\s*True\b`)
+
+	// foreignHostsPattern matches a list with only local names and the domains of other platforms.
+	foreignHostsPattern = regexp.MustCompile(`(?m)^ALLOWED_HOSTS\s*=\s*\[\s*` +
+		`(["'](localhost|127\.0\.0\.1|0\.0\.0\.0|[\w.-]*\.(vercel\.app|now\.sh|herokuapp\.com|onrender\.com|fly\.dev))["'][\s,]*)*\]\s*(#.*)?$`)
+
+	djangoStaticURLPattern   = regexp.MustCompile(`(?m)^STATIC_URL\s*=\s*["']/?(\w[\w/-]*)/["']`)
+	djangoStaticSetupPattern = regexp.MustCompile(`STATIC_ROOT|STORAGES|STATICFILES_STORAGE|whitenoise|StaticFilesHandler|staticfiles_urlpatterns`)
+)
+
+// djangoSettingsFile returns the module with Django's settings, or "". It prefers one that lists the hosts.
+func djangoSettingsFile(modules map[string][]byte) (file string) {
+	for _, name := range slices.Sorted(maps.Keys(modules)) {
+		if foreignHostsPattern.Match(modules[name]) {
+			return name
+		}
+		if djangoSettingsPattern.Match(modules[name]) {
+			file = cmp.Or(file, name)
+		}
+	}
+	return file
+}
+
+// warnAboutDjango names, in one message, all that a project needs beyond Django's development server. code is the text of
+// its own modules, and databases are its undeclared SQLite files.
+func (p *Project) warnAboutDjango(settingsFile string, code []byte, databases []string) {
+	var problems, manifest, settings []string
+
+	// A second mention of the setting may extend the list.
+	if bytes.Count(code, []byte("ALLOWED_HOSTS")) == 1 && foreignHostsPattern.Match(code) && !p.options.Dev {
+		problems = append(problems, "ALLOWED_HOSTS has no host of your cluster, so Django answers 400 there")
+		settings = append(settings, "ALLOWED_HOSTS = ['*']  # Gateways forward only the hosts of this function's routes.")
+	}
+
+	if url := p.unservedStaticURL(code); url != "" {
+		problems = append(problems, "nothing serves the static files, such as the admin's styles")
+		settings = append(settings, fmt.Sprintf("STATIC_ROOT = 'staticfiles/%s'", url))
+		manifest = append(manifest, fmt.Sprintf(`build = "%s manage.py collectstatic --noinput"`, p.localPython()), `files = "staticfiles"`)
+	}
+
+	if len(databases) > 0 {
+		problems = append(problems, databaseLoss(databases))
+		if p.Manifest.Release == "" && exists(p.Dir, "manage.py") {
+			manifest = append(manifest, `release = "manage.py migrate --noinput"`)
+		}
+		manifest = append(manifest, p.databaseLines(databases)...)
+	}
+	if len(problems) == 0 {
+		return
+	}
+
+	closing := "See docs/start/django.md."
+	if djangoDebugPattern.Match(code) {
+		closing = "Before the site is public, also turn DEBUG off and replace SECRET_KEY. " + closing
+	}
+	p.warn("this Django project needs more settings:\n- %s%s%s\n%s",
+		strings.Join(problems, "\n- "), additionToManifest(manifest), additionTo("the end of "+settingsFile, settings), closing)
+}
+
+// unservedStaticURL returns STATIC_URL without its outer slashes if only the development server would serve it, or "".
+func (p *Project) unservedStaticURL(code []byte) string {
+	url := djangoStaticURLPattern.FindSubmatch(code)
+	canCollect := bytes.Contains(code, []byte("django.contrib.staticfiles")) && exists(p.Dir, "manage.py")
+	hasSetup := p.Manifest.Files != "" || p.Manifest.Build != "" || djangoStaticSetupPattern.Match(code)
+	if url == nil || !canCollect || hasSetup {
+		return ""
+	}
+	return string(url[1])
+}
+
+// localPython returns the command for the project's interpreter, whose virtual environment need not be active.
+func (p *Project) localPython() string {
+	for _, dir := range []string{".venv", "venv", "env"} {
+		if exists(p.Dir, dir, "bin", "python") {
+			return dir + "/bin/python"
+		}
+	}
+	return "python3"
+}
+
+// warnAboutDjangoContainer reports a SQLite database that the node would not notice. The release command migrates a file
+// in an instance of its own, so the server's file stays empty.
+func (p *Project) warnAboutDjangoContainer() {
+	names, _ := fs.Glob(os.DirFS(p.Dir), "*/settings.py") // the pattern is valid
+	for _, name := range names {
+		code, _ := strict.ReadSource(filepath.Join(p.Dir, name)) // an unreadable file says nothing
+		usesSQLite := bytes.Contains(code, []byte("django.db.backends.sqlite3")) && !p.mayUseDatabaseServer(code)
+		files := slices.DeleteFunc(sqliteFilesIn(code, "."), pythonModulePattern.MatchString)
+		if usesSQLite && len(files) > 0 && len(p.Manifest.Container.Scratch) == 0 {
+			p.warn("%s names the SQLite file %s, which is lost when the container stops: use PostgreSQL (see docs/start/django.md), or remove [container] and do the following%s",
+				name, files[0], additionToManifest(p.databaseLines(files)))
+		}
+	}
+}
