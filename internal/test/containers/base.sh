@@ -1,10 +1,10 @@
 #!/bin/bash
 # Builds a base image for tests from Debian and conda-forge packages, and prints the directory of its OCI layout.
 #
-#   base.sh debian|node|python|java|ruby|dotnet|powershell
+#   base.sh debian|node|python|python313|java|ruby|dotnet|powershell
 #
-# It needs Debian with current package lists, and micromamba for node, dotnet and powershell. It needs neither root nor
-# Docker. Images are kept in $PERIGEE_IMAGES (default ~/.cache/perigee-images), and rebuilt when their recipe changes.
+# It needs Debian with current package lists, and micromamba for node, python313, dotnet and powershell. It needs neither
+# root nor Docker. Images are kept in $PERIGEE_IMAGES (default ~/.cache/perigee-images), and rebuilt when their recipe changes.
 # NAME.root has the files of an image's top layer.
 set -euo pipefail
 umask 022
@@ -26,6 +26,10 @@ recipe_python() {
 	debs python3
 	local libraries=("$root"/usr/lib/*-linux-gnu)
 	LD_LIBRARY_PATH=${libraries[0]} "$root/usr/bin/python3" -m compileall -q -s "$root" -p / "$root"/usr/lib/python3.*
+}
+
+recipe_python313() {
+	conda 'python=3.13.*'
 }
 
 recipe_java() {
@@ -99,7 +103,7 @@ pack() {
 
 name=${1:-}
 if ! declare -F "recipe_$name" >/dev/null; then
-	echo "usage: $0 debian|node|python|java|ruby|dotnet|powershell" >&2
+	echo "usage: $0 debian|node|python|python313|java|ruby|dotnet|powershell" >&2
 	exit 2
 fi
 cache=$(realpath -m "${PERIGEE_IMAGES:-${XDG_CACHE_HOME:-$HOME/.cache}/perigee-images}")
