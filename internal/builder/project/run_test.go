@@ -53,6 +53,7 @@ func TestMain(m *testing.M) {
 //
 // Requests go to the last function deployed. "STATUS BODY", followed by the headers, must contain each TEXT. The method
 // CRON runs a schedule, and POLL repeats a GET until it matches. internal/test/apps compares with reference runtimes.
+// HTTP1 is a GET without HTTP/2.
 // LEAVE disconnects once the response has begun, or once the second path responds with "begun".
 // VARIES expects three different bodies. The step startup gives "warning: none" if there is none.
 // In a header or body, ␣ is a space. In a body, ↵ ends a line.
@@ -274,6 +275,9 @@ func (s *session) request(method, path string, fields []string) string {
 	switch method {
 	case "POLL":
 		r.Method = http.MethodGet
+	case "HTTP1":
+		r.Method = http.MethodGet
+		client.Transport.(*http.Transport).ForceAttemptHTTP2 = false
 	case "CRON":
 		r.Method = http.MethodPost
 		header.Set("Perigee-Trigger", perigee.TriggerCron)
