@@ -19,6 +19,8 @@ const patience = 10 * time.Minute
 type cluster struct {
 	node      launch.Node
 	listeners launch.Listeners
+
+	postgresAddr string // a free address that functions may connect to
 }
 
 func startCluster(t *testing.T, program string) *cluster {
@@ -37,6 +39,9 @@ func startCluster(t *testing.T, program string) *cluster {
 	}
 	must(t, c.node.Init(t.Context(), "fra", append(c.listeners.Flags(), "--advertise", c.listeners.Mesh)...))
 	c.shareCompiledEngines(t)
+
+	c.postgresAddr = freeAddr(t)
+	appendToFile(t, filepath.Join(dir, "node.toml"), fmt.Sprintf("outbound_allow = [%q]\n", c.postgresAddr))
 
 	socket := filepath.Join(dir, "socket")
 	appendToFile(t, filepath.Join(dir, "node.toml"), fmt.Sprintf("containers.socket = %q\n", socket))

@@ -13,6 +13,9 @@ page.setDefaultTimeout(45_000);
 const problems = [];
 page.on("pageerror", (error) => problems.push(`${page.url()}: ${error.stack}`));
 page.on("console", (message) => {
+  // Django sends this header over plain HTTP too, on any server.
+  if (message.text().startsWith("The Cross-Origin-Opener-Policy header has been ignored")) return;
+
   // The console has failed requests and hydration errors. Chromium asks for an icon even if the site has none.
   const { url } = message.location();
   if (message.type() === "error" && !url.endsWith("/favicon.ico")) problems.push(`${url}: ${message.text()}`);
