@@ -107,3 +107,21 @@ func TestFailedBuildOfNodeJSServerForV8NamesTheCause(t *testing.T) {
 		t.Errorf("the error does not name the cause: %v", err)
 	}
 }
+
+func TestIgnoredImportIsReportedOnlyInHandwrittenCode(t *testing.T) {
+	dir := write(t, map[string]string{
+		"app.js":                         "import 'pure'",
+		".output/server/index.mjs":       "import 'pure'",
+		"node_modules/pure/index.js":     "export const one = 1",
+		"node_modules/pure/package.json": `{"sideEffects": false}`,
+	})
+	for entry, want := range map[string]int{"app.js": 1, ".output/server/index.mjs": 0} {
+		p, err := Bundle(dir, entry, Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(p.Notes) != want {
+			t.Errorf("%s: got the warnings %q, want %d", entry, p.Notes, want)
+		}
+	}
+}

@@ -264,9 +264,10 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 		return nil, bundlingError(dir, r.Errors)
 	}
 	out := &Program{Files: map[string][]byte{}}
-	// Framework builds are full of bare imports of built-in modules, which have no effect.
+	// Framework builds are full of bare imports of built-in modules and packages, which have no effect.
 	r.Warnings = slices.DeleteFunc(r.Warnings, func(m esbuild.Message) bool {
-		return m.ID == "ignored-bare-import" && strings.Contains(m.Text, "by plugin")
+		isGenerated := m.Location != nil && isBuildOutput(dir, filepath.Join(dir, m.Location.File))
+		return m.ID == "ignored-bare-import" && (isGenerated || strings.Contains(m.Text, "by plugin"))
 	})
 	if len(r.Warnings) > 0 {
 		out.Notes = []string{formatMessages(r.Warnings, esbuild.WarningMessage)}
