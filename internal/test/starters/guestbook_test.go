@@ -6,6 +6,7 @@ import "strings"
 type guestbook struct {
 	*app
 	hasCounter bool
+	needsHTTPS bool
 	heading    string
 	stored     []string // the names in the bucket
 }
@@ -20,7 +21,11 @@ func addGuestbook(a *app, dir string) *guestbook {
 func (g *guestbook) checkDeploys(source string) {
 	// Frameworks compare a form's Origin with the URL that they infer, so both schemes are checked.
 	g.deploy()
-	g.browse(page{URL: g.origin("https")}, g.form("https", "Zoë"), g.form("http", "Ada"))
+	pages := []page{{URL: g.origin("https")}, g.form("https", "Zoë")}
+	if !g.needsHTTPS {
+		pages = append(pages, g.form("http", "Ada"))
+	}
+	g.browse(pages...)
 
 	g.appendToManifest("env.GUESTS_URL = 'http://guests.state.internal/all'\n[state.guests]\n")
 	g.deploy("--no-build")

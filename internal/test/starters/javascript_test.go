@@ -112,6 +112,7 @@ func checkNuxt(a *app) {
 
 func checkAstroServer(a *app) {
 	g := addGuestbook(a, "src")
+	g.needsHTTPS = true // as on Node.js, a form over HTTP needs its host in security.allowedDomains
 	a.runPrintedCommand(a.refusal())
 	g.checkDeploys("src/pages/guests.astro")
 	g.checkInContainer()

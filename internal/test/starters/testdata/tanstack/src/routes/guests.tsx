@@ -4,7 +4,7 @@ import { useState } from "react";
 import { sign } from "../guestbook";
 
 const submit = createServerFn({ method: "POST" })
-  .inputValidator((form: FormData) => String(form.get("name")))
+  .validator((form: FormData) => String(form.get("name")))
   .handler(({ data }) => sign(data));
 
 export const Route = createFileRoute("/guests")({ component: Guests });
