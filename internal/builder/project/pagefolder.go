@@ -26,9 +26,12 @@ var (
 	projectFilePattern = regexp.MustCompile(`^((package|deno|vercel|firebase)\.jsonc?|vercel\.ts|\.vercel|\.wash|cloudflare\.config\.\w+|` +
 		`(netlify|Cargo|pyproject|spin|hugo|fly)\.toml|(template|serverless|_config|(docker-)?compose)\.ya?ml|go\.mod|requirements\.txt|Pipfile|Procfile)$`)
 
-	serverLanguagePattern = regexp.MustCompile(`(?i)\.(py|go|rs|rb|ru|php|phtml|java|jsp|cs|aspx?|cgi|pl)$`)
+	serverLanguagePattern = regexp.MustCompile(`(?i)\.(py|go|rs|rb|ru|php|phtml|java|jsp|cs|aspx?|cgi|pl)(~|\.bak|\.old|\.orig)?$`)
 	functionPathPattern   = regexp.MustCompile(`^(api|functions|netlify|supabase)/|(^|/)_worker\.js`)
 	handlerPattern        = regexp.MustCompile(`\bexports?\b|\baddEventListener\(\s*["']fetch|\b(listen|serve)\(|\brequire\(`)
+
+	// showsReadmePattern matches a page that links to README.md, or renders it in the browser.
+	showsReadmePattern = regexp.MustCompile(`["'=](\.?/)?README\.md|\$docsify`)
 )
 
 // maxServerScriptBytes is the size above which a script with an unconventional name is taken for a bundled library.
@@ -72,6 +75,20 @@ func isSharedDir(dir string) bool {
 		real, err := filepath.EvalSymlinks(candidate)
 		return err == nil && real == dir
 	})
+}
+
+// suggestPagesDir returns the directory to publish if a folder has pages, but no index.html at its top. Otherwise it returns "".
+func (p *Project) suggestPagesDir() string {
+	if len(p.projectFiles()) > 0 || isSharedDir(p.realDir) {
+		return ""
+	}
+	if slices.ContainsFunc(p.glob("*"), pagePattern.MatchString) {
+		return "."
+	}
+	if pages := p.glob("*/index.html"); len(pages) == 1 {
+		return path.Dir(pages[0])
+	}
+	return ""
 }
 
 func (p *Project) usePageFolder() error {
@@ -143,7 +160,11 @@ func (p *Project) entryScriptsOfNoPage() (names []string) {
 
 // pageFolderSelector leaves out what an author keeps beside the pages: hidden files, configuration, and what Git ignores.
 func (p *Project) pageFolderSelector() selection.Selector {
-	private := append(p.projectFiles(), "README.md", "*-lock.json", "*-lock.yaml", "*.lock")
+	private := append(p.projectFiles(), "AGENTS.md", "CLAUDE.md", "*-lock.json", "*-lock.yaml", "*.lock")
+	if !showsReadmePattern.Match(p.readOptional("index.html")) {
+		private = append(private, "README.md")
+	}
+
 	s := selection.Selector{
 		Dir:   p.realDir,
 		Use:   selection.Public | selection.Guessed,

@@ -281,6 +281,9 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 			return nil, fmt.Errorf("cannot detect the entry point of the Python project in %s: name its file or module:attribute on the command line, or as source in %s", dir, bundle.ManifestName)
 		}
 		if isUnknown {
+			if pages := p.suggestPagesDir(); pages != "" {
+				return nil, fmt.Errorf("found no program or index.html in %s: if it is a static site, %s", dir, manifestAdvice(fmt.Sprintf("files = %q", pages)))
+			}
 			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js, Python, Go, Rust or Spin project: %w", bundle.ManifestName, dir, readErr)
 		}
 	} else if err := p.completeManifest(file, named); err != nil {

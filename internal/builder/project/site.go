@@ -94,6 +94,11 @@ func (p *Project) packSite() (*bundle.Archive, error) {
 	if !exists(p.Dir, p.staticDir) {
 		return nil, fmt.Errorf("the site's directory %s does not exist: %s", filepath.Join(p.Dir, p.staticDir), buildFirstAdvice)
 	}
+	if p.staticDir == "." {
+		if err := p.checkPageFiles(); err != nil {
+			return nil, err
+		}
+	}
 	if exists(p.Dir, "netlify.toml") {
 		p.warn("netlify.toml is ignored: move its rules to _redirects and _headers, and set password_secret for a login (see docs/write/websites.md)")
 	}

@@ -36,6 +36,19 @@ func TestFilesWithoutProgramAreSiteUnlessThatPublishesServer(t *testing.T) {
 		"nested servers":    {files{"index.html": "", "backend/run.js": server, "mail.PHP": ""}, "", "source (backend/run.js, mail.PHP)"},
 		"named with server": {files{"perigee.toml": "files = '.'", "server.js": server}, "", "source (server.js)"},
 		"listed sources":    {files{"index.html": "", "a.rb": "", "b.rb": "", ".perigeeignore": "a.rb\n!b.rb"}, "", "files[b.rb index.html]"},
+
+		"copy of a source":   {files{"index.html": "", "config.php.bak": ""}, "", "source (config.php.bak)"},
+		"databases":          {files{"index.html": "", "a.SQLite": "", "old/b.sql.gz": ""}, "", "database (a.SQLite, old/b.sql.gz)"},
+		"listed databases":   {files{"index.html": "", "a.db": "", "b.db": "", ".perigeeignore": "a.db\n!b.db"}, "", "files[b.db index.html]"},
+		"Apache login":       {files{"index.html": "", "a/.htaccess": "AuthType Basic\r\nrequire valid-user\r\n"}, "", "the login in a/.htaccess"},
+		"replaced login":     {files{"index.html": "", ".htaccess": "Require user a", "perigee.toml": "password_secret = 'P'"}, "", "files[index.html]"},
+		"loaded package":     {files{"index.html": "<script src=/node_modules/a.js>", "node_modules/a.js": ""}, "", "copy it out of node_modules"},
+		"commented script":   {files{"index.html": "<!-- <script src=node_modules/a.js> -->", "node_modules/a.js": ""}, "", "files[index.html]"},
+		"ignored style":      {files{"index.html": "", "a/b.html": "<link href='../dist/c.css?1'>", "dist/c.css": "", ".gitignore": "dist"}, "", "add the line !/dist to"},
+		"requested style":    {files{"index.html": "<link href=dist/c.css>", "dist/c.css": "", ".gitignore": "dist", ".perigeeignore": "!/dist"}, "", "files[dist/c.css index.html]"},
+		"rendered README":    {files{"index.html": "window.$docsify = {}", "README.md": "", "AGENTS.md": ""}, "", "files[README.md index.html]"},
+		"no index page":      {files{"a.html": ""}, "", `files = "."`},
+		"pages one level in": {files{"www/index.html": ""}, "", `files = "www"`},
 	} {
 		summary, _, err := describe(filepath.Join(c.files.write(t), c.path))
 		if err != nil {
