@@ -96,6 +96,8 @@ func (p *Project) explainMissingProgram() error {
 	case pkg.otherBuildScript() != "" && p.Manifest.Build == "":
 		command := source.PackageManagerOf(p.realDir).Run(pkg.otherBuildScript())
 		return fmt.Errorf("%s has no server and no script named build: %s", p.Dir, manifestAdvice(fmt.Sprintf("build = %q", command)))
+	case pkg.dependsOn("@11ty/eleventy") && p.Manifest.Build == "": // its guide adds no script
+		return fmt.Errorf("%s uses Eleventy, but has no script named build: %s", p.Dir, manifestAdvice(`build = "npx @11ty/eleventy"`, `files = "_site"`))
 	}
 	return nil
 }

@@ -47,6 +47,7 @@ func TestFilesWithoutProgramAreSiteUnlessThatPublishesServer(t *testing.T) {
 		"ignored style":      {files{"index.html": "", "a/b.html": "<link href='../dist/c.css?1'>", "dist/c.css": "", ".gitignore": "dist"}, "", "add the line !/dist to"},
 		"requested style":    {files{"index.html": "<link href=dist/c.css>", "dist/c.css": "", ".gitignore": "dist", ".perigeeignore": "!/dist"}, "", "files[dist/c.css index.html]"},
 		"rendered README":    {files{"index.html": "window.$docsify = {}", "README.md": "", "AGENTS.md": ""}, "", "files[README.md index.html]"},
+		"templates":          {files{"index.html": "", "package.json": `{"dependencies": {"@11ty/eleventy": "3"}}`}, "", `files = "_site"`},
 		"no index page":      {files{"a.html": ""}, "", `files = "."`},
 		"pages one level in": {files{"www/index.html": ""}, "", `files = "www"`},
 	} {
