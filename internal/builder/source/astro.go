@@ -15,7 +15,7 @@ import (
 // Every server that Astro builds has an image service, which imports the native package sharp for its first image. Most
 // servers never reach that import, because the build converts the images of prerendered pages.
 
-const astroNeedsSharp = "Astro converts the images of pages that are not prerendered with the native package sharp, which needs a container"
+const astroNeedsSharp = "on pages that are not prerendered, Astro converts images with the native package sharp, which needs a container"
 
 // astroImagePattern matches a call, outside comments, of the function that <Image> and Markdown images also use.
 var astroImagePattern = regexp.MustCompile(`(?m)^[^*\x60\n]*\bgetImage(\$\d+)?\(`)
