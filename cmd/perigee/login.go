@@ -91,8 +91,8 @@ func checkContextName(name string, token identity.Token) error {
 	}
 	c, err := loadContext(name)
 	if err == nil && record.ID(c.Genesis) != token.Genesis {
-		return fmt.Errorf("context %s belongs to another cluster, %s, and its key would be lost: choose another name "+
-			"with --name", name, c.Cluster)
+		return fmt.Errorf("context %s belongs to another cluster, or to this one before a restore, and its key for cluster %s "+
+			"would be lost: choose another name with --name", name, c.Cluster)
 	}
 	return nil // the context is missing, unreadable or for the same cluster
 }
