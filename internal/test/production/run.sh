@@ -35,7 +35,7 @@ follow_page() {
 	"set_up_$2"
 	run 'Check the open ports'
 	run 'Take the keys off the server'
-	cp /etc/perigee/operator.key saved/
+	install -m 0644 /etc/perigee/operator.key saved/ # as a password manager would return it
 	run 'Take the keys off the server' 2
 	run 'Give CI a limited key'
 
@@ -57,6 +57,7 @@ follow_page() {
 	prints fra-1 run 'Plan for a lost machine'
 	run 'Rehearse an upgrade'
 	prints 'orders: tea' visit /
+	(check_replacement)
 	echo "ok: $2"
 }
 
@@ -130,6 +131,7 @@ check_requests() {
 	prints "$client" visit '/client?q=a%2Fb' -H 'X-Forwarded-For: 192.0.2.1' -H 'X-Forwarded-Proto: http'
 	prints "308 https://$host/client" curl -sS -w '%{http_code} %{redirect_url}' "http://$host/client"
 	prints 'cookie set' visit /cookie
+	prints 'orders: tea' visit / -H "Cookie: large=$(printf %09000d 0)"
 
 	head -c 5000000 /dev/zero >upload
 	prints '5000000 bytes' visit /upload -T upload
@@ -164,6 +166,19 @@ check_restore() {
 	overlay "$engines" "$work/drill-engines"
 	ln -sT "$work/drill-engines" drill/data/code
 	prints 'orders: tea, key: live_example' run 'Rehearse a restore' 2
+}
+
+# check_replacement loses the node and its files. The proxy and the user's login remain.
+check_replacement() {
+	systemctl kill perigee
+	rm -r /etc/perigee/* /var/lib/perigee
+
+	cd saved
+	run 'Replace a lost server'
+	run 'Replace a lost server' 2
+	await prints 'orders: tea, key: live_example' visit /
+	check_requests
+	run 'Set up alerts'
 }
 
 # block HEADING LANGUAGE [N] prints the first or Nth code block in that language below a heading of the page.

@@ -12,6 +12,7 @@ case $* in
 	(node run) >"$work/node.log" 2>&1 &
 	;;
 'reload perigee') node upgrade ;;
+'kill perigee') kill -KILL "$(ss -Hlntp 'sport = 8080' | grep -oP 'pid=\K\d+' | sort -n | tail -n 1)" ;;
 'reload nginx') nginx -s reload ;;
 'reload caddy') caddy reload --config /etc/caddy/Caddyfile ;;
 *) echo "unexpected command: systemctl $*" >&2; exit 1 ;;
