@@ -24,6 +24,7 @@ type lambdaConfig struct {
 	TimeoutMillis   int64         `json:"timeout"`
 	MemoryMiB       int           `json:"memory"`
 	Routes          []lambdaRoute `json:"routes,omitzero"`
+	HeaderSpellings []string      `json:"headerSpellings,omitempty"`
 }
 
 type lambdaRoute struct {

@@ -29,6 +29,8 @@ export interface Config {
     memory: number;
     /** Present if the project has a SAM template or a serverless.yml. */
     routes?: LambdaRoute[];
+    /** The header names in the project's code that are neither canonical nor in lower case. */
+    headerSpellings?: string[];
   };
   vercel?: unknown;
   /** Promises record no stacks (runtime/untraced.ts). */

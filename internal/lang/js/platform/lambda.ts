@@ -128,7 +128,7 @@ async function callHandler(handler: LambdaHandler, request: Request, options: Op
   const call = { ...options, function: config.name, queue: trigger?.name, method: request.method, url: request.url, headers: [...request.headers] };
   const event = JSON.parse(trigger?.input ?? host<string>('lambda.event', call, body));
   const isRestEvent = options.version === '1.0' && !options.gateway && !request.headers.has('perigee-trigger');
-  if (isRestEvent) [event.headers, event.multiValueHeaders].forEach(acceptAnySpelling);
+  if (isRestEvent) [event.headers, event.multiValueHeaders].forEach(addSpellings);
   const result = await new Promise((resolve, reject) => {
     const callback: Callback = (error, value) => (error === null || error === undefined ? resolve(value) : reject(error));
     const returned = handler(event, lambdaContext(request, callback), callback);
@@ -143,15 +143,25 @@ async function callHandler(handler: LambdaHandler, request: Request, options: Op
 
 /**
  * A REST API keeps the client's spelling, such as X-GitHub-Event, but the gateway knows only the canonical X-Github-Event.
- * The proxy is the prototype because structuredClone rejects proxies. Libraries still take the headers for a plain object.
+ * The other spellings are properties that are not enumerable. A proxy would fail structuredClone or checks for a plain object.
  */
-function acceptAnySpelling(headers: Record<string, unknown>): void {
-  const canonical = (name: string | symbol) => String(name).toLowerCase().replace(/(^|-)[a-z]/g, (start) => start.toUpperCase());
-  const fallback = new Proxy(Object.prototype, {
-    has: (base, name) => name in base || Object.hasOwn(headers, canonical(name)),
-    get: (base, name, receiver) => (name in base ? Reflect.get(base, name, receiver) : Object.getOwnPropertyDescriptor(headers, canonical(name))?.value),
-  });
-  Object.setPrototypeOf(headers, fallback);
+function addSpellings(headers: Record<string, unknown>): void {
+  for (const name of Object.keys(headers)) {
+    const lowerCase = name.toLowerCase();
+    if (name === lowerCase) continue; // from HTTP/2 on, this is the client's spelling
+
+    const inSource = settings?.headerSpellings?.filter((spelling) => spelling.toLowerCase() === lowerCase) ?? [];
+    for (const spelling of [lowerCase, ...inSource]) {
+      if (spelling in headers) continue;
+      Object.defineProperty(headers, spelling, {
+        configurable: true,
+        get: () => headers[name],
+        set(value: unknown) {
+          Object.defineProperty(this, spelling, { value, configurable: true, enumerable: true, writable: true });
+        },
+      });
+    }
+  }
 }
 
 function lambdaContext(request: Request, done: Callback): object {
