@@ -87,6 +87,11 @@ func findDatabase(name string) (string, error) {
 		if err == nil && status != http.StatusNotFound {
 			err = json.Unmarshal(body, &list)
 		}
+
+		// The host refuses every request of a function that has neither stores nor outbound rules.
+		if err != nil && strings.Contains(err.Error(), "outbound is not allowed") {
+			return "", fmt.Errorf("sql: the function has no database %q: %s", name, advice)
+		}
 		if err != nil {
 			return "", fmt.Errorf("sql: cannot list the function's databases; if it has none, %s: %w", advice, err)
 		}

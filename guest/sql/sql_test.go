@@ -121,3 +121,20 @@ func TestUnsupportedDataSourcesAreRefused(t *testing.T) {
 		}
 	}
 }
+
+type hostWithoutStores struct{}
+
+func (hostWithoutStores) RoundTrip(*http.Request) (*http.Response, error) {
+	return nil, errors.New("outbound is not allowed: list the origin under outbound in perigee.toml")
+}
+
+func TestFunctionWithoutStoresIsToldToDeclareItsDatabase(t *testing.T) {
+	db, _ := open(t, "app.db")
+	http.DefaultTransport = hostWithoutStores{}
+	declarations.Store(nil)
+
+	const want = `sql: the function has no database "app.db": add [sql.main] with file = "app.db" to perigee.toml`
+	if err := db.Ping(); err == nil || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
+	}
+}

@@ -116,7 +116,7 @@ func (p *Project) warnAboutGoDatabases(code []byte) {
 		p.warn("the program imports a SQLite driver, but the function has no database: add [sql.main] to %s, with file set to the path that the program opens", bundle.ManifestName)
 		return
 	}
-	p.warn("%s (see docs/data/sql.md)%s", databaseLoss(files), additionToManifest(p.databaseLines(files)))
+	p.warn("%s, so each query of that database fails (see docs/data/sql.md)%s", databaseLoss(files), additionToManifest(p.databaseLines(files)))
 }
 
 // warnAboutJavaScriptDatabases names a native driver. The bundler itself reports node:sqlite and bun:sqlite.
