@@ -13,6 +13,8 @@ func TestSiteRulesAndRateLimitsAreAppliedOrNamed(t *testing.T) {
 	)
 	for _, c := range []struct{ manifest, redirects, want string }{
 		{site, "/a /b", "\n[]\nfiles[_redirects index.html]"},
+		{site, "/* /gone.html 200!", "public: _redirects:1: the destination /gone.html"},
+		{site, "/a /gone.html 200", "\n[_redirects:1: the destination /gone.html"},
 		{site, "/a /b 418", "_redirects:1: invalid status"},
 		{site + "compatibility = '0.7'", "/a /b 301!", `"feature_level":11`},
 		{site + "compatibility = '0.7'", "/* /index.html 200", "set fallback"},

@@ -211,7 +211,7 @@ func ErrUnknownKey(key string, nodes ...string) error {
 		return fmt.Errorf("the earlier release on %s accepts at most %d static files and directories: upgrade there first", strings.Join(nodes, ", "), MaxEntries)
 	}
 	if strings.HasPrefix(key, hostCallsManifestKey+" = ") {
-		return fmt.Errorf("the function needs a feature, such as WASI 0.3 or Spin's interfaces, that the earlier release on %s lacks (%s): upgrade there first", strings.Join(nodes, ", "), key)
+		return fmt.Errorf("the function's code or _redirects file needs a feature that the earlier release on %s lacks (%s): upgrade there first", strings.Join(nodes, ", "), key)
 	}
 	if key == hostCallsManifestKey {
 		return fmt.Errorf("the program uses a host service, such as a rate limit binding, Argon2 or D1 for concurrent requests in one instance, that the earlier release on %s lacks: upgrade there first", strings.Join(nodes, ", "))

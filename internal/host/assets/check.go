@@ -2,6 +2,7 @@ package assets
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -27,7 +28,8 @@ type Findings struct {
 	FeatureLevel uint32 // the level that nodes need to parse the rules; 0 = any
 }
 
-// Check tries the rules on the files of a bundle. It returns the error with which a node would refuse them.
+// Check tries the rules on the files of a bundle. It returns the error with which a node would refuse them, or
+// that of a rule that replaces files with a missing one.
 func Check(files fs.FS, m *perigee.Manifest) (found Findings, _ error) {
 	rules, err := loadRedirects(files, m)
 	if err != nil || len(rules.static)+len(rules.dynamic) == 0 {
@@ -46,8 +48,12 @@ func Check(files fs.FS, m *perigee.Manifest) (found Findings, _ error) {
 		}
 		return err
 	})
+	if err != nil {
+		return found, err
+	}
 
-	found.Loops, found.Warnings = c.loops(), c.rewriteWarnings()
+	found.Loops = c.loops()
+	found.Warnings, err = c.checkRewrites()
 	return found, err
 }
 
@@ -139,16 +145,22 @@ func (c *checker) isOwnHost(host string) bool {
 	})
 }
 
-func (c *checker) rewriteWarnings() (warnings []string) {
+// checkRewrites only warns about the rules without "!", because earlier releases have deployed them.
+func (c *checker) checkRewrites() (warnings []string, refusal error) {
 	for _, rule := range c.ordered {
 		if rule.status != http.StatusOK {
 			continue
 		}
 		for _, problem := range c.checkRewrite(rule) {
-			warnings = append(warnings, fmt.Sprintf("%s:%d: %s", redirectsFile, rule.line, problem))
+			err := fmt.Errorf("%s:%d: %s", redirectsFile, rule.line, problem)
+			if rule.forced {
+				refusal = errors.Join(refusal, err)
+			} else {
+				warnings = append(warnings, err.Error())
+			}
 		}
 	}
-	return warnings
+	return warnings, refusal
 }
 
 // checkRewrite describes how a rewrite may surprise its author.
