@@ -109,11 +109,20 @@ func (s *buildSources) changedIn(now snapshot) []string {
 	all := maps.Clone(now)
 	maps.Copy(all, s.built)
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool {
-		// The cause of a failure may be elsewhere, such as a missing package, so any save is a retry.
-		file := now[name]
-		isRetry := !s.failedAt.IsZero() && file.info != nil && file.info.ModTime().After(s.failedAt) && file.info.ModTime().Before(time.Now())
-		return (file.digest == s.built[name].digest && !isRetry) || s.isOutput(filepath.Join(s.dir, name))
+		isUnchanged := now[name].digest == s.built[name].digest && !s.isRetry(now[name])
+		return isUnchanged || s.isOutput(filepath.Join(s.dir, name))
 	})
+}
+
+// isRetry reports whether a file was saved after a failed build. Any save counts, because the cause of the failure may be
+// elsewhere, such as a missing package.
+func (s *buildSources) isRetry(file fileVersion) bool {
+	if s.failedAt.IsZero() || file.info == nil {
+		return false
+	}
+
+	saved := file.info.ModTime()
+	return saved.After(s.failedAt) && saved.Before(time.Now())
 }
 
 func (s *buildSources) isOutput(file string) bool {
@@ -132,13 +141,16 @@ func (s *buildSources) read() snapshot {
 		}
 
 		info, err := os.Stat(file)
-		if err != nil || !info.Mode().IsRegular() || ignoredByWatcher(file) || isViteTempFile(file) || s.isLog(file) {
+		isRegular := err == nil && info.Mode().IsRegular()
+		isIgnored := ignoredByWatcher(file) || isViteTempFile(file) || s.isLog(file)
+		if !isRegular || isIgnored {
 			return nil
 		}
 
 		name, _ := filepath.Rel(s.dir, file) // cannot fail: the file is below dir
 		version := s.built[name]
-		if version.info == nil || version.info.Size() != info.Size() || !version.info.ModTime().Equal(info.ModTime()) {
+		isCurrent := version.info != nil && version.info.Size() == info.Size() && version.info.ModTime().Equal(info.ModTime())
+		if !isCurrent {
 			version = fileVersion{info, digestOfFile(file)}
 		}
 		files[name] = version

@@ -65,7 +65,7 @@ func (f *function) redeployOnChange(ctx context.Context) {
 				f.deploy(ctx)
 			}
 		case e := <-w.Events:
-			if ignoredByWatcher(e.Name) || isCacheDir(e.Name) || f.isBuildOutput(e.Name) || f.session.isOwnOutput(e.Name) || e.Op == fsnotify.Chmod {
+			if !f.mayBeEdit(e) {
 				continue
 			}
 			if e.Has(fsnotify.Create) {
@@ -94,6 +94,15 @@ func (f *function) redeployOnChange(ctx context.Context) {
 			}
 		}
 	}
+}
+
+func (f *function) mayBeEdit(e fsnotify.Event) bool {
+	if e.Op == fsnotify.Chmod || ignoredByWatcher(e.Name) {
+		return false
+	}
+
+	isGenerated := isCacheDir(e.Name) || f.isBuildOutput(e.Name) || f.session.isOwnOutput(e.Name)
+	return !isGenerated
 }
 
 // trackInputs records the files of a bundle. They are polled, because the watcher does not see those in other packages of
@@ -134,7 +143,10 @@ func (f *function) isBuildOutput(path string) bool {
 	}
 
 	m := f.project.Manifest
-	if c := m.Container; err == nil && c != nil && m.Build != "" {
+	if err != nil || m.Build == "" {
+		return false
+	}
+	if c := m.Container; c != nil {
 		top, _, _ := strings.Cut(filepath.ToSlash(rel), "/")
 		archive, _ := image.LocalPath(".", c.Image)
 		isBelow := func(dir string) bool { return strings.HasPrefix(rel+"/", filepath.Clean(dir)+"/") }
@@ -142,8 +154,9 @@ func (f *function) isBuildOutput(path string) bool {
 			return true
 		}
 	}
+
 	mayUseFramework := m.Source != "" || m.Container != nil || spin.Env(m.Env).IsApp()
-	return err == nil && m.Build != "" && mayUseFramework && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
+	return mayUseFramework && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
 		return name == "dist" || name == "build" || name == "out" || isViteTempFile(name)
 	})
 }
@@ -236,5 +249,14 @@ const goTempSuffix = "-go-tmp-umask"
 // are ignored too, because installing one also changes the package list.
 func ignoredByWatcher(path string) bool {
 	name := filepath.Base(path)
-	return name == "node_modules" || name == "__pycache__" || slices.Contains([]string{".wasm", ".log", ".tsbuildinfo"}, filepath.Ext(name)) || strings.HasSuffix(name, goTempSuffix) || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore" && !isLocalVariablesFile(path))
+	isPackages := name == "node_modules"
+	isOutput := name == "__pycache__" || slices.Contains([]string{".wasm", ".log", ".tsbuildinfo"}, filepath.Ext(name))
+	isTemporary := strings.HasSuffix(name, goTempSuffix) || strings.HasSuffix(name, "~")
+	if isPackages || isOutput || isTemporary {
+		return true
+	}
+
+	isHidden := strings.HasPrefix(name, ".") && name != "." && name != ".."
+	isSettings := name == ".perigeeignore" || isLocalVariablesFile(path)
+	return isHidden && !isSettings
 }
