@@ -54,6 +54,7 @@ func enterProject(t *testing.T, edited string, more files) {
 
 // deploy stands for the arguments of a deploy.
 type deploy struct {
+	dir     string // "" = the current one
 	release string // from the cluster
 	noBuild bool
 }
@@ -62,7 +63,7 @@ type deploy struct {
 func (d deploy) expect(t *testing.T, wants ...string) {
 	t.Helper()
 	var out strings.Builder
-	_, _, err := BuildWith(t.Context(), ".", project.Options{Compatibility: d.release}, !d.noBuild, &out, nil)
+	_, _, err := BuildWith(t.Context(), filepath.Clean(d.dir), project.Options{Compatibility: d.release}, !d.noBuild, &out, nil)
 	if err != nil {
 		fmt.Fprintln(&out, "refused:", err)
 	}
@@ -132,6 +133,16 @@ func TestOutputIsComparedWithItsOwnPackage(t *testing.T) {
 		"web/dist/index.html": "",
 	})
 	deploy{}.expect(t, "web/dist is older than web/src/page.js", "&& npm run build")
+}
+
+func TestDeployedOutputDirectoryIsComparedWithEnclosingPackage(t *testing.T) {
+	pages := files{"dist/index.html": "", "dist/main.js": "", "www/index.html": ""}
+	enterProject(t, "src/main.js", pages)
+	deploy{dir: "dist"}.expect(t, "output dist is older than src/main.js", "npm run build")
+	deploy{dir: "www"}.expect(t, "!older")
+
+	enterProject(t, "README.md", pages)
+	deploy{dir: "dist"}.expect(t, "!older")
 }
 
 func TestFailedBuildDoesNotFallBackToOldOutput(t *testing.T) {

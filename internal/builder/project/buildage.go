@@ -32,11 +32,15 @@ func (p *Project) staleOutputWarnings() (warnings []string) {
 		if pkg == "" || written.IsZero() {
 			continue
 		}
-		if !strings.HasPrefix(output, ".") && !p.IsGitignored(output) {
+		mayBeCommitted := output == "." || (!strings.HasPrefix(output, ".") && !p.IsGitignored(output))
+		if mayBeCommitted {
 			written = written.Add(checkoutDuration)
 		}
 
 		if newer := p.findNewerSource(pkg, written, outputs); newer != "" {
+			if output == "." {
+				output, newer = p.Dir, filepath.Join(p.Dir, newer)
+			}
 			warnings = append(warnings, fmt.Sprintf("the build's output %s is older than %s: %s", output, newer, p.rebuildAdvice(pkg)))
 		}
 	}
@@ -45,6 +49,10 @@ func (p *Project) staleOutputWarnings() (warnings []string) {
 
 // deployedOutputs returns the generated directories from which the bundle has files.
 func (p *Project) deployedOutputs() []string {
+	if p.isOutputOfEnclosingPackage() {
+		return []string{"."}
+	}
+
 	outputs := append(p.BuildOutputs(), p.generatedDirOf(p.entryFile), p.generatedDirOf(p.staticDir))
 
 	// Git also ignores local settings and data, so only the name counts for the other files.
@@ -61,6 +69,17 @@ func (p *Project) deployedOutputs() []string {
 
 	outputs = slices.DeleteFunc(outputs, func(name string) bool { return name == "" })
 	return slices.Compact(slices.Sorted(slices.Values(outputs)))
+}
+
+// isOutputOfEnclosingPackage reports whether the project's whole directory is generated, as in `perigee deploy dist`.
+func (p *Project) isOutputOfEnclosingPackage() bool {
+	pkg := p.packageThatBuilds(".")
+	if pkg == "" || p.Manifest.Build != "" || len(p.buildOutputs) > 0 {
+		return false
+	}
+
+	name, _ := filepath.Rel(pkg, p.realDir) // cannot fail: both paths are absolute
+	return outputDirOf(name) != ""
 }
 
 // packageThatBuilds returns the directory of the package that contains an output, or "" if it has no build.
@@ -98,7 +117,8 @@ func (p *Project) findNewerSource(pkg string, after time.Time, outputs []string)
 	for _, e := range selection.Find(pkg, ".") {
 		file := filepath.Join(pkg, e.Name)
 		info, err := os.Stat(file)
-		if err != nil || e.Reason != "" || !info.ModTime().After(after) || !p.mayAffectBuild(e.Name) {
+		isNewer := err == nil && info.ModTime().After(after)
+		if !isNewer || e.Reason != "" || !p.mayAffectBuild(e.Name) {
 			continue
 		}
 
