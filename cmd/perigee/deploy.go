@@ -141,18 +141,21 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 		}
 	}
 	deployed, status, err := remote.DeployAndWait(ctx, p, d.opt, m, archive, d.wait, display.NewProgress(stderr))
-	if errors.As(err, new(*admin.StartError)) {
-		return built.OfferContainer(err)
-	}
 	if err != nil {
+		if deployed.ProbeFailed || errors.As(err, new(*admin.StartError)) {
+			return built.OfferContainer(err)
+		}
 		return err
+	}
+	if deployed.ProbeFailed {
+		fmt.Fprint(stderr, built.ContainerOffer())
 	}
 	if isNamedAfterFile(d.dir) {
 		if err := recordDeploySource(p.Cluster, m.Name, d.dir); err != nil {
 			return err
 		}
 	}
-	if err := reportDeploy(d.target, cmd, deployed, status, d.awaitState(ctx, p, status, stderr), d.wait); err != nil {
+	if err := reportDeploy(d.target, cmd, deployed.Deployed, status, d.awaitState(ctx, p, status, stderr), d.wait); err != nil {
 		return err
 	}
 	if status.RulesChanged && d.wait.Timeout > 0 {

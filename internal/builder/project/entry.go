@@ -1,6 +1,7 @@
 package project
 
 import (
+	"bytes"
 	"errors"
 	"io/fs"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -57,10 +59,12 @@ func (p *Project) detectEntry() error {
 		return err
 	}
 
-	p.entryFile = p.findEntry(pkg)
-	if p.entryFile == "" {
+	entry := p.findEntry(pkg)
+	if entry == "" || p.runsOnlyInPage(pkg, entry) {
 		return nil
 	}
+
+	p.entryFile = entry
 	if p.hasNetlifyFunctions() {
 		p.warn("only %s is deployed, because %s", p.entryFile, netlifyAdvice)
 	}
@@ -98,6 +102,19 @@ func (f packageFile) entryCandidates() (candidates []string) {
 // that of a server.
 func (p *Project) isBrowserScript(pkg packageFile, file string) bool {
 	return pkg.dependsOn("vite") && p.isLoadedByIndexPage(file)
+}
+
+// runsOnlyInPage reports whether a script that index.html loads is no program, although it has the name of an entry point.
+func (p *Project) runsOnlyInPage(pkg packageFile, file string) bool {
+	code := p.readOptional(file)
+	isServer := p.startedFile(pkg) != "" || pkg.serverPackage() != "" || serverCodePattern.Match(code) || exportsAppPattern.Match(code)
+	if isServer || !p.isLoadedByIndexPage(file) {
+		return false
+	}
+
+	// An earlier release may have deployed any script that can define or import a handler.
+	mayHaveHandler := handlerPattern.Match(code) || bytes.Contains(code, []byte("import"))
+	return !mayHaveHandler || (defaults.PageFolders.AppliesTo(p.Manifest) && browserCodePattern.Match(code))
 }
 
 func (p *Project) isLoadedByIndexPage(file string) bool {

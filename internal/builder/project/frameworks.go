@@ -131,7 +131,8 @@ func (p *Project) findFramework(pkg packageFile) *framework {
 // hasPackageBuild also counts a script with another name, if the manifest runs it and the project has no entry point.
 func (p *Project) hasPackageBuild(pkg packageFile) bool {
 	other := pkg.otherBuildScript()
-	return pkg.script("build") != "" || (other != "" && strings.Contains(p.Manifest.Build, other) && p.findEntry(pkg) == "")
+	runsOther := other != "" && strings.Contains(p.Manifest.Build, other)
+	return pkg.script("build") != "" || (runsOther && p.findEntry(pkg) == "")
 }
 
 func (p *Project) hasSetting(pattern, setting string) bool {

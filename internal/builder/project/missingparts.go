@@ -6,8 +6,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/builder/advice"
+	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
@@ -100,4 +103,27 @@ func (p *Project) explainMissingProgram() error {
 		return fmt.Errorf("%s uses Eleventy, but has no script named build: %s", p.Dir, manifestAdvice(`build = "npx @11ty/eleventy"`, `files = "_site"`))
 	}
 	return nil
+}
+
+// explainUnknownProject returns the error for a directory with neither a program nor a manifest. cause is the error
+// from reading the manifest.
+func (p *Project) explainUnknownProject(cause error) error {
+	pages, projectFiles := p.suggestPagesDir(), p.projectFiles()
+	switch {
+	case pyproject.IsProject(p.Dir):
+		return fmt.Errorf("cannot detect the entry point of the Python project in %s: name its file or module:attribute on the command line, or as source in %s",
+			p.Dir, bundle.ManifestName)
+	case len(projectFiles) > 0 && len(p.glob("index.{html,md,markdown}")) > 0:
+		return fmt.Errorf("found no program in %s, and its pages may need a build or a server because of %s: %w\n"+
+			"if the pages are finished, write files = \".\" in %s\n"+
+			"if a tool generates the site, set build to its command and files to its output directory\n"+
+			"if there is a server, name its source file, or %s",
+			p.Dir, strings.Join(projectFiles, ", "), cause, bundle.ManifestName, advice.Container)
+	case hasNativeProject(p.Dir), slices.ContainsFunc(p.glob("index.*"), serverLanguagePattern.MatchString):
+		return fmt.Errorf("found no program in %s that runs as WebAssembly: name its source file, or %s: %w", p.Dir, advice.Container, cause)
+	case pages != "":
+		return fmt.Errorf("found no program or index.html in %s: if it is a static site, %s", p.Dir, manifestAdvice(fmt.Sprintf("files = %q", pages)))
+	}
+	return fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js, Python, Go, Rust or Spin project: %w",
+		bundle.ManifestName, p.Dir, cause)
 }

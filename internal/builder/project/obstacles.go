@@ -41,7 +41,7 @@ func (p *Project) refuse(format string, args ...any) {
 
 // refuseWithoutOutput handles a project that has none of its framework's outputs.
 func (p *Project) refuseWithoutOutput(pkg packageFile, f *framework, since time.Time) {
-	server := cmp.Or(p.findWritten(serverOutputs, since), p.findListeningOutput())
+	server := cmp.Or(p.findListeningOutput(), p.findWritten(serverOutputs, since))
 	switch {
 	case f.outputs == nil && f.adapter != "":
 		p.refuse("%s needs its Node.js adapter: %s", f.name, p.serverAdvice(pkg, f))
@@ -102,7 +102,10 @@ func (p *Project) checkServerOutput(f *framework, o output, since time.Time) {
 	if o.listens && p.Manifest.RunsOnV8() {
 		p.refuse(`%s is a Node.js server, which V8 cannot run: remove runtime = "v8"; then, for native speed, %s`, o.server, p.containerOffer)
 	}
-	if m := p.Manifest; m.Files != "" && path.Clean(m.Files) != o.files && !f.ownsServerCode {
+
+	m := p.Manifest
+	publishesOtherFiles := m.Files != "" && path.Clean(m.Files) != o.files
+	if publishesOtherFiles && !f.ownsServerCode {
 		p.refuse("the server %s needs the files in %s, but perigee.toml publishes %s: remove the key files", o.server, o.files, m.Files)
 	}
 
@@ -119,7 +122,7 @@ func (p *Project) checkServerOutput(f *framework, o output, since time.Time) {
 
 // checkSiteOutput refuses pages that are only one part of an app.
 func (p *Project) checkSiteOutput(pkg packageFile, f *framework, o output, since time.Time) {
-	server := cmp.Or(p.findWritten(serverOutputs, since), p.findListeningOutput())
+	server := cmp.Or(p.findListeningOutput(), p.findWritten(serverOutputs, since))
 	if sources := p.glob(serverSources); f.isBundler && len(sources) > 0 {
 		server = cmp.Or(server, sources[0])
 	}
@@ -133,7 +136,8 @@ func (p *Project) checkSiteOutput(pkg packageFile, f *framework, o output, since
 
 	p.checkNetlifyFunctions()
 
-	if base := p.findBasePath(o.files); base != "" && len(p.Manifest.Routes) == 0 && !p.isVercelProject() {
+	isServedAtRoot := len(p.Manifest.Routes) == 0 && !p.isVercelProject()
+	if base := p.findBasePath(o.files); base != "" && isServedAtRoot {
 		p.refuse("the site is built for the path %s, so its scripts and styles would not load: build it for /, or %s", base,
 			manifestAdvice(fmt.Sprintf("route = [{ path = %q, strip_prefix = true }]", base)))
 	}
@@ -230,7 +234,8 @@ var developmentCommandPattern = regexp.MustCompile(`\s(dev|develop|serve|preview
 func (f packageFile) productionScript() string {
 	for _, name := range []string{"start:prod", "start"} {
 		command := f.script(name)
-		if command != "" && command != f.script("dev") && !previewCommandPattern.MatchString(command) && !developmentCommandPattern.MatchString(command) {
+		isForDevelopment := command == f.script("dev") || previewCommandPattern.MatchString(command) || developmentCommandPattern.MatchString(command)
+		if command != "" && !isForDevelopment {
 			return name
 		}
 	}
@@ -277,10 +282,18 @@ func (p *Project) containerAdvice(pkg packageFile, o output) string {
 
 // OfferContainer adds a container's manifest to the error of a built server that cannot be bundled or does not start.
 func (p *Project) OfferContainer(err error) error {
-	if p.containerOffer == "" || source.CheckInstalled(p.realDir) != nil {
-		return err
+	if offer := p.ContainerOffer(); offer != "" {
+		return fmt.Errorf("%w\n%s", err, offer)
 	}
-	return fmt.Errorf("%w\nthe server may need Node.js itself: %s", err, p.containerOffer)
+	return err
+}
+
+// ContainerOffer returns the lines that suggest a container for a built server that fails, or "" for other projects.
+func (p *Project) ContainerOffer() string {
+	if p.containerOffer == "" || source.CheckInstalled(p.realDir) != nil {
+		return ""
+	}
+	return "the server may need Node.js itself: " + strings.TrimSuffix(p.containerOffer, "\n") + "\n"
 }
 
 // buildLine returns the manifest's line for the build, or "" if the manifest has one.

@@ -56,17 +56,19 @@ func (p *Project) detectBuildOutput() error {
 
 	found, since := p.findOutput(f)
 	wroteNoSite := found.files == "" && !p.options.BuildStarted.IsZero()
-	if wroteNoSite && f.name == "" && p.mayImportServer(pkg) && p.findWritten(serverOutputs, since) == "" {
+	wroteNothing := wroteNoSite && p.findWritten(serverOutputs, since) == ""
+	if wroteNothing && f.name == "" && p.mayImportServer(pkg) {
 		return nil
 	}
 	p.recordOutputs(pkg, f, found)
 
+	namesSite := m.Files != "" && !expectsProgram(m)
 	switch {
 	case found.server != "":
 		p.useServer(pkg, f, found, since)
-	case m.Files != "" && found.isSinglePage && !expectsProgram(m):
+	case namesSite && found.isSinglePage:
 		p.useSite(m.Files, singlePageApp)
-	case m.Files != "" && !expectsProgram(m) && !f.ownsServerCode:
+	case namesSite && !f.ownsServerCode:
 		return p.detectSite()
 	case found.files != "":
 		return p.useBuiltSite(pkg, f, found, since)
@@ -90,7 +92,8 @@ func (p *Project) findOutput(f *framework) (_ output, since time.Time) {
 	// A build that has nothing to do may leave its output as it is.
 	latest := p.lastWritten(append(paths, p.glob(serverOutputs)...)...)
 	since = latest.Add(-buildDuration)
-	if started := p.options.BuildStarted.Add(-timestampSlack); !p.options.BuildStarted.IsZero() {
+	if !p.options.BuildStarted.IsZero() {
+		started := p.options.BuildStarted.Add(-timestampSlack)
 		if latest.After(started) || p.lastWritten(p.glob(signsOfMovedOutput)...).After(latest) {
 			since = started
 		}
@@ -252,7 +255,10 @@ func (p *Project) useBuiltSite(pkg packageFile, f *framework, o output, since ti
 	if o.fallback != "" {
 		kind, p.Choice = singlePageApp, fmt.Sprintf("%s: the single-page app in %s", f.title(), o.files)
 	}
-	if m := p.Manifest; o.fallback != "index.html" && m.Assets.IsZero() && m.NotFound == "" {
+
+	m := p.Manifest
+	hasOwnRules := !m.Assets.IsZero() || m.NotFound != ""
+	if o.fallback != "index.html" && !hasOwnRules {
 		m.Fallback = cmp.Or(m.Fallback, o.fallback)
 	}
 	p.useSite(o.files, kind)

@@ -5,9 +5,12 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // builtWith returns a project with a build script, and with a start script unless that is empty.
@@ -96,6 +99,7 @@ func TestPagesDoNotGoLiveWithoutTheirServer(t *testing.T) {
 	for want, project := range map[string]files{
 		".netlify/v1/functions": builtWith("astro", "", files{".netlify/v1/functions/ssr/ssr.mjs": ""}),
 		"dist/server/entry.js":  builtWith("vite", "", files{"dist/server/entry.js": ""}),
+		"dist/server/index.js":  builtWith("", "", files{"dist/server/_assets.js": "", "dist/server/index.js": ""}),
 		"backend/package.json":  builtWith("vite", "", files{"backend/package.json": "{}"}),
 		"dist/index.cjs":        builtWith("", "", files{"dist/index.cjs": listeningServer}),
 		"dist/mail.php":         builtWith("vite", "", files{"dist/mail.php": ""}),
@@ -173,5 +177,25 @@ func TestAllObstaclesOfATemplateAreReportedWithTheFatalOneFirst(t *testing.T) {
 		if _, err := Load(project.write(t), Options{}); err == nil || !want.MatchString(err.Error()) {
 			t.Errorf("got %v, want %s", err, want)
 		}
+	}
+}
+
+func TestAllObstaclesOfAWorkerAreReportedWithTheFatalOneFirst(t *testing.T) {
+	project := files{"wrangler.toml": `main = "a.py"
+		ai.binding = "AI"
+		r2_buckets = [{ binding = "FILES", jurisdiction = "eu" }]
+		triggers.crons = ["never"]`}
+
+	want := regexp.MustCompile(`^.*Python Workers.*\n.*the binding AI.*\n.*jurisdiction.*\n.*triggers.crons`)
+	if _, err := Load(project.write(t), Options{}); err == nil || !want.MatchString(err.Error()) {
+		t.Errorf("got %v, want %s", err, want)
+	}
+}
+
+func TestSiteWithEarlierDefaultsIsToldAboutBuildScripts(t *testing.T) {
+	site := builtWith("vite", "", files{"index.html": appPage, "dist/index.html": ""})
+	p := loadOrFail(t, site.write(t), Options{Compatibility: "0.7"})
+	if !p.isSite() || !slices.Contains(defaults.Between(p.Manifest, "0.7", "0.8"), defaults.BuildScripts) {
+		t.Errorf("the change is not listed for %+v", p.Manifest)
 	}
 }

@@ -100,7 +100,8 @@ func (p *Project) addBuiltParts() {
 	pkg, _ := p.readPackage() // detection has reported the error
 	m := p.Manifest
 	server := cmp.Or(p.startedFile(pkg), p.entryFile)
-	if pkg.script("build") == "" || server == "" || (p.entryFile == "" && p.hasOtherBackEnd()) {
+	hasJavaScriptServer := server != "" && (p.entryFile != "" || !p.hasOtherBackEnd())
+	if pkg.script("build") == "" || !hasJavaScriptServer {
 		return
 	}
 
@@ -139,7 +140,8 @@ func (p *Project) addBuiltParts() {
 
 	p.Choice = "build output: the server " + server
 	p.containerOffer = p.containerAdvice(pkg, output{server: server, listens: true})
-	if len(dirs) > 0 && !p.choosesInclude && m.Files == "" && !m.RunsOnV8() {
+	mayIncludeFiles := !p.choosesInclude && m.Files == "" && !m.RunsOnV8()
+	if len(dirs) > 0 && mayIncludeFiles {
 		m.Include = append(m.Include, dirs...)
 		p.Choice += ", which can read " + strings.Join(dirs, ", ")
 	}

@@ -14,6 +14,7 @@ import (
 
 var (
 	databaseFilePattern = regexp.MustCompile(`(?i)\.(sqlite3?|db|sql|dump)(-wal|-journal|\.gz|\.zip|\.bak)?$`)
+	authorFilePattern   = regexp.MustCompile(`(?i)(\.(sh|bash|zsh|bat|cmd|bak|old|orig|log)|~|(^|/)Makefile)$`)
 	apacheLoginPattern  = regexp.MustCompile(`(?im)^\s*Require\s+(valid-user|user|group)\b`)
 	pagePattern         = regexp.MustCompile(`(?i)\.html?$`)
 	loadedFilePattern   = regexp.MustCompile(`(?i)<!--(?s:.*?)-->|<(?:script|link|img)\b[^>]*?\s(?:src|href)=["']?([^"'\s>?#]+)`)
@@ -32,13 +33,15 @@ func (p *Project) checkPageFiles() error {
 }
 
 func (p *Project) checkPrivateFiles(entries []selection.Entry) error {
-	var databases, logins []string
+	var databases, authorFiles, logins []string
 	for _, e := range entries {
 		isPublishedByDefault := e.Reason == "" && !e.Requested && !e.Mode.IsDir()
 		isApacheConfig := path.Base(e.Name) == ".htaccess" && e.Reason != selection.Ignored
 		switch {
 		case isPublishedByDefault && databaseFilePattern.MatchString(e.Name):
 			databases = append(databases, e.Name)
+		case isPublishedByDefault && authorFilePattern.MatchString(e.Name):
+			authorFiles = append(authorFiles, e.Name)
 		case isApacheConfig && apacheLoginPattern.Match(p.readOptional(e.Name)):
 			logins = append(logins, e.Name)
 		}
@@ -51,6 +54,11 @@ func (p *Project) checkPrivateFiles(entries []selection.Entry) error {
 	if len(logins) > 0 && p.Manifest.PasswordSecret == "" {
 		return fmt.Errorf("the login in %s does not apply, so its pages would be public: set password_secret in %s for the whole site, "+
 			"or list the protected files and .htaccess in %s", selection.JoinNames(logins), bundle.ManifestName, selection.IgnoreFile)
+	}
+
+	if len(authorFiles) > 0 { // some are meant for download, such as install.sh
+		p.warn("the site publishes shell scripts, logs or old copies (%s): list each file in %s, with a leading ! if it is public",
+			selection.JoinNames(authorFiles), selection.IgnoreFile)
 	}
 	return nil
 }

@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/spintoml"
@@ -273,18 +272,8 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		if err := p.explainMissingProgram(); err != nil {
 			return nil, err
 		}
-		isUnknown := readErr != nil && m.Wasm == ""
-		if isUnknown && hasNativeProject(dir) && !pyproject.IsProject(dir) {
-			return nil, fmt.Errorf("found no program in %s that runs as WebAssembly: name its source file, or %s: %w", dir, advice.Container, readErr)
-		}
-		if isUnknown && pyproject.IsProject(dir) {
-			return nil, fmt.Errorf("cannot detect the entry point of the Python project in %s: name its file or module:attribute on the command line, or as source in %s", dir, bundle.ManifestName)
-		}
-		if isUnknown {
-			if pages := p.suggestPagesDir(); pages != "" {
-				return nil, fmt.Errorf("found no program or index.html in %s: if it is a static site, %s", dir, manifestAdvice(fmt.Sprintf("files = %q", pages)))
-			}
-			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js, Python, Go, Rust or Spin project: %w", bundle.ManifestName, dir, readErr)
+		if readErr != nil && m.Wasm == "" {
+			return nil, p.explainUnknownProject(readErr)
 		}
 	} else if err := p.completeManifest(file, named); err != nil {
 		return nil, err
@@ -332,11 +321,15 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 	}
 	if wrangler.Find(p.Dir) != "" {
 		c, err := wrangler.Load(p.Dir, p.Manifest.Wrangler.Environment, p.toleratedBindings())
-		if err != nil {
+		if c == nil {
 			return err
 		}
 		if file == "" || hasManifest || c.Main == "" || p.relativeToProject(c.File, c.Main) == file {
-			return p.applyWrangler(c, file)
+			invalid := p.applyWrangler(c, file)
+			return errors.Join(p.checkWorkerLanguage(c), err, invalid) // the most serious obstacle comes first
+		}
+		if err != nil {
+			return err
 		}
 		p.warn("the configuration in %s is ignored, because it names a different entry point (%s) than the file you gave", c.File, c.Main)
 		if filepath.Dir(file) != "." {

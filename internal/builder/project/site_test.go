@@ -50,6 +50,15 @@ func TestFilesWithoutProgramAreSiteUnlessThatPublishesServer(t *testing.T) {
 		"templates":          {files{"index.html": "", "package.json": `{"dependencies": {"@11ty/eleventy": "3"}}`}, "", `files = "_site"`},
 		"no index page":      {files{"a.html": ""}, "", `files = "."`},
 		"pages one level in": {files{"www/index.html": ""}, "", `files = "www"`},
+
+		"author's files":      {files{"index.html": "", "index.html.bak": "", "deploy.sh": ""}, "", "old copies (deploy.sh, index.html.bak)"},
+		"listed scripts":      {files{"index.html": "", "a.sh": "", "b.sh": "", ".perigeeignore": "a.sh\n!b.sh"}, "", "[]\nfiles[b.sh index.html]"},
+		"script and package":  {files{"index.html": page, "main.js": "alert(1)", "package.json": "{}"}, "", `write files = "."`},
+		"module and package":  {files{"index.html": page, "main.js": "import './a.js'; document.title = 1", "a.js": "", "package.json": "{}"}, "", `write files = "."`},
+		"advice applied":      {files{"index.html": page, "main.js": "alert(1)", "package.json": "{}", "perigee.toml": `files = "."`}, "", "files[index.html main.js]"},
+		"server of that name": {files{"index.html": page, "main.js": server, "package.json": "{}"}, "", `"source":"main.js"`},
+		"generated site":      {files{"index.md": "", "_config.yml": "", "Gemfile": ""}, "", "set build to its command"},
+		"server's page":       {files{"index.php": "", "a.html": ""}, "", "[container]"},
 	} {
 		summary, _, err := describe(filepath.Join(c.files.write(t), c.path))
 		if err != nil {

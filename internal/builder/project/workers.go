@@ -33,11 +33,26 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 	}
 	p.warnings = append(p.warnings, c.Warnings...)
 	p.entryFile = cmp.Or(p.entryFile, p.relativeToProject(c.File, c.Main), file, p.relativeToProject(c.File, c.Build.Output()))
-	for _, apply := range []func(*wrangler.Config) error{p.checkWranglerNames, p.applyWranglerEnvironment, p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerDatabases, p.applyWranglerBlobStores, p.applyWranglerObjects, p.applyWranglerRateLimits, p.applyWranglerAnalytics, p.applyWranglerEmail, p.applyWranglerBindings, p.applyWranglerTriggers} {
+
+	// The other steps need the function's name and environment.
+	if err := p.checkWranglerNames(c); err != nil {
+		return fmt.Errorf("%s: %w", c.File, err)
+	}
+	if err := p.applyWranglerEnvironment(c); err != nil {
+		return fmt.Errorf("%s: %w", c.File, err)
+	}
+
+	var obstacles []error
+	for _, apply := range []func(*wrangler.Config) error{
+		p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables,
+		p.applyWranglerDatabases, p.applyWranglerBlobStores, p.applyWranglerObjects, p.applyWranglerRateLimits,
+		p.applyWranglerAnalytics, p.applyWranglerEmail, p.applyWranglerBindings, p.applyWranglerTriggers,
+	} {
 		if err := apply(c); err != nil {
-			return fmt.Errorf("%s: %w", c.File, err)
+			obstacles = append(obstacles, fmt.Errorf("%s: %w", c.File, err))
 		}
 	}
+
 	switch {
 	case len(m.Routes) > 0 || p.options.Dev:
 	case c.Route != nil || len(c.Routes) > 0:
@@ -49,6 +64,13 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 			m.Assets.RunWorkerFirst = []string{"/*"} // otherwise nodes would serve the files without asking the program
 			p.warn("%s: workers_dev is false, so the static assets are only available through their binding: to serve them to service bindings too, set private = true and allowed_callers in perigee.toml", c.File)
 		}
+	}
+	return errors.Join(obstacles...)
+}
+
+func (p *Project) checkWorkerLanguage(c *wrangler.Config) error {
+	if source.IsPython(p.entryFile) {
+		return fmt.Errorf("%s: main: Python Workers are not supported: see docs/write/python.md for WSGI and ASGI apps", c.File)
 	}
 	return nil
 }
@@ -65,8 +87,6 @@ func (p *Project) checkWranglerNames(c *wrangler.Config) error {
 func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 	m, o := p.Manifest, &p.platform
 	switch {
-	case source.IsPython(p.entryFile):
-		return errors.New("main: Python Workers are not supported: see docs/write/python.md for WSGI and ASGI apps")
 	case p.entryFile == "" && p.staticDir == "" && m.Build == "":
 		return fmt.Errorf("neither main nor assets.directory is set: if a framework generates them, %s", buildFirstAdvice)
 	case p.entryFile == "":

@@ -161,7 +161,8 @@ func Find(dir string) string {
 }
 
 // Load reads the configuration in a directory for an environment ("" = the top level). Unsupported bindings are
-// errors unless ignore lists their names.
+// errors unless ignore lists their names. After such an error, it also returns the configuration, so that the caller
+// can report the other obstacles with it.
 func Load(dir, environment string, ignore []string) (*Config, error) {
 	file, generated, err := followRedirect(dir)
 	if err != nil {
@@ -183,15 +184,13 @@ func Load(dir, environment string, ignore []string) (*Config, error) {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	moveUnsafeRateLimits(keys)
-	if err := c.checkKeys(keys, ignore, generated); err != nil {
-		return nil, err
-	}
+	unsupported := c.checkKeys(keys, ignore, generated)
 	text, err := json.Marshal(keys)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	if err := strict.DecodeJSONC(file, text, c); err != nil {
-		return nil, err
+		return nil, errors.Join(unsupported, err)
 	}
 	c.checkFlags(ignore)
 	for i, s := range c.Services {
@@ -204,7 +203,7 @@ func Load(dir, environment string, ignore []string) (*Config, error) {
 			c.DurableObjects.Bindings[i].Script += "-" + b.Environment
 		}
 	}
-	return c, nil
+	return c, unsupported
 }
 
 // followRedirect returns the configuration file to use, and whether a build generated it.

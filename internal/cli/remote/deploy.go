@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -21,8 +22,19 @@ import (
 // RecordVisibilityTimeout is how long a new record may take to appear in the View of the node that wrote it.
 const RecordVisibilityTimeout = 2 * time.Second
 
+// Deployed is the result of DeployAndWait.
+type Deployed struct {
+	admin.Deployed
+
+	// ProbeFailed is also set without an error, because a revision that replaces no working one goes live regardless.
+	ProbeFailed bool
+}
+
+// failedProbePattern matches the refusal of a revision whose own code has failed its probe. Nodes send no error code for it.
+var failedProbePattern = regexp.MustCompile(`(?s)the probe on \S+ failed: .*: fix the function`)
+
 // DeployAndWait deploys a function and polls until the requested replicas are warm or the wait times out.
-func DeployAndWait(ctx context.Context, p *admin.UserClient, opt admin.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait WaitCondition, show *display.Progress) (admin.Deployed, *admin.FunctionStatus, error) {
+func DeployAndWait(ctx context.Context, p *admin.UserClient, opt admin.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait WaitCondition, show *display.Progress) (d Deployed, _ *admin.FunctionStatus, err error) {
 	defer show.ClearPending()
 	body := archive.Open()
 	defer body.Close()
@@ -39,7 +51,7 @@ func DeployAndWait(ctx context.Context, p *admin.UserClient, opt admin.DeployOpt
 	}
 	showUpload := UploadProgress(show)
 	var release *admin.DeployEvent // set while the release command runs
-	d, err := p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e admin.DeployEvent) {
+	d.Deployed, err = p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e admin.DeployEvent) {
 		showUpload(e)
 		switch e.Step {
 		case admin.StepUploaded:
@@ -54,7 +66,7 @@ func DeployAndWait(ctx context.Context, p *admin.UserClient, opt admin.DeployOpt
 		case admin.StepAnswered:
 			warning := ""
 			if e.Failed {
-				warning = "warning: "
+				warning, d.ProbeFailed = "warning: ", true
 			}
 			show.PrintStep("%sprobed on %s: %s", warning, e.Node, e.Detail)
 		case admin.StepRelease:
@@ -75,6 +87,7 @@ func DeployAndWait(ctx context.Context, p *admin.UserClient, opt admin.DeployOpt
 		err = interruptedRelease(ctx, p, m.Name, release, err)
 	}
 	if err != nil {
+		d.ProbeFailed = failedProbePattern.MatchString(err.Error())
 		return d, nil, err
 	}
 	if d.Changed {

@@ -99,7 +99,7 @@ var (
 
 	V8Connections = add("0.8", (*perigee.Manifest).RunsOnV8, "On V8, `fetch` sends the same `User-Agent` as in WebAssembly, certificates under names with `CA` are trusted, and all WebSocket handshakes run on V8", "It sends `Go-http-client`, only the node's roots are trusted, and a function with Durable Objects runs its handshakes in WebAssembly")
 
-	BuildScripts            = add("0.8", isJavaScript, "`deploy` and `dev` run the `build` script of `package.json`, and its output decides what is deployed", "Only a configured build runs, and an outdated output gets a warning")
+	BuildScripts            = add("0.8", mayHaveBuildScript, "`deploy` and `dev` run the `build` script of `package.json`, and its output decides what is deployed", "Only a configured build runs, and an outdated output gets a warning")
 	PageFolders             = add("0.8", isJavaScript, "A folder with `index.html` and no server or project file is a static site", "A script such as `app.js` beside the page runs as the program")
 	CloudflareConfigRefused = add("0.8", isSource, "A project that only `cloudflare.config.ts` configures fails the deploy", "It goes live without the variables and bindings of that file, with a warning")
 

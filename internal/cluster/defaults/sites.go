@@ -9,6 +9,12 @@ func IsPlainSite(m *perigee.Manifest) bool {
 
 func hasRuleFiles(m *perigee.Manifest) bool { return hasAssets(m) || IsPlainSite(m) }
 
+// mayHaveBuildScript includes a site without a program, which is a module with assets.
+func mayHaveBuildScript(m *perigee.Manifest) bool {
+	mayBeSite := isModule(m) && hasAssets(m) && !hasImage(m)
+	return isJavaScript(m) || mayBeSite
+}
+
 // mayPackFiles is true for every module, because the manifest does not list the default directories of a Go program.
 func mayPackFiles(m *perigee.Manifest) bool {
 	if hasImage(m) {
