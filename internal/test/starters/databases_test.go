@@ -21,7 +21,7 @@ const (
 var databaseStarters = []starter{
 	{name: "django", generate: pipInstall + djangoPackage + startProject, check: checkDjango},
 	{name: "django-container", generate: pipInstall + packagesOfSite + startProject, check: checkDjangoInContainer},
-	{name: "fastapi", generate: pipInstall + "'fastapi[standard]==0.170.9' sqlmodel==0.0.67", check: checkFastAPI},
+	{name: "fastapi", generate: pipInstall + "'fastapi[standard]==0.170.9' sqlmodel==0.0.67", check: checkFastAPIWithSQLite},
 	{name: "go", generate: "mkdir $NAME; cd $NAME; go mod init guests; go get github.com/mattn/go-sqlite3@v1.14.55", check: checkGo},
 }
 
@@ -32,7 +32,7 @@ func checkDjango(a *app) {
 	a.browse(page{URL: a.origin("https") + "/admin/"})
 }
 
-func checkFastAPI(a *app) {
+func checkFastAPIWithSQLite(a *app) {
 	a.addPrintedLines(a.refusal())
 	checkDataLasts(a, "main.py")
 }

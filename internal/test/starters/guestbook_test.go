@@ -2,7 +2,7 @@ package starters
 
 import "strings"
 
-// guestbook is the page /guests that the test adds to a JavaScript starter with a server.
+// guestbook is the page /guests that the test adds to a starter with a server.
 type guestbook struct {
 	*app
 	hasCounter bool

@@ -38,6 +38,7 @@ var javaScriptStarters = []starter{
 	{name: "nuxt", check: checkNuxt},
 	{name: "astro", check: checkAstro},
 	{name: "astro-server", check: checkAstroServer},
+	{name: "astro-node", check: checkAstroWithAdapter},
 	{name: "react-router", check: checkReactRouter},
 }
 
@@ -110,12 +111,24 @@ func checkNuxt(a *app) {
 	g.checkInContainer()
 }
 
+// checkAstroServer adds a form to the static starter, which then cannot be built without an adapter.
 func checkAstroServer(a *app) {
-	g := addGuestbook(a, "src")
-	g.needsHTTPS = true // as on Node.js, a form over HTTP needs its host in security.allowedDomains
+	g := addAstroGuestbook(a)
 	a.runPrintedCommand(a.refusal())
 	g.checkDeploys("src/pages/guests.astro")
 	g.checkInContainer()
+}
+
+// checkAstroWithAdapter expects the project of `npm create astro -- --add node`.
+func checkAstroWithAdapter(a *app) {
+	must(a.t, os.CopyFS(a.dir, os.DirFS(a.testdata("astro-server"))))
+	addAstroGuestbook(a).checkDeploys("src/pages/guests.astro")
+}
+
+func addAstroGuestbook(a *app) *guestbook {
+	g := addGuestbook(a, "src")
+	g.needsHTTPS = true // as on Node.js, a form over HTTP needs its host in security.allowedDomains
+	return g
 }
 
 func checkReactRouter(a *app) {
