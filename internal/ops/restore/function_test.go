@@ -82,6 +82,49 @@ func TestInterruptedRestoreCanBeFinishedOrUndone(t *testing.T) {
 	w.expect(second, "new")
 }
 
+func TestRestoreFollowsAPrimaryThatMovesMeanwhile(t *testing.T) {
+	w := newWorld(t, devcluster.Config{Regions: []perigee.Region{"ams"}})
+	s, first, second := w.twoRevisions()
+	var moved perigee.NodeID
+	w.Confirm = func(string) error {
+		moved = w.movePrimary()
+		return nil
+	}
+
+	restored, err := w.RestoreFunction(w.ctx, s, "shop", false)
+	w.must(err)
+	if restored.State.Node != moved {
+		t.Errorf("%s has replaced the data, want %s", restored.State.Node, moved)
+	}
+	w.expect(first, "old")
+
+	w.must(w.undo(restored.Undo[0]))
+	w.expect(second, "new")
+}
+
+// movePrimary makes the other of two nodes the primary, and waits until both know that.
+func (w *world) movePrimary() perigee.NodeID {
+	before, err := w.operator.State(w.ctx, "shop")
+	w.must(err)
+	members := w.nodes.Members()
+	to := members[0].ID()
+	if before.Homes["shop"].Node == to {
+		to = members[1].ID()
+	}
+
+	w.must(w.operator.MoveState(w.ctx, "shop", to))
+	for _, m := range members {
+		poll.NoError(w.t, time.Minute, "the new primary", func() error {
+			s, err := w.connect(m).State(w.ctx, "shop")
+			if err == nil && s.Homes["shop"].Node != to {
+				return fmt.Errorf("%s names %s", m.ID(), s.Homes["shop"].Node)
+			}
+			return err
+		})
+	}
+	return to
+}
+
 // asGuest has the live revision overwrite the value.
 func (w *world) asGuest() string {
 	client := w.nodes.Client(w.nodes.Members()[0])
