@@ -38,7 +38,8 @@ type Options struct {
 	Timeout     time.Duration // whole transaction
 	Undo        Undo
 
-	// MaxLockWait lets LockTimeout start again, up to this total, while transactions of other nodes advance. Zero means never.
+	// MaxLockWait lets LockTimeout start again, up to this total, while transactions of other nodes advance, or the writers
+	// that have queued behind them. Zero means never.
 	MaxLockWait time.Duration `json:",omitempty"`
 
 	// These are for a Durable Object.

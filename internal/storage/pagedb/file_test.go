@@ -166,6 +166,40 @@ func TestRoundTripsOfTheLockHolderExtendTheWaitUpToALimit(t *testing.T) {
 	}
 }
 
+func TestWriterOutwaitsOnlyTheQueueThatRoundTripsHaveCaused(t *testing.T) {
+	simulate(t, func(w *world) {
+		// Each of four local writers keeps the lock for two seconds.
+		queueBehind := func(holder *pagedb.File) error {
+			var writers sync.WaitGroup
+			defer writers.Wait()
+			for range 4 {
+				f := w.file()
+				f.SetOptions(pagedb.Options{LockTimeout: time.Minute})
+				writers.Go(func() {
+					w.must(f.Begin(w.t.Context(), true))
+					time.Sleep(2 * time.Second)
+					f.End()
+				})
+			}
+			time.Sleep(time.Second)
+			holder.End()
+
+			last := w.file()
+			defer last.End()
+			last.SetOptions(pagedb.Options{MaxLockWait: 20 * time.Second})
+			return last.Begin(w.t.Context(), true)
+		}
+
+		remote, local := w.file(), w.file()
+		w.must(remote.Begin(w.t.Context(), true))
+		remote.NoteRoundTrip()
+		w.must(queueBehind(remote))
+
+		w.must(local.Begin(w.t.Context(), true))
+		w.expectError(queueBehind(local), pagedb.ErrBusy)
+	})
+}
+
 func TestOutdatedReaderCannotBecomeAWriter(t *testing.T) {
 	simulate(t, func(w *world) {
 		c, f := w.connect(), w.file()

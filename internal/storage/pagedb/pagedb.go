@@ -102,10 +102,14 @@ type database struct {
 
 	lock    chan struct{} // has a value while a transaction has the write lock; waiters are served in order
 	waiters atomic.Int32
-	trips   atomic.Int64 // counts the calls of File.NoteRoundTrip
-	users   atomic.Int32 // transactions and batches; raised only with Set.mu or by another user
-	usedAt  time.Time    // guarded by Set.mu
-	broken  atomic.Bool
+
+	// A backlog lasts from a call of File.NoteRoundTrip until a writer finds the lock free.
+	hasBacklog   atomic.Bool
+	backlogSteps atomic.Int64 // counts its round trips, and the writers that get the lock during it
+
+	users  atomic.Int32 // transactions and batches; raised only with Set.mu or by another user
+	usedAt time.Time    // guarded by Set.mu
+	broken atomic.Bool
 
 	mu      sync.Mutex // guards the fields below
 	batches []*batch   // those that are being proposed, and at most one that still takes commits

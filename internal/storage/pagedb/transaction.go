@@ -122,6 +122,9 @@ func (d *database) awaitLock(ctx context.Context, timeout, maxWait time.Duration
 	}
 	select {
 	case d.lock <- struct{}{}:
+		if d.hasBacklog.Load() {
+			d.backlogSteps.Add(1)
+		}
 	case <-changed: // the holder's client has moved on to the new primary, and will not release this lock
 		return nil, replica.ErrNotLeader
 	case <-ctx.Done():
@@ -138,14 +141,14 @@ func (d *database) awaitLock(ctx context.Context, timeout, maxWait time.Duration
 }
 
 // endLockWait cancels a wait for the write lock when its time is up. A transaction of another node keeps the lock for several
-// round trips, so a few of them use up the timeout although the primary is idle.
+// round trips, so a few of them use up the timeout although the primary is idle. The queue that they leave can do the same.
 func (d *database) endLockWait(ctx context.Context, cancel context.CancelCauseFunc, timeout, maxWait time.Duration) {
 	for waited := timeout; ; waited += timeout {
-		trips := d.trips.Load()
+		steps := d.backlogSteps.Load()
 		if !d.sleepOutsideGaps(ctx, timeout) {
 			return
 		}
-		if waited >= maxWait || d.trips.Load() == trips {
+		if waited >= maxWait || d.backlogSteps.Load() == steps {
 			cancel(fmt.Errorf("%w: other transactions kept the write lock for %v", ErrBusy, waited))
 			return
 		}
@@ -172,13 +175,15 @@ func (f *File) NoteRoundTrip() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.hold != nil {
-		f.db.trips.Add(1)
+		f.db.hasBacklog.Store(true)
+		f.db.backlogSteps.Add(1)
 	}
 }
 
 func (d *database) tryLock() bool {
 	select {
 	case d.lock <- struct{}{}:
+		d.hasBacklog.Store(false)
 		return true
 	default:
 		return false
