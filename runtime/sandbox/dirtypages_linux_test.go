@@ -2,6 +2,7 @@ package sandbox
 
 import (
 	"bytes"
+	"os"
 	"sync"
 	"testing"
 	"unsafe"
@@ -9,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const smallPageBytes = 4 << 10
+var smallPageBytes = os.Getpagesize()
 
 // TestMemoryResetFindsEveryWrittenPage dirties more page ranges than the kernel reports in one call, inside and beyond the
 // image. All of them must be restored.
@@ -34,7 +35,7 @@ func findsAll(t *testing.T, tracker *dirtyPageTracker) {
 		t.Fatal(err)
 	}
 	defer img.close()
-	m, err := newLinearMemory(1<<26, 0, func(int64) bool { return true })
+	m, err := newLinearMemory(1<<28, 0, func(int64) bool { return true })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +69,7 @@ func TestDirtyPageTrackerStaysCorrectWhenGoroutineStackGrows(t *testing.T) {
 		t.Skipf("needs kernel support: dirty page tracking (%v)", err)
 	}
 	defer tr.close()
-	const size = 64 * smallPageBytes
+	size := 64 * smallPageBytes
 	mem, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
 		t.Fatal(err)
@@ -83,8 +84,8 @@ func TestDirtyPageTrackerStaysCorrectWhenGoroutineStackGrows(t *testing.T) {
 		wg.Go(func() {
 			nest(depth, func() {
 				n := 0
-				err := tr.scanDirtyPages(start, size, func(from, to int64) {
-					if from != int64(n)*2*smallPageBytes || to-from != smallPageBytes {
+				err := tr.forEachDirtyRange(start, int64(size), func(from, to int64) {
+					if from != int64(n)*2*tr.pageSize || to-from != tr.pageSize {
 						t.Errorf("depth %d: range %d to %d", depth, from, to)
 					}
 					n++

@@ -30,7 +30,7 @@ func TestMemoryResetRestoresWrittenPagesThatWereSwappedOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer img.close()
-	for name, written := range map[string]func(uint64, int64, func(int64, int64)) error{"scan": tracker.scanDirtyPages, "read": tracker.readDirtyPages} {
+	for name, written := range map[string]func(uint64, int64, func(int64, int64)) error{"default": tracker.forEachDirtyRange, "read": tracker.readDirtyPages} {
 		tracker.forEachDirtyRange = written
 		m, err := newLinearMemory(1<<26, 0, func(int64) bool { return true })
 		if err != nil {
@@ -67,7 +67,7 @@ func swapped(t *testing.T, b []byte) (n int) {
 	}
 	defer f.Close()
 	entries := make([]byte, len(b)/smallPageBytes*pagemapEntryBytes)
-	if _, err := f.ReadAt(entries, int64(uintptr(unsafe.Pointer(unsafe.SliceData(b))))/smallPageBytes*pagemapEntryBytes); err != nil {
+	if _, err := f.ReadAt(entries, int64(uintptr(unsafe.Pointer(unsafe.SliceData(b))))/int64(smallPageBytes)*pagemapEntryBytes); err != nil {
 		t.Fatal(err)
 	}
 	for ; len(entries) > 0; entries = entries[pagemapEntryBytes:] {
