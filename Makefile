@@ -72,7 +72,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, race and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k race test-newest-go test-site test-apps test-starters test-languages test-protocols test-production test-spin test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear test-v8-memory release test-systemd
+	$(MAKE) -k race test-newest-go test-site test-apps test-starters test-languages test-protocols test-production test-spin test-traces test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves test-wear test-v8-memory test-arm64 release test-systemd
 
 .PHONY: test-wear
 test-wear: bin/v8/workerd ## repeat each kind of operation and check that nothing grows or stays behind (Linux on amd64; TIMES)
@@ -280,6 +280,19 @@ cross: ## build for every supported system
 	for system in $(SYSTEMS); do \
 		GOOS=$${system%/*} GOARCH=$${system#*/} go build -trimpath -ldflags="-s -w" -o /dev/null ./cmd/perigee || exit 1; \
 	done
+
+.PHONY: test-arm64
+test-arm64: bin/qemu-aarch64-static ## run each language on two arm64 nodes under QEMU (Debian, Linux 6.7; needs curl and make toolchains; ONLY)
+	GOOS=linux GOARCH=arm64 go build -trimpath -o bin/arm64/perigee ./cmd/perigee
+	internal/test/arm64/run.sh bin/arm64/perigee $< $(ONLY)
+
+# The packages are only unpacked, because installing them would register their emulators for the whole machine.
+# Since Debian 13, qemu-user-static has only links to the programs of qemu-user.
+bin/qemu-aarch64-static:
+	mkdir -p $@.tmp
+	cd $@.tmp && apt-get download qemu-user qemu-user-static && for deb in *.deb; do dpkg -x $$deb . || exit 1; done
+	cp -L $@.tmp/usr/bin/$(@F) $@
+	rm -r $@.tmp
 
 .PHONY: release
 release: ## build the archives, Debian packages, images, SBOMs and checksums for SYSTEMS in dist/ (needs git)
