@@ -60,6 +60,8 @@ func (n *Node) Run(ctx context.Context) error {
 		return p
 	}
 
+	isNewGateway := n.HTTPSAddr() != "" && n.seedFile.Joined() && !n.hasMembershipRecord() // before gossip brings that record
+
 	// Start the components in dependency order.
 	link := start("mesh", n.meshLink.Run)
 	gossip := start("gossip", n.gossip.Run)
@@ -120,6 +122,9 @@ func (n *Node) Run(ctx context.Context) error {
 
 	// The outer components bring in requests and triggers, so they stop first.
 	startGateway := sync.OnceValue(func() runningComponent { return start("edgeproxy", n.proxy.Run) })
+	if isNewGateway {
+		n.awaitHosts(ctx, failed)
+	}
 	n.awaitFunctionLocations(ctx, failed, func() { startGateway() })
 	outer := []runningComponent{
 		start("object placement", n.objects.FollowUsers),

@@ -11,6 +11,21 @@ import (
 // routeSettleTime is how long routing may lag behind the View on a busy machine.
 const routeSettleTime = time.Second
 
+// awaitHosts waits until a node that has just joined knows the cluster's hosts and has their certificates. Name servers
+// announce the node before that, so its first connections wait in the listeners' queues. The wait is limited, because the
+// node that shares the keys may be down.
+func (n *Node) awaitHosts(ctx, failed context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, startupSyncTimeout)
+	defer cancel()
+	defer context.AfterFunc(failed, cancel)()
+
+	for began := time.Now(); backoff.Sleep(ctx, 20*time.Millisecond); {
+		if n.hasMembershipRecord() && n.knowsCluster(time.Since(began)) && n.webCerts.HasAll() {
+			return
+		}
+	}
+}
+
 // awaitFunctionLocations waits until a restarted node knows where all functions run. The wait is limited, because the other
 // nodes may be down.
 //

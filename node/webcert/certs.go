@@ -113,6 +113,18 @@ func (w *Certs) ForHost(host string) *tls.Certificate {
 	return o.cert
 }
 
+// HasAll reports whether this node can use the shared certificate of each host that it may serve.
+func (w *Certs) HasAll() bool {
+	d := w.view().Desired
+	for host := range d.Hosts() {
+		_, mayServe := placement.Terminates(d, host, w.identity.Claims())
+		if mayServe && d.CertificateFor(host) != nil && w.ForHost(host) == nil {
+			return false
+		}
+	}
+	return true
+}
+
 // decryptEntry decrypts an entry into v. ok is false if the entry is not encrypted for this node.
 func decryptEntry(self *identity.Node, e *perigee.WebEntry, v any) (ok bool, err error) {
 	env, err := identity.ParseEnvelope(e.Sealed)
