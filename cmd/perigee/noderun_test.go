@@ -18,15 +18,22 @@ func TestFailedPreJoinCheckLeavesJoinTokenUnused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
+	const common = `data_dir = "data"
+listen = "127.0.0.1:0"
+https = "127.0.0.1:0"
+http = "127.0.0.1:0"
+admin_http = ""
+`
 	for what, c := range map[string]struct{ config, settings, want string }{
 		"node.toml can't be written": {"none/node.toml", "", "write this node's settings"},
 		"the access log":             {"node.toml", "access_log = \"none/log\"", "access_log"},
-		"the admin socket":           {"node.toml", "admin_socket = \"none/sock\"", "admin_socket"},
+		"the admin socket":           {"node.toml", "admin_socket = \"/dev/null/sock\"", "admin_socket"},
 		"the CA's roots":             {"node.toml", "acme_email = \"a@example.com\"\nacme_roots = \"none.pem\"", "acme_roots"},
 	} {
 		path := filepath.Join(t.TempDir(), c.config)
 		if c.settings != "" {
-			if err := os.WriteFile(path, []byte("data_dir = \"data\"\nlisten = \"127.0.0.1:0\"\n"+c.settings), 0o600); err != nil {
+			if err := os.WriteFile(path, []byte(common+c.settings), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
