@@ -162,7 +162,7 @@ func TestSpinningGuestsStopAtDeadline(t *testing.T) {
 	e := open(t, sandbox.Config{Turns: 1})
 	mod := load(t, e, counter(), sandbox.Options{})
 	over := errors.New("over")
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 50*time.Millisecond, over)
+	ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, over) // all guests must have started by then
 	defer cancel()
 	var wg sync.WaitGroup
 	for range 8 {
