@@ -129,6 +129,7 @@ func (p *product) writeManifest(function string) (version string) {
 		// One replica serves, and another only stores the image. Later revisions start more slowly, so that the first one
 		// would be ready sooner after a restart.
 		text += fmt.Sprintf("name = 'box'\ncontainer.image = %q\nplacement.warm = { fra = 1 }\nenv.START_TIME = '%ds'\n", p.r.image, 3*oneIf(p.live[box] != ""))
+		text += "placement.on_unsatisfiable = 'degrade'\n" // an event may have removed the last node in Frankfurt
 	}
 	p.r.must(os.WriteFile(filepath.Join(p.r.dir, function, "perigee.toml"), []byte(text), 0o600))
 	return version
