@@ -14,7 +14,7 @@ import (
 
 // A container reserves its whole limit. A process on V8 rarely uses a tenth of its own, so it reserves its measured size, and
 // all of them share what the containers leave. As that share fills up, the node stops idle instances, then replaces the process
-// that grows, and at last kills it. Between two measurements, the kernel enforces the share (see sandbox.Group).
+// that grows, and at last kills it. Between two measurements, the sandbox enforces the share (see sandbox.Group).
 const (
 	v8Headroom    = 16 * perigee.MiB // a process reserves this much more than its size
 	v8StartMemory = 32 * perigee.MiB // the reservation before the first measurement
@@ -136,7 +136,7 @@ func (e *Executor) relievePressureLocked(measured *instance) {
 		return
 	}
 
-	// The kernel would kill the largest process, so the node acts while half of the headroom is left.
+	// The sandbox would kill the largest process, so the node acts while half of the headroom is left.
 	grower := slices.MaxFunc(processes, compareBlame)
 	switch {
 	case -free > perigee.Bytes(len(processes))*v8Headroom/2:

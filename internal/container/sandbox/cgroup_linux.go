@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -72,6 +73,8 @@ type cgroup struct {
 	parent *os.Root // parent stays writable after mountBundle
 	name   string
 	dir    *os.File
+
+	killedByGuard atomic.Bool
 }
 
 func newCgroup(parent *os.Root, name string, spec Spec) (*cgroup, error) {
@@ -79,7 +82,7 @@ func newCgroup(parent *os.Root, name string, spec Spec) (*cgroup, error) {
 		return nil, err
 	}
 	dir, err := parent.Open(name)
-	g := &cgroup{parent, name, dir}
+	g := &cgroup{parent: parent, name: name, dir: dir}
 	swapErr := g.write("memory.swap.max", 0)
 	if errors.Is(swapErr, fs.ErrNotExist) { // the kernel has no swap
 		swapErr = nil
@@ -118,7 +121,18 @@ func (g *cgroup) usage() Usage {
 	}
 }
 
-func (g *cgroup) ranOutOfMemory() bool { return counter(g.read("memory.events"), "oom_kill") > 0 }
+// unreclaimableMemory includes the kernel's own data, unlike usage.
+func (g *cgroup) unreclaimableMemory() (total int64) {
+	stat := g.read("memory.stat")
+	for _, name := range []string{"anon", "shmem", "kernel_stack", "pagetables", "percpu", "slab_unreclaimable", "sock"} {
+		total += counter(stat, name)
+	}
+	return total
+}
+
+func (g *cgroup) ranOutOfMemory() bool {
+	return g.killedByGuard.Load() || counter(g.read("memory.events"), "oom_kill") > 0
+}
 
 func (g *cgroup) reachedOwnLimit() bool { return counter(g.read("memory.events"), "oom") > 0 }
 

@@ -73,7 +73,7 @@ func (c *container) create(group groupLimit) (pipes []int, err error) {
 func (c *container) createCgroup(group groupLimit) (err error) {
 	name := "perigee-" + c.id // runc would try to manage a group that is named like the container
 	if group.Name != "" {
-		if c.group, err = c.server.groups.join(c.server.cgroups, group); err != nil {
+		if c.group, err = c.server.groups.join(c.server.cgroups, group, c.server.Runtime); err != nil {
 			return err
 		}
 		if err := c.server.groups.setLimit(c.group, group.Memory); err != nil {
@@ -83,6 +83,9 @@ func (c *container) createCgroup(group groupLimit) (err error) {
 	}
 
 	c.cgroup, err = newCgroup(c.server.cgroups, name, c.spec)
+	if err == nil && c.group != nil {
+		c.group.guard.add(c.cgroup)
+	}
 	return err
 }
 
@@ -192,6 +195,10 @@ func (c *container) signal(signal syscall.Signal) error {
 			return nil
 		}
 	}
+	if signal == unix.SIGKILL && c.group != nil {
+		c.group.guard.remove(c.cgroup) // no other member should die for memory that is about to be freed
+		reportProblem(c.cgroup.write("cgroup.kill", 1))
+	}
 	return c.server.Runtime.signal(c.server.reaper, c.id, c.process, signal)
 }
 
@@ -255,6 +262,9 @@ func (c *container) destroy() {
 		<-c.reported
 	case c.status != nil:
 		c.reportExit(killedExitCode)
+	}
+	if c.group != nil {
+		c.group.guard.remove(c.cgroup)
 	}
 	if c.cgroup != nil {
 		reportProblem(c.cgroup.remove())

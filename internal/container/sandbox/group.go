@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// Group is a memory limit that several instances share, in addition to their own. When they reach it, the kernel kills the
-// largest of them. A service without limits ignores it, and so does one from before release 0.8.
+// Group is a memory limit that several instances share, in addition to their own. When they reach it, the largest of them
+// is killed. A service without limits ignores it, and so does one from before release 0.8.
 type Group struct {
 	name  string
 	limit atomic.Int64

@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// groupSlack is the room that a lowered limit leaves above the members' size, for their code and the kernel's own data.
+// groupSlack is the room that a lowered limit leaves above the members' size, for their code and their growth.
 const groupSlack = 64 << 20
 
 // sharedCgroups holds the control group of each Group that has members. It is the parent of their own control groups.
@@ -22,10 +22,18 @@ type sharedCgroup struct {
 	cgroup
 	members int
 	limit   int64
+	guard   *groupGuard // guard is nil if the kernel chooses which member to kill
+}
+
+func (g *sharedCgroup) writeLimit(limit int64) error {
+	if g.guard != nil {
+		return g.guard.setLimit(limit)
+	}
+	return g.write("memory.max", limit)
 }
 
 // join returns the control group for a new member, which must call leave.
-func (s *sharedCgroups) join(parent *os.Root, group groupLimit) (*sharedCgroup, error) {
+func (s *sharedCgroups) join(parent *os.Root, group groupLimit, runtime ociRuntime) (*sharedCgroup, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -39,7 +47,10 @@ func (s *sharedCgroups) join(parent *os.Root, group groupLimit) (*sharedCgroup, 
 		return nil, err
 	}
 	g := &sharedCgroup{cgroup: cgroup{parent: parent, name: name}, members: 1, limit: max(group.Memory, groupSlack)}
-	if err := cmp.Or(g.write("cgroup.subtree_control", controllers), g.write("memory.max", g.limit)); err != nil {
+	if runtime.hasOwnKernel() {
+		g.guard = &groupGuard{group: &g.cgroup}
+	}
+	if err := cmp.Or(g.write("cgroup.subtree_control", controllers), g.writeLimit(g.limit)); err != nil {
 		return nil, errors.Join(err, parent.Remove(name))
 	}
 
@@ -54,15 +65,15 @@ func (s *sharedCgroups) setLimit(g *sharedCgroup, limit int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// The members that the node has chosen to stop may still be running, and the kernel would choose others.
+	// The members that the node has chosen to stop may still be running, and others would be killed.
 	if limit < g.limit {
-		limit = min(g.limit, max(limit, g.usage().Memory+groupSlack))
+		limit = min(g.limit, max(limit, g.unreclaimableMemory()+groupSlack))
 	}
 	if limit == g.limit {
 		return nil
 	}
 
-	if err := g.write("memory.max", limit); err != nil {
+	if err := g.writeLimit(limit); err != nil {
 		return err
 	}
 	g.limit = limit

@@ -57,7 +57,11 @@ func TestGroupLimitKillsOnlyItsLargestMember(t *testing.T) {
 	small := sandboxtest.NewProbe(t, c, member, "allocate 40", "trap").Ready()
 
 	grow := func(when string, spec sandbox.Spec, wantOOM, wantGroupOOM bool) {
-		p := sandboxtest.NewProbe(t, c, spec, "allocate 230")
+		commands := []string{"allocate 230"}
+		if wantOOM {
+			commands = append(commands, "sleep") // under gVisor, the kill follows a moment later
+		}
+		p := sandboxtest.NewProbe(t, c, spec, commands...)
 		p.Run()
 		if exit := p.Exit(); exit.OOM != wantOOM || exit.GroupOOM != wantGroupOOM {
 			t.Errorf("%s: %s, and GroupOOM is %v", when, exit, exit.GroupOOM)

@@ -86,7 +86,7 @@ type Usage struct {
 // Exit describes how an instance ended.
 type Exit struct {
 	Code int   `json:"code"` // the exit status, or 128 plus the number of the fatal signal
-	OOM  bool  `json:"oom"`  // the kernel killed the instance for lack of memory
+	OOM  bool  `json:"oom"`  // the instance was killed for lack of memory
 	Err  error `json:"-"`    // Err is set if the service was lost, which also kills the instance
 	Usage
 
