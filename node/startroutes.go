@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -23,6 +24,10 @@ func (n *Node) awaitHosts(ctx, failed context.Context) {
 		if n.hasMembershipRecord() && n.knowsCluster(time.Since(began)) && n.webCerts.HasAll() {
 			return
 		}
+	}
+
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		n.log.Warn("the gateway starts without all hosts and certificates: check that this node can reach the others")
 	}
 }
 

@@ -113,12 +113,18 @@ func (w *Certs) ForHost(host string) *tls.Certificate {
 	return o.cert
 }
 
-// HasAll reports whether this node can use the shared certificate of each host that it may serve.
+// HasAll reports whether this node has each certificate that the issuers will share with it.
 func (w *Certs) HasAll() bool {
 	d := w.view().Desired
 	for host := range d.Hosts() {
-		_, mayServe := placement.Terminates(d, host, w.identity.Claims())
-		if mayServe && d.CertificateFor(host) != nil && w.ForHost(host) == nil {
+		e := d.CertificateFor(host)
+		if e == nil || hasExpired(e) {
+			continue
+		}
+
+		// The residency of another host can withhold a wildcard certificate.
+		_, mayHoldKey := placement.Terminates(d, e.Name, w.identity.Claims())
+		if mayHoldKey && w.ForHost(host) == nil {
 			return false
 		}
 	}

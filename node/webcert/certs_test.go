@@ -38,3 +38,28 @@ func TestOnlyOrderedCertificatesGetTimeForKeyRotation(t *testing.T) {
 		t.Error("an imported certificate is not reported at once")
 	}
 }
+
+func TestNewGatewayAwaitsOnlyCertificatesThatItWillGet(t *testing.T) {
+	certs := NewCerts(alone(t).config)
+	shop, overseas := routedAt("shop", "shop.t.example"), routedAt("overseas", "overseas.t.example", "syd")
+
+	for name, tt := range map[string]struct {
+		functions []*perigee.Function
+		validFor  time.Duration
+		want      bool
+	}{
+		"not shared yet": {[]*perigee.Function{shop}, time.Hour, false},
+		"expired":        {[]*perigee.Function{shop}, -time.Hour, true},
+		"withheld":       {[]*perigee.Function{shop, overseas}, time.Hour, true},
+	} {
+		e := sealedTo(t, "*.t.example", "n-syd-1")
+		e.Item, e.Expires = perigee.WebCertificate, time.Now().Add(tt.validFor)
+		v := issuerView(nil, tt.functions...)
+		v.Desired.Web = map[perigee.WebName]*perigee.WebEntry{e.WebName: e}
+		certs.view = func() *perigee.View { return v }
+
+		if got := certs.HasAll(); got != tt.want {
+			t.Errorf("%s: HasAll is %v, want %v", name, got, tt.want)
+		}
+	}
+}

@@ -132,10 +132,12 @@ func chooseReencryptingIssuer(view *perigee.View, name string, env *identity.Env
 	return chooseIssuer(view, name, slices.DeleteFunc(availableIssuers(view), func(id perigee.NodeID) bool { return !env.SealedTo(id) }))
 }
 
+func hasExpired(e *perigee.WebEntry) bool { return !e.Expires.IsZero() && time.Now().After(e.Expires) }
+
 // entriesToReencrypt returns the entries that this issuer must re-encrypt for new nodes.
 func (s *Issuer) entriesToReencrypt(view *perigee.View) (list []*perigee.WebEntry) {
 	for name, e := range view.Desired.Web {
-		if !e.Expires.IsZero() && time.Now().After(e.Expires) {
+		if hasExpired(e) {
 			continue
 		}
 		env, err := identity.ParseEnvelope(e.Sealed)
