@@ -75,6 +75,7 @@ func (r *results) read(events io.Reader, out io.Writer) {
 
 var (
 	crashLinePattern     = regexp.MustCompile(`(?m)^(panic: |fatal error: |WARNING: DATA RACE)`)
+	raceLinePattern      = regexp.MustCompile(`(?m)^WARNING: DATA RACE`)
 	logLinePattern       = regexp.MustCompile(`(?m)^\s+\S+\.go:\d+: (.*)$`)
 	scriptFailurePattern = regexp.MustCompile(`(?m)^\s+FAIL: .*$`)
 )
@@ -95,6 +96,13 @@ func (r *results) finish(t test, action string, out io.Writer) {
 	lines := r.output[t]
 	delete(r.output, t)
 	text := strings.Join(lines, "")
+
+	// go test attributes the report of a race to the test that printed last, which need not be one that fails.
+	if action != "fail" && raceLinePattern.MatchString(text) {
+		fmt.Fprint(out, text)
+		r.failedOutsideTests = true
+	}
+
 	switch {
 	case action == "fail" && t.Name == "":
 		for unfinished, lines := range r.output {

@@ -61,3 +61,17 @@ func TestRunnerRetriesOnlyListedTestsAndFailsOnUnexpectedSkips(t *testing.T) {
 		}
 	}
 }
+
+func TestRaceReportAfterPassedTestIsPrintedAndNotRetried(t *testing.T) {
+	const events = `{"Action":"output","Package":"sample","Test":"TestA","Output":"WARNING: DATA RACE\n"}
+{"Action":"output","Package":"sample","Test":"TestA","Output":"Write at 0x01 by goroutine 7:\n"}
+{"Action":"pass","Package":"sample","Test":"TestA"}
+`
+	var out strings.Builder
+	r := results{output: map[test][]string{}}
+	r.read(strings.NewReader(events), &out)
+
+	if !r.failedOutsideTests || !strings.Contains(out.String(), "by goroutine 7") {
+		t.Errorf("failedOutsideTests is %v, with the output %q", r.failedOutsideTests, &out)
+	}
+}
