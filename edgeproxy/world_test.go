@@ -191,7 +191,7 @@ func newProxy(t testing.TB, w *world, self string, local Local, hops Hops, edits
 	region, _, _ := strings.Cut(self, "-")
 	cfg := Config{
 		Self: perigee.NodeID(self), Region: perigee.Region(region), View: w.view.Load, Local: local, Hops: hops,
-		Receipt: ReceiptFull, Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
+		Receipt: ReceiptFull, Logger: slog.New(slog.NewTextHandler(newTestLog(t), &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Metrics: NewMetrics(prometheus.NewRegistry()),
 	}
 	for _, edit := range edits {
