@@ -162,6 +162,10 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		},
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) { writeErrorPage(w, r, err.Error()) },
 	}
+
+	// Without full duplex, net/http discards the unread part of a body as soon as the response begins.
+	_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/1 supports it
+	defer r.Body.Close()                                 // otherwise the server would race with its own next read
 	proxy.ServeHTTP(w, r)
 }
 

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
@@ -57,6 +58,55 @@ func TestFunctionsCallEachOtherAndShareStores(t *testing.T) {
 		scriptProject(t, "api", api, "state.carts.function = 'web'"),
 	}}
 	withSession(t, cfg, func(functions []FunctionInfo) { expectBody(t, functions[0].URL, "localhost", "tea") })
+}
+
+func TestFunctionReadsRequestWhileItResponds(t *testing.T) {
+	const code = `export default (request) => new Response(request.body);`
+	cfg := Config{Regions: []string{"fra"}, Projects: []Project{scriptProject(t, "echo", code)}}
+	withSession(t, cfg, func(functions []FunctionInfo) {
+		for _, size := range []int{100_000, 3_000_000} {
+			want := strings.Repeat("x", size)
+			// The pause lets the response begin before the request ends.
+			body := io.MultiReader(strings.NewReader(want[:1000]), pause(300*time.Millisecond), strings.NewReader(want[1000:]))
+			resp, err := http.Post(functions[0].URL, "text/plain", body)
+			if err != nil {
+				t.Errorf("%d bytes: %v", size, err)
+				continue
+			}
+			got, err := io.ReadAll(resp.Body)
+			resp.Body.Close()
+			if err != nil || string(got) != want {
+				t.Errorf("got %d of %d bytes, with status %d and error %v", len(got), size, resp.StatusCode, err)
+			}
+		}
+	})
+}
+
+func TestConnectionSurvivesUnreadRequestBody(t *testing.T) {
+	const code = `export default () => new Response('ignored');`
+	cfg := Config{Regions: []string{"fra"}, Projects: []Project{scriptProject(t, "deaf", code)}}
+	withSession(t, cfg, func(functions []FunctionInfo) {
+		for range 5 {
+			body := io.MultiReader(strings.NewReader("first"), pause(50*time.Millisecond), strings.NewReader("second"))
+			resp, err := http.Post(functions[0].URL, "text/plain", body)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got, err := io.ReadAll(resp.Body)
+			resp.Body.Close()
+			if err != nil || string(got) != "ignored" {
+				t.Errorf("got %q, with status %d and error %v", got, resp.StatusCode, err)
+			}
+		}
+	})
+}
+
+// pause is an empty reader that is slow to end.
+type pause time.Duration
+
+func (p pause) Read([]byte) (int, error) {
+	time.Sleep(time.Duration(p))
+	return 0, io.EOF
 }
 
 func scriptProject(t *testing.T, name, code string, keys ...string) Project {
