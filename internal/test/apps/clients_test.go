@@ -111,7 +111,7 @@ func reachesApp(t *testing.T, a *app, gateway string) bool {
 // runClient runs the app's client behind a proxy that sends each request to the next server, and returns its output.
 func (s *suite) runClient(a *app, servers []url.URL) (string, error) {
 	var turn atomic.Int64
-	proxy := httptest.NewServer(&httputil.ReverseProxy{
+	next := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(&servers[int(turn.Add(1))%len(servers)])
 			r.Out.Host = a.host()
@@ -122,7 +122,13 @@ func (s *suite) runClient(a *app, servers []url.URL) (string, error) {
 			TLSClientConfig:    &tls.Config{ServerName: a.host(), InsecureSkipVerify: true}, // the cluster's own CA
 		},
 		FlushInterval: -1,
-	})
+	}
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// Otherwise the server closes the body when the response begins, and the transport may cut the response off.
+		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/1 supports it
+		defer r.Body.Close()
+		next.ServeHTTP(w, r)
+	}))
 	defer proxy.Close()
 
 	env := []string{"URL=" + proxy.URL, "SERVICE=" + s.service}
