@@ -32,8 +32,9 @@ func TestNewPrimaryDeliversPendingTriggerEventsAfterFailover(t *testing.T) {
 		switch {
 		case r.Method != http.MethodPost || r.URL.Path == "/cron":
 		case !accepting.Load():
-			w.Header().Set("Retry-After", "1")
-			w.WriteHeader(http.StatusInternalServerError)
+			// This status counts as no attempt. After several attempts, a delivery that is lost with the killed node would
+			// be repeated only minutes later.
+			w.WriteHeader(http.StatusTooManyRequests)
 		case r.URL.Path == "/changed":
 			received.Store("/changed "+r.Header.Get("Ce-Subject"), true)
 		default:
