@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/http/httputil"
 	"regexp"
 	"strings"
@@ -131,12 +132,15 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	host := routehost.RoutedSample(m.View().Desired, routes[0].Host)
 	local, public := "http://"+r.Host, "https://"+host
 	showsRouteHost := f.showsRouteHost.Load()
+	var isUploaded atomic.Bool
+	trace := &httptrace.ClientTrace{WroteRequest: func(info httptrace.WroteRequestInfo) { isUploaded.Store(info.Err == nil) }}
 	proxy := httputil.ReverseProxy{
 		Transport:     f.transport,
 		FlushInterval: -1,
 		ErrorLog:      slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
+			p.Out.URL.RawQuery = r.URL.RawQuery // keep the parts that Go cannot parse
 			if !showsRouteHost {
 				p.Out.Header.Set(devorigin.Header, r.Host)
 				return
@@ -148,6 +152,11 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			replaceOrigin(p.Out.Header, "Referer", local, public)
 		},
 		ModifyResponse: func(resp *http.Response) error {
+			if r.ContentLength != 0 && !isUploaded.Load() {
+				// The rest may never be read. An exceeded limit makes net/http announce a close, and delay it for the client.
+				_, _ = http.MaxBytesReader(w, io.NopCloser(strings.NewReader("x")), 0).Read(make([]byte, 1))
+				resp.Body = io.NopCloser(resp.Body) // Close would wait for the upload; the request's context ends the stream
+			}
 			if !showsRouteHost {
 				f.handleRefusedAddress(r, resp, public)
 			}
@@ -165,8 +174,7 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	// Without full duplex, net/http discards the unread part of a body as soon as the response begins.
 	_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/1 supports it
-	defer r.Body.Close()                                 // otherwise the server would race with its own next read
-	proxy.ServeHTTP(w, r)
+	proxy.ServeHTTP(w, r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
 }
 
 // replaceOrigin changes the origin of the URL in a header, if it is from.
@@ -184,6 +192,7 @@ func (f functionLogError) Error() string { return string(f) }
 // writeErrorPage responds with an error as HTML or plain text.
 func writeErrorPage(w http.ResponseWriter, r *http.Request, text string) {
 	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("Connection", "close") // an upload may be unfinished
 	if !strings.Contains(r.Header.Get("Accept"), "text/html") {
 		http.Error(w, text, http.StatusInternalServerError)
 		return

@@ -1,8 +1,11 @@
 package dev
 
 import (
+	"bufio"
+	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -98,6 +101,46 @@ func TestConnectionSurvivesUnreadRequestBody(t *testing.T) {
 				t.Errorf("got %q, with status %d and error %v", got, resp.StatusCode, err)
 			}
 		}
+	})
+}
+
+// Clients such as curl stop sending when they see a refusal.
+func TestRefusalEndsWithoutTheRestOfTheUpload(t *testing.T) {
+	const code = `export default () => new Response(new Blob(['too large']).stream(), { status: 413 });`
+	cfg := Config{Regions: []string{"fra"}, Projects: []Project{scriptProject(t, "picky", code)}}
+	withSession(t, cfg, func(functions []FunctionInfo) {
+		for _, start := range []string{
+			"Content-Length: 1000\r\n\r\nx",
+			"Content-Length: 5000000\r\n\r\nx",
+			"Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n",
+		} {
+			conn, err := net.Dial("tcp", strings.TrimPrefix(functions[0].URL, "http://"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			_ = conn.SetDeadline(time.Now().Add(time.Minute)) // the connection is open
+			fmt.Fprint(conn, "POST / HTTP/1.1\r\nHost: localhost\r\n", start)
+
+			resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+			if err != nil {
+				t.Fatalf("%q: %v", start, err)
+			}
+			if got, err := io.ReadAll(resp.Body); err != nil || string(got) != "too large" {
+				t.Fatalf("%q: got %q, with status %d and error %v", start, got, resp.StatusCode, err)
+			}
+			if !resp.Close {
+				t.Errorf("%q: the response does not say that the connection will close", start)
+			}
+		}
+	})
+}
+
+func TestFunctionSeesQueryThatGoCannotParse(t *testing.T) {
+	cfg := Config{Regions: []string{"fra"}, Projects: []Project{scriptProject(t, "shop", printsAddress)}}
+	withSession(t, cfg, func(functions []FunctionInfo) {
+		const query = "/?size=1;color=2&discount=10%&a=1"
+		expectBody(t, functions[0].URL+query, "localhost", "http://localhost"+query+" http://localhost")
 	})
 }
 
