@@ -26,6 +26,9 @@ const (
 
 	// maxNodeConnections limits the node's descriptors and memory that one process can occupy. Further calls wait.
 	maxNodeConnections = 4096
+
+	// maxDrainedBytes is the size of an unread request body at which net/http closes the connection instead of reading on.
+	maxDrainedBytes = 256 << 10
 )
 
 // listen serves NodePort until the server is closed.
@@ -177,18 +180,11 @@ func (a *attribution) hasRoom(token string) bool {
 // which may outlive its request.
 func (a *attribution) forward(w http.ResponseWriter, r *http.Request, transport http.RoundTripper, caller *run, upgraded func()) {
 	control := http.NewResponseController(w)
-	if r.ContentLength < 0 {
-		// Both bodies of an RPC session are open at once, and the request's may outlast this handler.
-		_ = control.EnableFullDuplex() // HTTP/1 supports it
-		w.Header().Set("Connection", "close")
-	}
-	if r.ContentLength > 0 {
-		// The server closes the body when the response begins. A transport may look for its end only after that, and would
-		// take the error for a reason to cut the response off.
-		r.Body = struct {
-			io.Reader
-			io.Closer
-		}{io.LimitReader(r.Body, r.ContentLength), r.Body}
+	_ = control.EnableFullDuplex() // otherwise the server discards the rest of the body when the response begins
+	if r.ContentLength < 0 || r.ContentLength >= maxDrainedBytes {
+		w.Header().Set("Connection", "close") // the body may outlast this handler, as in an RPC session
+	} else {
+		defer r.Body.Close() // otherwise the server would race with its own next read
 	}
 
 	resp, socket, err := sendCall(transport, r)
