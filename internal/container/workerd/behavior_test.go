@@ -78,7 +78,7 @@ func TestYoungGenerationGrowsToItsLimitAndNoFurther(t *testing.T) {
 		capacity, _ := strconv.Atoi(field[1])
 		largest = max(largest, capacity)
 	}
-	if size := perigee.Bytes(largest); size <= 3*perigee.MiB || size > 4*perigee.MiB {
+	if size := perigee.Bytes(largest); size <= 7*perigee.MiB || size > 8*perigee.MiB {
 		t.Errorf("it has reached %s: %.3000s", size, trace)
 	}
 }

@@ -39,7 +39,7 @@ func NeedsNetwork(m *perigee.Manifest) bool {
 
 // HeapFlags keeps V8 from sizing its heap for the whole machine. A full heap ends the process with all of its requests, so its
 // limit is above the size at which package process replaces the process gracefully. Most other flags would invalidate workerd's
-// precompiled code. A larger young generation would make the pauses of the garbage collector longer.
+// precompiled code. With a smaller young generation, the objects of concurrent pages would survive into the old one.
 func HeapFlags(m *perigee.Manifest) []string {
-	return []string{fmt.Sprintf("--max-old-space-size=%d", m.ProcessMemory()*3/4/perigee.MiB), "--max-semi-space-size=4"}
+	return []string{fmt.Sprintf("--max-old-space-size=%d", m.ProcessMemory()*3/4/perigee.MiB), "--max-semi-space-size=8"}
 }
