@@ -22,8 +22,20 @@ import (
 // guestInitTimeout limits the initialization of a guest before its memory image is taken. See startupClock.
 const guestInitTimeout = 5 * time.Second
 
-// programInitTimeout replaces guestInitTimeout for an engine, which may have to parse megabytes of a framework.
-const programInitTimeout = 30 * time.Second
+// programInitTimeout replaces guestInitTimeout for an engine, in which importing a large SDK can take 20 seconds.
+const programInitTimeout = time.Minute
+
+// startupLimit returns the time that the startup may use. Only a timeout that the function has chosen shortens it.
+func (rev *revision) startupLimit() time.Duration {
+	limit := guestInitTimeout
+	if rev.program != nil {
+		limit = programInitTimeout
+	}
+	if rev.timeout <= 0 || (rev.spec.Patient && rev.timeout == time.Duration(perigee.DefaultTimeout)) {
+		return limit
+	}
+	return min(limit, rev.timeout)
+}
 
 // prepareBestImage calls prepareImage until it has a result. If optional startup work spoils the image, the guest starts
 // again without that work.
@@ -43,14 +55,7 @@ func (r *Runtime) prepareBestImage(ctx context.Context, rev *revision) error {
 // capture, it is repeated for each request. Language engines require the image, because they read their program only
 // once.
 func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
-	limit := guestInitTimeout
-	if rev.program != nil {
-		limit = programInitTimeout
-	}
-	if rev.timeout > 0 {
-		limit = min(limit, rev.timeout)
-	}
-	ctx, clock, stop := limitStartup(ctx, limit)
+	ctx, clock, stop := limitStartup(ctx, rev.startupLimit())
 	defer stop()
 
 	err := rev.module.Prepare(ctx, func(ctx context.Context, i *sandbox.Instance) error {

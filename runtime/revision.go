@@ -49,7 +49,7 @@ type Spec struct {
 	Isolation string
 
 	// Patient lets a request whose context has no deadline wait until that context is canceled. Limits.Timeout then limits the
-	// CPU time of the request, or of an event. Startup and background work keep it as a limit on their duration.
+	// CPU time of the request, or of an event. It still limits background work, and the startup unless it is the default.
 	Patient bool
 
 	command *Command // set by RunCommand

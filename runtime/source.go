@@ -80,6 +80,7 @@ func (q *invocation) startupError(err error, output []string) error {
 		output, places = output[:again], describeRejection(output[again-1], output[again+1:])
 	}
 	if guest.Kind == GuestDeadline {
+		detail += fmt.Sprintf(": the startup may use %v (limits.timeout, up to a minute), so do less in top-level code, or use a container", q.rev.startupLimit())
 		output = append(slices.Clip(output), detail) // the output does not say why the start ended
 	}
 	if len(output) > 0 {

@@ -54,6 +54,7 @@ func TestJavaScriptStartupRunsOnceAndRequestsAreIsolated(t *testing.T) {
 	for _, tt := range []struct{ script, want string }{
 		{"\nnull.x", "source.js:2:1 TypeError"},
 		{"for (;;);", "still running"},
+		{"while (true);", "the startup may use 1s (limits.timeout, up to a minute)"},
 	} {
 		err := start(tt.script, perigee.Limits{Timeout: perigee.Duration(time.Second)})
 		if no := (*runtime.ErrRefused)(nil); !errors.As(err, &no) || no.Rule != "start" || !strings.Contains(no.Detail, tt.want) {

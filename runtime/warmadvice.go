@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
@@ -166,7 +167,7 @@ func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []s
 			return nil, nil, err
 		}
 		q := newInvocation(r, rev, i, discardWriter{}, newWarmUpRequest(p))
-		limited, cancel := context.WithTimeoutCause(ctx, programInitTimeout, errDeadline)
+		limited, cancel := context.WithTimeoutCause(ctx, time.Duration(perigee.DefaultTimeout), errDeadline)
 		ok := q.run(limited, http.NotFoundHandler()) == nil && q.exchange.Answer.Status() == http.StatusOK
 		cancel()
 		if usage := q.finishAndRelease(); ok {
