@@ -25,7 +25,7 @@ const guestInitTimeout = 5 * time.Second
 // programInitTimeout replaces guestInitTimeout for an engine, in which importing a large SDK can take 20 seconds.
 const programInitTimeout = time.Minute
 
-// startupLimit returns the time that the startup may use. Only a timeout that the function has chosen shortens it.
+// startupLimit returns the time that the startup may use. The default timeout of a patient revision does not shorten it.
 func (rev *revision) startupLimit() time.Duration {
 	limit := guestInitTimeout
 	if rev.program != nil {

@@ -49,7 +49,7 @@ type Spec struct {
 	Isolation string
 
 	// Patient lets a request whose context has no deadline wait until that context is canceled. Limits.Timeout then limits the
-	// CPU time of the request, or of an event. It still limits background work, and the startup unless it is the default.
+	// CPU time of the request, or of an event. Limits.Timeout still limits background work and, unless it is the default, the startup.
 	Patient bool
 
 	command *Command // set by RunCommand

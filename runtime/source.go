@@ -79,9 +79,12 @@ func (q *invocation) startupError(err error, output []string) error {
 	if again := slices.IndexFunc(output, func(line string) bool { return strings.HasPrefix(line, "Additionally, some promises") }); again > 0 {
 		output, places = output[:again], describeRejection(output[again-1], output[again+1:])
 	}
-	if guest.Kind == GuestDeadline {
-		detail += fmt.Sprintf(": the startup may use %v (limits.timeout, up to a minute), so do less in top-level code, or use a container", q.rev.startupLimit())
-		output = append(slices.Clip(output), detail) // the output does not say why the start ended
+	if limit := q.rev.startupLimit(); guest.Kind == GuestDeadline {
+		detail += fmt.Sprintf("; its CPU time and its own waits may add up to %g s: do less in top-level code", limit.Seconds())
+		if limit < programInitTimeout {
+			detail += `, or set limits.timeout = "1m"`
+		}
+		output = append([]string{detail}, output...) // first, because the end of a long output is cut off
 	}
 	if len(output) > 0 {
 		detail = strings.Join(output, "\n")

@@ -53,11 +53,12 @@ func TestJavaScriptStartupRunsOnceAndRequestsAreIsolated(t *testing.T) {
 	}
 	for _, tt := range []struct{ script, want string }{
 		{"\nnull.x", "source.js:2:1 TypeError"},
-		{"for (;;);", "still running"},
-		{"while (true);", "the startup may use 1s (limits.timeout, up to a minute)"},
+		{"for (;;);", `may add up to 1 s: do less in top-level code, or set limits.timeout = "1m"`},
+		{"for (let i = 0; i < 150; i++) console.log('x'.repeat(50)); for (;;);", "still running"},
 	} {
 		err := start(tt.script, perigee.Limits{Timeout: perigee.Duration(time.Second)})
-		if no := (*runtime.ErrRefused)(nil); !errors.As(err, &no) || no.Rule != "start" || !strings.Contains(no.Detail, tt.want) {
+		const shown = 4 << 10 // a deploy cuts off the rest
+		if no := (*runtime.ErrRefused)(nil); !errors.As(err, &no) || no.Rule != "start" || !strings.Contains(no.Detail[:min(len(no.Detail), shown)], tt.want) {
 			t.Errorf("%q: %v; want a refusal with %q", tt.script, err, tt.want)
 		}
 	}

@@ -23,15 +23,15 @@ type startupClock struct {
 	waitingSince time.Time // zero unless the guest is waiting
 }
 
-// minStartupWallTime is the least elapsed time after which a startup that gets too little CPU is aborted.
-const minStartupWallTime = time.Minute
+// A startup that gets too little CPU is aborted within this range of elapsed time, before its deploy times out.
+const minStartupWallTime, maxStartupWallTime = time.Minute, 5 * time.Minute
 
 // limitStartup returns a context that ends with errDeadline when a guest that runs on the calling goroutine has used up
 // limit, or with errStartupStarved after wallToCPUTimeRatio times as long. The same goroutine must call stop.
 func limitStartup(ctx context.Context, limit time.Duration) (_ context.Context, c *startupClock, stop func()) {
 	goruntime.LockOSThread()
 	c = &startupClock{cpuTime: threadCPUClock(), started: time.Now()}
-	ctx, cancelStarved := context.WithTimeoutCause(ctx, max(minStartupWallTime, wallToCPUTimeRatio*limit), errStartupStarved)
+	ctx, cancelStarved := context.WithTimeoutCause(ctx, min(max(minStartupWallTime, wallToCPUTimeRatio*limit), maxStartupWallTime), errStartupStarved)
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() {

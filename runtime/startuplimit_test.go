@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestOnlyAChosenTimeoutShortensTheStartup(t *testing.T) {
+func TestDefaultTimeoutDoesNotShortenTheStartup(t *testing.T) {
 	for _, tt := range []struct {
 		name            string
 		timeout         time.Duration

@@ -167,7 +167,7 @@ func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []s
 			return nil, nil, err
 		}
 		q := newInvocation(r, rev, i, discardWriter{}, newWarmUpRequest(p))
-		limited, cancel := context.WithTimeoutCause(ctx, time.Duration(perigee.DefaultTimeout), errDeadline)
+		limited, cancel := context.WithTimeoutCause(ctx, time.Duration(perigee.DefaultTimeout), errDeadline) // as for any request
 		ok := q.run(limited, http.NotFoundHandler()) == nil && q.exchange.Answer.Status() == http.StatusOK
 		cancel()
 		if usage := q.finishAndRelease(); ok {
