@@ -53,7 +53,7 @@ func (n *Node) persistUsage(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case now := <-tick.C:
-			if !alone && !n.upgrade.isPredecessorRunning() {
+			if !alone && !n.upgrade.overlapsPredecessor() {
 				alone = true
 				n.usage.Alone()
 			}
@@ -67,13 +67,6 @@ func (n *Node) persistUsage(ctx context.Context) error {
 			}
 		}
 	}
-}
-
-// isPredecessorRunning reports whether the previous process is still serving requests.
-func (u *upgradeState) isPredecessorRunning() bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return u.predecessorRunning
 }
 
 // usageMetrics exports the totals of all functions together.
