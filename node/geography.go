@@ -94,8 +94,8 @@ func (n *Node) gatewayStatus() perigee.GatewayStatus {
 
 // probeAsVisitor probes other name servers and gateways until ctx is canceled.
 func (n *Node) probeAsVisitor(ctx context.Context) error {
-	// The previous process shares this node's sockets, and an old release would pass a probe on to a function.
-	for n.upgrade.overlapsPredecessor() && backoff.Sleep(ctx, time.Second) {
+	// The previous process accepts connections until the takeover, and an old release would pass a probe on to a function.
+	for n.upgrade.checkPredecessorNotified() != nil && backoff.Sleep(ctx, time.Second) {
 	}
 
 	p := ingress.Prober{

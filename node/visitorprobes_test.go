@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 )
 
-func TestVisitorProbesStartAfterPreviousProcessEnds(t *testing.T) {
+func TestVisitorProbesStartAtTakeover(t *testing.T) {
 	t.Parallel()
 
 	// The server stands for the socket that both processes share. It runs outside the bubble, because a goroutine that
@@ -47,14 +47,15 @@ func TestVisitorProbesStartAfterPreviousProcessEnds(t *testing.T) {
 		time.Sleep(functionLoadTimeout)
 		synctest.Wait()
 		if got := probes.Load(); got != 0 {
-			t.Fatalf("got %d probes while the previous process was running, want none", got)
+			t.Fatalf("got %d probes before the takeover, want none", got)
 		}
 
-		s.upgrade.setPredecessorRunning(false)
+		// The previous process keeps running, as it does during a long download.
+		s.upgrade.markPredecessorNotified()
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
 		if probes.Load() == 0 {
-			t.Error("got no probe within 30 seconds after the previous process had ended")
+			t.Error("got no probe within 30 seconds after the takeover")
 		}
 	})
 }
