@@ -237,7 +237,8 @@ func checkStateSurvives(ctx context.Context, p *admin.UserClient, id perigee.Nod
 				if reason == "" {
 					reason = why
 				}
-				changing = changing && h.Replication != nil && h.Replication.Changing
+				mayHaveRetired := s.Cells[function].Trouble != "" // the replicas can hear of that before the connected node
+				changing = changing && (mayHaveRetired || (h.Replication != nil && h.Replication.Changing))
 			}
 		}
 

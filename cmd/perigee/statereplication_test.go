@@ -1,8 +1,13 @@
 package main
 
 import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -41,6 +46,48 @@ func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
 				t.Errorf("%s: a drain of %s hands over: %t", name, id, got)
 			}
 		}
+	}
+}
+
+// stateOverTime is an admin API that lists what the function returns at the time of each request.
+type stateOverTime func() admin.State
+
+func (list stateOverTime) RoundTrip(*http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	err := json.NewEncoder(w).Encode(list())
+	return w.Result(), err
+}
+
+// The replicas of an empty cell are deleted as their nodes hear that it has retired. A node that has not heard yet
+// lists them as lost.
+func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
+	lost := admin.StateHome{Trouble: "it has lost its majority", Replication: &state.Replication{Replicas: []state.Replica{
+		{Node: "a", Voter: true}, {Node: "b", Voter: true}, {Node: "c", Voter: true, Current: true},
+	}}}
+	cell := admin.State{Cells: map[string]admin.StateCell{"chat@3": {StateHome: lost}}}
+	function := admin.State{Homes: map[string]admin.StateHome{"chat": lost}}
+	for name, c := range map[string]struct {
+		listed    admin.State
+		listedFor time.Duration
+		refused   bool
+	}{
+		"retired cell":  {cell, 2 * time.Second, false},
+		"lost cell":     {cell, time.Minute, true},
+		"lost function": {function, time.Millisecond, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			api := stateOverTime(func() admin.State {
+				if time.Since(began) < c.listedFor {
+					return c.listed
+				}
+				return admin.State{}
+			})
+			_, err := checkStateSurvives(t.Context(), &admin.UserClient{Client: admin.NewClient(api, "c")}, "a", nil, false)
+			if (err != nil) != c.refused || (c.refused && !strings.Contains(err.Error(), lost.Trouble)) {
+				t.Errorf("%s: got %v, want a refusal: %t", name, err, c.refused)
+			}
+		})
 	}
 }
 
