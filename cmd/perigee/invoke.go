@@ -89,9 +89,7 @@ func newRequest(cmd *cobra.Command, method, path, data string, headers []string)
 	var body io.Reader
 	if data != "" {
 		body = strings.NewReader(data)
-		if method == "" {
-			method = http.MethodPost
-		}
+		method = cmp.Or(method, http.MethodPost)
 	}
 	if name, ok := strings.CutPrefix(data, "@"); ok {
 		body = cmd.InOrStdin()
