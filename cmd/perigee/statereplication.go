@@ -214,6 +214,7 @@ func hasMajority(r *state.Replication) bool {
 // waits briefly for replicas that are being rearranged, as they are after the removal of another node. It does not count
 // on the replicas on silent nodes. If willDrain is set, it accepts a primary that can hand over, and reports that it did.
 func checkStateSurvives(ctx context.Context, p *admin.UserClient, id perigee.NodeID, silent []perigee.NodeID, willDrain bool) (needsHandover bool, _ error) {
+	obstacles := map[string]string{} // by function or cell
 	for deadline := time.Now().Add(2 * settleTimeout); ; {
 		s, err := p.State(ctx, "")
 		if err != nil {
@@ -230,15 +231,16 @@ func checkStateSurvives(ctx context.Context, p *admin.UserClient, id perigee.Nod
 					r.Replicas[i].Current = c.Current && !slices.Contains(silent, c.Node)
 				}
 			}
-			if why := removalObstacle(function, h, id); why != "" && willDrain && canHandOver(h.Replication, id) {
+			if h.Replication != nil || obstacles[function] == "" { // a missing report does not clear an obstacle
+				obstacles[function] = removalObstacle(function, h, id)
+			}
+			if why := obstacles[function]; why != "" && willDrain && canHandOver(h.Replication, id) {
 				needsHandover = true
 			} else if why != "" {
 				blocked = append(blocked, function)
-				if reason == "" {
-					reason = why
-				}
-				mayHaveRetired := s.Cells[function].Trouble != "" // the replicas can hear of that before the connected node
-				changing = changing && (mayHaveRetired || (h.Replication != nil && h.Replication.Changing))
+				reason = cmp.Or(reason, why)
+				_, isCell := s.Cells[function] // it may have retired, which its replicas can hear before the connected node
+				changing = changing && (isCell || (h.Replication != nil && h.Replication.Changing))
 			}
 		}
 

@@ -64,24 +64,31 @@ func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
 	lost := admin.StateHome{Trouble: "it has lost its majority", Replication: &state.Replication{Replicas: []state.Replica{
 		{Node: "a", Voter: true}, {Node: "b", Voter: true}, {Node: "c", Voter: true, Current: true},
 	}}}
-	cell := admin.State{Cells: map[string]admin.StateCell{"chat@3": {StateHome: lost}}}
-	function := admin.State{Homes: map[string]admin.StateHome{"chat": lost}}
+	onlyStandby := admin.StateHome{Replication: &state.Replication{Replicas: []state.Replica{{Node: "a", Voter: true}, {Node: "b"}}}}
+	noCopy := admin.StateHome{Home: perigee.Home{Node: "a"}}
+	noReport := admin.StateHome{Home: perigee.Home{Node: "b"}, Trouble: "no copy is known"}
+	cell := func(h admin.StateHome) admin.State {
+		return admin.State{Cells: map[string]admin.StateCell{"chat@3": {StateHome: h}}}
+	}
+
 	for name, c := range map[string]struct {
-		listed    admin.State
-		listedFor time.Duration
-		refused   bool
+		first, later admin.State
+		refused      bool
 	}{
-		"retired cell":  {cell, 2 * time.Second, false},
-		"lost cell":     {cell, time.Minute, true},
-		"lost function": {function, time.Millisecond, true},
+		"retired, one of three replicas is left": {first: cell(lost)},
+		"retired, the standby is left":           {first: cell(onlyStandby)},
+		"retired, no replica is left":            {first: cell(noCopy)},
+		"lost":                                   {first: cell(lost), later: cell(lost), refused: true},
+		"lost, and the last copy stops replying": {first: cell(lost), later: cell(noReport), refused: true},
+		"a function is refused at once":          {first: admin.State{Homes: map[string]admin.StateHome{"chat": lost}}, refused: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			api := stateOverTime(func() admin.State {
-				if time.Since(began) < c.listedFor {
-					return c.listed
+				if time.Since(began) < 2*time.Second {
+					return c.first
 				}
-				return admin.State{}
+				return c.later
 			})
 			_, err := checkStateSurvives(t.Context(), &admin.UserClient{Client: admin.NewClient(api, "c")}, "a", nil, false)
 			if (err != nil) != c.refused || (c.refused && !strings.Contains(err.Error(), lost.Trouble)) {
