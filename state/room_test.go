@@ -30,7 +30,7 @@ func TestReadReplicaWaitsForRoom(t *testing.T) {
 
 func TestCopyForAPreviewAsksForRoom(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
-		w.settled(GuaranteeStandby) // a change of the members also changes the size
+		w.settled(GuaranteeStandby)                             // a change of the members also changes the size
 		for _, id := range []perigee.NodeID{"fra-1", "ams-1"} { // the source's primary, and a node that has to ask it
 			st, err := w.service(id).groups.AwaitStorage(w.t.Context())
 			w.must(err)
