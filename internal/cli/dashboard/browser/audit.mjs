@@ -25,6 +25,7 @@ await withDashboard(link, async (page) => {
     // The themes differ only in their colors, so tests save time. The benchmark repeats every rule.
     await check(path, "dark", process.env.PERIGEE_FIGURES ? {} : { runOnly: ["color-contrast", "link-in-text-block"] });
     await page.setViewportSize({ width: 360, height: 740 });
+    await page.evaluate(() => new Promise(requestAnimationFrame)); // the resize event, which redraws the charts, comes with the next frame
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, `${path} is wider than a phone`);
   }
   for (const path of paths) await audit(path);
