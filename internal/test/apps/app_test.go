@@ -31,6 +31,7 @@ type app struct {
 	Client    string            `toml:"client"`     // Node.js, Python or Go program that uses the app at $URL; its output is compared
 	AlsoOnV8  bool              `toml:"also_on_v8"` // whether Client runs a second time, with runtime = "v8"
 	HTTPS     bool              `toml:"https"`      // whether the requests of Client reach the gateways over TLS
+	Heavy     bool              `toml:"heavy"`      // whether more than three requests at once would exceed limits.memory, which they share on V8
 	Refused   string            `toml:"refused"`    // if set, the deploy must fail with a message that contains this text
 	Missing   string            `toml:"missing"`    // if set, responses are lists of names, and this page lists those that Perigee lacks
 	Warm      []string          `toml:"warm"`       // paths; if set, the app is compared a second time with this warm-up, except in the quick subset

@@ -118,5 +118,6 @@ func (s *suite) deployOnEngine(t *testing.T, a *app) (*visitor, error) {
 
 	_, mockPort, _ := net.SplitHostPort(s.mock)
 	_, servicePort, _ := net.SplitHostPort(s.service)
-	return &visitor{client: newClient(t, a, s.gateway), ports: strings.NewReplacer(":"+mockPort, ":MOCK", ":"+servicePort, ":SERVICE")}, nil
+	ports := strings.NewReplacer(":"+mockPort, ":MOCK", ":"+servicePort, ":SERVICE")
+	return &visitor{client: newClient(t, a, s.gateway), ports: ports, heavy: a.Heavy}, nil
 }

@@ -15,6 +15,7 @@ import (
 type visitor struct {
 	client *client
 	ports  *strings.Replacer // each engine has its own backends
+	heavy  bool              // see app.Heavy
 }
 
 // history holds the outcomes of one request in each phase.
@@ -58,9 +59,13 @@ func (v *visitor) exercise(requests []request) []history {
 	}
 
 	for i, r := range working {
+		began := time.Now()
 		v.abandon(r, 2*time.Millisecond)
 		v.abandon(r, 20*time.Millisecond)
 		histories[i].afterLeaving = v.outcomeOf(v.client.observeOnce(r))
+		if v.heavy {
+			time.Sleep(time.Since(began)) // the abandoned requests may still run, and no client can see when they end
+		}
 	}
 	return histories
 }
