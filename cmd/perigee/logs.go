@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -84,11 +85,7 @@ func printLogEvent(out, notes io.Writer, e *admin.LogEvent, asJSON bool) (err er
 		enc.SetEscapeHTML(false)
 		err = enc.Encode(e)
 	case l != nil:
-		id := l.Request
-		if id == "" {
-			id = "-"
-		}
-		_, err = fmt.Fprintf(out, "%s %s %s %s %s\n", l.Time.Local().Format(milliLayout), l.Node+"/"+perigee.NodeID(l.Region), id, l.Level, l.Text)
+		_, err = fmt.Fprintf(out, "%s %s %s %s %s\n", l.Time.Local().Format(milliLayout), l.Node+"/"+perigee.NodeID(l.Region), cmp.Or(l.Request, "-"), l.Level, l.Text)
 	case e.Missed > 0 && e.Node != "":
 		_, err = fmt.Fprintf(notes, "%s: %d lines were dropped: this reader was too slow\n", e.Node, e.Missed)
 	case e.Missed > 0:

@@ -1,6 +1,7 @@
 package adminapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -130,10 +131,7 @@ func (api *Routing) explainLocalRoute(ctx context.Context, q url.Values) (out ad
 	if err != nil || u.Hostname() == "" {
 		return out, fmt.Errorf("invalid URL %q: use one like https://hello.example.com/path", q.Get("url"))
 	}
-	path := u.Path
-	if path == "" {
-		path = "/"
-	}
+	path := cmp.Or(u.Path, "/")
 	fn := api.View().Desired.Lookup(strings.ToLower(u.Hostname()), path)
 	if fn == nil {
 		return out, fmt.Errorf("no function serves %s%s: `perigee ls` shows the routes", u.Hostname(), path)
