@@ -28,6 +28,22 @@ export default {
     for await (const value of (async function* () { yield get(); await sleep(1); yield get(); })()) seen.push(value, get());
     return seen;
   }),
+  'cleanup of generators': twice(async () => {
+    const seen = [];
+    /** @param {string} name @param {AsyncIterable<number> | number[]} values */
+    async function* generate(name, values) {
+      try {
+        yield* values;
+      } finally {
+        await sleep(1);
+        seen.push(name, get());
+      }
+    }
+    for await (const value of generate('outer', generate('inner', [1, 2]))) if (seen.push(value)) break;
+    const pending = generate('returned', [1, 2]);
+    seen.push(await Promise.all([pending.next(), pending.return(7), pending.next()]));
+    return seen;
+  }),
   streams: twice(async () => (await new ReadableStream({ pull: (controller) => controller.enqueue(get()) }).getReader().read()).value),
   nesting: twice(async () => [await storage.run('inner', () => sleep(1).then(get)), storage.exit(get), new AsyncLocalStorage().run(1, get), get()]),
   enterWith: twice(async () => (await null, storage.enterWith(`${get()}2`), await sleep(1), get())),
