@@ -39,8 +39,8 @@ func greet(t *testing.T, from *Link, to perigee.NodeID) {
 // expectWarm checks that echoing a photo takes neither a handshake nor slow start. It takes 11 one-way delays without priming.
 func expectWarm(t *testing.T, when string, roundTrip func(*http.Request) (*http.Response, error)) {
 	t.Helper()
-	// Before 0.67, quic-go misses it if another thread empties a full send queue at the wrong moment. It then goes on only with the
-	// next acknowledgment, a round trip later.
+	// quic-go before 0.67 can lose a wake-up when another thread drains its full send queue. It then waits for the next
+	// acknowledgment, which adds a round trip.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 
 	began := time.Now()
