@@ -9,7 +9,7 @@ import (
 const (
 	Oldest         = "0.3" // also stands for the releases before it
 	LastUnrecorded = "0.4" // the last one whose revisions lack Manifest.Compatibility
-	Current        = "0.9"
+	Current        = "0.10"
 )
 
 type release struct {
@@ -18,7 +18,7 @@ type release struct {
 }
 
 // releases are the values of Manifest.Compatibility, oldest first. The builder provides the defaults of 0.3 and 0.4.
-var releases = []release{{"0.3", 0}, {"0.4", 0}, {"0.5", 8}, {"0.6", 9}, {"0.7", 10}, {"0.8", 11}, {"0.9", 12}}
+var releases = []release{{"0.3", 0}, {"0.4", 0}, {"0.5", 8}, {"0.6", 9}, {"0.7", 10}, {"0.8", 11}, {"0.9", 12}, {"0.10", 13}}
 
 // rank orders releases. An unknown one is later than this program's.
 func rank(name string) int {

@@ -12,7 +12,7 @@ import (
 )
 
 // Level is the level of this release. Raise it once per release that adds a feature or a manifest key.
-const Level = 12
+const Level = 13
 
 // Feature is an ability that nodes must agree on. Its value is the lowest level that has it.
 type Feature uint32
