@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -39,10 +38,6 @@ func greet(t *testing.T, from *Link, to perigee.NodeID) {
 // expectWarm checks that echoing a photo takes neither a handshake nor slow start. It takes 11 one-way delays without priming.
 func expectWarm(t *testing.T, when string, roundTrip func(*http.Request) (*http.Response, error)) {
 	t.Helper()
-	// quic-go before 0.67 can lose a wake-up when another thread drains its full send queue. It then waits for the next
-	// acknowledgment, which adds a round trip.
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-
 	began := time.Now()
 	resp, err := roundTrip(request(t, "POST", "http://f/", strings.Repeat("x", photoBytes)))
 	if err != nil {
