@@ -199,3 +199,17 @@ func TestInterruptedBuildLeavesNoProcess(t *testing.T) {
 		t.Errorf("got %v, and the output %q", err, rest)
 	}
 }
+
+func TestConfiguredBuildFindsTheToolsOfPackages(t *testing.T) {
+	enterProject(t, "src/main.js", files{
+		"perigee.toml":                 `build = "make-pages && npm run build"`,
+		"node_modules/.bin/make-pages": "#!/bin/sh\necho pages are made",
+		"node_modules/.bin/npm":        "#!/bin/sh\nexit 1", // must not replace the one in PATH
+	})
+
+	var output strings.Builder
+	_, _, err := Build(t.Context(), ".", project.Options{}, true, &output)
+	if err != nil || !strings.Contains(output.String(), "pages are made") {
+		t.Errorf("got error %v and output %s", err, &output)
+	}
+}
