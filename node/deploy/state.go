@@ -100,7 +100,10 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	if slices.Contains(ids, d.self) {
 		ids = withFirst(ids, d.self)
 	}
-	if fn.Live.Manifest.KeepsState() && len(v.Desired.Homes[fn.Name]) == 0 {
+	// The clients of a planned replica that deploys are probably nearby. Their writes cross the same distance wherever the
+	// majority is, but a distant primary would also slow down their reads.
+	staysHere := slices.Contains(ids, d.self) && slices.Contains(planned, d.self)
+	if fn.Live.Manifest.KeepsState() && len(v.Desired.Homes[fn.Name]) == 0 && !staysHere {
 		ids = withNearMajorityFirst(v, fn, ids, d.selfClaims.Region)
 	}
 	// The first node runs the release command, the health check and the canary, all of which may call other functions.
