@@ -1,9 +1,11 @@
 package node_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -47,6 +49,9 @@ func TestAdvanceReplicaServesTheFirstVisitorAndGivesWay(t *testing.T) {
 			t.Errorf("%s: %s", v.Node, v.Text())
 		}
 	}
+	if s.NoAdvanceReplica != "" {
+		t.Errorf("the status misses a replica: %s", s.NoAdvanceReplica)
+	}
 	if rows := node.UsageOf(third.Node()).Rows(); len(rows) > 0 {
 		t.Errorf("it has usage before any request: %+v", rows)
 	}
@@ -69,32 +74,85 @@ func TestAdvanceReplicaServesTheFirstVisitorAndGivesWay(t *testing.T) {
 	})
 }
 
-func TestFirstPrimaryOutsideThePlanGetsTheCode(t *testing.T) {
+func TestFunctionThatBeginsToCallOutLosesItsAdvanceReplicaWithoutAFailure(t *testing.T) {
 	t.Parallel()
-	f := cluster(t, "wdc", "syd", "fra", "ams")
+	f := clusterWith(t, devcluster.Config{
+		Regions:     []perigee.Region{"fra", "wdc", "syd"},
+		UnloadDelay: 100 * time.Millisecond,
+		Configure:   func(c *node.Config) { c.MemoryBudget = perigee.GiB },
+	})
+	for _, m := range f.Members() {
+		node.SetFree(m.Node(), 100*perigee.GiB)
+	}
+	shop := pack(t, "shop", wasmtest.SleepingHandler(300*time.Millisecond, "slow").Bytes(), perigee.Policy{})
+	first := deploy(t, f, shop).Revision
+	planned := status(t, f.Operator(), "shop").Plan.Holders
+	third := f.Members()[slices.IndexFunc(f.Members(), func(m *devcluster.Member) bool { return !slices.Contains(planned, m.ID()) })]
+	await := func(what string, want perigee.Warmth) {
+		t.Helper()
+		eventually(t, time.Minute, what, func() error {
+			if got := third.View().Observed.Nodes[third.ID()].Revisions[first]; got != want {
+				return fmt.Errorf("%s has it %s", third.ID(), got)
+			}
+			return nil
+		})
+	}
+	await("the third region loads it", perigee.Warm)
+
+	// A request is always in flight while the replica goes.
+	visiting, stop := context.WithCancel(t.Context())
+	var visitor sync.WaitGroup
+	defer visitor.Wait()
+	defer stop()
+	visitor.Go(func() {
+		for visiting.Err() == nil {
+			if got, err := get(context.WithoutCancel(visiting), f, third, "shop"); err != nil || got.body != "slow" {
+				t.Errorf("a visitor got %+v, %v", got, err)
+			}
+		}
+	})
+	shop.Outbound = []string{"https://db.example.com"}
+	deploy(t, f, shop)
+	await("the third region drops the first revision", perigee.Absent)
+	stop()
+
+	// These visitors may have earned the region a planned replica, so a new function shows the explanation.
+	shop = pack(t, "other", nil, perigee.Policy{})
+	shop.Outbound = []string{"https://db.example.com"}
+	deploy(t, f, shop)
+	if why := status(t, f.Operator(), "other").NoAdvanceReplica; !strings.Contains(why, "not self-contained, because outbound") {
+		t.Errorf("the explanation is %q", why)
+	}
+}
+
+func TestFirstPrimaryLeavesTheDeployingNodeOnlyIfThatIsNoReplica(t *testing.T) {
+	t.Parallel()
+	f := cluster(t, "wdc", "syd", "sao", "fra", "ams")
 	for _, m := range f.Members() {
 		node.SetFree(m.Node(), 100*perigee.GiB)
 	}
 
-	// Find a name that the plan puts on the two nodes without a neighbour.
-	var fn function
-	for i := 0; ; i++ {
-		name := fmt.Sprint("shop-", i)
-		plan := placement.NewPlanner(f.Members()[0].View()).Plan(&perigee.Function{Name: name, Live: &perigee.Revision{}})
-		if slices.Equal(plan.Holders, []perigee.NodeID{"syd-1", "wdc-1"}) {
-			fn = pack(t, name, nil, perigee.Policy{})
-			break
+	// Both plans have only nodes without a neighbour. Amsterdam is the nearest node that has one.
+	for primary, planned := range map[perigee.NodeID][]perigee.NodeID{"wdc-1": {"syd-1", "wdc-1"}, "ams-1": {"sao-1", "syd-1"}} {
+		var fn function
+		for i := 0; ; i++ {
+			name := fmt.Sprint("shop-", i)
+			plan := placement.NewPlanner(f.Members()[0].View()).Plan(&perigee.Function{Name: name, Live: &perigee.Revision{}})
+			if slices.Equal(plan.Holders, planned) {
+				fn = pack(t, name, nil, perigee.Policy{})
+				break
+			}
 		}
-	}
-	fn.State = map[string]perigee.Bucket{"orders": {}}
-	rev := deploy(t, f, fn).Revision
+		fn.State = map[string]perigee.Bucket{"orders": {}}
+		rev := deploy(t, f, fn).Revision
 
-	eventually(t, time.Minute, "the nearest node with a neighbour is the primary, and has the code", func() error {
-		v := f.Members()[0].View()
-		homes, has := v.Desired.Homes[fn.Name], v.Observed.Nodes["ams-1"].Revisions[rev]
-		if len(homes) == 0 || homes[0].Node != "ams-1" || has != perigee.Warm {
-			return fmt.Errorf("the claims are %+v, and the code is %s", homes, has)
-		}
-		return nil
-	})
+		eventually(t, time.Minute, fmt.Sprintf("%s is the primary, and has the code", primary), func() error {
+			v := f.Members()[0].View()
+			homes, has := v.Desired.Homes[fn.Name], v.Observed.Nodes[primary].Revisions[rev]
+			if len(homes) == 0 || homes[0].Node != primary || has != perigee.Warm {
+				return fmt.Errorf("the claims are %+v, and the code is %s", homes, has)
+			}
+			return nil
+		})
+	}
 }

@@ -30,7 +30,7 @@ func regionsWithCode(t *testing.T, v *perigee.View) (regions string, inAdvance i
 
 func smallFunctionIn(t *testing.T, nodes ...string) (*perigee.View, *perigee.Revision) {
 	v, fn := cluster(t, nodes...), function(perigee.Policy{})
-	fn.Live.Size = maxSmallBundle
+	fn.Live.Size = maxSelfContainedBundle
 	v.Desired.Functions = map[string]*perigee.Function{fn.Name: fn}
 	for _, p := range v.Observed.Nodes {
 		p.Containers = perigee.ContainerSupport{Arch: "amd64", Workerd: "1"}
@@ -58,6 +58,9 @@ func TestAdvanceReplicasCoverTheAllowedRegions(t *testing.T) {
 		if got, _ := regionsWithCode(t, v); got != c.want {
 			t.Errorf("%+v: the code is in %s, want %s", c.policy, got, c.want)
 		}
+		if why := WhyNoAdvanceReplica(v.Desired.Functions["hello"]); why != "" {
+			t.Errorf("%+v: the explanation is %q", c.policy, why)
+		}
 	}
 }
 
@@ -74,29 +77,35 @@ func TestAdvanceReplicasAvoidNodesThatCannotServe(t *testing.T) {
 	owner.Name = "owner"
 	v.Desired.Functions[owner.Name] = owner
 	live.Manifest.State = map[string]perigee.Bucket{"orders": {Function: owner.Name}}
+	live.Manifest.Reads = "local"
 	if got, _ := regionsWithCode(t, v); got != "ams fra lon" {
 		t.Errorf("with a store that is resident in Europe, the code is in %s", got)
 	}
 }
 
 func TestSomeFunctionsHaveNoAdvanceReplicas(t *testing.T) {
-	for name, change := range map[string]func(*perigee.Revision){
+	for reason, change := range map[string]func(*perigee.Revision){
+		"outbound":    func(r *perigee.Revision) { r.Manifest.Outbound = []string{"https://db.example.com"} },
+		"Objects":     func(r *perigee.Revision) { r.Manifest.Objects = map[string]perigee.ObjectClass{"Room": {}} },
 		"large":       func(r *perigee.Revision) { r.Size++ },
 		"max":         func(r *perigee.Revision) { r.Manifest.Placement.Max = 4 },
 		"prefer":      func(r *perigee.Revision) { r.Manifest.Placement.Prefer = []string{"eu"} },
 		"near":        func(r *perigee.Revision) { r.Manifest.Placement.Near = "host:db.example.com:5432" },
-		"warm 0":      func(r *perigee.Revision) { r.Manifest.Placement.Warm = map[string]int{"fra": 0} },
+		"warm count":  func(r *perigee.Revision) { r.Manifest.Placement.Warm = map[string]int{"fra": 0} },
 		"single":      func(r *perigee.Revision) { r.Manifest.Isolation = "single" },
 		"container":   func(r *perigee.Revision) { r.Manifest.Container = &perigee.Container{Spread: true} },
 		"preview":     func(r *perigee.Revision) { r.Manifest.Environment.Name = perigee.PreviewEnvironment },
 		"environment": func(r *perigee.Revision) { r.Manifest.Environment = perigee.Environment{Of: "shop", Name: "staging"} },
 		"private":     func(r *perigee.Revision) { r.Manifest.Private = true },
-		"V8 of 0.8":   func(r *perigee.Revision) { r.Manifest.Runtime, r.Manifest.Compatibility = "v8", "0.8" },
+		"V8":          func(r *perigee.Revision) { r.Manifest.Runtime, r.Manifest.Compatibility = "v8", "0.8" },
 	} {
 		v, live := smallFunctionIn(t, fiveRegions...)
 		change(live)
 		if regions, n := regionsWithCode(t, v); n > 0 {
-			t.Errorf("%s: the code is in %s", name, regions)
+			t.Errorf("%s: the code is in %s", reason, regions)
+		}
+		if why := WhyNoAdvanceReplica(v.Desired.Functions["hello"]); !strings.Contains(why, reason) {
+			t.Errorf("%s: the explanation is %q", reason, why)
 		}
 	}
 }

@@ -32,7 +32,11 @@ const (
 	// a moved route with the nearest replica and fall back to it, so it must exist even if no route seems to need it.
 	nearestShare = 1.0 / 8
 
-	maxSmallBundle = 64 * perigee.MiB
+	// A self-contained function counts as small up to a larger size. Any other may be slower on a further node, or be
+	// refused there by its database.
+	maxSmallBundle         = 16 * perigee.MiB
+	maxSelfContainedBundle = 64 * perigee.MiB
+
 	// A node has memory to spare while it has this much for each loaded revision.
 	memoryPerRevisionToAdd  = 16 * perigee.MiB
 	memoryPerRevisionToKeep = 8 * perigee.MiB
@@ -46,9 +50,7 @@ const (
 // plan, so nothing waits for it and earlier releases need not agree. The node itself decides whether it has room.
 func (f *Fleet) AdvanceReplica(fn *perigee.Function, region perigee.Region) (node perigee.NodeID) {
 	k := f.plans[fn.Name]
-	isPublicAndSmall := !fn.Live.Manifest.Private && fn.Live.Manifest.Environment == perigee.Environment{} && isSmall(fn.Live)
-	maySpread := k != nil && !k.dependsOnNearTarget && fn.Policy().Max == 0
-	if !maySpread || !isPublicAndSmall || !followsVisitors(fn.Policy(), &fn.Live.Manifest) {
+	if k == nil || advanceObstacle(fn) != "" || !defaults.IsSelfContained(&fn.Live.Manifest) {
 		return ""
 	}
 
@@ -66,6 +68,43 @@ func (f *Fleet) AdvanceReplica(fn *perigee.Function, region perigee.Region) (nod
 		}
 	}
 	return node
+}
+
+// WhyNoAdvanceReplica explains why no region has an AdvanceReplica of a function. It returns "" if the function may have some.
+func WhyNoAdvanceReplica(fn *perigee.Function) string {
+	if why := advanceObstacle(fn); why != "" {
+		return why
+	}
+	if why := defaults.WhyNotSelfContained(&fn.Live.Manifest); why != "" {
+		return "the function is not self-contained, because " + why
+	}
+	return ""
+}
+
+// advanceObstacle returns what keeps even a self-contained function from having advance replicas, or "".
+func advanceObstacle(fn *perigee.Function) string {
+	m, policy := &fn.Live.Manifest, fn.Policy()
+	switch {
+	case m.Private:
+		return "the function is private"
+	case m.Environment != perigee.Environment{}:
+		return "the function is a preview or an environment"
+	case m.Container != nil:
+		return "the function is a container"
+	case m.Isolation == "single":
+		return "the function has a single instance"
+	case m.RunsOnV8() && !defaults.SpreadsOnV8.AppliesTo(m):
+		return "the function runs on V8 with a compatibility before 0.9"
+	case policy.Max > 0:
+		return "the placement sets max"
+	case policy.Near != "" && policy.Near != perigee.NearClient:
+		return "the placement sets a target for near"
+	case !followsVisitors(policy, m):
+		return "the placement sets prefer, or a warm count of 0"
+	case fn.Live.Size <= 0 || fn.Live.Size > maxSelfContainedBundle:
+		return "the bundle is larger than 64 MiB"
+	}
+	return ""
 }
 
 // PastDemand is the traffic of recent hours that one function had from one entry region.
@@ -215,8 +254,13 @@ func (d *scalingRound) servesPastDemand(i int) bool {
 
 // isSmall reports whether a further replica costs almost nothing. That of a container needs an image and a process.
 func isSmall(rev *perigee.Revision) bool {
-	isLight := !rev.Manifest.NeedsSandbox() || (rev.Manifest.RunsOnV8() && defaults.SpreadsOnV8.AppliesTo(&rev.Manifest))
-	return isLight && rev.Size > 0 && rev.Size <= maxSmallBundle
+	m := &rev.Manifest
+	isLight, limit := !m.NeedsSandbox(), maxSmallBundle
+	if defaults.IsSelfContained(m) {
+		isLight = isLight || (m.RunsOnV8() && defaults.SpreadsOnV8.AppliesTo(m))
+		limit = maxSelfContainedBundle
+	}
+	return isLight && rev.Size > 0 && rev.Size <= limit
 }
 
 func followsVisitors(p *perigee.Policy, m *perigee.Manifest) bool {

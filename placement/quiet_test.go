@@ -77,7 +77,7 @@ func TestQuietFunctionIsLocalFromFifthRequestForADay(t *testing.T) {
 }
 
 func TestLargeQuietFunctionOnlyMovesItsReplicas(t *testing.T) {
-	s, far := quietStage(t, 2*maxSmallBundle)
+	s, far := quietStage(t, 2*maxSelfContainedBundle)
 	for i, requests := range []int{4, 4, 20} {
 		s.trickle(far[i], requests, 30)
 		if !s.holds(far[i]) || len(s.holders()) != BaseHolders {
@@ -142,7 +142,7 @@ func TestNearestNodeGetsAReplicaAlthoughEveryRouteFollowsItsData(t *testing.T) {
 
 func TestQuietFunctionOnV8GrowsOnlyWithNewDefaults(t *testing.T) {
 	for release, grows := range map[string]bool{"0.8": false, "0.9": true} {
-		s, far := quietStage(t, maxSmallBundle)
+		s, far := quietStage(t, maxSelfContainedBundle)
 		m := &s.view.Desired.Functions["hello"].Live.Manifest
 		m.Runtime, m.Compatibility = "v8", release
 		for id := range s.view.Observed.Nodes {
@@ -154,5 +154,47 @@ func TestQuietFunctionOnV8GrowsOnlyWithNewDefaults(t *testing.T) {
 		if got := s.holders(); (len(got) > BaseHolders) != grows {
 			t.Errorf("with the defaults of %s: %v", release, got)
 		}
+	}
+}
+
+func TestQuietFunctionThatCallsOutGrowsOnlyAsASmallModule(t *testing.T) {
+	for _, c := range []struct {
+		size    perigee.Bytes
+		runtime string
+		grows   bool
+	}{
+		{16 * perigee.MiB, "", true},
+		{16*perigee.MiB + 1, "", false},
+		{perigee.MiB, "v8", false},
+	} {
+		s, far := quietStage(t, c.size)
+		m := &s.view.Desired.Functions["hello"].Live.Manifest
+		m.Runtime, m.Compatibility, m.Outbound = c.runtime, "0.9", []string{"https://db.example.com"}
+		for id := range s.view.Observed.Nodes {
+			s.set(id, func(p *perigee.Peer) { p.Containers.Workerd = "1" })
+		}
+		for _, region := range far {
+			s.trickle(region, 4, 20)
+		}
+		if got := s.holders(); (len(got) > BaseHolders) != c.grows {
+			t.Errorf("%+v: %v", c, got)
+		}
+	}
+}
+
+func TestLargeQuietFunctionShrinksOnceItCallsOut(t *testing.T) {
+	s, far := quietStage(t, 20*perigee.MiB)
+	for _, region := range far {
+		s.trickle(region, 4, 20)
+	}
+	s.idle(time.Hour)
+	if got := s.holders(); len(got) <= BaseHolders {
+		t.Fatalf("while it is self-contained: %v", got)
+	}
+
+	s.view.Desired.Functions["hello"].Live.Manifest.Outbound = []string{"https://db.example.com"}
+	s.idle(time.Hour)
+	if got := s.holders(); len(got) != BaseHolders {
+		t.Errorf("with outbound: %v", got)
 	}
 }

@@ -158,6 +158,9 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin
 		return err
 	}
 
+	if s.NoAdvanceReplica != "" {
+		fmt.Fprintf(w, "\nNo advance replica: %s.\n", s.NoAdvanceReplica)
+	}
 	if s.Calls != nil {
 		fmt.Fprintf(w, "\nCalled %s.\n", formatRequestRates(s.Calls))
 	}

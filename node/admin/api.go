@@ -136,6 +136,9 @@ type FunctionStatus struct {
 	// nil without traffic, and are only set when a single function is requested.
 	Calls  *placement.Calls  `json:"calls,omitempty"`
 	Offers []placement.Offer `json:"offers,omitempty"`
+	// NoAdvanceReplica says why some allowed region has neither a warm nor an advance replica. It is only set when a single
+	// function is requested.
+	NoAdvanceReplica string `json:"no_advance_replica,omitempty"`
 	// Revisions lists all revisions, newest first. It is only set when a single function is requested.
 	Revisions []RevisionStatus `json:"revisions,omitempty"`
 }

@@ -69,7 +69,7 @@ var (
 
 	LeasedReads             = add("0.6", mayLease, "The primary reads under a lease, without a round trip to another replica, unless `reads = \"strict\"`", "Each request that reads waits for another replica")
 	ObjectsStartInDirectory = add("0.6", (*perigee.Manifest).PlacesObjects, "A new Durable Object starts near its first caller only if a second node is nearby, and otherwise follows its users later", "It starts there even if each commit then crosses an ocean")
-	NewRoutesAtPrimary      = add("0.6", hasStorage, "Until its route is learned, a write runs at the primary, and so does a signed-in user's page if another route follows the data there", "It runs near its client")
+	NewRoutesAtPrimary      = add("0.6", hasStorage, "Until its route is learned, a write or a signed-in user's page runs at the primary if another route follows the data there, and a self-contained function's write always does", "It runs near its client")
 	MeasuredObjectRoutes    = add("0.6", hasOnlyObjectsOrQueues, "Routes also follow their data in a function whose only data is Durable Objects or queues", "They run near their clients")
 	LocalD1Reads            = add("0.6", readsD1Locally, "`reads = \"local\"` also applies to D1 queries outside a session, in `GET` and `HEAD` requests", "They read at the primary")
 
@@ -118,7 +118,7 @@ var (
 
 	RequestSignal = add("0.9", isJavaScript, "Without a Wrangler file, `request.signal` aborts when the client leaves, and a handler that uses it may then save its work", "It never aborts")
 
-	SpreadsOnV8 = add("0.9", (*perigee.Manifest).RunsOnV8, "On V8, a small function gets a process in every region that has room, each with its own pools and globals", "It has two processes until its traffic needs more")
+	SpreadsOnV8 = add("0.9", (*perigee.Manifest).RunsOnV8, "On V8, a small, self-contained function gets a process in every region that has room, each with its own pools and globals", "It has two processes until its traffic needs more")
 )
 
 // Change is a default that a release has changed.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
@@ -57,8 +58,34 @@ func (api *Functions) serveFunction(w http.ResponseWriter, r *http.Request) {
 	plans := api.Plans.At(v)
 	s := api.functionStatus(v, fn, plans.Explain(fn), api.Access.ForRequest(r)(name) == nil)
 	s.Calls, s.Offers = plans.WithProfiles(api.Plans.Profile).Demand(v, fn)
+	s.NoAdvanceReplica = whyNoAdvanceReplica(plans, fn, s.Plan.Verdicts)
 	s.Revisions = api.revisionStatus(v, fn)
 	control.WriteJSON(w, http.StatusOK, s)
+}
+
+// whyNoAdvanceReplica explains why a region with an eligible node has no loaded replica. It returns "" if all have one.
+func whyNoAdvanceReplica(plans *placement.Fleet, fn *perigee.Function, verdicts []placement.Verdict) string {
+	covered := map[perigee.Region]bool{}
+	for _, v := range verdicts {
+		covered[v.Region] = covered[v.Region] || v.Warm || v.InAdvance
+	}
+
+	why := placement.WhyNoAdvanceReplica(fn)
+	var pending []string
+	for _, v := range verdicts {
+		isEligible := v.Chosen || v.Reason == placement.ReasonNotNeeded || v.Reason == placement.ReasonOverMax
+		switch {
+		case covered[v.Region] || !isEligible:
+		case why != "":
+			return why
+		case plans.AdvanceReplica(fn, v.Region) == v.Node:
+			pending = append(pending, string(v.Node))
+		}
+	}
+	if len(pending) == 0 {
+		return ""
+	}
+	return "the load on " + strings.Join(pending, ", ") + " waits for the end of the rollout, and for spare memory and disk space"
 }
 
 func (api *Functions) revisionStatus(v *perigee.View, fn *perigee.Function) []admin.RevisionStatus {

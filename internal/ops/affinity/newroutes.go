@@ -15,23 +15,42 @@ import (
 // A route is learned from its first three requests, which on a quiet site are those of three visitors. Far from the primary,
 // each would wait for a round trip per query. At the primary, none waits longer than on a single server.
 
-// startsAtPrimary reports whether a request whose route is not learned is a write, or a page that may make several queries.
+// startsAtPrimary reports whether a request whose route is not learned probably makes several queries at the primary.
 func (s *Service) startsAtPrimary(t *routeTable, fn *perigee.Function, method, urlPath string, class placement.RouteClass) bool {
 	m := &fn.Live.Manifest
-	if method != http.MethodGet {
-		isWrite := slices.Contains([]string{http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete}, method)
-		return isWrite && defaults.StartsRoutesAtPrimary(m)
-	}
-	if path.Ext(urlPath) != "" || !defaults.StartsRoutesAtPrimary(m) || defaults.HasLocalReads(m) {
+	if !defaults.StartsRoutesAtPrimary(m) {
 		return false
 	}
-	if class.Credentials && t.profile != nil && slices.ContainsFunc(t.profile.Routes, followsPrimary) {
+
+	// A function that can reach other data needs evidence that it uses its own, or a write might leave its database.
+	isWrite := slices.Contains([]string{http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete}, method)
+	if isWrite && defaults.IsSelfContained(m) {
+		return true
+	}
+	if defaults.HasLocalReads(m) {
+		return false
+	}
+	isSignedInPage := method == http.MethodGet && class.Credentials && path.Ext(urlPath) == "" // browsers send cookies for files too
+	if (isWrite || isSignedInPage) && t.costs != nil && slices.ContainsFunc(t.profile.Routes, followsPrimary) {
 		return true
 	}
 
 	// Without the advance replica, the page would have left its region anyway. That replica must not draw it away from its data.
-	// A new object, however, would start beside the page instead of near its caller.
-	return !m.HasObjects() && s.cfg.AdvanceReplica != nil && s.cfg.AdvanceReplica(s.cfg.View(), fn, class.From) != ""
+	isPage := (method == http.MethodGet || method == http.MethodHead) && !isStaticFile(urlPath)
+	return isPage && s.cfg.AdvanceReplica != nil && s.cfg.AdvanceReplica(s.cfg.View(), fn, class.From) != ""
+}
+
+// isStaticFile reports whether a path has the extension of a file that a page loads. Feeds and the data requests of
+// frameworks also have extensions, such as .xml, .json and .data, but they make queries.
+func isStaticFile(urlPath string) bool {
+	switch strings.ToLower(path.Ext(urlPath)) {
+	case ".css", ".js", ".mjs", ".map", ".wasm", ".webmanifest",
+		".woff", ".woff2", ".ttf", ".otf",
+		".png", ".jpg", ".jpeg", ".gif", ".webp", ".avif", ".svg", ".ico",
+		".mp3", ".mp4", ".ogg", ".webm", ".pdf":
+		return true
+	}
+	return false
 }
 
 // costOfNewRoute returns a cost that leads to the primary, or nil if that is about equally far from all nodes.

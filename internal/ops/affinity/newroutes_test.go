@@ -33,7 +33,7 @@ func TestNewWritesAndSomeNewPagesStartAtThePrimary(t *testing.T) {
 		{"0.6", "local", placement.OwnState, "GET /home", true, false},
 		{"0.5", "", placement.OwnState, "POST /notes", false, false},
 	} {
-		if got := runsAtPrimary(c.release, c.reads, c.knownGoesTo, c.request, c.signedIn, ""); got != c.want {
+		if got := runsAtPrimary(shopWith(c.release, c.reads), c.knownGoesTo, c.request, c.signedIn, ""); got != c.want {
 			t.Errorf("%+v: runs at the primary = %v", c, got)
 		}
 	}
@@ -49,27 +49,39 @@ func TestAdvanceReplicaLeavesNewPagesToThePrimary(t *testing.T) {
 		{"", database, "GET /home", "syd", true},
 		{"", noProfile, "GET /home", "wdc", false},
 		{"", noProfile, "GET /site.css", "syd", false},
+		{"", noProfile, "GET /PHOTO.JPG", "syd", false},
+		{"", noProfile, "GET /feed.xml", "syd", true},
+		{"", noProfile, "GET /orders.data", "syd", true},
+		{"", noProfile, "HEAD /home", "syd", true},
 		{"", database, "GET /about", "syd", false},
 		{"local", noProfile, "GET /home", "syd", false},
 	} {
-		if got := runsAtPrimary("0.8", c.reads, c.knownGoesTo, c.request, false, c.advanceIn); got != c.want {
+		if got := runsAtPrimary(shopWith("0.8", c.reads), c.knownGoesTo, c.request, false, c.advanceIn); got != c.want {
 			t.Errorf("%+v: runs at the primary = %v", c, got)
 		}
 	}
 }
 
-func TestNewPageOfAFunctionWithObjectsStaysOnItsAdvanceReplica(t *testing.T) {
-	s := New(Config{View: func() *perigee.View { return nil }, AdvanceReplica: advanceReplicaIn("syd")})
-	fn := &perigee.Function{Live: &perigee.Revision{Manifest: perigee.Manifest{Compatibility: "0.8", State: map[string]perigee.Bucket{"orders": {}}}}}
-	startsAtPrimary := func() bool {
-		return s.startsAtPrimary(&routeTable{}, fn, "GET", "/room", placement.RouteClass{From: "syd"})
-	}
-	if !startsAtPrimary() {
-		t.Error("without objects, the page starts near its client")
-	}
-	fn.Live.Manifest.Objects = map[string]perigee.ObjectClass{"Room": {}}
-	if startsAtPrimary() {
-		t.Error("with objects, the page starts at the primary")
+func TestFunctionThatCallsOutStartsAtThePrimaryOnlyWithEvidence(t *testing.T) {
+	const overHTTP, overTCP = "https://db.example.com", "tcp://db.example.com:5432"
+	for _, c := range []struct {
+		outbound, reads, knownGoesTo, request string
+		want                                  bool
+	}{
+		{overHTTP, "", noProfile, "POST /checkout", false},
+		{overHTTP, "", database, "POST /checkout", false},
+		{overHTTP, "", placement.OwnState, "POST /checkout", true},
+		{overHTTP, "", placement.OwnState, "GET /home", true},
+		{overHTTP, "", placement.OwnState, "GET /feed.xml", false},
+		{overHTTP, "local", noProfile, "POST /checkout", true},
+		{overTCP, "local", noProfile, "POST /checkout", false},
+		{overTCP, "local", placement.OwnState, "POST /checkout", false},
+	} {
+		m := shopWith("0.8", c.reads)
+		m.Outbound = []string{c.outbound}
+		if got := runsAtPrimary(m, c.knownGoesTo, c.request, true, ""); got != c.want {
+			t.Errorf("%+v: runs at the primary = %v", c, got)
+		}
 	}
 }
 
@@ -82,9 +94,12 @@ func advanceReplicaIn(region perigee.Region) func(*perigee.View, *perigee.Functi
 	}
 }
 
+func shopWith(release, reads string) perigee.Manifest {
+	return perigee.Manifest{Compatibility: release, Reads: reads, State: map[string]perigee.Bucket{"orders": {}}}
+}
+
 // runsAtPrimary routes a request from Sydney to a function whose primary is in Frankfurt.
-func runsAtPrimary(release, reads, knownGoesTo, request string, signedIn bool, advanceIn perigee.Region) bool {
-	m := perigee.Manifest{Compatibility: release, Reads: reads, State: map[string]perigee.Bucket{"orders": {}}}
+func runsAtPrimary(m perigee.Manifest, knownGoesTo, request string, signedIn bool, advanceIn perigee.Region) bool {
 	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{Manifest: m}}
 	v := &perigee.View{
 		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
