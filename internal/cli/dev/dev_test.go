@@ -2,6 +2,7 @@ package dev
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,7 +11,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -32,13 +32,12 @@ func TestWatcherIgnoresBuildFiles(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "target/CACHEDIR.TAG"), "")
 	write(t, filepath.Join(dir, "src/main.rs"), "")
-	f := function{project: &project.Project{Dir: dir}}
-	w, err := f.watchProject()
-	if err != nil {
-		t.Fatal(err)
+	w := startWatcher(dir, io.Discard)
+	defer w.close()
+	if w.notifier == nil {
+		t.Skip("this system only polls")
 	}
-	defer w.Close()
-	if got := slices.Sorted(slices.Values(w.WatchList())); !slices.Equal(got, []string{dir, filepath.Join(dir, "src")}) {
+	if got := slices.Sorted(slices.Values(w.notifier.WatchList())); !slices.Equal(got, []string{dir, filepath.Join(dir, "src")}) {
 		t.Errorf("watching %v", got)
 	}
 	if !ignoredByWatcher("shop/shop.wasm-go-tmp-umask") || ignoredByWatcher("shop/main.go") {

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fsnotify/fsnotify"
-
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
@@ -26,7 +24,7 @@ type function struct {
 
 	name      string         // from the last valid manifest; guarded by session.deploying
 	proxy     *functionProxy // nil in a tour
-	watcher   *fsnotify.Watcher
+	watcher   *watcher
 	variables localSecrets
 	stores    *keptStores
 	wasLive   bool // a deploy has succeeded, so its notes have been printed

@@ -184,10 +184,8 @@ func (d *session) run(ctx context.Context) (err error) {
 
 	// Watch before the first deploy, so that a save during it is not missed.
 	for _, f := range d.functions {
-		if f.watcher, err = f.watchProject(); err != nil {
-			return err
-		}
-		defer f.watcher.Close()
+		f.watcher = startWatcher(f.project.Dir, d.Stderr)
+		defer f.watcher.close()
 	}
 
 	if d.Tour {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -31,19 +30,6 @@ const debounceDelay = 200 * time.Millisecond
 // sourceFileDebounceDelay is debounceDelay for a source file, or when only one file has changed, as after a save.
 const sourceFileDebounceDelay = 30 * time.Millisecond
 
-// watchProject starts watching the function's files.
-func (f *function) watchProject() (*fsnotify.Watcher, error) {
-	w, err := fsnotify.NewWatcher()
-	if err != nil {
-		return nil, fmt.Errorf("watch %s: %w", f.Dir, err)
-	}
-	if err := watchTree(w, f.project.Dir); err != nil {
-		w.Close()
-		return nil, fmt.Errorf("watch %s: %w", f.Dir, err)
-	}
-	return w, nil
-}
-
 // redeployOnChange redeploys the function whenever one of its files changes, until ctx is canceled.
 func (f *function) redeployOnChange(ctx context.Context) {
 	w := f.watcher
@@ -54,31 +40,42 @@ func (f *function) redeployOnChange(ctx context.Context) {
 	if source.IsSupportedFile(f.Dir) || source.IsPython(f.project.Manifest.Source) {
 		pause = sourceFileDebounceDelay
 	}
+	record := func(file string) {
+		changed[filepath.Clean(file)] = true
+		quiet.Reset(pause)
+		if len(changed) == 1 {
+			quiet.Reset(sourceFileDebounceDelay)
+		}
+	}
+
+	var inputPace pacer
 	poll := time.NewTicker(time.Second)
 	defer poll.Stop()
 	for {
+		events, errs := w.channels()
 		select {
 		case <-ctx.Done():
 			return
 		case <-poll.C:
-			if f.isUnblocked() || (len(changed) == 0 && f.inputsChanged()) {
+			isDue := f.isUnblocked()
+			if !isDue && len(changed) == 0 {
+				inputPace.run(func() { isDue = f.inputsChanged() })
+			}
+			if isDue {
 				f.deploy(ctx)
 			}
-		case e := <-w.Events:
-			if !f.mayBeEdit(e) {
-				continue
+		case e := <-events:
+			if e.Op != fsnotify.Chmod && f.mayBeEdit(e.Name) {
+				w.follow(e)
+				record(e.Name)
 			}
-			if e.Has(fsnotify.Create) {
-				if err := watchTree(w, e.Name); err != nil {
-					fmt.Fprintf(f.session.Stderr, "watch %s: %v\n", e.Name, err)
+		case changes := <-w.polled:
+			for _, c := range changes {
+				if w.isNews(c) && f.mayBeEdit(c.file) {
+					record(c.file)
 				}
 			}
-			changed[e.Name] = true
-			quiet.Reset(pause)
-			if len(changed) == 1 {
-				quiet.Reset(sourceFileDebounceDelay)
-			}
-		case err := <-w.Errors:
+		case err := <-errs:
 			fmt.Fprintf(f.session.Stderr, "watch %s: %v\n", f.Dir, err)
 		case <-quiet.C:
 			var names []string
@@ -96,29 +93,49 @@ func (f *function) redeployOnChange(ctx context.Context) {
 	}
 }
 
-func (f *function) mayBeEdit(e fsnotify.Event) bool {
-	if e.Op == fsnotify.Chmod || ignoredByWatcher(e.Name) {
+func (f *function) mayBeEdit(path string) bool {
+	if ignoredByWatcher(path) {
 		return false
 	}
 
-	isGenerated := isCacheDir(e.Name) || f.isBuildOutput(e.Name) || f.session.isOwnOutput(e.Name)
+	isGenerated := isCacheDir(path) || f.isBuildOutput(path) || f.session.isOwnOutput(path)
 	return !isGenerated
 }
 
-// trackInputs records the files of a bundle. They are polled, because the watcher does not see those in other packages of
+// trackInputs records the files of a bundle that the watcher does not see, so that they are polled: those in other packages of
 // a workspace or in hidden build directories such as .output. After a failed bundle, the previous list stays.
 func (f *function) trackInputs(p *project.Project) {
 	f.project = p
 	if p.Inputs != nil {
 		f.inputModTimes = map[string]time.Time{}
 	}
+
+	watchedDirs := map[string]bool{p.RealDir(): true}
 	for _, file := range p.Inputs {
 		isRebuilt := f.sources != nil && source.Contains(p.RealDir(), file) // sources covers the project's own files
-		if !strings.Contains(file, "node_modules") && !isRebuilt {
+		if !strings.Contains(file, "node_modules") && !isRebuilt && !f.isWatched(file, watchedDirs) {
 			f.inputModTimes[file] = time.Time{}
 		}
 	}
 	f.inputsChanged()
+}
+
+// isWatched reports whether the watcher reports the edits of a file, whose path has no links. watchedDirs caches the results for
+// directories.
+func (f *function) isWatched(file string, watchedDirs map[string]bool) bool {
+	name, err := filepath.Rel(f.project.RealDir(), file)
+	if f.watcher == nil || err != nil || !filepath.IsLocal(name) {
+		return false
+	}
+
+	var isWatchedDir func(dir string) bool
+	isWatchedDir = func(dir string) bool {
+		if _, known := watchedDirs[dir]; !known && dir != filepath.Dir(dir) {
+			watchedDirs[dir] = !isUnwatchedDir(dir) && isWatchedDir(filepath.Dir(dir))
+		}
+		return watchedDirs[dir]
+	}
+	return isWatchedDir(filepath.Dir(file)) && f.mayBeEdit(filepath.Join(f.project.Dir, name))
 }
 
 // inputsChanged reports whether a tracked file has changed since the last call.
@@ -149,7 +166,9 @@ func (f *function) isBuildOutput(path string) bool {
 	if c := m.Container; c != nil {
 		top, _, _ := strings.Cut(filepath.ToSlash(rel), "/")
 		archive, _ := image.LocalPath(".", c.Image)
-		isBelow := func(dir string) bool { return strings.HasPrefix(rel+"/", filepath.Clean(dir)+"/") }
+		isBelow := func(dir string) bool {
+			return strings.HasPrefix(filepath.ToSlash(rel)+"/", filepath.ToSlash(filepath.Clean(dir))+"/")
+		}
 		if isBelow(c.Add) || isBelow(archive) || slices.Contains([]string{"target", "bin", "obj", "vendor"}, top) {
 			return true
 		}
@@ -217,19 +236,6 @@ func abbreviate(files []string) (names []string) {
 		}
 	}
 	return names
-}
-
-// watchTree watches a directory and those below it; a file is watched through its directory.
-func watchTree(w *fsnotify.Watcher, path string) error {
-	return filepath.WalkDir(path, func(path string, e fs.DirEntry, err error) error {
-		switch {
-		case err != nil || !e.IsDir():
-			return nil // deleted in the meantime, or watched through its directory
-		case isUnwatchedDir(path):
-			return filepath.SkipDir
-		}
-		return w.Add(path)
-	})
 }
 
 func isUnwatchedDir(path string) bool {
