@@ -27,6 +27,11 @@ type dockerIgnore struct {
 	included []string                       // see Options.Include
 	matched  []string                       // the topmost entries that the file lists
 	entered  map[string]bool                // listed directories in which an exception may match
+
+	folded      *patternmatcher.PatternMatcher // patterns in lower case; nil if case matters
+	exactCase   bool                           // the matches of folded are only reported
+	keptForCase []string                       // the files that only exactCase keeps
+	lines       []string
 }
 
 // readDockerIgnore reads the folder's own file, or else the project's. That one does not apply if it lists the whole
@@ -38,12 +43,11 @@ func readDockerIgnore(dir, add string, enforced bool) (*dockerIgnore, error) {
 		d.prefix = path.Clean(add)
 		text, err = strict.ReadThirdPartyConfig(filepath.Join(dir, dockerIgnoreFile))
 	}
-	var lines []string
 	if err == nil {
-		lines, err = ignorefile.ReadAll(strings.NewReader(gitignore.Normalize(string(text))))
+		d.lines, err = ignorefile.ReadAll(strings.NewReader(gitignore.Normalize(string(text))))
 	}
 	if err == nil {
-		d.patterns, err = patternmatcher.New(lines)
+		d.patterns, err = patternmatcher.New(d.lines)
 	}
 	if err != nil && enforced && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s: %w", dockerIgnoreFile, err)
@@ -52,6 +56,20 @@ func readDockerIgnore(dir, add string, enforced bool) (*dockerIgnore, error) {
 		d.patterns = nil
 	}
 	return d, nil
+}
+
+// ignoreCase adds the matches in another letter case.
+func (d *dockerIgnore) ignoreCase(onlyReport bool) {
+	var lines []string
+	for _, line := range d.lines {
+		lines = append(lines, gitignore.Fold(line))
+	}
+
+	d.folded, _ = patternmatcher.New(lines) // an invalid file has no exact matches either
+	d.exactCase = onlyReport
+	if d.prefix != "" && d.listsInAnyCase("") {
+		d.folded = nil
+	}
 }
 
 // DockerIgnored returns those of the paths that the .dockerignore of a directory lists.
@@ -72,12 +90,23 @@ func (d *dockerIgnore) lists(name string) bool {
 		return false
 	}
 	listed, _ := d.patterns.MatchesOrParentMatches(path.Join(d.prefix, name)) // New has checked the syntax
+	return listed || (!d.exactCase && d.listsInAnyCase(name))
+}
+
+func (d *dockerIgnore) listsInAnyCase(name string) bool {
+	if d.folded == nil || d.isIncluded(name) {
+		return false
+	}
+	listed, _ := d.folded.MatchesOrParentMatches(gitignore.Fold(path.Join(d.prefix, name)))
 	return listed
 }
 
 // skips reports whether an entry is left out.
 func (d *dockerIgnore) skips(e entry) bool {
 	if !d.lists(e.path) {
+		if !e.IsDir() && d.listsInAnyCase(e.path) {
+			d.keptForCase = append(d.keptForCase, e.path)
+		}
 		return false
 	}
 	if parent := path.Dir(e.path); parent == "." || !d.lists(parent) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
@@ -83,6 +84,14 @@ func (f *filter) notes() (notes []string) {
 		case selection.Credentials, selection.NodeData:
 			notes = append(notes, fmt.Sprintf("%s is left out, because it may contain credentials: use secrets, or write !%[1]s in %s", e.Name, selection.IgnoreFile))
 		}
+	}
+
+	for _, name := range f.docker.keptForCase {
+		f.notable = append(f.notable, selection.Entry{
+			Name:         path.Join(f.add, name),
+			Concern:      "listed in " + dockerIgnoreFile + selection.OtherCase,
+			ConcernSince: defaults.LetterCase,
+		})
 	}
 	return append(notes, f.outer.LegacyWarnings(f.notable)...)
 }

@@ -53,6 +53,9 @@ func (p *packer) listFolder(m *perigee.Manifest) (*folder, error) {
 	if err != nil {
 		return nil, err
 	}
+	if docker.patterns != nil && selection.RepositoryOf(p.dir).IgnoresCase(root) {
+		docker.ignoreCase(!defaults.LetterCase.AppliesTo(m))
+	}
 	docker.included = p.Include
 	filter, err := p.newFilter(m, docker)
 	if err != nil {

@@ -44,10 +44,10 @@ func preferCompleteLayout(p *Project, file string, o Options) *Project {
 	return earlier
 }
 
-// compatibilityWarnings says why a project that names no release cannot have the newest defaults.
+// compatibilityWarnings says why a project cannot have the newest defaults.
 func (p *Project) compatibilityWarnings() []string {
 	if p.refusalOfNewDefaults == nil {
-		return nil
+		return p.misspellings
 	}
 	return []string{fmt.Sprintf("this project needs the defaults of release %s, so a new function is refused without compatibility = %[1]q in %s: %v",
 		p.Manifest.Compatibility, bundle.ManifestName, p.refusalOfNewDefaults)}

@@ -3,7 +3,7 @@
 // configuration completes the manifest, and keys in perigee.toml take precedence.
 //
 // Bindings and routing tables are compiled into the program (see js/platform in package source), so nodes need no
-// knowledge of other platforms' files. Loading runs no other program, but packing may run uv, pip, go or cargo.
+// knowledge of other platforms' files. Loading runs no other program than Git, but packing may run uv, pip, go or cargo.
 package project
 
 import (
@@ -78,6 +78,7 @@ type Project struct {
 	buildOutputs []string // the deployed paths that the build script writes, relative to Dir; they may not exist yet
 	missingParts []error  // see lacksPart
 	obstacles    []error  // see refuse
+	misspellings []string // see checkSpelling
 
 	isFrameworkServer bool   // entryFile is an output in the table of frameworks
 	keepsDataInMemory bool   // after Pack: the program may have been written for a process that lasts
@@ -282,6 +283,9 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 			return nil, p.explainUnknownProject(readErr)
 		}
 	} else if err := p.completeManifest(file, named); err != nil {
+		return nil, err
+	}
+	if err := p.checkSpelling(os.DirFS(dir), isWritten); err != nil {
 		return nil, err
 	}
 	p.takeContainerInclude()

@@ -103,6 +103,7 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 		Databases:      p.databaseFiles(),
 		AllowsPsycopg2: p.AssumesCompatibility || !defaults.Psycopg2Refused.AppliesTo(m),
 		Before09:       !defaults.SelectedFiles.AppliesTo(m),
+		ExactCase:      !defaults.LetterCase.AppliesTo(m),
 		ProvidesBoto3:  defaults.LambdaEnvironment.AppliesTo(m) && p.isPythonLambda(),
 	})
 	if err != nil {

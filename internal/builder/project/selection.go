@@ -71,7 +71,8 @@ func (p *Project) readModule() []byte {
 func (p *Project) guessedStaticUse(dir string, isOutputDirectory bool) selection.Use {
 	// If Git ignores only some of the files, nothing tells a build's output from the author's local files.
 	hasBuild := p.Manifest.Build != "" || p.RunsBuildScript()
-	isGenerated := hasBuild && slices.ContainsFunc(selection.Find(p.realDir, dir), func(e selection.Entry) bool {
+	anyCase := selection.Selector{Dir: p.realDir, Before09: true}
+	isGenerated := hasBuild && slices.ContainsFunc(anyCase.Find(dir), func(e selection.Entry) bool {
 		return e.Name == dir && e.Reason == selection.Gitignored
 	})
 

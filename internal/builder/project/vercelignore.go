@@ -7,8 +7,11 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/selection"
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -17,6 +20,10 @@ import (
 type vercelIgnore struct {
 	text  string
 	rules gitignore.Rules
+
+	project    *Project
+	repository *selection.Repository
+	anyCase    bool // a match in another letter case counts
 }
 
 // trailingBackslashPattern matches the end of a directory as Windows writes it. The backslash has nothing to escape there.
@@ -30,19 +37,42 @@ func (p *Project) readVercelIgnore() (vercelIgnore, error) {
 	}
 	text = trailingBackslashPattern.ReplaceAll([]byte(gitignore.Normalize(string(text))), []byte("$1/"))
 	rules, err := gitignore.Parse(file, "", string(text))
-	return vercelIgnore{string(text), rules}, err
+	return vercelIgnore{
+		text:       string(text),
+		rules:      rules,
+		project:    p,
+		repository: selection.RepositoryOf(p.realDir),
+		anyCase:    defaults.LetterCase.AppliesTo(p.Manifest),
+	}, err
 }
 
 // excludes reports whether the rules list a path or one of its parents.
 func (v vercelIgnore) excludes(name string, isDir bool) bool {
 	ignored, _ := v.rules.Match(name, isDir)
+	ignored = ignored || v.excludesInOtherCase(name, isDir)
 	return ignored || (strings.Contains(strings.Trim(name, "/"), "/") && v.excludes(path.Dir(name), true))
+}
+
+// excludesInOtherCase warns about every match, because Linux would deploy the path.
+func (v vercelIgnore) excludesInOtherCase(name string, isDir bool) bool {
+	listed, _ := v.rules.MatchAnyCase(name, isDir)
+	if !listed || !v.repository.IgnoresCase(filepath.Join(v.project.realDir, name)) {
+		return false
+	}
+
+	warning := name + " is listed in .vercelignore" + selection.OtherCase + ": correct the rule's spelling, so that it is left out on every system"
+	if !slices.Contains(v.project.warnings, warning) {
+		v.project.warn("%s", warning)
+	}
+	return v.anyCase
 }
 
 var globCharacterPattern = regexp.MustCompile(`[\\*?\[\] ]`)
 
 // rulesBelow returns ignore rules, relative to a directory of the project, that name the excluded files in it.
 func (v vercelIgnore) rulesBelow(project, dir string) string {
+	v.anyCase = true // these files would be public
+
 	var rules strings.Builder
 	_ = fs.WalkDir(os.DirFS(project), dir, func(name string, entry fs.DirEntry, err error) error { // packing reports errors
 		if err == nil && v.excludes(name, entry.IsDir()) {

@@ -39,6 +39,7 @@ type Config struct {
 	AllowsPsycopg2 bool // only warn about a file that imports psycopg2
 	ProvidesBoto3  bool // add boto3 if the project imports it, as AWS Lambda does
 	Before09       bool // the function predates defaults.SelectedFiles
+	ExactCase      bool // the function predates defaults.LetterCase
 }
 
 // Engine describes the interpreter that will run the project.
@@ -63,7 +64,7 @@ type collector struct {
 	Contents
 	declared   map[string]bool   // the declared packages that were withheld from the installer
 	totalBytes int64             // size of all files collected so far
-	concerns   []selection.Entry // the files that are collected only because of Before09
+	concerns   []selection.Entry // the files that are collected only because of Before09 or ExactCase
 }
 
 // Collect reads a project and its dependencies, and installs the dependencies first if necessary.

@@ -7,6 +7,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 	"github.com/perigee-edge/perigee/internal/cluster/selection"
@@ -34,17 +35,23 @@ func listIncluded(dir string, o Options) (files, warnings []string, _ error) {
 
 	var entries []selection.Entry
 	for _, name := range o.Include {
-		found, err := selector.List(path.Clean(name))
+		// The rules apply to the names on the disk, and the program expects those of the manifest.
+		name = path.Clean(name)
+		onDisk := selection.DiskSpelling(os.DirFS(dir), name)
+		if slices.Contains(selector.Named, name) {
+			selector.Named = append(slices.Clip(selector.Named), onDisk)
+		}
+
+		found, err := selector.List(onDisk)
 		if err != nil {
 			return nil, nil, fmt.Errorf("include %s: %w", name, err)
 		}
-		entries = append(entries, found...)
-	}
-
-	for _, e := range entries {
-		if e.Reason == "" {
-			files = append(files, filepath.Join(dir, e.Name))
+		for _, e := range found {
+			if e.Reason == "" {
+				files = append(files, filepath.Join(dir, strings.Replace(e.Name, onDisk, name, 1)))
+			}
 		}
+		entries = append(entries, found...)
 	}
 	return files, selector.Warnings(entries), nil
 }

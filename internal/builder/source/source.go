@@ -101,7 +101,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		platform:                &o.Platform,
 		deno:                    deno,
 		includedFiles:           included,
-		selector:                selection.Selector{Dir: dir, Before09: o.Selector.Before09},
+		selector:                selection.Selector{Dir: dir, Before09: o.Selector.Before09, ExactCase: o.Selector.ExactCase},
 		startupHooks:            !o.NoStartupHooks,
 		entryFile:               entry,
 		preferNodePackageBuilds: o.Platform.Node || isNodeEntry(entry),

@@ -119,6 +119,8 @@ var (
 	RequestSignal = add("0.9", isJavaScript, "Without a Wrangler file, `request.signal` aborts when the client leaves, and a handler that uses it may then save its work", "It never aborts")
 
 	SpreadsOnV8 = add("0.9", (*perigee.Manifest).RunsOnV8, "On V8, a small, self-contained function gets a process in every region that has room, each with its own pools and globals", "It has two processes until its traffic needs more")
+
+	LetterCase = add("0.10", mayPackAnyFiles, "Where Git or the file system ignores letter case, so do the ignore files for a program's files, and a path in `perigee.toml` must be spelled as on the disk", "Such files are deployed and such a path is corrected, with a warning")
 )
 
 // Change is a default that a release has changed.

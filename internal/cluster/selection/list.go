@@ -9,7 +9,9 @@ import (
 )
 
 // Find is Selector.Find for questions about a project's layout, whose answers do not depend on the function's release.
-func Find(dir, top string) []Entry { return Selector{Dir: dir, Before09: true}.Find(top) }
+func Find(dir, top string) []Entry {
+	return Selector{Dir: dir, Before09: true, ExactCase: true}.Find(top)
+}
 
 // Find lists a path that no configuration names, such as one in a program's code. Dir must be absolute. A path that is
 // missing or outside the project has no entries.
@@ -19,7 +21,7 @@ func (s Selector) Find(top string) []Entry {
 	}
 
 	// For this use, Legacy only tolerates an invalid ignore file.
-	entries, _ := Selector{Dir: s.Dir, Use: Guessed | Tracked, Legacy: true, Before09: s.Before09}.List(top)
+	entries, _ := Selector{Dir: s.Dir, Use: Guessed | Tracked, Legacy: true, Before09: s.Before09, ExactCase: s.ExactCase}.List(top)
 	return entries
 }
 

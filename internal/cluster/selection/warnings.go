@@ -30,6 +30,10 @@ func (s Selector) Warnings(entries []Entry) (warnings []string) {
 	}
 	report(slices.Concat(byReason[Credentials], byReason[NodeData]), credentialAdvice)
 	report(byReason[Gitignored], "to publish a file that Git ignores, list it in "+IgnoreFile+" with a leading !")
+	if list := namesOf(byReason[Ignored], func(e Entry) bool { return e.inOtherCase }); list != "" {
+		warnings = append(warnings, fmt.Sprintf("%s are left out, because they are %s: %s; correct the rule's spelling, so that Linux leaves them out too, "+
+			"or list each with a leading ! to deploy it", subject, Ignored+OtherCase, list))
+	}
 	report(byReason[Irregular], "replace them with readable copies")
 	if s.is(Public) {
 		advice := "if the pages need them, list each in " + IgnoreFile + " with a leading !, and otherwise without one"
@@ -56,7 +60,7 @@ func (s Selector) Warnings(entries []Entry) (warnings []string) {
 }
 
 // changes are the changed defaults that leave out more files.
-var changes = []*defaults.Change{defaults.IgnoredFiles, defaults.SelectedFiles}
+var changes = []*defaults.Change{defaults.IgnoredFiles, defaults.SelectedFiles, defaults.LetterCase}
 
 // assumptionWarnings names the files that a dry run leaves out, but a real deploy may not.
 func assumptionWarnings(subject string, entries []Entry) (warnings []string) {

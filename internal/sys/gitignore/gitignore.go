@@ -22,6 +22,8 @@ type rule struct {
 	base             string // see Rules.From
 	negated, dirOnly bool
 	unnamed          bool // see Rules.WithoutNames
+
+	foldedPrefix, foldedPattern string
 }
 
 var (
@@ -65,6 +67,7 @@ func Parse(file, prefix, text string) (rules Rules, err error) {
 			line += "/*" // the contents, but not the directory itself
 		}
 		if r.pattern = literalBraces.Replace(strings.TrimPrefix(line, "/")); doublestar.ValidatePattern(r.pattern) {
+			r.foldedPrefix, r.foldedPattern = Fold(r.prefix), Fold(r.pattern)
 			rules = append(rules, r)
 		} else if err == nil {
 			err = fmt.Errorf("%s:%d: invalid pattern: use the syntax of .gitignore", file, i+1)
@@ -83,6 +86,25 @@ func (rules Rules) Match(path string, isDir bool) (ignored, matched bool) {
 	}
 	return ignored, matched
 }
+
+// MatchAnyCase is Match without regard to letter case.
+func (rules Rules) MatchAnyCase(path string, isDir bool) (ignored, matched bool) {
+	path = Fold(path)
+	for _, r := range slices.Backward(rules) {
+		r.prefix, r.pattern = r.foldedPrefix, r.foldedPattern
+		r.base = strings.ToLower(r.base)
+		if r.matches(path, isDir) {
+			return !r.negated, true
+		}
+	}
+	return false, false
+}
+
+// Fold returns the same text for all spellings of a path that differ only in letter case or Unicode normalization.
+func Fold(path string) string { return strings.ToLower(norm.NFC.String(path)) }
+
+// SameName reports whether two names differ at most in Unicode normalization.
+func SameName(a, b string) bool { return norm.NFC.String(a) == norm.NFC.String(b) }
 
 // ExceptsByName reports whether a rule with "!" spells out the last element of a path, and no later rule ignores it.
 func (rules Rules) ExceptsByName(path string, isDir bool) (excepted bool) {
@@ -127,10 +149,10 @@ func (rules Rules) From(dir string) Rules {
 	return rules
 }
 
-// UnderDir returns the rules whose patterns start with dir. The rules must have been parsed without a prefix.
+// UnderDir returns the rules whose patterns start with dir, in any case. The rules must have been parsed without a prefix.
 func (rules Rules) UnderDir(dir string) (below Rules) {
 	for _, r := range rules {
-		if strings.HasPrefix(r.pattern, path.Join(r.base, dir)+"/") {
+		if strings.HasPrefix(r.foldedPattern, Fold(path.Join(r.base, dir))+"/") {
 			below = append(below, r)
 		}
 	}
