@@ -13,6 +13,8 @@ import (
 
 	"github.com/tetratelabs/wazero/sys"
 
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
@@ -424,7 +426,11 @@ func (p *requestPoller) Wake() <-chan struct{} { return (*invocation)(p).request
 type outboundNotAllowedError string
 
 func (address outboundNotAllowedError) Error() string {
-	return fmt.Sprintf("outbound is not allowed: list \"tcp://%s\" under outbound in perigee.toml", string(address))
+	o, err := origin.FromTCPAddress(string(address))
+	if err != nil {
+		return "outbound is not allowed: " + err.Error()
+	}
+	return "outbound is not allowed: " + origin.DenialAdvice(o, perigee.Environment{})
 }
 
 // Denied distinguishes the error from network failures.

@@ -24,3 +24,17 @@ func TestDeniedCallOutsideProductionSuggestsCallingNonProductionFunction(t *test
 		}
 	}
 }
+
+func TestDeniedDatabaseOnLocalhostSuggestsSettingItsURL(t *testing.T) {
+	for address, want := range map[string]string{
+		"localhost:5432":      "set the database's URL",
+		"[::1]:6379":          "set the database's URL",
+		"localhost:8080":      `list "tcp://localhost:8080"`,
+		"db.example.com:5432": `list "tcp://db.example.com:5432"`,
+	} {
+		o, err := FromTCPAddress(address)
+		if got := DenialAdvice(o, perigee.Environment{}); err != nil || !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %s, %v, want %s", address, got, err, want)
+		}
+	}
+}

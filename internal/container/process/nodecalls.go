@@ -14,7 +14,9 @@ import (
 
 	"golang.org/x/net/netutil"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
@@ -99,7 +101,11 @@ func (a *attribution) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // checkDestination covers the two cases that Spec.Outbound cannot recognize.
 func checkDestination(r *http.Request, firstHost string) error {
 	if r.Method == http.MethodConnect {
-		return fmt.Errorf(`a connection to %s is not allowed: add "tcp://%[1]s" to outbound in perigee.toml`, r.URL.Host)
+		o, err := origin.FromTCPAddress(r.URL.Host)
+		if err != nil {
+			return err
+		}
+		return fmt.Errorf("a connection to %s is not allowed: %s", r.URL.Host, origin.DenialAdvice(o, perigee.Environment{}))
 	}
 
 	isRedirected := firstHost != "" && !strings.EqualFold(firstHost, r.URL.Host)

@@ -200,7 +200,7 @@ func (t *Transport) checkAllowed(o origin.Origin) error {
 			return nil
 		}
 	}
-	return t.deniedError(o.String(), "not-listed", "to allow the request, "+origin.ListingAdvice(o, t.Environment))
+	return t.deniedError(o.String(), "not-listed", "to allow the request, "+origin.DenialAdvice(o, t.Environment))
 }
 
 func (t *Transport) deniedError(target, rule, hint string) error {

@@ -61,6 +61,8 @@ class Wire:
                 return
             self.close()
         advice = f': check that outbound in perigee.toml lists "tcp://{options["host"] or host}:{port}"' if code == errno.EACCES else ''
+        if advice and (options['host'] or host) in ('localhost', '127.0.0.1', '::1'):
+            advice += ", if the server runs on the node itself; otherwise set the database's URL, such as DATABASE_URL"
         raise OperationalError(os.strerror(code) + advice)
 
     def request_tls(self) -> Generator[int, None, bool]:
