@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/needs"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/placement"
@@ -162,6 +163,7 @@ func (c *checkResult) checkProject(path string, o project.Options) {
 	}
 	if m.Container != nil { // reading an image can take minutes and needs the network
 		c.Warnings = append(c.Warnings, "the image was not read: `perigee deploy --dry-run` checks it")
+		c.addLacks(needs.InVariables(p, nil))
 		return
 	}
 	archive, err := p.Pack(nil)
@@ -174,6 +176,7 @@ func (c *checkResult) checkProject(path string, o project.Options) {
 	}
 	c.Detected = p.Choice
 	c.Warnings = append(c.Warnings, archive.Notes...)
+	c.addLacks(needs.WithoutCluster(p, archive))
 	if m.Source == "" {
 		c.checkModule(archive.Wasm)
 	}
@@ -228,6 +231,13 @@ func formatModuleError(err error) string {
 		return fmt.Sprintf("%s at offset %d: %s", refused.Rule, refused.Offset, refused.Detail)
 	}
 	return refused.Rule + ": " + refused.Detail
+}
+
+// addLacks only warns, because without a cluster it is unknown whether a deploy would be the first.
+func (c *checkResult) addLacks(lacks []needs.Lack) {
+	for _, lack := range lacks {
+		c.Warnings = append(c.Warnings, lack.Text)
+	}
 }
 
 // addProblem records each line of an error as a problem.

@@ -35,6 +35,7 @@ type deployCommand struct {
 	ttl          previewTTLFlag
 	split        *splitFlags
 	noBuild, dry bool
+	allowMissing bool
 	opt          admin.DeployOptions
 
 	// Set by parse.
@@ -42,7 +43,8 @@ type deployCommand struct {
 	project project.Options
 	wait    remote.WaitCondition
 
-	hints deployHints // collected by the steps, and printed after a success
+	isFirst bool        // the function does not exist yet; set by checkBeforeBuild
+	hints   deployHints // collected by the steps, and printed after a success
 }
 
 func newDeploy(t *clusterTarget) *cobra.Command {
@@ -89,6 +91,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	f.Var(&d.ttl, "ttl", "with --preview, the `DURATION` after this deploy at which the preview expires (default 7d)")
 	f.StringVar(&d.copyData, "copy-data", "", "start a new preview with a copy of the data of this `ENVIRONMENT`, such as production or staging")
 	f.BoolVar(&d.noBuild, "no-build", false, "skip the manifest's build command, or the build script of package.json")
+	f.BoolVar(&d.allowMissing, "allow-missing", false, "deploy a new function although a function that it calls is missing, or outbound forbids its database")
 	f.BoolVar(&d.dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
 	return c
 }
@@ -124,6 +127,9 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 		if err := moveRoutesToDefaultHost(ctx, p, m, d.dir, stderr); err != nil {
 			return err
 		}
+	}
+	if err := d.checkNeeds(ctx, p, built, archive, stderr); err != nil {
+		return err
 	}
 	printSharedHosts(ctx, stderr, p, m)
 	printProductionReach(ctx, stderr, p, m)
@@ -205,6 +211,7 @@ func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.UserClien
 	if err != nil {
 		return nil, err
 	}
+	d.isFirst = live == nil
 	if err := checkKeyScope(ctx, p, m); err != nil {
 		return nil, err
 	}

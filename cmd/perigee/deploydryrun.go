@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/needs"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
@@ -39,6 +40,7 @@ func runDeployDryRun(t *clusterTarget, cmd *cobra.Command, path string, o projec
 		return err
 	}
 	printNotInherited(stderr, path, o.Name, p.Manifest)
+	printLacks(stderr, needs.WithoutCluster(p, archive))
 	listing := bundleListing{Function: p.Manifest.Name, Size: perigee.Bytes(archive.Size), Omitted: p.Omitted}
 	if err := listing.addArchive(p.Manifest, archive); err != nil {
 		return err

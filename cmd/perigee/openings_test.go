@@ -62,7 +62,7 @@ func TestEnvironmentNamesTheProductionFunctionsThatItReaches(t *testing.T) {
 		"outbound = ['https://ledger.localhost']":              `production function ledger \(https`,
 		"environments.staging.state.books.function = 'ledger'": `production function ledger \(bucket books`,
 	} {
-		s.expect(0, "deploy --env staging --rollout all "+s.project("site", manifest), "", want)
+		s.expect(0, "deploy --env staging --rollout all --allow-missing "+s.project("site", manifest), "", want)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/needs"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
@@ -44,6 +45,9 @@ func (t *clusterTarget) changeSecrets(cmd *cobra.Command, p *admin.UserClient, o
 	}
 	if user != nil && user.Container != nil {
 		printHints(cmd.ErrOrStderr(), fileWarnings(ctx, p, user.Name)) // the change is about to erase them
+	}
+	if user != nil {
+		printLacks(cmd.ErrOrStderr(), needs.InNewSecrets(user, values))
 	}
 	if force, _ := cmd.Flags().GetBool("force"); user != nil && !force {
 		if err := t.trySecrets(cmd, p, owner, user, values, policy); err != nil {

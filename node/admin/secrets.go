@@ -3,6 +3,7 @@ package admin
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
@@ -38,6 +39,17 @@ func (p *UserClient) TrySecrets(ctx context.Context, function string, values map
 		return Ack{}, p.post(ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets/try", &body, nil)
 	})
 	return err
+}
+
+// MissingRules maps each secret of a manifest that is the URL of a database to the outbound rules which the manifest lacks for
+// it. The list is empty if the host cannot be shown. Nodes before release 0.10 return an error.
+func (c *Client) MissingRules(ctx context.Context, m *perigee.Manifest) (missing map[string][]string, err error) {
+	b, err := json.Marshal(m)
+	if err != nil {
+		return nil, err
+	}
+	err = c.post(ctx, "/v1/functions/"+url.PathEscape(m.Name)+"/secrets/rules", bytes.NewReader(b), &missing)
+	return missing, err
 }
 
 // LateReplica is a node that is not known to run a function with its current secrets.

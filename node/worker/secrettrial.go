@@ -33,6 +33,13 @@ func (r *Replicator) TrySecrets(ctx context.Context, fn *perigee.Function, chang
 	return nil
 }
 
+// SecretValues returns the values of the secrets that a manifest lists. The caller has checked that this node may run it.
+func (r *Replicator) SecretValues(ctx context.Context, m *perigee.Manifest) (map[string]string, error) {
+	onlySecrets := *m
+	onlySecrets.Env = nil
+	return r.bindings.secrets.guestEnv(ctx, &onlySecrets)
+}
+
 // TryStart starts an instance of a revision with its stored secrets, and discards it. It sends no probe, because an outage
 // of an origin must not prevent a rollback.
 func (r *Replicator) TryStart(ctx context.Context, rev *perigee.Revision) error {

@@ -93,6 +93,8 @@ func (f *function) tryDeploy(ctx context.Context) error {
 		return err
 	}
 
+	f.warnOfLacks(ctx, p, archive)
+
 	// Any absent function may be the reason for a failure. After a success, only the owners of stores matter.
 	f.awaitingFunctions = slices.DeleteFunc(usedFunctions(m), d.isDeployed)
 	absentOwners := slices.DeleteFunc(callgraph.StateOwners(m), d.isDeployed)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/cli/needs"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 )
 
@@ -34,6 +35,7 @@ type function struct {
 	inputModTimes     map[string]time.Time // modification times of the files in the last bundle
 	awaitingSecrets   *perigee.Manifest    // the function, while it waits for its secrets to be set
 	awaitingFunctions []string             // the functions that the last deploy had to do without
+	lacks             []needs.Lack         // the warnings that have been printed
 }
 
 // loadFunctions reads the projects, and adds the regions that their rules require.

@@ -121,6 +121,8 @@ var (
 	SpreadsOnV8 = add("0.9", (*perigee.Manifest).RunsOnV8, "On V8, a small, self-contained function gets a process in every region that has room, each with its own pools and globals", "It has two processes until its traffic needs more")
 
 	LetterCase = add("0.10", mayPackAnyFiles, "Where Git or the file system ignores letter case, so do the ignore files for a program's files, and a path in `perigee.toml` must be spelled as on the disk", "Such files are deployed and such a path is corrected, with a warning")
+
+	MissingNeedsRefused = add("0.10", isPreview, "The first deploy of a function, environment or preview fails if it calls a function that is not deployed, or has a database URL and no outside host under `outbound`", "It goes live, with a warning")
 )
 
 // Change is a default that a release has changed.
@@ -183,6 +185,8 @@ func hasStorage(m *perigee.Manifest) bool   { return len(m.State)+len(m.SQL)+len
 func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m.SQL)+len(m.Blobs) > 0 }
 
 func isPublic(m *perigee.Manifest) bool { return !m.Private && !m.IsBackgroundWorker() }
+
+func isPreview(m *perigee.Manifest) bool { return m.Environment.IsPreview() }
 
 func isBuiltScript(m *perigee.Manifest) bool { return strings.HasPrefix(m.Source, "dist/") }
 

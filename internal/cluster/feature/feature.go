@@ -22,6 +22,8 @@ const (
 	LargePrograms Feature = 4
 	// LargeSites raises the limit on the number of static files.
 	LargeSites Feature = 10
+	// SecretRules compares the database URLs in secrets with the outbound rules of a manifest.
+	SecretRules Feature = 13
 	// AccountScopes restricts a deploy key to certain billing accounts.
 	AccountScopes Feature = 4
 

@@ -82,6 +82,9 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/engines/{digest}", anyKey, jsonHandler(api.Deploys.serveHasEngine)},
 		// Starts and probes the function with changed secrets. The body has their signed records, which are not stored.
 		{"POST /v1/functions/{function}/secrets/try", api.functionInScope, jsonHandler(api.Deploys.serveTrySecrets)},
+		// For a manifest in JSON, maps each secret that is the URL of a database to the `outbound` rules that it lacks. A node
+		// outside the residency gets only the names.
+		{"POST /v1/functions/{function}/secrets/rules", api.functionInScope, jsonHandler(api.Deploys.serveMissingRules)},
 		// A list of `LateReplica`: the nodes that do not yet use the new value of each secret in `name`. `since` is
 		// `Status.Now` from before the change.
 		{"GET /v1/functions/{function}/secrets/late", api.functionInScope, jsonHandler(api.Deploys.serveLateReplicas)},
@@ -282,6 +285,7 @@ func (api *API) HandlePeers(mux *http.ServeMux) {
 	mux.Handle("GET /route-results", control.MembersOnly(api.Routing.serveNodeResults))
 	mux.Handle("GET /startup/{function}", control.MembersOnly(api.Startups.serveNodeStartup))
 	mux.Handle("GET /secret-use/{function}", control.MembersOnly(api.Deploys.serveNodeSecretUse))
+	mux.Handle("POST /secret-rules/{function}", control.MembersOnly(api.Deploys.serveNodeMissingRules))
 	mux.Handle("GET /obeyed/{function}", control.MembersOnly(api.Deploys.serveNodeObeyed))
 	mux.Handle("GET /usage", control.MembersOnly(api.Usage.serveNodeUsage))
 	api.Commands.handlePeers(mux)
