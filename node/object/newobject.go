@@ -17,7 +17,8 @@ import (
 // should start. That cell claims it from the birth cell, and one round trip yields either the object or its location.
 
 const (
-	// newCellWait is how long after the first request for a cell new objects wait for it. They then start in their birth cell.
+	// newCellWait is how long after the first request for a cell new objects wait for it, and for its node to load the
+	// function. They then start in their birth cell.
 	// Creating a cell takes about ten round trips if its voters are near the primary, which may be across the world.
 	newCellWait = 5 * time.Second
 
@@ -42,28 +43,48 @@ type cellRequest struct {
 	err     error     // the result of that attempt
 }
 
+// isRecent reports whether new objects still wait for the cell.
+func (c *cellRequest) isRecent() bool { return time.Since(c.began) < newCellWait }
+
 var errCellPending = pendingError{errors.New("its cell is still being created: see `perigee status`")}
 
 // firstCellLocked returns the cell in which an object should start if it is new, and the offer for that cell, if it needs one.
 func (r *router) firstCellLocked(v *perigee.View, head *callHead, birth uint16) (uint16, *objectdb.Placement, error) {
-	site, offer, ok := r.chooseSite(head)
+	choice, ok := r.service.locality.Choose(r.ref(head.object()), head.origin, head.hint)
 	if !ok {
 		return birth, nil, nil
 	}
+	site := cellSite{anchor: choice.Anchor, jurisdiction: objectid.ID(head.id).Jurisdiction()}
 
-	if cell, exists := r.cellAt(v, site, birth); exists {
-		needsOffer := cell != birth || (offer.Fixed && len(v.Observed.Nodes) != 1)
-		if !needsOffer {
-			return birth, nil, nil
+	// A cell makes a node load the function, so that it gets its share of later objects.
+	if unloaded := (cellSite{anchor: choice.Unloaded, jurisdiction: site.jurisdiction}); choice.Unloaded != "" {
+		if _, exists := r.cellAt(v, unloaded, birth); !exists {
+			r.requestCellLocked(v, unloaded, newCellRetry)
 		}
-		return cell, &offer, nil
 	}
 
-	request := r.requestCellLocked(v, site, newCellRetry)
-	if request.running && time.Since(request.began) < newCellWait {
-		return 0, nil, errCellPending
+	cell, exists := r.cellAt(v, site, birth)
+	if !exists {
+		if request := r.requestCellLocked(v, site, newCellRetry); request.running && request.isRecent() {
+			return 0, nil, errCellPending
+		}
+		return birth, nil, nil
 	}
-	return birth, nil, nil
+
+	if choice.MayStartInDirectory && cell != birth {
+		// A node that has compiled the engine before loads the function soon after it has got its cell. That is worth the
+		// rest of the wait, because a move closes the object's sockets.
+		if request := r.newCells[site]; request != nil && request.isRecent() {
+			return 0, nil, errCellPending
+		}
+		return birth, nil, nil
+	}
+
+	needsOffer := cell != birth || (choice.Fixed && len(v.Observed.Nodes) != 1)
+	if !needsOffer {
+		return birth, nil, nil
+	}
+	return cell, &objectdb.Placement{Reason: choice.Reason, Fixed: choice.Fixed}, nil
 }
 
 // locateExisting ends a route's wait for a new cell if its object is not new.
@@ -84,13 +105,6 @@ func (rt *route) locateExisting() {
 	r.locations.put(rt.object, at.Cell)
 }
 
-func (r *router) chooseSite(head *callHead) (cellSite, objectdb.Placement, bool) {
-	s := r.service
-	choice, ok := s.locality.Choose(r.ref(head.object()), head.origin, head.hint)
-	site := cellSite{anchor: choice.Anchor, jurisdiction: objectid.ID(head.id).Jurisdiction()}
-	return site, objectdb.Placement{Reason: choice.Reason, Fixed: choice.Fixed}, ok
-}
-
 // cellAt returns the cell for an object at a site. A node may have several, and then the birth cell is the cheapest.
 func (r *router) cellAt(v *perigee.View, site cellSite, birth uint16) (uint16, bool) {
 	if c, ok := group.FindCell(v, r.key(birth)); ok && c.Anchor == site.anchor {
@@ -102,8 +116,9 @@ func (r *router) cellAt(v *perigee.View, site cellSite, birth uint16) (uint16, b
 
 // requestDirectoryLocked sees to the first cell of an object's jurisdiction, and returns why calls must wait or fail.
 func (r *router) requestDirectoryLocked(v *perigee.View, head *callHead) error {
-	site, _, ok := r.chooseSite(head)
-	j := site.jurisdiction
+	anchor, ok := r.service.locality.ChooseDirectory(r.ref(head.object()), head.origin, head.hint)
+	j := objectid.ID(head.id).Jurisdiction()
+	site := cellSite{anchor: anchor, jurisdiction: j}
 	if !r.placesObjects(v) {
 		site.number, ok = group.DormantDirectory(v, r.function, j)
 	}
@@ -188,7 +203,7 @@ func (r *router) cellForUniqueID(v *perigee.View, head *callHead) uint16 {
 		return 0
 	}
 	choice, ok := r.service.locality.ChooseBirthplace(r.ref(head.object()), head.origin)
-	if !ok {
+	if !ok || choice.MayStartInDirectory {
 		return 0
 	}
 	site := cellSite{anchor: choice.Anchor, jurisdiction: objectid.ID(head.id).Jurisdiction()}

@@ -21,6 +21,13 @@ type Choice struct {
 	Reason string
 	Fixed  bool // it has a hint, and does not follow its users
 
+	// Unloaded is the node of the chosen region that would get the object if it had loaded the function, or "". A cell there
+	// makes it load. Unloaded differs from Anchor if another node of that region stands in.
+	Unloaded perigee.NodeID
+	// MayStartInDirectory is set if Anchor has not loaded the function, but the directory's leader has. The object can
+	// start there and move later.
+	MayStartInDirectory bool
+
 	slowClaim bool // see startsInDirectory
 }
 
@@ -61,6 +68,23 @@ func (s *Service) ChooseBirthplace(ref objectdb.Ref, from perigee.Region) (Choic
 	return s.choose(ref, from, "")
 }
 
+// ChooseDirectory returns the anchor for the first cell of an object's jurisdiction, or false if there is none. Every call
+// waits for that cell, so it goes to the nearest region that has loaded the function, unless the object has a hint.
+func (s *Service) ChooseDirectory(ref objectdb.Ref, from perigee.Region, hint string) (perigee.NodeID, bool) {
+	c, ok := s.Choose(ref, from, hint)
+	l := s.layoutFor(ref)
+	if !ok || l == nil || c.Fixed || c.Anchor != c.Unloaded {
+		return c.Anchor, ok
+	}
+
+	loaded := *l
+	loaded.sites = slices.DeleteFunc(slices.Clone(l.sites), func(s site) bool { return len(s.loaded) == 0 })
+	if standIn, _, found := loaded.choose(ref, from, hint); found {
+		return standIn.Anchor, true
+	}
+	return c.Anchor, true
+}
+
 func (s *Service) choose(ref objectdb.Ref, from perigee.Region, hint string) (Choice, bool) {
 	if fn := s.cfg.View().Desired.Functions[ref.Function]; fn == nil || !fn.Live.Manifest.PlacesObjects() {
 		return Choice{}, false
@@ -80,7 +104,9 @@ func (l *layout) choose(ref objectdb.Ref, from perigee.Region, hint string) (_ C
 
 	if point, hinted := hints[hint]; hinted {
 		s := l.fastest(func(to perigee.Region) time.Duration { return l.rttFromPoint(point, to) })
-		return Choice{Anchor: s.anchorFor(ref.ID), Reason: "its locationHint is " + hint, Fixed: true}, s, true
+		c := s.choiceFor(ref.ID, "its locationHint is "+hint)
+		c.Fixed = true
+		return c, s, true
 	}
 
 	reason := "its first call came from " + string(cmp.Or(from, l.primary))
@@ -94,7 +120,32 @@ func (l *layout) choose(ref objectdb.Ref, from perigee.Region, hint string) (_ C
 	}
 
 	s := l.fastestFrom(from)
-	return Choice{Anchor: s.anchorFor(ref.ID), Reason: reason, slowClaim: l.startsInDirectory(s)}, s, true
+	c := s.choiceFor(ref.ID, reason)
+	c.slowClaim = l.startsInDirectory(s)
+	c.MayStartInDirectory = len(s.loaded) == 0 && l.isDirectoryLoaded()
+	return c, s, true
+}
+
+// choiceFor returns the node of a site that gets a new object. One that has loaded the function comes first, because
+// another may need a minute to compile it.
+func (s site) choiceFor(id objectdb.ID, reason string) Choice {
+	c := Choice{Anchor: s.anchorFor(id), Reason: reason}
+	if slices.Contains(s.loaded, c.Anchor) {
+		return c
+	}
+
+	c.Unloaded = c.Anchor
+	if len(s.loaded) > 0 {
+		c.Anchor = rendezvous(s.loaded, id)
+	}
+	return c
+}
+
+func (l *layout) isDirectoryLoaded() bool {
+	cell, exists := group.Directory(l.view, l.function, l.jurisdiction)
+	home := group.Key{Function: l.function, Cell: cell}.LatestHome(l.view)
+	exists = exists || l.jurisdiction == objectid.Anywhere
+	return exists && home != nil && hasLoaded(l.view, l.function, home.Node)
 }
 
 // startsInDirectory reports whether claiming a new object at a site would take too long, because each of its commits waits for

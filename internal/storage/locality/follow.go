@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
 const (
@@ -134,6 +136,7 @@ func (m *Meter) settleLocked(l *layout, now time.Time) (move, bool) {
 		m.settled = now.Sub(m.bornAt) > windowLength // until then, its class may be measured
 	case c.slowClaim: // it has started in the right place, and moves only if it stays in use
 		m.settled = true
+	case l.isLoading(c): // a move would only wait, and hold up others
 	case c.Fixed, to.region != l.here.region && l.improves(to, &total):
 		return move{meter: m, Choice: c}, m.users == 0 || len(m.sockets) > 0 || now.Sub(m.bornAt) > awakePatience
 	case to.region == l.here.region && c.Anchor != m.service.cfg.Self.ID: // sharing the load is not worth an interruption
@@ -142,6 +145,12 @@ func (m *Meter) settleLocked(l *layout, now time.Time) (move, bool) {
 		m.settled = true
 	}
 	return move{}, false
+}
+
+// isLoading reports whether a chosen anchor has its cell, and therefore loads the function, but has not finished.
+func (l *layout) isLoading(c Choice) bool {
+	_, hasCell := group.CellAt(l.view, l.function, c.Anchor, l.jurisdiction)
+	return hasCell && c.Anchor == c.Unloaded
 }
 
 // followLocked returns the move of an object towards its traffic, once the verdict has held for long enough.

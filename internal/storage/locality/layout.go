@@ -37,7 +37,8 @@ type site struct {
 	region  perigee.Region
 	commit  time.Duration // the round trip to the nearest voter
 	anchors []perigee.NodeID
-	crowded bool // all of them are short of memory
+	loaded  []perigee.NodeID // those of the anchors that have loaded the function
+	crowded bool             // all anchors are short of memory
 }
 
 // layoutFor returns nil if the object's function is not deployed, or has no primary.
@@ -81,14 +82,34 @@ func newLayout(v *perigee.View, key layoutKey, self perigee.NodeClaims) *layout 
 		i := slices.IndexFunc(l.sites, func(s site) bool { return s.region == p.Region })
 		switch {
 		case i < 0:
-			l.sites = append(l.sites, site{p.Region, group.CommitLatency(v, fn.Name, p.ID, key.jurisdiction), []perigee.NodeID{p.ID}, crowded})
+			l.sites = append(l.sites, site{
+				region:  p.Region,
+				commit:  group.CommitLatency(v, fn.Name, p.ID, key.jurisdiction),
+				anchors: []perigee.NodeID{p.ID},
+				crowded: crowded,
+			})
 		case l.sites[i].crowded == crowded:
 			l.sites[i].anchors = append(l.sites[i].anchors, p.ID)
 		case !crowded:
 			l.sites[i].anchors, l.sites[i].crowded = []perigee.NodeID{p.ID}, false
 		}
 	}
+
+	for i, s := range l.sites {
+		l.sites[i].loaded = slices.DeleteFunc(slices.Clone(s.anchors), func(id perigee.NodeID) bool { return !hasLoaded(v, fn.Name, id) })
+	}
 	return l
+}
+
+// hasLoaded reports whether a node can run a function's objects at once. During a rollout, it may run an earlier revision.
+func hasLoaded(v *perigee.View, function string, node perigee.NodeID) bool {
+	fn, p := v.Desired.Functions[function], v.Observed.Nodes[node]
+	if fn == nil || p == nil {
+		return false
+	}
+
+	isWarm := func(rev *perigee.Revision) bool { return p.Revisions[rev.ID] == perigee.Warm }
+	return isWarm(fn.Live) || slices.ContainsFunc(fn.Kept, isWarm)
 }
 
 // anchorsFor returns the healthy nodes that have a cell for a jurisdiction or could get one, ordered by ID.
@@ -165,15 +186,17 @@ func (l *layout) rttFromPoint(from perigee.Point, to perigee.Region) time.Durati
 	return from.EstimateRTT(info.Point)
 }
 
-// anchorFor chooses by rendezvous hashing. It ignores the part of the ID that depends on the birth cell.
-func (s site) anchorFor(id objectdb.ID) (best perigee.NodeID) {
+func (s site) anchorFor(id objectdb.ID) perigee.NodeID { return rendezvous(s.anchors, id) }
+
+// rendezvous chooses a node by hashing. It ignores the part of the ID that depends on the birth cell.
+func rendezvous(nodes []perigee.NodeID, id objectdb.ID) (best perigee.NodeID) {
 	const randomBytes = 20
-	if len(s.anchors) == 1 {
-		return s.anchors[0]
+	if len(nodes) == 1 {
+		return nodes[0]
 	}
 	var highest uint64
 	var buffer [128]byte
-	for _, node := range s.anchors {
+	for _, node := range nodes {
 		sum := sha256.Sum256(append(append(buffer[:0], id[:randomBytes]...), node...))
 		if score := binary.BigEndian.Uint64(sum[:]); score >= highest {
 			best, highest = node, score

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -33,7 +32,10 @@ type move struct {
 	ifBusy   IfBusy
 }
 
-var errPutOff = errors.New("the move is not worth its cost yet")
+var (
+	errPutOff    = errors.New("the move is not worth its cost yet")
+	errNotLoaded = errors.New("has not loaded the function yet")
+)
 
 func (s *Service) runMoves(ctx context.Context) {
 	for {
@@ -100,22 +102,20 @@ func (s *Service) prepare(ctx context.Context, ref objectdb.Ref, anchor perigee.
 	defer cancel()
 	cell, err := s.cfg.Cells.EnsureCell(ctx, ref.Function, anchor, objectid.ID(ref.ID).Jurisdiction())
 	for err == nil && !isReady(s.cfg.View(), cell, anchor) {
-		if !backoff.Sleep(ctx, pollInterval) {
-			err = fmt.Errorf("%s does not lead its cell yet, or has not loaded the function", anchor)
+		if backoff.Sleep(ctx, pollInterval) {
+			continue
 		}
+		if !hasLoaded(s.cfg.View(), ref.Function, anchor) {
+			return cell, fmt.Errorf("%s %w", anchor, errNotLoaded)
+		}
+		return cell, fmt.Errorf("%s does not lead its cell yet", anchor)
 	}
 	return cell, err
 }
 
 // isReady reports whether a cell is led from its anchor's region, and the anchor has loaded the function.
 func isReady(v *perigee.View, cell group.Key, anchor perigee.NodeID) bool {
-	fn, p := v.Desired.Functions[cell.Function], v.Observed.Nodes[anchor]
-	if fn == nil || p == nil || RegionOf(v, cell) != p.Region {
-		return false
-	}
-
-	isLoaded := func(rev *perigee.Revision) bool { return p.Revisions[rev.ID] == perigee.Warm }
-	return isLoaded(fn.Live) || slices.ContainsFunc(fn.Kept, isLoaded)
+	return hasLoaded(v, cell.Function, anchor) && RegionOf(v, cell) == v.Observed.Nodes[anchor].Region
 }
 
 func (s *Service) move(ctx context.Context, from meterKey, bytes int64, to uint16, p objectdb.Placement, ifBusy IfBusy) error {
@@ -136,6 +136,7 @@ func (m *Meter) endMove(err error, took time.Duration) {
 	case err == nil:
 		m.traffic, m.settled, m.wanted, m.failures = traffic{}, true, "", 0
 		m.displaced = nil
+	case errors.Is(err, errNotLoaded) && m.isNewLocked(): // settleLocked waits for the load
 	case errors.Is(err, errPutOff):
 		m.retryAt, m.wanted = time.Now().Add(retryDelay), ""
 	case errors.Is(err, ErrBusy):
