@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	goruntime "runtime"
 	"slices"
 	"strings"
 	"time"
@@ -25,6 +26,10 @@ const (
 	diskReportInterval = 3 * time.Second
 	diskUsageInterval  = 30 * time.Second // measuring walks the data directory
 	maxDiskReportItems = 4
+
+	// dropPatience leaves a primary that has asked for room enough of its two seconds to get the response.
+	dropPatience     = time.Second
+	dropPollInterval = 100 * time.Millisecond
 )
 
 // diskReport has the details of a disk problem. They are prepared in the background, so that a hanging disk cannot block the
@@ -47,6 +52,7 @@ func (n *Node) initDiskRelief(mux *http.ServeMux) {
 	}
 	mux.Handle(retention.Route, n.retention)
 	n.disk.OnShortage(n.relieveDisk)
+	n.disk.OnRefusal(n.dropOptionalCopies)
 }
 
 // advertiseDisk tells the other nodes what the disk has room for.
@@ -75,6 +81,39 @@ func (n *Node) relieveDisk(ctx context.Context) {
 		if err := n.retention.Free(ctx, need, want); err != nil && ctx.Err() == nil {
 			n.log.Warn("cannot shorten history for a short disk; retrying", "err", err)
 		}
+	}
+}
+
+// dropOptionalCopies frees some bytes from advance replicas and resting copies, unless they could not free so many.
+func (n *Node) dropOptionalCopies(missing int64) {
+	var bundles, code, copies int64
+	if n.isOnDataDisk(n.cfg.Dir.Path("bundles")) {
+		bundles = n.replicator.AdvanceBytes()
+	}
+	if bundles > 0 && n.isOnDataDisk(n.cfg.CodeDir) {
+		code = treeSize(n.cfg.CodeDir) // an upper bound, because other functions have code too
+	}
+	if n.isOnDataDisk(n.cfg.Dir.Path("buckets")) {
+		copies = n.state.Groups().RestingBytes()
+	}
+	if missing > bundles+code+copies {
+		return
+	}
+
+	goal := n.disk.Room() + missing
+	if bundles > 0 {
+		missing -= n.replicator.DropAdvanceReplicas(missing)
+	}
+	if copies > 0 {
+		n.state.Groups().DropRestingCopies(missing)
+	}
+	n.log.Info("dropped advance replicas or resting copies to make room on the disk")
+
+	for began := time.Now(); n.disk.Room() < goal && time.Since(began) < dropPatience; {
+		if bundles > 0 {
+			goruntime.GC() // a loaded bundle keeps its file open, and thus its space, until it is collected
+		}
+		time.Sleep(dropPollInterval)
 	}
 }
 

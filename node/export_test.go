@@ -55,3 +55,21 @@ func GossipOf(n *Node) *gossip.Gossip { return n.gossip }
 
 // UsageOf returns the node's usage table.
 func UsageOf(n *Node) *usage.Table { return n.usage }
+
+// SetCapacity gives a node a disk on which only its bundles take space.
+func SetCapacity(n *Node, capacity perigee.Bytes) {
+	n.disk.Through(func(fs vfs.FS) vfs.FS { return bundleDisk{fs, n.cfg.Dir.Path("bundles"), int64(capacity)} })
+}
+
+type bundleDisk struct {
+	vfs.FS
+	bundles  string
+	capacity int64
+}
+
+func (d bundleDisk) Free(string) (int64, error) {
+	return d.capacity - treeSize(d.bundles), nil
+}
+
+// AdvanceBytes returns the size of the bundles that a node has only as an advance replica.
+func AdvanceBytes(n *Node) int64 { return n.replicator.AdvanceBytes() }

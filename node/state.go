@@ -30,6 +30,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 		Full:      n.disk.Full,
 		Room:      n.disk.Room,
 		Spare:     n.disk.Spare,
+		GiveWay:   n.disk.GiveWay,
 		Disk:      n.diskSpeed.Speed,
 		Stuck:     n.replaceProcess,
 		NATS:      n.cfg.NATS,

@@ -21,8 +21,8 @@ type refusedBundle struct {
 	room perigee.Bytes // the most since then, so that ordinary writes cause no gossip
 }
 
-// roomForBundle returns an error with advice if a new bundle or engine does not fit. Unused code and waiting uploads give
-// way to it, but history does not.
+// roomForBundle returns an error with advice if a new bundle or engine does not fit. Unused code, optional copies and
+// waiting uploads give way to it, but history does not.
 func (r *Replicator) roomForBundle(size perigee.Bytes) error {
 	r.makeRoom(size)
 	if err := r.disk.Full(); err != nil {
@@ -38,10 +38,11 @@ func (r *Replicator) roomForBundle(size perigee.Bytes) error {
 		errNoDiskSpace, r.self().ID, roundSize(size), roundSize(room), diskFullAdvice)
 }
 
-// makeRoom deletes unused code, and then the uploads that no request is using, until some bytes fit. The uploads belong to
-// other deploys, so they stay if that would not be enough.
+// makeRoom deletes unused code, optional copies, and then the uploads that no request is using, until some bytes fit. The
+// uploads belong to other deploys, so they stay if that would not be enough.
 func (r *Replicator) makeRoom(size perigee.Bytes) {
 	r.FreeCode(size - perigee.Bytes(r.disk.Room()))
+	r.disk.GiveWay(int64(size) - r.disk.Room())
 	missing := int64(size) - r.disk.Room()
 	if missing <= 0 {
 		return

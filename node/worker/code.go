@@ -37,21 +37,24 @@ func (r *Replicator) deleteUnusedCode(now time.Time) {
 // FreeCode deletes about size bytes of compiled code for a short disk. Code that no known revision needs goes first, and
 // then that of the revisions kept for rollbacks. Revisions that serve keep theirs, because a full disk cannot compile.
 func (r *Replicator) FreeCode(size perigee.Bytes) {
+	for _, rollbacksStay := range []bool{true, false} {
+		size -= r.freeCode(size, rollbacksStay)
+	}
+}
+
+func (r *Replicator) freeCode(size perigee.Bytes, rollbacksStay bool) (freed perigee.Bytes) {
 	r.mu.Lock()
 	ready := r.knowsLiveCode
 	r.mu.Unlock()
-
-	for _, rollbacksStay := range []bool{true, false} {
-		if !ready || size <= 0 {
-			return
-		}
-
-		var needed map[perigee.Digest]bool
-		p := r.pruningExcept(func(d perigee.Digest) bool { return needed[d] })
-		needed = r.bundlesWithCode(rollbacksStay) // read second, so that a deploy is either pending or in the View
-		p.Enough = size
-		size -= r.pruneCode(p)
+	if !ready || size <= 0 {
+		return 0
 	}
+
+	var needed map[perigee.Digest]bool
+	p := r.pruningExcept(func(d perigee.Digest) bool { return needed[d] })
+	needed = r.bundlesWithCode(rollbacksStay) // read second, so that a deploy is either pending or in the View
+	p.Enough = size
+	return r.pruneCode(p)
 }
 
 // bundlesWithCode returns the bundles and engines of the stored revisions that serve, and optionally of all known ones.

@@ -37,6 +37,7 @@ type Disk struct {
 	log           *slog.Logger
 	onChange      func(full bool) // called after a change
 	onBundleRoom  func(perigee.Bytes)
+	giveWay       func(missing int64) // may be nil
 	relief        diskRelief
 
 	size            atomic.Int64  // of the file system at the last check; 0 if unknown

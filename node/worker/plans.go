@@ -3,6 +3,7 @@ package worker
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/placement"
@@ -87,6 +88,7 @@ func (r *Replicator) loadsInAdvance(view *perigee.View, fn *perigee.Function, re
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	hasBegun := r.replicationInProgress[rev.ID] || r.backoffs[rev.ID].err != nil
-	mayBegin := r.initialLoadsDone && len(r.replicationInProgress) == 0 && max(rev.Size, rev.Manifest.Limits.Memory/2) <= room
+	isQuiet := r.initialLoadsDone && len(r.replicationInProgress) == 0 && time.Now().After(r.advancePausedUntil)
+	mayBegin := isQuiet && max(rev.Size, rev.Manifest.Limits.Memory/2) <= room
 	return r.replicaState(rev.ID) == perigee.Warm || ((hasBegun || mayBegin) && r.rollouts.Of(view, fn) == nil)
 }

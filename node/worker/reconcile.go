@@ -28,6 +28,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	splitReports := map[perigee.RevisionID]perigee.SplitReport{}
 	serving := map[perigee.RevisionID]bool{}
 	keptCopies := map[string]bool{}
+	var onlyInAdvance []perigee.RevisionID
 	missing := 0
 	_, full := r.disk.State()
 	room := r.roomForAdvanceReplicas(view, len(warm))
@@ -57,6 +58,9 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		want := r.desiredStateOfLiveRevision(view, assigned, plan)
 		inAdvance := room >= 0 && r.isAdvanceReplica(plans, fn) && r.loadsInAdvance(view, fn, rev, want.replicaState, room)
 		if inAdvance {
+			if !want.keepBundle {
+				onlyInAdvance = append(onlyInAdvance, rev.ID)
+			}
 			want = desiredRevisionState{replicaState: perigee.Warm, keepBundle: true}
 		}
 
@@ -108,6 +112,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	// idle is read before keepForRollback starts its downloads, which wait until the initial loads are done.
 	r.mu.Lock()
 	idle := len(r.replicationInProgress) == 0
+	r.onlyInAdvance = onlyInAdvance
 	r.mu.Unlock()
 	for fn, plan := range here {
 		r.keepForRollback(view, fn, plan, targets, now)

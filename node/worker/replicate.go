@@ -116,6 +116,9 @@ type Replicator struct {
 	knowsLiveCode             bool // the runtime has seen the bundles of the live revisions since the start
 	knowsKeptCode             bool // likewise for those kept for rollbacks
 
+	onlyInAdvance      []perigee.RevisionID // the advance replicas that all planned replicas have too
+	advancePausedUntil time.Time
+
 	dormant    map[perigee.RevisionID]bool // see dormantContainers
 	passes     earlierPasses
 	sandboxErr error // the result of the latest check of the sandbox service

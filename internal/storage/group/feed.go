@@ -173,8 +173,8 @@ func (l *readerLoop) addReadReplica(ctx context.Context, primary perigee.NodeID)
 	if err != nil || !justified() {
 		return err
 	}
-	if lack, ok := l.lacksRoom(ctx, l.cfg.Self.ID, store.RoomToLoad(l.bytes)); ok {
-		return fmt.Errorf("its copy does not fit: %w", lack)
+	if need, room := store.RoomToLoad(l.bytes), l.unclaimedRoom(); room < need { // one optional copy displaces no other
+		return fmt.Errorf("its copy does not fit: %w", NoRoom{Node: l.cfg.Self.ID, Need: need, Room: room})
 	}
 	st, err := l.Open()
 	if err != nil {

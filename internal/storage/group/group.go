@@ -69,6 +69,8 @@ type Config struct {
 	Room func() int64
 	// Spare returns an error while the disk is too short of space for copies that are not essential. It is optional.
 	Spare func() error
+	// GiveWay deletes optional copies for a transfer that lacks some bytes of disk space. It is optional.
+	GiveWay func(missing int64)
 	// Disk returns the speed of the disk. It is optional.
 	Disk func() diskspeed.Speed
 	// RTT returns the measured round-trip time to a node. It is optional.

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -52,12 +53,12 @@ func (s *Service) membersWithoutRoom(status replica.Status, size int64) []NoRoom
 	return slices.DeleteFunc(lacking, func(e NoRoom) bool { return e.Node == "" })
 }
 
-// lacksRoom reports whether a node is known to have no room for some bytes.
+// lacksRoom reports whether a node is known to have no room for some bytes, even without its optional copies.
 func (s *Service) lacksRoom(ctx context.Context, id perigee.NodeID, size int64) (NoRoom, bool) {
 	if id != s.cfg.Self.ID && size <= smallWriteBytes {
 		return NoRoom{}, false
 	}
-	if room, err := s.RoomOn(ctx, id); err == nil && room < size {
+	if room, err := s.makeRoomOn(ctx, id, size); err == nil && room < size {
 		return NoRoom{Node: id, Need: size, Room: room}, true
 	}
 	return NoRoom{}, false
@@ -65,17 +66,32 @@ func (s *Service) lacksRoom(ctx context.Context, id perigee.NodeID, size int64) 
 
 // RoomOn returns the bytes that a node can take before its disk is full, once its running transfers have finished.
 func (s *Service) RoomOn(ctx context.Context, id perigee.NodeID) (room int64, err error) {
+	return s.makeRoomOn(ctx, id, 0)
+}
+
+// makeRoomOn is RoomOn after the node has made room for some bytes. An earlier release only reports its room.
+func (s *Service) makeRoomOn(ctx context.Context, id perigee.NodeID, need int64) (room int64, err error) {
 	if id == s.cfg.Self.ID {
-		return s.unclaimedRoom(), nil
+		return s.makeRoom(need), nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, roomTimeout)
 	defer cancel()
-	body, err := RequestFromPeer(ctx, s.cfg.Control(id), http.MethodGet, "/state/room", http.NoBody)
+	body, err := RequestFromPeer(ctx, s.cfg.Control(id), http.MethodGet, "/state/room?need="+strconv.FormatInt(need, 10), http.NoBody)
 	if err == nil {
 		err = json.Unmarshal(body, &room)
 	}
 	return room, err
+}
+
+// makeRoom returns this node's room, after its optional copies have given way to some bytes that would not fit.
+func (s *Service) makeRoom(need int64) int64 {
+	room := s.unclaimedRoom()
+	if room >= need || s.cfg.GiveWay == nil {
+		return room
+	}
+	s.cfg.GiveWay(need - room)
+	return s.unclaimedRoom()
 }
 
 func (s *Service) unclaimedRoom() int64 { return max(0, s.room()-s.claims.bytes.Load()) }
@@ -106,7 +122,8 @@ func (s *Service) NeedsSpaceAtOnce(bytes int64) bool {
 }
 
 func (s *Service) serveRoom(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	return RespondJSON(r, s.unclaimedRoom())
+	need, _ := strconv.ParseInt(r.URL.Query().Get("need"), 10, 64) // earlier releases send none
+	return RespondJSON(r, s.makeRoom(need))
 }
 
 // WALBytes returns the size of the write-ahead logs of this node's replicas, by function.

@@ -27,9 +27,11 @@ type roomClaims struct {
 // ClaimRoom returns a NoRoom unless a copy of some size fits on this node. The size is 0 if it is unknown. The caller
 // releases the claim.
 func (s *Service) ClaimRoom(size int64) (*RoomClaim, error) {
+	need := store.RoomToLoad(size)
+	s.makeRoom(need)
+
 	s.claims.mu.Lock()
 	defer s.claims.mu.Unlock()
-	need := store.RoomToLoad(size)
 	if room := s.unclaimedRoom(); room < need {
 		return nil, NoRoom{Node: s.cfg.Self.ID, Need: need, Room: room}
 	}
