@@ -58,7 +58,7 @@ for f in $(recorded cli http json routes tags) {${COMMIT[0.1]},${COMMIT[0.2]},${
 	fault "$f: removed or changed:"; sed 's/^/  /' <<< "$gone"
 	[ "${f#*/}" != json ] || grep '^failed: ' "$NOW/err" || true
 done
-# Every released key of the manifest and of node.toml must still be accepted. Releases 0.3, 0.6 and 0.8 added none to node.toml.
+# Every released key of the manifest and of node.toml must still be accepted. Releases 0.3, 0.6, 0.8 and 0.9 added none to node.toml.
 if out=$("$P" check "$HERE/testdata/fn/all" 2>&1); then fine "a manifest with every key is accepted"; else fault "a manifest with every key: $out"; fi
 D=$(mktemp -d); "$P" cluster init --region fra --dir "$D" --listen $NET.5:7443 > /dev/null 2>&1
 sed 's,^data_dir = .*,data_dir = "data",' "$HERE/testdata/fn/node.toml" > "$D/node.toml"
@@ -70,7 +70,7 @@ for r in ${COMMIT[0.2]} ${COMMIT[0.4]} ${COMMIT[0.5]} ${COMMIT[0.7]}; do
 done
 # Some keys are mutually exclusive, so there are several manifests. A tariff with every key was read by surface.sh.
 for m in ${COMMIT[0.2]}/{stateful,site,source} ${COMMIT[0.3]}/{private,assets,lambda,worker} ${COMMIT[0.4]}/{module,source} ${COMMIT[0.5]}/{container,source} \
-	${COMMIT[0.6]}/{container,background,source} ${COMMIT[0.7]}/source ${COMMIT[0.8]}/{module,site,source}; do
+	${COMMIT[0.6]}/{container,background,source} ${COMMIT[0.7]}/source ${COMMIT[0.8]}/{module,site,source} ${COMMIT[0.9]}/source; do
 	mkdir -p "$D/$m/public"; cp "$HERE/testdata/fn/env.wasm" "$D/$m/f.wasm"; cp "$HERE/testdata/fn/keeper.ts" "$D/$m/"; echo . > "$D/$m/public/index.html"; cp "$HERE/testdata/fn/$m.toml" "$D/$m/perigee.toml"
 	case $m in
 	*/lambda) cp "$HERE/testdata/fn/${COMMIT[0.3]}/lambda.js" "$D/$m/" ;;

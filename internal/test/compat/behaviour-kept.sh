@@ -83,6 +83,7 @@ compare() { record "$1"; diff -r -U 0 -F '^> ' released "$1" > differences || fa
 step "$RELEASE deploys the projects, and they answer"
 cp -r "$HERE/testdata/projects" .
 [ ! -d "$HERE/testdata/fn/$RELEASE/projects" ] || cp -r "$HERE/testdata/fn/$RELEASE/projects" . # these need that release
+if is_at_least "$RELEASE" 0.9; then cp -r "$HERE/testdata/fn/${COMMIT[0.8]}/projects/"{spin,pages} projects/; fi # its defaults left them alone
 cp "$SRC/internal/cli/devcluster/testdata/spin.wasm" projects/rust/; cp "$SRC/runtime/abi/cgi/testdata/upper.wasm" projects/cgi/
 [ ! -e projects/.perigeeignore ] || git init -q projects # ignore files above a project count only inside a repository
 [ "$RELEASE" != "${COMMIT[0.7]}" ] || add_site_module
