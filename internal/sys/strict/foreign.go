@@ -66,6 +66,9 @@ func DecodeThirdPartyTOML(file string, b []byte, v any) error {
 	if syntax, ok := errors.AsType[*toml.DecodeError](err); ok {
 		line, column := syntax.Position()
 		file = fmt.Sprintf("%s:%d:%d", file, line, column)
+		if text := describeStrayCharacter(b, syntax); text != "" {
+			err = errors.New(text)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)

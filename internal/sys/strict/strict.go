@@ -13,6 +13,7 @@ package strict
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -81,6 +82,7 @@ func (d *Doc) problemFromError(err error) Problem {
 	if errors.As(err, &at) {
 		p.Line, p.Column = at.Position()
 		p.Key = strings.Join(at.Key(), ".")
+		p.Text = cmp.Or(describeStrayCharacter(d.text, at), p.Text)
 	}
 	return p
 }

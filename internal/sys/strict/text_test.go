@@ -42,3 +42,28 @@ func TestWindowsEncodingsAreDecoded(t *testing.T) {
 		t.Errorf("half a character at the end: %q", got)
 	}
 }
+
+func TestStrayCharactersAreNamed(t *testing.T) {
+	for text, want := range map[string]string{
+		"\u00a0name = 'a'":             "no-break space",
+		"name\u00a0= 'a'":              "no-break space",
+		"name =\u00a0'a'":              "no-break space",
+		"name = 'a'\u00a0# b":          "no-break space",
+		"# ü\r\nlist = [1,\u00a02]":    "no-break space",
+		"list = [1\u00a0]":             "no-break space",
+		"name = 'ü'\ntable = {\u00a0}": "no-break space",
+		"name = “a”":                   "typographic quote “",
+	} {
+		var v struct {
+			Name  string         `toml:"name"`
+			List  []int          `toml:"list"`
+			Table map[string]int `toml:"table"`
+		}
+		_, own := Decode("a.toml", []byte(text), &v)
+		for _, err := range []error{own, DecodeThirdPartyTOML("a.toml", []byte(text), &v)} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%q: got %v, want %q", text, err, want)
+			}
+		}
+	}
+}
