@@ -9,6 +9,7 @@ package source
 import (
 	"encoding/json"
 	"fmt"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -350,6 +351,13 @@ func shiftSourceMap(b []byte, lines int) ([]byte, error) {
 	}
 	if err := json.Unmarshal(b, &m); err != nil {
 		return nil, fmt.Errorf("read the source map: %w", err)
+	}
+
+	// The bundler writes URLs, but stack traces show file names.
+	for i, source := range m.Sources {
+		if name, err := url.PathUnescape(source); err == nil {
+			m.Sources[i] = name
+		}
 	}
 	m.Names, m.Mappings = []string{}, strings.Repeat(";", lines)+m.Mappings
 	return json.Marshal(m)
