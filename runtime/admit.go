@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/wasm/component"
 )
 
@@ -197,7 +198,7 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	r.moduleBundles.mu.Lock()
 	defer r.moduleBundles.mu.Unlock()
 	target := r.codePath(rec)
-	if err := os.Rename(codeFiles[0], target); err != nil {
+	if err := osfile.Rename(codeFiles[0], target); err != nil {
 		return compileRecord{}, fmt.Errorf("store compiled code: %w", err)
 	}
 	if err := atomicfile.SyncDir(filepath.Dir(target)); err != nil {

@@ -232,7 +232,7 @@ func TestCompilerProcessFailuresAreExplained(t *testing.T) {
 		"is killed":    {[]string{"/bin/sh", "-c", "kill -9 $$"}, "needed more memory than the machine had free", false},
 		"has no room":  {[]string{"/bin/sh", "-c", "echo fatal error: runtime: out of memory >&2; exit 2"}, "compilation was not finished on this node: the compiler needed more than", false},
 		"is stuck":     {[]string{"/bin/sh", "-c", "echo SIGXCPU: CPU time limit exceeded >&2; exit 1"}, "try again when the machine is less busy", false},
-		"says nothing": {[]string{"/bin/true"}, "decode compiler process output", false},
+		"says nothing": {[]string{"/bin/sh", "-c", ":"}, "decode compiler process output", false},
 		"is another":   {[]string{"/bin/sh", "-c", `echo '{"engine":"wazero-9","report":{}}'`}, "restart the node after an upgrade", false},
 	} {
 		dir := t.TempDir()

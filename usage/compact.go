@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // Fold compacts the table if it is more than half full. Rows that have been unused for FoldAfter are merged into one
@@ -116,7 +117,7 @@ func (t *Table) rebuild(into map[Key]Key, changed func() bool) error {
 			r.subtract(before[k])
 			carry(&r)
 		}
-		err = os.Rename(path, t.path)
+		err = osfile.Rename(path, t.path)
 	}
 	if err != nil {
 		t.mu.Unlock()

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 const (
@@ -78,7 +79,7 @@ func openFile(path string, cfg Config, report *Opened) (*Table, error) {
 	h, err := readHeader(path)
 	if errors.Is(err, errInvalidFile) {
 		report.Quarantined, report.Why = fmt.Sprintf("%s.bad-%d", path, cfg.Now.Unix()), err.Error()
-		if err := os.Rename(path, report.Quarantined); err != nil {
+		if err := osfile.Rename(path, report.Quarantined); err != nil {
 			return nil, fmt.Errorf("open usage: quarantine invalid file: %w", err)
 		}
 		err = fs.ErrNotExist
@@ -261,7 +262,7 @@ func moveSlot(from, to *slot, k Key) *slot {
 // renameDurably renames a file and fsyncs its directory. Otherwise a crash could undo the rename and lose data that was
 // synced later.
 func renameDurably(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
+	if err := osfile.Rename(from, to); err != nil {
 		return err
 	}
 	return atomicfile.SyncDir(filepath.Dir(to))

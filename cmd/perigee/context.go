@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -46,7 +47,7 @@ func configHomeDir() (string, error) {
 	if h := os.Getenv(homeEnvVar); h != "" {
 		return h, nil
 	}
-	dir, err := os.UserConfigDir()
+	dir, err := osfile.ConfigDir()
 	if err != nil {
 		return "", fmt.Errorf("locate the configuration directory: %w: set PERIGEE_HOME", err)
 	}
@@ -103,10 +104,10 @@ func saveContextIn(dir string, in *join.LoggedIn) error {
 	if err := c.write(made); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(dir); err != nil {
+	if err := osfile.RemoveAll(dir); err != nil {
 		return err
 	}
-	return os.Rename(made, dir)
+	return osfile.Rename(made, dir)
 }
 
 // save writes the context without changing its key.

@@ -7,7 +7,9 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"text/template"
@@ -19,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/release"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
 
 // templates has a folder for each language. The suffix .txt keeps Go's tools from reading the files here.
@@ -76,6 +79,9 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			if err := perigee.CheckLabel(name); err != nil {
 				return fmt.Errorf("the directory name is used as the function name and in its host name: %w", err)
 			}
+			if !filepath.IsLocal(name) {
+				return fmt.Errorf("%s is the name of a device on Windows: choose another name", name)
+			}
 			if err := checkEmptyDir(dir); err != nil {
 				return err
 			}
@@ -91,7 +97,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 				return err
 			}
 
-			files, err := writeTemplate(dir, lang, struct{ Name, Version, Compatibility, Guest string }{name, perigee.Version, defaults.Current, guest})
+			files, err := writeTemplate(dir, lang, struct{ Name, Version, Compatibility, Guest string }{name, perigee.Version, defaults.Current, filepath.ToSlash(guest)})
 			if err != nil {
 				return err
 			}
@@ -197,6 +203,11 @@ func writeProjectFile(path, text string) error {
 // nextSteps returns suggested commands and their descriptions.
 func nextSteps(dir, name, secret string) [][2]string {
 	program := os.Args[0]
+	if found, _ := exec.LookPath("perigee"); runtime.GOOS == "windows" && strings.EqualFold(found, program) {
+		program = "perigee" // PowerShell passes the whole path
+	}
+
+	dir = suggest.Quote(dir)
 	steps := [][2]string{
 		{program + " dev " + dir, "runs the function in three regions and reloads on changes"},
 		{program + " --context dev invoke " + name, "sends the function a request; run this in another terminal"},

@@ -85,6 +85,9 @@ func newRoot(t *clusterTarget) *cobra.Command {
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		if err := checkSystem(cmd); err != nil {
+			return err
+		}
 		t.completeSuggestions(cmd)
 		return checkSelectors(cmd, args)
 	}

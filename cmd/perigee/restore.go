@@ -84,6 +84,9 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	case r.check:
 		return r.checkFiles(cmd, args)
 	case !r.resume && r.function == "":
+		if err := refuseOnWindows("restoring a whole cluster"); err != nil {
+			return err
+		}
 		return r.restoreCluster(cmd, args)
 	}
 

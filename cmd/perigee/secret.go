@@ -30,11 +30,11 @@ func newSecret(t *clusterTarget) *cobra.Command {
 }
 
 func newSecretSet(t *clusterTarget) *cobra.Command {
-	var dir string
+	var dir, file string
 	c := &cobra.Command{
 		Use:   "set FUNCTION NAME",
 		Short: "Set a secret from standard input",
-		Long: "Set reads a value from standard input, or prompts for it on a terminal, and removes one trailing\n" +
+		Long: "Set reads a value from standard input or --file, or prompts for it on a terminal, and removes one trailing\n" +
 			"newline. It encrypts the value on this machine for the nodes that the function's hard placement\n" +
 			"rules allow.\n\n" +
 			"The function receives the value as an environment variable if its manifest has secrets = [\"NAME\"].\n" +
@@ -49,6 +49,15 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			name := args[1]
 			if err := perigee.CheckEnvName(name); err != nil {
 				return usageErrorf("NAME: %v", err)
+			}
+
+			if cmd.Flags().Changed("file") {
+				f, err := os.Open(file)
+				if err != nil {
+					return fmt.Errorf("--file: %w", err)
+				}
+				defer f.Close()
+				cmd.SetIn(f)
 			}
 
 			p, err := t.signingClient(cmd.Context())
@@ -74,6 +83,7 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 		},
 	}
 
+	c.Flags().StringVar(&file, "file", "", "read the value from this `FILE`, as PowerShell needs for any text that is not ASCII")
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
 	addSecretChangeFlags(c)
 	return c
@@ -150,7 +160,7 @@ func readSecret(cmd *cobra.Command, name string) ([]byte, error) {
 	}
 	switch {
 	case len(value) == 0:
-		return nil, fmt.Errorf("the value of %s is empty: provide it on standard input", name)
+		return nil, fmt.Errorf("the value of %s is empty: provide it on standard input or with --file", name)
 	case len(value) > identity.MaxPlaintextBytes:
 		return nil, fmt.Errorf("the value of %s has more than %d bytes", name, identity.MaxPlaintextBytes)
 	case bytes.IndexByte(value, 0) >= 0:

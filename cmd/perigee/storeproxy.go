@@ -12,9 +12,9 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,6 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/storeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/protocolenv"
+	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -159,7 +160,7 @@ func (t *clusterTarget) serveProxy(cmd *cobra.Command, args []string, handler ht
 		name, value, _ := strings.Cut(variable, "=")
 		byName[name] = value
 	}
-	if err := t.printResult(cmd, byName, "export %s\n", strings.Join(env, "\nexport ")); err != nil {
+	if err := t.printResult(cmd, byName, "%s", shellAssignments(env)); err != nil {
 		return err
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "listening on %s; press Ctrl-C to stop\n", listener.Addr())
@@ -171,13 +172,25 @@ func (t *clusterTarget) serveProxy(cmd *cobra.Command, args []string, handler ht
 	}
 }
 
+// shellAssignments returns the lines that set variables in sh, or on Windows in PowerShell.
+func shellAssignments(env []string) string {
+	var lines strings.Builder
+	for _, variable := range env {
+		if name, value, _ := strings.Cut(variable, "="); runtime.GOOS == "windows" {
+			fmt.Fprintf(&lines, "$env:%s = '%s'\n", name, value)
+		} else {
+			fmt.Fprintf(&lines, "export %s\n", variable)
+		}
+	}
+	return lines.String()
+}
+
 func runWithVariables(cmd *cobra.Command, command, env []string) error {
 	child := exec.CommandContext(cmd.Context(), command[0], command[1:]...)
 	child.Stdin, child.Stdout, child.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), suggest.Verbatim(cmd.ErrOrStderr())
 	child.Env = slices.Concat(os.Environ(), env, bypassWebProxy())
-	child.Cancel = func() error { return child.Process.Signal(syscall.SIGTERM) }
 	child.WaitDelay = 10 * time.Second
-	err := child.Run()
+	err := subprocess.RunInTerminal(child)
 	switch exit, exited := errors.AsType[*exec.ExitError](err); {
 	case err != nil && cmd.Context().Err() != nil:
 		return statusInterrupted

@@ -35,6 +35,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
@@ -207,7 +208,7 @@ func Compile(ctx context.Context, dir string, w *wasmbin.Rewritten) error {
 	if err != nil {
 		return err
 	}
-	if err := os.Rename(codeFile, filepath.Join(filepath.Dir(codeFile), filepath.Base(skeleton))); err != nil {
+	if err := osfile.Rename(codeFile, filepath.Join(filepath.Dir(codeFile), filepath.Base(skeleton))); err != nil {
 		return fmt.Errorf("rename compiled code to its cache key: %w", err)
 	}
 	return os.RemoveAll(filepath.Join(dir, "bones"))

@@ -24,6 +24,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // Config describes a build.
@@ -205,7 +206,7 @@ func (b *builder) findToolchain(ctx context.Context) error {
 	// Overlays do not apply to paths in the module cache, which is where downloaded toolchains are.
 	if b.inModuleCache(b.goroot) {
 		b.goroot = filepath.Join(b.tempDir, "goroot")
-		err = os.Symlink(env.GOROOT, b.goroot)
+		err = osfile.LinkDir(env.GOROOT, b.goroot)
 	}
 	b.env = append(b.env, "GOROOT="+b.goroot, "GOTOOLCHAIN=local")
 	return err

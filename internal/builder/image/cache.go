@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 const (
@@ -117,7 +118,7 @@ func (c cache) addLayer(ctx context.Context, key string, write func(io.Writer) (
 		return l, err
 	}
 	l.Digest, l.Key, l.Size = digest.FromHash(sum), digest.FromHash(secret), counted.n
-	if err := os.Rename(f.Name(), c.layerFile(l.Digest)); err != nil {
+	if err := osfile.Rename(f.Name(), c.layerFile(l.Digest)); err != nil {
 		return l, err
 	}
 	return l, c.save(key, l)

@@ -2,12 +2,15 @@ package image
 
 import (
 	"cmp"
+	"debug/elf"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
 	"path"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -28,6 +31,8 @@ const (
 type folder struct {
 	root    string // absolute, without symbolic links
 	entries []entry
+
+	crlfScripts []string
 }
 
 // entry is a file, a directory or a symbolic link in a folder.
@@ -35,6 +40,8 @@ type entry struct {
 	fs.FileInfo
 	path string // relative to the folder, with slashes
 	link string
+
+	isExecutable bool
 }
 
 // listFolder lists the entries to append, with each directory before its contents.
@@ -82,6 +89,10 @@ func (p *packer) listFolder(m *perigee.Manifest) (*folder, error) {
 		return cmp.Or(err, f.add(e))
 	})
 	f.entries, p.notes = docker.prune(f.entries), slices.Concat(p.notes, filter.notes(), docker.notes())
+	if len(f.crlfScripts) > 0 {
+		p.notes = append(p.notes, fmt.Sprintf("Linux cannot start these scripts, because their lines end with CRLF: %s; save them with LF, and give them eol=lf in .gitattributes",
+			selection.JoinNames(f.crlfScripts)))
+	}
 	if err == nil && len(f.entries) == 0 {
 		err = fmt.Errorf("%s is not a directory with files to add: check the path, %s and %s", p.container.Add, selection.IgnoreFile, dockerIgnoreFile)
 	}
@@ -97,8 +108,35 @@ func (f *folder) add(e entry) (err error) {
 	case !e.IsDir() && !e.Mode().IsRegular():
 		return fmt.Errorf("%s is a socket, a pipe or a device: list it in %s", e.path, selection.IgnoreFile)
 	}
+	if e.Mode().IsRegular() {
+		e.isExecutable = f.inspectProgram(e)
+	}
 	f.entries = append(f.entries, e)
 	return err
+}
+
+// inspectProgram reports whether a file is executable, and records a script that Linux could not start. Windows has no mode
+// for that, so the content decides there.
+func (f *folder) inspectProgram(e entry) (isExecutable bool) {
+	isExecutable = e.Mode()&0o111 != 0
+	if !isExecutable && runtime.GOOS != "windows" {
+		return false
+	}
+
+	file, err := os.Open(filepath.Join(f.root, e.path))
+	if err != nil {
+		return isExecutable // packing reports the error
+	}
+	defer file.Close()
+
+	const maxInterpreterLine = 256 // as in Linux
+	head, _ := io.ReadAll(io.LimitReader(file, maxInterpreterLine))
+	line, _, _ := strings.Cut(string(head), "\n")
+	isScript := strings.HasPrefix(line, "#!")
+	if isScript && strings.HasSuffix(line, "\r") && !selection.IsInPackage(e.path) {
+		f.crlfScripts = append(f.crlfScripts, e.path)
+	}
+	return isExecutable || isScript || strings.HasPrefix(string(head), elf.ELFMAG)
 }
 
 // linkTarget returns where a link points in the image. An absolute target outside the folder means a file of the image,
@@ -106,12 +144,15 @@ func (f *folder) add(e entry) (err error) {
 func (f *folder) linkTarget(name string) (string, error) {
 	file := filepath.Join(f.root, name)
 	target, err := os.Readlink(file)
+	isOnDrive := filepath.VolumeName(target) != ""
+	target = filepath.ToSlash(target)
 	switch {
 	case err != nil:
 		return "", err
-	case strings.HasPrefix(target+"/", f.root+"/"):
-		return filepath.Rel(filepath.Dir(file), target)
-	case !path.IsAbs(target) && leavesRoot(path.Join(path.Dir(name), target)):
+	case strings.HasPrefix(target+"/", filepath.ToSlash(f.root)+"/"):
+		target, err = filepath.Rel(filepath.Dir(file), target)
+		return filepath.ToSlash(target), err
+	case isOnDrive, !path.IsAbs(target) && leavesRoot(path.Join(path.Dir(name), target)):
 		return "", fmt.Errorf("%s is a symbolic link to %s, which leaves the directory: copy its target, or list it in %s", name, target, selection.IgnoreFile)
 	}
 	return target, nil

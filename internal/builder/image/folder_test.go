@@ -126,3 +126,10 @@ func TestFolderLeavesOutBackupsEvenIfARuleIncludesThem(t *testing.T) {
 		t.Errorf("packed: %t, with the notes %q", packed, p.Notes)
 	}
 }
+
+func TestScriptWithCRLFIsNamed(t *testing.T) {
+	a := newAuthor(t)
+	must(t, os.Chmod(a.write("windows.sh", "#!/bin/sh\r\nls\r\n"), 0o755))
+	must(t, os.Chmod(a.write("linux.sh", "#!/bin/sh\nprintf '\r\n'"), 0o755))
+	a.pack(imagetest.Layout(t, small(t)), "add = '.'").wantNote(t, "end with CRLF: windows.sh;")
+}

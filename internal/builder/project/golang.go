@@ -96,7 +96,7 @@ func (p *Project) packModule(ctx context.Context, progress io.Writer) (*bundle.A
 		if !exists(p.Dir, p.entryFile) {
 			return nil, fmt.Errorf("source: %s does not exist in %s", p.entryFile, p.Dir)
 		}
-		return p.packGo(ctx, progress, gobuild.Config{Package: "./" + filepath.Dir(p.entryFile)})
+		return p.packGo(ctx, progress, gobuild.Config{Package: "./" + filepath.ToSlash(filepath.Dir(p.entryFile))})
 	}
 	archive, err := p.packBundle(p.Dir, p.Manifest, bundle.Contents{Selector: p.moduleSelector(p.readModule(), false)})
 	if err != nil {

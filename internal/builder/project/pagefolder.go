@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -53,7 +54,7 @@ func (p *Project) mayBePageFolder() bool {
 	if m.Files != "" {
 		return path.Clean(m.Files) == "."
 	}
-	return exists(p.Dir, "index.html") && len(p.projectFiles()) == 0 && !isSharedDir(p.realDir)
+	return exists(p.Dir, "index.html") && len(p.projectFiles()) == 0 && !osfile.IsSharedDir(p.realDir)
 }
 
 func (p *Project) projectFiles() (names []string) {
@@ -66,19 +67,9 @@ func (p *Project) projectFiles() (names []string) {
 	return names
 }
 
-// isSharedDir reports whether a directory holds unrelated files, among which index.html is probably a download.
-func isSharedDir(dir string) bool {
-	home, _ := os.UserHomeDir() // without it, the relative paths below match nothing
-	shared := []string{"/", os.TempDir(), home, filepath.Join(home, "Desktop"), filepath.Join(home, "Documents"), filepath.Join(home, "Downloads")}
-	return slices.ContainsFunc(shared, func(candidate string) bool {
-		real, err := filepath.EvalSymlinks(candidate)
-		return err == nil && real == dir
-	})
-}
-
 // suggestPagesDir returns the directory to publish if a folder has pages, but no index.html at its top. Otherwise it returns "".
 func (p *Project) suggestPagesDir() string {
-	if len(p.projectFiles()) > 0 || isSharedDir(p.realDir) {
+	if len(p.projectFiles()) > 0 || osfile.IsSharedDir(p.realDir) {
 		return ""
 	}
 	if slices.ContainsFunc(p.glob("*"), pagePattern.MatchString) {

@@ -335,7 +335,7 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 		if c == nil {
 			return err
 		}
-		if file == "" || hasManifest || c.Main == "" || p.relativeToProject(c.File, c.Main) == file {
+		if file == "" || hasManifest || c.Main == "" || p.relativeToProject(c.File, c.Main) == filepath.ToSlash(file) {
 			invalid := p.applyWrangler(c, file)
 			return errors.Join(p.checkWorkerLanguage(c), err, invalid) // the most serious obstacle comes first
 		}
@@ -454,7 +454,7 @@ func (p *Project) relativeToProject(configFile, path string) string {
 		path = filepath.Join(dir, path)
 	}
 	if rel, err := filepath.Rel(p.realDir, path); err == nil {
-		return rel
+		return filepath.ToSlash(rel)
 	}
 	return path
 }

@@ -105,7 +105,7 @@ func (p *Project) packBundle(dir string, m *perigee.Manifest, c bundle.Contents)
 func (p *Project) warnAboutBundledKeys(inputs []string) {
 	for _, file := range inputs {
 		name, _ := filepath.Rel(p.realDir, file) // cannot fail: both paths are absolute
-		if !selection.IsInPackage(name) && selection.HoldsCredentials(file) {
+		if !selection.IsInPackage(filepath.ToSlash(name)) && selection.HoldsCredentials(file) {
 			p.warn("%s is imported or included, so its credentials are stored unencrypted on the nodes: pass them with `perigee secret set` instead", name)
 		}
 	}

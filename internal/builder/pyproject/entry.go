@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -59,7 +60,7 @@ func Root(dir string) string {
 	for !IsProject(dir) && !exists(dir, "perigee.toml") && !exists(dir, ".git") && (!exists(dir, LibDir) || exists(dir, LibDir, "__init__.py")) {
 		parent := filepath.Dir(dir)
 		isSourceDir := slices.Contains([]string{"src", "app", "api"}, filepath.Base(dir)) && IsProject(parent)
-		if isHomeOrTempDir(parent) || (!isSourceDir && !exists(dir, "__init__.py")) {
+		if osfile.IsSharedDir(parent) || (!isSourceDir && !exists(dir, "__init__.py")) {
 			break
 		}
 		dir = parent

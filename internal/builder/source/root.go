@@ -40,15 +40,17 @@ func IsSupabaseFunctions(dir string) bool {
 // temporary and root directories: a stray package.json there must not make all of their files part of a project.
 func Ancestors(dir string) iter.Seq[string] {
 	home, _ := os.UserHomeDir() // if there is no home directory, only the other limits apply
-	limits := []string{home, os.TempDir(), string(filepath.Separator)}
+	limits := []string{home, os.TempDir()}
 	for _, limit := range limits {
 		if real, err := filepath.EvalSymlinks(limit); err == nil {
 			limits = append(limits, real)
 		}
 	}
+	isLimit := func(dir string) bool { return dir == filepath.Dir(dir) || slices.Contains(limits, dir) }
+
 	return func(yield func(string) bool) {
 		for at := dir; yield(at); at = filepath.Dir(at) {
-			if _, err := os.Stat(filepath.Join(at, ".git")); err == nil || filepath.Dir(at) == at || slices.Contains(limits, filepath.Dir(at)) {
+			if _, err := os.Stat(filepath.Join(at, ".git")); err == nil || isLimit(filepath.Dir(at)) {
 				return
 			}
 		}

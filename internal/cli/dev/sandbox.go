@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"runtime"
 	"sync"
 
 	"github.com/perigee-edge/perigee"
@@ -59,6 +60,10 @@ func (d *session) checkWorkerd(m *perigee.Manifest) error {
 		return nil
 	}
 
+	if runtime.GOOS == "windows" {
+		return fmt.Errorf(`%s runs on V8, which needs Linux or macOS: run Perigee in WSL, try the function in WebAssembly without runtime = "v8" in perigee.toml, `+
+			"or deploy a preview to your cluster", m.Name)
+	}
 	if _, err := workerd.FindForDevelopment(); err != nil {
 		return fmt.Errorf("%s runs on V8, but %w; then start `perigee dev` again", m.Name, err)
 	}

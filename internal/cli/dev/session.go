@@ -23,6 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/tour"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/join"
 )
 
@@ -110,7 +111,7 @@ func (d *session) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(tmp)
+	defer osfile.RemoveAll(tmp)
 	code, err := pipeline.CodeCacheDir()
 	if err != nil {
 		return err

@@ -28,6 +28,7 @@ func (s Selector) Find(top string) []Entry {
 // List returns the files at or below a clean path of the project, and the directories that are left out. It follows no
 // link below the path. If a parent of a guessed path is left out, that parent is the only entry.
 func (s Selector) List(top string) (_ []Entry, err error) {
+	top = filepath.ToSlash(top) // otherwise the rules of its parents would be skipped on Windows
 	if _, err := os.Lstat(filepath.Join(s.Dir, top)); err != nil {
 		return nil, err
 	}

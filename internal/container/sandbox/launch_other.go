@@ -4,7 +4,7 @@ package sandbox
 
 import "fmt"
 
-var errNeedsLinux = fmt.Errorf("%w: they need Linux, so use a Linux virtual machine or deploy to a Linux node", ErrUnsupported)
+var errNeedsLinux = fmt.Errorf("%w: they need Linux, so run Perigee in WSL or another Linux virtual machine, or deploy to a Linux node", ErrUnsupported)
 
 func launch(Config) (*Service, error) { return nil, errNeedsLinux }
 

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/scratch"
 )
 
@@ -22,11 +23,11 @@ func withInput(in io.Reader, use func(open func() io.Reader) error) error {
 			return use(func() io.Reader { return io.NewSectionReader(f, start, info.Size()-start) })
 		}
 	}
-	f, err := os.CreateTemp(scratch.Dir(), "perigee-import-")
+	f, err := osfile.CreateTemp(scratch.Dir(), "perigee-import-")
 	if err != nil {
 		return err
 	}
-	if os.Remove(f.Name()) != nil { // Windows cannot remove an open file
+	if os.Remove(f.Name()) != nil { // some file systems cannot remove an open file
 		defer os.Remove(f.Name())
 	}
 	defer f.Close()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/sys/threadtime"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 )
 
@@ -265,7 +266,7 @@ func TestLongStepCostsFuelOnlyIfItComputes(t *testing.T) {
 	c.file.onNextWrite = func() { time.Sleep(long) }
 	c.expectCall(call, "[[2]]")
 	c.file.onNextWrite = func() {
-		for began := threadCPUTime(); threadCPUTime()-began < long; {
+		for began := threadtime.CPU(); threadtime.CPU()-began < long; {
 		}
 	}
 	c.expectCall(call, "SQLITE_INTERRUPT: interrupted: the statement has used up")

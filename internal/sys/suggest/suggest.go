@@ -8,6 +8,7 @@ package suggest
 
 import (
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -76,5 +77,19 @@ func Quote(arg string) string {
 	if shellSafe.MatchString(arg) {
 		return arg
 	}
+	if runtime.GOOS == "windows" {
+		return quoteForWindows(arg)
+	}
 	return "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
+}
+
+// quoteForWindows prefers double quotes, which both PowerShell and cmd.exe understand.
+func quoteForWindows(arg string) string {
+	switch {
+	case shellSafe.MatchString(strings.ReplaceAll(arg, `\`, "/")):
+		return arg
+	case strings.ContainsAny(arg, "$`\""):
+		return "'" + strings.ReplaceAll(arg, "'", "''") + "'"
+	}
+	return `"` + arg + `"`
 }

@@ -5,24 +5,26 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // OS is the real file system.
 type OS struct{}
 
 // Open implements FS.
-func (OS) Open(name string) (File, error) { return asFile(os.Open(name)) }
+func (OS) Open(name string) (File, error) { return asFile(osfile.OpenFile(name, os.O_RDONLY, 0)) }
 
 // Create implements FS.
 func (OS) Create(name string) (File, error) {
-	return asFile(os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600))
+	return asFile(osfile.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600))
 }
 
 // Append implements FS.
 func (OS) Append(name string) (File, error) {
-	return asFile(os.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0o600))
+	return asFile(osfile.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0o600))
 }
 
 // asFile converts an *os.File to a File. On error it returns a nil interface, not a typed nil pointer.
@@ -30,14 +32,22 @@ func asFile(f *os.File, err error) (File, error) {
 	if err != nil {
 		return nil, err
 	}
+	if runtime.GOOS == "windows" {
+		return windowsFile{f}, nil
+	}
 	return f, nil
 }
 
+// windowsFile can be truncated although it is open only for appending.
+type windowsFile struct{ *os.File }
+
+func (f windowsFile) Truncate(size int64) error { return os.Truncate(f.Name(), size) }
+
 // Rename implements FS.
-func (OS) Rename(oldname, newname string) error { return os.Rename(oldname, newname) }
+func (OS) Rename(oldname, newname string) error { return osfile.Rename(oldname, newname) }
 
 // Remove implements FS.
-func (OS) Remove(name string) error { return os.Remove(name) }
+func (OS) Remove(name string) error { return osfile.Remove(name) }
 
 // MkdirAll implements FS.
 func (o OS) MkdirAll(dir string) error {

@@ -1,0 +1,16 @@
+//go:build unix
+
+package sockerr
+
+import "syscall"
+
+// The errors, by their POSIX names.
+const (
+	EADDRINUSE    = syscall.EADDRINUSE
+	EADDRNOTAVAIL = syscall.EADDRNOTAVAIL
+	EAFNOSUPPORT  = syscall.EAFNOSUPPORT
+	ECONNREFUSED  = syscall.ECONNREFUSED
+	ECONNRESET    = syscall.ECONNRESET
+	EHOSTUNREACH  = syscall.EHOSTUNREACH
+	ENETUNREACH   = syscall.ENETUNREACH
+)

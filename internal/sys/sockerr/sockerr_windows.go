@@ -1,0 +1,14 @@
+package sockerr
+
+import "golang.org/x/sys/windows"
+
+// The errors, by their POSIX names.
+const (
+	EADDRINUSE    = windows.WSAEADDRINUSE
+	EADDRNOTAVAIL = windows.WSAEADDRNOTAVAIL
+	EAFNOSUPPORT  = windows.WSAEAFNOSUPPORT
+	ECONNREFUSED  = windows.WSAECONNREFUSED
+	ECONNRESET    = windows.WSAECONNRESET
+	EHOSTUNREACH  = windows.WSAEHOSTUNREACH
+	ENETUNREACH   = windows.WSAENETUNREACH
+)
