@@ -109,9 +109,12 @@ func (t *Transport) dialHTTP(ctx context.Context, network, address string) (net.
 }
 
 // dial connects to a host. The Guard checks each resolved address immediately before the socket connects.
-func (t *Transport) dial(ctx context.Context, guard *Guard, network, address string) (net.Conn, error) {
+func (t *Transport) dial(ctx context.Context, guard *Guard, network, address string) (conn net.Conn, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, t.egress.limits.DialTimeout, errDialTimeout)
 	defer cancel()
+	done := watchHandshake(ctx, address)
+	defer func() { done(err) }()
+
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err

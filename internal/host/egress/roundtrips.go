@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"sync/atomic"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
@@ -21,18 +22,26 @@ func destinationOf(o origin.Origin) string {
 }
 
 // countRoundTrips begins a call in the request's trace, if it has one. It returns the request to send, and a function to
-// call when the response header has arrived. A new connection adds a round trip for TCP, and another for TLS.
-func countRoundTrips(r *http.Request, o origin.Origin) (_ *http.Request, responded func()) {
+// call when the response header has arrived or the request has failed. A new connection adds a round trip for TCP, and another
+// for TLS.
+func countRoundTrips(r *http.Request, o origin.Origin) (_ *http.Request, done func(error)) {
 	trace := roundtrip.From(r.Context())
 	if trace == nil {
-		return r, func() {}
+		return r, func(error) {}
 	}
 	call := trace.Begin(destinationOf(o))
 	if o.Scheme == origin.Function {
-		return r, func() { call.End(1) }
+		return r, func(err error) {
+			if err == nil {
+				call.End(1)
+			}
+		}
 	}
+
 	var handshakes atomic.Int32
+	var connected atomic.Bool
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) {
+		connected.Store(true)
 		switch {
 		case c.Reused:
 		case o.Scheme == "https":
@@ -41,7 +50,35 @@ func countRoundTrips(r *http.Request, o origin.Origin) (_ *http.Request, respond
 			handshakes.Store(1)
 		}
 	}})
-	return r.WithContext(ctx), func() { call.End(1 + int(handshakes.Load())) }
+	return r.WithContext(ctx), func(err error) {
+		switch {
+		case err == nil:
+			call.End(1 + int(handshakes.Load()))
+		case !connected.Load(): // package http continues the dial of a canceled request, whose end would come too late
+			call.NotConnected()
+		}
+	}
+}
+
+// stalledHandshake is when the kernel sends the first packet of a handshake again.
+const stalledHandshake = time.Second
+
+// watchHandshake tells the request's trace if a dial fails. It also does so if the dial stalls, because the client may not wait
+// for its end. The caller passes the dial's result to done.
+func watchHandshake(ctx context.Context, address string) (done func(error)) {
+	trace := roundtrip.From(ctx)
+	if trace == nil {
+		return func(error) {}
+	}
+
+	call := trace.Begin(roundtrip.Host(address))
+	timer := time.AfterFunc(stalledHandshake, call.NotConnected)
+	return func(err error) {
+		timer.Stop()
+		if err != nil {
+			call.NotConnected()
+		}
+	}
 }
 
 // beginSpan begins a call in the request's timeline.

@@ -7,7 +7,10 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 )
@@ -39,6 +42,9 @@ func TestRoundTripsIncludeConnectionSetup(t *testing.T) {
 		run(roundtrip.With(t.Context(), trace))
 		if steps, connects := trace.Finish(); !maps.Equal(steps, map[string]int{to: want}) || len(connects) != handshakes || (handshakes > 0 && connects[to] == 0) {
 			t.Errorf("%s: %v with the handshakes %v, want %d and %d", what, steps, connects, want, handshakes)
+		}
+		if failed := trace.Unconnected(); failed != nil {
+			t.Errorf("%s: no connection to %v", what, failed)
 		}
 	}
 	twice := func(ctx context.Context) {
@@ -78,5 +84,41 @@ func TestCallOfFunctionIsOneRoundTrip(t *testing.T) {
 	fetchWith(t, roundtrip.With(t.Context(), trace), tr, "http://users.internal/")
 	if steps, _ := trace.Finish(); !maps.Equal(steps, map[string]int{"fn:users": 1}) {
 		t.Error(steps)
+	}
+}
+
+func TestTraceLearnsOfHandshakesThatDoNotComplete(t *testing.T) {
+	const address = "a.test:8000"
+	for name, call := range map[string]func(context.Context, *Transport){
+		"TCP": func(ctx context.Context, tr *Transport) { _, _ = tr.Dial(ctx, address) },
+		"HTTP": func(ctx context.Context, tr *Transport) {
+			r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address, nil)
+			_, _ = tr.RoundTrip(r)
+		},
+	} {
+		// Each trace is read after two seconds at most, long before the dial times out.
+		for how, tt := range map[string]struct {
+			hangs            bool
+			patience, readAt time.Duration
+		}{
+			"failed":    {false, time.Minute, 0},
+			"abandoned": {true, 100 * time.Millisecond, 200 * time.Millisecond},
+			"stalled":   {true, time.Minute, 2 * time.Second},
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				tr := newTransport(t, newEgress(t, Config{Resolver: &names{block: tt.hangs}}), "tcp://"+address, "http://"+address)
+				trace := &roundtrip.Trace{}
+				ctx, cancel := context.WithTimeout(roundtrip.With(t.Context(), trace), tt.patience)
+				defer cancel()
+				go call(ctx, tr)
+
+				time.Sleep(tt.readAt)
+				synctest.Wait()
+				if got := trace.Unconnected(); !slices.Equal(got, []string{"host:" + address}) {
+					t.Errorf("%s, %s: %v", name, how, got)
+				}
+				time.Sleep(time.Minute)
+			})
+		}
 	}
 }

@@ -117,7 +117,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	defer span.End()
 	var resp *http.Response
 	var key string
-	out, responded := countRoundTrips(outgoingRequest(r, o), o)
+	out, done := countRoundTrips(outgoingRequest(r, o), o)
 	if up != nil {
 		key = up.addHandshake(out.Header)
 	}
@@ -155,11 +155,11 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 			err = errors.New("the origin switched protocols without an upgrade request")
 		}
 	}
+	done(err)
 	if err != nil {
 		release()
 		return nil, t.recordFailure(err)
 	}
-	responded()
 	resp.Body = timedBody{resp.Body, span}
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
 	// A function that passes the response on must not let the origin reroute its request. The gateway has already removed the

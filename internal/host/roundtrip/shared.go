@@ -87,6 +87,21 @@ func (s *Shared) end(c Call, roundTrips int) {
 	}
 }
 
+// waitingFor returns the request that probably waits for a call, or nil. A pool may have begun to connect before any of them
+// arrived, so the one that has waited longest stands in if none fits.
+func (s *Shared) waitingFor(c Call) (t *Trace) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for e := s.requests.Back(); e != nil; e = e.Prev() {
+		r := e.Value.(*sharedRequest)
+		t = r.trace
+		if r.freeSince <= c.step {
+			break
+		}
+	}
+	return t
+}
+
 // request returns t, unless t stands for a Shared. It then returns the request that arrived or got a reply last, or nil.
 func (t *Trace) request() *Trace {
 	if t == nil || t.shared == nil {

@@ -1,6 +1,9 @@
 package roundtrip
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+)
 
 func stepsTo(t *Trace, destination string) int {
 	steps, _ := t.Finish()
@@ -67,5 +70,23 @@ func TestSharedReportsACalleeToEveryRequestInFlight(t *testing.T) {
 	From(s.Context(t.Context())).Begin(Function("stock"))
 	if reports != 3 {
 		t.Errorf("%d of 3 requests report the callee", reports)
+	}
+}
+
+func TestSharedChargesAFailedHandshakeToTheRequestThatWaits(t *testing.T) {
+	var s Shared
+	process := From(s.Context(t.Context()))
+	pool := process.Begin("pool") // it connects at startup
+	pool.NotConnected()
+
+	var first, second, quick Trace
+	s.Enter(&first)
+	s.Enter(&second)
+	own := process.Begin("db")
+	s.Enter(&quick)
+	own.NotConnected()
+	pool.NotConnected()
+	if got := fmt.Sprint(first.Unconnected(), second.Unconnected(), quick.Unconnected()); got != "[pool] [db] []" {
+		t.Error(got)
 	}
 }

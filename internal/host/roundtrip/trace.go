@@ -32,6 +32,7 @@ type Trace struct {
 	destinations []string
 	steps        []destinationSet
 	connects     map[string]time.Duration
+	unconnected  destinationSet
 	finished     bool
 	locked       bool
 	objectSocket bool
@@ -133,6 +134,34 @@ func (c Call) End(roundTrips int) {
 		}
 		t.steps[step] |= c.destination
 	}
+}
+
+// NotConnected records that the call's TCP handshake has failed, was abandoned or is taking too long. The call may still end.
+func (c Call) NotConnected() {
+	t := c.trace
+	if t == nil || t.counter != nil {
+		return
+	}
+	if t.shared != nil {
+		t.shared.waitingFor(c).Begin(c.name).NotConnected()
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unconnected |= c.destination
+}
+
+// Unconnected returns the destinations of the calls that have reported NotConnected.
+func (t *Trace) Unconnected() []string {
+	if t == nil {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.unconnected == 0 {
+		return nil
+	}
+	return strings.Fields(t.nameOf(t.unconnected))
 }
 
 // ObjectCall is a call to a Durable Object, whose place only the answer reveals.
