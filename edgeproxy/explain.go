@@ -206,6 +206,7 @@ func (e *explanation) rank() {
 		}
 	}
 	e.noteSuspicion(suspicion)
+	e.noteBlocked()
 	e.noteExemptions()
 }
 

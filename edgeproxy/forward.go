@@ -225,6 +225,7 @@ func (v *requestState) warmUpLocally(candidates []placement.Candidate) {
 func (v *requestState) nodeStats(id perigee.NodeID, now time.Time) (f placement.Fact) {
 	rev := v.revisionOn(id)
 	f.Start, f.Target = v.functionRouting.coldStartEstimate(now), v.routeCost.On(id)
+	f.Blocked = v.routeCost.Avoids(id)
 	if id == v.proxy.cfg.Self {
 		f.Load, f.LoadAt, f.Measured = v.proxy.cfg.Local.Load(rev), now, true
 	} else {

@@ -34,7 +34,7 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 	demand.Steer = placement.Steer{Mode: placement.SteerForce, Place: string(region)}
 	for _, c := range placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, 0).Candidates {
 		stats := v.nodeStats(c.Node, now)
-		unavailable := stats.Failing || stats.EjectedUntil.After(now) || c.Score.Wait > 0
+		unavailable := stats.Blocked || stats.Failing || stats.EjectedUntil.After(now) || c.Score.Wait > 0
 		if unavailable || (policy.Max > 0 && !v.hasBundle(c.Node)) {
 			continue
 		}

@@ -73,6 +73,7 @@ func (v *requestState) rank(demand *placement.Demand, now time.Time, chance floa
 // orderCandidates applies the steps that may overrule the ranking: a socket stays in its region, a write transaction stays at
 // the primary, and any other request follows the measured results of its class.
 func (v *requestState) orderCandidates(ranked []placement.Candidate, demand placement.Demand, now time.Time) (_ []placement.Candidate, atPrimary bool) {
+	ranked = v.withoutBlocked(ranked, now)
 	ranked[0].Reason = v.reasonWithData(&ranked[0])
 	candidates, inRegion := v.keepSocketInRegion(ranked, demand, now)
 	atPrimary = !inRegion && v.stayAtPrimary(candidates, now)

@@ -11,12 +11,13 @@ import (
 // region. It has entries only for the routes that use that state and also follow other data, and is nil if there are none.
 //
 // Such a route cannot follow the primary without leaving its other data, so it needs the state at its anchor and not at
-// its clients. An anchor does not depend on the primary, so the two never chase each other.
+// its clients. An anchor does not depend on the primary, so the two never chase each other. Nor does it move
+// because a node is blocked.
 func (p *Profile) Anchors(fn *perigee.Function, v *perigee.View) (anchors []map[perigee.Region]perigee.Region) {
 	if !fn.Live.Manifest.KeepsState() {
 		return nil
 	}
-	m, rules := newDistanceModel(p, fn, v), compileHardRules(fn.Policy(), v.Desired.Regions, nil)
+	m, rules := newDistanceModel(p.asIfUnblocked(fn, v), fn, v), compileHardRules(fn.Policy(), v.Desired.Regions, nil)
 	nodes := slices.DeleteFunc(v.Observed.ByID(), func(n *perigee.Peer) bool {
 		return !n.Routable() || v.Desired.Revoked[n.ID] || rules.excludingRuleFor(fn, n) != notExcluded
 	})

@@ -71,7 +71,7 @@ func (c *Choices) Node(i int) perigee.NodeID { return c.nodes[i].peer.ID }
 
 // Pick ranks the nodes for one request as Route does, without allocating. It writes up to len(out) candidates, best
 // first, and returns their number. facts[i] must describe Node(i). A result of 0 means that the caller must fall back
-// to Route, because the list is empty or its nodes are full or failed recently.
+// to Route, because the list is empty or its nodes are full, blocked or failed recently.
 func (c *Choices) Pick(facts []Fact, now time.Time, chance float64, out []Candidate) int {
 	var buf [maxPrecomputedCandidates]rankedNode
 	options := buf[:len(c.nodes)]
@@ -86,6 +86,9 @@ func (c *Choices) Pick(facts []Fact, now time.Time, chance float64, out []Candid
 		return 0
 	}
 	best := &options[0]
+	if best.class&classBlocked != 0 { // a node without the bundle may reach the host
+		return 0
+	}
 	if c.hasMoreEligibleNodes && (best.isSaturated() || best.class&(classFailing|classEjected) != 0) {
 		return 0
 	}

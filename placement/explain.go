@@ -151,7 +151,7 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 	for _, o := range report.Others {
 		p := r.view.Observed.Nodes[o.Node]
 		f := fact(o.Node)
-		if rtt := r.rttTo(p, &f); rtt < best.Score.Way && p.Routable() && !slowerForData(rtt, f.Target) {
+		if rtt := r.rttTo(p, &f); rtt < best.Score.Way && p.Routable() && !f.Blocked && !slowerForData(rtt, f.Target) {
 			excluded = append(excluded, nearer{o, rtt})
 		}
 	}
@@ -179,7 +179,7 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 	// Then come the nearer candidates that ranked lower.
 	for _, c := range report.Candidates[1:] {
 		switch {
-		case c.Score.Way >= best.Score.Way, slowerForData(c.Score.Way, c.Score.Target):
+		case c.Score.Way >= best.Score.Way, fact(c.Node).Blocked, slowerForData(c.Score.Way, c.Score.Target):
 		case r.view.Observed.Nodes[c.Node].Revisions[r.Function.Live.ID] == perigee.Absent:
 			if !reported["copy"] {
 				reported["copy"] = true

@@ -12,7 +12,7 @@ import (
 type flow struct {
 	from perigee.Region
 	rate float64    // requests per second
-	cost *RouteCost // nil for the routes that do not follow their data
+	cost *RouteCost // nil for the routes that neither follow their data nor avoid a node
 
 	// outranked holds the nodes that the router would pass over for the flow, because of a callers rule, a callee or prefer.
 	outranked map[perigee.NodeID]bool
@@ -21,7 +21,10 @@ type flow struct {
 
 // latencyOn returns the network time of one of the flow's requests on a replica.
 func (f *flow) latencyOn(site *replicaLocation, w *rttCache) time.Duration {
-	if f.outranked[site.id] {
+	switch {
+	case f.cost.Avoids(site.id):
+		return f.cost.worst + 3*farthestRTT
+	case f.outranked[site.id]:
 		return f.cost.worst + 2*farthestRTT
 	}
 	return w.between(f.from, site.region) + site.nearTargetRTT + f.cost.On(site.id)
@@ -67,7 +70,7 @@ func (c *Calls) divideByRoute(fn *perigee.Function, v *perigee.View) {
 	for _, whole := range c.allFlows() {
 		rest, outranked := whole, outrankedNodes(fn, whole.from, false, v)
 		for i, share := range c.profile.sharesIn(whole.from) {
-			if costs[i].FollowsData() && share > 0 {
+			if (costs[i].FollowsData() || costs[i].AvoidsAny()) && share > 0 {
 				flows = append(flows, flow{from: whole.from, rate: share * whole.rate, cost: &costs[i], outranked: outranked})
 				rest.rate -= share * whole.rate
 			}

@@ -18,6 +18,8 @@ type Profile struct {
 
 	// Distances holds the round-trip time from nodes to each destination, or Unreachable.
 	Distances map[string]map[perigee.NodeID]time.Duration `json:"distances,omitempty"`
+	// Blocked holds, for a host, the nodes that cannot connect to it although others can.
+	Blocked map[string][]perigee.NodeID `json:"blocked,omitempty"`
 	// Primary is the node to which the distances of OwnState were measured.
 	Primary perigee.NodeID `json:"primary,omitempty"`
 
@@ -237,6 +239,15 @@ func (p *Profile) Anonymous() *Profile {
 			hidden.Trips = append(hidden.Trips, RoundTrips{To: to, Count: t.Count})
 		}
 		out.Routes = append(out.Routes, hidden)
+	}
+	for name, nodes := range p.Blocked {
+		if names[name] == "" {
+			continue
+		}
+		if out.Blocked == nil {
+			out.Blocked = map[string][]perigee.NodeID{}
+		}
+		out.Blocked[names[name]] = nodes
 	}
 	return out
 }

@@ -49,8 +49,8 @@ const (
 const queueTimeWeight = 2
 
 // priorityClass is compared before the score; lower is better. From most to least significant, it encodes whether the
-// node has the bundle, whether it is ejected or failing, the client's preference, the policy's prefer order, and
-// whether it is being probed.
+// node is blocked, whether it has the bundle, whether it is ejected or failing, the client's preference, the policy's
+// prefer order, and whether it is being probed.
 type priorityClass uint64
 
 const (
@@ -60,6 +60,7 @@ const (
 	classFailing                 priorityClass = 1 << 41 // the function's requests fail there
 	classEjected                 priorityClass = 1 << 42 // failed recently
 	classNeedsDownload           priorityClass = 1 << 43 // must download the bundle, possibly from the failing node
+	classBlocked                 priorityClass = 1 << 44 // cannot connect to a host that the request calls
 )
 
 // isSaturated reports whether a new request would have to queue. A node with an unknown slot count is assumed to have

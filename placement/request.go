@@ -225,6 +225,9 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	if f.EjectedUntil.After(now) {
 		o.class |= classEjected
 	}
+	if f.Blocked {
+		o.class |= classBlocked
+	}
 }
 
 // selectionReason explains why the first option was selected. The only argument is true if the hard rules allow no
@@ -240,9 +243,11 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 		return ReasonOnlyAllowed
 	case o.class&classEjected != 0:
 		return ReasonLastResort
+	case passesOver(options, classBlocked):
+		return ReasonHealthier
 	case o.class&classNeedsDownload != 0:
 		return ReasonColdFetch
-	case passesOverFailingNode(options):
+	case passesOver(options, classFailing):
 		return ReasonHealthier
 	case r.Steer.Mode == SteerPrefer && o.class&classOutsideClientPreference == 0:
 		return ReasonClientPrefers
@@ -285,15 +290,16 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 	return ReasonNearestWarm
 }
 
-// passesOverFailingNode reports whether another option would come first if its requests did not fail.
-func passesOverFailingNode(options []rankedNode) bool {
+// passesOver reports whether another option would come first without a fault, which is classFailing or classBlocked.
+func passesOver(options []rankedNode, fault priorityClass) bool {
 	best := &options[0]
-	if best.class&classFailing != 0 {
+	if best.class&fault != 0 {
 		return false
 	}
 	for i := range options[1:] {
-		if o := options[1+i]; o.class&classFailing != 0 {
-			o.class &^= classFailing | classEjected
+		if options[1+i].class&fault != 0 {
+			o := options[1+i]
+			o.class &^= fault | classFailing | classEjected
 			if compareRank(&o, best) < 0 {
 				return true
 			}

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -50,7 +51,8 @@ type Fact struct {
 	Failing  bool          // the function's requests fail on the node, so it ranks behind the others that respond
 	Probe    bool          // if it has a free slot, the node comes first among equally preferred ones, whatever its score
 
-	Target time.Duration // the time that the request's round trips to its data take from the node; see RouteCost
+	Target  time.Duration // the time that the request's round trips to its data take from the node; see RouteCost
+	Blocked bool          // the node cannot connect to a host that the request calls, so it ranks behind all that can
 }
 
 // LoadTTL is how long a load report from a response takes precedence over the View.
@@ -85,8 +87,8 @@ const maxTriesWithoutBundle = 2
 //  1. Nodes are skipped if a hard rule excludes them, or if they are revoked, draining, departed, dead,
 //     already tried, or outside a location that the client forced. So are nodes whose calls another function
 //     would refuse; see AvoidedForCallees.
-//  2. Nodes without the bundle come last. At most two are included, and only if a reachable node can
-//     supply the bundle. Within each group, recently failed nodes (Failing, then EjectedUntil) come last.
+//  2. Blocked nodes come last, after the nodes without the bundle. At most two of those are included, and only if a
+//     reachable node can supply the bundle. Within each group, recently failed nodes (Failing, then EjectedUntil) come last.
 //  3. The client's preferred location comes first, followed by the policy's prefer entries in order.
 //     A node without a free slot loses this advantage.
 //  4. A node that is being probed wins. Otherwise the lowest expected latency (Score) does, with a random
@@ -137,6 +139,9 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 	options := append(append(buf[:0], list.sorted()...), fetch.sorted()...)
 	if len(options) == 0 {
 		return Decision{Refusal: r.explainRefusal(facts)}
+	}
+	if list.n > 0 && options[list.n-1].class&classBlocked != 0 { // otherwise the two lists are in order already
+		slices.SortFunc(options, func(a, b rankedNode) int { return compareRank(&a, &b) })
 	}
 
 	out := make([]Candidate, min(len(options), MaxCandidates))

@@ -33,7 +33,8 @@ type RouteCost struct {
 	toOwnObjects float64 // round trips per request
 	toOtherData  float64 // the same, to anything but Durable Objects
 
-	forwarded *RouteCost // see WhenForwarded
+	forwarded *RouteCost              // see WhenForwarded
+	blocked   map[perigee.NodeID]bool // see Avoids
 }
 
 // minUsualTrips is the mean number of round trips from which a destination is typical of a route.
@@ -216,7 +217,7 @@ func (m *distanceModel) dataTime(r *RouteProfile, n *perigee.Peer) (least, most 
 }
 
 func (m *distanceModel) costOf(r *RouteProfile) RouteCost {
-	c := RouteCost{Route: r.Name, Label: r.label()}
+	c := RouteCost{Route: r.Name, Label: r.label(), blocked: m.blockedFor(r)}
 	if r.WriteLocks >= minWriteLocksToStay && m.primary != nil {
 		c.primary = m.primary.ID
 	}
@@ -242,7 +243,7 @@ func (m *distanceModel) costOf(r *RouteProfile) RouteCost {
 		c.sequential = true
 		m.addDataTimes(&c, r)
 	case toPrimary >= minTripsToAvoidDetour:
-		forwarded := &RouteCost{Route: c.Route, Label: c.Label, primary: c.primary}
+		forwarded := &RouteCost{Route: c.Route, Label: c.Label, primary: c.primary, blocked: c.blocked}
 		m.addDataTimes(forwarded, r)
 		if forwarded.FollowsData() {
 			c.forwarded = forwarded

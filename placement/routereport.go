@@ -98,7 +98,9 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 
 	// Every node has a free slot, and Target is the route's time to its data from there. Route needs no clock because no
 	// node has failed, and 0 in place of its random number makes the report repeatable.
-	idle := func(id perigee.NodeID) Fact { return Fact{Target: cost.On(id), Load: perigee.Load{Slots: 1}} }
+	idle := func(id perigee.NodeID) Fact {
+		return Fact{Target: cost.On(id), Blocked: cost.Avoids(id), Load: perigee.Load{Slots: 1}}
+	}
 	d := Route(Demand{Function: fn, Entry: entry, Caller: from}, v, idle, time.Time{}, 0)
 	if d.Refusal != nil {
 		return out
@@ -115,7 +117,7 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 	// Gateways overrule the ranking for a single instance and for a route with write transactions: both run at the
 	// primary.
 	chosen, single := v.Observed.Nodes[d.Candidates[0].Node], fn.Live.Manifest.Isolation == "single"
-	stays := slices.ContainsFunc(d.Candidates, func(c Candidate) bool { return c.Node == cost.StaysAt() })
+	stays := slices.ContainsFunc(d.Candidates, func(c Candidate) bool { return c.Node == cost.StaysAt() && !cost.Avoids(c.Node) })
 	if m.primary != nil && (single || stays) {
 		chosen = m.primary
 	}
