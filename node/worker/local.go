@@ -186,7 +186,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path).ServeHTTP(m, asked)
 		m.finishMetering(m.readUsage(), nil)
 		l.countResponse(h, false)
-		l.replicator.recordRoundTrips(ctx, fn, rev, r, trace, m.status, nil)
+		l.replicator.recordRoundTrips(ctx, fn, rev, r, trace, began, m.status, nil)
 		return res, nil
 	}
 
@@ -223,7 +223,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	began = began.Add(m.result.StartTook - res.StartTook) // the start of a container is no part of the request's duration
 	res = m.result
 	h.recordDuration(began, m.status, err)
-	l.replicator.recordRoundTrips(ctx, fn, rev, r, trace, m.status, err)
+	l.replicator.recordRoundTrips(ctx, fn, rev, r, trace, began, m.status, err)
 	l.recordOutcome(fn, rev, h, r, m.status, used.Exception, err)
 	res.Fuel, res.Exception = used.Fuel, used.Exception
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
@@ -33,8 +34,11 @@ func (r *Replicator) traceRoundTrips(ctx context.Context, fn *perigee.Function, 
 	return roundtrip.With(ctx, trace), trace
 }
 
+// minHang is how long a request must have run before its failure suggests that a call got no answer.
+const minHang = time.Second
+
 // recordRoundTrips reports a request's trace, however the request ended.
-func (r *Replicator) recordRoundTrips(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, req *http.Request, trace *roundtrip.Trace, status int, err error) {
+func (r *Replicator) recordRoundTrips(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, req *http.Request, trace *roundtrip.Trace, began time.Time, status int, err error) {
 	if trace == nil {
 		return
 	}
@@ -58,13 +62,16 @@ func (r *Replicator) recordRoundTrips(ctx context.Context, fn *perigee.Function,
 			steps[placement.QuorumPrefix+string(peer)] = rounds
 		}
 	}
-	r.routes.Record(fn.Name, routestats.Request{
+
+	request := routestats.Request{
 		Method:  req.Method,
 		Path:    req.URL.Path,
 		Class:   routestats.ClassOf(req, perigee.Region(req.Header.Get(edgeproxy.HeaderEntryRegion))),
 		Steps:   steps,
 		Partial: partial,
-	}, handshakes)
+	}
+	r.routes.NoteFailures(fn, &request, trace.Unconnected(), partial && time.Since(began) >= minHang)
+	r.routes.Record(fn.Name, request, handshakes)
 }
 
 // socketEndsAtPrimary reports whether a handshake has used only the primary, where an object has accepted its socket. No other

@@ -96,6 +96,13 @@ func (l *Local) stateCallerOf(fn *perigee.Function, r *http.Request, isTrigger b
 		caller = placement.StateCaller{Region: l.replicator.self().Region, EachOperation: true}
 	}
 
+	// The primary stays where prefer puts the function, even while a route avoids the nodes there.
+	if routes := l.replicator.routes; routes != nil && !isTrigger && len(fn.Policy().Prefer) > 0 && !defaults.HasOneInstance(fn) {
+		entry := perigee.Region(r.Header.Get(edgeproxy.HeaderEntryRegion))
+		cost := routes.RouteCost(fn, r.Method, r.URL.Path, routestats.ClassOf(r, entry))
+		caller.Region = cost.RegionIfUnblocked(fn, l.replicator.gossip.View(), entry, l.replicator.self())
+	}
+
 	// A route that other data holds in a region needs the state there.
 	if routes := l.replicator.routes; routes != nil && !isTrigger && !caller.EachOperation {
 		if anchor := routes.Anchor(fn, r.Method, r.URL.Path, routestats.ClassOf(r, caller.Region)); anchor != "" {

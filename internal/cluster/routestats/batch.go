@@ -28,6 +28,20 @@ type Request struct {
 	Partial bool
 }
 
+// Called reports whether the request has made a round trip to a destination.
+func (r *Request) Called(destination string) bool { return hasDestination(r.Steps, destination) }
+
+func hasDestination(steps map[string]int, destination string) bool {
+	for set := range steps {
+		for to := range strings.FieldsSeq(set) {
+			if to == destination {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Sample is the sum of the requests with one pattern and class.
 type Sample struct {
 	Route    string         `json:"route"`

@@ -28,6 +28,9 @@ const (
 
 // Learner derives the routes of one function from the samples of all its workers. The zero value is ready.
 type Learner struct {
+	// Urgent has the destinations whose callers get a route with their first request, because some node cannot serve them.
+	Urgent []string
+
 	paths     map[string]*pathStats
 	byRoute   map[string]*routeStats
 	routes    *Matcher // for the keys of byRoute
@@ -150,7 +153,7 @@ func (l *Learner) regroup(now time.Time) {
 	for _, name := range slices.Sorted(maps.Keys(l.paths)) {
 		paths = append(paths, l.paths[name])
 	}
-	names := routeNames(paths, now)
+	names := routeNames(paths, l.Urgent, now)
 	maps.DeleteFunc(l.byRoute, func(name string, _ *routeStats) bool { return !slices.Contains(names, name) })
 	l.routes = &Matcher{}
 	for _, name := range names {

@@ -58,6 +58,17 @@ func (s *pathStats) takeSamples(isNewRoute bool) []timedSample {
 	return pending
 }
 
+// hasCalled reports whether one of the latest requests has called one of some destinations.
+func (s *pathStats) hasCalled(destinations []string) bool {
+	for _, to := range destinations {
+		called := func(t timedSample) bool { return hasDestination(t.Steps, to) }
+		if slices.ContainsFunc(s.pending, called) || slices.ContainsFunc(s.latest, called) {
+			return true
+		}
+	}
+	return false
+}
+
 // importance never falls to zero for a pattern that was repeated, so that a scan at night displaces no idle route.
 func (s *pathStats) importance(now time.Time) float64 {
 	requests := s.recentAt(now)
@@ -72,8 +83,8 @@ func (s *pathStats) importance(now time.Time) float64 {
 func importance(requests, trips float64) float64 { return requests * (1 + 20*min(trips, 10)) }
 
 // routeNames groups patterns into at most MaxRoutes routes, and returns their sorted names.
-func routeNames(paths []*pathStats, now time.Time) []string {
-	g := grouping{now: now}
+func routeNames(paths []*pathStats, urgent []string, now time.Time) []string {
+	g := grouping{now: now, urgent: urgent}
 	for g.divide(paths, nil); len(g.routes) > MaxRoutes; g.divide(paths, nil) {
 		g.routes, g.minImportance = nil, max(1, 2*g.minImportance)
 	}
@@ -84,6 +95,7 @@ func routeNames(paths []*pathStats, now time.Time) []string {
 // grouping is one attempt to group patterns into routes.
 type grouping struct {
 	now           time.Time
+	urgent        []string // see Learner.Urgent
 	minImportance float64
 	routes        []string
 }
@@ -100,7 +112,7 @@ func (g *grouping) divide(paths []*pathStats, prefix pattern) {
 			byPart[s.pattern[len(prefix)]] = append(byPart[s.pattern[len(prefix)]], s)
 		}
 	}
-	if g.isEnough(here) {
+	if g.isEnough(here) || g.isUrgent(here) {
 		g.routes = append(g.routes, prefix.String())
 	}
 	for _, part := range slices.Sorted(maps.Keys(byPart)) {
@@ -110,9 +122,15 @@ func (g *grouping) divide(paths []*pathStats, prefix pattern) {
 			rare = append(rare, byPart[part]...)
 		}
 	}
-	if g.isEnough(rare) {
+	if g.isEnough(rare) || g.isUrgent(rare) {
 		g.divide(rare, append(prefix, wildcard))
 	}
+}
+
+// isUrgent reports whether some patterns need a route however few requests they have. It makes no part literal, so the pages
+// of one kind share a wildcard instead of each failing once.
+func (g *grouping) isUrgent(paths []*pathStats) bool {
+	return slices.ContainsFunc(paths, func(s *pathStats) bool { return s.hasCalled(g.urgent) && s.importance(g.now) >= g.minImportance })
 }
 
 func (g *grouping) isEnough(paths []*pathStats) bool {

@@ -28,20 +28,20 @@ type collector struct {
 	id        uint64 // distinguishes it from its predecessors
 	createdAt time.Time
 
-	mu         sync.Mutex // guards the fields below
-	learner    routestats.Learner
-	calls      routestats.CallLog
-	revision   perigee.RevisionID
-	hosts      map[string]map[perigee.NodeID]*distance // by destination
-	primary    perigee.NodeID
-	toPrimary  map[perigee.NodeID]time.Duration
-	profile    *placement.Profile
-	builtAt    time.Time
-	askedAt    time.Time // the last report
-	sampledAt  time.Time // the last report with requests
-	calledAt   time.Time // the last report with IsCallee
-	probing    bool
-	nextProbes time.Time
+	mu        sync.Mutex // guards the fields below
+	learner   routestats.Learner
+	calls     routestats.CallLog
+	revision  perigee.RevisionID
+	hosts     map[string]map[perigee.NodeID]*distance // by destination
+	primary   perigee.NodeID
+	toPrimary map[perigee.NodeID]time.Duration
+	profile   *placement.Profile
+	builtAt   time.Time
+	askedAt   time.Time // the last report
+	sampledAt time.Time // the last report with requests
+	calledAt  time.Time // the last report with IsCallee
+	probing   bool
+	plannedAt time.Time // when dueProbes last looked for work
 }
 
 func newCollector(function string, now time.Time) *collector {
@@ -83,6 +83,14 @@ func (c *collector) receive(v *perigee.View, fn *perigee.Function, from perigee.
 			c.noteHandshake(to, from, max(0, took), now)
 		}
 	}
+	for _, to := range r.Suspects {
+		if !isOutboundHost(&fn.Live.Manifest, to) {
+			continue
+		}
+		if d := c.distance(to, from); d != nil {
+			d.suspected, c.sampledAt = true, now
+		}
+	}
 	if primary := primaryOf(v, fn.Name); primary != c.primary {
 		c.primary, c.toPrimary = primary, map[perigee.NodeID]time.Duration{}
 	}
@@ -109,6 +117,9 @@ func (c *collector) adopt(p *placement.Profile, now time.Time) {
 		for id, rtt := range distances {
 			if d := c.distance(to, id); d != nil && d.measuredAt.IsZero() {
 				d.rtt, d.measuredAt = max(rtt, placement.Unreachable), now
+				if slices.Contains(p.Blocked[to], id) {
+					d.blockedSince = now
+				}
 			}
 		}
 	}
@@ -118,7 +129,10 @@ func (c *collector) adopt(p *placement.Profile, now time.Time) {
 }
 
 func (c *collector) rebuild(v *perigee.View, fn *perigee.Function, callee func(string) *placement.Profile, now time.Time) {
+	blocked := c.blockedNodes(v, fn, now)
+	c.learner.Urgent = slices.Collect(maps.Keys(blocked))
 	p := &placement.Profile{
+		Blocked:   blocked,
 		Routes:    c.learner.Routes(now),
 		Distances: map[string]map[perigee.NodeID]time.Duration{},
 		Primary:   c.primary,

@@ -33,6 +33,7 @@ type report struct {
 	Calls      routestats.CallLog       `json:"calls,omitempty"`
 	Samples    []routestats.Sample      `json:"samples,omitempty"`
 	Handshakes map[string]time.Duration `json:"handshakes,omitempty"` // the fastest with each destination
+	Suspects   []string                 `json:"suspects,omitempty"`   // hosts that the node may be unable to reach
 	Primary    perigee.NodeID           `json:"primary,omitempty"`    // set if PrimaryRTT is known
 	PrimaryRTT time.Duration            `json:"primary_rtt,omitempty"`
 	IsCallee   bool                     `json:"is_callee,omitempty"` // the profile of a calling function depends on this one
@@ -88,6 +89,11 @@ func (s *Service) post(ctx context.Context, to perigee.NodeID, path string, time
 // takesPart reports whether a node is in service, and is able and allowed to measure a function.
 func takesPart(v *perigee.View, fn *perigee.Function, n *perigee.Peer) bool {
 	return n.Routable() && feature.Supports(n, feature.RouteProfiles) && mayMeasure(v, fn, n.ID)
+}
+
+// participants returns the nodes that take part in measuring a function, sorted by name.
+func participants(v *perigee.View, fn *perigee.Function) []*perigee.Peer {
+	return slices.DeleteFunc(v.Observed.ByID(), func(n *perigee.Peer) bool { return !takesPart(v, fn, n) })
 }
 
 // collectorOf returns the node that collects a function's samples, or "" if there is none.
@@ -173,12 +179,12 @@ func (s *Service) exchange(ctx context.Context, to perigee.NodeID, all []*functi
 
 func (s *Service) takeReport(v *perigee.View, f *function) report {
 	f.mu.Lock()
-	r := report{Samples: f.batch.Take(), Handshakes: f.handshakes, IsCallee: f.isCallee.Load()}
+	r := report{Samples: f.batch.Take(), Handshakes: f.handshakes, Suspects: f.suspects, IsCallee: f.isCallee.Load()}
 	if f.handOver {
 		r.Earlier = f.current.Load().profile
 	}
 	r.Calls, f.calls = f.calls, nil
-	f.handshakes, f.handOver = nil, false
+	f.handshakes, f.suspects, f.handOver = nil, nil, false
 	f.mu.Unlock()
 	if primary := primaryOf(v, f.name); primary != "" {
 		if rtt, ok := s.cfg.RTT(primary); ok {
@@ -227,7 +233,7 @@ func (s *Service) answerReports(from perigee.NodeID, reports map[string]report) 
 		}
 		s.mu.Unlock()
 		if !mayMeasure(v, fn, from) {
-			r.Samples, r.Handshakes, r.Calls = nil, nil, nil
+			r.Samples, r.Handshakes, r.Suspects, r.Calls = nil, nil, nil, nil
 		}
 		if !inResidency(v, fn, from) {
 			r.Earlier = nil

@@ -29,6 +29,7 @@ const (
 	maxTCPDistanceAge = 24 * time.Hour
 
 	minProbeInterval = 10 * time.Second // between two probes of one host by one node; doubles while they fail
+	maxRetryInterval = time.Minute      // the end of that doubling, so that an opened firewall is soon noticed
 	minRoundInterval = 2 * time.Second  // between two rounds of probes for one function
 
 	// trustedHandshake is a duration that needs no confirmation, since a busy node can only make a handshake look longer.
@@ -47,12 +48,23 @@ type distance struct {
 	confirmed  bool          // rtt came from a probe, or needs none
 	inDoubt    bool          // a probe is due
 
+	suspected    bool      // the node has reported a failure since its last probe
+	blockedSince time.Time // zero unless the node is blocked
+
 	probedAt time.Time
 	failures int // consecutive probes without a distance
 }
 
+func (d *distance) fails() bool     { return d.suspected || d.rtt == placement.Unreachable }
+func (d *distance) connects() bool  { return !d.measuredAt.IsZero() && !d.fails() }
+func (d *distance) isBlocked() bool { return !d.blockedSince.IsZero() }
+
+func (d *distance) mayProbe(now time.Time) bool {
+	return now.Sub(d.probedAt) >= min(minProbeInterval<<min(d.failures, 10), maxRetryInterval)
+}
+
 func (d *distance) isDue(maxAge time.Duration, now time.Time) bool {
-	if now.Sub(d.probedAt) < min(minProbeInterval<<min(d.failures, 10), maxOriginDistanceAge) {
+	if !d.mayProbe(now) {
 		return false
 	}
 	return !d.confirmed || d.inDoubt || d.rtt == placement.Unreachable || now.Sub(d.measuredAt) > maxAge
@@ -89,7 +101,8 @@ func (c *collector) noteHandshake(to string, id perigee.NodeID, took time.Durati
 
 // update stores a distance. If it has changed, the host may have moved, so the distances of all nodes are in doubt.
 func (c *collector) update(to string, d *distance, rtt time.Duration, now time.Time) {
-	if d.confirmed && !placement.SameDistance(d.rtt, rtt) {
+	reachChanged := (d.rtt == placement.Unreachable) != (rtt == placement.Unreachable)
+	if reachChanged || (d.confirmed && !placement.SameDistance(d.rtt, rtt)) {
 		for _, other := range c.hosts[to] {
 			other.inDoubt = true
 			if rtt != placement.Unreachable {
@@ -98,56 +111,102 @@ func (c *collector) update(to string, d *distance, rtt time.Duration, now time.T
 		}
 	}
 	d.rtt, d.measuredAt, d.inDoubt = rtt, now, false
+	if rtt != placement.Unreachable {
+		d.blockedSince = time.Time{}
+	}
 }
 
 // dueProbes returns the hosts that each node should probe now. If there are any, the caller must call runProbes.
-func (c *collector) dueProbes(v *perigee.View, now time.Time) map[perigee.NodeID][]string {
+func (c *collector) dueProbes(v *perigee.View, self perigee.NodeID, now time.Time) map[perigee.NodeID][]string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	idle, interval := now.Sub(c.sampledAt) > idleAfter, minRoundInterval
+	if idle {
+		interval = minProbeInterval
+	}
+	if c.probing || c.profile == nil || now.Sub(c.plannedAt) < interval {
+		return nil
+	}
+
+	// Blocks are checked while the function is idle too, so that one begins and ends before the next visitor comes.
 	fn := v.Desired.Functions[c.function]
-	if c.probing || c.profile == nil || now.Before(c.nextProbes) || now.Sub(c.sampledAt) > idleAfter {
-		return nil
-	}
+	toCheck := c.hostsToCheck(fn, idle)
 	isCallee := now.Sub(c.calledAt) < idleAfter // its caller may repeat even a single round trip
-	hosts := destinationsOf(c.profile, func(r *placement.RouteProfile) bool { return isCallee || r.Sequential() })
-	if len(hosts) == 0 {
+	toMeasure := destinationsOf(c.profile, func(r *placement.RouteProfile) bool { return !idle && (isCallee || r.Sequential()) })
+	hasHosts := len(toCheck)+len(toMeasure) > 0
+	if idle || hasHosts {
+		c.plannedAt = now
+	}
+	if !hasHosts {
 		return nil
 	}
-	c.nextProbes = now.Add(minRoundInterval)
-	nodes := slices.DeleteFunc(v.Observed.ByID(), func(n *perigee.Peer) bool { return !takesPart(v, fn, n) })
-	if !slices.ContainsFunc(nodes, func(n *perigee.Peer) bool { return n.Region != nodes[0].Region }) {
-		return nil // there is no region to choose
+	nodes := participants(v, fn)
+	if len(nodes) < 2 || (idle && collectorOf(v, c.function) != self) {
+		return nil
 	}
+
 	probes := map[perigee.NodeID][]string{}
-	for _, to := range hosts {
-		scheme, maxAge := listedScheme(&fn.Live.Manifest, to), maxOriginDistanceAge
-		if scheme == "" {
-			continue
-		}
-		if scheme == origin.TCP {
-			maxAge = maxTCPDistanceAge
-		}
-		for _, n := range nodes {
-			if d := c.distance(to, n.ID); d != nil && d.isDue(maxAge, now) {
-				d.probedAt = now
-				d.failures++
-				probes[n.ID] = append(probes[n.ID], to)
+	add := func(to string, due []perigee.NodeID) {
+		for _, id := range due {
+			if !slices.Contains(probes[id], to) {
+				probes[id] = append(probes[id], to)
 			}
+		}
+	}
+	for _, to := range toCheck {
+		add(to, c.dueChecks(to, fn, nodes, now))
+	}
+	for _, to := range toMeasure {
+		add(to, c.dueDistances(to, fn, nodes, now))
+	}
+
+	for id, hosts := range probes {
+		for _, to := range hosts {
+			d := c.hosts[to][id]
+			d.probedAt = now
+			d.failures++
 		}
 	}
 	c.probing = len(probes) > 0
 	return probes
 }
 
+// dueDistances returns the nodes that should measure their distance to a destination.
+func (c *collector) dueDistances(to string, fn *perigee.Function, nodes []*perigee.Peer, now time.Time) (due []perigee.NodeID) {
+	scheme, maxAge := listedScheme(&fn.Live.Manifest, to), maxOriginDistanceAge
+	hasChoiceOfRegion := slices.ContainsFunc(nodes, func(n *perigee.Peer) bool { return n.Region != nodes[0].Region })
+	if scheme == "" || !hasChoiceOfRegion {
+		return nil
+	}
+	if scheme == origin.TCP {
+		maxAge = maxTCPDistanceAge
+	}
+
+	for _, n := range nodes {
+		if d := c.distance(to, n.ID); d != nil && d.isDue(maxAge, now) {
+			due = append(due, n.ID)
+		}
+	}
+	return due
+}
+
 // listedScheme returns the scheme with which a manifest lists a destination, or "" if that is no host that it lists.
 // An entry for any host does not count, because clients may choose such hosts.
 func listedScheme(m *perigee.Manifest, destination string) string {
+	return schemeIn(append([]string{m.Next}, m.Outbound...), destination)
+}
+
+func schemeIn(entries []string, destination string) string {
 	address, isHost := strings.CutPrefix(destination, "host:")
-	o, err := origin.FromTCPAddress(address)
-	if !isHost || err != nil {
+	if !isHost {
 		return ""
 	}
-	for _, entry := range append([]string{m.Next}, m.Outbound...) {
+	o, err := origin.FromTCPAddress(address)
+	if err != nil {
+		return ""
+	}
+
+	for _, entry := range entries {
 		rule, err := origin.ParseRule(entry)
 		o.Scheme = rule.Scheme
 		if err == nil && !rule.IsAnyHost() && rule.Allows(o) {
@@ -165,6 +224,7 @@ type probeRequest struct {
 func (s *Service) runProbes(ctx context.Context, c *collector, probes map[perigee.NodeID][]string) {
 	var running errgroup.Group
 	running.SetLimit(maxConcurrentProbes)
+	results := map[perigee.NodeID]map[string]time.Duration{} // guarded by c.mu
 	for id, hosts := range probes {
 		running.Go(func() error {
 			ask := probeRequest{c.function, hosts}
@@ -176,7 +236,11 @@ func (s *Service) runProbes(ctx context.Context, c *collector, probes map[perige
 			} else if err := s.post(ctx, id, probePath, probeAttempts*probeTimeout+control.AskTime, ask, &found); err != nil {
 				return err
 			}
+
+			c.mu.Lock()
+			defer c.mu.Unlock()
 			c.noteProbe(id, hosts, found, time.Now())
+			results[id] = found
 			return nil
 		})
 	}
@@ -185,17 +249,16 @@ func (s *Service) runProbes(ctx context.Context, c *collector, probes map[perige
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.judgeRound(results, time.Now())
 	c.probing = false
 }
 
 func (c *collector) noteProbe(id perigee.NodeID, hosts []string, found map[string]time.Duration, now time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	for _, to := range hosts {
 		if rtt, ok := found[to]; ok && c.hosts[to][id] != nil {
 			d := c.hosts[to][id]
 			c.update(to, d, max(rtt, placement.Unreachable), now)
-			d.confirmed = true
+			d.confirmed, d.suspected = true, false
 			if rtt >= 0 {
 				d.failures = 0
 			}

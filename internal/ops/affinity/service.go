@@ -4,7 +4,7 @@
 // Each function has one collector, which rendezvous hashing picks among the nodes that may run it. Workers send it their
 // samples, and get the function's placement.Profile in return (exchange.go). So do gateways and the node that scales the
 // function, which send nothing. The collector learns the routes (collector.go) and has the allowed nodes measure their
-// distances (probe.go).
+// distances (probe.go). The same probes show which nodes cannot connect to a host (blocked.go).
 //
 // None of this is gossiped, because gossip reaches every node and a profile contains paths and host names. A node outside
 // the function's residency gets only an anonymous profile. The others keep the profile while the function is idle, save
@@ -89,6 +89,7 @@ type function struct {
 	batch      routestats.Batch
 	calls      routestats.CallLog
 	handshakes map[string]time.Duration
+	suspects   []string // see report.Suspects
 	revision   perigee.RevisionID
 	exchanging bool
 	sentTo     perigee.NodeID // the collector of the last exchange
@@ -106,7 +107,7 @@ type routeTable struct {
 	hasTrips  bool             // profile has names and round trips, so it is worth keeping
 	routes    *routestats.Matcher
 	costs     []placement.RouteCost // nil unless a route makes a round trip
-	other     placement.RouteCost   // for the requests that match no route
+	other     *placement.RouteCost  // for the requests that match no route; may be nil
 
 	anchors []map[perigee.Region]perigee.Region // see placement.Profile.Anchors
 }
@@ -170,18 +171,17 @@ func (s *Service) RouteCost(fn *perigee.Function, method, path string, class pla
 	}
 	t := s.use(fn.Name).current.Load()
 	i, known := t.routes.Match(method, path, class)
+	learned := t.other
+	if known && t.costs != nil {
+		learned = &t.costs[i]
+	}
+
 	if (!known || mixesNewRoutes(&t.profile.Routes[i])) && s.startsAtPrimary(t, fn, method, path, class) {
 		if cost := s.costOfNewRoute(t, fn); cost != nil {
-			return cost
+			return cost.AvoidingLike(learned)
 		}
 	}
-	if t.costs == nil {
-		return nil
-	}
-	if known {
-		return &t.costs[i]
-	}
-	return &t.other
+	return learned
 }
 
 // Anchor returns the region in which other data than the function's own state holds a request, or "".
@@ -226,7 +226,7 @@ func (s *Service) Run(ctx context.Context) error {
 		v, now := s.cfg.View(), time.Now()
 		s.startExchanges(ctx, &running, v, s.dueFunctions(v, now))
 		for _, c := range s.activeCollectors(v, now) {
-			if probes := c.dueProbes(v, now); len(probes) > 0 {
+			if probes := c.dueProbes(v, s.cfg.Self, now); len(probes) > 0 {
 				running.Go(func() { s.runProbes(ctx, c, probes) })
 			}
 		}
@@ -300,7 +300,7 @@ func (s *Service) dueFunctions(v *perigee.View, now time.Time) (due []*function)
 			s.install(f, t.profile, t.collector, v)
 		}
 		if !inResidency(v, fn, s.cfg.Self) { // what has not been reported yet has names too
-			f.batch, f.handshakes = routestats.Batch{}, nil
+			f.batch, f.handshakes, f.suspects = routestats.Batch{}, nil, nil
 		}
 		if membersChanged && t.hasTrips && f.sentTo != "" { // a new collector needs the profile before the next visitor does
 			id := collectorOf(v, f.name)
@@ -343,6 +343,11 @@ func (s *Service) install(f *function, p *placement.Profile, collector uint64, v
 	if inResidency(v, fn, s.cfg.Self) {
 		t.routes, t.costs, t.anchors = routestats.NewMatcher(p.Routes), p.Costs(fn, v), p.Anchors(fn, v)
 		t.hasTrips = slices.ContainsFunc(p.Routes, func(r placement.RouteProfile) bool { return len(r.Trips) > 0 })
+		if t.costs != nil {
+			t.other = &placement.RouteCost{}
+		}
+	} else {
+		t.other = t.profile.AvoidingAllBlocked()
 	}
 	f.current.Store(t)
 }

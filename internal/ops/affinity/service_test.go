@@ -47,6 +47,8 @@ type world struct {
 	view     *perigee.View
 	database perigee.Region
 	blocked  perigee.NodeID // cannot connect to the database
+	drops    bool           // a failing probe takes until its timeout
+	down     bool           // no node can connect
 	probes   map[perigee.NodeID]int
 	received map[perigee.NodeID]string // all bodies
 }
@@ -93,12 +95,17 @@ func (w *world) addNode(id perigee.NodeID) {
 			return perigee.NodeClaims{ID: perigee.NodeID(r.Header.Get(headerTestsPeer))}, true
 		},
 		RTT: func(perigee.NodeID) (time.Duration, bool) { return 0, false },
-		Connect: func(_ context.Context, address string) (time.Duration, error) {
+		Connect: func(ctx context.Context, address string) (time.Duration, error) {
 			if "host:"+address != database {
 				w.t.Errorf("%s connected to %s", id, address)
 			}
-			w.locked(func() { w.probes[id]++ })
-			return w.handshake(id)
+			var drops bool
+			w.locked(func() { w.probes[id]++; drops = w.drops })
+			took, err := w.handshake(id)
+			if err != nil && drops {
+				<-ctx.Done()
+			}
+			return took, err
 		},
 	}), http.NewServeMux()
 	w.services[id].Handle(w.muxes[id])
@@ -117,7 +124,7 @@ func (w *world) currentView() (v *perigee.View) {
 
 func (w *world) handshake(id perigee.NodeID) (d time.Duration, err error) {
 	w.locked(func() {
-		if d = placement.Away(w.view, w.database, w.view.Observed.Nodes[id]); id == w.blocked {
+		if d = placement.Away(w.view, w.database, w.view.Observed.Nodes[id]); id == w.blocked || w.down {
 			err = errors.New("connection refused")
 		}
 	})
