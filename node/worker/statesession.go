@@ -97,7 +97,8 @@ func (l *Local) stateCallerOf(fn *perigee.Function, r *http.Request, isTrigger b
 	}
 
 	// The primary stays where prefer puts the function, even while a route avoids the nodes there.
-	if routes := l.replicator.routes; routes != nil && !isTrigger && len(fn.Policy().Prefer) > 0 && !defaults.HasOneInstance(fn) {
+	mayLeavePreferred := len(fn.Policy().Prefer) > 0 && len(fn.Live.Manifest.Outbound) > 0 && !defaults.HasOneInstance(fn)
+	if routes := l.replicator.routes; routes != nil && !isTrigger && mayLeavePreferred {
 		entry := perigee.Region(r.Header.Get(edgeproxy.HeaderEntryRegion))
 		cost := routes.RouteCost(fn, r.Method, r.URL.Path, routestats.ClassOf(r, entry))
 		caller.Region = cost.RegionIfUnblocked(fn, l.replicator.gossip.View(), entry, l.replicator.self())

@@ -106,6 +106,7 @@ func (c *collector) hasNode(to string, test func(*distance) bool) bool {
 // failure all nodes do, because the requests may move to any of them.
 func (c *collector) dueChecks(to string, fn *perigee.Function, nodes []*perigee.Peer, now time.Time) (due []perigee.NodeID) {
 	hasFailures := c.hasNode(to, (*distance).fails)
+	hasVisitors := c.regionsWithVisitors()
 	needsWitness, hasWitness := false, false
 	for _, n := range nodes {
 		d := c.distance(to, n.ID)
@@ -114,7 +115,8 @@ func (c *collector) dueChecks(to string, fn *perigee.Function, nodes []*perigee.
 		}
 
 		unknown := d.measuredAt.IsZero()
-		if d.fails() || (hasFailures && (unknown || d.inDoubt)) || (unknown && c.mayRunSoon(fn, n)) {
+		mayRunSoon := hasVisitors[n.Region] || n.Revisions[fn.Live.ID] > perigee.Absent
+		if d.fails() || (hasFailures && (unknown || d.inDoubt)) || (unknown && mayRunSoon) {
 			due = append(due, n.ID)
 			hasWitness = hasWitness || d.connects()
 			needsWitness = needsWitness || (!d.connects() && !d.isBlocked())
@@ -129,10 +131,14 @@ func (c *collector) dueChecks(to string, fn *perigee.Function, nodes []*perigee.
 	return due
 }
 
-// mayRunSoon reports whether a node has the function, or is in a region with visitors.
-func (c *collector) mayRunSoon(fn *perigee.Function, n *perigee.Peer) bool {
-	hasVisitors := slices.ContainsFunc(c.profile.Routes, func(r placement.RouteProfile) bool { return r.Rates[n.Region] > 0 })
-	return hasVisitors || n.Revisions[fn.Live.ID] > perigee.Absent
+func (c *collector) regionsWithVisitors() map[perigee.Region]bool {
+	regions := map[perigee.Region]bool{}
+	for _, r := range c.profile.Routes {
+		for from := range r.Rates {
+			regions[from] = true
+		}
+	}
+	return regions
 }
 
 // nearestConnecting returns the nearest of some nodes that is known to reach a host, or "".
