@@ -75,6 +75,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		MeshCAExpires:       n.membership.MeshEnd(),
 		Arrivals:            n.gatewayChooser.Arrivals(v, now),
 		GeoDatabaseErrors:   n.geoLocator.Problems(),
+		BlockedHosts:        n.routeProfiles.Blocks(),
 		QueueWarnings:       n.queue.Warnings(),
 		Schedules:           n.cron.Stats(),
 		WriteOverloads:      n.state.Groups().Overloads(now),

@@ -127,6 +127,7 @@ const (
 	ProblemBudgetSpent         ProblemKind = "budget_spent"         // a monthly budget of a function or its account is spent
 	ProblemCertificateMissing  ProblemKind = "certificate_missing"  // a host's certificate could not be ordered or has expired
 	ProblemReplicaEjected      ProblemKind = "replica_ejected"      // a replica fails more often than its peers, so gateways avoid it
+	ProblemHostUnreachable     ProblemKind = "host_unreachable"     // some nodes cannot connect to a host that a function calls
 	ProblemCallsRefused        ProblemKind = "calls_refused"        // the hard rules of a function and of its callees conflict
 	ProblemStoreRefused        ProblemKind = "store_refused"        // the owner of a shared store is gone, or no longer shares it
 	ProblemRolloutFailed       ProblemKind = "rollout_failed"       // an earlier revision serves in place of the live one

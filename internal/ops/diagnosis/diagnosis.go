@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
+	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/ops/certfault"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
@@ -113,6 +114,7 @@ type Local struct {
 	DNS               *DNSSettings // nil if this node is no name server
 
 	// Functions that run here
+	BlockedHosts     []affinity.Block // of the functions whose routes this node collects
 	QueueWarnings    []queue.Warning
 	Schedules        []cron.Stats
 	WriteOverloads   []group.Overload

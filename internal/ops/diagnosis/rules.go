@@ -43,6 +43,7 @@ func (s *Snapshot) rules() []problemRule {
 		{ownStatus, func() []admin.Problem { return ingressProblems(s.View) }},
 		{ownStatus | peerStatus, s.ownDNSProblems},
 		{ownStatus | peerStatus, s.ejectionProblems},
+		{ownStatus | peerStatus, s.blockedHostProblems},
 		{ownStatus | peerStatus, s.issuerProblems},
 		{ownStatus | peerStatus, s.presentedCertificateProblems},
 		{ownStatus, func() []admin.Problem { return fewStateNodesProblems(s.View) }},

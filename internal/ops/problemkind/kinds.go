@@ -175,6 +175,14 @@ var All = []Kind{
 		Alerts:      []string{"PerigeeReplicaEjected"},
 	},
 	{
+		Name:        "host_unreachable",
+		Severity:    "warning or info",
+		Description: "Some nodes cannot connect to a host under `outbound` while others can, as behind a database's firewall. Routes that call the host avoid those nodes. It is a warning if one of them has a replica.",
+		QuotesGuest: true,
+		Headline:    Headline{"some nodes cannot reach a host of %s", "some nodes cannot reach the hosts of %d functions"},
+		Badge:       "Host unreachable",
+	},
+	{
 		Name:        "secret_failing",
 		Severity:    "warning",
 		Description: "A node could not load a function with its current secrets. A running replica keeps the earlier values until it restarts. Containers report `container_failing` instead.",
