@@ -8,11 +8,12 @@ type Assets struct {
 	RunWorkerFirst   []string `toml:"run_worker_first" json:"run_worker_first,omitempty"`     // path patterns that always run the program; "!" starts an exception
 	NoNavigation     bool     `toml:"-" json:"no_navigation,omitempty"`                       // browser navigations without a file run the program, as before compatibility date 2025-04-01
 	Pages            bool     `toml:"-" json:"pages,omitempty"`                               // use the default headers and the redirect status of Cloudflare Pages
+	BasePath         string   `toml:"-" json:"base_path,omitempty"`                           // the prefix of the files' URLs, without a trailing slash; "" = none
 }
 
 // IsZero reports whether no field is set.
 func (a Assets) IsZero() bool {
-	return a.HTMLHandling == "" && a.NotFoundHandling == "" && len(a.RunWorkerFirst) == 0 && !a.NoNavigation && !a.Pages
+	return a.HTMLHandling == "" && a.NotFoundHandling == "" && len(a.RunWorkerFirst) == 0 && !a.NoNavigation && !a.Pages && a.BasePath == ""
 }
 
 // Lambda configures a program that exports an AWS Lambda handler. It is applied when the program is bundled.

@@ -134,6 +134,8 @@ var manifestKeyLevels = []struct {
 	{11, spinManifestKey, func(m *perigee.Manifest) bool { return spin.Env(m.Env).IsApp() }},
 	{11, `reads_cookie without reads = "local" for the whole function`, hasCookieOnlyForStores},
 	{12, `isolation = "single" with runtime = "v8"`, func(m *perigee.Manifest) bool { return m.Isolation == "single" && m.RunsOnV8() }},
+	{13, "assets.base_path (Wrangler)", func(m *perigee.Manifest) bool { return m.Assets.BasePath != "" }},
+	{13, "version_metadata (Wrangler)", func(m *perigee.Manifest) bool { return m.VersionVariable != "" }},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does

@@ -4,6 +4,7 @@
 package assets
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"net/http"
@@ -71,8 +72,30 @@ func (rt *Router) checkCatchAll() (redundant bool, _ error) {
 }
 
 func (rt *Router) fileAt(urlPath string) string {
-	file, _ := rt.lookupFile(cleanURLPath(urlPath))
-	return file
+	name, isInside := rt.cutBasePath(cleanURLPath(urlPath))
+	if file, _ := rt.lookupFile(name); isInside && file != "" {
+		return rt.config.BasePath + file
+	}
+	return ""
+}
+
+// cutBasePath converts the path of a URL to one among the files, and reports whether it is below the base path.
+func (rt *Router) cutBasePath(urlPath string) (name string, isInside bool) {
+	if rt.config.BasePath == "" {
+		return urlPath, true
+	}
+
+	name, hasPrefix := strings.CutPrefix(urlPath, rt.config.BasePath)
+	name = cmp.Or(name, "/")
+	return name, hasPrefix && name[0] == '/'
+}
+
+// addBasePath is the inverse of cutBasePath for a canonical path.
+func (rt *Router) addBasePath(name string) string {
+	if name == "/" && rt.config.HTMLHandling == "drop-trailing-slash" {
+		return cmp.Or(rt.config.BasePath, name)
+	}
+	return rt.config.BasePath + name
 }
 
 func (rt *Router) redirectOf(u *url.URL) string {
@@ -109,6 +132,10 @@ func (rt *Router) Route(r *http.Request) Result { return rt.route(r, true) }
 
 func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 	u := r.URL
+	if _, isInside := rt.cutBasePath(cleanURLPath(u.Path)); !isInside { // as on Workers, _redirects does not apply there either
+		return Result{Status: http.StatusNotFound}
+	}
+
 	rule, target := rt.redirects.match(u)
 	if rule.status == http.StatusOK {
 		u = target
@@ -116,11 +143,18 @@ func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 		return Result{Status: rule.status, Location: target.String()}
 	}
 
-	name := cleanURLPath(u.Path)
+	cleanPath := cleanURLPath(u.Path)
+	name, isInside := rt.cutBasePath(cleanPath)
+	if !isInside {
+		return Result{Status: http.StatusNotFound}
+	}
+
 	file, canonical := rt.lookupFile(name)
+	canonical = rt.addBasePath(canonical)
 	status := http.StatusOK
 	if file == "" && useNotFoundPage {
 		file, status = rt.notFoundPage(name)
+		canonical = cleanPath
 	}
 	if file == "" {
 		return Result{Status: http.StatusNotFound}
@@ -131,7 +165,7 @@ func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 
 	// A redirect from a rewrite's destination could match the rule again. A path with ".." still needs it, for the reason below.
 	keepsURL := rule.status == http.StatusOK && (rule.forced || rt.redirects.filesFirst)
-	if keepsURL && name == u.Path && cleanURLPath(r.URL.Path) == r.URL.Path {
+	if keepsURL && cleanPath == u.Path && cleanURLPath(r.URL.Path) == r.URL.Path {
 		return Result{Status: status, File: file[1:]}
 	}
 

@@ -44,7 +44,7 @@ func Check(files fs.FS, m *perigee.Manifest) (found Findings, _ error) {
 	slices.SortFunc(c.ordered, func(a, b redirectRule) int { return a.line - b.line })
 	err = fs.WalkDir(files, ".", func(name string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() && !isRuleFile(name) {
-			c.files = append(c.files, "/"+name)
+			c.files = append(c.files, m.Assets.BasePath+"/"+name)
 		}
 		return err
 	})
@@ -74,7 +74,7 @@ type checker struct {
 	manifest *perigee.Manifest
 	rules    *redirectRules
 	ordered  []redirectRule // by line
-	files    []string       // absolute names
+	files    []string       // absolute names, with the base path
 }
 
 // loops requests an example of each rule's source, and each file.
