@@ -50,6 +50,9 @@ func neededModules(script []byte, included []string) []string {
 			needed = append(needed, file)
 		}
 	}
+	if !slices.Contains(needed, denoWithoutKVModule) && testsForDenoKV(script) {
+		needed = append(needed, denoWithoutKVModule)
+	}
 	sortModules(needed)
 	return needed
 }

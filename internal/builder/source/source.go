@@ -144,6 +144,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		program.Notes = append(program.Notes, program.memoryStoreWarnings(o.Shared)...)
 	}
 	program.Notes = append(program.Notes, program.transactionWarnings(o)...)
+	program.Notes = append(program.Notes, program.denoKVWarnings()...)
 	if o.V8 == nil {
 		program.Notes = append(program.Notes, program.slowHashWarnings()...)
 		program.Notes = append(program.Notes, p.hookMatches.warnings()...)

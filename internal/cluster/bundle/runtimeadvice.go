@@ -41,6 +41,8 @@ func IsUnsupported(failure string) bool {
 func RuntimeAdvice(m *perigee.Manifest, failure, container string) string {
 	edit := V8Advice(m)
 	switch {
+	case strings.Contains(failure, "Deno.openKv is not supported"): // a container would lose the data with its files
+		return ""
 	case edit == "" || missingOnV8Pattern.MatchString(failure):
 		return container
 	case len(m.Objects) > 0:

@@ -80,7 +80,7 @@ export const deno = {
   errors: Object.fromEntries(errorNames.map((name) => [name, class extends Error { override name = name; }])),
   /** Supabase's EdgeRuntime.waitUntil. */
   waitUntil,
-  ...unsupported('openKv', 'use a bucket'),
+  ...unsupported('openKv', 'keep the data in a bucket or a SQL database (docs/data/storage.md)'),
   ...unsupported('listen listenTls serveHttp', 'use Deno.serve'),
   ...unsupported('connect connectTls startTls', 'use node:net or node:tls'),
   ...unsupported('writeFile writeTextFile mkdir remove Command exit', 'a function has no disk or processes'),
