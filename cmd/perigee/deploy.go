@@ -111,13 +111,16 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+	commit, subject := gitCommit(ctx, pipeline.ProjectDir(d.dir)) // before the build, whose output could count as a change
+	d.opt.Commit, d.opt.Message = commit, cmp.Or(d.opt.Message, subject)
+	if err := d.buildConfiguration(ctx, p, stderr); err != nil {
+		return err
+	}
 	planned, err := d.checkBeforeBuild(ctx, p, stderr)
 	if err != nil {
 		return err
 	}
 	d.project.Compatibility = planned.Compatibility
-	commit, subject := gitCommit(ctx, pipeline.ProjectDir(d.dir)) // before the build, whose output could count as a change
-	d.opt.Commit, d.opt.Message = commit, cmp.Or(d.opt.Message, subject)
 	built, archive, err := d.build(ctx, p, planned.Name, stderr)
 	if err != nil {
 		return err
@@ -216,6 +219,9 @@ func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.UserClien
 		return nil, err
 	}
 	if err := checkSameEnvironment(m, live, d.opt); err != nil {
+		return nil, err
+	}
+	if d.project.DeployedObjects, err = deployedObjects(ctx, p, m, live); err != nil {
 		return nil, err
 	}
 	printNotInherited(stderr, d.dir, d.name, m)

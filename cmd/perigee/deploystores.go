@@ -37,19 +37,25 @@ func warnAboutStoreUsers(cmd *cobra.Command, p *admin.UserClient, live *perigee.
 	}
 }
 
-// checkWranglerStores compares a Worker's R2 buckets and KV namespaces with those of the deployed functions.
+// checkWranglerStores compares a Worker's stores with those of the deployed functions.
 func checkWranglerStores(ctx context.Context, stderr io.Writer, p *admin.UserClient, built *project.Project) error {
 	isNamespace := func(s storekind.Store) bool { return s.Kind == storekind.Bucket && s.ID != "" }
-	if len(built.R2Stores()) == 0 && !storekind.Any(built.Manifest, isNamespace) {
+	if len(built.R2Stores())+len(built.OwnerResidency()) == 0 && !storekind.Any(built.Manifest, isNamespace) {
 		return nil
 	}
 	functions, err := p.Functions(ctx)
-	if err != nil && len(built.R2Residency()) > 0 { // otherwise the deploy reports a lasting failure
-		return fmt.Errorf("check the jurisdiction of the R2 buckets: %w", err)
+	if err != nil && len(built.OwnerResidency()) > 0 { // otherwise the deploy reports a lasting failure
+		return fmt.Errorf("check the jurisdiction of the shared stores: %w", err)
 	}
 	warnings := storechange.UnsharedBuckets(built.Manifest, built.R2Stores(), functions)
 	for _, warning := range append(warnings, storechange.UnsharedNamespaces(built.Manifest, functions)...) {
 		fmt.Fprintf(stderr, "warning: %s\n", warning)
 	}
-	return storechange.CheckJurisdictions(built.Manifest, built.R2Residency(), functions)
+
+	for _, s := range built.OwnerResidency() {
+		if err := storechange.CheckJurisdiction(s.Store, s.Group, functions); err != nil {
+			return err
+		}
+	}
+	return nil
 }

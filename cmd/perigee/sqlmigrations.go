@@ -40,6 +40,9 @@ func (t *clusterTarget) localMigrations(args []string) ([]sqlapi.Migration, erro
 	} else if err != nil {
 		return nil, err
 	}
+	if err := p.CheckConfigured(); err != nil && p.Manifest.Name == args[0] {
+		return nil, err
+	}
 	name := storename.Declared(p.Manifest.SQL, args[1])
 	if p.Manifest.Name != args[0] || p.MigrationsDir(name) == "" { // another function's migrations must not be applied
 		return nil, nil

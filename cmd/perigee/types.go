@@ -34,6 +34,9 @@ func newTypes(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := p.CheckConfigured(); err != nil {
+				return err
+			}
 			file, err := writeTypes(p, out)
 			if err != nil {
 				return err

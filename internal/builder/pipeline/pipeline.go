@@ -64,6 +64,18 @@ func BuildWith(ctx context.Context, path string, o project.Options, build bool, 
 	return p, archive, nil
 }
 
+// RunBuild runs only the build of a loaded project, and returns when it began. The time is zero if the project's own build
+// has called this program.
+func RunBuild(ctx context.Context, p *project.Project, o project.Options, stderr io.Writer) (started time.Time, err error) {
+	if isInsideBuildScript(p) || (!p.RunsBuildScript() && p.Manifest.Build == "") {
+		return time.Time{}, nil
+	}
+
+	defer lockProject(ctx, p.Dir)()
+	started = time.Now()
+	return started, runBuild(ctx, p, o, stderr)
+}
+
 // ProjectDir returns the directory that a command's DIR or FILE argument is in.
 func ProjectDir(path string) string {
 	if project.IsSourceFile(path) {

@@ -13,13 +13,38 @@ import (
 )
 
 // outputDirs are the usual names of the directories that only a build writes.
-var outputDirs = strings.Fields("dist build out _site .output .next .open-next .svelte-kit .vercel")
+var outputDirs = strings.Fields("dist build out _site .output .next .open-next .svelte-kit .vercel .cloudflare")
 
 // RunsBuildScript reports whether a deploy runs the build script of package.json. It does not with a Wrangler
-// configuration, whose build can select the environment.
+// file, whose build can select the environment.
 func (p *Project) RunsBuildScript() bool {
-	isConfigured := p.choosesBuild || p.Manifest.Build != "" || p.platform.HasWranglerConfig
+	isConfigured := p.choosesBuild || p.Manifest.Build != "" || (p.platform.HasWranglerConfig && p.cf == nil)
 	return len(p.buildOutputs) > 0 && !isConfigured && defaults.BuildScripts.AppliesTo(p.Manifest)
+}
+
+// BuildScriptCommand returns the command for a project that RunsBuildScript.
+func (p *Project) BuildScriptCommand() string {
+	manager := source.PackageManagerOf(p.realDir)
+	if p.cf != nil {
+		return p.cfBuildCommand(manager)
+	}
+	return manager.Run("build")
+}
+
+// BuildDir returns the directory in which the manifest's build command runs.
+func (p *Project) BuildDir() string {
+	if filepath.IsAbs(p.buildDir) {
+		return p.buildDir
+	}
+	return filepath.Join(p.Dir, p.buildDir)
+}
+
+// BuildEnvironment returns the variables that either kind of build needs.
+func (p *Project) BuildEnvironment() []string {
+	if p.cf == nil {
+		return nil
+	}
+	return p.cf.environment()
 }
 
 // RealDir returns Dir as an absolute path without symbolic links.
@@ -85,7 +110,7 @@ func (p *Project) explainUnbuilt(err error) error {
 
 	err = errors.Join(err, source.CheckInstalled(p.realDir))
 	if p.RunsBuildScript() {
-		return fmt.Errorf("%w\n`perigee deploy` runs `%s`, but `check` and --no-build do not", err, source.PackageManagerOf(p.realDir).Run("build"))
+		return fmt.Errorf("%w\n`perigee deploy` runs `%s`, but `check` and --no-build do not", err, p.BuildScriptCommand())
 	}
 	return err
 }

@@ -85,7 +85,7 @@ func (p *Project) isOutputOfEnclosingPackage() bool {
 // packageThatBuilds returns the directory of the package that contains an output, or "" if it has no build.
 func (p *Project) packageThatBuilds(output string) string {
 	for dir := range source.Ancestors(filepath.Dir(filepath.Join(p.realDir, output))) {
-		if dir == p.realDir && p.Manifest.Build != "" {
+		if dir == p.realDir && (p.Manifest.Build != "" || p.cf != nil) {
 			return dir
 		}
 		if !exists(dir, "package.json") {
@@ -151,11 +151,11 @@ func (p *Project) rebuildAdvice(pkg string) string {
 	command := source.PackageManagerOf(pkg).Run("build")
 	switch {
 	case p.Manifest.Build != "":
-		return fmt.Sprintf("run `%s`, as a deploy does without --no-build", source.CommandIn(p.Dir, p.Manifest.Build))
+		return fmt.Sprintf("run `%s`, as a deploy does without --no-build", source.CommandIn(p.BuildDir(), p.Manifest.Build))
 	case pkg != p.realDir:
 		return fmt.Sprintf("run `%s`", source.CommandIn(pkg, command))
 	case p.RunsBuildScript():
-		return fmt.Sprintf("run `%s`, as a deploy does without --no-build", source.CommandIn(p.Dir, command))
+		return fmt.Sprintf("run `%s`, as a deploy does without --no-build", source.CommandIn(p.Dir, p.BuildScriptCommand()))
 	}
 	return fmt.Sprintf("build it again, or name its command in perigee.toml so that each deploy does, as in build = %q", command)
 }

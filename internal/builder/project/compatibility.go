@@ -17,8 +17,14 @@ func load(dir, file string, o Options) (*Project, error) {
 	if refusal == nil && p.AssumesCompatibility {
 		return preferCompleteLayout(p, file, o), nil
 	}
-	if refusal == nil || o.Compatibility != "" {
-		return p, refusal
+	if refusal == nil {
+		return p, nil
+	}
+	if p := loadDespiteOutput(dir, file, o, refusal); p != nil {
+		return p, nil
+	}
+	if o.Compatibility != "" {
+		return nil, refusal
 	}
 	for release := defaults.Previous(defaults.Current); release != ""; release = defaults.Previous(release) {
 		if p, err := loadAs(dir, file, o, release); err == nil {

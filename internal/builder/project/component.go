@@ -15,7 +15,7 @@ import (
 // detectProgram finds the program of a project that is not a container. Components come last, because projects in other
 // languages can have a Cargo.toml too.
 func (p *Project) detectProgram(file string, hasManifest bool, production *perigee.Manifest, isWritten func(key string) bool) error {
-	if err := p.checkCloudflareConfig(file); err != nil {
+	if found, err := p.detectCloudflareConfig(file); found || err != nil {
 		return err
 	}
 	if p.prefersPageFolder(file) {

@@ -59,6 +59,7 @@ const (
 	bindAnalytics   = "analytics"
 	bindModule      = "module"
 	bindJSON        = "json"
+	bindVersion     = "version"
 	bindSecret      = "secret"
 	bindUnsupported = "unsupported"
 	bindHyperdrive  = "hyperdrive"
@@ -77,6 +78,7 @@ var bindingTypes = map[string]struct{ module, declaration string }{
 	bindAnalytics:   {"analytics", "Perigee.AnalyticsEngineDataset"},
 	bindModule:      {"supplied", "any"},
 	bindJSON:        {"variables", "unknown"},
+	bindVersion:     {"variables", "{ id: string; tag: string; timestamp: string }"},
 	bindSecret:      {"variables", "Perigee.Secret"},
 	bindUnsupported: {"variables", "never"},
 	bindHyperdrive:  {"variables", "Perigee.Hyperdrive"},

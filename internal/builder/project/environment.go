@@ -103,10 +103,7 @@ func (p *Project) applyWranglerEnvironment(c *wrangler.Config) error {
 		m.Name = cmp.Or(m.Name, toDNSLabel(c.Name))
 		return nil
 	}
-	topName, _, err := wrangler.Environments(p.Dir)
-	if err != nil {
-		return err
-	}
+	topName := c.TopLevelName
 	ownName := ""
 	if e := p.options.Environment; p.options.Name == "" && m.Wrangler.Environment == e.Name && !e.IsPreview() {
 		switch ownName = toDNSLabel(c.Name); {
@@ -120,7 +117,7 @@ func (p *Project) applyWranglerEnvironment(c *wrangler.Config) error {
 			ownName = ""
 		}
 	}
-	if !p.inherits(bundle.InheritVariables) {
+	if !p.inherits(bundle.InheritVariables) && !c.OwnVariables {
 		c.Vars = nil
 	}
 	if c.InheritsTriggers && len(c.Triggers.Crons) > 0 && !p.options.Environment.IsPreview() {

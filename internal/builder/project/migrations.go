@@ -36,6 +36,9 @@ func (p *Project) applyWranglerMigrations(c *wrangler.Config, d1 wrangler.D1Data
 		return nil
 	}
 	files := migrationFiles{p.wranglerMigrationsDir(c, d1), sqlapi.FlatMigrations}
+	if p.cf != nil { // its configuration has no key that could select folders
+		files.pattern = ""
+	}
 	if !isDir(p.realDir, files.dir) {
 		if d1.MigrationsDir != "" {
 			p.warn("%s: the migrations_dir of %s, %s, does not exist, so no migrations are applied", c.File, d1.Binding, files.dir)

@@ -16,7 +16,14 @@ import (
 // applyWranglerObjects declares the classes of Durable Objects. The tables of perigee.toml add to them and take precedence.
 func (p *Project) applyWranglerObjects(c *wrangler.Config) error {
 	m := p.Manifest
-	classes, err := c.Classes()
+	deployed := map[string]string{}
+	for name, class := range p.options.DeployedObjects {
+		if class.Function == "" {
+			deployed[name] = cmp.Or(class.Namespace, name)
+		}
+	}
+
+	classes, err := c.Classes(deployed)
 	if err != nil {
 		return err
 	}

@@ -66,16 +66,18 @@ type Project struct {
 
 	workerdCompatibility source.Compatibility
 	compatibilityFlags   map[string]bool // for the global Cloudflare
+	expectsTemporal      bool            // the compatibility date or a flag promises that global
 	warnings             []string
 	wranglerMigrations   map[string]migrationFiles // by database; the manifest cannot always name the directory
 	r2Stores             []string                  // the blob stores that stand for Wrangler's R2 buckets
-	r2Residency          map[string]string         // see R2Residency
+	ownerResidency       []ConfinedStore           // see OwnerResidency
 	workersKVBuckets     []string                  // the buckets that stand for Wrangler's KV namespaces
 	migratedClasses      []string                  // the classes of Durable Objects that only Wrangler's migrations declare
 	emailRestrictions    map[string]map[string]any // by send_email binding; see js/platform/email-sender.ts
 	impliedSecrets       int                       // how many of the manifest's secrets the project has not listed
 
 	buildOutputs []string // the deployed paths that the build script writes, relative to Dir; they may not exist yet
+	buildDir     string   // where Manifest.Build runs, relative to Dir or absolute
 	missingParts []error  // see lacksPart
 	obstacles    []error  // see refuse
 	misspellings []string // see checkSpelling
@@ -89,6 +91,7 @@ type Project struct {
 	containerInclude []string // see takeContainerInclude
 
 	spinApp       *spintoml.App // nil unless spin.toml describes the function
+	cf            *cfProject    // nil unless cloudflare.config.ts describes the function
 	cargoArtifact string        // the component that Cargo.toml describes, relative to Cargo's target directory
 	washComponent string        // the component that wash's configuration names
 
@@ -114,6 +117,10 @@ type Options struct {
 	ContainerNodes []perigee.ContainerSupport // the nodes that could run a container; nil = unknown
 
 	BuildStarted time.Time // when the build that has just run began; zero = none has run
+
+	DeployedObjects map[string]perigee.ObjectClass // the classes of the function's live revision; nil = none or unknown
+
+	refusalOfOutput error // see loadDespiteOutput
 }
 
 // TakesAllSecrets reports whether the function expects every secret that is set for it. Wrangler binds them all, so its
@@ -167,7 +174,7 @@ func IsSourceFile(path string) bool {
 // IsConfigured reports whether a directory has a file that can define environments, even if the file is unusable.
 func IsConfigured(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, bundle.ManifestName))
-	return err == nil || wrangler.Find(dir) != "" || exists(dir, spintoml.FileName)
+	return err == nil || wrangler.Find(dir) != "" || exists(dir, wrangler.CFConfigName) || exists(dir, spintoml.FileName)
 }
 
 // IsSharedConfig reports whether a path names a Wrangler or Spin configuration or the manifest beside one. Such a file is
@@ -331,7 +338,7 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 		return nil
 	}
 	if wrangler.Find(p.Dir) != "" {
-		c, err := wrangler.Load(p.Dir, p.Manifest.Wrangler.Environment, p.toleratedBindings())
+		c, err := p.loadWrangler()
 		if c == nil {
 			return err
 		}

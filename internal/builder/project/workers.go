@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/dotenv"
@@ -32,6 +31,7 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 		p.workerdCompatibility = source.Compatibility{Date: c.CompatibilityDate, Flags: c.TakeWorkerdFlags(m.Wrangler.Ignore)}
 	}
 	p.compatibilityFlags = c.EnabledFlags(m.Wrangler.Ignore)
+	p.expectsTemporal = c.HasUnlessIgnored(wrangler.Temporal, m.Wrangler.Ignore)
 	p.wranglerSignal = new(wranglerSignalMode(c, m.Wrangler.Ignore))
 	p.warnings = append(p.warnings, c.Warnings...)
 	p.entryFile = cmp.Or(p.entryFile, p.relativeToProject(c.File, c.Main), file, p.relativeToProject(c.File, c.Build.Output()))
@@ -44,11 +44,14 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 		return fmt.Errorf("%s: %w", c.File, err)
 	}
 
+	p.withholdNewerKeys(c)
+
 	var obstacles []error
 	for _, apply := range []func(*wrangler.Config) error{
 		p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables,
 		p.applyWranglerDatabases, p.applyWranglerBlobStores, p.applyWranglerObjects, p.applyWranglerRateLimits,
-		p.applyWranglerAnalytics, p.applyWranglerEmail, p.applyWranglerBindings, p.applyWranglerTriggers,
+		p.applyWranglerAnalytics, p.applyWranglerEmail, p.applyWranglerVersion, p.applyWranglerBindings,
+		p.applyWranglerBasePath, p.applyWranglerJurisdictions, p.applyWranglerTriggers,
 	} {
 		if err := apply(c); err != nil {
 			obstacles = append(obstacles, fmt.Errorf("%s: %w", c.File, err))
@@ -79,11 +82,11 @@ func (p *Project) checkWorkerLanguage(c *wrangler.Config) error {
 
 // checkWranglerNames checks the names that the function's name is derived from.
 func (p *Project) checkWranglerNames(c *wrangler.Config) error {
-	topName, _, err := wrangler.Environments(p.Dir)
+	topName := c.TopLevelName
 	if p.options.Environment.Name == "" {
 		topName = "" // an environment that perigee.toml selects may have a name of its own
 	}
-	return cmp.Or(err, p.checkFunctionName("name", topName), p.checkFunctionName("name", c.Name))
+	return cmp.Or(p.checkFunctionName("name", topName), p.checkFunctionName("name", c.Name))
 }
 
 func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
@@ -100,10 +103,7 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 		p.entryFile = cmp.Or(p.findScript(p.entryFile), p.entryFile)
 	}
 	if m.Build == "" && c.Build.Command != "" {
-		m.Build = c.Build.Command
-		if c.Build.Cwd != "" {
-			m.Build = "cd '" + strings.ReplaceAll(c.Build.Cwd, "'", `'\''`) + "' && " + m.Build
-		}
+		m.Build, p.buildDir = c.Build.Command, filepath.FromSlash(c.Build.Cwd)
 	}
 	o.Modules, o.HasWranglerConfig = append(o.Modules, "callee", "status-text"), true
 	p.webSocketBinaryType = "arraybuffer"
@@ -203,7 +203,10 @@ func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 	p.applyWranglerBuckets(c)
 	for _, s := range c.Services {
 		function := toDNSLabel(s.Service)
-		allowed := p.serviceFunction(function)
+		allowed := function
+		if !s.IsForPreviews {
+			allowed = p.serviceFunction(function)
+		}
 		if s.Service == c.Name {
 			function = cmp.Or(p.options.Name, m.Name)
 			allowed = function

@@ -25,7 +25,7 @@ type MissingClassError struct{ File, Class string }
 
 func (e *MissingClassError) Error() string {
 	return fmt.Sprintf("%s does not export the Durable Object class %s: export it, or record that it was renamed or deleted, "+
-		"with a migration in the Wrangler file or under [objects] in perigee.toml", e.File, e.Class)
+		"with a migration or exports in the Wrangler file, or under [objects] in perigee.toml", e.File, e.Class)
 }
 
 // UsesExport reports whether the program appears to reach a class through ctx.exports, which needs no binding.

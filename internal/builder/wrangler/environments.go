@@ -8,7 +8,7 @@ import (
 
 // Environments returns the name at the top level of the configuration in a directory, and its environments. A
 // configuration that a build generated has only one environment's keys, but records these names.
-func Environments(dir string) (topLevelName string, environments []string, err error) {
+func Environments(dir string) (name string, environments []string, err error) {
 	file, _, err := followRedirect(dir)
 	if err != nil {
 		return "", nil, err
@@ -26,9 +26,13 @@ func Environments(dir string) (topLevelName string, environments []string, err e
 		}
 	}
 	slices.Sort(environments)
+	return topLevelName(keys), slices.Compact(environments), nil
+}
+
+func topLevelName(keys map[string]any) string {
 	original, _ := keys["topLevelName"].(string)
 	name, _ := keys["name"].(string)
-	return cmp.Or(original, name), slices.Compact(environments), nil
+	return cmp.Or(original, name)
 }
 
 // inheritsTriggers reports whether an environment's section takes its triggers from the top level.

@@ -23,6 +23,9 @@ var (
 	RequestSignal         = Behavior{"2026-11-17", "enable_request_signal", "disable_request_signal"}
 	SignalPassthrough     = Behavior{noDate, "request_signal_passthrough", "no_request_signal_passthrough"}
 
+	// Temporal is the global of that name, which only V8 has.
+	Temporal = Behavior{"2026-12-01", "temporal", "no_temporal"}
+
 	appliedBehaviors = []Behavior{JSONMessages, AssetNavigation, DeleteAllDeletesAlarm, BlobMessages, RequestSignal, SignalPassthrough}
 )
 
@@ -58,7 +61,7 @@ fetch_iterable_type_support http_headers_getsetcookie strip_authorization_on_cro
 cache_option_enabled cache_no_cache_enabled cache_reload_enabled global_navigator expose_global_message_channel
 export_commonjs_default tcp_sockets_support queue_consumer_wait_for_wait_until`),
 	// These remove an API, which a program that works on Cloudflare then does not use.
-	strings.Fields(`disable_ctx_exports disable_nodejs_process_v2 no_global_importscripts no_expose_global_message_channel disable_weak_ref`),
+	strings.Fields(`disable_ctx_exports disable_nodejs_process_v2 no_global_importscripts no_expose_global_message_channel disable_weak_ref no_temporal`),
 	// These only concern Cloudflare's network, or the encoding on the wire.
 	strings.Fields(`global_fetch_strictly_public minimal_subrequests no_minimal_subrequests no_cots_on_external_fetch no_cf_botmanagement_default
 request_cf_overrides_cache_rules cache_api_request_cf_overrides_cache_rules cache_api_compat_flags web_socket_compression no_web_socket_compression`),

@@ -29,19 +29,43 @@ var unsupportedBindings = map[string]struct{ product, alternative string }{
 	"mtls_certificates":   {product: "mTLS certificates"},
 	"send_email":          {product: "Email Routing"},
 	"unsafe":              {product: "unsafe bindings"},
+
+	"agent_memory":          {product: "Agent Memory"},
+	"ai_search":             {product: "AI Search"},
+	"ai_search_namespaces":  {product: "AI Search"},
+	"analytics":             {product: "Analytics SQL"},
+	"artifacts":             {product: "Artifacts"},
+	"federated_credentials": {"federated credentials", "use a secret"},
+	"flagship":              {product: "Flagship"},
+	"k2":                    {product: "K2 streams"},
+	"media":                 {product: "Media Transformations"},
+	"oidc_tokens":           {product: "OIDC tokens"},
+	"otlp":                  {product: "Cloudflare's OTLP endpoint"},
+	"pipelines":             {product: "Pipelines"},
+	"realtimekit":           {product: "RealtimeKit"},
+	"stream":                {product: "Cloudflare Stream"},
+	"unsafe_hello_world":    {product: "unsafe bindings"},
+	"vpc_networks":          {product: "Workers VPC"},
+	"vpc_services":          {product: "Workers VPC"},
+	"worker_loaders":        {product: "Worker Loaders"},
 }
 
-// knownKeys lists the keys other than unsupportedBindings, after an environment has been selected.
+// knownKeys lists the keys other than unsupportedBindings, after an environment has been selected. A test compares
+// both tables with Wrangler's schema.
 var knownKeys = strict.Table{
 	`name main compatibility_date compatibility_flags workers_dev route routes pages_build_output_dir define alias
 	tsconfig keep_names vars`: strict.Accepted,
 
 	// These only concern Cloudflare's tools or dashboard.
 	`$schema account_id base_dir dev find_additional_modules keep_vars legacy_env minify no_bundle
-	node_compat preserve_file_names preview_urls previews send_metrics upload_source_maps usage_model`: strict.Accepted,
+	node_compat preserve_file_names preview_urls send_metrics upload_source_maps usage_model
+	dependencies_instrumentation first_party_worker python_modules`: strict.Accepted,
+	"access": strict.Table{"dev": strict.Accepted},
+
+	jsxKeys: strict.Ignored("set the JSX options in tsconfig.json"),
 
 	"assets": strict.Table{
-		"directory binding html_handling not_found_handling run_worker_first": strict.Accepted,
+		"directory binding html_handling not_found_handling run_worker_first base_path": strict.Accepted,
 		"serve_directly experimental_serve_directly": strict.Choice(func(value any) strict.Rule {
 			if value == true {
 				return strict.Accepted
@@ -53,14 +77,35 @@ var knownKeys = strict.Table{
 	"rules":                 strict.Table{"type globs fallthrough": strict.Accepted},
 	"secrets":               strict.Table{"required": strict.Accepted},
 	"secrets_store_secrets": strict.Table{"binding store_id secret_name": strict.Accepted},
-	"kv_namespaces":         strict.Table{"binding id preview_id remote": strict.Accepted},
-	"d1_databases":          strict.Table{"binding database_name database_id preview_database_id migrations_dir migrations_pattern migrations_table database_internal_env remote": strict.Accepted},
-	"r2_buckets":            strict.Table{"binding bucket_name preview_bucket_name jurisdiction remote": strict.Accepted},
-	"hyperdrive":            strict.Table{"binding id localConnectionString": strict.Accepted},
+	"kv_namespaces":         strict.Table{"binding id preview_id jurisdiction remote": strict.Accepted},
+	"d1_databases":          strict.Table{"binding database_name database_id jurisdiction preview_database_id migrations_dir migrations_pattern migrations_table database_internal_env remote": strict.Accepted},
+	"r2_buckets":            strict.Table{"binding bucket_name preview_bucket_name jurisdiction remote local_dev": strict.Accepted},
+	"hyperdrive":            strict.Table{"binding id localConnectionString remote": strict.Accepted},
 	"services":              strict.Table{"binding service environment entrypoint props remote": strict.Accepted},
-	"ratelimits":            strict.Table{"name namespace_id": strict.Accepted, "simple": strict.Table{"limit period": strict.Accepted}},
-	"triggers":              strict.Table{"crons": strict.Accepted},
-	"durable_objects":       strict.Table{"bindings": strict.Table{"name class_name script_name environment": strict.Accepted}},
+	"version_metadata":      strict.Table{"binding": strict.Accepted},
+	"triggers":              strict.Table{"crons": strict.Accepted, "events": strict.Ignored("Perigee has no Workflows for them to start")},
+	"ratelimits": strict.Table{
+		"name namespace_id": strict.Accepted,
+		"simple":            strict.Table{"limit period": strict.Accepted},
+		"scope":             strict.Ignored("each node counts separately, so count in a database if the limit must be global"),
+	},
+	"durable_objects": strict.Table{
+		"bindings":             strict.Table{"name class_name script_name environment": strict.Accepted},
+		"code_update_strategy": strict.Ignored("a deploy restarts the objects, and keeps their data"),
+	},
+	"exports": strict.Table{"*": strict.Table{
+		"type": strict.Choice(func(value any) strict.Rule {
+			if value == objectExport || value == workflowExport || value == "worker" {
+				return strict.Accepted
+			}
+			return strict.Ignored("Perigee knows only the types durable-object and worker")
+		}),
+		"state storage renamed_to jurisdiction": strict.Accepted,
+		"cache":                                 ignoredCache,
+
+		// A transfer and the key containers are refused, and each Workflow gets a warning of its own.
+		"transferred_to transfer_from container name limits concurrency schedules default_retention": strict.Accepted,
+	}},
 	"migrations": strict.Table{
 		"tag new_classes new_sqlite_classes deleted_classes": strict.Accepted,
 		"renamed_classes":     strict.Table{"from to": strict.Accepted},
@@ -68,14 +113,16 @@ var knownKeys = strict.Table{
 	},
 	"queues": strict.Table{
 		"producers": strict.Table{"binding queue delivery_delay remote": strict.Accepted},
-		"consumers": strict.Table{"queue type max_batch_size max_batch_timeout max_retries max_concurrency retry_delay dead_letter_queue": strict.Accepted},
+		"consumers": strict.Table{"queue type max_batch_size max_batch_timeout max_retries max_concurrency retry_delay dead_letter_queue visibility_timeout_ms": strict.Accepted},
 	},
 
-	"analytics_engine_datasets": strict.Table{"binding dataset": strict.Accepted},
+	"analytics_engine_datasets": strict.Table{"binding dataset remote": strict.Accepted},
 
-	"email":             strict.Ignored("Perigee receives mail through wrangler.email_secret in perigee.toml (docs/write/mail.md)"),
+	"email addresses":   strict.Ignored("Perigee receives mail through wrangler.email_secret in perigee.toml (docs/write/mail.md)"),
 	"placement":         strict.Ignored("use [placement] in perigee.toml"),
-	"cache":             strict.Ignored("use [cache] in perigee.toml"),
+	"cache":             ignoredCache,
+	"cloudchamber":      strict.Ignored("deploy a container as a function of its own (docs/write/containers.md)"),
+	"connect":           strict.Ignored("clients reach a function only through HTTP and WebSockets, so connect() is never called"),
 	"compliance_region": strict.Ignored("use placement.residency in perigee.toml"),
 	"limits":            strict.Ignored("use [limits] in perigee.toml"),
 	"tail_consumers streaming_tail_consumers": strict.Ignored("use `perigee logs`"),
@@ -94,18 +141,25 @@ var knownKeys = strict.Table{
 	}),
 }
 
-const ignoredLogExport strict.Ignored = "collect the nodes' logs instead: see `perigee help log-shipping`"
+const (
+	ignoredLogExport strict.Ignored = "collect the nodes' logs instead: see `perigee help log-shipping`"
+	ignoredCache     strict.Ignored = "use [cache] in perigee.toml"
+)
+
+// jsxKeys must be the same entry in knownKeys and generatedKeys, so that one replaces the other.
+const jsxKeys = "jsx_factory jsx_fragment"
 
 // generatedKeys are the internal keys and defaults that a build writes into its copy of the configuration.
 var generatedKeys = strict.Table{
-	"configPath userConfigPath topLevelName definedEnvironments targetEnvironment jsx_factory jsx_fragment python_modules": strict.Accepted,
+	"configPath userConfigPath topLevelName definedEnvironments targetEnvironment": strict.Accepted,
+	jsxKeys: strict.Accepted,
 }
 
 // isInheritedKey reports whether an environment inherits a top-level key.
 func isInheritedKey(key string) bool {
 	return slices.Contains(strings.Fields(`name main compatibility_date compatibility_flags workers_dev route routes
 		assets pages_build_output_dir build alias rules tsconfig keep_names triggers limits placement compliance_region site
-		text_blobs data_blobs wasm_modules migrations observability logpush`), key)
+		text_blobs data_blobs wasm_modules migrations exports previews addresses cache observability logpush`), key)
 }
 
 // checkKeys rejects unsupported bindings, including kinds that are newer than this package, and warns about other

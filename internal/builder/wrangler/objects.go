@@ -22,16 +22,24 @@ type Migration struct {
 	Deleted       []string                    `json:"deleted_classes"`
 }
 
-// Class is a class that a migration has created.
+// Class is a class that a migration has created, or that exports declares.
 type Class struct {
 	Name      string // its latest name
 	Namespace string // its first name, with ~2, ~3 and so on if earlier classes began with that name too
 	Deleted   bool
 }
 
-// Classes replays the migrations. A migration may refer to a class that none has created, because Wrangler lets authors
+// Classes returns the Worker's classes of Durable Objects. deployed has the namespace of each class in the live revision.
+func (c *Config) Classes(deployed map[string]string) ([]Class, error) {
+	if len(c.ExportedClasses()) > 0 {
+		return c.declaredClasses(deployed)
+	}
+	return c.replayMigrations()
+}
+
+// replayMigrations accepts a migration that refers to a class which none has created, because Wrangler lets authors
 // remove the migrations that have been applied.
-func (c *Config) Classes() ([]Class, error) {
+func (c *Config) replayMigrations() ([]Class, error) {
 	var classes []Class
 	created := map[string]int{}
 	find := func(name string) int {

@@ -1,6 +1,6 @@
-// Package wrangler reads the configuration of a Cloudflare Workers or Pages project: wrangler.json, wrangler.jsonc or
-// wrangler.toml. It selects an environment and reports the keys that Perigee does not support. Package project turns
-// the result into a manifest.
+// Package wrangler reads the configuration of a Cloudflare Workers or Pages project: wrangler.json, wrangler.jsonc,
+// wrangler.toml, or the build output of Cloudflare's tool cf. It selects an environment and reports the keys that Perigee
+// does not support. Package project turns the result into a manifest.
 package wrangler
 
 import (
@@ -24,6 +24,13 @@ type Config struct {
 	Warnings            []string `json:"-"`
 	UnsupportedBindings []string `json:"-"` // unsupported bindings that a build has added, whether or not the app uses them
 	InheritsTriggers    bool     `json:"-"` // the selected environment has the triggers of the top level
+	TopLevelName        string   `json:"-"` // production's name, whichever environment is selected
+	HasPreviews         bool     `json:"-"` // the key previews is set
+
+	// OwnVariables is set if Vars was written for the selected preview or mode, although that has no section under env.
+	OwnVariables bool `json:"-"`
+
+	Jurisdictions []Jurisdiction `json:"-"`
 
 	Name               string   `json:"name"`
 	Main               string   `json:"main"`
@@ -55,9 +62,11 @@ type Config struct {
 	EmailSenders []EmailSender               `json:"send_email"`
 	Queues       Queues                      `json:"queues"`
 	Triggers     struct{ Crons []string }    `json:"triggers"`
+	Version      Binding                     `json:"version_metadata"`
 
 	DurableObjects struct{ Bindings []ObjectBinding } `json:"durable_objects"`
 	Migrations     []Migration                        `json:"migrations"`
+	Exports        map[string]Export                  `json:"exports"`
 }
 
 // Build configures a custom build.
@@ -79,6 +88,7 @@ type Assets struct {
 	Directory, Binding string
 	HTMLHandling       string `json:"html_handling"`
 	NotFoundHandling   string `json:"not_found_handling"`
+	BasePath           string `json:"base_path"`
 	RunWorkerFirst     any    `json:"run_worker_first"` // a boolean or a list of patterns
 }
 
@@ -103,8 +113,8 @@ type D1Database struct {
 
 // R2Bucket is a binding to a blob store.
 type R2Bucket struct {
-	Binding, Jurisdiction string
-	Name                  string `json:"bucket_name"`
+	Binding string
+	Name    string `json:"bucket_name"`
 }
 
 // Dataset is a binding to Analytics Engine.
@@ -123,6 +133,7 @@ type Service struct {
 	Binding, Service, Entrypoint string
 	Environment                  string // Load has already added it to Service
 	Props                        map[string]any
+	IsForPreviews                bool `json:"-"` // the key previews names it
 }
 
 // Queues lists the queues that a Worker sends to and receives from.
@@ -164,6 +175,15 @@ func Find(dir string) string {
 // errors unless ignore lists their names. After such an error, it also returns the configuration, so that the caller
 // can report the other obstacles with it.
 func Load(dir, environment string, ignore []string) (*Config, error) {
+	return load(dir, environment, ignore, false)
+}
+
+// LoadPreview is like Load, but also applies the key previews.
+func LoadPreview(dir, environment string, ignore []string) (*Config, error) {
+	return load(dir, environment, ignore, true)
+}
+
+func load(dir, environment string, ignore []string, isPreview bool) (*Config, error) {
 	file, generated, err := followRedirect(dir)
 	if err != nil {
 		return nil, err
@@ -179,21 +199,40 @@ func Load(dir, environment string, ignore []string) (*Config, error) {
 			environment = ""
 		}
 	}
-	c := &Config{File: file, InheritsTriggers: inheritsTriggers(keys, environment)}
+	c := &Config{File: file, InheritsTriggers: inheritsTriggers(keys, environment), TopLevelName: topLevelName(keys)}
 	if err := selectEnvironment(keys, environment); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
+
+	previews, _ := keys["previews"].(map[string]any)
+	delete(keys, "previews")
+	c.HasPreviews = !strict.IsEmpty(previews)
+	if !isPreview {
+		previews = nil
+	}
+	return c.decode(keys, previews, ignore, generated)
+}
+
+// decode completes a configuration from the keys of one environment and its previews, which may be nil. Its results are
+// those of Load.
+func (c *Config) decode(keys, previews map[string]any, ignore []string, generated bool) (*Config, error) {
 	moveUnsafeRateLimits(keys)
+	c.Jurisdictions = slices.Concat(findJurisdictions(keys), findJurisdictions(previews))
+	c.applyPreviews(keys, previews)
+
 	unsupported := c.checkKeys(keys, ignore, generated)
 	text, err := json.Marshal(keys)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
+		return nil, fmt.Errorf("%s: %w", c.File, err)
 	}
-	if err := strict.DecodeJSONC(file, text, c); err != nil {
+	if err := strict.DecodeJSONC(c.File, text, c); err != nil {
 		return nil, errors.Join(unsupported, err)
 	}
+
 	c.checkFlags(ignore)
+	c.warnAboutWorkflows(ignore)
 	for i, s := range c.Services {
+		c.Services[i].IsForPreviews = slices.Contains(collectFieldValues(previews["services"], "binding"), s.Binding)
 		if s.Environment != "" && s.Environment != defaultServiceEnvironment {
 			c.Services[i].Service += "-" + s.Environment
 		}

@@ -2,7 +2,6 @@ package storechange
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -34,15 +33,12 @@ func UnsharedBuckets(m *perigee.Manifest, r2 []string, functions []admin.Functio
 	return warnings
 }
 
-// CheckJurisdictions returns an error if a Worker binds an R2 bucket with a jurisdiction, and the function that owns the store may
-// keep it elsewhere. residency has the group of regions for each such store.
-func CheckJurisdictions(m *perigee.Manifest, residency map[string]string, functions []admin.FunctionStatus) error {
-	for _, name := range slices.Sorted(maps.Keys(residency)) {
-		for _, owner := range functions {
-			if owner.Name == m.Blobs[name].Function && !objectaccess.ResidesIn(owner.Policy(), residency[name], perigee.BuiltinRegions()) {
-				return fmt.Errorf("the R2 bucket %s has a jurisdiction, but its owner %s may store it elsewhere: give %[2]s placement.residency = [%q], or remove the jurisdiction",
-					name, owner.Name, residency[name])
-			}
+// CheckJurisdiction returns an error if the function that owns a store may keep it outside a group of regions.
+func CheckJurisdiction(s storekind.Store, group string, functions []admin.FunctionStatus) error {
+	for _, owner := range functions {
+		if owner.Name == s.Owner && !objectaccess.ResidesIn(owner.Policy(), group, perigee.BuiltinRegions()) {
+			return fmt.Errorf("the %s has a jurisdiction, but its owner %s may store it elsewhere: give %[2]s placement.residency = [%q], or remove the jurisdiction",
+				s, owner.Name, group)
 		}
 	}
 	return nil

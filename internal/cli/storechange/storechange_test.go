@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/state"
@@ -128,7 +129,7 @@ func TestJurisdictionOfASharedBucketBindsItsOwner(t *testing.T) {
 	for residency, refused := range map[string]bool{"": true, "eu": true, "fra wdc": true, "eu27": false, "fra": false} {
 		owner := &perigee.Function{Name: "media", Live: &perigee.Revision{}}
 		owner.Live.Manifest.Placement.Residency = strings.Fields(residency)
-		err := CheckJurisdictions(m, map[string]string{"a": "eu27"}, []admin.FunctionStatus{{Function: owner}})
+		err := CheckJurisdiction(storekind.Blob.All(m)[0], "eu27", []admin.FunctionStatus{{Function: owner}})
 		if (err != nil) != refused {
 			t.Errorf("an owner with the residency %q: %v", residency, err)
 		}

@@ -99,9 +99,9 @@ var (
 
 	V8Connections = add("0.8", (*perigee.Manifest).RunsOnV8, "On V8, `fetch` sends the same `User-Agent` as in WebAssembly, certificates under names with `CA` are trusted, and all WebSocket handshakes run on V8", "It sends `Go-http-client`, only the node's roots are trusted, and a function with Durable Objects runs its handshakes in WebAssembly")
 
-	BuildScripts            = add("0.8", mayHaveBuildScript, "`deploy` and `dev` run the `build` script of `package.json`, and its output decides what is deployed", "Only a configured build runs, and an outdated output gets a warning")
-	PageFolders             = add("0.8", isJavaScript, "A folder with `index.html` and no server or project file is a static site", "A script such as `app.js` beside the page runs as the program")
-	CloudflareConfigRefused = add("0.8", isSource, "A project that only `cloudflare.config.ts` configures fails the deploy", "It goes live without the variables and bindings of that file, with a warning")
+	BuildScripts     = add("0.8", mayHaveBuildScript, "`deploy` and `dev` run the `build` script of `package.json`, and its output decides what is deployed", "Only a configured build runs, and an outdated output gets a warning")
+	PageFolders      = add("0.8", isJavaScript, "A folder with `index.html` and no server or project file is a static site", "A script such as `app.js` beside the page runs as the program")
+	CloudflareConfig = add("0.8", isSource, "A project that only `cloudflare.config.ts` configures deploys the output of its build", "It goes live without the variables and bindings of that file, with a warning")
 
 	FilesBeforeRewrites  = add("0.8", hasRuleFiles, "A rewrite in `_redirects` from a pattern skips the files that exist, unless its status is `200!`", "It replaces them, including scripts and images, with a warning")
 	RedirectLoopsRefused = add("0.8", hasRuleFiles, "A rule in `_redirects` that redirects forever fails the deploy", "It is deployed, with a warning")
@@ -123,6 +123,8 @@ var (
 	LetterCase = add("0.10", mayPackAnyFiles, "Where Git or the file system ignores letter case, so do the ignore files for a program's files, and a path in `perigee.toml` must be spelled as on the disk", "Such files are deployed and such a path is corrected, with a warning")
 
 	MissingNeedsRefused = add("0.10", isPreview, "The first deploy of a function, environment or preview fails if it calls a function that is not deployed, or has a database URL and no outside host under `outbound`", "It goes live, with a warning")
+
+	NewerWranglerKeys = add("0.10", isJavaScript, "Wrangler's `exports`, `assets.base_path` and `previews` apply, and the `jurisdiction` of any store needs a matching `placement.residency`", "They are ignored with a warning, except for the jurisdiction of an R2 bucket")
 )
 
 // Change is a default that a release has changed.

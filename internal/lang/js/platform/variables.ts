@@ -6,6 +6,9 @@ if (config.globals) Object.assign(globalThis, env);
 
 bind('json', ({ name }) => JSON.parse(String(env[name])));
 
+// Nodes set this variable. Elsewhere, as in a portable component, there is no revision.
+bind('version', ({ name }) => JSON.parse(String(env[name] ?? '{}')));
+
 bind('secret', ({ name }): Perigee.Secret => {
   const value = String(env[name]);
   return { get: async () => value };
