@@ -231,7 +231,7 @@ bench-paths: bin/perigee ## forwarding with slow clients, packet loss and failur
 	$(call benchmark,paths) $(if $(ONLY),-only $(ONLY))
 
 .PHONY: bench-journeys
-bench-journeys: bin/perigee ## whole visits to a cluster, beside one node (Linux, root; needs pip); ONLY=part,part selects parts
+bench-journeys: bin/perigee ## whole visits to a cluster, beside one node and the previous release (Linux, root; needs pip and PostgreSQL's server); ONLY=part,part selects parts
 	$(call benchmark,journeys) $(if $(ONLY),-only $(ONLY)) $(BENCH)
 
 .PHONY: bench-mesh

@@ -22,7 +22,6 @@ import (
 )
 
 const (
-	origin       = "https://" + function + ".lab"
 	visitTimeout = 2 * time.Minute
 	photoSize    = 300_000
 )
@@ -32,6 +31,7 @@ const (
 type browser struct {
 	ctx       context.Context
 	region    perigee.Region
+	function  string
 	id, photo string // unique to the visit
 	client    *http.Client
 	socket    *websocket.Conn
@@ -42,11 +42,12 @@ func visit(ctx context.Context, from, gateway *lab.Node, steps []step) (timings,
 	ctx, cancel := context.WithTimeout(ctx, visitTimeout)
 	defer cancel()
 	b := &browser{
-		ctx:    ctx,
-		region: from.Region,
-		id:     hex.EncodeToString(randomBytes(8)),
-		photo:  string(randomBytes(photoSize)),
-		client: newClient(from, gateway, false),
+		ctx:      ctx,
+		region:   from.Region,
+		function: club,
+		id:       hex.EncodeToString(randomBytes(8)),
+		photo:    string(randomBytes(photoSize)),
+		client:   newClient(from, gateway, false),
 	}
 	defer b.close()
 	var times timings
@@ -76,6 +77,15 @@ func newClient(from, gateway *lab.Node, acceptsGzip bool) *http.Client {
 	}
 }
 
+// at returns a browser for another function's site.
+func (b *browser) at(function string) *browser {
+	other := *b
+	other.function = function
+	return &other
+}
+
+func (b *browser) url(path string) string { return "https://" + b.function + ".lab" + path }
+
 // get requires that the response contains a text.
 func (b *browser) get(path, text string) error {
 	return b.send(http.MethodGet, path, "", http.StatusOK, text)
@@ -86,7 +96,7 @@ func (b *browser) post(path, body string, status int) error {
 }
 
 func (b *browser) send(method, path, body string, status int, text string) error {
-	request, err := http.NewRequestWithContext(b.ctx, method, origin+path, strings.NewReader(body))
+	request, err := http.NewRequestWithContext(b.ctx, method, b.url(path), strings.NewReader(body))
 	if err != nil {
 		return err
 	}
@@ -103,7 +113,7 @@ func (b *browser) send(method, path, body string, status int, text string) error
 }
 
 func (b *browser) openSocket(path string) (err error) {
-	b.socket, _, err = websocket.Dial(b.ctx, origin+path, &websocket.DialOptions{HTTPClient: b.client})
+	b.socket, _, err = websocket.Dial(b.ctx, b.url(path), &websocket.DialOptions{HTTPClient: b.client})
 	return err
 }
 

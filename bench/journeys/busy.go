@@ -50,7 +50,7 @@ func (c *crowd) read(ctx context.Context, w *world) {
 	browsers := make([]*browser, readers)
 	for i := range browsers {
 		region := w.users[i%len(w.users)]
-		browsers[i] = &browser{ctx: context.WithoutCancel(ctx), client: newClient(w.machines[region], w.nearestGateway(region).Node, true)}
+		browsers[i] = &browser{ctx: context.WithoutCancel(ctx), function: club, client: newClient(w.machines[region], w.nearestGateway(region).Node, true)}
 		browsers[i].client.Timeout = pageTimeout
 		defer browsers[i].close()
 	}

@@ -72,7 +72,7 @@ func newMeasurement(ctx context.Context, w *world, o options, turns <-chan time.
 		if err := users.Wait(); err != nil {
 			return err
 		}
-		r, err := w.replication(ctx)
+		r, err := w.replication(ctx, w.site.stateful[0])
 		if r != nil {
 			for _, replica := range r.Replicas {
 				m.replicas = append(m.replicas, replica.Node)
@@ -145,9 +145,13 @@ func averageMedians(groups [][]timings) timings {
 			for _, v := range visits {
 				times = append(times, v[step])
 			}
-			median := (stats.NearestRank(times, 0.5) + stats.Median(times)) / 2
-			average[step] += median / float64(len(groups))
+			average[step] += median(times) / float64(len(groups))
 		}
 	}
 	return average
+}
+
+// median returns the mean of the two middle values if their number is even.
+func median(times []float64) float64 {
+	return (stats.NearestRank(times, 0.5) + stats.Median(times)) / 2
 }

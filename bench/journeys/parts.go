@@ -22,15 +22,18 @@ type scenario struct {
 	busy       bool // long links lose packets, and a crowd reads large pages
 
 	// firstVisits is how many visits to a new site are reported one by one. If it is not zero, the site is deployed on the
-	// complete cluster, nobody has visited it, its nodes share no compiled code, and its schedule never runs.
+	// complete cluster, nobody has visited it, and its schedule never runs.
 	firstVisits int
 	quiet       bool // those visits are minutes apart
+
+	compilesAlone bool // the nodes share no compiled code
+	released      bool // the nodes run an earlier release
 }
 
-// comparison pairs a cluster with the single node that it should beat.
+// comparison pairs a cluster with the single node that it should beat, or with the same cluster on an earlier release.
 type comparison struct {
-	part             string
-	cluster, oneNode *scenario
+	part              string
+	cluster, baseline *scenario
 }
 
 func allComparisons() []comparison {
@@ -52,13 +55,26 @@ func allComparisons() []comparison {
 		oneNode := scenario{site: worker, users: []perigee.Region{user}, firstVisits: visits, quiet: quiet}
 		cluster := oneNode
 		cluster.joining, cluster.manifest = recommended, localReads
+		cluster.compilesAlone = true // a single node compiles before its deploy ends
 		return comparison{part, &cluster, &oneNode}
 	}
 	all = append(all, newSite("first", "wdc", 2, false), newSite("first", "syd", 2, false), newSite("quiet", "syd", 5, true))
+
+	besideRelease := func(part string, current scenario) comparison {
+		current.joining = recommended
+		earlier := current
+		earlier.released = true
+		return comparison{part, &current, &earlier}
+	}
+	sydney := []perigee.Region{"syd"}
+	all = append(all,
+		besideRelease("apps", scenario{site: apps, users: sydney, firstVisits: 3}),
+		besideRelease("club", scenario{site: worker, users: sydney, manifest: localReads, firstVisits: 5, quiet: true}),
+	)
 	return append(all, comparison{
-		part:    "lossy",
-		cluster: &scenario{site: worker, users: users, joining: distant, busy: true},
-		oneNode: &scenario{site: worker, users: users, busy: true},
+		part:     "lossy",
+		cluster:  &scenario{site: worker, users: users, joining: distant, busy: true},
+		baseline: &scenario{site: worker, users: users, busy: true},
 	})
 }
 

@@ -15,13 +15,14 @@ import (
 
 const (
 	testdata = "bench/journeys/testdata"
-	function = "club" // the name of both sites
+	club     = "club" // the name of the Worker and of the Django site
 )
 
 // site is an app, and the steps of a visit to it.
 type site struct {
-	deploy func(context.Context, *world) error
-	steps  []step
+	deploy   func(context.Context, *world) error
+	stateful []string // the functions that have a primary
+	steps    []step
 }
 
 // step is something that a user waits for. It fails unless the response is the expected one.
@@ -39,7 +40,7 @@ var (
 	home   = step{"home", true, func(b *browser) error { return b.get("/home", "member") }}
 	note   = step{"note", false, func(b *browser) error { return b.post("/notes", b.id, http.StatusSeeOther) }}
 
-	worker = &site{deployWorker, []step{
+	worker = &site{deployWorker, []string{club}, []step{
 		{"landing", false, loadLandingPage},
 		events, login, home, note,
 		{"upload", false, func(b *browser) error { return b.post("/photos/"+b.id, b.photo, http.StatusOK) }},
@@ -50,7 +51,7 @@ var (
 		{"new_room", false, func(b *browser) error { return b.post("/rooms/"+b.id, b.id, http.StatusOK) }},
 	}}
 
-	django = &site{deployDjango, []step{
+	django = &site{deployDjango, []string{club}, []step{
 		{"landing", false, func(b *browser) error { return b.get("/", "<h1>") }},
 		events, login, home, note,
 	}}
@@ -76,21 +77,25 @@ func deployWorker(ctx context.Context, w *world) error {
 	if w.firstVisits > 0 {
 		cron = "0 3 1 1 *"
 	}
-	files := map[string][]byte{
-		"wrangler.json":     []byte(strings.NewReplacer("$API", w.api.Addr, "$CRON", cron).Replace(string(wrangler))),
-		"perigee.toml":      fmt.Appendf(nil, "outbound = [\"http://%s\"]\n%s", w.api.Addr, w.manifest),
-		"public/index.html": []byte("<link rel=stylesheet href=site.css><script src=site.js></script><img src=logo.png>"),
+	files := landingPage()
+	files["wrangler.json"] = []byte(strings.NewReplacer("$API", w.api.Addr, "$CRON", cron).Replace(string(wrangler)))
+	files["perigee.toml"] = fmt.Appendf(nil, "outbound = [\"http://%s\"]\n%s", w.api.Addr, w.manifest)
+	if err := w.deploy(ctx, "prices", "prices", nil); err != nil {
+		return err
 	}
+	return w.deploy(ctx, club, "club", files)
+}
+
+// landingPage returns the files that loadLandingPage expects.
+func landingPage() map[string][]byte {
+	files := map[string][]byte{"public/index.html": []byte("<link rel=stylesheet href=site.css><script src=site.js></script><img src=logo.png>")}
 	for path, content := range assets {
 		files["public"+path] = content
 	}
-	if err := w.deploy(ctx, "prices", nil); err != nil {
-		return err
-	}
-	return w.deploy(ctx, "club", files)
+	return files
 }
 
-func deployDjango(ctx context.Context, w *world) error { return w.deploy(ctx, "django", nil) }
+func deployDjango(ctx context.Context, w *world) error { return w.deploy(ctx, club, "django", nil) }
 
 func randomBytes(n int) []byte {
 	b := make([]byte, n)

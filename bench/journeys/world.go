@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"net/http"
 	"net/netip"
@@ -13,6 +14,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -40,14 +42,24 @@ type world struct {
 	cluster  *cluster.Cluster
 	machines map[perigee.Region]*lab.Node // the users' machines
 	api      *http.Server
+	postgres string // the server's address, if the site needs one
 }
 
 // start sets up the cluster and the site. The caller must call close, even after an error.
-func (w *world) start(ctx context.Context, binary string) error {
+func (w *world) start(ctx context.Context, o options) error {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return err
 	}
+	binary, code := o.binary, filepath.Join(cache, "perigee", "code")
+	if w.released { // releases delete each other's compiled code
+		binary = o.release
+		code += fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(binary)))
+	}
+	if w.compilesAlone {
+		code = ""
+	}
+
 	// Builds use the caller's caches and package settings. PERIGEE_HOME still keeps the contexts apart.
 	w.lab, err = lab.New(lab.Config{Binary: binary, Dir: w.dir, Env: []string{"HOME=" + os.Getenv("HOME")}})
 	if err != nil {
@@ -62,9 +74,10 @@ func (w *world) start(ctx context.Context, binary string) error {
 	if err := w.startAPI(); err != nil {
 		return err
 	}
-	code := filepath.Join(cache, "perigee", "code")
-	if w.firstVisits > 0 && len(w.joining) > 0 { // a single node compiles before its deploy ends
-		code = ""
+	if w.site == apps {
+		if err := w.startPostgres(ctx); err != nil {
+			return err
+		}
 	}
 	if err := w.addNode(ctx, "fra", code); err != nil {
 		return err
@@ -88,12 +101,14 @@ func (w *world) deployOnCluster(ctx context.Context, code string) error {
 	}
 
 	// A new site has only one user here, whom the primary would follow.
-	err := cluster.Until(ctx, setupTimeout, "hold the primary in Frankfurt", func() error {
-		_, err := w.nodeIn("fra").Exec(ctx, "state", "move", function, "fra-1")
-		return err
-	})
-	if err != nil {
-		return err
+	for _, function := range w.site.stateful {
+		err := cluster.Until(ctx, setupTimeout, "hold the primary in Frankfurt", func() error {
+			_, err := w.nodeIn("fra").Exec(ctx, "state", "move", function, "fra-1")
+			return err
+		})
+		if err != nil {
+			return err
+		}
 	}
 	return w.awaitReplicas(ctx)
 }
@@ -156,7 +171,11 @@ func (w *world) addNode(ctx context.Context, region perigee.Region, code string)
 		}
 	}
 	config := filepath.Join(w.dir, string(id), "node.toml")
-	settings := fmt.Appendf(nil, "data_dir = \"data\"\nmemory = \"1GiB\"\noutbound_allow = [%q]\n", w.api.Addr)
+	allowed := strconv.Quote(w.api.Addr)
+	if w.postgres != "" {
+		allowed += ", " + strconv.Quote(w.postgres)
+	}
+	settings := fmt.Appendf(nil, "data_dir = \"data\"\nmemory = \"1GiB\"\noutbound_allow = [%s]\n", allowed)
 	if w.cluster == nil {
 		if w.cluster, err = cluster.Create(ctx, w.lab, id, region); err != nil {
 			return err
@@ -190,11 +209,13 @@ func (w *world) nearestGateway(user perigee.Region) *cluster.Member {
 	return w.nodeIn(user)
 }
 
-// deploy copies a project from testdata, adds or replaces files, and deploys it.
-func (w *world) deploy(ctx context.Context, project string, files map[string][]byte) error {
-	dir := filepath.Join(w.dir, project)
-	if err := os.CopyFS(dir, os.DirFS(filepath.Join(testdata, project))); err != nil {
-		return err
+// deploy copies a project from testdata unless that is "", adds or replaces files, and deploys the function.
+func (w *world) deploy(ctx context.Context, function, project string, files map[string][]byte) error {
+	dir := filepath.Join(w.dir, "projects", function)
+	if project != "" {
+		if err := os.CopyFS(dir, os.DirFS(filepath.Join(testdata, project))); err != nil {
+			return err
+		}
 	}
 	for name, content := range files {
 		path := filepath.Join(dir, name)
@@ -208,16 +229,24 @@ func (w *world) deploy(ctx context.Context, project string, files map[string][]b
 	// This runs outside the lab's network, where pip can download packages.
 	output, err := w.nodeIn("fra").Command(ctx, "deploy", dir, "--rollout", "all", "--timeout", setupTimeout.String()).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("deploy %s: %w: %s", project, err, output)
+		return fmt.Errorf("deploy %s: %w: %s", function, err, output)
 	}
 	return nil
 }
 
 func (w *world) awaitReplicas(ctx context.Context) error {
+	var functions errgroup.Group
+	for _, function := range w.site.stateful {
+		functions.Go(func() error { return w.awaitVoters(ctx, function) })
+	}
+	return functions.Wait()
+}
+
+func (w *world) awaitVoters(ctx context.Context, function string) error {
 	changed := time.Now()
 	return cluster.Until(ctx, setupTimeout, "wait for three voters", func() error {
 		time.Sleep(200 * time.Millisecond)
-		r, err := w.replication(ctx)
+		r, err := w.replication(ctx, function)
 		if err != nil {
 			return err
 		}
@@ -230,7 +259,7 @@ func (w *world) awaitReplicas(ctx context.Context) error {
 	})
 }
 
-func (w *world) replication(ctx context.Context) (*state.Replication, error) {
+func (w *world) replication(ctx context.Context, function string) (*state.Replication, error) {
 	return w.nodeIn("fra").Client.StateReplication(ctx, function)
 }
 
