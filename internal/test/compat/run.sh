@@ -43,6 +43,7 @@ else
 	check cluster-kept
 	check stores-kept
 	check resting-copies
+	check advance-replicas
 	check way-back 0.7 # no other check has the stored formats of 0.7
 	check backup-kept
 	check state-kept
