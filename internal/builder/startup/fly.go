@@ -1,0 +1,77 @@
+package startup
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+const flyFile = "fly.toml"
+
+type flyConfig struct {
+	Env       map[string]any
+	Processes map[string]string
+	Deploy    struct {
+		ReleaseCommand string `toml:"release_command"`
+	}
+	HTTPService *flyService `toml:"http_service"`
+	Services    []flyService
+	Files       []struct {
+		GuestPath string `toml:"guest_path"`
+	}
+	Mounts, Statics any
+}
+
+type flyService struct {
+	Processes []string
+	Ports     []any
+}
+
+// readFly finds no secrets, because Fly keeps even their names outside the project.
+func (c *Config) readFly(dir string) error {
+	text, err := readOptional(dir, flyFile)
+	if text == nil {
+		return err
+	}
+	var f flyConfig
+	if err := strict.DecodeThirdPartyTOML(flyFile, text, &f); err != nil {
+		return err
+	}
+
+	public := slices.DeleteFunc(f.Services, func(s flyService) bool { return len(s.Ports) == 0 })
+	if f.HTTPService != nil {
+		public = slices.Insert(public, 0, *f.HTTPService)
+	}
+	if len(public) == 0 && c.Restriction == "" {
+		c.Restriction = flyFile + ": the app is private, because it has neither http_service nor services with ports"
+	}
+
+	server := "app" // Fly's default process group
+	if len(public) > 0 && len(public[0].Processes) > 0 {
+		server = public[0].Processes[0]
+	}
+	for _, name := range slices.Sorted(maps.Keys(f.Processes)) {
+		if line := (Line{flyFile, name, f.Processes[name]}); name == server || len(f.Processes) == 1 {
+			c.offerStart(line)
+		} else {
+			c.Processes = append(c.Processes, Command{Line: line})
+		}
+	}
+	c.offerRelease(Line{flyFile, "release_command", f.Deploy.ReleaseCommand})
+
+	for _, name := range slices.Sorted(maps.Keys(f.Env)) {
+		c.addVariable(flyFile, name, fmt.Sprint(f.Env[name]))
+	}
+	for _, file := range f.Files {
+		c.addUnsupported("secrets", "%s: the file %s is not created: pass its content as a variable or a secret", flyFile, file.GuestPath)
+	}
+	if !strict.IsEmpty(f.Mounts) {
+		c.addUnsupported("", "%s: mounts are not provided: %s", flyFile, diskAdvice)
+	}
+	if !strict.IsEmpty(f.Statics) {
+		c.addUnsupported("files", "%s: statics are not served: send those files from the app, or set files in perigee.toml", flyFile)
+	}
+	return nil
+}

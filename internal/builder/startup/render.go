@@ -1,0 +1,162 @@
+package startup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+)
+
+const renderFile = "render.yaml"
+
+// blueprint is the content of render.yaml, or one of the sections that group its resources.
+type blueprint struct {
+	Services     []renderService
+	EnvVarGroups []renderGroup `yaml:"envVarGroups"`
+
+	Projects, Environments []blueprint
+	Ungrouped              *blueprint
+}
+
+type renderService struct {
+	Type, Name        string
+	Runtime, Env      string           // Env is the former name of Runtime
+	RootDir           string           `yaml:"rootDir"`
+	StartCommand      string           `yaml:"startCommand"`
+	PreDeployCommand  string           `yaml:"preDeployCommand"`
+	InitialDeployHook string           `yaml:"initialDeployHook"`
+	EnvVars           []renderVariable `yaml:"envVars"`
+	IPAllowList       *[]renderSource  `yaml:"ipAllowList"`
+
+	Disk, Routes, Headers any
+}
+
+type renderSource struct{ Source string }
+
+type renderGroup struct {
+	Name    string
+	EnvVars []renderVariable `yaml:"envVars"`
+}
+
+type renderVariable struct {
+	Key       string
+	Value     *string // nil if Render generates the value, asks for it, or takes it from another resource
+	FromGroup string  `yaml:"fromGroup"`
+}
+
+// readRender reads the nearest render.yaml. It is at the top of a repository, and its services name their directories.
+func (c *Config) readRender(dir string, o Options) error {
+	for _, root := range o.Dirs {
+		text, err := readOptional(root, renderFile)
+		if err != nil {
+			return err
+		}
+		if text == nil {
+			continue
+		}
+
+		var b blueprint
+		err = yaml.Unmarshal(text, &b)
+		if _, hasOtherShape := errors.AsType[*yaml.TypeError](err); err != nil && !hasOtherShape {
+			return fmt.Errorf("%s: %w", filepath.Join(root, renderFile), err)
+		}
+
+		b.flatten()
+		b.Services = slices.DeleteFunc(b.Services, func(s renderService) bool {
+			isDatastore := s.Type == "redis" || s.Type == "keyvalue"
+			return isDatastore || s.Type == "" || filepath.Join(root, filepath.FromSlash(s.RootDir)) != dir
+		})
+		c.addBlueprint(b, dir, o.Name)
+		break
+	}
+	return nil
+}
+
+// flatten moves the resources of all sections to the top level.
+func (b *blueprint) flatten() {
+	sections := slices.Concat(b.Projects, b.Environments)
+	if b.Ungrouped != nil {
+		sections = append(sections, *b.Ungrouped)
+	}
+	for _, section := range sections {
+		section.flatten()
+		b.Services = append(b.Services, section.Services...)
+		b.EnvVarGroups = append(b.EnvVarGroups, section.EnvVarGroups...)
+	}
+}
+
+// addBlueprint takes the service with the function's name, or else the first public server.
+func (c *Config) addBlueprint(b blueprint, dir, name string) {
+	if len(b.Services) == 0 {
+		return
+	}
+	slices.SortStableFunc(b.Services, func(x, y renderService) int { return cmp.Compare(x.rank(name), y.rank(name)) })
+	for _, other := range b.Services[1:] {
+		c.Processes = append(c.Processes, Command{Line: Line{renderFile, other.Name, other.StartCommand}})
+	}
+
+	s := b.Services[0]
+	c.offerStart(Line{renderFile, s.Name, s.StartCommand})
+	c.offerRelease(Line{renderFile, "preDeployCommand", s.PreDeployCommand})
+	c.addRenderVariables(s.EnvVars, b.EnvVarGroups)
+
+	switch {
+	case s.Type != "web":
+		c.Restriction = fmt.Sprintf("%s: the service %s is private (type: %s)", renderFile, s.Name, s.Type)
+	case s.IPAllowList != nil && !slices.Contains(*s.IPAllowList, renderSource{"0.0.0.0/0"}):
+		c.Restriction = fmt.Sprintf("%s: the service %s admits only the addresses in ipAllowList", renderFile, s.Name)
+	}
+	if s.Disk != nil {
+		c.addUnsupported("", "%s: the disk of %s is not provided: %s", renderFile, s.Name, diskAdvice)
+	}
+	if s.InitialDeployHook != "" {
+		c.addUnsupported("", "%s: initialDeployHook `%s` does not run: if this function has not had it yet, run it once with `perigee run`", renderFile, s.InitialDeployHook)
+	}
+	if (s.Routes != nil || s.Headers != nil) && !hasRuleFile(dir) {
+		c.addUnsupported("", "%s: the routes and headers of %s are not applied: if the site needs them, use _redirects and _headers (see docs/write/static-sites.md)", renderFile, s.Name)
+	}
+}
+
+// hasRuleFile reports whether a site has its rules in the form that Perigee reads.
+func hasRuleFile(dir string) bool {
+	return slices.ContainsFunc([]string{"_redirects", "_headers", "*/_redirects", "*/_headers"}, func(pattern string) bool {
+		found, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
+		return len(found) > 0
+	})
+}
+
+// rank orders the services of one directory by how likely each is to be the function.
+func (s renderService) rank(name string) int {
+	switch {
+	case name != "" && s.Name == name && (s.Type == "web" || s.Type == "pserv"):
+		return 0
+	case s.Type == "web" && cmp.Or(s.Runtime, s.Env) != "static":
+		return 1
+	case s.Type == "pserv":
+		return 2
+	case s.Type == "web":
+		return 3
+	}
+	return 4
+}
+
+func (c *Config) addRenderVariables(variables []renderVariable, groups []renderGroup) {
+	for _, v := range variables {
+		group := slices.IndexFunc(groups, func(g renderGroup) bool { return g.Name == v.FromGroup })
+		switch {
+		case v.FromGroup != "" && group >= 0:
+			c.addRenderVariables(groups[group].EnvVars, nil)
+		case v.FromGroup != "":
+			c.addUnsupported("secrets", "%s: the variables of the group %s are only in Render's dashboard: list those that the app needs under secrets in perigee.toml", renderFile, v.FromGroup)
+		case v.Value != nil:
+			c.addVariable(renderFile, v.Key, *v.Value)
+		default:
+			c.addSecret(renderFile, v.Key)
+		}
+	}
+}

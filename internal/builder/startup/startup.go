@@ -1,0 +1,116 @@
+// Package startup finds how a project starts on the platform that it was written for. It reads the Procfile and app.json
+// of Heroku, render.yaml, fly.toml, and the scripts of package.json or deno.json.
+//
+// The package only reports what the files say, and runs nothing. Package project decides what applies to a function.
+package startup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+// Config is what a project's files say about running it.
+type Config struct {
+	Start     Command   // the command of the public server; zero = none
+	Release   Line      // the command that runs before a new version serves; zero = none
+	Processes []Command // workers, scheduled jobs and further servers
+
+	Secrets   []Variable // variables whose values the platform generates or asks for
+	Variables []Variable // variables whose values are in the files
+
+	Restriction string    // says which setting keeps the server from being public; "" = none
+	Unsupported []Setting // the other settings that change how the app behaves
+	Err         error     // why a file could not be read; the other fields describe the remaining files
+
+	scripts scripts
+}
+
+// Line is a command line in one of the files.
+type Line struct {
+	File string // such as "Procfile"
+	Name string // of the process, service or script
+	Text string
+}
+
+// Variable is the name of an environment variable in one of the files.
+type Variable struct{ File, Name string }
+
+// Setting is a part of a file that has no counterpart in a function.
+type Setting struct {
+	Message    string
+	ReplacedBy string // the key of perigee.toml that Message recommends, or ""
+}
+
+// Options describe the function that a project becomes.
+type Options struct {
+	Name string // selects among several services in one directory; may be empty
+	Port string // the value of $PORT
+
+	Dirs []string // the project's directory and its parents, up to the top of the repository
+}
+
+// Read reads the files of the project in an absolute directory. If several name a command, the first of the Procfile,
+// render.yaml, fly.toml and the scripts applies.
+func Read(dir string, o Options) *Config {
+	c := &Config{scripts: readScripts(dir)}
+	c.Err = errors.Join(c.readProcfile(dir), c.readRender(dir, o), c.readFly(dir))
+	c.readAppJSON(dir)
+
+	c.offerStart(c.scripts.startLine())
+	c.Start.resolve(c.scripts, o.Port)
+	for i := range c.Processes {
+		c.Processes[i].resolve(c.scripts, o.Port)
+	}
+	return c
+}
+
+func (c *Config) offerStart(line Line) {
+	if c.Start.Text == "" && line.Text != "" {
+		c.Start.Line = line
+	}
+}
+
+func (c *Config) offerRelease(line Line) {
+	if c.Release.Text == "" && line.Text != "" {
+		c.Release = line
+	}
+}
+
+func (c *Config) addSecret(file, name string) {
+	if name != "" && !slices.ContainsFunc(c.Secrets, func(v Variable) bool { return v.Name == name }) {
+		c.Secrets = append(c.Secrets, Variable{file, name})
+	}
+}
+
+// platformVariables configure the other platform's build or its processes, and mean nothing to a function.
+var platformVariables = []string{
+	"PORT", "HOST", "WEB_CONCURRENCY", "NODE_VERSION", "BUN_VERSION", "PYTHON_VERSION", "POETRY_VERSION", "UV_VERSION", "GO_VERSION",
+	"PYTHONUNBUFFERED", "SKIP_INSTALL_DEPS", "NPM_CONFIG_PRODUCTION", "DISABLE_COLLECTSTATIC",
+}
+
+func (c *Config) addVariable(file, name, value string) {
+	isDefault := name == "NODE_ENV" && value == "production"
+	if name != "" && !isDefault && !slices.Contains(platformVariables, name) {
+		c.Variables = append(c.Variables, Variable{file, name})
+	}
+}
+
+func (c *Config) addUnsupported(replacedBy, format string, args ...any) {
+	c.Unsupported = append(c.Unsupported, Setting{fmt.Sprintf(format, args...), replacedBy})
+}
+
+const diskAdvice = "a function's files do not last, so keep data in a database or a blob store"
+
+// readOptional returns nil for a file that does not exist.
+func readOptional(dir, name string) ([]byte, error) {
+	text, err := strict.ReadThirdPartyConfig(filepath.Join(dir, name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return text, err
+}
