@@ -15,6 +15,9 @@ func (c *manifestChecker) checkCommands(m *perigee.Manifest) {
 	if len(m.Release) > maxReleaseBytes {
 		c.addProblem("release", "the command has %d bytes: use at most %d, or put it in a script", len(m.Release), maxReleaseBytes)
 	} else if _, err := command.Parse(m.Release); m.Release != "" && err != nil {
+		if m.Container != nil {
+			err = command.CheckForContainer(m.Release)
+		}
 		c.addProblem("release", "%v", err)
 	}
 

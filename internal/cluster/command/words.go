@@ -81,6 +81,15 @@ func isEscapable(c, quote byte) bool {
 
 var assignmentPattern = regexp.MustCompile(`^\w+=`)
 
+// CheckForContainer is like Parse for an image, which usually has a shell. Its error has the line that uses that shell.
+func CheckForContainer(line string) error {
+	_, err := Parse(line)
+	if err == nil || !strings.Contains(err.Error(), "needs a shell") {
+		return err
+	}
+	return fmt.Errorf("the command needs a shell: if the image has one, write release = %q", Join([]string{"sh", "-c", strings.TrimSpace(line)}))
+}
+
 func shellSyntaxError(c byte) error {
 	return fmt.Errorf("%q needs a shell, which functions do not have: put it in single quotes, join commands with &&, or move the logic into a script", c)
 }
