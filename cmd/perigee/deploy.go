@@ -154,7 +154,7 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 		if deployed.ProbeFailed || errors.As(err, new(*admin.StartError)) {
 			return built.OfferRuntime(err)
 		}
-		return err
+		return built.OfferRuntimeAfterRelease(err, archive.Notes)
 	}
 	if deployed.ProbeFailed {
 		fmt.Fprint(stderr, built.RuntimeOffer(deployed.ProbeResult))

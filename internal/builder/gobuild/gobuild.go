@@ -178,16 +178,13 @@ func (b *builder) runGo(ctx context.Context, args ...string) ([]byte, error) {
 		return nil, ctx.Err()
 	case errors.Is(err, exec.ErrNotFound):
 		return nil, fmt.Errorf("building a Go program needs the go command: install %s or later", minGoVersion)
-	case err != nil && unportablePattern.Match(stderr.Bytes()):
+	case err != nil && b.isUnportable(stderr.Bytes()):
 		return nil, fmt.Errorf("go %s for wasip1 in %s: %v\n%s\nif this code needs cgo or Linux, %s", args[0], b.Dir, err, bytes.TrimSpace(stderr.Bytes()), advice.Container)
 	case err != nil:
 		return nil, fmt.Errorf("go %s for wasip1 in %s: %v\n%s", args[0], b.Dir, err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return out, nil
 }
-
-// unportablePattern matches the usual errors of a package that compiles only for other systems.
-var unportablePattern = regexp.MustCompile(`build constraints exclude all|undefined: (syscall|unix)\.|@v\d\S*: undefined: `)
 
 // findToolchain pins the toolchain that the go command selects for the project.
 func (b *builder) findToolchain(ctx context.Context) error {

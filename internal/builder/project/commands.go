@@ -1,6 +1,7 @@
 package project
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -9,7 +10,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/bmatcuk/doublestar/v4"
 
@@ -17,54 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/command"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
-	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
-
-// procfileCommand returns the command of a process type in the project's Procfile, or "".
-func (p *Project) procfileCommand(process string) string {
-	text, _ := strict.ReadThirdPartyConfig(filepath.Join(p.Dir, "Procfile")) // the file is optional
-	for line := range strings.Lines(string(text)) {
-		if name, line, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(name) == process {
-			return strings.TrimSpace(line)
-		}
-	}
-	return ""
-}
-
-// applyProcfileRelease takes the release command from a Procfile. One that cannot run is an error, because the revision
-// would otherwise serve without its migrations.
-func (p *Project) applyProcfileRelease() error {
-	line := p.procfileCommand("release")
-	if line == "" {
-		return nil
-	}
-	p.hasProcfileRelease = true
-	if !defaults.ProcfileRelease.AppliesTo(p.Manifest) {
-		return nil
-	}
-	commands, err := command.Parse(line)
-	if err == nil && p.Manifest.Source == "" && p.Manifest.Container == nil {
-		line, err = p.moduleArguments(commands)
-	}
-	if err != nil {
-		return fmt.Errorf(`release in the Procfile: %w; to replace that line, set release in perigee.toml, or release = "" to run nothing`, err)
-	}
-	p.Manifest.Release = line
-	return nil
-}
-
-// moduleArguments removes the program's name from each command of a Procfile.
-func (p *Project) moduleArguments(commands [][]string) (string, error) {
-	server, _, _ := strings.Cut(p.procfileCommand("web"), " ")
-	lines := make([]string, len(commands))
-	for i, words := range commands {
-		if server == "" || path.Base(words[0]) != path.Base(server) || len(words) == 1 {
-			return "", fmt.Errorf("%s is not a subcommand of the program in the web line, which is the only one that is deployed", strings.Join(words, " "))
-		}
-		lines[i] = command.Join(words[1:])
-	}
-	return strings.Join(lines, " && "), nil
-}
 
 // databaseScriptPattern matches the package.json scripts whose files are bundled as commands by default.
 var databaseScriptPattern = regexp.MustCompile(`migrat|seed|^db[:-]`)
@@ -78,14 +31,11 @@ func (p *Project) addCommands(program *source.Program) error {
 	}
 	index := engine.CommandIndex{Files: map[string]string{}, Scripts: map[string][]string{}}
 	required := map[string]bool{} // by file
-	for name, script := range pkg.Scripts {
-		line, _ := script.(string)
-		if commands, err := command.Parse(line); err == nil && len(commands) == 1 && pkg.Scripts["pre"+name] == nil && pkg.Scripts["post"+name] == nil {
-			if file, rest := p.commandFile(commands[0]); file != "" {
-				index.Scripts[name] = append([]string{file}, rest...)
-				if p.Manifest.Commands == nil && databaseScriptPattern.MatchString(name) {
-					required[file] = false
-				}
+	for name := range pkg.Scripts {
+		if file, rest := p.scriptFile(pkg, name); file != "" {
+			index.Scripts[name] = append([]string{file}, rest...)
+			if p.Manifest.Commands == nil && databaseScriptPattern.MatchString(name) {
+				required[file] = false
 			}
 		}
 	}
@@ -100,14 +50,11 @@ func (p *Project) addCommands(program *source.Program) error {
 	}
 	release, _ := command.Parse(p.Manifest.Release) // it has been checked, and "" has no commands
 	for _, words := range release {
-		file, _ := p.commandFile(words)
-		if name, _, ok := engine.ScriptName(words); ok && index.Scripts[name] != nil {
-			file = index.Scripts[name][0]
-		}
+		file := p.releaseFile(pkg, words)
 		if file == "" {
 			err := fmt.Errorf(`release: %s does not run a file of the project: set release in perigee.toml to a command such as "node migrate.js", `+
 				`whose file calls your migration library, or to "" to run nothing`, command.Join(words))
-			if !p.AssumesCompatibility || !p.hasProcfileRelease {
+			if !p.AssumesCompatibility || p.isWritten("release") {
 				return err
 			}
 			p.warn("a deploy is refused unless the function has the defaults of release %s: %v", defaults.Previous(defaults.ProcfileRelease.Release), err)
@@ -138,6 +85,25 @@ func (p *Project) addCommands(program *source.Program) error {
 	program.Inputs = slices.Compact(slices.Sorted(slices.Values(program.Inputs)))
 	program.Files[engine.CommandIndexName], err = json.Marshal(index)
 	return err
+}
+
+// releaseFile returns the project's JavaScript file that a command runs, directly or through a script, or "".
+func (p *Project) releaseFile(pkg packageFile, words []string) string {
+	file, _ := p.commandFile(words)
+	if name, _, ok := engine.ScriptName(words); ok {
+		scripted, _ := p.scriptFile(pkg, name)
+		return cmp.Or(scripted, file)
+	}
+	return file
+}
+
+// scriptFile is commandFile for a script of package.json that consists of one command.
+func (p *Project) scriptFile(pkg packageFile, name string) (file string, rest []string) {
+	commands, err := command.Parse(pkg.script(name))
+	if err != nil || len(commands) != 1 || pkg.Scripts["pre"+name] != nil || pkg.Scripts["post"+name] != nil {
+		return "", nil
+	}
+	return p.commandFile(commands[0])
 }
 
 // commandFile returns the project's JavaScript file that a command runs, or "", and the file's arguments.

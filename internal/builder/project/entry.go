@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/builder/startup"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -21,12 +22,22 @@ type packageFile struct {
 	Scripts, Tasks  map[string]any
 	Dependencies    map[string]any
 	DevDependencies map[string]any
+
+	startedEntry    string // see Project.startedEntry
+	platformCommand string // the server's command, if a file such as the Procfile takes precedence over the scripts
 }
 
 func (p *Project) readPackage() (pkg packageFile, err error) {
 	for _, name := range []string{"package.json", "deno.json", "deno.jsonc"} {
 		if err := strict.ReadJSONC(filepath.Join(p.Dir, name), &pkg); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return pkg, err
+		}
+	}
+
+	if c := &p.start.Start; c.Text != "" && p.followsStartup() {
+		pkg.startedEntry = p.startedEntry()
+		if !c.IsScript() && !p.startsDevelopmentTool() {
+			pkg.platformCommand = c.Server
 		}
 	}
 	return pkg, nil
@@ -51,7 +62,7 @@ func (f packageFile) otherBuildScript() string {
 	return ""
 }
 
-// detectEntry finds the entry point of a Node.js, Deno or Lambda project: the file that its start script runs, its
+// detectEntry finds the entry point of a Node.js, Deno or Lambda project: the file that its start command runs, its
 // main file, or a file with a conventional name.
 func (p *Project) detectEntry() error {
 	pkg, err := p.readPackage()
@@ -75,17 +86,36 @@ func (p *Project) detectEntry() error {
 
 func (p *Project) findEntry(pkg packageFile) string {
 	for _, candidate := range pkg.entryCandidates() {
-		if file := p.findScript(candidate); file != "" && !p.isBrowserScript(pkg, file) {
+		file := p.findScript(candidate)
+		if file != "" && !p.isBrowserScript(pkg, file) && !p.belongsToOtherProcess(file) && !p.onlyConfiguresTool(file) {
 			return file
 		}
 	}
 	return ""
 }
 
+var (
+	commentPattern       = regexp.MustCompile(`(?s:/\*.*?\*/)|(?m:^\s*//.*)`)
+	exportsObjectPattern = regexp.MustCompile(`(\bmodule\.exports\s*=|\bexport\s+default)\s*\{`)
+	mayHandlePattern     = regexp.MustCompile(`(?i)import|require|from|fetch|handler|listen|serve|scheduled|queue|email|\b(get|post)\b`)
+)
+
+// onlyConfiguresTool reports whether a file has the hooks of a server that a package provides, such as a content management system.
+func (p *Project) onlyConfiguresTool(file string) bool {
+	if !p.followsStartup() || !p.startsOtherServer() {
+		return false
+	}
+	code := commentPattern.ReplaceAll(p.readOptional(file), nil)
+	return exportsObjectPattern.Match(code) && !mayHandlePattern.Match(code)
+}
+
 // entryCandidates lists the paths that may be the entry point, the most likely first.
 func (f packageFile) entryCandidates() (candidates []string) {
+	if f.startedEntry != "" {
+		candidates = append(candidates, f.startedEntry)
+	}
 	for _, script := range []string{"start:prod", "start", "serve", "dev"} {
-		candidates = slices.Concat(candidates, scriptArguments(f.Scripts[script]), scriptArguments(f.Tasks[script]))
+		candidates = slices.Concat(candidates, startup.GuessFiles(f.Scripts[script]), startup.GuessFiles(f.Tasks[script]))
 	}
 	if main, ok := f.Main.(string); ok && main != "" {
 		candidates = append(candidates, main)
@@ -127,27 +157,6 @@ func (p *Project) includeByDefault(paths ...string) {
 	if p.Manifest.Include == nil {
 		p.Manifest.Include = slices.DeleteFunc(paths, func(path string) bool { return !exists(p.Dir, path) })
 	}
-}
-
-// scriptArguments returns the arguments of a script's last command that may name its entry point.
-func scriptArguments(script any) (arguments []string) {
-	if task, ok := script.(map[string]any); ok {
-		script = task["command"]
-	}
-	command, _ := script.(string)
-	words := strings.Fields(command[strings.LastIndexAny(command, "&;")+1:])
-	runner := slices.IndexFunc(words, func(word string) bool {
-		return slices.Contains([]string{"node", "nodemon", "tsx", "ts-node", "ts-node-dev", "deno", "bun"}, word)
-	})
-	for i := runner + 1; runner >= 0 && i < len(words); i++ {
-		switch word := strings.Trim(words[i], `"'`); {
-		case slices.Contains([]string{"-r", "--require", "--import", "--loader"}, word):
-			i++ // the next word is the flag's value
-		case !strings.HasPrefix(word, "-") && !slices.Contains([]string{".", "run", "serve", "watch"}, word):
-			arguments = append(arguments, word)
-		}
-	}
-	return arguments
 }
 
 // findScript returns the JavaScript or TypeScript file that a path refers to, or "". The path may lack its extension,

@@ -57,10 +57,13 @@ func loadGo(file string, o Options) (*Project, error) {
 // detectGo finds the main package. It skips Perigee's own checkout, where `perigee dev` starts an empty cluster.
 func (p *Project) detectGo() error {
 	module := goModuleDir(p.realDir)
-	if module == "" || exists(module, "cmd", "perigee") {
+	if module == "" || exists(module, "cmd", "perigee") || p.platformStartsJavaScript() {
 		return nil
 	}
 	files := gobuild.FindMain(p.Dir)
+	if started := slices.IndexFunc(files, p.isStartedGoPackage); started >= 0 && p.followsStartup() {
+		files = files[started : started+1]
+	}
 	if slices.ContainsFunc(files, func(file string) bool { return path.Dir(file) != path.Dir(files[0]) }) {
 		return fmt.Errorf("%s has several Go programs: name one of %s on the command line, or as source in perigee.toml", p.Dir, strings.Join(files, ", "))
 	}
@@ -68,6 +71,12 @@ func (p *Project) detectGo() error {
 		p.entryFile = files[0]
 	}
 	return nil
+}
+
+// isStartedGoPackage reports whether the start command names the package of a file.
+func (p *Project) isStartedGoPackage(file string) bool {
+	c := &p.start.Start
+	return p.startsGoProgram(file) && (c.Program == "go" || path.Base(c.Program) == path.Base(path.Dir(file)))
 }
 
 // completeGoManifest rewrites the manifest to describe a WebAssembly module, so that nodes need not know about Go source.

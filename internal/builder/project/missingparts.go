@@ -1,6 +1,7 @@
 package project
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -49,7 +50,7 @@ func (p *Project) checkComplete() error {
 	}
 	for _, name := range []string{p.entryFile, p.staticDir} {
 		if p.Manifest.Source != "" && !exists(p.Dir, name) {
-			return fmt.Errorf("%s does not exist: %s", name, buildFirstAdvice)
+			return fmt.Errorf("%s does not exist: %s", name, p.missingOutputAdvice())
 		}
 	}
 	return errors.Join(p.missingParts...)
@@ -66,7 +67,7 @@ func (p *Project) checkUnbuiltAssets(c *wrangler.Config) {
 	if hasPages := exists(p.Dir, "index.html") || isDir(p.Dir, "public"); hasPages {
 		report = p.lacksPart
 	}
-	report("%s: assets has no directory, so the Worker has no static files: set assets.directory, or %s", c.File, buildFirstAdvice)
+	report("%s: assets has no directory, so the Worker has no static files: set assets.directory, or %s", c.File, p.missingOutputAdvice())
 }
 
 // checkRustWorker refuses a workers-rs project before its long build, whose result is a script that loads WebAssembly.
@@ -95,7 +96,12 @@ func (p *Project) explainMissingProgram() error {
 	case p.hasNetlifyFunctions(), exists(p.Dir, "netlify.toml"):
 		return fmt.Errorf("%s: %s", p.Dir, netlifyAdvice)
 	case pkg.productionScript() != "":
-		return fmt.Errorf("%s: cannot tell which file `%s` runs: %s", p.Dir, pkg.productionCommand(), p.containerAdvice(pkg, output{}))
+		return fmt.Errorf("%s: cannot tell which file `%s` runs: %s", p.Dir, pkg.productionCommand(), cmp.Or(p.containerAdvice(pkg, output{}), noContainerLines))
+	case pkg.platformCommand != "":
+		return fmt.Errorf("%s: found no program for `%s` in %s: name its source file, or %s", p.Dir, pkg.platformCommand, p.start.Start.File, advice.Container)
+	case len(p.start.Processes) > 0 && p.start.Start.Text == "" && p.followsStartup():
+		return fmt.Errorf("%s: %s has no web process: to publish a server, name its source file; "+
+			"for a worker, write a [container] with protocol = \"none\" (docs/write/containers.md)", p.Dir, p.start.Processes[0].File)
 	case pkg.otherBuildScript() != "" && p.Manifest.Build == "":
 		command := source.PackageManagerOf(p.realDir).Run(pkg.otherBuildScript())
 		return fmt.Errorf("%s has no server and no script named build: %s", p.Dir, manifestAdvice(fmt.Sprintf("build = %q", command)))

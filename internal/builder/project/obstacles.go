@@ -189,7 +189,8 @@ func (p *Project) serverAdvice(pkg packageFile, f *framework) string {
 
 	switch sources := p.glob(serverSources); {
 	case len(sources) == 0 || !f.isBundler:
-		return "add the framework's Node.js adapter if it has one, and a start script to package.json that runs the server for production"
+		return "add the framework's Node.js adapter if it has one, and a start script to package.json that runs the server for production: " +
+			"without one, Perigee knows no way to run it"
 	case source.IsJavaScript(sources[0]) && f.name != "":
 		return "to deploy both, " + p.pagesAndServerAdvice(f.outputs[0].files, sources[0])
 	}
@@ -220,8 +221,23 @@ func (p *Project) adapterAdvice(f *framework) string {
 }
 
 func (p *Project) nitroAdvice() string {
+	if strings.Contains(p.Manifest.Build, "NITRO_PRESET="+nitroNodePreset) && !p.options.BuildStarted.IsZero() {
+		return "the project overrides NITRO_PRESET, so remove the preset from its configuration and from its build script"
+	}
+
 	command := "NITRO_PRESET=" + nitroNodePreset + " " + source.PackageManagerOf(p.realDir).Run("build")
+	if p.choosesBuild {
+		return fmt.Sprintf("remove any preset from its configuration, and change build in perigee.toml to %q", command)
+	}
 	return "remove any preset from its configuration, and " + manifestAdvice(fmt.Sprintf("build = %q", command))
+}
+
+// missingOutputAdvice is the next step if a path that a build may write does not exist.
+func (p *Project) missingOutputAdvice() string {
+	if p.options.BuildStarted.IsZero() {
+		return buildFirstAdvice
+	}
+	return "check where the build writes its output, because it has run without creating this path"
 }
 
 // developmentCommandPattern matches the scripts of tools that serve a project's sources on the author's machine.
@@ -239,7 +255,9 @@ func (f packageFile) productionScript() string {
 	return ""
 }
 
-func (f packageFile) productionCommand() string { return f.script(f.productionScript()) }
+func (f packageFile) productionCommand() string {
+	return cmp.Or(f.platformCommand, f.script(f.productionScript()))
+}
 
 // buildLine returns the manifest's line for the build, or "" if the manifest has one.
 func (p *Project) buildLine() string {

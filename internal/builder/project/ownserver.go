@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/builder/startup"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
@@ -70,14 +70,22 @@ func (f packageFile) serverPackage() string {
 
 // hasOtherBackEnd reports whether the project's program is in another language.
 func (p *Project) hasOtherBackEnd() bool {
-	pythonApp, _ := pyproject.Detect(p.Dir)
+	if p.platformStartsJavaScript() {
+		return false
+	}
+	pythonApp, _ := p.findPythonApp()
 	isComponent := exists(p.Dir, "Cargo.toml") || findWashConfig(p.Dir) != ""
 	return pythonApp != "" || isComponent
 }
 
 // startedFile returns the script that runs in production, or "". A build's output need not exist.
 func (p *Project) startedFile(pkg packageFile) string {
-	for _, name := range slices.Concat(scriptArguments(pkg.Scripts["start:prod"]), scriptArguments(pkg.Scripts["start"])) {
+	names := slices.Concat(startup.GuessFiles(pkg.Scripts["start:prod"]), startup.GuessFiles(pkg.Scripts["start"]))
+	if pkg.startedEntry != "" {
+		names = slices.Insert(names, 0, pkg.startedEntry)
+	}
+
+	for _, name := range names {
 		file := p.findScript(name)
 		isUnbuilt := source.IsJavaScript(name) || isInOutputDir(name)
 		if !strings.Contains(name, "node_modules/") && (file != "" || isUnbuilt) {
@@ -114,7 +122,7 @@ func (p *Project) addBuiltParts() {
 		return
 	}
 	if p.entryFile == "" {
-		p.refuse("the start script runs %s, which does not exist: correct the script, or %s", server, buildFirstAdvice)
+		p.refuse("the start script runs %s, which does not exist: correct the script, or %s", server, p.missingOutputAdvice())
 		return
 	}
 

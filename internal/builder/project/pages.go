@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/builder/startup"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
@@ -22,7 +23,7 @@ var pagesOutputDirs = []string{"dist", "build", "out", "public", "."}
 // detectPages recognizes a Pages project without a Wrangler configuration by its _worker.js or its functions directory.
 func (p *Project) detectPages() error {
 	pkg, err := p.readPackage()
-	if err != nil || exists(p.Dir, "vercel.json") || len(scriptArguments(pkg.Scripts["start"])) > 0 {
+	if err != nil || exists(p.Dir, "vercel.json") || len(startup.GuessFiles(pkg.Scripts["start"])) > 0 || p.platformStartsJavaScript() {
 		return err // the project is meant for another platform too
 	}
 	dirs := pagesOutputDirs

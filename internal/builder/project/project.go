@@ -87,7 +87,6 @@ type Project struct {
 	builtPages        string // the built front end that the project's own server has to send
 
 	containerLines   []string // the manifest that would run the server in a container; nil = unknown
-	replacedKeys     []string // the keys of perigee.toml that would have to make way for those lines
 	containerInclude []string // see takeContainerInclude
 
 	spinApp       *spintoml.App // nil unless spin.toml describes the function
@@ -101,7 +100,9 @@ type Project struct {
 	choosesBuild         bool  // perigee.toml has the key build
 	choosesInclude       bool  // perigee.toml has the key include
 	choosesSteer         bool  // perigee.toml has the key steer
-	hasProcfileRelease   bool  // the Procfile has a release line, and the manifest has no such key
+
+	isWritten func(key string) bool // reports whether perigee.toml has a key
+	start     startState
 }
 
 // Options adjust how a project is loaded.
@@ -245,10 +246,12 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		p.choosesBuild = isWritten("build")
 		p.choosesInclude = isWritten("include")
 		p.choosesSteer = isWritten("steer")
-		p.replacedKeys = slices.DeleteFunc(slices.Clone(keysReplacedByContainer), func(key string) bool { return !isWritten(key) })
+		p.isWritten = isWritten
 		p.AssumesCompatibility = m.Compatibility == "" && o.Compatibility == ""
 		defaults.Select(m, cmp.Or(m.Compatibility, release))
-		if p.realDir, err = realPath(dir); err != nil || (m.Container == nil && m.Wasm != "" && m.Source == "") {
+		p.realDir, err = realPath(dir)
+		p.readStartup(file)
+		if err != nil || (m.Container == nil && m.Wasm != "" && m.Source == "") {
 			return p, nil // a module needs no detection, and a missing directory is reported below
 		}
 		if p.isSpinApp(file) {
@@ -272,7 +275,7 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		p.warn("env.%s of the Wrangler configuration has production's name, so it is the production function %s", o.Environment.Name, m.Name)
 	}
 	if err != nil {
-		return nil, err
+		return nil, p.withContainerLines(err)
 	}
 	if m.Container != nil && m.Container.Protocol == perigee.ProtocolLambda {
 		if err := p.completeLambdaContainer(); err != nil {
@@ -284,10 +287,10 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		}
 	} else if p.entryFile == "" && p.platform.Functions == nil {
 		if err := p.explainMissingProgram(); err != nil {
-			return nil, err
+			return nil, p.withContainerLines(err)
 		}
 		if readErr != nil && m.Wasm == "" {
-			return nil, p.explainUnknownProject(readErr)
+			return nil, p.withContainerLines(p.explainUnknownProject(readErr))
 		}
 	} else if err := p.completeManifest(file, named); err != nil {
 		return nil, err
@@ -302,11 +305,12 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 	if err := p.applyManifestRateLimits(); err != nil {
 		return nil, doc.AddPositions(bundle.LocateInEnvironment(err, doc, o.Environment.Name))
 	}
-	if err = p.nameFunction(""); err == nil && o.Dev {
-		err = p.applyLocalVariables()
+	if err = p.nameFunction(""); err == nil {
+		err = p.applyStartup()
 	}
-	if err == nil && !isWritten("release") {
-		err = p.applyProcfileRelease()
+	if err == nil && o.Dev {
+		err = p.applyLocalVariables()
+		p.dropUnsetBlueprintSecrets()
 	}
 	if err != nil {
 		return nil, err

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/builder/startup"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
@@ -78,15 +79,34 @@ func (p *Project) resolvePythonReference() (err error) {
 
 // detectPythonProject runs before JavaScript is detected, because a Python project may have scripts for its front end.
 func (p *Project) detectPythonProject() error {
-	if !pyproject.IsProject(p.Dir) {
+	started, _ := p.startedPythonApp()
+	if (started == "" && !pyproject.IsProject(p.Dir)) || p.platformStartsJavaScript() {
 		return nil
 	}
 	return p.detectPython()
 }
 
 func (p *Project) detectPython() error {
-	p.entryFile, p.pythonAppAttribute = pyproject.Detect(p.Dir)
+	p.entryFile, p.pythonAppAttribute = p.findPythonApp()
 	return nil
+}
+
+// findPythonApp returns the entry point of a Python project, or an empty file.
+func (p *Project) findPythonApp() (file, attribute string) {
+	if file, attribute := p.startedPythonApp(); file != "" {
+		return file, attribute
+	}
+	if c := &p.start.Start; c.File == startup.Procfile {
+		return pyproject.Detect(p.Dir, c.Text)
+	}
+	return pyproject.Detect(p.Dir, "")
+}
+
+func (p *Project) startedPythonApp() (file, attribute string) {
+	if !p.followsStartup() || p.start.Start.IsScript() {
+		return "", ""
+	}
+	return pyproject.StartedApp(p.Dir, &p.start.Start)
 }
 
 func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source.Program, error) {

@@ -27,14 +27,14 @@ func TestFailedStartNamesTheRuntimeThatFits(t *testing.T) {
 		failure, want string
 	}{
 		"a Worker":              {files{"index.js": worker}, typeError, `set runtime = "v8"`},
-		"a Worker with threads": {files{"index.js": worker}, threads, advice.Container},
+		"a Worker with threads": {files{"index.js": worker}, threads, noContainerLines},
 		"a Worker on V8":        {files{"index.js": worker, "perigee.toml": "runtime = 'v8'"}, typeError, ""},
 		"a server":              {files{"index.js": listeningServer}, typeError, nodeLine},
 		"a server with keys":    {files{"index.js": listeningServer, "perigee.toml": "source = 'index.js'"}, typeError, "remove source, and put"},
 		"a Lambda handler":      {files{"index.js": "exports.handler = () => {}"}, typeError, ""},
-		"a broken start script": {preset, threads, advice.Container},
+		"a broken start script": {preset, threads, noContainerLines},
 		"a mistake in Python":   {python, "NameError: x", ""},
-		"processes in Python":   {python, "OSError: wasi does not support processes.", advice.Container},
+		"processes in Python":   {python, "OSError: wasi does not support processes.", noContainerLines},
 	} {
 		got := packOrFail(t, tt.project).RuntimeOffer(tt.failure)
 		if !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {

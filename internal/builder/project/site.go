@@ -92,7 +92,7 @@ func IsSiteManifest(file string) bool {
 
 func (p *Project) packSite() (*bundle.Archive, error) {
 	if !exists(p.Dir, p.staticDir) {
-		return nil, fmt.Errorf("the site's directory %s does not exist: %s", filepath.Join(p.Dir, p.staticDir), buildFirstAdvice)
+		return nil, fmt.Errorf("the site's directory %s does not exist: %s", filepath.Join(p.Dir, p.staticDir), p.missingOutputAdvice())
 	}
 	if p.staticDir == "." {
 		if err := p.checkPageFiles(); err != nil {

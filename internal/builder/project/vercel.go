@@ -124,7 +124,7 @@ func (p *Project) detectVercel() error {
 
 	isEmpty := len(functions) == 0 && p.staticDir == "" && !vercelRulesRespond(routing)
 	if isEmpty && len(p.missingParts) == 0 {
-		p.lacksPart("%s: the project has no function under api/ and no static files: set source in perigee.toml to its server, or %s", file, buildFirstAdvice)
+		p.lacksPart("%s: the project has no function under api/ and no static files: set source in perigee.toml to its server, or %s", file, p.missingOutputAdvice())
 	}
 
 	m := p.Manifest

@@ -88,7 +88,7 @@ func (p *Project) findVercelPythonCode(c vercelFile) (code vercelPythonCode) {
 		}
 	}
 
-	file, attribute := pyproject.Detect(p.Dir)
+	file, attribute := p.findPythonApp()
 	isApp := file != "" && !slices.Contains(code.functions, file) && (attribute != "" || matches(hasAppPattern, file))
 	if len(c.Builds) > 0 {
 		isApp = slices.Contains(apps, file)

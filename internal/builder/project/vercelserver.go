@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/internal/builder/advice"
+	"github.com/perigee-edge/perigee/internal/builder/startup"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -65,7 +66,7 @@ func (p *Project) checkVercelServer(c vercelFile, pkg packageFile, functions []s
 // findServerFile returns the file of a server other than the functions, or "". A name such as main.js is not enough,
 // because scripts for browsers have it too.
 func (p *Project) findServerFile(pkg packageFile, functions []string) string {
-	started := slices.Concat(scriptArguments(pkg.Scripts["start"]), scriptArguments(pkg.Tasks["start"]))
+	started := slices.Concat(startup.GuessFiles(pkg.Scripts["start"]), startup.GuessFiles(pkg.Tasks["start"]), []string{pkg.startedEntry})
 	for _, candidate := range pkg.entryCandidates() {
 		file := p.findScript(candidate)
 		if file == "" || slices.Contains(functions, file) || p.isLoadedByIndexPage(file) {

@@ -91,9 +91,10 @@ func (p *Project) checkWranglerNames(c *wrangler.Config) error {
 
 func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 	m, o := p.Manifest, &p.platform
+	p.findUnnamedWorker()
 	switch {
 	case p.entryFile == "" && p.staticDir == "" && m.Build == "":
-		return fmt.Errorf("neither main nor assets.directory is set: if a framework generates them, %s", buildFirstAdvice)
+		return fmt.Errorf("neither main nor assets.directory is set: %s", p.unnamedWorkerAdvice())
 	case p.entryFile == "":
 		if p.staticDir == "" {
 			p.lacksPart("%s: neither main nor assets.directory is set: set one of them, unless the build command generates them", c.File)

@@ -69,10 +69,15 @@ func Root(dir string) string {
 }
 
 // Detect finds the entry point of a project from its server command, from conventional file names or from the code.
-// It returns an empty file if there is none.
-func Detect(dir string) (file, attribute string) {
-	for _, name := range []string{"Procfile", "Dockerfile", "app.yaml"} {
+// webLine is the command of the Procfile's web process, or "". Detect returns an empty file if there is no entry point.
+func Detect(dir, webLine string) (file, attribute string) {
+	texts := [][]byte{[]byte("web: " + webLine)}
+	for _, name := range []string{"Dockerfile", "app.yaml"} {
 		text, _ := strict.ReadSource(filepath.Join(dir, name)) // the file is optional
+		texts = append(texts, text)
+	}
+
+	for _, text := range texts {
 		command := serverCommandPattern.FindSubmatch(text)
 		if command == nil {
 			continue

@@ -163,7 +163,7 @@ func TestDetectFindsAppInCommonLayouts(t *testing.T) {
 		"web:make_service() in src": {"Dockerfile": `CMD ["uvicorn", "--factory", "web:make_service"]`, "src/web.py": ""},
 	} {
 		dir := write(t, tree)
-		file, attribute := Detect(dir)
+		file, attribute := Detect(dir, strings.TrimPrefix(tree["Procfile"], "web: "))
 		c, err := Collect(t.Context(), Config{Dir: dir, Entry: file})
 		must(t, err)
 		if got := fmt.Sprintf("%s:%s in %s", c.Module, attribute, c.Path[0]); got != want {
@@ -177,7 +177,7 @@ func TestDetectFindsAppInCommonLayouts(t *testing.T) {
 
 func TestNoEntryFileIsGuessedIfTwoFilesDefineAnApp(t *testing.T) {
 	dir := write(t, files{pyprojectFile: "", "admin.py": "app = Flask(__name__)", "shop.py": "app = Flask(__name__)"})
-	if file, _ := Detect(dir); file != "" {
+	if file, _ := Detect(dir, ""); file != "" {
 		t.Errorf("detected %s", file)
 	}
 }

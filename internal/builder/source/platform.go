@@ -34,6 +34,9 @@ type Platform struct {
 	// Supplied has the files whose default exports are bindings, by name. They are evaluated between Modules and the program.
 	Supplied map[string]string
 
+	Preloads []string // import paths of the modules that run before the program, as with `node --require`
+	Args     []string // the program's arguments in process.argv
+
 	Define, Alias     map[string]string // as in esbuild
 	TSConfig          string
 	Node              bool // resolve packages as Node.js does, without waiting for the program to show that it needs this
@@ -61,7 +64,7 @@ const program = { default: { fetch: (request) => handle(request) } };
 
 // importProgram returns the statements that bind the variable "program".
 func (p *Platform) importProgram(file string) string {
-	text := p.importSupplied()
+	text := p.importSupplied() + p.importPreloads(file)
 	if p.HandlerPackage != "" {
 		return text + fmt.Sprintf(serverBuildProgram, quoteJS("./"+file), quoteJS(p.HandlerPackage))
 	}
@@ -91,6 +94,7 @@ func (p *Platform) setup(b esbuild.PluginBuild, dir string) {
 	o.Alias, o.Tsconfig, o.KeepNames = p.Alias, p.TSConfig, o.KeepNames || p.KeepNames
 
 	p.setupSupplied(b, dir)
+	p.setupArguments(b, dir)
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^perigee:data/`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
 		return esbuild.OnResolveResult{Path: strings.TrimPrefix(a.Path, dataNamespace+"/"), Namespace: dataNamespace}, nil
 	})

@@ -120,6 +120,8 @@ var (
 
 	SpreadsOnV8 = add("0.9", (*perigee.Manifest).RunsOnV8, "On V8, a small, self-contained function gets a process in every region that has room, each with its own pools and globals", "It has two processes until its traffic needs more")
 
+	StartCommands = add("0.10", anyFunction, "The start command of a `Procfile`, `render.yaml` or `package.json` selects the server and sets its variables, preloads and arguments, a Node.js server gets `PORT`, and the secrets, release command and privacy in `render.yaml`, `app.json` and `fly.toml` apply", "Only a script's file name is used, with a warning that names the rest")
+
 	LetterCase = add("0.10", mayPackAnyFiles, "Where Git or the file system ignores letter case, so do the ignore files for a program's files, and a path in `perigee.toml` must be spelled as on the disk", "Such files are deployed and such a path is corrected, with a warning")
 
 	MissingNeedsRefused = add("0.10", isPreview, "The first deploy of a function, environment or preview fails if it calls a function that is not deployed, or has a database URL and no outside host under `outbound`", "It goes live, with a warning")

@@ -36,7 +36,7 @@ func TestStartersWorkAfterAtMostOnePrintedStep(t *testing.T) {
 	c := startCluster(t, program)
 
 	selected := false
-	for _, s := range slices.Concat(javaScriptStarters, []starter{fastAPIStarter}, databaseStarters) {
+	for _, s := range slices.Concat(javaScriptStarters, []starter{fastAPIStarter}, databaseStarters, refusedServers) {
 		t.Run(s.name, func(t *testing.T) {
 			selected = true
 			s.check(newApp(t, c, s))

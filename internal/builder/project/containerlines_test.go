@@ -1,0 +1,85 @@
+package project
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/builder/advice"
+)
+
+// TestStartersWorkAfterAtMostOnePrintedStep in internal/test/starters deploys such lines.
+
+func TestContainerLinesDescribeTheProjectsServer(t *testing.T) {
+	const goMain = "package main\n\nfunc main() { http.ListenAndServe(\":3000\", nil) }"
+	cms := files{"package.json": `{"scripts": {"start": "cms start"}}`, "src/index.js": "// import type\nmodule.exports = { onStart() {} }"}
+	vercel := files{"vercel.json": `{"buildCommand": "npm run build:vercel"}`, nitroServer: listeningServer}
+
+	for name, tt := range map[string]struct {
+		project files
+		want    []string
+	}{
+		"a package's command": {cms, []string{"[npm run start]", "NODE_ENV:production"}},
+		"a table env":         {cms.withManifest("[env]\nA = '1'"), []string{"[env NODE_ENV=production npm run start]"}},
+		"a fixed port":        {builtWith("next", "next start -p 4000", files{}), []string{"port=4000"}},
+		"a build for Vercel":  {builtWith("nuxt", "", vercel), []string{"build=npm run build ", "[node " + nitroServer + "]"}},
+		"a Procfile": {
+			files{"package.json": "{}", "Procfile": "web: cms start && a\nrelease: cms migrate $URL"},
+			[]string{".bin; cms start && a]", "release=sh -c", "cms migrate $URL'"}},
+
+		"uv": {files{"pyproject.toml": "", "uv.lock": "", "main.py": "app = FastAPI()"}, []string{"build=uv export", "python3 -m uvicorn"}},
+		"Django": {
+			files{"requirements.txt": "", "a/wsgi.py": "", "Procfile": "web: ./manage.py check && A=1 gunicorn a.wsgi\nrelease: python manage.py migrate"},
+			[]string{"; python3 ./manage.py check && A=1 python3 -m gunicorn a.wsgi]", "; python3 manage.py migrate'"}},
+
+		"Go": {
+			files{"go.mod": "module a\n", "cmd/a/main.go": goMain, "Procfile": "web: A=1 bin/a serve\nrelease: bin/a migrate"},
+			[]string{"-o server-linux ./cmd/a ", "[/app/server-linux serve]", "A:1", "release=/app/server-linux migrate", "port=3000"}},
+		"a Dockerfile": {files{"Gemfile": "", "Dockerfile": ""}, []string{"build=docker build"}},
+	} {
+		p, err := Load(tt.project.write(t), Options{BuildStarted: time.Now()})
+		if err == nil {
+			err = p.withContainerLines(fmt.Errorf("it fails: %s", advice.Container))
+		}
+
+		lines := strings.Join(regexp.MustCompile(`(?m)^    .*\n`).FindAllString(err.Error(), -1), "")
+		p, err = Load(tt.project.with(files{"perigee.toml": lines + tt.project["perigee.toml"]}).write(t), Options{Compatibility: "0.10"})
+		if err != nil || p.Manifest.Container == nil {
+			t.Errorf("%s: got error %v with the lines\n%s", name, err, lines)
+			continue
+		}
+
+		m := p.Manifest
+		got := fmt.Sprintf("build=%s %s port=%d %v release=%s", m.Build, m.Container.Command, m.Container.Port, m.Env, m.Release)
+		for _, want := range tt.want {
+			if !strings.Contains(got, want) {
+				t.Errorf("%s: want %q in %s", name, want, got)
+			}
+		}
+	}
+}
+
+func TestRefusalSaysIfNoContainerLinesAreKnown(t *testing.T) {
+	expectPacked(t, files{"Gemfile": "", "Procfile": "web: bundle exec puma"}, "refused", noContainerLines)
+	expectPacked(t, files{"Cargo.toml": "package.name = 'a'\ndependencies.axum = '1'"}, "refused", noContainerLines)
+}
+
+func TestContainerReleaseWithShellSyntaxIsOfferedAShell(t *testing.T) {
+	const container = "name = 'a'\ncontainer.image = 'a'\n"
+	for _, project := range []files{
+		files{"Procfile": "release: migrate $URL"}.withManifest(container),
+		files{}.withManifest(container + "release = 'migrate $URL'"),
+	} {
+		expectPacked(t, project, "refused", `release = "sh -c 'migrate $URL'"`)
+	}
+}
+
+func TestMissingOutputAfterTheBuildDoesNotAskForABuild(t *testing.T) {
+	project := files{"perigee.toml": "build = 'make'\nsource = 'dist/a.js'"}
+	_, err := loadOrFail(t, project.write(t), Options{BuildStarted: time.Now()}).Pack(nil)
+	if err == nil || strings.Contains(err.Error(), buildFirstAdvice) {
+		t.Errorf("got %v", err)
+	}
+}

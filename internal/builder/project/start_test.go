@@ -1,0 +1,158 @@
+package project
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var (
+	beforeStartCommands = files{"perigee.toml": "compatibility = '0.9'"}
+	withStartCommands   = files{"perigee.toml": "compatibility = '0.10'"}
+)
+
+func startedWith(script string) files {
+	return files{"package.json": fmt.Sprintf(`{"scripts": {"start": %q}}`, script), "server.js": listeningServer}
+}
+
+// withManifest adds a perigee.toml with the newest defaults.
+func (f files) withManifest(lines string) files {
+	return f.with(files{"perigee.toml": withStartCommands["perigee.toml"] + "\n" + lines})
+}
+
+// expectStartup is expectPacked without the bundling, for languages that need tools.
+func expectStartup(t *testing.T, project files, wants ...string) {
+	t.Helper()
+	p := loadOrFail(t, project.write(t), Options{})
+	m := p.Manifest
+	got := fmt.Sprintf("entry=%s:%s env=%v args=%q release=%q %s", p.entryFile, p.pythonAppAttribute, m.Env, m.Args, m.Release, p.start.warnings)
+	for _, want := range wants {
+		if text, absent := strings.CutPrefix(want, "!"); strings.Contains(got, text) == absent {
+			t.Errorf("want %s in\n%s", want, got)
+		}
+	}
+}
+
+func TestStartScriptIsAppliedOrNamed(t *testing.T) {
+	project := startedWith("node migrate.js && SIGNUP=closed node -r ./setup.js --conditions=x server.js --read-only").
+		with(files{"migrate.js": "", "setup.js": "globalThis.a = 'from-preload'"})
+
+	expectPacked(t, project, `"SIGNUP":"closed"`, "from-preload", `["--read-only"]`, `add release = "node migrate.js"`, "`--conditions=x`")
+	expectPacked(t, project.with(beforeStartCommands), `!"SIGNUP"`, "!from-preload", `!["--read-only"]`,
+		"leave out the variable SIGNUP, the preload ./setup.js, the arguments --read-only", "`node migrate.js` does not run")
+	expectPacked(t, project.withManifest("release = 'node migrate.js'\nenv.SIGNUP = 'open'"), `"SIGNUP":"open"`, "!does not run")
+	expectPacked(t, project.withManifest("source = 'other.js'").with(files{"other.js": worker}), "\n[]\n", "!SIGNUP", "!from-preload")
+}
+
+func TestOrdinaryStartScriptsGetNoWarning(t *testing.T) {
+	for _, script := range []string{
+		"node server.js", "node server", "NODE_ENV=production node --enable-source-maps server.js", "nodemon --watch src server.js",
+		"tsx watch server.js", "node dist/server.js", "wrangler dev", "npx serve .", "vercel dev", "deno run --allow-net --allow-env server.js", "bun run --hot server.js",
+	} {
+		for _, release := range []files{withStartCommands, beforeStartCommands} {
+			expectStartup(t, startedWith(script).with(release), `entry=server.js: env=map[] args=[] release="" []`)
+		}
+	}
+}
+
+func TestDevScriptOnlyNamesTheEntryPoint(t *testing.T) {
+	const dev = `"dev": "NODE_ENV=development node web.js"`
+	expectStartup(t, files{"package.json": `{"scripts": {` + dev + `}}`, "web.js": ""}, "entry=web.js: env=map[]", " []")
+	expectStartup(t, files{"package.json": `{"scripts": {"start": "npm run dev", ` + dev + `}}`, "web.js": ""}, "entry=web.js: env=map[]", "(NODE_ENV) are not applied")
+}
+
+func TestProcfileSelectsTheServer(t *testing.T) {
+	project := files{"Procfile": "web: node web/shop.js\nworker: node worker.js", "package.json": "{}", "web/shop.js": "", "worker.js": ""}
+	expectStartup(t, project, "entry=web/shop.js", "the process worker")
+	expectStartup(t, project.with(files{"requirements.txt": "", "app.py": ""}), "entry=web/shop.js")
+	expectStartup(t, project.with(beforeStartCommands), "entry=worker.js", "although `node web/shop.js` starts the server")
+	expectStartup(t, project.withManifest("source = 'worker.js'"), "entry=worker.js", " []")
+
+	expectPacked(t, project.with(withStartCommands).with(files{"Procfile": "worker: node worker.js"}), "refused", "has no web process")
+	expectPacked(t, project.with(withStartCommands).with(files{"Procfile": "web: ./run\nworker: node worker.js"}), "refused", "./run")
+}
+
+func TestStartCommandsOfPythonAndGo(t *testing.T) {
+	python := files{"requirements.txt": "", "app.py": "", "site/web.py": "app = Flask(__name__)"}
+	for line, want := range map[string][]string{
+		"MODE=live gunicorn -w 4 --chdir site web:app": {"entry=site/web.py:app env=map[MODE:live]", " []"},
+		"cd site && uvicorn web:app --root-path /a":    {"entry=site/web.py:app", "`--root-path /a`"},
+		"python site/web.py":                           {"entry=site/web.py:", " []"},
+
+		"flask db upgrade; flask translate && gunicorn app:app":   {`add release = "flask db upgrade"`, "`flask translate`"},
+		"sh -c './manage.py migrate && gunicorn site.web:app'":    {"`./manage.py migrate`"},
+		"bin/start.sh\nworker: rq worker\n# old: rq worker --old": {"`bin/start.sh`", "`rq worker`", "!--old"},
+	} {
+		expectStartup(t, python.with(files{"Procfile": "web: " + line}), want...)
+	}
+
+	const main = "func main() {}"
+	golang := files{"go.mod": "module shop\n", "cmd/jobs/main.go": main, "cmd/web/main.go": main}
+	for _, program := range []string{"bin/web", "go run ./cmd/web"} {
+		project := golang.with(files{"Procfile": fmt.Sprintf("web: MODE=live %s serve -p $PORT\nrelease: %[1]s migrate", program)})
+		expectStartup(t, project, `entry=cmd/web/main.go: env=map[MODE:live] args=["serve" "-p" "8080"] release="migrate" []`)
+		expectStartup(t, project.withManifest("args = []"), "args=[]")
+	}
+}
+
+func TestServerGetsPort(t *testing.T) {
+	project := files{"server.js": "require('node:http').createServer().listen(process.env.PORT)"}
+	expectPacked(t, project, `"PORT":"8080"`)
+	expectPacked(t, project.withManifest("env.PORT = '1'"), `"PORT":"1"`)
+	expectPacked(t, project.with(beforeStartCommands), `!"PORT":`)
+	expectPacked(t, files{"index.js": worker}, `!"PORT":`)
+}
+
+const renderService = `
+services:
+  - type: web
+    name: ledger
+    startCommand: node web.js
+    preDeployCommand: node migrate.js
+    envVars: [{key: COOKIE_KEY, generateValue: true}, {key: THEME, value: dark}]
+  - {type: cron, name: nightly, startCommand: node nightly.js}
+`
+
+var renderProject = files{"render.yaml": renderService, "web.js": worker, "index.js": worker, "migrate.js": ""}
+
+func TestBlueprintIsAppliedOrNamed(t *testing.T) {
+	expectPacked(t, renderProject, `"source":"web.js"`, `"secrets":["COOKIE_KEY"]`, `"release":"node migrate.js"`, "not applied: THEME", "the process nightly")
+	expectPacked(t, renderProject.with(beforeStartCommands), `"source":"index.js"`, `!"secrets"`, `!"release"`,
+		"leave out the release command `node migrate.js`, the secret COOKIE_KEY")
+	expectPacked(t, renderProject.withManifest("release = ''\nsecrets = []\nenv.THEME = ''"), `!"secrets"`, "!migrate.js", "COOKIE_KEY is not set", "!not applied")
+
+	fly := files{"fly.toml": "deploy.release_command = 'npx prisma migrate deploy'\nhttp_service.internal_port = 3000", "index.js": worker}
+	expectPacked(t, fly.with(withStartCommands), `!"release"`, "`npx prisma migrate deploy` does not run")
+	expectPacked(t, wranglerProject(`"name": "a"`).with(files{"render.yaml": renderService}), "!render.yaml", "!COOKIE_KEY")
+}
+
+func TestPrivateServiceIsNotPublished(t *testing.T) {
+	project := renderProject.with(files{"render.yaml": strings.Replace(renderService, "type: web", "type: pserv", 1)})
+	expectPacked(t, project.with(withStartCommands), "refused", "type: pserv", "\n    private = true\n")
+	expectPacked(t, project.withManifest("private = true"), "!pserv")
+	expectPacked(t, project.withManifest("private = false"), "!pserv")
+	expectPacked(t, project.with(beforeStartCommands), "type: pserv")
+	expectPacked(t, project, "a deploy is refused unless", "type: pserv")
+	expectPacked(t, renderProject.with(withStartCommands).with(files{"render.yaml": "services: ["}), "refused", "render.yaml")
+}
+
+func TestDevNeedsNoSecretOfABlueprint(t *testing.T) {
+	for local, want := range map[string][]string{"": nil, "COOKIE_KEY=a": {"COOKIE_KEY"}} {
+		p := loadOrFail(t, renderProject.with(files{".env": local}).write(t), Options{Dev: true})
+		if !slices.Equal(p.Manifest.Secrets, want) {
+			t.Errorf("with %q, the secrets are %q", local, p.Manifest.Secrets)
+		}
+	}
+}
+
+func TestWranglerFileWithoutMainFindsItsProgram(t *testing.T) {
+	unnamed := files{"wrangler.toml": "name = 'board'\nvars.A = '1'"}
+	scripted := unnamed.with(files{"package.json": `{"scripts": {"deploy": "wrangler deploy --minify lib/w.ts"}}`, "lib/w.ts": worker})
+	expectPacked(t, scripted, `"source":"lib/w.ts"`, `"A":"1"`)
+
+	nuxt := builtWith("nuxt", "", unnamed)
+	expectPacked(t, nuxt, "refused", buildFirstAdvice)
+	expectPacked(t, nuxt.with(files{nitroServer: listeningServer}), `"source":".output/server/index.mjs"`, `"A":"1"`)
+	expectPacked(t, nuxt.with(files{"dist/a.txt": ""}), "refused", "set source", "!build the project first")
+}
