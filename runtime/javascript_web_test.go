@@ -239,7 +239,16 @@ func TestFeaturesRewrittenByBundlerGiveCorrectResultsAtRuntime(t *testing.T) {
 		async function* tokens(log, rest = []) {
 			try { yield* rest; yield 1; } finally { await 0; log.push('saved'); await 0; log.push('released'); }
 		}
+		async function* flush(log) { await 0; log.push('flushed'); }
+		async function* locked(log, rest) {
+			try { yield* rest; yield 1; } finally { yield* flush(log); yield* flush(log); log.push('unlocked'); }
+		}
 		const routes = {
+			async delegation() {
+				const log = [];
+				for await (const _ of locked(log, locked(log, []))) break;
+				return log;
+			},
 			async cleanup() {
 				const log = [];
 				for await (const _ of tokens(log, tokens(log))) break;
@@ -248,7 +257,12 @@ func TestFeaturesRewrittenByBundlerGiveCorrectResultsAtRuntime(t *testing.T) {
 			context: () => Promise.all([storage.run('a', task), storage.run('b', task)]),
 			unicode: () => [/\p{Emoji}/gu, /\p{scx=Kana}/gu, /\P{L}/gu, /[^a-z]/giu].map((re) => 'aB1●コー'.match(re).join('')),
 		};`, perigee.Limits{})
-	for path, want := range map[string]string{"/cleanup": "saved,released,saved,released", "/context": "a,b", "/unicode": "1,コー,1●,1●コー"} {
+	for path, want := range map[string]string{
+		"/cleanup":    "saved,released,saved,released",
+		"/delegation": "flushed,flushed,unlocked,flushed,flushed,unlocked",
+		"/context":    "a,b",
+		"/unicode":    "1,コー,1●,1●コー",
+	} {
 		if w, _, err := invoke(t, r, "js", get(path)); err != nil || w.Body.String() != want {
 			t.Errorf("%s: got %q, %v; want %q", path, w.Body, err, want)
 		}

@@ -21,8 +21,12 @@ var envImportPattern = regexp.MustCompile(`(?m)^import [\w$]+ from "\./env\.js";
 // asyncReturnPattern matches the place where esbuild's helper resolves the promise of an async function.
 var asyncReturnPattern = regexp.MustCompile(`(var step\d* = \(x\d*\) => x\d*\.done \? resolve\d*\()(x\d*\.value)`)
 
-// generatorResumePattern matches where esbuild's helper repeats return() after each await, although only yield* needs that.
-var generatorResumePattern = regexp.MustCompile(`(resume\d*\(k\d* === "return")( \? k\d* : "next", (v\d*\[1\]))`)
+// esbuild's helper for async generators repeats return() after each await, which ends a finally block. Only a yield* that has
+// itself received the return() needs that.
+var (
+	generatorResumePattern = regexp.MustCompile(`(resume\d*\(k\d* === "return")( \? k\d* : "next", (v\d*\[1\]))`)
+	delegatedAwaitPattern  = regexp.MustCompile(`(var x\d* = obj\d*\[(k\d*)\]\(v\d*\);\s+if \(!\(x\d* instanceof Object\)\)[^;]+;\s+resolve\d*\(x\d*\);\s+\}\), )1\)`)
+)
 
 // emptyAsyncFuncPattern matches an empty async function in parentheses. Packages use those to obtain the prototypes of
 // async functions and generators, so they must not be lowered. A placeholder identifier encodes each one's signature.
@@ -79,7 +83,8 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 		return nil, nil, errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))
 	}
 	code := asyncReturnPattern.ReplaceAll(restoreLoweredClassNames(r.Code), []byte("${1}perigeeBindThenable($2)"))
-	code = generatorResumePattern.ReplaceAll(code, []byte("$1 && $3$2")) // otherwise a finally block would end at its first await
+	code = delegatedAwaitPattern.ReplaceAll(code, []byte(`${1}$2 === "return" ? 1 : 2)`))
+	code = generatorResumePattern.ReplaceAll(code, []byte("$1 && $3 === 1$2"))
 	code = emptyAsyncPlaceholderPattern.ReplaceAllFunc(code, unmaskEmptyAsyncFunc)
 	return append(code, "await perigeeStarted[0];\n"...), r.Map, nil
 }
