@@ -27,11 +27,12 @@ func packSite(t *testing.T, name, script, keys, redirects string) function {
 		t.Fatal(err)
 	}
 	for file, content := range map[string]string{
-		"perigee.toml":      "name = '" + name + "'\nwasm = 'a.wasm'\nfiles = 'public'\n" + keys,
-		"a.wasm":            string(guest.Bytes()),
-		"public/index.html": "<script src=" + script + "></script>",
-		"public/ok.js":      "start()",
-		"public/_redirects": redirects,
+		"perigee.toml":            "name = '" + name + "'\nwasm = 'a.wasm'\nfiles = 'public'\n" + keys,
+		"a.wasm":                  string(guest.Bytes()),
+		"public/index.html":       "<script src=" + script + "></script>",
+		"public/maintenance.html": "<link rel=stylesheet href=/site.css><script src=/ok.js></script>Back soon",
+		"public/ok.js":            "start()",
+		"public/_redirects":       redirects,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, file), []byte(content), 0o644); err != nil {
 			t.Fatal(err)
@@ -74,6 +75,10 @@ func TestDeployChecksFrontPage(t *testing.T) {
 
 		{step: "a loop", script: "ok.js", redirects: loop, refusal: "https://shop.localhost/ redirects in a loop"},
 		{step: "a fallback", script: "a.js", redirects: "/* /index.html 200", refusal: "the response is an HTML page"},
+		{step: "a forced fallback", script: "ok.js", redirects: "/* /index.html 200!", refusal: "the response is an HTML page"},
+		{step: "a replaced script", script: "ok.js", redirects: "/ok.js /maintenance.html 200!", refusal: "the response is an HTML page"},
+		{step: "the manual's maintenance page", script: "ok.js", redirects: "/*    /maintenance.html    200!"},
+		{step: "a CDN's script", script: "/cdn-cgi/zaraz/i.js", warning: "unless a CDN in front of the cluster serves that path"},
 		{step: "health at the front page", script: "a.js", keys: "health = '/'", refusal: "a.js is missing"},
 		{step: "a new host", script: "//new.example/a.js", keys: "[[route]]\n[[route]]\nhost = 'new.example'", refusal: "https://new.example/a.js"},
 		{step: "a route's redirect", script: "/old/ok.js", keys: oldPath},

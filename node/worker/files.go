@@ -59,6 +59,17 @@ func (s *staticSite) hasFile(r *http.Request) bool {
 	return s.matchesRule(r) || s.hasPath(r.URL.Path)
 }
 
+// forcedPage returns the page that _redirects puts in place of whatever is at an address, or "".
+func (s *staticSite) forcedPage(u *url.URL) string {
+	switch {
+	case s != nil && s.router != nil:
+		return s.router.ForcedPage(u)
+	case s != nil && s.rules != nil:
+		return s.rules.ForcedPage(u)
+	}
+	return ""
+}
+
 // hasPath reports whether a path names a public file, or a directory with an index page.
 func (s *staticSite) hasPath(urlPath string) bool {
 	name := strings.TrimPrefix(path.Clean("/"+urlPath), "/")

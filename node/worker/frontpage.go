@@ -49,8 +49,11 @@ func (r *Replicator) CheckFrontPage(ctx context.Context, next *perigee.Function)
 	if len(found.Faults) == 0 {
 		return "", nil
 	}
+	if len(found.Serious()) == 0 {
+		return "on its front page, " + listFaults(found.Faults) + ": remove the tag, unless a CDN in front of the cluster serves that path", nil
+	}
 
-	warning = describeFaults(found.Faults)
+	warning = describeFaults(found.Serious())
 	live := r.servingRevision(h)
 	switch m := &h.rev.Manifest; {
 	case live == nil || next.Rollout == placement.RolloutAll:
@@ -102,6 +105,10 @@ func (r *Replicator) visitServingRevision(ctx context.Context, live *perigee.Rev
 }
 
 func describeFaults(faults []pagecheck.Fault) string {
+	return "its front page is broken: " + listFaults(faults)
+}
+
+func listFaults(faults []pagecheck.Fault) string {
 	var texts []string
 	for _, f := range faults[:min(len(faults), maxListedFaults)] {
 		texts = append(texts, f.Text)
@@ -109,7 +116,7 @@ func describeFaults(faults []pagecheck.Fault) string {
 	if more := len(faults) - len(texts); more > 0 {
 		texts = append(texts, fmt.Sprintf("and %d more", more))
 	}
-	return "its front page is broken: " + strings.Join(texts, ", ")
+	return strings.Join(texts, ", ")
 }
 
 // revisionSite is a pagecheck.Site that answers from one loaded revision. Like the probe, its requests pass no gateway, so
@@ -183,6 +190,13 @@ func (s *revisionSite) visit(ctx context.Context, timeout time.Duration) pageche
 func (s *revisionSite) Serves(u *url.URL) bool {
 	fn := s.routing.Lookup(u.Host, u.Path)
 	return fn != nil && fn.Live == s.local.rev && !signedurl.Matches(fn, u)
+}
+
+// Replaces reports whether forced rewrites answer a page and its file with the same other page.
+func (s *revisionSite) Replaces(page, file *url.URL) bool {
+	files := s.local.transports.staticFiles
+	replacement := files.forcedPage(s.asSeenByFunction(page).URL)
+	return replacement != "" && replacement == files.forcedPage(s.asSeenByFunction(file).URL)
 }
 
 // RoundTrip answers a request as a gateway and a worker would. It returns only the start of a long response.

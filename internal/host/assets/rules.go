@@ -41,6 +41,21 @@ func (s *ruleSet) read(files fs.FS, m *perigee.Manifest, server fileServer) erro
 	return errors.Join(texts.forEachLine(redirectsFile, s.redirects.add), texts.forEachLine(headersFile, s.parseHeadersLine))
 }
 
+// ForcedPage returns the destination of the forced rewrite that applies to an address, or "". The site's own index page does not
+// count: that rule is meant as the fallback of a single-page app, whose scripts it replaces by mistake.
+func (s *ruleSet) ForcedPage(u *url.URL) string {
+	rule, target := s.redirects.match(u)
+	if rule.status != http.StatusOK || !rule.forced {
+		return ""
+	}
+
+	switch target.Path {
+	case "/", "/index", "/index.html":
+		return ""
+	}
+	return target.Path
+}
+
 func isRuleFile(name string) bool { return name == redirectsFile || name == headersFile }
 
 func readRuleTexts(files fs.FS) (RuleTexts, error) {

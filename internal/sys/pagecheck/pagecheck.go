@@ -24,10 +24,16 @@ const (
 	maxFiles     = 200
 )
 
+// platformPrefixes are reserved by hosts and CDNs. One that is in front of the site serves their files without asking it.
+var platformPrefixes = []string{"/cdn-cgi/", "/_vercel/", "/.netlify/"}
+
 // Site answers the requests of a visit. It gets only HTTPS requests, and only for the addresses that it serves.
 type Site interface {
 	http.RoundTripper
 	Serves(*url.URL) bool
+
+	// Replaces reports whether the author has put one other page in place of both a page and its file, as for maintenance.
+	Replaces(page, file *url.URL) bool
 }
 
 // Report is the result of a visit.
@@ -38,15 +44,21 @@ type Report struct {
 
 // Fault is a redirect loop or a missing file.
 type Fault struct {
-	Text string // names the address without its query, which may hold a token
+	Text     string // names the address without its query, which may hold a token
+	Optional bool   // the page probably works without the file, or gets it from elsewhere
 
 	file string // the file's name without a hash; "" for the page itself
 }
 
-// Without returns the faults that an earlier visit did not find. Each of its faults excuses only one.
+// Serious returns the faults that are not optional.
+func (r Report) Serious() []Fault {
+	return slices.DeleteFunc(slices.Clone(r.Faults), func(f Fault) bool { return f.Optional })
+}
+
+// Without returns the serious faults that an earlier visit did not find. Each of its faults excuses only one.
 func (r Report) Without(earlier Report) []Fault {
-	faults := slices.Clone(r.Faults)
-	for _, known := range earlier.Faults {
+	faults := r.Serious()
+	for _, known := range earlier.Serious() {
 		if i := slices.IndexFunc(faults, func(f Fault) bool { return f.file == known.file }); i >= 0 {
 			faults = slices.Delete(faults, i, i+1)
 		}
@@ -141,7 +153,7 @@ func (v *visit) get(ctx context.Context, u *url.URL, file string, h http.Header)
 		if last := withoutQuery(resp.Request.URL); last != withoutQuery(u) {
 			text += " through " + last
 		}
-		v.report.Faults = append(v.report.Faults, Fault{text, file})
+		v.report.Faults = append(v.report.Faults, Fault{Text: text, file: file})
 	case err != nil:
 		v.report.Conclusive = false
 	case resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests:
@@ -179,13 +191,14 @@ func (v *visit) checkFile(ctx context.Context, f namedFile, page *url.URL) {
 	switch {
 	case resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusGone:
 		symptom = fmt.Sprint("status ", resp.StatusCode)
-	case isMarkup && !wasRedirected:
+	case isMarkup && !wasRedirected && !v.site.Replaces(page, f.url):
 		symptom = "the response is an HTML page"
 	default:
 		return
 	}
 	text := fmt.Sprintf("the %s %s is missing (%s)", f.kind.noun, withoutQuery(f.url), symptom)
-	v.report.Faults = append(v.report.Faults, Fault{text, name})
+	isOptional := slices.ContainsFunc(platformPrefixes, func(prefix string) bool { return strings.HasPrefix(f.url.Path, prefix) })
+	v.report.Faults = append(v.report.Faults, Fault{Text: text, Optional: isOptional, file: name})
 }
 
 func isHTML(status int, h http.Header) bool {

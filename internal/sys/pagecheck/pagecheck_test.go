@@ -29,6 +29,8 @@ func (s *fakeSite) Serves(u *url.URL) bool {
 	return strings.TrimPrefix(u.Host, "www.") == frontPage.Host && !strings.HasPrefix(u.Path, "/other/")
 }
 
+func (s *fakeSite) Replaces(_, _ *url.URL) bool { return false }
+
 func (s *fakeSite) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !s.Serves(r.URL) || r.URL.Scheme != "https" {
 		s.t.Errorf("requested %s", r.URL)
@@ -210,6 +212,18 @@ func TestEarlierFaultExcusesOneFileWithAnotherHash(t *testing.T) {
 	before, _ := visitRoutes(t, routes{"/": page(scriptTags("/1/index-BxK3.js", "stats.js"))})
 	now, _ := visitRoutes(t, routes{"/": page(scriptTags("/2/index-Dq7L.js", "index-Zz01.js", "app.js", "stats.js?v=2"))})
 	if got := now.Without(before); len(now.Faults) != 4 || !slices.Equal(got, now.Faults[1:3]) {
+		t.Errorf("of %v, these are new: %v", now.Faults, got)
+	}
+}
+
+func TestFilesOfAPlatformAreOptionalAndExcuseNoOthers(t *testing.T) {
+	before, _ := visitRoutes(t, routes{"/": page(scriptTags("/cdn-cgi/zaraz/i.js", "/_vercel/insights/script.js", "/.netlify/scripts/rum"))})
+	if len(before.Faults) != 3 || len(before.Serious()) > 0 {
+		t.Errorf("got %v", before.Faults)
+	}
+
+	now, _ := visitRoutes(t, routes{"/": page(scriptTags("/cdn-cgi/new.js", "/script.js"))})
+	if got := now.Without(before); !slices.Equal(got, now.Faults[1:]) {
 		t.Errorf("of %v, these are new: %v", now.Faults, got)
 	}
 }
