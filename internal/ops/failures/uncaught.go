@@ -15,7 +15,8 @@ const (
 
 // Uncaught counts the exceptions of a function that no visitor's response reveals. Nodes exchange it as JSON.
 type Uncaught struct {
-	Slots [numSlots]uint32 `json:"slots"` // the slot in progress comes first
+	Slots   [numSlots]uint32 `json:"slots"`            // the slot in progress comes first
+	Retried [numSlots]uint32 `json:"retried,omitzero"` // those of Slots that failed the delivery of a message
 
 	// The latest one
 	Last   time.Time `json:"last"`
@@ -26,6 +27,7 @@ type Uncaught struct {
 // Merge adds the counts of another node. The latest text that may be shown is kept.
 func (u *Uncaught) Merge(other Uncaught) {
 	u.Slots = sumOfSlots(u.Slots, other.Slots)
+	u.Retried = sumOfSlots(u.Retried, other.Retried)
 	isLater := other.Last.After(u.Last)
 	if isLater {
 		u.Last = other.Last
@@ -35,17 +37,32 @@ func (u *Uncaught) Merge(other Uncaught) {
 	}
 }
 
-// Judge returns the number of exceptions, or 0 if they are too few or have ended. A short burst deserves no warning.
+// Judge returns the number of exceptions, or 0 if they are too few or have ended. A short burst deserves no warning. Neither
+// does a failed delivery, because its retry may succeed: the queue reports the messages that keep failing.
 func (u *Uncaught) Judge(lastChange time.Time) (count uint64, warning bool) {
+	count, _ = judgeSlots(u.Slots)
+	if count == 0 || u.Last.Before(lastChange) {
+		return 0, false
+	}
+
+	final := u.Slots
+	for i, n := range u.Retried {
+		final[i] -= min(n, final[i])
+	}
+	_, warning = judgeSlots(final)
+	return count, warning
+}
+
+func judgeSlots(counts [numSlots]uint32) (count uint64, isLasting bool) {
 	slots, isRecent := 0, false
-	for i, n := range u.Slots {
+	for i, n := range counts {
 		if n > 0 {
 			count += uint64(n)
 			slots++
 			isRecent = isRecent || i < maxQuietSlots
 		}
 	}
-	if count < MinUncaught || !isRecent || u.Last.Before(lastChange) {
+	if count < MinUncaught || !isRecent {
 		return 0, false
 	}
 	return count, slots >= minSlots
@@ -57,6 +74,7 @@ type Line struct {
 	Function, Request string
 	Text              string
 	Within            string // see Uncaught
+	Retried           bool   // see Uncaught
 }
 
 // UncaughtLog holds the uncaught exceptions of one node, by function. The caller provides the locking.
@@ -71,6 +89,9 @@ type uncaughtEntry struct {
 
 	heading Line // of a report whose exception is yet to come, or zero
 }
+
+// batchHeading begins the report of a JavaScript consumer, which responds to a batch with the messages to retry.
+const batchHeading = "Uncaught (in a queue trigger):"
 
 // headings begin the report of an uncaught exception. A completeReport needs no further line.
 var (
@@ -102,7 +123,7 @@ func (t UncaughtLog) Read(l Line, redact func(function, text string) string) {
 		t.entry(l.Function).heading = l
 		return
 	case e != nil && e.isCompletedBy(l):
-		l.Text = e.heading.Text + " " + l.Text
+		l.Text, l.Retried = e.heading.Text+" "+l.Text, e.heading.Text == batchHeading
 		e.heading = Line{}
 	default:
 		return
@@ -123,9 +144,17 @@ func (e *uncaughtEntry) isCompletedBy(l Line) bool {
 // Add counts an exception whose whole text is known.
 func (t UncaughtLog) Add(l Line) {
 	e := t.entry(l.Function)
-	e.slot = advance(e.Slots[:], e.slot, slotOf(l.Time))
+	e.advanceTo(l.Time)
 	e.Slots[e.slot-slotOf(l.Time)]++
+	if l.Retried {
+		e.Retried[e.slot-slotOf(l.Time)]++
+	}
 	e.Last, e.Text, e.Within = l.Time, l.Text, l.Within
+}
+
+func (e *uncaughtEntry) advanceTo(now time.Time) {
+	advance(e.Retried[:], e.slot, slotOf(now))
+	e.slot = advance(e.Slots[:], e.slot, slotOf(now))
 }
 
 func (t UncaughtLog) entry(function string) *uncaughtEntry {
@@ -139,7 +168,7 @@ func (t UncaughtLog) entry(function string) *uncaughtEntry {
 func (t UncaughtLog) Counts(now time.Time) map[string]Uncaught {
 	counts := map[string]Uncaught{}
 	for function, e := range t {
-		e.slot = advance(e.Slots[:], e.slot, slotOf(now))
+		e.advanceTo(now)
 		if e.Slots == [numSlots]uint32{} {
 			delete(t, function)
 		} else {

@@ -63,3 +63,23 @@ func TestUncaughtExceptionsWarnWhileTheyLast(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedDeliveriesAreAtMostAHint(t *testing.T) {
+	log, now := UncaughtLog{}, time.Unix(1e9, 0)
+	for range 40 {
+		now = now.Add(5 * time.Second)
+		for _, text := range []string{"Uncaught (in a queue trigger):", "Error: 429"} {
+			log.Read(Line{Time: now, Function: "mailer", Text: text}, func(_, text string) string { return text })
+		}
+		log.Add(Line{Time: now, Function: "shop", Retried: true})
+		log.Add(Line{Time: now, Function: "shop"})
+	}
+
+	for function, want := range map[string]bool{"mailer": false, "shop": true} {
+		var all Uncaught
+		all.Merge(log.Counts(now)[function])
+		if count, warning := all.Judge(time.Time{}); count < 40 || warning != want {
+			t.Errorf("%s: got %d, %v", function, count, warning)
+		}
+	}
+}

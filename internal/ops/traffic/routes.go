@@ -66,7 +66,7 @@ func (r *Recorder) countTriggerLocked(s *request) {
 		return
 	}
 	text := "Uncaught (in a " + s.Trigger + " trigger): " + strings.TrimPrefix(s.Failure.Message, "Uncaught exception: ")
-	r.uncaught.Add(failures.Line{Time: finishTime(s), Function: s.Function, Text: text})
+	r.uncaught.Add(failures.Line{Time: finishTime(s), Function: s.Function, Text: text, Retried: true})
 }
 
 // ObserveErrorLine looks for uncaught exceptions in a guest's standard error. redact removes the secrets from their text.

@@ -92,7 +92,9 @@ func TestUncaughtExceptionsOfAllNodesAddUp(t *testing.T) {
 
 		thrown := &edgeproxy.RequestFailure{Exception: true, Message: "Uncaught exception: KeyError: 'to'"}
 		for range 3 {
-			fra.cfg.Recorder.ObserveErrorLine(failures.Line{Time: time.Now(), Function: "shop", Text: "Promise rejected but never handled: 1"}, unredacted)
+			for _, s := range []*Service{fra, syd} {
+				s.cfg.Recorder.ObserveErrorLine(failures.Line{Time: time.Now(), Function: "shop", Text: "Promise rejected but never handled: 1"}, unredacted)
+			}
 			time.Sleep(20 * time.Second)
 			for _, trigger := range []string{perigee.TriggerQueue, perigee.TriggerCron, ""} {
 				syd.cfg.Recorder.Observe(request{Function: "shop", Status: 500, Failure: thrown, Trigger: trigger, Started: time.Now()})
@@ -100,7 +102,8 @@ func TestUncaughtExceptionsOfAllNodesAddUp(t *testing.T) {
 		}
 
 		got := fra.Survey(t.Context(), "", time.Second).Uncaught["shop"]
-		if n, warning := got.Judge(time.Time{}); n != 6 || !warning || got.Text != "Uncaught (in a queue trigger): KeyError: 'to'" {
+		hasRetried := got.Retried != failures.Uncaught{}.Retried
+		if n, warning := got.Judge(time.Time{}); n != 9 || !warning || !hasRetried || got.Text != "Uncaught (in a queue trigger): KeyError: 'to'" {
 			t.Errorf("got %+v", got)
 		}
 	})
