@@ -182,7 +182,8 @@ func (r *Replicator) trackWaiter(id perigee.RevisionID) (done func()) {
 }
 
 // cancelAbandonedLoads cancels the loads of unrecorded revisions that nobody waits for, if another load is slow. It
-// spares those whose code one of the other loads needs.
+// spares those whose code one of the other loads needs. It also cancels those that a later revision has made pointless, because
+// a startup that hangs would occupy a core until its time limit.
 func (r *Replicator) cancelAbandonedLoads(view *perigee.View, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -201,10 +202,16 @@ func (r *Replicator) cancelAbandonedLoads(view *perigee.View, now time.Time) {
 	}
 
 	for _, load := range abandoned {
-		if slow && !neededCode[codeOf(load.rev)] {
+		if (slow && !neededCode[codeOf(load.rev)]) || r.isSupersededLocked(view, load.rev) {
 			load.cancel(errLoadAbandoned)
 		}
 	}
+}
+
+// isSupersededLocked reports whether a later revision with the same compiled code is live and loaded.
+func (r *Replicator) isSupersededLocked(view *perigee.View, rev *perigee.Revision) bool {
+	fn := view.Desired.Functions[rev.Manifest.Name]
+	return fn != nil && fn.Live.Created.After(rev.Created) && codeOf(fn.Live) == codeOf(rev) && r.replicaState(fn.Live.ID) == perigee.Warm
 }
 
 // codeOf identifies what a node compiles for a revision: its language engine, or else the module in its bundle.

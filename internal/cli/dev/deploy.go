@@ -48,7 +48,7 @@ func (f *function) deploy(ctx context.Context) {
 	defer d.deploying.Unlock()
 
 	previous := f.project
-	err := f.tryDeploy(ctx)
+	err := f.deployLatest(ctx)
 	if err == nil || ctx.Err() != nil {
 		return
 	}
@@ -105,8 +105,12 @@ func (f *function) tryDeploy(ctx context.Context) error {
 		f.proxy.setDeployResult(errors.New("the saved databases, blobs and objects are not loaded yet: try again in a moment"))
 	}
 	stopProgress := pipeline.ReportCompileProgress(d.Stderr, m.Source != "" && !f.wasLive)
-	_, s, err := remote.DeployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, remote.WaitCondition{Timeout: time.Minute}, display.NewProgress(d.Stderr))
+	starting, stopWatching := f.untilEdited(ctx)
+	_, s, err := remote.DeployAndWait(starting, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, remote.WaitCondition{Timeout: time.Minute}, display.NewProgress(d.Stderr))
 	stopProgress()
+	if wasEdited := stopWatching(); wasEdited && err != nil {
+		return errEdited
+	}
 	if failed, ok := errors.AsType[*admin.StartError](err); ok {
 		return p.OfferRuntime(errors.New(failed.Output))
 	} else if err != nil {

@@ -30,6 +30,8 @@ type function struct {
 	stores    *keptStores
 	wasLive   bool // a deploy has succeeded, so its notes have been printed
 
+	interruptions int // the deploys in a row that an edit has interrupted
+
 	project           *project.Project     // as it was last loaded
 	sources           *buildSources        // nil if file events decide when to deploy
 	inputModTimes     map[string]time.Time // modification times of the files in the last bundle
