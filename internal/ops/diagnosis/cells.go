@@ -17,12 +17,30 @@ import (
 // Groups returns the sorted groups that a filter selects: all for "", those of a function, or one such as chat@3.
 func (s *StateSurvey) Groups(filter string) []group.Key {
 	keys := slices.DeleteFunc(group.Keys(s.View), func(key group.Key) bool {
-		return (key.Cell == 0 && key.LatestHome(s.View) == nil) || (filter != "" && filter != key.Function && filter != key.String())
+		isSelected := filter == "" || filter == key.Function || filter == key.String()
+		return !isSelected || (key.Cell == 0 && key.LatestHome(s.View) == nil) || s.hasRetired(key)
 	})
 	slices.SortFunc(keys, func(a, b group.Key) int {
 		return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Cell, b.Cell))
 	})
 	return keys
+}
+
+// hasRetired reports whether any node knows that a cell has retired. Nodes delete their replicas as they hear of that, which may
+// be before this one does, so the cell would seem lost.
+func (s *StateSurvey) hasRetired(key group.Key) bool {
+	h := key.LatestHome(s.View)
+	if key.Cell == 0 || h == nil {
+		return false
+	}
+
+	name := key.String()
+	for _, report := range s.Reports {
+		if closed, ok := report.RetiredCells[name]; ok && closed == group.IDOf(h) {
+			return true
+		}
+	}
+	return false
 }
 
 // replicasOf returns all replicas of a report, by the names of their groups.

@@ -59,6 +59,20 @@ func TestOutageOfACellNamesTheCallsThatFail(t *testing.T) {
 	}
 }
 
+func TestCellThatOtherNodesKnowToBeRetiredIsNotLost(t *testing.T) {
+	s := withCell(perigee.Cell{Number: 1}, "x", "y", "z")
+	current := group.IDOf(group.KeyNamed("shop@1").LatestHome(s.View))
+
+	// The retirement of an earlier group says nothing about the one that has taken its number.
+	for closed, isLost := range map[uint64]bool{current: false, current - 1: true} {
+		s.Reports["x"] = state.Report{RetiredCells: map[string]uint64{"shop@1": closed}}
+		s.Reports["y"] = s.Reports["x"]
+		if got := s.warnings(time.Now()); (len(got) > 0) != isLost {
+			t.Errorf("group %d of %d has closed: got %+v", closed, current, got)
+		}
+	}
+}
+
 func TestTroubleOfACellAdvisesPromotingItsFunction(t *testing.T) {
 	s := withCell(perigee.Cell{Number: 1}, "x", "y", "z")
 	s.kill("x", "y")

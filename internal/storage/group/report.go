@@ -24,6 +24,9 @@ type Report struct {
 	// Cells are the replicas of further cells, by Key.String.
 	Cells map[string]LocalReplica `json:"cells,omitempty"`
 
+	// RetiredCells has the ID of the closed Raft group of each cell that the node knows to have retired, by Key.String.
+	RetiredCells map[string]uint64 `json:"retired_cells,omitempty"`
+
 	// ReadReplicas are by function. They are not in Functions, because nothing may count on them or promote them.
 	ReadReplicas map[string]ReadReplica `json:"read_replicas,omitempty"`
 }
@@ -95,6 +98,7 @@ func (s *Service) Report(function string) Report {
 	}
 	r.Repairs = s.repairs(v, st, function)
 	r.ReadReplicas = s.ReadReplicas(function)
+	r.RetiredCells = closedGroups(v, function)
 	for _, key := range Keys(v) {
 		if !key.isSelectedBy(function) {
 			continue

@@ -166,3 +166,16 @@ func isVacantPredecessor(v *perigee.View, stored replica.Stored) (vacant bool) {
 	err := db.View(func(tx *store.Tx) error { vacant = tx.IsVacant(); return nil })
 	return err == nil && vacant
 }
+
+// closedGroups returns Report.RetiredCells for a filter of Service.Report.
+func closedGroups(v *perigee.View, filter string) map[string]uint64 {
+	groups := map[string]uint64{}
+	for function := range v.Desired.Homes {
+		for _, c := range registryOf(v, function).All() {
+			if key := (Key{function, c.Number}); isRetired(c) && key.isSelectedBy(filter) {
+				groups[key.String()] = c.Group - 1
+			}
+		}
+	}
+	return groups
+}
