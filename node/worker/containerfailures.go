@@ -12,7 +12,10 @@ type ContainerFailure = process.Failure
 
 // ContainerFailures returns the recent failures of the revisions that serve clients, including failures to load them.
 func (r *Replicator) ContainerFailures() []ContainerFailure {
-	view := r.gossip.View()
+	return r.containerFailuresAt(r.gossip.View())
+}
+
+func (r *Replicator) containerFailuresAt(view *perigee.View) []ContainerFailure {
 	plans := r.plans.At(view)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -22,10 +25,15 @@ func (r *Replicator) ContainerFailures() []ContainerFailure {
 	})
 	for name, fn := range view.Desired.Functions {
 		err := r.backoffs[fn.Live.ID].err
-		if err == nil || !fn.Live.Manifest.NeedsSandbox() || r.isAdvanceReplica(plans, fn) {
+		if err == nil || !fn.Live.Manifest.NeedsSandbox() {
 			continue
 		}
-		if Wanted(plans.Plan(fn), r.self().ID) == perigee.Absent && !r.store.HasRevision(fn.Live) {
+
+		isPlanned := Wanted(plans.Plan(fn), r.self().ID) > perigee.Absent
+		if !isPlanned && r.isAdvanceReplica(plans, fn) {
+			continue // nothing depends on it
+		}
+		if !isPlanned && !r.store.HasRevision(fn.Live) {
 			continue // the download is no longer needed, so no retry will clear its error
 		}
 		f := ContainerFailure{

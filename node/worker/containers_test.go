@@ -2,11 +2,13 @@ package worker
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 func TestFunctionsVariablesOverrideThoseOfItsImage(t *testing.T) {
@@ -32,5 +34,50 @@ func TestFailedDownloadOfUnplannedContainerIsNotReported(t *testing.T) {
 	}
 	if got := s.rep.ContainerFailures(); len(got) != 1 {
 		t.Errorf("a node with the bundle reports %v, want one failure", got)
+	}
+}
+
+func TestFailedLoadOnAnAdvanceReplicaIsReportedOnlyIfThatIsPlanned(t *testing.T) {
+	s := newSingle(t)
+	view := *s.Gossip.View()
+	self := *view.Observed.Nodes[s.rep.self().ID]
+	self.Containers = perigee.ContainerSupport{Arch: "amd64", Workerd: "1"}
+
+	observed := *view.Observed
+	observed.Nodes = map[perigee.NodeID]*perigee.Peer{self.ID: &self}
+	for _, region := range []perigee.Region{"syd", "wdc", "sin", "lon"} {
+		peer := self
+		peer.ID, peer.Region = perigee.NodeID(region+"-1"), region
+		observed.Nodes[peer.ID] = &peer
+	}
+
+	// The names decide which nodes a function is planned on.
+	functions := map[string]*perigee.Function{}
+	for i := range 50 {
+		m := perigee.Manifest{Name: fmt.Sprint("app-", i), Source: "app.js", Runtime: "v8", Compatibility: defaults.Current}
+		if i == 0 { // this node is its second replica, which only stores it
+			m.Placement = perigee.Policy{Pin: []string{"syd", string(self.Region)}, Warm: map[string]int{"syd": 1}}
+		}
+		rev := &perigee.Revision{ID: perigee.RevisionID(m.Name), Manifest: m, Size: perigee.KiB}
+		functions[m.Name] = &perigee.Function{Name: m.Name, Live: rev}
+		s.rep.backoffs[rev.ID] = retryBackoff{err: errors.New("workerd does not start")}
+	}
+	view.Observed = &observed
+	view.Desired = perigee.NewDesired(perigee.Desired{Regions: view.Desired.Regions, Functions: functions})
+
+	failures, plans := s.rep.containerFailuresAt(&view), s.rep.plans.At(&view)
+	seen := map[bool]bool{}
+	for name, fn := range functions {
+		if !s.rep.isAdvanceReplica(plans, fn) {
+			continue
+		}
+		isPlanned := Wanted(plans.Plan(fn), self.ID) > perigee.Absent
+		seen[isPlanned] = true
+		if got := slices.ContainsFunc(failures, func(f ContainerFailure) bool { return f.Function == name }); got != isPlanned {
+			t.Errorf("%s: reported: %t, planned: %t", name, got, isPlanned)
+		}
+	}
+	if len(seen) != 2 {
+		t.Errorf("the advance replicas cover only %v", seen)
 	}
 }
