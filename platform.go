@@ -32,4 +32,6 @@ type Wrangler struct {
 	Bindings    map[string]string `toml:"bindings"`     // for each binding that the project supplies, the module that exports it
 	EmailSecret string            `toml:"email_secret"` // the secret with which a mail server posts messages for email(); "" = no mail
 	EmailSender string            `toml:"email_sender"` // the module through which email() forwards and replies
+
+	LateCalls bool `toml:"late_calls"` // on V8, the timers that a request leaves behind may make calls at any time
 }

@@ -63,7 +63,7 @@ func workerdFiles(program fs.FS, m *perigee.Manifest, env map[string]string, exe
 		files[name] = &fstest.MapFile{Mode: 0o444, Data: content}
 	}
 
-	wrapped := workerd.NewHost(files[engine.V8Script].Data, m)
+	wrapped := workerd.NewHost(files[engine.V8Script].Data, m, engine.LimitsTimers(program))
 	for name, content := range wrapped.Files {
 		files[path.Join(engine.V8Dir, name)] = &fstest.MapFile{Mode: 0o444, Data: content}
 	}

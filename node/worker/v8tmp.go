@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"io/fs"
 	"slices"
+	"sync"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
@@ -23,10 +24,15 @@ func (e *v8Executor) noteSharedTmp(g *guestSpec) {
 }
 
 // SharedTmp returns a manifest of each function that serves clients here, and whose requests may share files in /tmp.
-func (r *Replicator) SharedTmp() (manifests []*perigee.Manifest) {
+func (r *Replicator) SharedTmp() []*perigee.Manifest { return r.servingManifests(&r.v8.sharedTmp) }
+
+// LateWriters returns a manifest of each function that serves clients here, and whose forgotten timers may have changed data.
+func (r *Replicator) LateWriters() []*perigee.Manifest { return r.servingManifests(&r.v8.lateWriters) }
+
+func (r *Replicator) servingManifests(byRevision *sync.Map) (manifests []*perigee.Manifest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for id, m := range r.v8.sharedTmp.Range {
+	for id, m := range byRevision.Range {
 		if h := r.lookup(id.(perigee.RevisionID)); h != nil && !h.rollbackOnly {
 			manifests = append(manifests, m.(*perigee.Manifest))
 		}

@@ -39,8 +39,11 @@ func wranglerSignalMode(c *wrangler.Config, ignore []string) signalMode {
 // v8Compatibility returns workerd's date and flags. workerd has no flag for signalExplicit, which js/v8/client-signal.ts
 // builds on signalEvents.
 func (p *Project) v8Compatibility() *source.Compatibility {
+	c := p.workerdCompatibility
 	if p.signalMode() == signalExplicit {
-		return &source.Compatibility{Flags: []string{"enable_request_signal"}}
+		c = source.Compatibility{Flags: []string{"enable_request_signal"}}
 	}
-	return &p.workerdCompatibility
+
+	c.LimitsTimers = p.platform.HasWranglerConfig && !p.Manifest.Wrangler.LateCalls
+	return &c
 }

@@ -14,6 +14,8 @@ import (
 type Compatibility struct {
 	Date  string // "" = defaultCompatibilityDate
 	Flags []string
+
+	LimitsTimers bool // see engine.V8Settings
 }
 
 // defaultCompatibilityDate must not change, or a redeploy would change the behaviour of a project without a date.
@@ -56,5 +58,6 @@ func (c *Compatibility) settings(script []byte) ([]byte, error) {
 		CompatibilityDate:  cmp.Or(c.Date, defaultCompatibilityDate),
 		CompatibilityFlags: slices.Compact(flags),
 		UniqueIDs:          containsWord(programText(script), "newUniqueId"),
+		LimitsTimers:       new(c.LimitsTimers),
 	})
 }

@@ -204,7 +204,7 @@ func (c *manifestChecker) refuseKeysBesideContainer(m *perigee.Manifest) {
 	refuse("async_stacks", m.AsyncStacks != nil, "remove it")
 	refuse("startup_hooks", m.StartupHooks != nil, "remove it")
 	refuse("engine_pydantic", m.EnginePydantic, "remove it")
-	refuse("wrangler", m.Wrangler.Environment != "" || len(m.Wrangler.Ignore)+len(m.Wrangler.Queues) > 0, "remove it")
+	refuse("wrangler", m.Wrangler.Environment != "" || m.Wrangler.LateCalls || len(m.Wrangler.Ignore)+len(m.Wrangler.Queues) > 0, "remove it")
 	refuse("container.unbuffered", m.Container.Unbuffered && isLambda, "remove it, because a Lambda event contains the whole body")
 	refuse("lambda.handler", m.Lambda.Handler != "", "name the handler in container.command")
 	refuse("lambda.http", m.Lambda.HTTP != "" && !isLambda, `remove it, or set container.protocol = "lambda"`)

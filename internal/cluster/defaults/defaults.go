@@ -127,6 +127,8 @@ var (
 	MissingNeedsRefused = add("0.10", isPreview, "The first deploy of a function, environment or preview fails if it calls a function that is not deployed, or has a database URL and no outside host under `outbound`", "It goes live, with a warning")
 
 	NewerWranglerKeys = add("0.10", isJavaScript, "Wrangler's `exports`, `assets.base_path` and `previews` apply, and the `jurisdiction` of any store needs a matching `placement.residency`", "They are ignored with a warning, except for the jurisdiction of an R2 bucket")
+
+	LateCallsRefused = add("0.10", (*perigee.Manifest).RunsOnV8, "On V8, the calls of a timer that a Wrangler project's request has left behind fail, unless `wrangler.late_calls` is set", "They succeed with the defaults of 0.9, and fail with those of 0.8")
 )
 
 // Change is a default that a release has changed.

@@ -43,6 +43,10 @@ type Attribution struct {
 
 	// Join gives the WebSocket of a Durable Object to the client (see joinHeader). It may be nil.
 	Join func(handshake context.Context, channel string) error
+
+	// OnLateWrite is called, repeatedly, once a timer that a request has left behind may have changed data
+	// (defaults.KeepsLateCalls). It may be nil.
+	OnLateWrite func()
 }
 
 const (

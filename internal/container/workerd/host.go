@@ -49,8 +49,8 @@ type Host struct {
 	Modules, Bindings string            // the first elements of these lists of the Worker
 }
 
-// NewHost wraps a script.
-func NewHost(script []byte, m *perigee.Manifest) Host {
+// NewHost wraps a script. limitsTimers is the result of engine.LimitsTimers.
+func NewHost(script []byte, m *perigee.Manifest, limitsTimers bool) Host {
 	first := separateModule
 	if !needsOwnContexts(script, m) {
 		first, script = mainModule, waitUntilImport.ReplaceAll(script, []byte(`$1"./wait-until.js";`))
@@ -72,14 +72,25 @@ func NewHost(script []byte, m *perigee.Manifest) Host {
 		modules = append(modules, fmt.Sprintf("(name = %q, esModule = embed %q)", cmp.Or(builtinNames[name], name), name))
 	}
 
-	settings := fmt.Sprintf(`{"limitMs": %d, "keepsSockets": %t, "holdsMessages": %t, "usesTCP": %t, "hasPrivateTmp": %t, "mayUseTmp": %t}`,
+	settings := fmt.Sprintf(`{"limitMs": %d, "keepsSockets": %t, "holdsMessages": %t, "usesTCP": %t, "hasPrivateTmp": %t, "mayUseTmp": %t, "lateCalls": %q}`,
 		WorkTimeout(m).Milliseconds(), defaults.KeptSockets.AppliesTo(m), defaults.OwnReads.AppliesTo(m), NeedsNetwork(m),
-		!defaults.SharesTmp(m), defaults.MayUseTmp(script))
+		!defaults.SharesTmp(m), defaults.MayUseTmp(script), lateCallPolicy(m, limitsTimers))
 	return Host{
 		Files:    files,
 		Modules:  strings.Join(modules, ", "),
 		Bindings: fmt.Sprintf(`(name = "PERIGEE_ACTORS", durableObjectNamespace = "Host"), (name = "PERIGEE_HOST", json = %q)`, settings),
 	}
+}
+
+// lateCallPolicy says what host/late.js does with the calls of the timers that requests leave behind.
+func lateCallPolicy(m *perigee.Manifest, limitsTimers bool) string {
+	switch {
+	case !limitsTimers || !defaults.KeptSockets.AppliesTo(m): // the defaults of 0.7 cancel the timers
+		return "allow"
+	case defaults.KeepsLateCalls(m):
+		return "report"
+	}
+	return "refuse"
 }
 
 // needsOwnContexts reports whether a function may rely on the private /tmp of 0.7's defaults. Unlike that of host/tmp.js, it is also

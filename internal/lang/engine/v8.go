@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io/fs"
@@ -21,6 +22,10 @@ type V8Settings struct {
 
 	// JoinsSockets says that it can hand the WebSockets of Durable Objects over to the node, unlike a script of release 0.7.
 	JoinsSockets bool `json:"joins_sockets,omitempty"`
+
+	// LimitsTimers says that the program was written for Workers, which end timers with their request, and that its author has
+	// not set wrangler.late_calls. It is nil in bundles from before 0.10; see LimitsTimers.
+	LimitsTimers *bool `json:"limits_timers,omitempty"`
 }
 
 // ReadV8Settings reads a program's V8SettingsFile.
@@ -33,4 +38,19 @@ func ReadV8Settings(program fs.FS) (s V8Settings, _ error) {
 		return s, fmt.Errorf(`the bundle was not built for runtime = "v8" (%w): deploy the project again`, err)
 	}
 	return s, nil
+}
+
+// wranglerModule is in the WebAssembly script of every project with a Wrangler configuration that releases 0.8 and 0.9 have built,
+// and of no other. The source map always names it, whereas the script may have lost its comments.
+const wranglerModule = `"perigee:js/platform/status-text.ts"`
+
+// LimitsTimers returns V8Settings.LimitsTimers for a program of any release.
+func LimitsTimers(program fs.FS) bool {
+	settings, _ := ReadV8Settings(program) // such a program does not load
+	if settings.LimitsTimers != nil {
+		return *settings.LimitsTimers
+	}
+
+	sourceMap, _ := fs.ReadFile(program, sourceMapFileName) // without one, nothing is known
+	return bytes.Contains(sourceMap, []byte(wranglerModule))
 }

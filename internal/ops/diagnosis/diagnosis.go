@@ -128,6 +128,7 @@ type Local struct {
 	StaleSecrets      []worker.StaleSecrets
 	ContainerFiles    []worker.ContainerFiles
 	SharedTmp         []*perigee.Manifest
+	LateWriters       []*perigee.Manifest
 	SandboxError      error // why the sandbox service does not respond
 	WorkerdError      error // why the node cannot use the workerd on its machine
 }

@@ -16,15 +16,29 @@ func (s *Snapshot) sharedTmpHints() (out []admin.Problem) {
 	return out
 }
 
-// withoutRepeatedTmpHints keeps one hint for each function, although each of its replicas reports it.
-func withoutRepeatedTmpHints(problems []admin.Problem) []admin.Problem {
-	seen := map[string]bool{}
+// lateWriteHints names the Workers on this node whose forgotten timers may have changed data. It is only a hint, because the timer
+// may be that of a limiter.
+func (s *Snapshot) lateWriteHints() (out []admin.Problem) {
+	for _, m := range s.LateWriters {
+		out = append(out, functionProblem(admin.ProblemLateWrites, admin.SeverityInfo, m.Name, "perigee logs", defaults.LateWriteAdvice(m)))
+	}
+	return out
+}
+
+// withoutRepeatedV8Hints keeps one hint of each kind for a function, although each of its replicas reports it.
+func withoutRepeatedV8Hints(problems []admin.Problem) []admin.Problem {
+	type hint struct {
+		kind     admin.ProblemKind
+		function string
+	}
+	seen := map[hint]bool{}
 	return slices.DeleteFunc(problems, func(p admin.Problem) bool {
-		if p.Kind != admin.ProblemSharedTmp {
+		if p.Kind != admin.ProblemSharedTmp && p.Kind != admin.ProblemLateWrites {
 			return false
 		}
-		isRepeated := seen[p.Subject.Function]
-		seen[p.Subject.Function] = true
+		h := hint{p.Kind, p.Subject.Function}
+		isRepeated := seen[h]
+		seen[h] = true
 		return isRepeated
 	})
 }

@@ -15,3 +15,12 @@ func TestSharedTmpIsOneHintForAllReplicas(t *testing.T) {
 		t.Errorf("got %+v", health)
 	}
 }
+
+func TestLateWritesAreOneHintBesideThatForTmp(t *testing.T) {
+	jobs := []*perigee.Manifest{{Name: "jobs"}}
+	s := Snapshot{Local: Local{SharedTmp: jobs, LateWriters: jobs}}
+	health := Verdict(&perigee.Desired{}, slices.Concat(s.lateWriteHints(), s.sharedTmpHints(), s.lateWriteHints()))
+	if len(health.Problems) != 2 {
+		t.Errorf("got %+v", health.Problems)
+	}
+}

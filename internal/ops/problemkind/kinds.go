@@ -222,7 +222,7 @@ var All = []Kind{
 	{
 		Name:        "uncaught_exceptions",
 		Severity:    "warning or info",
-		Description: "In the last five minutes, a function had at least five uncaught exceptions in background work, timers, WebSocket handlers, alarms or queue consumers. It is a hint for a short burst.",
+		Description: "In the last five minutes, a function had at least five uncaught exceptions in background work, timers, WebSocket handlers, alarms or queue consumers. It is a hint for a short burst, and for consumers, whose messages are retried.",
 		QuotesGuest: true,
 		Headline:    Headline{"function %s has uncaught exceptions", "%d functions have uncaught exceptions"},
 	},
@@ -383,6 +383,11 @@ var All = []Kind{
 		Name:        "shared_tmp",
 		Severity:    "info",
 		Description: "A function on V8 has the defaults of 0.8, with which its requests share `/tmp`, and its code may use that directory. Raise `compatibility`.",
+	},
+	{
+		Name:        "late_writes",
+		Severity:    "info",
+		Description: "A Wrangler project on V8 has the defaults of 0.9, and a timer that a request had left behind has made a call that may change data. Raise `compatibility` to refuse such calls, or set `wrangler.late_calls` if they are intended.",
 	},
 	{
 		Name:        "sandbox_down",

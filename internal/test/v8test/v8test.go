@@ -66,11 +66,22 @@ type Program struct {
 // function has the current defaults, unless an option changes its manifest.
 func Start(t *testing.T, script string, calls http.HandlerFunc, options ...func(*perigee.Manifest)) *Program {
 	t.Helper()
+	return start(t, script, source.Compatibility{}, calls, options)
+}
+
+// StartWorker is Start for a project with a Wrangler configuration.
+func StartWorker(t *testing.T, script string, calls http.HandlerFunc, options ...func(*perigee.Manifest)) *Program {
+	t.Helper()
+	return start(t, script, source.Compatibility{LimitsTimers: true}, calls, options)
+}
+
+func start(t *testing.T, script string, compatibility source.Compatibility, calls http.HandlerFunc, options []func(*perigee.Manifest)) *Program {
+	t.Helper()
 	executable, dir := need.Tool(t, "workerd"), t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "index.js"), []byte(script), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	built, err := source.Bundle(dir, "index.js", source.Options{V8: &source.Compatibility{}})
+	built, err := source.Bundle(dir, "index.js", source.Options{V8: &compatibility})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +111,7 @@ func Start(t *testing.T, script string, calls http.HandlerFunc, options ...func(
 		CallContext: func(call, _ context.Context) context.Context { return call },
 		Record:      p.addUsage,
 		Attribution: &process.Attribution{IsCacheEmpty: p.IsCacheEmpty.Load},
-		ChildFiles:  childFiles(built.Files[engine.V8Script], &m),
+		ChildFiles:  childFiles(built.Files[engine.V8Script], &m, compatibility.LimitsTimers),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -122,8 +133,8 @@ func (p *Program) addUsage(used process.Usage) error {
 	return nil
 }
 
-func childFiles(script []byte, m *perigee.Manifest) fstest.MapFS {
-	host, outbound := workerd.NewHost(script, m), "node"
+func childFiles(script []byte, m *perigee.Manifest, limitsTimers bool) fstest.MapFS {
+	host, outbound := workerd.NewHost(script, m, limitsTimers), "node"
 	if workerd.NeedsNetwork(m) {
 		outbound = "loopback"
 	}

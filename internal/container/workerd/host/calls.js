@@ -1,6 +1,7 @@
 // Records each outbound HTTP request, and each call of a binding, with the request that has made it.
 import { env } from 'cloudflare:workers';
 import { node, workURL } from './bindings.js';
+import { isLateWork, refusesLateCall, rejectLateCall } from './late.js';
 import { activity, current, expiredError, ignore } from './lifetime.js';
 import { noteCall } from './pollers.js';
 import { canceledCall } from './warnings.js';
@@ -24,6 +25,8 @@ async function fetch(input, init) {
   if (lifetime.hasEnded) activity.lateCalls++;
   noteCall();
   try {
+    if (isLateWork(lifetime) && refusesLateCall(mayWrite(input, init))) return await rejectLateCall(lifetime);
+
     const response = await node.fetch(input, { ...init, signal });
     const { body, webSocket } = response;
     if (webSocket) trackOnAccept(webSocket, response.url);
@@ -36,6 +39,9 @@ async function fetch(input, init) {
     lifetime.touch();
   }
 }
+
+/** @type {(...call: Parameters<Service['fetch']>) => boolean} */
+const mayWrite = (input, init) => !['GET', 'HEAD'].includes(typeof input === 'string' ? (init?.method ?? 'GET') : input.method);
 
 /**
  * @param {Request | string} input

@@ -39,6 +39,8 @@ export class Connection {
   /** The ID of the latest request that had begun before the last write. */
   lastPossibleUser = activity.lastId;
   isForgotten = false;
+  /** Set if a late timer has opened it, so that it is closed at once. */
+  isRefused = false;
   mayHoldLock = true;
   hasSessionLock = false;
   /** The ID of the latest request that may have taken it without writing. */
@@ -112,6 +114,7 @@ export class Connection {
     opener.expiresAt = Math.max(opener.expiresAt, Date.now() + settings.limitMs);
 
     const isWithOpener = !opener.hasEnded || Date.now() - opener.endedAt < closingMs;
+    if (!this.isRefused && (!isWithOpener || this.isShared)) opener.noteDisconnect();
     if (isWithOpener && !this.isLate && !this.isShared) closedByOpener.add(this);
   }
 
@@ -144,6 +147,7 @@ export class Connection {
     // A pool must learn of the close. A forgotten client may connect again, but only once.
     this.isMuted = !settings.keepsSockets || (this.isLate && this.opener.hasLostSocket);
     this.opener.hasLostSocket = this.opener !== unattributed;
+    this.opener.noteDisconnect();
 
     this.inOpenersContext(() => console.warn(`closed an idle socket to ${this.address} that its request had left open: ${advice}`));
     this.close();

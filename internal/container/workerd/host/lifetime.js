@@ -35,7 +35,7 @@ export const lifetimes = new AsyncLocalStorage();
 /** The poller whose interval has started the running code. @type {AsyncLocalStorage<import('./pollers.js').Poller>} */
 export const ticks = new AsyncLocalStorage();
 
-export const activity = { contexts: 0, lastId: 0, lateCalls: 0, ranLate: false, runaway: false, usesTmp: false };
+export const activity = { contexts: 0, lastId: 0, lateCalls: 0, ranLate: false, runaway: false, usesTmp: false, wroteLate: false };
 
 export const ignore = () => {};
 
@@ -47,6 +47,8 @@ export const ignore = () => {};
  * @property {Function} callback
  * @property {number} ms
  * @property {number} dueAt
+ * @property {number} setAt
+ * @property {boolean} isLate set if a late timer has set it (late.js)
  */
 
 /** One request with all that it has started. It ends with its response, WebSocket and background work. */
@@ -84,6 +86,12 @@ export class Lifetime {
   sockets = 0;
   /** Set once one of them has been closed as forgotten. */
   hasLostSocket = false;
+  /** See noteDisconnect. */
+  disconnectedAt = 0;
+  /** The number of its late timers whose microtasks are running (late.js). */
+  lateTurns = 0;
+  /** The time until which the work of its timers may make calls, once one has fired after its end. */
+  timersCallUntil = Infinity;
   /** @type {Set<Timer> | undefined} */
   timers;
   /** The bodies of its calls that it may never read. @type {ReadableStream[]} */
@@ -147,6 +155,12 @@ export class Lifetime {
     if (settings.keepsSockets) return;
     this.expiresAt = this.endedAt;
     this.cancel();
+  }
+
+  /** Records the loss of a socket that may be a pool's. Its driver connects again in this request's async context. */
+  noteDisconnect() {
+    this.disconnectedAt = Date.now();
+    this.timersCallUntil = Infinity;
   }
 
   cancel() {

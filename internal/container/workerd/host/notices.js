@@ -63,11 +63,11 @@ export function applyNotice({ calling = [], left = [], timedOut = [], ended = {}
   if (!settings.keepsSockets) cancelExpired();
   if (collect) collectGarbage();
 
-  const { ranLate, usesTmp } = activity;
+  const { ranLate, usesTmp, wroteLate } = activity;
   const runaway = activity.runaway || [...connections].some(isStranded);
   activity.ranLate = false;
   const mayRun = timers.size + activity.lateCalls + lingering.size + connections.size > 0;
-  return { finished, hanging: hanging.size, runaway, usesTmp, ranLate: ranLate || ending.size > 0, mayRun };
+  return { finished, hanging: hanging.size, runaway, usesTmp, wroteLate, ranLate: ranLate || ending.size > 0, mayRun };
 }
 
 /** @param {Lifetime} lifetime */

@@ -1,7 +1,9 @@
 // Observes TCP sockets through the prototype that cloudflare:sockets, node:net and node:tls all use.
 import { node } from './bindings.js';
 import { Connection } from './connections.js';
-import { ignore } from './lifetime.js';
+import { refusedCall, refusesConnection } from './late.js';
+import { current, ignore } from './lifetime.js';
+import { screenLateWrite } from './queries.js';
 
 /** @typedef {TCPSocket & { readable: ReadableStream, writable: WritableStream }} Socket */
 
@@ -28,7 +30,8 @@ export function trackTCP() {
   for (const name of /** @type {const} */ (['opened', 'closed', 'readable', 'writable'])) {
     Object.defineProperty(prototype, name, {
       get() {
-        const { closed } = track(this);
+        const { closed, connection } = track(this);
+        if (name === 'opened' && connection.isRefused) return closed;
         return name === 'closed' ? closed : nativeValue(this, name);
       },
     });
@@ -52,6 +55,7 @@ function track(socket, upgraded) {
   const known = tracked.get(socket);
   if (known) return known;
 
+  const isRefused = !upgraded && refusesConnection();
   const connection = upgraded ?? new Connection(ignore);
   connection.close = () => void socket.close().catch(ignore);
   nativeValue(socket, 'opened').then(({ remoteAddress }) => (connection.address = remoteAddress ?? connection.address), ignore);
@@ -61,12 +65,17 @@ function track(socket, upgraded) {
   /** @type {Promise<void>} */
   const closed = nativeValue(socket, 'closed').finally(() => {
     if (!state.isUpgraded) connection.noteClose();
+    if (isRefused) throw new Error(refusedCall);
     return connection.isMuted && connection.reuse.promise;
   });
   closed.catch(ignore);
 
   const state = { connection, closed, isUpgraded: false };
   tracked.set(socket, state);
+  if (isRefused) {
+    connection.isRefused = true;
+    connection.close();
+  }
   return state;
 }
 
@@ -106,11 +115,29 @@ function observeReads(readable, connection) {
  * @param {Connection} connection
  */
 function observeWrites(writable, connection) {
+  let isCutOff = false;
+
+  /**
+   * A query may consist of several writes. Without its first one, the server could apply the rest to an earlier statement.
+   * @param {unknown} chunk
+   */
+  function screen(chunk) {
+    try {
+      return screenLateWrite(chunk);
+    } catch (error) {
+      isCutOff = true;
+      connection.close();
+      throw error;
+    }
+  }
+
   afterEach(writable, 'getWriter', (/** @type {WritableStreamDefaultWriter} */ writer) => {
     const write = writer.write.bind(writer);
     writer.write = async (chunk) => {
+      if (connection.isRefused || isCutOff) throw new Error(refusedCall);
+
       connection.noteWrite(chunk);
-      await write(chunk);
+      await write(current().lateTurns > 0 ? screen(chunk) : chunk);
     };
     return writer;
   });

@@ -2,6 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { getBuiltinModule } from 'node:process';
 import { flags, settings } from './bindings.js';
+import { beginLateTurn, noteFiring } from './late.js';
 import { activity, clearTimer, current, forgetTimer, parked, timers } from './lifetime.js';
 import { fire } from './pollers.js';
 import { StartupInterval } from './startup.js';
@@ -47,12 +48,14 @@ function setTimer(set, kind, [callback, ...rest]) {
 
     lifetime.touch();
     activity.runaway ||= lifetime.isRunaway;
+    noteFiring(timer);
     return fire(timer, () => Reflect.apply(timer.callback, this, args));
   }
 
   const handle = set(run, ...rest);
+  const setAt = Date.now();
   /** @type {Timer} */
-  const timer = { handle, lifetime, kind, callback, ms, dueAt: Date.now() + ms };
+  const timer = { handle, lifetime, kind, callback, ms, setAt, dueAt: setAt + ms, isLate: lifetime.lateTurns > 0 };
   timers.set(handle, timer);
   (lifetime.timers ??= new Set()).add(timer);
 
@@ -107,6 +110,18 @@ function isSpinning(lifetime) {
   return spin.count > spinsPerSecond * elapsedMs / 1000;
 }
 
+/**
+ * Some drivers write a query only in the next turn.
+ * @param {Lifetime} lifetime
+ * @param {Function} callback
+ */
+function asLateTurn(lifetime, callback) {
+  return /** @this {unknown} @param {unknown[]} args */ function (...args) {
+    void beginLateTurn(lifetime);
+    return Reflect.apply(callback, this, args);
+  };
+}
+
 // A proxy keeps the properties that util.promisify looks for.
 const setTimeout = new Proxy(nativeSetTimeout, { apply: (set, _, args) => setTimer(set, 'timeout', args) });
 const setInterval = new Proxy(globalThis.setInterval, { apply: (set, _, args) => setTimer(set, 'interval', args) });
@@ -115,6 +130,7 @@ const setImmediate = new Proxy(globalThis.setImmediate, {
     const lifetime = current();
     lifetime.tolerate();
     activity.runaway ||= isSpinning(lifetime);
+    if (lifetime.lateTurns > 0 && typeof args[0] === 'function') args[0] = asLateTurn(lifetime, args[0]);
     return Reflect.apply(set, self, args);
   },
 });

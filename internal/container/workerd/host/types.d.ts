@@ -36,6 +36,7 @@ interface Settings {
   usesTCP: boolean;
   hasPrivateTmp: boolean;
   mayUseTmp: boolean;
+  lateCalls: 'allow' | 'report' | 'refuse';
 }
 
 interface Service {

@@ -1,6 +1,7 @@
 // Observes outbound WebSockets.
 import { settings } from './bindings.js';
 import { Connection } from './connections.js';
+import { refusedCall, refusesConnection } from './late.js';
 import { holdMessages } from './outbox.js';
 
 const { addEventListener } = EventTarget.prototype;
@@ -45,5 +46,8 @@ export function trackOnAccept(socket, url) {
 }
 
 globalThis.WebSocket = new Proxy(WebSocket, {
-  construct: (target, args, subclass) => track(Reflect.construct(target, args, subclass), String(args[0])),
+  construct(target, args, subclass) {
+    if (refusesConnection()) throw new Error(refusedCall);
+    return track(Reflect.construct(target, args, subclass), String(args[0]));
+  },
 });
