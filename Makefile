@@ -14,7 +14,7 @@ PYTHONLINT  := ruff==0.17.8 mypy==2.5.0
 NEWESTGO  ?= go1.27.3
 PORT      ?= 8443
 FUZZTIME  ?= 10s
-SYSTEMS   ?= linux/amd64 linux/arm64 darwin/arm64
+SYSTEMS   ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 VULNDB    ?= https://vuln.go.dev
 # Packages start in this order. Package node takes the longest and mostly waits, so it must not be among the last.
 PACKAGES  ?= ./node ./...
@@ -291,6 +291,34 @@ cross: ## build for every supported system
 	for system in $(SYSTEMS); do \
 		GOOS=$${system%/*} GOARCH=$${system#*/} go build -ldflags="-s -w" -o /dev/null ./cmd/perigee || exit 1; \
 	done
+
+# The other tests start Unix programs or whole nodes.
+windowstests = ./internal/builder/... ./internal/cli/dev ./internal/cluster/selection \
+	$(addprefix ./internal/sys/,atomicfile osfile strict vfs)
+
+.PHONY: typecheck
+typecheck: ## check that the code and its tests compile for macOS and Windows, without building them
+	go run ./internal/test/typecheck darwin/arm64 -tests ./...
+	go run ./internal/test/typecheck windows/amd64 ./cmd/perigee -tests $(windowstests)
+
+.PHONY: test-windows
+test-windows: ## run the tests that are meant for Windows (on Windows, in Git Bash)
+	go test -vet=off $(wazeroflag) $(TESTFLAGS) $(windowstests)
+
+.PHONY: test-wine
+test-wine: bin/perigee bin/wine ## run the Windows release through an author's day, and compare its revisions with Linux's (Debian on amd64, root; needs curl, jq, npm and python3)
+	go run -C packaging . -out bin/windows windows/amd64
+	internal/test/wine/run.sh bin/perigee bin/windows/*.zip bin/wine
+
+# Wine 8 of Debian 12 cannot run Go programs, so this unpacks Debian 13's into a root directory of its own. The last
+# commands replace the packages' scripts.
+bin/wine:
+	rm -rf $@.tmp && mkdir -p $(@D)
+	mmdebstrap --variant=extract --include=base-files,coreutils,dash,libc-bin,wine,wine64 trixie $@.tmp
+	zlib=$@.tmp/usr/lib/x86_64-linux-gnu/wine/x86_64-windows/zlib1.dll && cp $@.tmp/usr/x86_64-w64-mingw32/lib/zlib1.dll $$zlib && \
+		printf 'Wine builtin DLL\0' | dd of=$$zlib bs=1 seek=64 conv=notrunc status=none
+	echo root:x:0:0::/root:/bin/sh >$@.tmp/etc/passwd
+	mv $@.tmp $@
 
 .PHONY: test-arm64
 test-arm64: bin/qemu-aarch64-static ## run each language on two arm64 nodes under QEMU (Debian, Linux 6.7; needs curl and make toolchains; ONLY)

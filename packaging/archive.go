@@ -2,6 +2,7 @@ package main
 
 import (
 	"archive/tar"
+	"archive/zip"
 	"errors"
 	"io"
 	"os"
@@ -11,7 +12,7 @@ import (
 	"github.com/klauspost/compress/gzip"
 )
 
-// entry is a file in a tar archive, or a directory if its name ends with a slash.
+// entry is a file in an archive, or a directory if its name ends with a slash.
 type entry struct {
 	name   string
 	mode   int64
@@ -20,18 +21,27 @@ type entry struct {
 	data   []byte
 }
 
-// writeArchive writes the tar.gz file, which unpacks into a directory of the same name.
+func (b build) archiveSuffix() string {
+	if b.os == "windows" {
+		return ".zip"
+	}
+	return ".tar.gz"
+}
+
+// writeArchive writes the tar.gz or zip file, which unpacks into a directory of the same name.
 func (b build) writeArchive(w io.Writer) error {
 	dir := b.name() + "/"
 	entries := []entry{
 		{name: dir, mode: 0o755},
-		{name: dir + "perigee", mode: 0o755, source: b.binary()},
+		{name: dir + filepath.Base(b.binary()), mode: 0o755, source: b.binary()},
 		{name: dir + "LICENSE", mode: 0o644, source: "LICENSE"},
 		{name: dir + "README.md", mode: 0o644, source: "README.md"},
 		{name: dir + "CHANGELOG.md", mode: 0o644, source: "CHANGELOG.md"},
 	}
-	for _, name := range []string{"perigee.1.gz", "perigee.bash", "perigee.zsh", "perigee.fish"} {
-		entries = append(entries, entry{name: dir + name, mode: 0o644, source: filepath.Join(b.manualDir, name)})
+	if b.os != "windows" {
+		for _, name := range []string{"perigee.1.gz", "perigee.bash", "perigee.zsh", "perigee.fish"} {
+			entries = append(entries, entry{name: dir + name, mode: 0o644, source: filepath.Join(b.manualDir, name)})
+		}
 	}
 	pages, err := manualFiles()
 	if err != nil {
@@ -39,6 +49,9 @@ func (b build) writeArchive(w io.Writer) error {
 	}
 	for _, page := range pages {
 		entries = append(entries, entry{name: dir + page, mode: 0o644, source: page})
+	}
+	if b.os == "windows" {
+		return b.writeZip(w, entries)
 	}
 	if b.os == "linux" {
 		entries = append(entries,
@@ -53,6 +66,28 @@ func (b build) writeArchive(w io.Writer) error {
 			entry{name: dir + "node.example.toml", mode: 0o644, source: "configs/node.toml"})
 	}
 	return b.writeTarGz(w, entries)
+}
+
+func (b build) writeZip(w io.Writer, entries []entry) error {
+	z := zip.NewWriter(w)
+	for _, e := range entries {
+		if e.source == "" {
+			continue // a zip file needs no entries for directories
+		}
+
+		data, err := os.ReadFile(e.source)
+		if err != nil {
+			return err
+		}
+		file, err := z.CreateHeader(&zip.FileHeader{Name: e.name, Method: zip.Deflate, Modified: b.time.UTC()})
+		if err != nil {
+			return err
+		}
+		if _, err := file.Write(data); err != nil {
+			return err
+		}
+	}
+	return z.Close()
 }
 
 func (b build) writeTarGz(w io.Writer, entries []entry) error {

@@ -7,6 +7,7 @@
 package main
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"flag"
@@ -16,6 +17,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -88,7 +90,12 @@ type build struct {
 	manualDir string // temporary directory with the files of writeManual
 }
 
-func (b build) binary() string { return filepath.Join(b.workDir, "perigee") }
+func (b build) binary() string {
+	if cmp.Or(b.os, runtime.GOOS) == "windows" {
+		return filepath.Join(b.workDir, "perigee.exe")
+	}
+	return filepath.Join(b.workDir, "perigee")
+}
 
 func (b build) name() string { return fmt.Sprintf("perigee_%s_%s_%s", b.fileVersion(), b.os, b.arch) }
 
@@ -103,7 +110,7 @@ func releaseSystem(out string, b build, system string) (err error) {
 	if err := b.compile(); err != nil {
 		return err
 	}
-	formats := map[string]func(io.Writer) error{".tar.gz": b.writeArchive, ".cdx.json": b.writeSBOM}
+	formats := map[string]func(io.Writer) error{b.archiveSuffix(): b.writeArchive, ".cdx.json": b.writeSBOM}
 	if b.os == "linux" {
 		formats[".deb"], formats[".oci.tar"] = b.writeDeb, b.writeImage
 	}

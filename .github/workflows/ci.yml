@@ -1,4 +1,4 @@
-# This workflow passes actionlint, but has not run on GitHub.
+# This workflow has not run on GitHub.
 name: CI
 
 on:
@@ -63,3 +63,27 @@ jobs:
           check-latest: true
       - run: make demo ONCE=1
       - run: make test
+
+  # The Windows build has run only under Wine. Remove continue-on-error once this has passed.
+  windows:
+    name: Windows amd64 (not yet run)
+    if: github.event_name != 'schedule'
+    runs-on: windows-2025
+    continue-on-error: true
+    timeout-minutes: 90
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+          check-latest: true
+      - run: go install ./cmd/perigee
+      - run: perigee new shop --lang ts && perigee check shop
+      - run: cd shop && perigee dev -- node --test
+      - run: perigee dev --regions fra,wdc,syd --port 0 --tour --once examples/hello
+      - run: choco install make --no-progress && make test-windows
