@@ -128,8 +128,6 @@ func newSimWorld(t *testing.T, size int) (*simWorld, func()) {
 		members.Handle("/gossip/", n.Handler())
 		w.nodes, links = append(w.nodes, n), append(links, link)
 	}
-	err = w.net.Start()
-	must()
 	for i, n := range w.nodes {
 		wg.Go(func() { _ = links[i].Run(ctx) })
 		wg.Go(func() { _ = n.Run(ctx) })

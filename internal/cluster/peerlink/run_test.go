@@ -136,9 +136,6 @@ func TestShutdownFlushesResponsesAndRefusesNewRequests(t *testing.T) {
 			}
 		}
 		configA, configB := w.config(nil), w.config(serve)
-		if err := w.net.Start(); err != nil {
-			t.Fatal(err)
-		}
 		defer w.net.Close()
 		a, _ := w.mesh.node("a", configA)
 		_, stopB := w.mesh.node("b", configB)
@@ -192,9 +189,6 @@ func TestPeerRestartIsDetectedImmediatelyByQUICStatelessReset(t *testing.T) {
 		key := [32]byte{1, 2, 3}
 		crashed := &crashable{PacketConn: nil}
 		configA, configB := w.config(nil), w.config(accepting)
-		if err := w.net.Start(); err != nil {
-			t.Fatal(err)
-		}
 		defer w.net.Close()
 		a, _ := w.mesh.node("a", configA)
 		var shared net.PacketConn

@@ -81,9 +81,6 @@ func (w *world) downWhileCut(c *Config) {
 
 func (w *world) pair(t *testing.T, h http.HandlerFunc) (a, b *Link) {
 	configA, configB := w.config(nil), w.config(h)
-	if err := w.net.Start(); err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() { _ = w.net.Close() })
 	b, _ = w.mesh.node("b", configB)
 	a, _ = w.mesh.node("a", configA)
@@ -382,9 +379,6 @@ func TestJoinConnectionIsClosedAfterTimeLimit(t *testing.T) {
 		w := newWorld(t)
 		configB := w.config(nil)
 		joiner := w.net.NewEndpoint(&net.UDPAddr{IP: net.IPv4(10, 0, 0, 99).To4(), Port: 1}, simnet.NodeBiDiLinkSettings{Latency: oneWay})
-		if err := w.net.Start(); err != nil {
-			t.Fatal(err)
-		}
 		defer w.net.Close()
 		b, _ := w.mesh.node("b", func(c *Config) {
 			configB(c)
