@@ -20,13 +20,21 @@ func MakePrivate(name string) error {
 	if err != nil {
 		return err
 	}
-	list, _, err := descriptor.DACL()
+	wideName, err := windows.UTF16PtrFromString(name)
 	if err != nil {
 		return err
 	}
 
+	const shareAll = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE
+	file, err := windows.CreateFile(wideName, windows.GENERIC_READ|windows.WRITE_DAC, shareAll, nil, windows.OPEN_EXISTING, 0, 0)
+	if err != nil {
+		return fmt.Errorf("restrict access to %s: %w", name, err)
+	}
+	defer windows.CloseHandle(file)
+
+	// Under Wine, SetNamedSecurityInfo would add the inherited entries again.
 	const protectedList = windows.DACL_SECURITY_INFORMATION | windows.PROTECTED_DACL_SECURITY_INFORMATION
-	err = windows.SetNamedSecurityInfo(name, windows.SE_FILE_OBJECT, protectedList, nil, nil, list, nil)
+	err = windows.SetKernelObjectSecurity(file, protectedList, descriptor)
 	lacksAccessLists := errors.Is(err, windows.ERROR_NOT_SUPPORTED) || errors.Is(err, windows.ERROR_INVALID_FUNCTION)
 	if err != nil && !lacksAccessLists {
 		return fmt.Errorf("restrict access to %s: %w", name, err)
