@@ -107,7 +107,7 @@ var groups = map[string][]string{
 	"internal/cluster/clientregion": {"internal/cluster/callgraph", "placement"},
 
 	// DNS challenges are subject to residency rules.
-	"internal/cluster/ingress": {"internal/cluster/feature", "internal/cluster/routehost", "placement"},
+	"internal/cluster/ingress": {"internal/sys/sockerr", "internal/cluster/feature", "internal/cluster/routehost", "placement"},
 
 	// The pipeline runs guest code to compile Python and to take snapshots.
 	"internal/builder/pipeline": {"internal/sys", "internal/builder", "internal/cluster", "internal/lang", "runtime"},
