@@ -66,7 +66,7 @@ var noticeFile = regexp.MustCompile(`(?i)^((un)?licen[cs]e|copying|copyright|not
 func linkedNotices(t *testing.T) map[string]string {
 	const format = "{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}}\t{{.Dir}}\t{{$.Dir}}{{end}}{{end}}"
 	notices := map[string]string{}
-	for system, arch := range map[string]string{"linux": "amd64", "darwin": "arm64"} {
+	for system, arch := range map[string]string{"linux": "amd64", "darwin": "arm64", "windows": "amd64"} {
 		env := []string{"CGO_ENABLED=0", "GOOS=" + system, "GOARCH=" + arch}
 		inputs.GoPackage(t, "../../..", "./cmd/perigee", env...)
 		list := exec.Command("go", "list", "-buildvcs=false", "-deps", "-f", format, "../../../cmd/perigee")
