@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/ops/problemkind"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
@@ -38,10 +39,13 @@ func ForReceiver(v *perigee.View, problems []admin.Problem, receiver *perigee.Fu
 
 // ForNode returns this node's own problems as another node may see them. It modifies the slice.
 func ForNode(v *perigee.View, problems []admin.Problem, node perigee.NodeClaims) []admin.Problem {
+	peer := v.Observed.Nodes[node.ID]
 	for i, p := range problems {
+		// A node that does not know the kind would pass its message on to any function that receives problem events.
+		wouldLeak := peer != nil && feature.Predates(peer, feature.Feature(problemkind.Named(string(p.Kind)).Level))
 		problems[i] = confine(v, p, func(residency *perigee.Policy) bool {
 			_, ok := placement.Allowed(residency, node, v.Desired.Regions)
-			return ok
+			return ok && (!wouldLeak || len(residency.Residency) == 0)
 		})
 	}
 	return problems

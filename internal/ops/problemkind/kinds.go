@@ -179,6 +179,7 @@ var All = []Kind{
 		Severity:    "warning or info",
 		Description: "Some nodes cannot connect to a host under `outbound` while others can, as behind a database's firewall. Routes that call the host avoid those nodes. It is a warning if one of them has a replica.",
 		QuotesGuest: true,
+		Level:       13,
 		Headline:    Headline{"some nodes cannot reach a host of %s", "some nodes cannot reach the hosts of %d functions"},
 		Badge:       "Host unreachable",
 	},
