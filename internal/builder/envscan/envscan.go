@@ -46,7 +46,7 @@ var (
 	// otherUses are the words in the names that only tools read, and in those of web APIs.
 	otherUses = strings.Fields("TEST TESTING DEV DEVELOPMENT LOCAL SHADOW DIRECT UNPOOLED POOLING REST API FIREBASE PUBLIC VITE")
 
-	codeExtensions = strings.Fields(".js .mjs .cjs .jsx .ts .mts .cts .tsx .py .go .rs .rb .php .java .kt .cs .ex .exs .prisma")
+	codeExtensions = strings.Fields(".js .mjs .cjs .jsx .ts .mts .cts .tsx .py .go .rs .rb .php .java .kt .scala .coffee .cs .ex .exs .prisma")
 	otherDirs      = strings.Fields("node_modules site-packages vendor venv target dist build test tests __tests__ testdata spec e2e scripts docs examples")
 	exampleFiles   = []string{".env.example", ".env.sample", ".env.template", ".dev.vars.example"}
 

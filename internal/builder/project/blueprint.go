@@ -3,10 +3,13 @@ package project
 import (
 	"errors"
 	"fmt"
+	"iter"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/builder/startup"
+	"github.com/perigee-edge/perigee/internal/cluster/command"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
@@ -21,6 +24,11 @@ func (p *Project) applyBlueprint() error {
 		return err
 	}
 
+	for _, note := range []string{p.replacedImageAdvice(), p.otherDirsAdvice()} {
+		if note != "" {
+			p.warnOfStartup("%s", note)
+		}
+	}
 	for _, s := range p.start.Unsupported {
 		if s.ReplacedBy == "" || !p.isWritten(s.ReplacedBy) {
 			p.warnOfStartup("%s", s.Message)
@@ -30,26 +38,70 @@ func (p *Project) applyBlueprint() error {
 		return nil // its variables are those of its build
 	}
 
-	for _, v := range p.start.Secrets {
+	for file, names := range p.unsetByFile(p.start.Secrets) {
+		subject := "the secret " + names[0]
+		if len(names) > 1 {
+			subject = "the secrets " + strings.Join(names, ", ")
+		}
+		if len(names) > 1 && p.followsStartup() && !p.isWritten("secrets") { // Render also accepts empty values
+			subject += " (if some are optional, list only the others under secrets in perigee.toml)"
+		}
+
 		switch {
-		case p.hasVariable(v.Name):
 		case p.isWritten("secrets"):
-			p.warnOfStartup("%s: the secret %s is not set, because secrets in perigee.toml omits it: add it there, or give it a value under [env]", v.File, v.Name)
-		case p.adopt(v.File, "the secret "+v.Name):
-			p.Manifest.Secrets = append(p.Manifest.Secrets, v.Name)
+			p.warnOfStartup("%s: secrets in perigee.toml omits %s: if the app needs one, add it there, or give it a value under [env]", file, subject)
+		case p.adopt(file, subject):
+			p.Manifest.Secrets = append(p.Manifest.Secrets, names...)
 		}
 	}
 
-	unset := slices.DeleteFunc(slices.Clone(p.start.Variables), func(v startup.Variable) bool { return p.hasVariable(v.Name) })
-	for len(unset) > 0 {
-		file := unset[0].File
-		var names []string
-		for ; len(unset) > 0 && unset[0].File == file; unset = unset[1:] {
-			names = append(names, unset[0].Name)
-		}
+	for file, names := range p.unsetByFile(p.start.Variables) {
 		p.warnOfStartup("%s: these variables are not applied: %s; set those that the app needs under [env] in perigee.toml", file, strings.Join(names, ", "))
 	}
 	return nil
+}
+
+// unsetByFile yields each file with the names of its variables that the function lacks.
+func (p *Project) unsetByFile(variables []startup.Variable) iter.Seq2[string, []string] {
+	names := map[string][]string{}
+	for _, v := range variables {
+		if !p.hasVariable(v.Name) {
+			names[v.File] = append(names[v.File], v.Name)
+		}
+	}
+
+	return func(yield func(string, []string) bool) {
+		for _, file := range slices.Sorted(maps.Keys(names)) {
+			if !yield(file, names[file]) {
+				return
+			}
+		}
+	}
+}
+
+// withNextSteps completes a refusal. Its cause may be that the platform runs something else than the detected program.
+func (p *Project) withNextSteps(err error) error {
+	if p.isServerless() {
+		return p.withContainerLines(err)
+	}
+
+	if note := p.replacedImageAdvice(); note != "" && !strings.Contains(err.Error(), "container.image") {
+		err = fmt.Errorf("%w\n%s", err, note)
+	}
+	err = p.withContainerLines(err)
+	if note := p.otherDirsAdvice(); !strings.Contains(err.Error(), note) {
+		err = fmt.Errorf("%w\n%s", err, note)
+	}
+	return err
+}
+
+// otherDirsAdvice names the directories of the blueprint's other services, or returns "".
+func (p *Project) otherDirsAdvice() string {
+	if len(p.start.OtherDirs) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("render.yaml has services in other directories (%s): deploy each as its own function, as with `perigee deploy %s`",
+		strings.Join(p.start.OtherDirs, ", "), command.Join(p.start.OtherDirs[:1]))
 }
 
 // checkRestriction refuses to publish a server that its own platform keeps private, or might.
@@ -74,7 +126,7 @@ func (p *Project) checkRestriction() error {
 	case p.AssumesCompatibility:
 		p.warnOfStartup("a deploy is refused unless the function has the defaults of release %s: %v", defaults.Previous(defaults.StartCommands.Release), refusal)
 	default:
-		return refusal
+		return p.withNextSteps(refusal)
 	}
 	return nil
 }

@@ -54,6 +54,8 @@ func (p *Project) containerOffer() string {
 		offer = p.describeContainer(p.containerLines)
 	case p.isServerless():
 		return ""
+	case p.start.Image != nil && !p.start.isEntryNamed:
+		return p.describePlatformImage()
 	case source.IsPython(p.entryFile), p.entryFile == "" && pyproject.IsProject(p.Dir):
 		offer = p.describeNativeContainer(p.planPythonContainer())
 	case isGo(p.entryFile):
@@ -81,7 +83,7 @@ func (p *Project) describeContainer(lines []string) string {
 		return ""
 	}
 
-	text := "to run it in a container, " + p.keyRemoval(lines) + manifestAdvice(lines...)
+	text := "to run it in a container, " + p.containerSteps(lines)
 	if runtime.GOOS != "linux" || source.Root(p.realDir) != p.realDir {
 		text += "\nthe container gets only this directory, so its node_modules must be complete, and built for Linux (docs/write/containers.md)"
 	}
@@ -97,7 +99,7 @@ func (p *Project) describeNativeContainer(plan *containerPlan) string {
 	}
 
 	lines := p.linesOf(plan)
-	return "to run it in a container on amd64, " + p.keyRemoval(lines) + manifestAdvice(lines...)
+	return "to run it in a container on amd64, " + p.containerSteps(lines)
 }
 
 func (p *Project) describeDockerfile() string {
@@ -105,9 +107,27 @@ func (p *Project) describeDockerfile() string {
 		return ""
 	}
 
-	build := fmt.Sprintf("docker build --platform linux/amd64 -t %s . && docker save -o image.tar %[1]s", p.containerName())
-	lines := []string{p.nameLine(), fmt.Sprintf("build = %q", build), `container.image = "docker-archive:image.tar"`}
-	return "to run its Dockerfile on amd64, add image.tar to .dockerignore, " + p.keyRemoval(lines) + manifestAdvice(lines...)
+	lines := []string{p.nameLine(), fmt.Sprintf("build = %q", p.dockerBuild("Dockerfile", ".")), fmt.Sprintf("container.image = %q", savedImage)}
+	return dockerfileAdvice + p.containerSteps(lines)
+}
+
+const (
+	savedImage       = "docker-archive:image.tar"
+	dockerfileAdvice = "to run its Dockerfile on amd64, add image.tar to .dockerignore, "
+)
+
+// dockerBuild returns the command that writes savedImage.
+func (p *Project) dockerBuild(dockerfile, contextDir string) string {
+	args := []string{contextDir}
+	if dockerfile != path.Join(contextDir, "Dockerfile") {
+		args = []string{"-f", dockerfile, contextDir}
+	}
+	return fmt.Sprintf("docker build --platform linux/amd64 -t %s %s && docker save -o image.tar %[1]s", p.containerName(), command.Join(args))
+}
+
+// containerSteps says how perigee.toml has to change for the lines of a container.
+func (p *Project) containerSteps(lines []string) string {
+	return p.keyRemoval(lines) + manifestAdvice(lines...) + p.databaseAdvice()
 }
 
 // findContainerLines returns the complete manifest of a JavaScript server's container, or nil.

@@ -38,6 +38,17 @@ func TestContainerLinesDescribeTheProjectsServer(t *testing.T) {
 			files{"go.mod": "module a\n", "cmd/a/main.go": goMain, "Procfile": "web: A=1 bin/a serve\nrelease: bin/a migrate"},
 			[]string{"-o server-linux ./cmd/a ", "[/app/server-linux serve]", "A:1", "release=/app/server-linux migrate", "port=3000"}},
 		"a Dockerfile": {files{"Gemfile": "", "Dockerfile": ""}, []string{"build=docker build"}},
+
+		"a blueprint's image": {
+			files{"Dockerfile": "", "render.yaml": `services:
+  - {type: web, name: store, runtime: image, image: {url: store:1}, dockerCommand: 'store -a $HOST:${PORT}',
+     envVars: [{key: HOST, value: 0.0.0.0}, {key: PORT, value: 9000}, {key: KEY, generateValue: true}]}
+  - {type: web, name: console, runtime: docker}`},
+			[]string{"build= ", "image=store:1 ", "entrypoint=[store -a 0.0.0.0:9000]", "port=9000 map[HOST:0.0.0.0]", "secrets=[KEY]"}},
+		"a blueprint's Dockerfile": {
+			files{"pyproject.toml": "", "ops/Web": "", "render.yaml": `services:
+  - {type: pserv, env: docker, dockerfilePath: ./ops/Web, dockerContext: /, dockerCommand: serve --key $KEY}`},
+			[]string{" -f ops/Web . && ", "entrypoint=[sh -c serve --key $KEY]", "private=true"}},
 	} {
 		p, err := Load(tt.project.write(t), Options{BuildStarted: time.Now()})
 		if err == nil {
@@ -53,12 +64,28 @@ func TestContainerLinesDescribeTheProjectsServer(t *testing.T) {
 
 		m := p.Manifest
 		got := fmt.Sprintf("build=%s %s port=%d %v release=%s", m.Build, m.Container.Command, m.Container.Port, m.Env, m.Release)
+		got += fmt.Sprintf(" image=%s entrypoint=%s secrets=%s private=%t", m.Container.Image, m.Container.Entrypoint, m.Secrets, m.Private)
 		for _, want := range tt.want {
 			if !strings.Contains(got, want) {
 				t.Errorf("%s: want %q in %s", name, want, got)
 			}
 		}
 	}
+}
+
+func TestProgramThatReplacesAnImageIsNamed(t *testing.T) {
+	docker := files{"render.yaml": "services: [{type: web, name: shop, runtime: docker}]", "Dockerfile": ""}
+	python := docker.with(files{"requirements.txt": "", "app.py": "app = Flask(__name__)"})
+	expectStartup(t, python, "shop runs from Dockerfile, but the function serves only app.py", "docker build")
+	expectStartup(t, python.withManifest("source = 'app.py'"), " []")
+	expectStartup(t, docker.with(startedWith("node server.js")), " []")
+	expectPacked(t, docker.with(files{"index.js": "import './missing.js'"}), "refused", "missing.js", "serves only index.js", "docker build")
+}
+
+func TestContainerLinesComeWithTheDatabasesThatTheCodeReads(t *testing.T) {
+	project := files{"package.json": "{}", "Procfile": "web: bin/web", "lib/db.coffee": "connect process.env.DATABASE_URL"}
+	expectPacked(t, project, "refused", "container.image", "the code reads DATABASE_URL", "outbound")
+	expectPacked(t, project.with(files{"app.json": `{"addons": ["heroku-postgresql"]}`}), "refused", "container.image", "!the code reads")
 }
 
 func TestRefusalSaysIfNoContainerLinesAreKnown(t *testing.T) {
@@ -80,6 +107,14 @@ func TestMissingOutputAfterTheBuildDoesNotAskForABuild(t *testing.T) {
 	project := files{"perigee.toml": "build = 'make'\nsource = 'dist/a.js'"}
 	_, err := loadOrFail(t, project.write(t), Options{BuildStarted: time.Now()}).Pack(nil)
 	if err == nil || strings.Contains(err.Error(), buildFirstAdvice) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestMissingHandlerAfterTheBuildDoesNotAskForABuild(t *testing.T) {
+	project := files{"serverless.yml": "service: a\nprovider: {name: aws, runtime: nodejs22.x}\nfunctions: {a: {handler: dist/a.handler}}"}
+	_, err := Load(project.write(t), Options{BuildStarted: time.Now()})
+	if err == nil || !strings.Contains(err.Error(), "check where the build writes") {
 		t.Errorf("got %v", err)
 	}
 }

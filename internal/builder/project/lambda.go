@@ -212,7 +212,7 @@ func (s *lambdaStack) addNodeHandler(handler string) (handlerRef, error) {
 	export := path.Ext(handler)
 	file := filepath.ToSlash(s.findScript(strings.TrimSuffix(handler, export)))
 	if file == "" || export == "" {
-		return handlerRef{}, fmt.Errorf("the file of the handler %q does not exist: %s", handler, buildFirstAdvice)
+		return handlerRef{}, fmt.Errorf("the file of the handler %q does not exist: %s", handler, s.missingOutputAdvice())
 	}
 	if !slices.Contains(s.platform.Functions, file) {
 		s.platform.Functions = append(s.platform.Functions, file)

@@ -95,6 +95,10 @@ func (p *Project) explainMissingProgram() error {
 	switch {
 	case p.hasNetlifyFunctions(), exists(p.Dir, "netlify.toml"):
 		return fmt.Errorf("%s: %s", p.Dir, netlifyAdvice)
+	case p.start.Image != nil:
+		return fmt.Errorf("%s: %s", p.platformImageSubject(), p.describePlatformImage())
+	case len(p.start.OtherDirs) > 0 && pkg.platformCommand == "":
+		return fmt.Errorf("found no program in %s: %s", p.Dir, p.otherDirsAdvice())
 	case pkg.productionScript() != "":
 		return fmt.Errorf("%s: cannot tell which file `%s` runs: %s", p.Dir, pkg.productionCommand(), cmp.Or(p.containerAdvice(pkg, output{}), noContainerLines))
 	case pkg.platformCommand != "":

@@ -275,7 +275,7 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		p.warn("env.%s of the Wrangler configuration has production's name, so it is the production function %s", o.Environment.Name, m.Name)
 	}
 	if err != nil {
-		return nil, p.withContainerLines(err)
+		return nil, p.withNextSteps(err)
 	}
 	if m.Container != nil && m.Container.Protocol == perigee.ProtocolLambda {
 		if err := p.completeLambdaContainer(); err != nil {
@@ -287,10 +287,10 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		}
 	} else if p.entryFile == "" && p.platform.Functions == nil {
 		if err := p.explainMissingProgram(); err != nil {
-			return nil, p.withContainerLines(err)
+			return nil, p.withNextSteps(err)
 		}
 		if readErr != nil && m.Wasm == "" {
-			return nil, p.withContainerLines(p.explainUnknownProject(readErr))
+			return nil, p.withNextSteps(p.explainUnknownProject(readErr))
 		}
 	} else if err := p.completeManifest(file, named); err != nil {
 		return nil, err

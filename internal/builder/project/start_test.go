@@ -120,11 +120,27 @@ func TestBlueprintIsAppliedOrNamed(t *testing.T) {
 	expectPacked(t, renderProject, `"source":"web.js"`, `"secrets":["COOKIE_KEY"]`, `"release":"node migrate.js"`, "not applied: THEME", "the process nightly")
 	expectPacked(t, renderProject.with(beforeStartCommands), `"source":"index.js"`, `!"secrets"`, `!"release"`,
 		"leave out the release command `node migrate.js`, the secret COOKIE_KEY")
-	expectPacked(t, renderProject.withManifest("release = ''\nsecrets = []\nenv.THEME = ''"), `!"secrets"`, "!migrate.js", "COOKIE_KEY is not set", "!not applied")
+	expectPacked(t, renderProject.withManifest("release = ''\nsecrets = []\nenv.THEME = ''"), `!"secrets"`, "!migrate.js", "omits the secret COOKIE_KEY", "!not applied")
 
 	fly := files{"fly.toml": "deploy.release_command = 'npx prisma migrate deploy'\nhttp_service.internal_port = 3000", "index.js": worker}
 	expectPacked(t, fly.with(withStartCommands), `!"release"`, "`npx prisma migrate deploy` does not run")
 	expectPacked(t, wranglerProject(`"name": "a"`).with(files{"render.yaml": renderService}), "!render.yaml", "!COOKIE_KEY")
+}
+
+func TestSecretsOfABlueprintAreNamedOnce(t *testing.T) {
+	project := files{"index.js": worker, "render.yaml": "services: [{type: web, envVars: [{key: A, sync: false}, {key: B, sync: false}, {key: C, sync: false}]}]"}
+	if choice := loadOrFail(t, project.write(t), Options{}).Choice; !strings.Contains(choice, "the secrets A, B, C (if some are optional") {
+		t.Errorf("got %q", choice)
+	}
+	expectPacked(t, project.withManifest("secrets = ['B']"), `"secrets":["B"]`, "omits the secrets A, C:")
+}
+
+func TestServicesInOtherDirectoriesAreNamed(t *testing.T) {
+	const want = "other directories (apps/api, web): deploy each as its own function, as with `perigee deploy apps/api`"
+	project := files{"render.yaml": "services: [{type: web, rootDir: apps/api}, {type: cron, rootDir: apps/api/}, {type: web, rootDir: web}]"}
+	expectPacked(t, project, "refused", want)
+	expectPacked(t, project.with(files{"index.js": worker}), want)
+	expectPacked(t, project.with(files{"vercel.json": `{"outputDirectory": "build"}`}), "refused", want)
 }
 
 func TestPrivateServiceIsNotPublished(t *testing.T) {

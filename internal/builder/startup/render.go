@@ -33,7 +33,17 @@ type renderService struct {
 	EnvVars           []renderVariable `yaml:"envVars"`
 	IPAllowList       *[]renderSource  `yaml:"ipAllowList"`
 
-	Disk, Routes, Headers any
+	Image          struct{ URL string }
+	DockerCommand  string `yaml:"dockerCommand"`
+	DockerfilePath string `yaml:"dockerfilePath"`
+	DockerContext  string `yaml:"dockerContext"`
+
+	Disk            *renderDisk
+	Routes, Headers any
+}
+
+type renderDisk struct {
+	MountPath string `yaml:"mountPath"`
 }
 
 type renderSource struct{ Source string }
@@ -69,12 +79,28 @@ func (c *Config) readRender(dir string, o Options) error {
 		b.flatten()
 		b.Services = slices.DeleteFunc(b.Services, func(s renderService) bool {
 			isDatastore := s.Type == "redis" || s.Type == "keyvalue"
-			return isDatastore || s.Type == "" || filepath.Join(root, filepath.FromSlash(s.RootDir)) != dir
+			return isDatastore || s.Type == ""
 		})
-		c.addBlueprint(b, dir, o.Name)
+		b.Services = c.selectServices(b.Services, root, dir)
+		c.addBlueprint(b, root, dir, o.Name)
 		break
 	}
 	return nil
+}
+
+// selectServices returns the services of the project's directory, and records the directories of those below it.
+func (c *Config) selectServices(services []renderService, root, dir string) (own []renderService) {
+	for _, s := range services {
+		below, err := filepath.Rel(dir, filepath.Join(root, filepath.FromSlash(s.RootDir)))
+		switch {
+		case err != nil || !filepath.IsLocal(below):
+		case below == ".":
+			own = append(own, s)
+		case !slices.Contains(c.OtherDirs, filepath.ToSlash(below)):
+			c.OtherDirs = append(c.OtherDirs, filepath.ToSlash(below))
+		}
+	}
+	return own
 }
 
 // flatten moves the resources of all sections to the top level.
@@ -91,7 +117,7 @@ func (b *blueprint) flatten() {
 }
 
 // addBlueprint takes the service with the function's name, or else the first public server.
-func (c *Config) addBlueprint(b blueprint, dir, name string) {
+func (c *Config) addBlueprint(b blueprint, root, dir, name string) {
 	if len(b.Services) == 0 {
 		return
 	}
@@ -101,6 +127,9 @@ func (c *Config) addBlueprint(b blueprint, dir, name string) {
 	}
 
 	s := b.Services[0]
+	if c.Start.Text == "" {
+		c.Image = s.image(root, dir)
+	}
 	c.offerStart(Line{renderFile, s.Name, s.StartCommand})
 	c.offerRelease(Line{renderFile, "preDeployCommand", s.PreDeployCommand})
 	c.addRenderVariables(s.EnvVars, b.EnvVarGroups)
@@ -112,7 +141,7 @@ func (c *Config) addBlueprint(b blueprint, dir, name string) {
 		c.Restriction = fmt.Sprintf("%s: the service %s admits only the addresses in ipAllowList", renderFile, s.Name)
 	}
 	if s.Disk != nil {
-		c.addUnsupported("", "%s: the disk of %s is not provided: %s", renderFile, s.Name, diskAdvice)
+		c.addUnsupported("", "%s: the disk of %s at %q is not provided: %s", renderFile, s.Name, s.Disk.MountPath, diskAdvice)
 	}
 	if s.InitialDeployHook != "" {
 		c.addUnsupported("", "%s: initialDeployHook `%s` does not run: if this function has not had it yet, run it once with `perigee run`", renderFile, s.InitialDeployHook)
@@ -120,6 +149,31 @@ func (c *Config) addBlueprint(b blueprint, dir, name string) {
 	if (s.Routes != nil || s.Headers != nil) && !hasRuleFile(dir) {
 		c.addUnsupported("", "%s: the routes and headers of %s are not applied: if the site needs them, use _redirects and _headers (see docs/write/static-sites.md)", renderFile, s.Name)
 	}
+}
+
+// image returns nil for a service with one of Render's own runtimes.
+func (s renderService) image(root, dir string) *Image {
+	image := &Image{Line: Line{renderFile, s.Name, s.DockerCommand}, Variables: map[string]string{}}
+	switch runtime := cmp.Or(s.Runtime, s.Env); {
+	case runtime == "image" && s.Image.URL != "":
+		image.Reference = s.Image.URL
+	case runtime == "docker":
+		image.Dockerfile = locate(cmp.Or(s.DockerfilePath, "Dockerfile"), root, dir)
+		image.Context = locate(s.DockerContext, root, dir)
+	default:
+		return nil
+	}
+	return image
+}
+
+// locate makes a path in a service relative to the project. Blueprints write them relative to either rootDir or the repository.
+func locate(name, root, dir string) string {
+	file := filepath.Join(dir, filepath.FromSlash(name))
+	if _, err := os.Stat(file); err != nil && root != dir {
+		file = filepath.Join(root, filepath.FromSlash(name))
+	}
+	relative, _ := filepath.Rel(dir, file) // both are absolute
+	return filepath.ToSlash(relative)
 }
 
 // hasRuleFile reports whether a site has its rules in the form that Perigee reads.
@@ -155,6 +209,9 @@ func (c *Config) addRenderVariables(variables []renderVariable, groups []renderG
 			c.addUnsupported("secrets", "%s: the variables of the group %s are only in Render's dashboard: list those that the app needs under secrets in perigee.toml", renderFile, v.FromGroup)
 		case v.Value != nil:
 			c.addVariable(renderFile, v.Key, *v.Value)
+			if c.Image != nil && v.Key != "" {
+				c.Image.Variables[v.Key] = *v.Value
+			}
 		default:
 			c.addSecret(renderFile, v.Key)
 		}

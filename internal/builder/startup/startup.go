@@ -19,6 +19,8 @@ type Config struct {
 	Start     Command   // the command of the public server; zero = none
 	Release   Line      // the command that runs before a new version serves; zero = none
 	Processes []Command // workers, scheduled jobs and further servers
+	Image     *Image    // nil unless the platform runs the server from a container image
+	OtherDirs []string  // the directories below the project that have services of their own, with slashes
 
 	Secrets   []Variable // variables whose values the platform generates or asks for
 	Variables []Variable // variables whose values are in the files
@@ -35,6 +37,16 @@ type Line struct {
 	File string // such as "Procfile"
 	Name string // of the process, service or script
 	Text string
+}
+
+// Image is a service that runs from a finished image, or from the one that a Dockerfile builds.
+type Image struct {
+	Line // Text replaces the image's entry point and command; "" = keep them
+
+	Reference           string // "" = build Dockerfile
+	Dockerfile, Context string // relative to the project and with slashes
+
+	Variables map[string]string // all those with a value, including PORT
 }
 
 // Variable is the name of an environment variable in one of the files.
