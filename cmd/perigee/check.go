@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -57,7 +58,10 @@ func newCheck(t *clusterTarget) *cobra.Command {
 			out := display.NewTable("PATH", "RESULT")
 			ok := true
 			for _, path := range args {
-				c := checkPath(cmd.Context(), admit, path, t.projectOptions(""))
+				c := checkPath(cmd.Context(), admit, path, t.projectOptions(""), cmd.ErrOrStderr())
+				if err := cmd.Context().Err(); err != nil {
+					return err
+				}
 				all = append(all, c)
 				ok = ok && c.OK
 				c.addRows(out)
@@ -119,18 +123,18 @@ func summarizeImports(imports []string) string {
 	return strings.Join(out, ", ")
 }
 
-func checkPath(ctx context.Context, admit []string, path string, o project.Options) checkResult {
+func checkPath(ctx context.Context, admit []string, path string, o project.Options, progress io.Writer) checkResult {
 	c := checkResult{Path: path, inspectModule: func(wasm []byte) (runtime.Report, error) { return runtime.Inspect(ctx, admit, wasm) }}
 	info, err := os.Stat(path)
 	switch {
 	case err != nil && pyproject.IsReference(path):
-		c.checkProject(path, o)
+		c.checkProject(ctx, path, o, progress)
 	case err != nil:
 		c.addProblem(err)
 	case info.IsDir() || project.IsSourceFile(path):
-		c.checkProject(path, o)
+		c.checkProject(ctx, path, o, progress)
 	case project.IsSharedConfig(path) || project.IsSiteManifest(path) || (o.Environment.Name != "" && filepath.Base(path) == bundle.ManifestName):
-		c.checkProject(filepath.Dir(path), o)
+		c.checkProject(ctx, filepath.Dir(path), o, progress)
 	case o.Environment.Name != "":
 		c.addProblem(errors.New("--env and --preview need a project: name its directory"))
 	case !info.Mode().IsRegular():
@@ -150,7 +154,7 @@ func checkPath(ctx context.Context, admit []string, path string, o project.Optio
 	return c
 }
 
-func (c *checkResult) checkProject(path string, o project.Options) {
+func (c *checkResult) checkProject(ctx context.Context, path string, o project.Options, progress io.Writer) {
 	p, err := project.Load(path, o)
 	if err != nil {
 		c.addProblem(err)
@@ -166,10 +170,10 @@ func (c *checkResult) checkProject(path string, o project.Options) {
 		c.addLacks(needs.InVariables(p, nil))
 		return
 	}
-	archive, err := p.Pack(nil)
+	archive, err := p.PackContext(ctx, progress, nil)
 	if err != nil {
 		if m.Build != "" && !exists(filepath.Join(p.Dir, m.Wasm)) {
-			err = fmt.Errorf("%w; its build command is %q", err, m.Build)
+			err = fmt.Errorf("%w\nthe project's build command is %q", err, m.Build)
 		}
 		c.addProblem(err)
 		return
