@@ -34,6 +34,7 @@ func (p *Project) applyBlueprint() error {
 			p.warnOfStartup("%s", s.Message)
 		}
 	}
+	p.warnOfBuildVariables()
 	if p.isSite() {
 		return nil // its variables are those of its build
 	}
@@ -69,7 +70,10 @@ func (p *Project) unsetByFile(variables []startup.Variable) iter.Seq2[string, []
 			names[v.File] = append(names[v.File], v.Name)
 		}
 	}
+	return inFileOrder(names)
+}
 
+func inFileOrder(names map[string][]string) iter.Seq2[string, []string] {
 	return func(yield func(string, []string) bool) {
 		for _, file := range slices.Sorted(maps.Keys(names)) {
 			if !yield(file, names[file]) {

@@ -135,6 +135,20 @@ func TestSecretsOfABlueprintAreNamedOnce(t *testing.T) {
 	expectPacked(t, project.withManifest("secrets = ['B']"), `"secrets":["B"]`, "omits the secrets A, C:")
 }
 
+func TestVariablesThatTheBuildLacksAreNamed(t *testing.T) {
+	t.Setenv("VITE_IN_SHELL", "1")
+	project := files{
+		"render.yaml": `services:
+  - {type: web, envVars: [{key: VITE_API, value: a}, {key: CMS_TOKEN, sync: false}, {key: VITE_IN_SHELL, value: a}, {key: VITE_IN_FILE, value: a}]}`,
+		".env.production": "VITE_IN_FILE=1",
+		"out/index.html":  "",
+	}
+	expectStartup(t, project.withManifest("files = 'out'\nbuild = 'make'"), "the build does not get VITE_API, CMS_TOKEN, so")
+	expectStartup(t, project.withManifest("files = 'out'\nbuild = 'VITE_API=b CMS_TOKEN=c make'"), " []")
+	expectStartup(t, project.withManifest("files = 'out'"), " []")
+	expectStartup(t, project.withManifest("build = 'make'").with(files{"index.js": worker}), "the build does not get VITE_API, so")
+}
+
 func TestServicesInOtherDirectoriesAreNamed(t *testing.T) {
 	const want = "other directories (apps/api, web): deploy each as its own function, as with `perigee deploy apps/api`"
 	project := files{"render.yaml": "services: [{type: web, rootDir: apps/api}, {type: cron, rootDir: apps/api/}, {type: web, rootDir: web}]"}
