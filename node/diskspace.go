@@ -63,6 +63,7 @@ func (n *Node) advertiseDisk() {
 
 // relieveDisk deletes expendable bytes, the least valuable first. It leaves alone what is mounted from another disk.
 func (n *Node) relieveDisk(ctx context.Context) {
+	n.dropAdvanceReplicasForShortage()
 	layersPending := n.isOnDataDisk(n.cfg.Dir.Path("bundles")) && n.replicator.DropAbandonedUploads()
 	if _, want := n.disk.Shortage(); n.isOnDataDisk(n.cfg.CodeDir) {
 		n.replicator.FreeCode(perigee.Bytes(want))
@@ -84,6 +85,17 @@ func (n *Node) relieveDisk(ctx context.Context) {
 	}
 }
 
+// dropAdvanceReplicasForShortage does not wait for their grace period, in which history would be deleted or writes refused.
+func (n *Node) dropAdvanceReplicasForShortage() {
+	if !n.isOnDataDisk(n.cfg.Dir.Path("bundles")) || n.replicator.AdvanceBytes() == 0 {
+		return
+	}
+
+	_, want := n.disk.Shortage()
+	room := n.disk.Room()
+	n.awaitRoom(room+n.replicator.DropAdvanceReplicas(want), true)
+}
+
 // dropOptionalCopies frees some bytes from advance replicas and resting copies, unless they could not free so many.
 func (n *Node) dropOptionalCopies(missing int64) {
 	var bundles, code, copies int64
@@ -102,15 +114,20 @@ func (n *Node) dropOptionalCopies(missing int64) {
 
 	goal := n.disk.Room() + missing
 	if bundles > 0 {
+		n.replicator.PauseAdvanceReplicas()
 		missing -= n.replicator.DropAdvanceReplicas(missing)
 	}
 	if copies > 0 {
 		n.state.Groups().DropRestingCopies(missing)
 	}
 	n.log.Info("dropped advance replicas or resting copies to make room on the disk")
+	n.awaitRoom(goal, bundles > 0)
+}
 
+// awaitRoom waits briefly for the space of deleted files.
+func (n *Node) awaitRoom(goal int64, droppedBundles bool) {
 	for began := time.Now(); n.disk.Room() < goal && time.Since(began) < dropPatience; {
-		if bundles > 0 {
+		if droppedBundles {
 			goruntime.GC() // a loaded bundle keeps its file open, and thus its space, until it is collected
 		}
 		time.Sleep(dropPollInterval)

@@ -10,7 +10,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/worker"
 )
 
 // askForRoom has one node ask another for more room than that has, as a primary does before a large write.
@@ -24,27 +26,36 @@ func askForRoom(t *testing.T, from, to *devcluster.Member, excess int64) error {
 	return groups.CheckRoom(replica.Status{Members: []replica.Member{{Node: to.ID()}}}, room+excess)
 }
 
-func TestAdvanceReplicaGivesWayOnlyIfThatAvoidsARefusal(t *testing.T) {
-	t.Parallel()
-	f := clusterWith(t, devcluster.Config{
-		Regions:   []perigee.Region{"fra", "wdc", "syd"},
-		Configure: func(c *node.Config) { c.MemoryBudget = perigee.GiB },
+// withAdvanceReplica deploys shop, and returns a planned replica and the advance replica. An unneeded revision stays for an hour.
+func withAdvanceReplica(t *testing.T) (f *devcluster.Cluster, first, third *devcluster.Member) {
+	t.Helper()
+	f = clusterWith(t, devcluster.Config{
+		Regions:     []perigee.Region{"fra", "wdc", "syd"},
+		UnloadDelay: time.Hour,
+		Configure:   func(c *node.Config) { c.MemoryBudget = perigee.GiB },
 	})
 	for _, m := range f.Members() {
 		node.SetCapacity(m.Node(), 100*perigee.GiB)
 	}
-	rev := deploy(t, f, pack(t, "shop", nil, perigee.Policy{})).Revision
+	deploy(t, f, pack(t, "shop", nil, perigee.Policy{}))
 	planned := status(t, f.Operator(), "shop").Plan.Holders
 	isPlanned := func(m *devcluster.Member) bool { return slices.Contains(planned, m.ID()) }
-	first := f.Members()[slices.IndexFunc(f.Members(), isPlanned)]
-	third := slices.DeleteFunc(slices.Clone(f.Members()), isPlanned)[0]
+	first = f.Members()[slices.IndexFunc(f.Members(), isPlanned)]
+	third = slices.DeleteFunc(slices.Clone(f.Members()), isPlanned)[0]
 	eventually(t, time.Minute, "the third region has an advance replica", func() error {
-		if node.AdvanceBytes(third.Node()) == 0 {
+		v := third.View()
+		fn := v.Desired.Functions["shop"]
+		if node.AdvanceBytes(third.Node()) == 0 || v.Observed.Nodes[third.ID()].Revisions[fn.Live.ID] != perigee.Warm {
 			return errors.New("it has none")
 		}
 		return nil
 	})
+	return f, first, third
+}
 
+func TestAdvanceReplicaGivesWayOnlyIfThatAvoidsARefusal(t *testing.T) {
+	t.Parallel()
+	f, first, third := withAdvanceReplica(t)
 	if err := askForRoom(t, first, third, 50<<30); err == nil || len(bundles(t, third)) != 1 {
 		t.Fatalf("a write that can never fit got %v, and left the bundles %v", err, bundles(t, third))
 	}
@@ -55,8 +66,36 @@ func TestAdvanceReplicaGivesWayOnlyIfThatAvoidsARefusal(t *testing.T) {
 		t.Fatalf("a write that fits without the advance replica got %v, and left the bundles %v", err, bundles(t, third))
 	}
 	if got, err := get(t.Context(), f, third, "shop"); err != nil || got.body != "shop" {
-		t.Errorf("the next visitor of %s got %+v, %v", rev, got, err)
+		t.Errorf("the next visitor got %+v, %v", got, err)
 	}
+}
+
+func TestAdvanceReplicaGivesWayDuringItsGracePeriod(t *testing.T) {
+	t.Parallel()
+	f, first, third := withAdvanceReplica(t)
+
+	// Between these marks the disk has no room for optional copies, but is not yet short.
+	size, _ := vfs.DiskSize(t.TempDir())
+	usable := perigee.Bytes(size) - worker.DefaultReserve
+	node.SetCapacity(third.Node(), worker.DefaultReserve+(min(usable/10, perigee.GiB)+min(usable/5, 2*perigee.GiB))/2)
+	node.LookAtDisk(third.Node())
+	deploy(t, f, pack(t, "other", nil, perigee.Policy{Pin: []string{string(third.Region())}})) // runs a round there
+
+	if err := askForRoom(t, first, third, 1); err != nil || len(bundles(t, third)) != 1 {
+		t.Fatalf("a write that fits without the advance replica got %v, and left the bundles %v", err, bundles(t, third))
+	}
+}
+
+func TestShortDiskDropsAdvanceReplicasAtOnce(t *testing.T) {
+	t.Parallel()
+	_, _, third := withAdvanceReplica(t)
+	node.SetCapacity(third.Node(), worker.DefaultReserve+16*perigee.MiB)
+	eventually(t, time.Minute, "the bundle is deleted", func() error {
+		if left := bundles(t, third); len(left) > 0 {
+			return fmt.Errorf("%v", left)
+		}
+		return nil
+	})
 }
 
 func TestRestingCopyGivesWayOnlyIfThatAvoidsARefusal(t *testing.T) {

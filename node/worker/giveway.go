@@ -32,6 +32,13 @@ func (r *Replicator) AdvanceBytes() (bytes int64) {
 	return bytes
 }
 
+// PauseAdvanceReplicas keeps this node from loading any for a while.
+func (r *Replicator) PauseAdvanceReplicas() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.advancePausedUntil = time.Now().Add(advancePause)
+}
+
 // DropAdvanceReplicas deletes advance replicas with their compiled code, the least recently requested first, until it has
 // freed some bytes. It returns the bytes that it has freed.
 func (r *Replicator) DropAdvanceReplicas(bytes int64) (freed int64) {
@@ -41,11 +48,12 @@ func (r *Replicator) DropAdvanceReplicas(bytes int64) (freed int64) {
 		if freed >= bytes {
 			break
 		}
-		r.dropLocked(h.rev.ID, h)
+		if h.replicaState != perigee.Absent {
+			r.dropLocked(h.rev.ID, h)
+		}
 		dropped = append(dropped, h.rev)
 		freed += int64(h.rev.Size)
 	}
-	r.advancePausedUntil = time.Now().Add(advancePause)
 	r.deleteBundlesLocked(dropped)
 	r.mu.Unlock()
 
@@ -56,14 +64,18 @@ func (r *Replicator) DropAdvanceReplicas(bytes int64) (freed int64) {
 
 // idleAdvanceReplicasLocked returns the revisions that are here only as advance replicas, and that nothing is using.
 func (r *Replicator) idleAdvanceReplicasLocked() (list []*localRevision) {
-	for _, id := range r.onlyInAdvance {
-		h := r.lookup(id)
-		if h == nil || r.pendingDeploys[id].fn != nil {
+	for _, rev := range r.onlyInAdvance {
+		id := rev.ID
+		if r.pendingDeploys[id].fn != nil || r.leases.isLeased(id) || r.loadWaiters[id] > 0 {
 			continue
 		}
-		inUse := r.leases.isLeased(id) || r.loadWaiters[id] > 0 || r.loadOf(id, h).InFlight > 0
-		if !inUse {
+
+		h := r.lookup(id)
+		switch {
+		case h != nil && r.loadOf(id, h).InFlight == 0:
 			list = append(list, h)
+		case h == nil && !r.replicationInProgress[id] && r.store.Has(rev.Bundle): // it is left from before a restart
+			list = append(list, &localRevision{rev: rev, replicaState: perigee.Absent})
 		}
 	}
 

@@ -28,7 +28,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	splitReports := map[perigee.RevisionID]perigee.SplitReport{}
 	serving := map[perigee.RevisionID]bool{}
 	keptCopies := map[string]bool{}
-	var onlyInAdvance []perigee.RevisionID
+	var onlyInAdvance []*perigee.Revision
 	missing := 0
 	_, full := r.disk.State()
 	room := r.roomForAdvanceReplicas(view, len(warm))
@@ -56,11 +56,12 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 
 		rev := assigned.Live
 		want := r.desiredStateOfLiveRevision(view, assigned, plan)
-		inAdvance := room >= 0 && r.isAdvanceReplica(plans, fn) && r.loadsInAdvance(view, fn, rev, want.replicaState, room)
+		isAdvanceReplica := r.isAdvanceReplica(plans, fn)
+		if isAdvanceReplica && !want.keepBundle { // even if it is not loaded: its bundle outlasts a shortage or a restart for a while
+			onlyInAdvance = append(onlyInAdvance, rev)
+		}
+		inAdvance := isAdvanceReplica && room >= 0 && r.loadsInAdvance(view, fn, rev, want.replicaState, room)
 		if inAdvance {
-			if !want.keepBundle {
-				onlyInAdvance = append(onlyInAdvance, rev.ID)
-			}
 			want = desiredRevisionState{replicaState: perigee.Warm, keepBundle: true}
 		}
 

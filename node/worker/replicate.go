@@ -116,7 +116,7 @@ type Replicator struct {
 	knowsLiveCode             bool // the runtime has seen the bundles of the live revisions since the start
 	knowsKeptCode             bool // likewise for those kept for rollbacks
 
-	onlyInAdvance      []perigee.RevisionID // the advance replicas that all planned replicas have too
+	onlyInAdvance      []*perigee.Revision // the advance replicas that all planned replicas have too
 	advancePausedUntil time.Time
 
 	dormant    map[perigee.RevisionID]bool // see dormantContainers
