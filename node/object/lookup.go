@@ -38,6 +38,7 @@ type lookup struct {
 	claimant     *uint16             // they carry this too; may be nil
 	offered      bool
 	locating     bool // locateExisting has been started
+	hintPending  bool // the calls go to the birth cell, although their hint names another place
 	cached       bool // the cache has the cell of the present link
 }
 
@@ -84,6 +85,7 @@ func (rt *route) nextCellLocked(v *perigee.View) (uint16, error) {
 	}
 	cell, offer, err := r.firstCellLocked(v, head, birth)
 	state.offer, state.offered = offer, err == nil
+	state.hintPending = head.hint != "" && offer == nil
 	if offer != nil && cell != birth {
 		state.claimant = r.claimantLocked(cell, birth)
 	}
@@ -155,7 +157,10 @@ func (rt *route) foundLocked() {
 	if rt.redirected { // a large answer can arrive after the redirect of a later call
 		return
 	}
-	if !rt.lookup.cached {
+
+	// No move takes an empty object to its hint, so a later call must offer it again.
+	mustOfferAgain := rt.lookup.hintPending && rt.lookup.redirects == 0
+	if !rt.lookup.cached && !mustOfferAgain {
 		rt.router.locations.put(rt.object, rt.link.key.Cell)
 	}
 	rt.lookup = lookup{cached: true}

@@ -87,6 +87,26 @@ func TestNewObjectStartsNearItsCallerOrItsHint(t *testing.T) {
 	})
 }
 
+func TestEmptyObjectStartsAtItsHintOnceThatRegionHasLoadedTheFunction(t *testing.T) {
+	t.Parallel()
+	inWorld(t, twoContinents, withOcean, func(w *world) {
+		load := func(ids ...perigee.NodeID) {
+			live := w.View().Desired.Functions["chat"].Live.ID
+			for _, id := range ids {
+				w.ChangePeer(id, func(p *perigee.Peer) { p.Revisions = map[perigee.RevisionID]perigee.Warmth{live: perigee.Warm} })
+			}
+		}
+		load(twoContinents[:3]...)
+		hinted := room("hinted", objectid.Anywhere)
+		hinted.Hint = "oc"
+		w.expect("fra-2", hinted, "", "fra")
+
+		load(twoContinents[3:]...)
+		time.Sleep(10 * time.Second) // it goes to sleep
+		w.expect("fra-2", hinted, "a", "syd")
+	})
+}
+
 func TestOnlyNewObjectsWaitForANewCell(t *testing.T) {
 	t.Parallel()
 	inWorld(t, twoContinents[:4], withOcean, func(w *world) {

@@ -69,11 +69,11 @@ func (s *Service) ChooseBirthplace(ref objectdb.Ref, from perigee.Region) (Choic
 }
 
 // ChooseDirectory returns the anchor for the first cell of an object's jurisdiction, or false if there is none. Every call
-// waits for that cell, so it goes to the nearest region that has loaded the function, unless the object has a hint.
+// waits for that cell, so it goes to the nearest region that has loaded the function.
 func (s *Service) ChooseDirectory(ref objectdb.Ref, from perigee.Region, hint string) (perigee.NodeID, bool) {
 	c, ok := s.Choose(ref, from, hint)
 	l := s.layoutFor(ref)
-	if !ok || l == nil || c.Fixed || c.Anchor != c.Unloaded {
+	if !ok || l == nil || c.Anchor != c.Unloaded {
 		return c.Anchor, ok
 	}
 
@@ -106,6 +106,7 @@ func (l *layout) choose(ref objectdb.Ref, from perigee.Region, hint string) (_ C
 		s := l.fastest(func(to perigee.Region) time.Duration { return l.rttFromPoint(point, to) })
 		c := s.choiceFor(ref.ID, "its locationHint is "+hint)
 		c.Fixed = true
+		c.MayStartInDirectory = l.onlyDirectoryIsLoaded(s)
 		return c, s, true
 	}
 
@@ -122,7 +123,7 @@ func (l *layout) choose(ref objectdb.Ref, from perigee.Region, hint string) (_ C
 	s := l.fastestFrom(from)
 	c := s.choiceFor(ref.ID, reason)
 	c.slowClaim = l.startsInDirectory(s)
-	c.MayStartInDirectory = len(s.loaded) == 0 && l.isDirectoryLoaded()
+	c.MayStartInDirectory = l.onlyDirectoryIsLoaded(s)
 	return c, s, true
 }
 
@@ -141,7 +142,12 @@ func (s site) choiceFor(id objectdb.ID, reason string) Choice {
 	return c
 }
 
-func (l *layout) isDirectoryLoaded() bool {
+// onlyDirectoryIsLoaded reports whether the directory's leader has loaded the function, and no node of a site has.
+func (l *layout) onlyDirectoryIsLoaded(s site) bool {
+	if len(s.loaded) > 0 {
+		return false
+	}
+
 	cell, exists := group.Directory(l.view, l.function, l.jurisdiction)
 	home := group.Key{Function: l.function, Cell: cell}.LatestHome(l.view)
 	exists = exists || l.jurisdiction == objectid.Anywhere

@@ -36,12 +36,12 @@ func TestLoadedNodesOfARegionStandInForTheOthers(t *testing.T) {
 	}
 }
 
-func TestOnlyAnObjectWithoutAHintMayStartOutsideItsUnloadedRegion(t *testing.T) {
+func TestObjectMayStartOutsideItsUnloadedRegion(t *testing.T) {
 	w := newWorld(twoRegions...)
 	w.setWarmth(perigee.Absent, "syd-1", "syd-2", "syd-3")
-	for hint, want := range map[string]bool{"": true, "oc": false} {
+	for _, hint := range []string{"", "oc"} {
 		c, _ := w.chooser().Choose(room("lobby", objectid.Anywhere), "syd", hint)
-		if viewtest.Claims(c.Anchor).Region != "syd" || c.Unloaded != c.Anchor || c.MayStartInDirectory != want {
+		if viewtest.Claims(c.Anchor).Region != "syd" || c.Unloaded != c.Anchor || !c.MayStartInDirectory {
 			t.Errorf("hint %q: got %+v", hint, c)
 		}
 	}
@@ -62,9 +62,10 @@ func TestFirstCellOfAJurisdictionGoesToALoadedNodeInsideIt(t *testing.T) {
 	}
 
 	expect("", "fra-1")
+	expect("eeur", "waw-1")
 	w.setWarmth(perigee.Absent, "fra-1", "waw-1")
 	expect("", "mad-1")
-	expect("eeur", "waw-1")
+	expect("eeur", "mad-1")
 	w.setWarmth(perigee.Absent, "mad-1")
 	expect("", "fra-1")
 }
@@ -86,4 +87,21 @@ func TestNewObjectMovesAsSoonAsItsRegionHasLoadedTheFunction(t *testing.T) {
 			w.expect(t, ref, "syd", 1)
 		})
 	}
+}
+
+func TestNewObjectMovesToItsHintAsSoonAsThatRegionHasLoadedTheFunction(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.setWarmth(perigee.Absent, "syd-1", "syd-2", "syd-3")
+		ref := w.store("lobby", "fra-1", plain)
+		m := w.meter(ref)
+		m.MarkNew()
+		m.CountCall("fra", "oc")
+		m.Release()
+
+		time.Sleep(3 * time.Minute)
+		w.expect(t, ref, "fra", 0)
+		w.setWarmth(perigee.Warm, "syd-1", "syd-2", "syd-3")
+		time.Sleep(2 * roundInterval)
+		w.expect(t, ref, "syd", 1)
+	})
 }
