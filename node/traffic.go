@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"net/http"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/ops/failures"
@@ -56,6 +57,7 @@ func (n *Node) initRouteProfiles(mux *http.ServeMux) {
 		Logger:  n.log,
 
 		AdvanceReplica: n.plans.LoadedInAdvance,
+		HasPublicFile:  func(rev perigee.RevisionID, path string) bool { return n.replicator.HasPublicFile(rev, path) },
 	})
 	n.routeProfiles.Handle(mux)
 	n.plans.Profile = n.routeProfiles.Profile

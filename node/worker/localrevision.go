@@ -69,6 +69,12 @@ func (h *localRevision) servesFile(asked *http.Request) bool {
 	return filesComeFirst && h.transports.staticFiles.hasFile(asked)
 }
 
+// HasPublicFile reports whether a revision is loaded here, and has a public file at a path.
+func (r *Replicator) HasPublicFile(id perigee.RevisionID, urlPath string) bool {
+	h := r.lookup(id)
+	return h != nil && h.transports.staticFiles != nil && h.transports.staticFiles.hasPath(urlPath)
+}
+
 // recordDuration records the duration of a request that reached the guest. Failed requests stay out of the median, so
 // that a replica that fails quickly does not look fast.
 func (h *localRevision) recordDuration(began time.Time, status int, err error) {

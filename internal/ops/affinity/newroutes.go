@@ -37,7 +37,13 @@ func (s *Service) startsAtPrimary(t *routeTable, fn *perigee.Function, method, u
 
 	// Without the advance replica, the page would have left its region anyway. That replica must not draw it away from its data.
 	isPage := (method == http.MethodGet || method == http.MethodHead) && !isStaticFile(urlPath)
-	return isPage && s.cfg.AdvanceReplica != nil && s.cfg.AdvanceReplica(s.cfg.View(), fn, class.From) != ""
+	if !isPage || s.cfg.AdvanceReplica == nil || s.cfg.AdvanceReplica(s.cfg.View(), fn, class.From) == "" {
+		return false
+	}
+
+	// Only the bundle tells /about.html or /robots.txt from a page that the program generates.
+	isPublicFile := path.Ext(urlPath) != "" && s.cfg.HasPublicFile != nil && s.cfg.HasPublicFile(fn.Live.ID, urlPath)
+	return !isPublicFile
 }
 
 // isStaticFile reports whether a path has the extension of a file that a page loads. Feeds and the data requests of

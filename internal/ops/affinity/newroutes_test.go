@@ -52,6 +52,7 @@ func TestAdvanceReplicaLeavesNewPagesToThePrimary(t *testing.T) {
 		{"", noProfile, "GET /PHOTO.JPG", "syd", false},
 		{"", noProfile, "GET /feed.xml", "syd", true},
 		{"", noProfile, "GET /orders.data", "syd", true},
+		{"", noProfile, "GET /robots.txt", "syd", false},
 		{"", noProfile, "HEAD /home", "syd", true},
 		{"", database, "GET /about", "syd", false},
 		{"local", noProfile, "GET /home", "syd", false},
@@ -113,6 +114,7 @@ func runsAtPrimary(m perigee.Manifest, knownGoesTo, request string, signedIn boo
 		v.Observed.Nodes[id] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: perigee.Region(id[:3])}, State: perigee.NodeAlive}
 	}
 	s := New(Config{Self: syd, View: func() *perigee.View { return v }, AdvanceReplica: advanceReplicaIn(advanceIn)})
+	s.cfg.HasPublicFile = func(_ perigee.RevisionID, path string) bool { return path == "/robots.txt" }
 	profile := &placement.Profile{Routes: []placement.RouteProfile{
 		{Name: "GET /about"},
 		{Name: "GET /new/*", Requests: 5, Variance: 2},

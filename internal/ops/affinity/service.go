@@ -60,6 +60,9 @@ type Config struct {
 
 	AdvanceReplica func(*perigee.View, *perigee.Function, perigee.Region) perigee.NodeID // "" unless one is loaded; may be nil
 
+	// HasPublicFile reports whether this node has loaded a revision that has a public file at a path. It may be nil.
+	HasPublicFile func(rev perigee.RevisionID, urlPath string) bool
+
 	File   string // keeps the profiles across restarts; "" = none
 	Logger *slog.Logger
 }
