@@ -29,6 +29,7 @@ const (
 // Learner derives the routes of one function from the samples of all its workers. The zero value is ready.
 type Learner struct {
 	// Urgent has the destinations whose callers get a route with their first request, because some node cannot serve them.
+	// The route lists such a destination however rarely it calls it.
 	Urgent []string
 
 	paths     map[string]*pathStats
@@ -126,7 +127,7 @@ func (l *Learner) Routes(now time.Time) []placement.RouteProfile {
 	seconds := max(1, rateWindow.Seconds()*(1-decay(now.Sub(l.startedAt), rateWindow)))
 	var entries, rests []entry
 	for _, name := range slices.Sorted(maps.Keys(l.byRoute)) {
-		apart, rest := l.byRoute[name].entries(name, seconds, now)
+		apart, rest := l.byRoute[name].entries(name, l.Urgent, seconds, now)
 		entries, rests = append(entries, apart...), append(rests, rest)
 	}
 	if len(entries) > MaxClasses {

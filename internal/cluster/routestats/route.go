@@ -23,6 +23,8 @@ const (
 	partialFade = 0.99
 
 	minCount = 0.05 // mean round trips to a destination that are reported
+	// rareCount is reported for fewer round trips to one of Learner.Urgent. It is below minCount, so that it ends with the urgency.
+	rareCount = 0.01
 )
 
 // WriteLock is not a destination. As a key of Request.Steps, with the value 1, it marks a request with a write transaction.
@@ -39,6 +41,7 @@ type classStats struct {
 	recent, demand    float64  // requests within rateWindow and demandWindow, decayed until updatedAt
 	updatedAt         time.Time
 	inherited         bool // stands for all classes of its region until one of them has a request; see adopt
+	hosts             calledHosts
 }
 
 func (r *routeStats) class(key placement.RouteClass) *classStats {
@@ -62,6 +65,10 @@ func (r *routeStats) add(samples []timedSample, now time.Time) {
 		c.recent = c.recent*decay(now.Sub(c.updatedAt), rateWindow) + n*decay(now.Sub(s.at), rateWindow)
 		c.demand = c.demandAt(now) + n*decay(now.Sub(s.at), demandWindow)
 		c.updatedAt = now
+		for set := range s.Steps {
+			c.hosts.note(strings.Fields(set), now)
+		}
+
 		e := &c.partial
 		if !s.Partial {
 			e = &c.complete
@@ -100,8 +107,13 @@ func (r *routeStats) adopt(p *placement.RouteProfile, now time.Time) {
 		if r.classes[key] == nil {
 			r.classes[key] = &classStats{demand: max(1, rate*rateWindow.Seconds()), updatedAt: now, inherited: isWhole}
 		}
-		if c := r.classes[key]; c.counts().requests < minRequests {
+
+		c := r.classes[key]
+		if c.counts().requests < minRequests {
 			c.complete.earlier.add(known)
+		}
+		for _, t := range p.Trips {
+			c.hosts.note(t.To, now)
 		}
 	}
 }
@@ -125,10 +137,12 @@ type entry struct {
 	class  placement.RouteClass
 	counts counts
 	rates  map[perigee.Region]float64
+	urgent []string // those of Learner.Urgent that its requests may call; may have duplicates
 }
 
 func (e *entry) add(o entry) {
 	e.counts.add(o.counts)
+	e.urgent = append(e.urgent, o.urgent...)
 	if e.rates == nil {
 		e.rates = map[perigee.Region]float64{}
 	}
@@ -147,12 +161,12 @@ func (e *entry) importance() float64 {
 
 // entries returns an entry for each class if they differ, and one for all other requests. The recent requests have
 // arrived within the given number of seconds.
-func (r *routeStats) entries(name string, seconds float64, now time.Time) (apart []entry, rest entry) {
+func (r *routeStats) entries(name string, urgent []string, seconds float64, now time.Time) (apart []entry, rest entry) {
 	whole, groups := entry{route: name}, map[placement.RouteClass]*entry{}
 	for _, key := range slices.SortedFunc(maps.Keys(r.classes), compareClasses) {
 		c := r.classes[key]
 		rate := max(c.recent*decay(now.Sub(c.updatedAt), rateWindow)/seconds, c.demandAt(now)/demandWindow.Seconds())
-		one := entry{counts: c.counts(), rates: map[perigee.Region]float64{key.From: rate}}
+		one := entry{counts: c.counts(), rates: map[perigee.Region]float64{key.From: rate}, urgent: c.hosts.among(urgent, c.updatedAt)}
 		if one.counts.requests < minRequests {
 			key.Host = "" // rare hosts are judged together
 		}
@@ -175,7 +189,7 @@ func (r *routeStats) entries(name string, seconds float64, now time.Time) (apart
 	if !r.divided {
 		return nil, whole
 	}
-	rest.counts = commonTrips(apart)
+	rest.counts, rest.urgent = commonTrips(apart), whole.urgent
 	return apart, rest
 }
 
@@ -218,6 +232,13 @@ func (e *entry) profile(destinations []string) placement.RouteProfile {
 		to := slices.DeleteFunc(strings.Fields(set), func(name string) bool { return !slices.Contains(destinations, name) })
 		if len(to) > 0 && e.counts.mean(set) >= minCount {
 			r.Trips = append(r.Trips, placement.RoundTrips{To: to, Count: e.counts.mean(set)})
+		}
+	}
+
+	// A call that is too rare to slow the route down still fails on a node that cannot make it.
+	for _, to := range slices.Sorted(slices.Values(e.urgent)) {
+		if !slices.ContainsFunc(r.Trips, func(t placement.RoundTrips) bool { return slices.Contains(t.To, to) }) {
+			r.Trips = append(r.Trips, placement.RoundTrips{To: []string{to}, Count: rareCount})
 		}
 	}
 	return r

@@ -2,13 +2,18 @@ package affinity
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/routestats"
+	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -153,7 +158,7 @@ func (c *collector) nearestConnecting(to string, nodes []*perigee.Peer) (nearest
 }
 
 // judgeRound takes the distances that each node has found in one round of probes.
-func (c *collector) judgeRound(results map[perigee.NodeID]map[string]time.Duration, now time.Time) {
+func (c *collector) judgeRound(results map[perigee.NodeID]map[string]time.Duration, now time.Time) (hasNewBlock bool) {
 	reached := map[string]bool{}
 	for _, found := range results {
 		for to, rtt := range found {
@@ -165,8 +170,27 @@ func (c *collector) judgeRound(results map[perigee.NodeID]map[string]time.Durati
 		for to := range found {
 			if d := c.hosts[to][id]; d != nil && d.rtt == placement.Unreachable && reached[to] && !d.isBlocked() {
 				d.blockedSince = now
+				hasNewBlock = true
 			}
 		}
+	}
+	return hasNewBlock
+}
+
+// announceBlock has all gateways fetch the profile of a function. One without recent visitors would otherwise do so only after
+// it has sent its next visitor to the blocked node.
+func (s *Service) announceBlock(ctx context.Context, function string) {
+	s.Profile(function)
+
+	var running errgroup.Group
+	running.SetLimit(maxConcurrentProbes)
+	for id, n := range s.cfg.View().Observed.Nodes {
+		if id != s.cfg.Self && n.Routable() && feature.Supports(n, feature.RouteProfiles) {
+			running.Go(func() error { return s.post(ctx, id, blockPath, control.AskTime, function, &struct{}{}) })
+		}
+	}
+	if err := running.Wait(); err != nil { // earlier releases lack the route
+		s.cfg.Logger.Debug("failed to tell a node of a block", "function", function, "err", err)
 	}
 }
 

@@ -105,10 +105,80 @@ func TestOnlyRoutesThatCallTheHostAvoidTheNode(t *testing.T) {
 			w.services[syd].Record("shop", request(http.MethodGet, "/about", "syd", nil), nil)
 		}
 		w.failedVisits(3, 30*time.Second, "/orders", syd, fra)
-		for path, want := range map[string]perigee.NodeID{"/orders": fra, "/about": syd, "/new": syd} {
+		for path, want := range map[string]perigee.NodeID{"/orders": fra, "/about": syd, "/new.css": syd} {
 			if got := w.chosen(path, syd, fra); got != want {
 				w.t.Errorf("%s runs on %s, want %s", path, got, want)
 			}
+		}
+	})
+}
+
+func TestNewRoutesAvoidTheNodeUntilTheyAreKnownNotToCallTheHost(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		w.closeFirewall(syd)
+		w.failedVisits(3, 30*time.Second, "/orders", syd, fra)
+		for _, path := range []string{"/", "/cart", "/products/1", "/products/1/reviews"} {
+			if w.failedVisits(1, 30*time.Second, path, syd, fra) > 0 {
+				t.Errorf("the first visit to %s failed", path)
+			}
+		}
+
+		for range 3 {
+			w.services[fra].Record("shop", request(http.MethodGet, "/help/terms/en/print", "syd", nil), nil)
+		}
+		time.Sleep(idleInterval)
+		if got := w.chosen("/help/terms/en/print", syd, fra); got != syd {
+			t.Errorf("a page without calls still runs on %s", got)
+		}
+	})
+}
+
+func TestRouteThatRarelyCallsTheHostAvoidsTheNode(t *testing.T) {
+	for _, usualSteps := range []map[string]int{nil, {placement.OwnState: 1}} {
+		simulate(t, perigee.Policy{}, func(w *world) {
+			w.closeFirewall(syd)
+			failed := 0
+			for range 15 {
+				for range 50 {
+					w.services[w.chosen("/orders", syd, fra)].Record("shop", request(http.MethodGet, "/orders", "syd", usualSteps), nil)
+				}
+				failed += w.failedVisits(1, 30*time.Second, "/orders", syd, fra)
+			}
+			if failed > 1 {
+				t.Errorf("%d visits failed among requests with the steps %v", failed, usualSteps)
+			}
+			w.expectBlocks(sydneyIsBlocked)
+		})
+	}
+}
+
+func TestNewClassOfARouteThatCallsTheHostAvoidsTheNode(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		w.closeFirewall(syd)
+		for range 10 {
+			signedIn := request(http.MethodGet, "/home", "fra", map[string]int{database: 3})
+			signedIn.Class.Credentials = true
+			w.services[fra].Record("shop", signedIn, map[string]time.Duration{database: time.Millisecond})
+			w.services[syd].Record("shop", request(http.MethodGet, "/home", "syd", nil), nil)
+			time.Sleep(5 * time.Second)
+		}
+		w.expectBlocks(sydneyIsBlocked)
+
+		for _, class := range []placement.RouteClass{inSydney, {Host: inSydney.Host, From: "syd", Credentials: true}} {
+			if got := w.services[syd].RouteCost(w.shop(), http.MethodGet, "/home", class).Avoids(syd); got != class.Credentials {
+				t.Errorf("%+v: avoids the node = %t", class, got)
+			}
+		}
+	})
+}
+
+func TestGatewayKnowsOfABlockBeforeItsFirstVisitor(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		w.closeFirewall(syd)
+		w.failedVisits(3, 30*time.Second, "/orders", syd, fra)
+		time.Sleep(time.Hour)
+		if !w.services[wdc].RouteCost(w.shop(), http.MethodGet, "/orders", placement.RouteClass{From: "wdc"}).Avoids(syd) {
+			t.Error("it does not avoid the node")
 		}
 	})
 }

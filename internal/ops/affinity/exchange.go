@@ -23,6 +23,7 @@ import (
 const (
 	exchangePath = "/routes"       // a report for each function, and an answer for each that the node may collect
 	probePath    = "/routes/probe" // a probeRequest, and the distance of each destination
+	blockPath    = "/routes/block" // the name of a function that has a new block, and nothing
 )
 
 // maxFunctionsPerExchange keeps requests and responses below control.MaxAnswer.
@@ -54,6 +55,10 @@ func (s *Service) Handle(mux *http.ServeMux) {
 	}))
 	mux.Handle("POST "+probePath, serveJSON(s, func(ctx context.Context, from perigee.NodeID, ask probeRequest) any {
 		return s.probe(ctx, from, ask)
+	}))
+	mux.Handle("POST "+blockPath, serveJSON(s, func(_ context.Context, _ perigee.NodeID, function string) any {
+		s.Profile(function)
+		return struct{}{}
 	}))
 }
 

@@ -247,10 +247,14 @@ func (s *Service) runProbes(ctx context.Context, c *collector, probes map[perige
 	if err := running.Wait(); err != nil {
 		s.cfg.Logger.Debug("failed to have a node measure its distances", "function", c.function, "err", err)
 	}
+
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.judgeRound(results, time.Now())
+	hasNewBlock := c.judgeRound(results, time.Now())
 	c.probing = false
+	c.mu.Unlock()
+	if hasNewBlock {
+		s.announceBlock(ctx, c.function)
+	}
 }
 
 func (c *collector) noteProbe(id perigee.NodeID, hosts []string, found map[string]time.Duration, now time.Time) {

@@ -111,6 +111,7 @@ type routeTable struct {
 	routes    *routestats.Matcher
 	costs     []placement.RouteCost // nil unless a route makes a round trip
 	other     *placement.RouteCost  // for the requests that match no route; may be nil
+	cautious  *placement.RouteCost  // replaces other for all but static files; nil unless a route avoids a node
 
 	anchors []map[perigee.Region]perigee.Region // see placement.Profile.Anchors
 }
@@ -177,6 +178,9 @@ func (s *Service) RouteCost(fn *perigee.Function, method, path string, class pla
 	learned := t.other
 	if known && t.costs != nil {
 		learned = &t.costs[i]
+	}
+	if !known && t.cautious != nil && !isStaticFile(path) { // otherwise each route would fail once to show that it calls the host
+		learned = t.cautious
 	}
 
 	if (!known || mixesNewRoutes(&t.profile.Routes[i])) && s.startsAtPrimary(t, fn, method, path, class) {
@@ -347,7 +351,7 @@ func (s *Service) install(f *function, p *placement.Profile, collector uint64, v
 		t.routes, t.costs, t.anchors = routestats.NewMatcher(p.Routes), p.Costs(fn, v), p.Anchors(fn, v)
 		t.hasTrips = slices.ContainsFunc(p.Routes, func(r placement.RouteProfile) bool { return len(r.Trips) > 0 })
 		if t.costs != nil {
-			t.other = &placement.RouteCost{}
+			t.other, t.cautious = &placement.RouteCost{}, p.AvoidingAllBlocked()
 		}
 	} else {
 		t.other = t.profile.AvoidingAllBlocked()
