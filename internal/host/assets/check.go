@@ -176,19 +176,23 @@ func (c *checker) checkRewrite(rule redirectRule) (problems []string) {
 		return problems
 	}
 
-	// The page of a single-page app is among its scripts. Any other page, such as one for maintenance, may be meant to hide files.
-	isAppPage := slices.Contains([]string{"index.html", "200.html"}, path.Base(page)) && path.Dir(normalizePath(page)) == path.Dir(rule.from)
 	matched := c.filesMatching(rule, page)
 
 	switch {
 	case len(matched) > 0 && !c.rules.filesFirst:
 		return append(problems, fmt.Sprintf("this rewrite hides files (%s): write 200! if it should, as for a maintenance page, or set compatibility = %q in perigee.toml to serve them",
 			selection.JoinNames(matched), defaults.FilesBeforeRewrites.Release))
-	case len(matched) > 0 && !isAppPage:
+	case len(matched) > 0 && !rule.isAppPage(page):
 		return append(problems, fmt.Sprintf("this rewrite skips the files that exist, so they stay public (%s): write 200! to replace them too, as for a maintenance page",
 			selection.JoinNames(matched)))
 	}
 	return problems
+}
+
+// isAppPage reports whether a rewrite's destination is the page of a single-page app, which is among its scripts. Any other page,
+// such as one for maintenance, may be meant to hide files.
+func (rule redirectRule) isAppPage(page string) bool {
+	return slices.Contains([]string{"index.html", "200.html"}, path.Base(page)) && path.Dir(normalizePath(page)) == path.Dir(rule.from)
 }
 
 // filesMatching lists the files other than page that a pattern matches, unless an earlier rule applies to them.

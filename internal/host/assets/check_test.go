@@ -2,6 +2,7 @@ package assets
 
 import (
 	"fmt"
+	"net/url"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -46,6 +47,28 @@ func TestRulesAreCheckedAgainstFilesWithBothServers(t *testing.T) {
 			if got := fmt.Sprint(Check(siteWith(c.redirects), m)); !strings.Contains(got, c.want) {
 				t.Errorf("%+v with %+v: got %s", c, config, got)
 			}
+		}
+	}
+}
+
+func TestPageOfASinglePageAppIsNoMaintenancePage(t *testing.T) {
+	for redirects, want := range map[string]string{
+		"/* /down.html 200!":              "/down.html",
+		"/* /admin/ 200!":                 "/admin/",
+		"/* / 200!":                       "",
+		"/* /200.html 200!":               "",
+		"/admin/* /index.html 200!":       "",
+		"/admin/* /admin/index.html 200!": "",
+		"/admin/* /admin/ 200!":           "",
+	} {
+		files := siteWith(redirects)
+		files["200.html"] = &fstest.MapFile{}
+		rt, err := New(files, &perigee.Manifest{Compatibility: "0.9"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := rt.ForcedPage(&url.URL{Path: "/admin/app.js"}); got != want {
+			t.Errorf("%s: got %q, want %q", redirects, got, want)
 		}
 	}
 }

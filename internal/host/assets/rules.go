@@ -41,16 +41,16 @@ func (s *ruleSet) read(files fs.FS, m *perigee.Manifest, server fileServer) erro
 	return errors.Join(texts.forEachLine(redirectsFile, s.redirects.add), texts.forEachLine(headersFile, s.parseHeadersLine))
 }
 
-// ForcedPage returns the destination of the forced rewrite that applies to an address, or "". The site's own index page does not
-// count: that rule is meant as the fallback of a single-page app, whose scripts it replaces by mistake.
+// ForcedPage returns the destination of the forced rewrite that applies to an address, or "". The page of a single-page app does
+// not count: that rule is meant as the app's fallback, and replaces its scripts by mistake.
 func (s *ruleSet) ForcedPage(u *url.URL) string {
 	rule, target := s.redirects.match(u)
 	if rule.status != http.StatusOK || !rule.forced {
 		return ""
 	}
 
-	switch target.Path {
-	case "/", "/index", "/index.html":
+	page := s.redirects.server.fileAt(target.Path)
+	if page == "/index.html" || rule.isAppPage(page) {
 		return ""
 	}
 	return target.Path
