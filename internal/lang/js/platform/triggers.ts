@@ -62,12 +62,20 @@ async function consume(handler: EventHandler, trigger: Trigger, request: Request
   try {
     await runToCompletion(handler, batch);
   } catch (e) {
-    if (trigger.batch) logUncaught(e, 'a queue trigger');
+    // The node leaves it to the queue to warn of a message that keeps failing, but this one is about to leave its queue.
+    const isFinal = deliveries.some((d) => (outcomes.get(d) ?? batchOutcome) !== 'ack' && movesOnFailure(trigger, d));
+    if (isFinal) logUncaught(e, 'the last attempt of a queue trigger');
+    else if (trigger.batch) logUncaught(e, 'a queue trigger');
     else logException(e); // The node counts it by the status 500.
     batch.retryAll();
   }
   decide(batchOutcome ?? 'ack');
   return settle(trigger, outcomes);
+}
+
+/** Reports whether a message goes to the dead-letter queue if this attempt fails. */
+function movesOnFailure(trigger: Trigger, delivery: Delivery): boolean {
+  return Boolean(trigger.deadLetter) && delivery.try > trigger.retries;
 }
 
 /** Tells the queue which messages to retry, and moves those without retries left to the dead-letter queue. */
@@ -76,10 +84,10 @@ async function settle(trigger: Trigger, outcomes: Map<Delivery, Outcome>): Promi
   for (const [delivery, outcome] of outcomes) {
     if (outcome === 'ack') continue;
     delays.set(delivery.id, outcome.delaySeconds ?? trigger.retryDelay);
-    if (trigger.deadLetter && delivery.try > trigger.retries) {
+    if (movesOnFailure(trigger, delivery)) {
       // If this fails, the message becomes a dead letter of its own queue.
       const { try: _attempts, source: _source, ...message } = delivery;
-      await sendMessages(trigger.deadLetter, [message]).then(() => delays.delete(delivery.id), logException);
+      await sendMessages(trigger.deadLetter!, [message]).then(() => delays.delete(delivery.id), logException);
     }
   }
   if (!delays.size) return new Response(null);
