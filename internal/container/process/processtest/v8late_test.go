@@ -96,6 +96,23 @@ func TestLateTimersOfAWorkerMaintainSocketsButSendNoQueries(t *testing.T) {
 	}
 }
 
+func TestLateTimersOfAWorkerAreToldFromPools(t *testing.T) {
+	t.Parallel()
+	address, _ := startEchoServer(t)
+	other, _ := startEchoServer(t)
+	program := v8test.StartWorker(t, lateScript, echoPath, withTCPRule(address), withShortTimeout)
+	program.Get(t.Context(), "/beat?"+address)
+	program.Get(t.Context(), "/commands?"+other)
+	program.Get(t.Context(), "/immediates")
+
+	expectOutcomes(t, program, "microtask,batch,other.", "order")
+	expectOutcomes(t, program, lateCallsKey, "beat")
+	expectOutcomes(t, program, "ECHO", "replies")
+	if sent := program.Get(t.Context(), "/outcome?replies"); strings.Contains(sent, "DEL") || strings.Contains(sent, "SET") {
+		t.Errorf("the server got %q", sent)
+	}
+}
+
 func TestStatusHintsAtLateWritesWithTheDefaultsOf09(t *testing.T) {
 	needWorkerd(t)
 	c := cluster{Cluster: clustertest.Start(t, devcluster.Config{Regions: []perigee.Region{"fra"}}), t: t, project: t.TempDir(), release: "0.9"}

@@ -5,6 +5,7 @@ import { settings } from './bindings.js';
 import { activity, current, running, unattributed } from './lifetime.js';
 import { leavesNoLock, takesSessionLock } from './locks.js';
 import { noteCall } from './pollers.js';
+import { isGoodbye } from './queries.js';
 
 /** @import { Lifetime } from './lifetime.js' */
 
@@ -41,6 +42,8 @@ export class Connection {
   isForgotten = false;
   /** Set if a late timer has opened it, so that it is closed at once. */
   isRefused = false;
+  /** Set if a timer has opened it for one job, and has ended its session right afterwards. A pool would have kept it. */
+  isSingleUse = false;
   mayHoldLock = true;
   hasSessionLock = false;
   /** The ID of the latest request that may have taken it without writing. */
@@ -70,6 +73,7 @@ export class Connection {
     noteCall();
     if (!this.isShared && writer !== unattributed && !this.users.includes(writer)) this.addUser(writer);
     if (!this.isShared) this.hasSessionLock ||= takesSessionLock(data);
+    this.isSingleUse = this.isLate && !this.isShared && Date.now() - this.usedAt < closingMs && isGoodbye(data);
     this.mayHoldLock = true;
     this.lastWriter = writer;
     this.lastPossibleUser = activity.lastId;
@@ -114,7 +118,8 @@ export class Connection {
     opener.expiresAt = Math.max(opener.expiresAt, Date.now() + settings.limitMs);
 
     const isWithOpener = !opener.hasEnded || Date.now() - opener.endedAt < closingMs;
-    if (!this.isRefused && (!isWithOpener || this.isShared)) opener.noteDisconnect();
+    const mayBeOfPool = !this.isRefused && !this.isSingleUse && (!isWithOpener || this.isShared);
+    if (mayBeOfPool) opener.noteDisconnect();
     if (isWithOpener && !this.isLate && !this.isShared) closedByOpener.add(this);
   }
 

@@ -17,6 +17,17 @@ const otherQueries = [/^B\0[^]{3}[^\0]*\0[^\0]*\0(?!\0{4})/, /^[^]{2}\0\0\x17/, 
 const redisStart = /^\*\d+\r\n\$/;
 const redisUpkeep = /^(ping|quit|echo|info|role|time|cluster|sentinel|client|[ps]?unsubscribe)$/i;
 
+/** Terminate of PostgreSQL, COM_QUIT of MySQL, and QUIT of Redis. */
+const goodbyes = ['X\0\0\0\x04', '\x01\0\0\0\x01', '*1\r\n$4\r\nQUIT\r\n', '*1\r\n$4\r\nquit\r\n'];
+
+/**
+ * Reports whether a client ends its session with this data.
+ * @param {unknown} data
+ */
+export function isGoodbye(data) {
+  return data instanceof Uint8Array && goodbyes.some((text) => text.length === data.length && text === String.fromCharCode(...data));
+}
+
 /**
  * Returns what to send in place of a late timer's data, or throws.
  * @param {unknown} data

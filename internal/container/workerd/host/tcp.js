@@ -137,7 +137,12 @@ function observeWrites(writable, connection) {
       if (connection.isRefused || isCutOff) throw new Error(refusedCall);
 
       connection.noteWrite(chunk);
-      await write(current().lateTurns > 0 ? screen(chunk) : chunk);
+      const screened = current().lateTurns > 0 ? screen(chunk) : chunk;
+      const written = write(screened);
+
+      // node:net holds back the timer's next command until this write ends, which must therefore be within the timer's turn.
+      if (screened === chunk) await written;
+      else written.catch(ignore); // the socket reports its own failure
     };
     return writer;
   });

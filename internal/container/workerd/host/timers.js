@@ -2,7 +2,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { getBuiltinModule } from 'node:process';
 import { flags, settings } from './bindings.js';
-import { beginLateTurn, noteFiring } from './late.js';
+import { clearImmediate, setLateImmediate } from './immediates.js';
+import { noteFiring } from './late.js';
 import { activity, clearTimer, current, forgetTimer, parked, timers } from './lifetime.js';
 import { fire } from './pollers.js';
 import { StartupInterval } from './startup.js';
@@ -110,18 +111,6 @@ function isSpinning(lifetime) {
   return spin.count > spinsPerSecond * elapsedMs / 1000;
 }
 
-/**
- * Some drivers write a query only in the next turn.
- * @param {Lifetime} lifetime
- * @param {Function} callback
- */
-function asLateTurn(lifetime, callback) {
-  return /** @this {unknown} @param {unknown[]} args */ function (...args) {
-    void beginLateTurn(lifetime);
-    return Reflect.apply(callback, this, args);
-  };
-}
-
 // A proxy keeps the properties that util.promisify looks for.
 const setTimeout = new Proxy(nativeSetTimeout, { apply: (set, _, args) => setTimer(set, 'timeout', args) });
 const setInterval = new Proxy(globalThis.setInterval, { apply: (set, _, args) => setTimer(set, 'interval', args) });
@@ -130,11 +119,11 @@ const setImmediate = new Proxy(globalThis.setImmediate, {
     const lifetime = current();
     lifetime.tolerate();
     activity.runaway ||= isSpinning(lifetime);
-    if (lifetime.lateTurns > 0 && typeof args[0] === 'function') args[0] = asLateTurn(lifetime, args[0]);
+    if (lifetime.lateTurns > 0 && typeof args[0] === 'function') return setLateImmediate(lifetime, args[0], args.slice(1));
     return Reflect.apply(set, self, args);
   },
 });
-Object.assign(globalThis, { setTimeout, setInterval, setImmediate, clearTimeout: clear, clearInterval: clear });
+Object.assign(globalThis, { setTimeout, setInterval, setImmediate, clearTimeout: clear, clearInterval: clear, clearImmediate });
 
 AbortSignal.timeout = (ms) => {
   const controller = new AbortController();

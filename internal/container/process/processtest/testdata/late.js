@@ -1,6 +1,7 @@
 // A Worker that forgets its timers, beside a cache, a limiter and a pool that need theirs.
 import { connect } from 'cloudflare:sockets';
 import { AsyncLocalStorage } from 'node:async_hooks';
+import net from 'node:net';
 
 const lateMs = 3500;
 const tickMs = 100;
@@ -59,6 +60,40 @@ const routes = {
       await send(writer, 'hello\r\n');
       setTimeout(() => record(name, () => send(writer, query)).then(() => record('rest', () => send(writer, 'S\0\0\0\x04'))), lateMs);
     }
+  },
+  // A heartbeat that opens a client for each beat.
+  beat(address) {
+    async function beat() {
+      const socket = connect(address);
+      const writer = socket.writable.getWriter();
+      await send(writer, queries.postgres);
+      await send(writer, messages.postgresEnd);
+      await socket.close();
+    }
+    const schedule = () => setTimeout(() => record('beat', beat).then(schedule), 3 * tickMs);
+    schedule();
+  },
+  commands(address) {
+    const [host, port] = address.split(':');
+    const socket = net.connect(Number(port), host).on('data', (data) => (outcomes.replies = (outcomes.replies ?? '') + data));
+    setTimeout(() => {
+      for (const command of ['DEL', 'SET', 'ECHO']) socket.write(`*1\r\n$${command.length}\r\n${command}\r\n`);
+    }, lateMs);
+  },
+  // The timeout stands for another request, whose commands must not join the batch that a driver writes in its immediate.
+  immediates() {
+    const interval = setInterval(async () => {
+      clearInterval(interval);
+      const order = [];
+      const other = sleep(0).then(() => order.push('other'));
+      clearImmediate(setImmediate(() => order.push('cleared')));
+      setImmediate((name) => order.push(name), 'batch');
+      await Promise.resolve().then(() => order.push('microtask'));
+
+      while (!order.includes('other')) await new Promise(setImmediate);
+      await other;
+      outcomes.order = `${order}.`;
+    }, lateMs);
   },
   async pool(address) {
     const socket = connect(address);
