@@ -18,11 +18,12 @@ import (
 )
 
 // checkNeeds warns of what the function would lack. It refuses only a first deploy, because a later one may be an urgent fix.
+// It never refuses a preview: each branch has a first deploy, usually in CI and often before or without its callees.
 // It runs after the build, which can add bindings and secrets.
 func (d *deployCommand) checkNeeds(ctx context.Context, p *admin.UserClient, built *project.Project, archive *bundle.Archive, stderr io.Writer) error {
 	m := built.Manifest
 	lacks := slices.Concat(needs.Unset(built, archive), needs.InVariables(built, archive), d.lacksInSecrets(ctx, p, m), missingServices(ctx, p, m))
-	mayRefuse := d.isFirst && !d.allowMissing && defaults.MissingNeedsRefused.AppliesTo(m)
+	mayRefuse := d.isFirst && !d.allowMissing && !m.Environment.IsPreview() && defaults.MissingNeedsRefused.AppliesTo(m)
 
 	var reasons []string
 	for _, lack := range lacks {

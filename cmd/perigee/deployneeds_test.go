@@ -40,7 +40,7 @@ func TestFirstDeployWithForbiddenDatabaseIsRefused(t *testing.T) {
 	// A preview inherits no rule for TCP.
 	dir = s.project("shop", secret, "outbound = ['tcp://db.example.com:5432']")
 	s.expect(0, "secret set shop DATABASE_URL --all-previews --dir "+dir, databaseURL)
-	s.expect(1, "deploy "+dir+" --preview cart", "", missingRule+` in \[environments.preview\]`)
+	s.expect(0, "deploy "+dir+" --preview cart", "", "warning: "+missingRule+` in \[environments.preview\]`)
 }
 
 func TestFirstDeployWithMissingServiceIsRefused(t *testing.T) {
@@ -62,7 +62,7 @@ func TestFirstDeployWithMissingServiceIsRefused(t *testing.T) {
 	s.expect(0, "deploy --env staging "+shop, "", noLack)
 
 	// A preview calls the first of the listed environments that is deployed.
-	out := s.expect(1, "deploy "+shop+" --preview cart", "", "function mailer-preview-cart")
+	out := s.expect(0, "deploy "+shop+" --preview cart", "", "warning: .*function mailer-preview-cart")
 	_, callee, _ := strings.Cut(out, "calls the function ")
 	callee, _, _ = strings.Cut(callee, ",")
 	s.expect(0, "deploy "+s.project("shop", "environments.preview.outbound = ['fn:"+callee+"', 'fn:mailer-staging']")+" --preview cart", "", noLack)

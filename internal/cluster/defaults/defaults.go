@@ -124,7 +124,7 @@ var (
 
 	LetterCase = add("0.10", mayPackAnyFiles, "Where Git or the file system ignores letter case, so do the ignore files for a program's files, and a path in `perigee.toml` must be spelled as on the disk", "Such files are deployed and such a path is corrected, with a warning")
 
-	MissingNeedsRefused = add("0.10", isPreview, "The first deploy of a function, environment or preview fails if it calls a function that is not deployed, or has a database URL and no outside host under `outbound`", "It goes live, with a warning")
+	MissingNeedsRefused = add("0.10", noExistingFunction, "The first deploy of a function or environment fails if it calls a function that is not deployed, or has a database URL and no outside host under `outbound`", "It goes live, with a warning")
 
 	NewerWranglerKeys = add("0.10", isJavaScript, "Wrangler's `exports`, `assets.base_path` and `previews` apply, and the `jurisdiction` of any store needs a matching `placement.residency`", "They are ignored with a warning, except for the jurisdiction of an R2 bucket")
 
@@ -192,7 +192,7 @@ func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m
 
 func isPublic(m *perigee.Manifest) bool { return !m.Private && !m.IsBackgroundWorker() }
 
-func isPreview(m *perigee.Manifest) bool { return m.Environment.IsPreview() }
+func noExistingFunction(*perigee.Manifest) bool { return false }
 
 func isBuiltScript(m *perigee.Manifest) bool { return strings.HasPrefix(m.Source, "dist/") }
 

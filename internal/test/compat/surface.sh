@@ -60,8 +60,7 @@ with_environments() { # features added in 380a7d85
 	echo API_KEY=x | j "secret import" secret import w - --dir "$WORK/w"
 	j check check "$WORK/w"; j "deploy --dry-run" deploy "$WORK/w" --dry-run; j deploy deploy "$WORK/w" --rollout all --timeout 9m; j show show w
 	j "deploy --env" deploy "$WORK/w" --env staging --rollout all --timeout 9m; j show show w --env staging
-	local allow_missing; allow_missing=$(grep -o -- '--allow-missing$' "$T/cli.txt" || true) # s has no preview
-	j "deploy --preview" deploy "$WORK/w" --timeout 9m $allow_missing --preview topic; j "preview ls" preview ls
+	j "deploy --preview" deploy "$WORK/w" --timeout 9m --preview topic; j "preview ls" preview ls
 	sed -i 's/A = "1"/A = "2"/' "$WORK/w/perigee.toml"
 	j "deploy --split" deploy "$WORK/w" --split 10 --split-key header:X-User --split-regions fra --max-errors 50 --timeout 9m
 	j split split w 20; j split split w; j ls ls; j promote promote w --rollout all; j "preview rm" preview rm w topic

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee/state"
@@ -130,11 +129,7 @@ func (r *run) preview() {
 	before := r.stored(club, store)
 	r.product.retire(r.product.setSecret("--all-previews", "--dir", "../club"))
 	branch := r.product.nextVersion("branch")
-	args := []string{"deploy", "../club", "--copy-data", "production", "--preview", branch}
-	if strings.Contains(r.perigee("deploy", "--help"), "--allow-missing") { // prices has no preview
-		args = append(args, "--allow-missing")
-	}
-	out := r.perigee(args...)
+	out := r.perigee("deploy", "../club", "--copy-data", "production", "--preview", branch)
 	name := regexp.MustCompile(`club-preview-` + branch + `-\w+`).FindString(out)
 	copied := r.stored(name, store)
 	for id := range before {
