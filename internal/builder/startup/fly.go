@@ -12,7 +12,7 @@ const flyFile = "fly.toml"
 
 type flyConfig struct {
 	Env       map[string]any
-	Processes map[string]string
+	Processes any // a table; earlier versions of flyctl wrote an empty list
 	Deploy    struct {
 		ReleaseCommand string `toml:"release_command"`
 	}
@@ -52,8 +52,9 @@ func (c *Config) readFly(dir string) error {
 	if len(public) > 0 && len(public[0].Processes) > 0 {
 		server = public[0].Processes[0]
 	}
-	for _, name := range slices.Sorted(maps.Keys(f.Processes)) {
-		if line := (Line{flyFile, name, f.Processes[name]}); name == server || len(f.Processes) == 1 {
+	processes, _ := f.Processes.(map[string]any)
+	for _, name := range slices.Sorted(maps.Keys(processes)) {
+		if line := (Line{flyFile, name, fmt.Sprint(processes[name])}); name == server || len(processes) == 1 {
 			c.offerStart(line)
 		} else {
 			c.Processes = append(c.Processes, Command{Line: line})

@@ -124,6 +124,8 @@ func TestFlyAppWithoutPublicPortsIsPrivate(t *testing.T) {
 		"[http_service]\ninternal_port = 1":  false,
 
 		"[[services]]\n[[services.ports]]\nport = 443": false,
+
+		"processes = []\n[[services]]\nprocesses = ['app']\n[[services.ports]]\nport = 80": false,
 	} {
 		if c := (files{"fly.toml": text}).read(t, "", ""); (c.Restriction != "") != want || c.Err != nil {
 			t.Errorf("%s: got %q and error %v", text, c.Restriction, c.Err)
