@@ -272,6 +272,7 @@ func goArguments(c *startup.Command) []string {
 var (
 	migrationPattern = regexp.MustCompile(`(?i)migrat|upgrade|seed|\bdb\b`)
 	buildStepPattern = regexp.MustCompile(`^(npx )?(tsc\b|\w+ (run )?build$)`)
+	installPattern   = regexp.MustCompile(`^((npm|pnpm|yarn|bun) (install|i|ci)( -\S+)*|yarn|pip3? install -r requirements\.txt)$`)
 )
 
 // warnOfSkippedCommand names a command of the start line that does not run, unless the manifest has taken its place.
@@ -283,6 +284,8 @@ func (p *Project) warnOfSkippedCommand(skipped string) {
 	case strings.Contains(m.Release, skipped), strings.Contains(m.Build, skipped):
 	case isMigration && p.isWritten("release"), !isMigration && p.choosesBuild:
 	case runsBuild && buildStepPattern.MatchString(skipped):
+	case installPattern.MatchString(skipped): // a missing package fails the deploy
+	case strings.TrimPrefix(skipped, "npx ") == "tsc" && path.Ext(p.entryFile) == ".ts": // the bundler compiles the source
 	case isMigration && m.Release == "" && p.canRelease(skipped):
 		p.warnOfStartup("%s: the command `%s` does not run: to run it in each deploy, add release = %[2]q to perigee.toml", p.start.Start.File, skipped)
 	default:

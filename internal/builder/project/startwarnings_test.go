@@ -1,0 +1,19 @@
+package project
+
+import "testing"
+
+func TestStepsThatTheDeployReplacesGetNoWarning(t *testing.T) {
+	expectStartup(t, startedWith("npm ci --omit=dev && node server.js"), `release="" []`)
+	expectStartup(t, startedWith("npm install -g tool && node server.js"), "`npm install -g tool` does not run")
+
+	const compiles = `{"scripts": {"start": "tsc && node dist/server.js"}}`
+	expectStartup(t, files{"package.json": compiles, "src/server.ts": listeningServer}, `release="" []`)
+	expectStartup(t, files{"package.json": compiles, "dist/server.js": listeningServer}, "`tsc` does not run")
+}
+
+func TestUnusablePreloadRefusesOnlyTheNewDefaults(t *testing.T) {
+	project := startedWith("node -r agent server.js")
+
+	expectPacked(t, project, "a deploy is refused unless the function has the defaults of release 0.9", `"agent"`)
+	expectPacked(t, project.with(withStartCommands), "refused", `"agent"`)
+}
