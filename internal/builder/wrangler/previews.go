@@ -11,6 +11,19 @@ import (
 // its own stores anyway, and finds its migrations and a copy of production's data under production's names.
 var storeKeys = []string{"kv_namespaces", "d1_databases", "r2_buckets", "producers"}
 
+// hostingKeys concern only how Cloudflare runs and observes a preview.
+var hostingKeys = []string{"observability", "logpush", "tail_consumers", "streaming_tail_consumers", "limits", "placement", "cache"}
+
+// changesProgram reports whether the key previews sets anything that the Worker's code can see.
+func changesProgram(previews map[string]any) bool {
+	for key, value := range previews {
+		if !slices.Contains(hostingKeys, key) && !strict.IsEmpty(value) {
+			return true
+		}
+	}
+	return false
+}
+
 // applyPreviews adds the settings and bindings under the key previews to those of the environment.
 func (c *Config) applyPreviews(keys, previews map[string]any) {
 	moveUnsafeRateLimits(previews)

@@ -25,7 +25,7 @@ type Config struct {
 	UnsupportedBindings []string `json:"-"` // unsupported bindings that a build has added, whether or not the app uses them
 	InheritsTriggers    bool     `json:"-"` // the selected environment has the triggers of the top level
 	TopLevelName        string   `json:"-"` // production's name, whichever environment is selected
-	HasPreviews         bool     `json:"-"` // the key previews is set
+	HasPreviews         bool     `json:"-"` // the key previews has variables or bindings
 
 	// OwnVariables is set if Vars was written for the selected preview or mode, although that has no section under env.
 	OwnVariables bool `json:"-"`
@@ -206,7 +206,7 @@ func load(dir, environment string, ignore []string, isPreview bool) (*Config, er
 
 	previews, _ := keys["previews"].(map[string]any)
 	delete(keys, "previews")
-	c.HasPreviews = !strict.IsEmpty(previews)
+	c.HasPreviews = changesProgram(previews)
 	if !isPreview {
 		previews = nil
 	}
