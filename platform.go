@@ -16,6 +16,13 @@ func (a Assets) IsZero() bool {
 	return a.HTMLHandling == "" && a.NotFoundHandling == "" && len(a.RunWorkerFirst) == 0 && !a.NoNavigation && !a.Pages && a.BasePath == ""
 }
 
+// StoreJurisdiction confines the data behind one of a Worker's bindings to a group of regions.
+type StoreJurisdiction struct {
+	Binding string `json:"binding"`
+	Group   string `json:"group"`
+	Owner   string `json:"owner,omitempty"` // the function that keeps the data; "" = the Worker itself
+}
+
 // Lambda configures a program that exports an AWS Lambda handler. It is applied when the program is bundled.
 type Lambda struct {
 	Handler string `toml:"handler"` // name of the export; "" = "handler" or "lambdaHandler"

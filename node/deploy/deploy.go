@@ -245,6 +245,11 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 		return fn, plan, err
 	}
 
+	// Neither the manifest nor an override may let a store leave the jurisdiction that a Worker has named for it.
+	if err := checkJurisdictions(view.Desired, fn); err != nil {
+		return fn, plan, err
+	}
+
 	// The deploy must not lose Durable Objects, move them out of their jurisdiction, or bind a class without permission.
 	if err := d.checkObjects(ctx, view, fn); err != nil {
 		return fn, plan, err

@@ -105,7 +105,10 @@ func (d *Deployer) CheckPromotions(ctx context.Context, records ...[]byte) error
 		if err := checkCanServe(v, next, placement.NewPlanner(v).Plan(next)); err != nil {
 			return fmt.Errorf("nothing was changed: revision %s cannot serve: %w", id, err)
 		}
-		err = d.checkObjects(ctx, v, next)
+		err = checkJurisdictions(v.Desired, next)
+		if err == nil {
+			err = d.checkObjects(ctx, v, next)
+		}
 		if err == nil {
 			err = d.state.CheckCopiedData(ctx, next)
 		}

@@ -94,6 +94,9 @@ func (p *Project) applyWranglerJurisdictions(c *wrangler.Config) error {
 		resides := objectaccess.ResidesIn(&m.Placement, group, perigee.BuiltinRegions())
 		store := p.storeBehind(b)
 		isEnforced := b.Type == bindR2 || defaults.NewerWranglerKeys.AppliesTo(m)
+		if defaults.NewerWranglerKeys.AppliesTo(m) {
+			m.Jurisdictions = append(m.Jurisdictions, perigee.StoreJurisdiction{Binding: j.Binding, Group: group, Owner: store.Owner})
+		}
 
 		switch {
 		case resides && store.Owner == "":

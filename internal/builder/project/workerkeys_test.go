@@ -27,12 +27,13 @@ func TestJurisdictionOfEveryStoreBindsOrIsRefused(t *testing.T) {
 		`"exports": {"X": {"type": "durable-object", "jurisdiction": "eu"}}`,
 	} {
 		expectLoaded(t, workerWith(store, ""), newFunction, "refused", `placement.residency = ["eu27"]`)
-		expectLoaded(t, workerWith(store, "placement.residency = ['fra']"), newFunction, "!stored elsewhere")
+		expectLoaded(t, workerWith(store, "placement.residency = ['fra']"), newFunction, "!stored elsewhere", `"group":"eu27"}`)
+		expectLoaded(t, workerWith(store, "placement.residency = ['fra']"), existingFunction, `!"jurisdictions"`)
 		expectLoaded(t, workerWith(store, ""), existingFunction, "may be stored elsewhere", takeNewDefaults)
 	}
 
 	borrowed := workerWith(database, "placement.residency = ['fra']\nsql.a.function = 'crm'")
-	expectLoaded(t, borrowed, newFunction, "[database a]", "!stored elsewhere")
+	expectLoaded(t, borrowed, newFunction, "[database a]", "!stored elsewhere", `"owner":"crm"`)
 	expectLoaded(t, borrowed, existingFunction, "may be stored elsewhere")
 	expectLoaded(t, workerWith(database, "wrangler.ignore = ['X']"), newFunction, "!jurisdiction")
 	expectLoaded(t, workerWith(`"r2_buckets": [{"binding": "X", "jurisdiction": "eu"}]`, ""), existingFunction, "refused")
@@ -88,6 +89,7 @@ func TestPreviewsKeyAppliesOnlyToPreviews(t *testing.T) {
 	expectLoaded(t, workerWith(members, ""), previewOptions, `"env":{"A":"test"}`, `"resource":"orders"`, `"resource":"log"`, `"outbound":["fn:api-test"]`)
 	expectLoaded(t, workerWith(members, ""), newFunction, `"A":"live"`, "!test", "!ignored")
 	expectLoaded(t, workerWith(members, "compatibility = '0.9'"), previewOptions, `!"A"`, "previews is ignored", takeNewDefaults)
+	expectLoaded(t, workerWith(`"previews": {"observability": {"enabled": true}}`, "compatibility = '0.9'"), previewOptions, "!previews is ignored")
 }
 
 func TestVersionMetadataIsBoundUnlessTheProjectReplacesIt(t *testing.T) {
@@ -96,6 +98,10 @@ func TestVersionMetadataIsBoundUnlessTheProjectReplacesIt(t *testing.T) {
 	expectLoaded(t, workerWith(members, ""), existingFunction, `"version_variable":"V"`)
 	expectLoaded(t, workerWith(members, "wrangler.ignore = ['V']"), newFunction, "!version")
 	expectLoaded(t, workerWith(members, "wrangler.bindings.V = './a.js'"), newFunction, "!version")
+}
+
+func TestFederatedCredentialsAreNoBindingAndOnlyWarn(t *testing.T) {
+	expectLoaded(t, workerWith(`"federated_credentials": [{"provider": "aws"}]`, ""), existingFunction, "federated_credentials", "as secrets")
 }
 
 func TestWranglerBuildRunsInItsDirectory(t *testing.T) {

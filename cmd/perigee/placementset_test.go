@@ -1,0 +1,62 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/project"
+)
+
+// deployWithJurisdiction deploys a module with the jurisdiction that a Worker's build would record, which needs no engine.
+func (s operatorShell) deployWithJurisdiction(dir, owner string) error {
+	s.t.Helper()
+	p, err := project.Load(dir, project.Options{})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+
+	p.Manifest.Jurisdictions = []perigee.StoreJurisdiction{{Binding: "DB", Group: "eu27", Owner: owner}}
+	archive, err := p.Pack(nil)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	_, err = s.Operator().Deploy(s.t.Context(), p.Manifest, archive.Digest, perigee.Bytes(archive.Size), archive.Open(), nil)
+	return err
+}
+
+func TestPlacementKeepsStoresInTheirJurisdiction(t *testing.T) {
+	s := newOperatorShell(t, 1, t.TempDir())
+	t.Setenv(yesEnvVar, "1")
+	const inside, refusal = "placement.residency = ['eu27']", "DB of shop has a jurisdiction"
+	shop := s.project("shop", inside, "[sql.main]")
+
+	s.expect(0, "deploy "+shop, "")
+	s.expect(0, "placement set shop --residency eu", "")
+	if err := s.deployWithJurisdiction(shop, ""); err == nil {
+		t.Fatal("the jurisdiction was accepted despite a wider override")
+	}
+
+	s.expect(0, "placement set shop --manifest", "")
+	if err := s.deployWithJurisdiction(shop, ""); err != nil {
+		t.Fatal(err)
+	}
+	s.expect(1, "placement set shop --residency=", "", refusal)
+	s.expect(0, "placement set shop --residency fra", "")
+}
+
+func TestOwnerKeepsSharedStoreInItsJurisdiction(t *testing.T) {
+	s := newOperatorShell(t, 1, t.TempDir())
+	t.Setenv(yesEnvVar, "1")
+	const inside, refusal = "placement.residency = ['eu27']", "DB of shop has a jurisdiction"
+	const shared = "sql.main.allowed_functions = ['shop']"
+
+	s.expect(0, "deploy "+s.project("crm", inside, shared), "")
+	if err := s.deployWithJurisdiction(s.project("shop", inside, "sql.main.function = 'crm'"), "crm"); err != nil {
+		t.Fatal(err)
+	}
+	s.expect(1, "placement set crm --residency eu", "", refusal)
+	s.expect(1, "deploy "+s.project("crm", shared), "", refusal)
+
+	s.remove("shop", "")
+	s.expect(0, "deploy "+s.project("crm", shared), "")
+}

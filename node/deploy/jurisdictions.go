@@ -1,0 +1,43 @@
+package deploy
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+)
+
+// checkJurisdictions returns an error if making next live would let a store leave its jurisdiction. The build has compared
+// the jurisdictions with the manifest's residency, but an override or a later change of a store's owner can differ from that.
+func checkJurisdictions(d *perigee.Desired, next *perigee.Function) error {
+	for _, j := range next.Live.Manifest.Jurisdictions {
+		for _, holder := range []*perigee.Function{next, d.Functions[j.Owner]} {
+			if holder != nil && !objectaccess.ResidesIn(holder.Policy(), j.Group, d.Regions) {
+				return errLeavesJurisdiction(j, next.Name, holder)
+			}
+		}
+	}
+
+	for _, user := range d.Functions {
+		m := &user.Live.Manifest
+		for _, j := range m.Jurisdictions {
+			usesStore := j.Owner == next.Name && slices.Contains(callgraph.StateOwners(m), next.Name)
+			if usesStore && !objectaccess.ResidesIn(next.Policy(), j.Group, d.Regions) {
+				return errLeavesJurisdiction(j, user.Name, next)
+			}
+		}
+	}
+	return nil
+}
+
+// errLeavesJurisdiction says that the placement of holder does not keep a binding of the function user in its jurisdiction.
+func errLeavesJurisdiction(j perigee.StoreJurisdiction, user string, holder *perigee.Function) error {
+	rule := "placement.residency of " + holder.Name
+	if holder.Placement != nil {
+		rule = fmt.Sprintf("the residency from `perigee placement set %s`", holder.Name)
+	}
+	return fmt.Errorf("the binding %s of %s has a jurisdiction, so its data must stay in %s: keep %s within %[3]s, or first deploy %[2]s without the jurisdiction",
+		j.Binding, user, j.Group, rule)
+}
