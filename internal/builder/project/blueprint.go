@@ -44,9 +44,6 @@ func (p *Project) applyBlueprint() error {
 		if len(names) > 1 {
 			subject = "the secrets " + strings.Join(names, ", ")
 		}
-		if len(names) > 1 && p.followsStartup() && !p.isWritten("secrets") { // Render also accepts empty values
-			subject += " (if some are optional, list only the others under secrets in perigee.toml)"
-		}
 
 		switch {
 		case p.isWritten("secrets"):

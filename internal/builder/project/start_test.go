@@ -129,7 +129,7 @@ func TestBlueprintIsAppliedOrNamed(t *testing.T) {
 
 func TestSecretsOfABlueprintAreNamedOnce(t *testing.T) {
 	project := files{"index.js": worker, "render.yaml": "services: [{type: web, envVars: [{key: A, sync: false}, {key: B, sync: false}, {key: C, sync: false}]}]"}
-	if choice := loadOrFail(t, project.write(t), Options{}).Choice; !strings.Contains(choice, "the secrets A, B, C (if some are optional") {
+	if choice := loadOrFail(t, project.write(t), Options{}).Choice; !strings.Contains(choice, "using the secrets A, B, C") {
 		t.Errorf("got %q", choice)
 	}
 	expectPacked(t, project.withManifest("secrets = ['B']"), `"secrets":["B"]`, "omits the secrets A, C:")

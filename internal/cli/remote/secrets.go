@@ -27,6 +27,9 @@ func CheckSecrets(ctx context.Context, p *admin.UserClient, m *perigee.Manifest,
 	for _, name := range names {
 		missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`%s", name, function, name, suggest.Quote(path), flags, alternative))
 	}
+	if len(missing) > 1 { // another platform's file may name secrets that are empty there
+		missing = append(missing, "if some are optional, list only the others under secrets in perigee.toml")
+	}
 	if len(missing) > 0 {
 		return fmt.Errorf("deploy %s: nothing was changed: %s", m.Name, strings.Join(missing, "\n"))
 	}
