@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/threadtime"
@@ -31,6 +32,10 @@ type poller struct {
 	recent    []string
 	scannedAt time.Time // the start of the last scan
 	pace      pacer
+
+	// The program's own files are the likeliest to be edited, so they do not wait for a scan of a large project.
+	inputs    atomic.Pointer[[]string] // any goroutine may set them
+	inputPace pacer
 }
 
 // fileStamp is zero for a missing file.
@@ -52,6 +57,7 @@ type polledChange struct {
 
 func newPoller(dir string) *poller {
 	p := &poller{dir: dir}
+	p.inputs.Store(new([]string))
 	p.pace.run(func() { p.files, p.scannedAt = p.scan(), time.Now() })
 	return p
 }
@@ -73,7 +79,7 @@ func (p *poller) run(ctx context.Context, out chan<- []polledChange) {
 	}
 }
 
-// poll returns the changes since the last call. If no scan is due, it looks only at the recent files.
+// poll returns the changes since the last call. If no scan is due, it looks only at the recent files and the inputs.
 func (p *poller) poll() (changes []polledChange) {
 	compare := func(file string, now fileStamp) {
 		if now != p.files[file] {
@@ -93,12 +99,23 @@ func (p *poller) poll() (changes []polledChange) {
 		}
 		p.files, p.scannedAt = files, start
 	})
+
+	check := func(file string) {
+		now := stampOf(os.Lstat(file))
+		compare(file, now)
+		p.files[file] = now
+	}
 	if !scanned {
 		for _, file := range p.recent {
-			now := stampOf(os.Lstat(file))
-			compare(file, now)
-			p.files[file] = now
+			check(file)
 		}
+		p.inputPace.run(func() {
+			for _, file := range *p.inputs.Load() {
+				if _, isKnown := p.files[file]; isKnown { // the next scan finds a new one
+					check(file)
+				}
+			}
+		})
 	}
 
 	for _, c := range changes {

@@ -102,30 +102,41 @@ func (f *function) mayBeEdit(path string) bool {
 	return !isGenerated
 }
 
-// trackInputs records the files of a bundle that the watcher does not see, so that they are polled: those in other packages of
-// a workspace or in hidden build directories such as .output. After a failed bundle, the previous list stays.
+// trackInputs records the files of a bundle, so that they are polled. The watcher gets all but those that it does not see: the
+// ones in other packages of a workspace or in hidden build directories such as .output. After a failed bundle, the previous
+// lists stay.
 func (f *function) trackInputs(p *project.Project) {
 	f.project = p
 	if p.Inputs != nil {
 		f.inputModTimes = map[string]time.Time{}
 	}
 
+	var watched []string
 	watchedDirs := map[string]bool{p.RealDir(): true}
 	for _, file := range p.Inputs {
+		if strings.Contains(file, "node_modules") {
+			continue
+		}
+
 		isRebuilt := f.sources != nil && source.Contains(p.RealDir(), file) // sources covers the project's own files
-		if !strings.Contains(file, "node_modules") && !isRebuilt && !f.isWatched(file, watchedDirs) {
+		if path, ok := f.watchedPath(file, watchedDirs); ok {
+			watched = append(watched, path)
+		} else if !isRebuilt {
 			f.inputModTimes[file] = time.Time{}
 		}
+	}
+	if watched != nil {
+		f.watcher.poller.inputs.Store(&watched)
 	}
 	f.inputsChanged()
 }
 
-// isWatched reports whether the watcher reports the edits of a file, whose path has no links. watchedDirs caches the results for
-// directories.
-func (f *function) isWatched(file string, watchedDirs map[string]bool) bool {
+// watchedPath returns the watcher's path for a file whose path has no links, and whether the watcher reports its edits.
+// watchedDirs caches the results for directories.
+func (f *function) watchedPath(file string, watchedDirs map[string]bool) (path string, isWatched bool) {
 	name, err := filepath.Rel(f.project.RealDir(), file)
 	if f.watcher == nil || err != nil || !filepath.IsLocal(name) {
-		return false
+		return "", false
 	}
 
 	var isWatchedDir func(dir string) bool
@@ -135,7 +146,8 @@ func (f *function) isWatched(file string, watchedDirs map[string]bool) bool {
 		}
 		return watchedDirs[dir]
 	}
-	return isWatchedDir(filepath.Dir(file)) && f.mayBeEdit(filepath.Join(f.project.Dir, name))
+	path = filepath.Join(f.project.Dir, name)
+	return path, isWatchedDir(filepath.Dir(file)) && f.mayBeEdit(path)
 }
 
 // inputsChanged reports whether a tracked file has changed since the last call.

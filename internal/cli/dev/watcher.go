@@ -23,6 +23,7 @@ type watcher struct {
 	stderr io.Writer
 
 	notifier *fsnotify.Watcher // nil if the watcher only polls
+	poller   *poller
 	polled   chan []polledChange
 	stopPoll func()
 
@@ -32,10 +33,10 @@ type watcher struct {
 
 func startWatcher(dir string, stderr io.Writer) *watcher {
 	w := &watcher{dir: dir, stderr: stderr, polled: make(chan []polledChange), replacedAt: map[string]time.Time{}}
-	p := newPoller(dir)
+	w.poller = newPoller(dir)
 
 	// On Windows, nobody could rename a directory that has a watched one below it.
-	hasTooManyFiles := runtime.GOOS == "darwin" && len(p.files) > maxOpenWatches
+	hasTooManyFiles := runtime.GOOS == "darwin" && len(w.poller.files) > maxOpenWatches
 	if runtime.GOOS != "windows" && !hasTooManyFiles {
 		var err error
 		if w.notifier, err = fsnotify.NewWatcher(); err != nil {
@@ -46,7 +47,7 @@ func startWatcher(dir string, stderr io.Writer) *watcher {
 
 	ctx, cancel := context.WithCancel(context.Background())
 	w.stopPoll = cancel
-	go p.run(ctx, w.polled)
+	go w.poller.run(ctx, w.polled)
 	return w
 }
 

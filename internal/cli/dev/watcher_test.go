@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/fsnotify/fsnotify"
+
+	"github.com/perigee-edge/perigee/internal/builder/project"
 )
 
 func polledNames(p *poller) (names []string) {
@@ -47,6 +49,29 @@ func TestPollerFindsChangesWithoutEvents(t *testing.T) {
 	p.pace = pacer{}
 	if got := polledNames(p); got != nil {
 		t.Errorf("found %v again", got)
+	}
+}
+
+func TestEditedSourceFileDoesNotWaitForScan(t *testing.T) {
+	dir := t.TempDir()
+	write(t, filepath.Join(dir, "perigee.toml"), "name = 'shop'\nsource = 'app.js'")
+	write(t, filepath.Join(dir, "app.js"), "export { default } from './lib/handler.js'")
+	write(t, filepath.Join(dir, "lib/handler.js"), "export default { fetch() {} }")
+	p, err := project.Load(dir, project.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := p.Pack(nil); err != nil {
+		t.Fatal(err)
+	}
+
+	f := function{session: &session{}, watcher: &watcher{poller: newPoller(p.Dir)}}
+	f.watcher.poller.pace.next = time.Now().Add(time.Hour)
+	f.trackInputs(p)
+
+	write(t, filepath.Join(dir, "lib/handler.js"), "export default {}")
+	if got := polledNames(f.watcher.poller); !slices.Equal(got, []string{"handler.js"}) {
+		t.Errorf("between scans, found %v", got)
 	}
 }
 
