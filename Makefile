@@ -299,6 +299,7 @@ windowstests = ./internal/builder/... ./internal/cli/dev ./internal/cluster/sele
 .PHONY: typecheck
 typecheck: ## check that the code and its tests compile for macOS and Windows, without building them
 	go run ./internal/test/typecheck darwin/arm64 -tests ./...
+	go run ./internal/test/typecheck darwin/amd64 ./cmd/perigee
 	go run ./internal/test/typecheck windows/amd64 ./cmd/perigee -tests $(windowstests)
 
 .PHONY: test-windows
