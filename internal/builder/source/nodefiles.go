@@ -19,7 +19,7 @@ const MaxIncludedBytes = 16 << 20
 // includedFile is a file as js/node/internal/filesystem.ts expects it.
 type includedFile struct {
 	Content  []byte `json:"base64"`
-	Modified int64  `json:"modified"` // Unix time in milliseconds; static file servers derive ETags from it
+	Modified *int64 `json:"modified,omitempty"` // Unix time in milliseconds; static file servers derive ETags from it
 }
 
 // guestPath returns the path that the program sees for a file. The function's folder is the root directory.
@@ -81,7 +81,12 @@ func (p *resolver) includedFilesModule() (string, error) {
 		if err != nil {
 			return "", err
 		}
-		files[p.guestPath(file)] = includedFile{content, info.ModTime().UnixMilli()}
+
+		included := includedFile{Content: content}
+		if !p.omitsFileTimes {
+			included.Modified = new(info.ModTime().UnixMilli())
+		}
+		files[p.guestPath(file)] = included
 	}
 	text, err := json.Marshal(files)
 	return "export default " + string(text), err

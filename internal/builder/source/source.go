@@ -70,6 +70,7 @@ type Options struct {
 	OnlyObjects       bool // WebAssembly runs only the Durable Objects, because V8 is set; see deferLoadFailures
 	V8UserAgent       bool // the function has defaults.V8Connections
 	NoStartupHooks    bool // leave out all startup code that is specific to a library
+	OmitFileTimes     bool // the files of node:fs get the time of the revision, so the bundle is the same from every checkout
 	EventTransactions bool // the function predates defaults.SessionTransactions
 }
 
@@ -102,6 +103,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		platform:                &o.Platform,
 		deno:                    deno,
 		includedFiles:           included,
+		omitsFileTimes:          o.OmitFileTimes,
 		selector:                selection.Selector{Dir: dir, Before09: o.Selector.Before09, ExactCase: o.Selector.ExactCase},
 		startupHooks:            !o.NoStartupHooks,
 		entryFile:               entry,

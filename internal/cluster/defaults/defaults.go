@@ -122,6 +122,8 @@ var (
 
 	StartCommands = add("0.10", anyFunction, "The start command of a `Procfile`, `render.yaml` or `package.json` selects the server and sets its variables, preloads and arguments, a Node.js server gets `PORT`, and the secrets, release command and privacy in `render.yaml`, `app.json` and `fly.toml` apply", "Only a script's file name is used, with a warning that names the rest")
 
+	RevisionFileTimes = add("0.10", includesFilesInJavaScript, "In JavaScript, the modification time of an included file is the creation time of the revision, so every checkout gives the same revision", "It is the file's time on the machine that deploys")
+
 	LetterCase = add("0.10", mayPackAnyFiles, "Where Git or the file system ignores letter case, so do the ignore files for a program's files, and a path in `perigee.toml` must be spelled as on the disk", "Such files are deployed and such a path is corrected, with a warning")
 
 	MissingNeedsRefused = add("0.10", noExistingFunction, "The first deploy of a function or environment fails if it calls a function that is not deployed, or has a database URL and no outside host under `outbound`", "It goes live, with a warning")
@@ -202,6 +204,10 @@ func hasDefaultStacks(m *perigee.Manifest) bool { return isJavaScript(m) && m.As
 
 func mayBeLambda(m *perigee.Manifest) bool {
 	return isSource(m) || (hasImage(m) && m.Container.Protocol == perigee.ProtocolLambda)
+}
+
+func includesFilesInJavaScript(m *perigee.Manifest) bool {
+	return len(m.Include) > 0 && isJavaScript(m)
 }
 
 func usesD1(m *perigee.Manifest) bool { return hasDatabases(m) && isJavaScript(m) }

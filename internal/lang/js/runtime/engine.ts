@@ -42,7 +42,7 @@ export const instance: {
   started: boolean;
 } = { event: undefined, method: '', requests: 0, started: false };
 
-function readSettings(): { shared: boolean; watch?: boolean; stop?: boolean; peek?: boolean; text?: boolean; single?: boolean; command?: string[] } | undefined {
+function readSettings(): { shared: boolean; watch?: boolean; stop?: boolean; peek?: boolean; text?: boolean; single?: boolean; command?: string[]; modified?: number } | undefined {
   try {
     return host('start.settings');
   } catch {

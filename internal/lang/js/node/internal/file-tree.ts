@@ -2,6 +2,7 @@
 // are read-only, and /tmp. Paths are resolved as Linux resolves them.
 import { Buffer } from 'node:buffer';
 import included from 'perigee-files:';
+import { nodeSettings } from '../../runtime/engine.ts';
 import { codedError } from './errors.ts';
 
 export class Entry {
@@ -43,7 +44,8 @@ const directory = (writable: boolean): Entry => new Entry(true, writable, undefi
 const root = directory(false);
 root.children!.set('tmp', directory(true));
 
-for (const [path, { base64, modified }] of Object.entries(included)) {
+// A file without a time has that of the revision. Nodes before release 0.10 do not report it, and Entry then takes the current time.
+for (const [path, { base64, modified = nodeSettings?.modified }] of Object.entries(included)) {
   const names = path.split('/').slice(1);
   const name = names.pop()!;
   let dir = root;
