@@ -73,6 +73,7 @@ func NewSealer(signer Signer, operators []ed25519.PublicKey, enabled time.Time) 
 		if err != nil {
 			return nil, err
 		}
+		//lint:ignore SA1019 Backups are encrypted to operator keys, which are Ed25519.
 		if r, err := agessh.NewEd25519Recipient(public); err == nil { // otherwise it is not on the curve, so nobody has its private key
 			s.recipients = append(s.recipients, r)
 		}
@@ -88,6 +89,7 @@ func (s *Sealer) seal(h *header, content []byte) ([]byte, error) {
 	if len(content) > maxContentBytes {
 		return nil, fmt.Errorf("%s would hold %d bytes, but the limit is %d", h.Key, len(content), maxContentBytes)
 	}
+	//lint:ignore SA1019 S2 is part of the stored format, which earlier releases must be able to read.
 	packed := s2.Encode(nil, content)
 	// The header depends on the body, so the buffer begins with room for it.
 	out := bytes.NewBuffer(make([]byte, maxHeaderBytes, 2*maxHeaderBytes+len(packed)))
