@@ -48,7 +48,7 @@ func TestCallsOnV8BelongToTheirRequests(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", target, got, want)
 		}
 	}
-	c.awaitLog("app", `add "tcp://`+address)
+	c.awaitLog("app", `list "tcp://`+address)
 
 	c.run("only an empty Cache API needs no call", testV8Cache)
 	c.run("a stack trace has its request and its source file", testV8Log)
