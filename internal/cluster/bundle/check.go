@@ -40,6 +40,7 @@ const (
 	maxBuildCommandBytes    = 4096
 	maxPathBytes            = 1024 // length limit of a file path or route path
 	maxRoutes               = 100
+	maxDomains              = 100_000
 	maxEnvBytes             = 32 * perigee.KiB
 	maxPlacementTerms       = 256 // entries in one placement list
 	maxReplicas             = 100_000
@@ -68,6 +69,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkTopLevelKeys(m)
 	c.checkRoutes(m.Routes)
 	c.checkRedirects(m)
+	c.checkMaxDomains(m)
 	c.checkLimits(&m.Limits, memoryCeiling(m))
 	c.checkPlacement(&m.Placement)
 	c.checkCache(&m.Cache)
@@ -103,6 +105,7 @@ func withoutLaterKeys(m *perigee.Manifest) *perigee.Manifest {
 	old.Account, old.Budget = "", perigee.Budget{}
 	old.Private, old.AllowedCallers, old.AllowedSenders = false, nil, nil
 	old.PasswordSecret, old.Routes = "", withoutRedirects(m.Routes)
+	old.MaxDomains = 0
 	old.Environment = perigee.Environment{}
 	old.Assets, old.Include = perigee.Assets{}, nil
 	old.WarmMore, old.Compatibility = nil, ""
@@ -304,6 +307,17 @@ func (c *manifestChecker) checkRoutes(routes []perigee.Route) {
 		} else {
 			seen[r] = i
 		}
+	}
+}
+
+// checkMaxDomains lets a private environment inherit the key, so that its code finds the binding. Nodes refuse its claims.
+func (c *manifestChecker) checkMaxDomains(m *perigee.Manifest) {
+	isProduction := m.Environment == perigee.Environment{}
+	switch {
+	case m.MaxDomains < 0 || m.MaxDomains > maxDomains:
+		c.addProblem("max_domains", "%d is out of range: use 1 to %d, or remove the key", m.MaxDomains, maxDomains)
+	case m.MaxDomains > 0 && m.Private && isProduction:
+		c.addProblem("max_domains", "a private function has no public URL: remove the key, or remove private = true")
 	}
 }
 

@@ -137,6 +137,7 @@ var manifestKeyLevels = []struct {
 	{13, "assets.base_path (Wrangler)", func(m *perigee.Manifest) bool { return m.Assets.BasePath != "" }},
 	{13, "version_metadata (Wrangler)", func(m *perigee.Manifest) bool { return m.VersionVariable != "" }},
 	{13, "jurisdiction (Wrangler)", func(m *perigee.Manifest) bool { return len(m.Jurisdictions) > 0 }},
+	{13, "max_domains", func(m *perigee.Manifest) bool { return m.MaxDomains != 0 }},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does

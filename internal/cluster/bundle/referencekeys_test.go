@@ -64,6 +64,7 @@ var referenceSections = []referenceSection{
 			{"allowed_senders", "For each queue, the functions of other teams that may [send to it](../write/triggers.md#sending-from-another-function). `*` matches any part of a name.", "At most 100 entries per queue"},
 			{"steer", "How far clients may [steer requests](../deploy/placement.md#client-steering) to a region. The node's setting may be stricter.", "`off`, `prefer` or `force`"},
 			{"route[]", "The hosts and paths to serve. The default is every path of `<name>.<cluster domain>`.", "Up to 100 routes"},
+			{"max_domains", "Lets the function add this many [domains of its customers](../deploy/domains.md#customers-domains).", "0 to 100,000"},
 			{"route[].host", "The host name. Empty means `<name>.<cluster domain>`. In a conflict, the earliest claim wins.", "Lower case, without a port. May [begin with `*.`](../deploy/domains.md#serve-all-subdomains)"},
 			{"route[].path", "A prefix of whole path segments: `/api` matches `/api/x` but not `/apis`. The longest match wins. Empty means `/`.", "Starts with `/` and has no `//`, `.` or `..` segment, `?`, `#`, `%` or backslash"},
 			{"route[].strip_prefix", "Removes the prefix from the request path and passes it in `X-Forwarded-Prefix`. The function must add it to its own links.", ""},

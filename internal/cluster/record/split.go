@@ -26,6 +26,7 @@ var sharedManifestKeys = []struct {
 	{"allowed_callers", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{AllowedCallers: m.AllowedCallers} }},
 	{"allowed_senders", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{AllowedSenders: m.AllowedSenders} }},
 	{"route", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Routes: m.Routes} }},
+	{"max_domains", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{MaxDomains: m.MaxDomains} }},
 	{"placement", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Placement: m.Placement} }},
 	{"on", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{On: m.On} }},
 	{"state", func(m *perigee.Manifest) perigee.Manifest {
