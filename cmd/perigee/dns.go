@@ -46,11 +46,14 @@ func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.UserClien
 			continue
 		}
 
-		advice := adviseOnRecords(host, target, resolveHost(ctx, routehost.Sample(host)), nodes)
-		if advice != "" && routehost.IsWildcard(host) && len(nameServersOf(target, nodes)) == 0 {
-			advice += "a public certificate for a wildcard needs acme_dns in node.toml, or `perigee cert import`\n"
+		advice := adviseOnHost(ctx, net.DefaultResolver, nodes, host, target)
+		if advice == "" {
+			continue
 		}
-		fmt.Fprint(w, advice)
+		fmt.Fprintln(w, advice)
+		if routehost.IsWildcard(host) && len(nameServersOf(target, nodes)) == 0 {
+			fmt.Fprintln(w, "a public certificate for a wildcard needs acme_dns in node.toml, or `perigee cert import`")
+		}
 	}
 }
 
@@ -122,17 +125,6 @@ func publicGatewayAddrs(nodes []admin.NodeStatus) (out []netip.Addr) {
 		}
 	}
 	slices.SortFunc(out, netip.Addr.Compare)
-	return out
-}
-
-func resolveHost(ctx context.Context, host string) (out []netip.Addr) {
-	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-	if err != nil {
-		return nil // a failed lookup gets the same advice as an unknown name
-	}
-	for _, a := range found {
-		out = append(out, a.Unmap())
-	}
 	return out
 }
 

@@ -119,6 +119,22 @@ func TestStatusReportsHostsThatDoNotPointAtCluster(t *testing.T) {
 	}
 }
 
+func TestDNSAdviceKeepsRecordsOfProxy(t *testing.T) {
+	nodes := make([]admin.NodeStatus, 1)
+	nodes[0].Addr, nodes[0].HTTPS, nodes[0].State = netip.MustParseAddrPort("203.0.113.7:7443"), ":443", perigee.NodeAlive
+	nodes[0].Gateway.Proxied = true
+	resolver := fakeResolver{"shop.example": "192.0.2.1", "slow.example": ""}
+	for host, want := range map[string]string{
+		"shop.example": "right if that is the CDN or proxy in front of [203.0.113.7]",
+		"slow.example": "could not be checked",
+		"new.example":  "does not exist in DNS yet",
+	} {
+		if got := adviseOnHost(t.Context(), resolver, nodes, host, ""); !strings.Contains(got, want) || strings.Contains(got, "replace") {
+			t.Errorf("%s: got %q, want %q", host, got, want)
+		}
+	}
+}
+
 func TestClusterInitPrintsRecordAndRedirectsOnlyOnStandardPorts(t *testing.T) {
 	t.Setenv(homeEnvVar, t.TempDir())
 	for flags, want := range map[string]string{

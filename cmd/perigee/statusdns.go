@@ -120,7 +120,7 @@ func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin
 func adviseOnHost(ctx context.Context, resolver hostResolver, nodes []admin.NodeStatus, host, target string) string {
 	found, err := resolver.LookupNetIP(ctx, "ip", routehost.Sample(host))
 	if failure, ok := errors.AsType[*net.DNSError](err); err != nil && !(ok && failure.IsNotFound) {
-		return "the DNS records of " + host + " could not be checked from this machine: " + err.Error()
+		return fmt.Sprintf("the DNS records of %s could not be checked from this machine (%v); they must lead to %v", host, err, publicGatewayAddrs(nodes))
 	}
 	for i := range found {
 		found[i] = found[i].Unmap()
@@ -133,6 +133,11 @@ func adviseOnHost(ctx context.Context, resolver hostResolver, nodes []admin.Node
 			return ""
 		}
 		return fmt.Sprintf("%s also resolves to %v, so some visitors may not reach this cluster: delete that record, or add the address to public_addresses if it is a node's", host, foreign)
+	}
+
+	isProxied := slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return n.Gateway.Proxied })
+	if isProxied && len(found) > 0 {
+		return fmt.Sprintf("%s resolves to %v, which is right if that is the CDN or proxy in front of %v", host, found, publicGatewayAddrs(nodes))
 	}
 
 	advice := adviseOnRecords(host, target, found, nodes)
