@@ -48,7 +48,7 @@ var groups = map[string][]string{
 	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/routehost", "internal/cluster/signedurl", "internal/cluster/storekind", "internal/cluster/storename", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
-	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
+	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record", "placement"},
 	"edgeproxy": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/callgraph", "internal/cluster/clientregion", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/gatewayvote", "internal/cluster/ingress", "internal/cluster/outcome", "internal/cluster/password", "internal/cluster/redirect", "internal/cluster/replicastats", "internal/cluster/routehost", "internal/cluster/routestats", "internal/cluster/rpcsession", "internal/cluster/signedurl", "placement"},
 	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin", "internal/cluster/rpcsession", "internal/cluster/spin", "internal/storage/sqlapi"},
 	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/storekind", "internal/cluster/storename", "placement", "queue"},
