@@ -49,6 +49,9 @@ var unsupportedBindings = map[string]struct{ product, alternative string }{
 	"worker_loaders":       {product: "Worker Loaders"},
 }
 
+// keysWithoutBindingField are the unsupportedBindings that the code can use although no field "binding" names them.
+var keysWithoutBindingField = strings.Fields("site text_blobs data_blobs wasm_modules containers logfwdr send_email unsafe")
+
 // knownKeys lists the keys other than unsupportedBindings, after an environment has been selected. A test compares
 // both tables with Wrangler's schema.
 var knownKeys = strict.Table{
@@ -178,10 +181,14 @@ func (c *Config) checkKeys(keys map[string]any, ignore []string, generated bool)
 		}
 		kind, known := unsupportedBindings[key]
 		names := collectFieldValues(keys[key], "binding")
-		if known && len(names) == 0 {
+		if len(names) == 0 && slices.Contains(keysWithoutBindingField, key) {
 			if names = collectFieldValues(keys[key], "name"); len(names) == 0 {
 				names = []string{key}
 			}
+		}
+		if known && len(names) == 0 {
+			delete(settings, key)
+			c.Warnings = append(c.Warnings, fmt.Sprintf("%s: %s is ignored, because Perigee does not support %s", c.File, key, kind.product))
 		}
 		for _, name := range names {
 			delete(settings, key)

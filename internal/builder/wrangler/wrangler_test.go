@@ -50,3 +50,20 @@ func write(t *testing.T, file, text string) {
 		t.Fatal(err)
 	}
 }
+
+func TestUnsupportedProductWithoutBindingOnlyWarns(t *testing.T) {
+	for members, wantRefusal := range map[string]bool{
+		`"otlp": {"remote": true}`:         false,
+		`"analytics": {"name": "a"}`:       false,
+		`"otlp": {"binding": "OTLP"}`:      true,
+		`"send_email": [{"name": "MAIL"}]`: true,
+		`"site": {"bucket": "public"}`:     true,
+	} {
+		dir := t.TempDir()
+		write(t, filepath.Join(dir, "wrangler.json"), "{"+members+"}")
+		c, err := Load(dir, "", nil)
+		if (err != nil) != wantRefusal || (err == nil && len(c.Warnings) != 1) {
+			t.Errorf("%s: got %+v and the error %v", members, c, err)
+		}
+	}
+}
