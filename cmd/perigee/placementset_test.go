@@ -60,3 +60,14 @@ func TestOwnerKeepsSharedStoreInItsJurisdiction(t *testing.T) {
 	s.remove("shop", "")
 	s.expect(0, "deploy "+s.project("crm", shared), "")
 }
+
+func TestRollbackOutOfJurisdictionLoosensHardRule(t *testing.T) {
+	s := newOperatorShell(t, 1, t.TempDir())
+	t.Setenv(yesEnvVar, "1")
+
+	s.expect(0, "deploy "+s.project("shop", "placement.residency = ['eu']", "[sql.main]"), "")
+	if err := s.deployWithJurisdiction(s.project("shop", "placement.residency = ['eu27']", "[sql.main]"), ""); err != nil {
+		t.Fatal(err)
+	}
+	s.expect(0, "rollback shop", "", `loosens the hard rule residency = ["eu27"]`)
+}
