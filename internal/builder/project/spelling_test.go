@@ -1,9 +1,13 @@
 package project
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -144,5 +148,89 @@ func TestManifestPathInOtherCase(t *testing.T) {
 	}
 	if p, err := check(disk, "0.10"); err != nil || p.Manifest.Files != "web/Public" {
 		t.Errorf("on Linux, a build may still write the path: got %v and %q", err, p.Manifest.Files)
+	}
+}
+
+func TestGitsExcludeFilesApplyInWorktree(t *testing.T) {
+	need.Tool(t, "git")
+	root := files{
+		"config/git/ignore": "*.csv\nscratch/", "elsewhere": "*.xls",
+		"main/package.json": honoPackage, "main/index.js": worker, "main/.gitignore": "!open.csv", "main/public/prices.csv": "",
+	}.write(t)
+	t.Setenv("XDG_CONFIG_HOME", filepath.Join(root, "config"))
+	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
+	git := func(args string) {
+		t.Helper()
+		cmd := exec.Command("git", strings.Fields("-c user.name=a -c user.email=a@example.com "+args)...)
+		cmd.Dir = filepath.Join(root, "main")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("git %s: %v: %s", args, err, out)
+		}
+	}
+	write := func(name, text string) {
+		t.Helper()
+		file := filepath.Join(root, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(text), 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, args := range []string{"init -q", "add -f .", "commit -qm first", "worktree add -q ../linked"} {
+		git(args)
+	}
+	write("main/.git/info/exclude", "/public/drafts/")
+	for _, name := range []string{"customers.csv", "open.csv", "staff.xls", "drafts/offer.html"} {
+		write("linked/public/"+name, "")
+	}
+	write("linked/scratch/api/app.py", "")
+	write("linked/scratch/api/rates.csv", "")
+	write("linked/api/app.py", "")
+	write("linked/api/rates.csv", "")
+
+	expect := func(dir, release string, want map[string]bool, warning string) {
+		t.Helper()
+		a, err := loadOrFail(t, filepath.Join(root, dir), Options{Compatibility: release}).Pack(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b, err := bundle.Read(a.Open(), bundle.Limits{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name := range want {
+			got := isPacked(a, b, name)
+			if strings.HasSuffix(dir, "api") {
+				_, err := fs.Stat(b.Source, "source/"+name)
+				got = err == nil
+			}
+			if got != want[name] {
+				t.Errorf("%s, %s: %s is packed: %v", dir, release, name, got)
+			}
+		}
+		if !strings.Contains(strings.Join(a.Notes, "\n"), warning) {
+			t.Errorf("%s, %s: want %q in %q", dir, release, warning, a.Notes)
+		}
+	}
+	expect("linked", "0.9", map[string]bool{"prices.csv": true, "open.csv": true, "staff.xls": true, "customers.csv": false, "drafts/offer.html": false}, "customers.csv")
+	expect("linked/api", "0.9", map[string]bool{"rates.csv": true}, "rates.csv (ignored by Git)")
+	expect("linked/api", "0.10", map[string]bool{"rates.csv": false}, "rates.csv")
+	expect("linked/scratch/api", "0.10", map[string]bool{"rates.csv": true}, "")
+
+	git("config core.excludesFile ../elsewhere")
+	expect("linked", "0.10", map[string]bool{"staff.xls": false, "customers.csv": true}, "staff.xls")
+}
+
+func TestDownloadMarksOfWindowsAreLeftOut(t *testing.T) {
+	marks := []string{"a.pdf\uf03aZone.Identifier"}
+	if runtime.GOOS != "windows" { // there the name opens a stream
+		marks = append(marks, "a.pdf:Zone.Identifier")
+	}
+
+	for _, project := range []files{plainSite, {"index.js": fileReader}, {"app.py": ""}} {
+		for _, mark := range marks {
+			a, b := packAs(t, project.with(files{"public/index.html": "", "public/" + mark: "[ZoneTransfer]"}), "0.9")
+			if isPacked(a, b, mark) || !isPacked(a, b, "index.html") {
+				t.Errorf("%v: %q is packed, or index.html is not", project, mark)
+			}
+		}
 	}
 }

@@ -104,7 +104,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		deno:                    deno,
 		includedFiles:           included,
 		omitsFileTimes:          o.OmitFileTimes,
-		selector:                selection.Selector{Dir: dir, Before09: o.Selector.Before09, ExactCase: o.Selector.ExactCase},
+		selector:                selection.Selector{Dir: dir, Before09: o.Selector.Before09, ExactCase: o.Selector.ExactCase}.InRepository(),
 		startupHooks:            !o.NoStartupHooks,
 		entryFile:               entry,
 		preferNodePackageBuilds: o.Platform.Node || isNodeEntry(entry),

@@ -124,7 +124,7 @@ var (
 
 	RevisionFileTimes = add("0.10", includesFilesInJavaScript, "In JavaScript, the modification time of an included file is the creation time of the revision, so every checkout gives the same revision", "It is the file's time on the machine that deploys")
 
-	LetterCase = add("0.10", mayPackAnyFiles, "Where Git or the file system ignores letter case, so do the ignore files for a program's files, and a path in `perigee.toml` must be spelled as on the disk", "Such files are deployed and such a path is corrected, with a warning")
+	LetterCase = add("0.10", mayPackAnyFiles, "A program leaves out the files in Git's `core.excludesFile` and in a worktree's `info/exclude`. Where Git or the file system ignores letter case, so do the ignore files for a program's files, and a path in `perigee.toml` must be spelled as on the disk", "Such files are deployed and such a path is corrected, with a warning")
 
 	MissingNeedsRefused = add("0.10", noExistingFunction, "The first deploy of a function or environment fails if it calls a function that is not deployed, or has a database URL and no outside host under `outbound`", "It goes live, with a warning")
 

@@ -11,8 +11,13 @@ import (
 const (
 	VersionControl = "version control history contains everything ever committed"
 	desktopFile    = "file manager metadata can reveal the names of other files"
+	downloadMark   = "Windows records the URL of a download in such a file"
 	editorFile     = "editor files can contain settings or earlier versions of the text"
 )
+
+// DownloadMarkPattern matches the stream Zone.Identifier of NTFS, which becomes a file of its own when a download is copied
+// into WSL. Windows shows the colon in that name as U+F03A.
+const DownloadMarkPattern = "*[:\uf03a]zone.identifier"
 
 // clutter lists the files of tools, and the uses that leave them out at any depth. Other dotfiles can be static files,
 // because paths such as /.well-known/ are meant to be public.
@@ -25,6 +30,7 @@ var clutter = []struct {
 	{VersionControl, Public | Mounted | Python, patterns{".bzr"}},
 	{desktopFile, Public | Mounted | Image, patterns{".ds_store"}},
 	{desktopFile, Public | Mounted, strings.Fields("._* .appledouble .spotlight-v100 .trashes __macosx thumbs.db desktop.ini")},
+	{downloadMark, Public | Mounted | Included | Image, patterns{DownloadMarkPattern}},
 	{editorFile, Public | Mounted, strings.Fields(".idea .vscode .*.sw[a-p]")},
 	{Unwanted, Public, patterns{IgnoreFile}}, // it names the private files
 }

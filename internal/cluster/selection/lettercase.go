@@ -12,10 +12,11 @@ import (
 )
 
 // On macOS and Windows, the rule *.csv ignores Customers.CSV. Such matches only ever add to the exact ones, so no file is
-// uploaded from those systems that Linux would leave out.
+// uploaded from those systems that Linux would leave out. Git's exclude files also differ between machines, so their matches
+// are treated in the same way.
 
 // CaseReason returns Ignored or Gitignored if a rule lists an entry only in another letter case, and case is ignored
-// there. Otherwise it returns "". Unlike IgnoreReason, it does not depend on the function's release.
+// there, or if only excludeRules list it. Otherwise it returns "". Unlike IgnoreReason, it does not depend on the function's release.
 func (s Selector) CaseReason(file, name string, isDir bool) string {
 	reason := s.reasonInAnyCase(file, name, isDir)
 	if reason == Gitignored && s.repository.tracks(file) {
@@ -37,7 +38,7 @@ func (s Selector) reasonInAnyCase(file, name string, isDir bool) string {
 		return Ignored
 	case matched: // a rule with "!" overrides .gitignore
 		return ""
-	case s.dirCaseReason == Gitignored:
+	case s.dirCaseReason == Gitignored, s.isExcluded(file, isDir):
 		return Gitignored
 	}
 
@@ -49,6 +50,26 @@ func (s Selector) reasonInAnyCase(file, name string, isDir bool) string {
 		return ""
 	}
 	return Gitignored
+}
+
+// isExcluded reports whether excludeRules list an entry that no .gitignore decides about.
+func (s Selector) isExcluded(file string, isDir bool) bool {
+	file = filepath.ToSlash(file)
+	if listed, _ := s.excludeRules.MatchAnyCase(file, isDir); !listed {
+		return false
+	}
+
+	_, isDecided := s.gitRules.Match(file, isDir)
+	exactly, _ := s.excludeRules.Match(file, isDir)
+	return !isDecided && (exactly || s.repository.IgnoresCase(file))
+}
+
+// CaseConcern turns a result of CaseReason into an Entry's Concern.
+func CaseConcern(reason string) string {
+	if reason == Gitignored {
+		return "ignored by Git"
+	}
+	return reason + OtherCase
 }
 
 // withholdsAnyCase reports whether CaseReason leaves an entry out. No function publishes such a file, but an earlier

@@ -21,7 +21,15 @@ func (s Selector) Find(top string) []Entry {
 	}
 
 	// For this use, Legacy only tolerates an invalid ignore file.
-	entries, _ := Selector{Dir: s.Dir, Use: Guessed | Tracked, Legacy: true, Before09: s.Before09, ExactCase: s.ExactCase}.List(top)
+	guessing := Selector{
+		Dir:        s.Dir,
+		Use:        Guessed | Tracked,
+		Legacy:     true,
+		Before09:   s.Before09,
+		ExactCase:  s.ExactCase,
+		repository: s.repository,
+	}
+	entries, _ := guessing.List(top)
 	return entries
 }
 

@@ -1,6 +1,7 @@
 package selection
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path"
@@ -10,14 +11,16 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // Repository answers questions about the Git repository of a project, which need not have one. It runs Git at most once
-// for each question, and callers ask only about a file that matches a rule in another letter case.
+// for each question.
 type Repository struct {
 	dir            string
 	gitIgnoresCase func() bool
 	tracked        func() map[string]bool // folded paths relative to dir, with their directories
+	excludes       func() gitignore.Rules // see readExcludes
 }
 
 // RepositoryOf returns the repository of the project in dir.
@@ -25,6 +28,7 @@ func RepositoryOf(dir string) *Repository {
 	r := &Repository{dir: dir}
 	r.gitIgnoresCase = sync.OnceValue(r.readIgnoreCase)
 	r.tracked = sync.OnceValue(r.listTracked)
+	r.excludes = sync.OnceValue(r.readExcludes)
 	return r
 }
 
@@ -47,6 +51,41 @@ func (r *Repository) readIgnoreCase() bool {
 		return true
 	}
 	return exists(root, ".git") && strings.TrimSpace(r.git("config", "--bool", "core.ignorecase")) == "true"
+}
+
+// readExcludes returns the rules that only Git can locate: those of core.excludesFile, and of info/exclude, which a linked
+// worktree or a submodule keeps elsewhere. If Git fails there are none, because it could not name the tracked files either.
+func (r *Repository) readExcludes() (rules gitignore.Rules) {
+	root := r.dir
+	for !exists(root, ".git") && root != filepath.Dir(root) {
+		root = filepath.Dir(root)
+	}
+	top := &Repository{dir: root}
+	local := strings.TrimSpace(top.git("rev-parse", "--git-path", "info/exclude"))
+	if local == "" {
+		return nil
+	}
+
+	home, _ := os.UserHomeDir() // without one, the file is not found
+	configDir := cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(cmp.Or(os.Getenv("HOME"), home), ".config"))
+	global := strings.TrimSpace(top.git("config", "--path", "--default", filepath.Join(configDir, "git", "ignore"), "core.excludesFile"))
+
+	for _, file := range []string{global, local} {
+		if !filepath.IsAbs(file) {
+			file = filepath.Join(root, file)
+		}
+		text, _ := strict.ReadThirdPartyConfig(file)                       // the file is optional
+		found, _ := gitignore.Parse(file, gitPrefixOf(root), string(text)) // Git skips invalid patterns too
+		rules = append(rules, found...)
+	}
+
+	// As with .gitignore, rules that list the project itself do not apply to its files.
+	for dir := r.dir; dir != root; dir = filepath.Dir(dir) {
+		if listed, _ := rules.Match(filepath.ToSlash(dir), true); listed {
+			return nil
+		}
+	}
+	return rules
 }
 
 // tracks reports whether Git tracks a file, or any file below a directory.

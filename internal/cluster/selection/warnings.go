@@ -43,7 +43,7 @@ func (s Selector) Warnings(entries []Entry) (warnings []string) {
 		report(byReason[Hidden], advice)
 	}
 
-	for _, reason := range []string{VersionControl, desktopFile, editorFile} {
+	for _, reason := range []string{VersionControl, desktopFile, downloadMark, editorFile} {
 		warnings = append(warnings, summarize(byReason[reason], reason)...)
 	}
 	warnings = append(warnings, summarize(byReason[Backup], "such a file "+Backup+"; "+backupscan.Advice)...)
