@@ -118,6 +118,7 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 		Include:        m.Include,
 		Engine:         pythonEngine,
 		Progress:       progress,
+		Doubt:          p.replacedImageAdvice(),
 		Layers:         p.pythonLayers,
 		EnginePydantic: m.EnginePydantic,
 		Databases:      p.databaseFiles(),

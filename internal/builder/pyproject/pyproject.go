@@ -34,6 +34,7 @@ type Config struct {
 	Databases  []string // the files of the replicated databases, relative to Dir
 	Engine     Engine
 	Progress   io.Writer // receives a line before packages are installed; nil = none
+	Doubt      string    // precedes that line if the author may not want the installation; "" = none
 
 	EnginePydantic bool // replace an unsupported pydantic 2 with the engine's version
 	AllowsPsycopg2 bool // only warn about a file that imports psycopg2
