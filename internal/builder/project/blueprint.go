@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/startup"
 	"github.com/perigee-edge/perigee/internal/cluster/command"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
@@ -147,12 +148,22 @@ func (p *Project) warnOfOtherProcesses() {
 		switch {
 		case c.File != startup.Procfile && p.isServerless():
 		case p.start.isEntryNamed && p.isEntryOf(&c): // the manifest has chosen it
-		case c.Text == "":
-			p.warnOfStartup("%s: the service %s is not part of this function: deploy it as another one", c.File, c.Name)
+		case c.Text == "" || c.TakesRequests:
+			p.warnOfStartup("%s: the service %s is not part of this function: deploy it as another one%s", c.File, c.Name, p.otherServerAdvice(&c))
 		default:
 			p.warnOfStartup("%s: the process %s (`%s`) does not run: %s", c.File, c.Name, c.Text, remedy)
 		}
 	}
+}
+
+// otherServerAdvice continues a sentence with the command that selects another server of render.yaml, or returns "".
+func (p *Project) otherServerAdvice(c *startup.Command) string {
+	isSelectable := c.File == startup.RenderFile && c.TakesRequests && perigee.CheckLabel(c.Name) == nil
+	hasFixedProgram := p.start.isEntryNamed || p.Manifest.Container != nil || p.start.Start.File == startup.Procfile
+	if !isSelectable || hasFixedProgram || c.Text == "" {
+		return ""
+	}
+	return fmt.Sprintf(", with `perigee deploy --name %s`", c.Name)
 }
 
 // dropUnsetBlueprintSecrets lets `perigee dev` start without the secrets that only the other platform's files name. As in

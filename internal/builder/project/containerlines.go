@@ -146,11 +146,11 @@ func (p *Project) findContainerLines(pkg packageFile, o output) []string {
 	isBuilt := isInOutputDir(o.server) && exists(p.Dir, o.server)
 	startsMissingFile := isBuilt && slices.ContainsFunc(strings.Fields(pkg.productionCommand()), isMissingOutput)
 
-	plan := &containerPlan{image: "node:24-slim", variables: map[string]string{"NODE_ENV": "production"}}
+	plan := &containerPlan{image: p.chooseImage(nodeImage), variables: map[string]string{"NODE_ENV": "production"}}
 	maps.Copy(plan.variables, o.env)
 	manager := "npm"
 	if slices.Contains(strings.Fields(pkg.productionCommand()), "bun") || (isFromPlatform && start.Program == "bun") {
-		plan.image, manager = "oven/bun:1-slim", "bun"
+		plan.image, manager = p.chooseImage(bunImage), "bun"
 	}
 
 	switch {
@@ -238,11 +238,12 @@ func (p *Project) planPythonContainer() *containerPlan {
 		return nil
 	}
 
-	build := pyproject.LinuxInstallCommand(p.Dir, server)
+	series := p.choosePython()
+	build := pyproject.LinuxInstallCommand(p.Dir, series, server)
 	if build == "" {
 		return nil
 	}
-	plan := &containerPlan{image: "python:3.13-slim", build: build, command: pythonCommand(line)}
+	plan := &containerPlan{image: "python:" + series + "-slim", build: build, command: pythonCommand(line)}
 	if release := p.releaseLine(); release != "" {
 		plan.release = command.Join(pythonCommand(release))
 	}

@@ -186,3 +186,19 @@ func TestWranglerFileWithoutMainFindsItsProgram(t *testing.T) {
 	expectPacked(t, nuxt.with(files{nitroServer: listeningServer}), `"source":".output/server/index.mjs"`, `"A":"1"`)
 	expectPacked(t, nuxt.with(files{"dist/a.txt": ""}), "refused", "set source", "!build the project first")
 }
+
+func TestSecondServerIsNoWorker(t *testing.T) {
+	servers := files{"package.json": "{}", "shop.js": listeningServer, "admin.js": listeningServer}
+	render := servers.with(files{"render.yaml": `services:
+  - {type: web, name: shop, startCommand: node shop.js}
+  - {type: web, name: admin, startCommand: node admin.js}`})
+	expectStartup(t, render, "entry=shop.js", "`perigee deploy --name admin`", "!queue")
+	if p := loadOrFail(t, render.write(t), Options{Name: "admin"}); p.entryFile != "admin.js" {
+		t.Errorf("the advised command serves %s", p.entryFile)
+	}
+
+	fly := servers.with(files{"fly.toml": `processes = {shop = "node shop.js", admin = "node admin.js"}
+http_service.processes = ["shop"]
+services = [{processes = ["admin"], ports = [{port = 8443}]}]`})
+	expectStartup(t, fly, "the service admin is not part", "!--name", "!queue")
+}

@@ -106,13 +106,13 @@ func UnappliedOptions(c *startup.Command) (options []string) {
 var psycopg2SourcePattern = regexp.MustCompile(`(?m)^(name = ")?psycopg2([^-\w]|$)`)
 
 // LinuxInstallCommand returns a shell command that installs a project's dependencies and one more package, which may be "",
-// in the directory packages, for Python 3.13 on amd64. It returns "" if the project declares them in no known file.
-func LinuxInstallCommand(dir, extra string) string {
-	const (
-		pip = "python3 -m pip install -q --upgrade --target packages --only-binary :all: --python-version 3.13 " +
-			"--platform manylinux_2_28_x86_64 --platform manylinux2014_x86_64 -r "
-		uv = "uv pip install -q --target packages --python-version 3.13 --python-platform x86_64-manylinux_2_28 -r "
+// in the directory packages, for a series of Python on amd64. It returns "" if the project declares them in no known file.
+func LinuxInstallCommand(dir, series, extra string) string {
+	pip := "python3 -m pip install -q --upgrade --target packages --only-binary :all: --python-version " + series +
+		" --platform manylinux_2_28_x86_64 --platform manylinux2014_x86_64 -r "
+	uv := "uv pip install -q --target packages --python-version " + series + " --python-platform x86_64-manylinux_2_28 -r "
 
+	const (
 		uvExport          = "uv export -q --frozen --no-dev --no-hashes --no-emit-project"
 		usePsycopg2Binary = "sed -e 's/^psycopg2-binary/psycopg2/' -e 's/^psycopg2/&-binary/'"
 	)

@@ -3,6 +3,7 @@ package pyproject
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -45,27 +46,58 @@ func (c *collector) checkPythonVersion() {
 }
 
 func (e Engine) versionWarningIn(dir string) string {
-	for _, file := range versionFiles {
-		text, _ := strict.ReadThirdPartyConfig(filepath.Join(dir, file.name)) // the file is optional
-		if match := file.pattern.FindSubmatch(text); match != nil {
-			if warning := e.VersionWarning(file.name, fmt.Sprintf("%s.%s", match[1], match[2])); warning != "" {
-				return warning
-			}
-		}
-	}
-	var config struct {
-		Project map[string]any
-		Tool    struct {
-			Poetry struct{ Dependencies map[string]any }
-		}
-	}
-	_ = (&requirements{dir: dir}).readTOML(pyprojectFile, &config) // the file is optional, and addDependencies reports its errors
-	for _, value := range []any{config.Project["requires-python"], config.Tool.Poetry.Dependencies["python"]} {
-		if versions, ok := value.(string); ok && !admitsSeries(versions, e.Python) {
-			return e.VersionWarning(pyprojectFile, versions)
+	for file, versions := range wantedVersions(dir) {
+		if e.Python != "" && !admitsSeries(versions, e.Python) {
+			return e.VersionWarning(file, versions)
 		}
 	}
 	return ""
+}
+
+// containerSeries are the series of Python's image, in order of preference.
+var containerSeries = []string{"3.13", "3.14", "3.12", "3.11", "3.10", "3.9", "3.8", "3.7", "3.15"}
+
+// ContainerSeries returns the series of Python that a project asks for, or the default. The versions in pinned take
+// precedence over the project's files.
+func ContainerSeries(dir string, pinned []string) string {
+	wanted := slices.Clone(pinned)
+	for _, versions := range wantedVersions(dir) {
+		wanted = append(wanted, versions)
+	}
+
+	for _, versions := range wanted {
+		i := slices.IndexFunc(containerSeries, func(series string) bool { return admitsSeries(versions, series) })
+		if i >= 0 && versionClausePattern.MatchString(versions) {
+			return containerSeries[i]
+		}
+	}
+	return containerSeries[0]
+}
+
+// wantedVersions yields each file that names a series or a range of Python, together with that text.
+func wantedVersions(dir string) iter.Seq2[string, string] {
+	return func(yield func(string, string) bool) {
+		for _, file := range versionFiles {
+			text, _ := strict.ReadThirdPartyConfig(filepath.Join(dir, file.name)) // the file is optional
+			match := file.pattern.FindSubmatch(text)
+			if match != nil && !yield(file.name, fmt.Sprintf("%s.%s", match[1], match[2])) {
+				return
+			}
+		}
+
+		var config struct {
+			Project map[string]any
+			Tool    struct {
+				Poetry struct{ Dependencies map[string]any }
+			}
+		}
+		_ = (&requirements{dir: dir}).readTOML(pyprojectFile, &config) // the file is optional, and addDependencies reports its errors
+		for _, value := range []any{config.Project["requires-python"], config.Tool.Poetry.Dependencies["python"]} {
+			if versions, ok := value.(string); ok && !yield(pyprojectFile, versions) {
+				return
+			}
+		}
+	}
 }
 
 // admitsSeries reports whether a version range contains a release of a series such as "3.14".

@@ -26,6 +26,7 @@ type Command struct {
 	Unapplied []string // options, and parts whose values only a shell could tell
 
 	IsForDevelopment bool // the line leads to a script such as dev
+	TakesRequests    bool // for one of Config.Processes: it is a further server, and no worker
 }
 
 // maxDepth ends the search in scripts that call each other.

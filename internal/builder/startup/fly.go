@@ -57,7 +57,8 @@ func (c *Config) readFly(dir string) error {
 		if line := (Line{flyFile, name, fmt.Sprint(processes[name])}); name == server || len(processes) == 1 {
 			c.offerStart(line)
 		} else {
-			c.Processes = append(c.Processes, Command{Line: line})
+			isPublic := slices.ContainsFunc(public, func(s flyService) bool { return slices.Contains(s.Processes, name) })
+			c.Processes = append(c.Processes, Command{Line: line, TakesRequests: isPublic})
 		}
 	}
 	c.offerRelease(Line{flyFile, "release_command", f.Deploy.ReleaseCommand})

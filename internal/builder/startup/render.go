@@ -12,7 +12,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-const renderFile = "render.yaml"
+// RenderFile is the name of a Render blueprint.
+const RenderFile = "render.yaml"
 
 // blueprint is the content of render.yaml, or one of the sections that group its resources.
 type blueprint struct {
@@ -62,7 +63,7 @@ type renderVariable struct {
 // readRender reads the nearest render.yaml. It is at the top of a repository, and its services name their directories.
 func (c *Config) readRender(dir string, o Options) error {
 	for _, root := range o.Dirs {
-		text, err := readOptional(root, renderFile)
+		text, err := readOptional(root, RenderFile)
 		if err != nil {
 			return err
 		}
@@ -73,7 +74,7 @@ func (c *Config) readRender(dir string, o Options) error {
 		var b blueprint
 		err = yaml.Unmarshal(text, &b)
 		if _, hasOtherShape := errors.AsType[*yaml.TypeError](err); err != nil && !hasOtherShape {
-			return fmt.Errorf("%s: %w", filepath.Join(root, renderFile), err)
+			return fmt.Errorf("%s: %w", filepath.Join(root, RenderFile), err)
 		}
 
 		b.flatten()
@@ -123,37 +124,38 @@ func (c *Config) addBlueprint(b blueprint, root, dir, name string) {
 	}
 	slices.SortStableFunc(b.Services, func(x, y renderService) int { return cmp.Compare(x.rank(name), y.rank(name)) })
 	for _, other := range b.Services[1:] {
-		c.Processes = append(c.Processes, Command{Line: Line{renderFile, other.Name, other.StartCommand}})
+		line := Line{RenderFile, other.Name, other.StartCommand}
+		c.Processes = append(c.Processes, Command{Line: line, TakesRequests: other.isServer()})
 	}
 
 	s := b.Services[0]
 	if c.Start.Text == "" {
 		c.Image = s.image(root, dir)
 	}
-	c.offerStart(Line{renderFile, s.Name, s.StartCommand})
-	c.offerRelease(Line{renderFile, "preDeployCommand", s.PreDeployCommand})
+	c.offerStart(Line{RenderFile, s.Name, s.StartCommand})
+	c.offerRelease(Line{RenderFile, "preDeployCommand", s.PreDeployCommand})
 	c.addRenderVariables(s.EnvVars, b.EnvVarGroups)
 
 	switch {
 	case s.Type != "web":
-		c.Restriction = fmt.Sprintf("%s: the service %s is private (type: %s)", renderFile, s.Name, s.Type)
+		c.Restriction = fmt.Sprintf("%s: the service %s is private (type: %s)", RenderFile, s.Name, s.Type)
 	case s.IPAllowList != nil && !slices.Contains(*s.IPAllowList, renderSource{"0.0.0.0/0"}):
-		c.Restriction = fmt.Sprintf("%s: the service %s admits only the addresses in ipAllowList", renderFile, s.Name)
+		c.Restriction = fmt.Sprintf("%s: the service %s admits only the addresses in ipAllowList", RenderFile, s.Name)
 	}
 	if s.Disk != nil {
-		c.addUnsupported("", "%s: the disk of %s at %q is not provided: %s", renderFile, s.Name, s.Disk.MountPath, diskAdvice)
+		c.addUnsupported("", "%s: the disk of %s at %q is not provided: %s", RenderFile, s.Name, s.Disk.MountPath, diskAdvice)
 	}
 	if s.InitialDeployHook != "" {
-		c.addUnsupported("", "%s: initialDeployHook `%s` does not run: if this function has not had it yet, run it once with `perigee run`", renderFile, s.InitialDeployHook)
+		c.addUnsupported("", "%s: initialDeployHook `%s` does not run: if this function has not had it yet, run it once with `perigee run`", RenderFile, s.InitialDeployHook)
 	}
 	if (s.Routes != nil || s.Headers != nil) && !hasRuleFile(dir) {
-		c.addUnsupported("", "%s: the routes and headers of %s are not applied: if the site needs them, use _redirects and _headers (see docs/write/static-sites.md)", renderFile, s.Name)
+		c.addUnsupported("", "%s: the routes and headers of %s are not applied: if the site needs them, use _redirects and _headers (see docs/write/static-sites.md)", RenderFile, s.Name)
 	}
 }
 
 // image returns nil for a service with one of Render's own runtimes.
 func (s renderService) image(root, dir string) *Image {
-	image := &Image{Line: Line{renderFile, s.Name, s.DockerCommand}, Variables: map[string]string{}}
+	image := &Image{Line: Line{RenderFile, s.Name, s.DockerCommand}, Variables: map[string]string{}}
 	switch runtime := cmp.Or(s.Runtime, s.Env); {
 	case runtime == "image" && s.Image.URL != "":
 		image.Reference = s.Image.URL
@@ -184,10 +186,12 @@ func hasRuleFile(dir string) bool {
 	})
 }
 
+func (s renderService) isServer() bool { return s.Type == "web" || s.Type == "pserv" }
+
 // rank orders the services of one directory by how likely each is to be the function.
 func (s renderService) rank(name string) int {
 	switch {
-	case name != "" && s.Name == name && (s.Type == "web" || s.Type == "pserv"):
+	case name != "" && s.Name == name && s.isServer():
 		return 0
 	case s.Type == "web" && cmp.Or(s.Runtime, s.Env) != "static":
 		return 1
@@ -206,14 +210,14 @@ func (c *Config) addRenderVariables(variables []renderVariable, groups []renderG
 		case v.FromGroup != "" && group >= 0:
 			c.addRenderVariables(groups[group].EnvVars, nil)
 		case v.FromGroup != "":
-			c.addUnsupported("secrets", "%s: the variables of the group %s are only in Render's dashboard: list those that the app needs under secrets in perigee.toml", renderFile, v.FromGroup)
+			c.addUnsupported("secrets", "%s: the variables of the group %s are only in Render's dashboard: list those that the app needs under secrets in perigee.toml", RenderFile, v.FromGroup)
 		case v.Value != nil:
-			c.addVariable(renderFile, v.Key, *v.Value)
+			c.addVariable(RenderFile, v.Key, *v.Value)
 			if c.Image != nil && v.Key != "" {
 				c.Image.Variables[v.Key] = *v.Value
 			}
 		default:
-			c.addSecret(renderFile, v.Key)
+			c.addSecret(RenderFile, v.Key)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -24,6 +25,8 @@ type Config struct {
 
 	Secrets   []Variable // variables whose values the platform generates or asks for
 	Variables []Variable // variables whose values are in the files
+
+	ToolVersions map[string]string // the variables that select a runtime, such as NODE_VERSION
 
 	Restriction string    // says which setting keeps the server from being public; "" = none
 	Unsupported []Setting // the other settings that change how the app behaves
@@ -69,7 +72,7 @@ type Options struct {
 // Read reads the files of the project in an absolute directory. If several name a command, the first of the Procfile,
 // render.yaml, fly.toml and the scripts applies.
 func Read(dir string, o Options) *Config {
-	c := &Config{scripts: readScripts(dir)}
+	c := &Config{scripts: readScripts(dir), ToolVersions: map[string]string{}}
 	c.Err = errors.Join(c.readProcfile(dir), c.readRender(dir, o), c.readFly(dir))
 	c.readAppJSON(dir)
 
@@ -106,6 +109,10 @@ var platformVariables = []string{
 }
 
 func (c *Config) addVariable(file, name, value string) {
+	if strings.HasSuffix(name, "_VERSION") {
+		c.ToolVersions[name] = value
+	}
+
 	isDefault := name == "NODE_ENV" && value == "production"
 	if name != "" && !isDefault && !slices.Contains(platformVariables, name) {
 		c.Variables = append(c.Variables, Variable{file, name})
