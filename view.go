@@ -43,8 +43,12 @@ type Desired struct {
 	// created before that time is deleted.
 	EndedPreviews map[string]time.Time
 
-	routes    map[string][]routeEntry // by host or wildcard, longest path first
-	wildcards map[string]string       // the wildcards among the keys of routes, by their domain
+	// Domains holds the hosts of customers. Hosts omits them, because there can be very many.
+	Domains *Domains
+
+	domainRoutes map[string][]routeEntry // the route of a function's domains, by function
+	routes       map[string][]routeEntry // by host or wildcard, longest path first
+	wildcards    map[string]string       // the wildcards among the keys of routes, by their domain
 }
 
 // Observed is the cluster's current state, from node status reports and the membership protocol.
@@ -109,7 +113,11 @@ type routeEntry struct {
 // function (Function.Contested) are omitted. The maps are shared with d, not copied.
 func NewDesired(d Desired) *Desired {
 	d.routes, d.wildcards = map[string][]routeEntry{}, map[string]string{}
+	d.domainRoutes = map[string][]routeEntry{}
 	for _, fn := range d.Functions {
+		if r, ok := fn.Live.Manifest.DomainRoute(); ok {
+			d.domainRoutes[fn.Name] = []routeEntry{{cmp.Or(r.Path, "/"), fn}}
+		}
 		for _, r := range fn.Routes(d.Domain) {
 			d.routes[r.Host] = insertByPathLength(d.routes[r.Host], routeEntry{r.Path, fn})
 			if domain, ok := strings.CutPrefix(r.Host, "*."); ok {
@@ -177,7 +185,7 @@ func (d *Desired) Lookup(host, path string) *Function {
 		return nil // a request cannot name the wildcard itself
 	}
 
-	for _, e := range d.routes[d.RouteHost(host)] {
+	for _, e := range d.routesAt(host) {
 		rest, ok := strings.CutPrefix(path, e.path)
 		if ok && (rest == "" || rest[0] == '/' || e.path[len(e.path)-1] == '/') {
 			return e.fn
@@ -189,7 +197,7 @@ func (d *Desired) Lookup(host, path string) *Function {
 // At returns the function of each route on host. A function may appear more than once.
 func (d *Desired) At(host string) iter.Seq[*Function] {
 	return func(yield func(*Function) bool) {
-		for _, e := range d.routes[d.RouteHost(host)] {
+		for _, e := range d.routesAt(host) {
 			if !yield(e.fn) {
 				return
 			}
@@ -200,8 +208,8 @@ func (d *Desired) At(host string) iter.Seq[*Function] {
 // Hosts returns all hosts and wildcards that have a route, in unspecified order.
 func (d *Desired) Hosts() iter.Seq[string] { return maps.Keys(d.routes) }
 
-// HasHost reports whether host has a route. Certificates are issued only for such hosts.
-func (d *Desired) HasHost(host string) bool { return len(d.routes[d.RouteHost(host)]) > 0 }
+// HasHost reports whether host has a route or is a verified domain. Certificates are issued only for such hosts.
+func (d *Desired) HasHost(host string) bool { return len(d.routesAt(host)) > 0 }
 
 // RouteHost returns the wildcard whose routes serve host, or else host itself. As in a certificate, a wildcard stands
 // for one label. A host that has a route of its own never uses a wildcard's, not even for other paths.

@@ -38,6 +38,11 @@ type WebEntry struct {
 // CertificateFor returns the shared certificate for a lowercase host without a port. It prefers an exact match to a
 // wildcard, and returns nil if there is neither.
 func (d *Desired) CertificateFor(host string) *WebEntry {
+	// A domain never uses a wildcard, whose key is not bound by its residency.
+	if domain := d.ServedDomain(host); domain != nil {
+		return domain.Certificate
+	}
+
 	// A host that has passed to a wildcard route may have left a certificate behind, which is no longer renewed.
 	if e := d.Web[WebName{WebCertificate, d.RouteHost(host)}]; e != nil {
 		return e

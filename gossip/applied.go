@@ -73,6 +73,8 @@ func describeApplied(e *recordEntry, auth *authState) (a Applied, ok bool) {
 	switch body := e.body.(type) {
 	case *record.Secret, *record.Purge, *record.Region, *record.Backup:
 		return newApplied(e), auth.checkAuthorized(e) == nil
+	case *record.Domain:
+		return newApplied(e), !e.isNodeRecord() && auth.checkAuthorized(e) == nil
 	case *record.Genesis, *record.Token:
 		return newApplied(e), auth.rejectionByRecord[e.id] == nil
 	case *record.Revoke:

@@ -31,7 +31,9 @@ func mayWrite(a keyRole, k record.Kind) bool {
 		return a == roleOperator || a == roleDeployer
 	case record.KindRedeem:
 		return a == roleSigner
-	case record.KindWeb:
+	case record.KindDomain:
+		return a == roleOperator || a == roleDeployer || a == roleNode
+	case record.KindWeb, record.KindDomainState:
 		return a == roleIssuer
 	case record.KindHome, record.KindGood:
 		return a == roleNode
@@ -295,7 +297,8 @@ func (a *authState) checkMayStore(e *recordEntry) *RefusedError {
 		return nil // parse accepts only the configured genesis record
 	case *record.Redeem:
 		return a.checkMayStoreRedemption(e, body)
-	case *record.SharedTLSData, *record.Home, *record.GoodRevision:
+	}
+	if e.isNodeRecord() {
 		return a.checkMayStoreNodeRecord(e)
 	}
 	known := a.grantsOf(e.rec.Key)
@@ -341,7 +344,8 @@ func (a *authState) checkMayStoreRedemption(e *recordEntry, r *record.Redeem) *R
 
 // checkMayStoreNodeRecord checks a record signed by a node. Publishing certificates requires the issuer role. Any node
 // may write a record.Home, because it can only do what the primary for a function's storage can,
-// and a record.GoodRevision, because it can only retain a revision that a user has deployed.
+// and a record.GoodRevision, because it can only retain a revision that a user has deployed. Whether its record.Domain
+// has an effect depends on the function (see checkDomainRecord).
 func (a *authState) checkMayStoreNodeRecord(e *recordEntry) *RefusedError {
 	if !e.hasValidNodeSignature() {
 		return newRefusedError(RuleSignature, "node %s did not sign this record, or it was changed since", e.signer.ID)
@@ -423,6 +427,12 @@ func (g permissionGrant) checkScope(e *recordEntry) *RefusedError {
 	case *record.Pointer:
 		return g.coversFunction(e.rec.Key, body.Function)
 	case *record.Secret:
+		return g.coversFunction(e.rec.Key, body.Function)
+	case *record.Domain:
+		if !g.scope.AllowsHost(body.Host) {
+			return newRefusedError(RuleScope, "key %s may claim only hosts matching %s, not %q; ask an operator for a wider token",
+				e.rec.Key, formatPatterns(g.scope.Hosts), body.Host)
+		}
 		return g.coversFunction(e.rec.Key, body.Function)
 	case *record.Purge:
 		if body.Function == "" && len(g.scope.Functions) > 0 {

@@ -55,6 +55,9 @@ func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntr
 		if err := j.checkLevel(e); err != nil { // only a node that can validate such a record may introduce it
 			return nil, err.withRecord(e.id)
 		}
+		if err := c.checkDomainSubmission(e); err != nil {
+			return nil, err.withRecord(e.id)
+		}
 		if err := checkOperatorLockout(j.auth, e); err != nil { // an operator revokes their own key, or the last one
 			return nil, err.withRecord(e.id)
 		}

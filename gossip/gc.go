@@ -29,7 +29,7 @@ func (c *Core) withoutObsolete(entries []*recordEntry) (list []*recordEntry) {
 	for _, e := range entries {
 		some.insertWithRelated(c.records, e)
 	}
-	gone := obsoleteSharedRecords(some, c.state.auth)
+	gone := append(obsoleteSharedRecords(some, c.state.auth), c.obsoleteDomainRecords(entries)...)
 	if c.records.collectOrphans {
 		gone = append(gone, orphanedSharedRecords(some, c.records, c.state.functions, c.state.desired.Functions, c.state.desired.Domain)...)
 	}
@@ -45,6 +45,8 @@ func (c *Core) withoutObsolete(entries []*recordEntry) (list []*recordEntry) {
 // the same function or resource as e.
 func (part *recordSet) insertWithRelated(s *recordSet, e *recordEntry) {
 	switch body := e.body.(type) {
+	case *record.Domain, *record.DomainState:
+		return // see obsoleteDomainRecords
 	case *record.Region:
 		if part.regions == nil {
 			part.regions = slices.Clone(s.regions)

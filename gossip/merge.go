@@ -181,6 +181,7 @@ func (c *Core) updateDesiredState(fresh []*recordEntry) {
 		touched[e.functionName()] = true
 	}
 	f := reduceRecords(c.records, auth, old, touched)
+	c.records.updateDomains(old, f, fresh)
 	if c.dryRunConsumer != nil {
 		if old == nil || old.functions == nil { // treat every function as changed
 			touched = map[string]bool{}

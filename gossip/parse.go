@@ -162,6 +162,10 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 		err = p.parsePrimaryClaim(e, b)
 	case *record.GoodRevision:
 		err = p.parseGoodRevision(e, b)
+	case *record.Domain:
+		err = p.parseDomain(e, b)
+	case *record.DomainState:
+		err = p.parseDomainState(e, b)
 	}
 	if err != nil {
 		return newRefusedError(RuleShape, "invalid %s record", rec.Kind).withCause(err)

@@ -97,6 +97,8 @@ func (c *Core) expirePreviews(now time.Time) {
 			}
 		}
 		c.updateDesiredState(expired)
+	case len(c.records.domains) > 0 && !now.Truncate(domainClockStep).Equal(f.domainClock):
+		c.updateDesiredState(nil)
 	}
 }
 

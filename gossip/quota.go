@@ -31,6 +31,10 @@ func (s *recordSet) mayExceedQuota(e *recordEntry) bool {
 		return slices.ContainsFunc(s.secrets[body.Function], func(old *recordEntry) bool { return old.body.(*record.Secret).Name == body.Name })
 	case *record.Purge:
 		return slices.ContainsFunc(s.cachePurges[body.Function], func(old *recordEntry) bool { return old.body.(*record.Purge).PurgeMatch == body.PurgeMatch })
+	case *record.Domain:
+		return body.Removed && len(s.domains[body.Host]) > 0
+	case *record.DomainState:
+		return len(s.domains[body.Host]) > 1
 	case *record.GoodRevision:
 		return len(s.goodRevisions[body.Function]) > 0
 	case *record.Home:
@@ -64,6 +68,7 @@ func (c *Core) spaceByCategory() []spaceUsage {
 	removed := spaceUsage{category: "removed functions", remedy: "every removed function name still takes up one record, so reuse the names of removed functions; remove functions that are not used (perigee rm)"}
 	logins := spaceUsage{category: "tokens and logins", remedy: "logins are stored permanently, so log in once per user and CI system and reuse the key; remove functions that are not used (perigee rm)"}
 	others := spaceUsage{category: "certificates, regions and cache purges", remedy: "remove functions that are not used (perigee rm)"}
+	domains := spaceUsage{category: "domains", remedy: "remove domains that are not used (perigee domain rm)"}
 	logins.bytes = c.records.archivedLogins.uncompressedSize()
 	for _, e := range c.records.byID {
 		to := &others
@@ -74,10 +79,12 @@ func (c *Core) spaceByCategory() []spaceUsage {
 			}
 		} else if e.isAuthRecord() {
 			to = &logins
+		} else if _, host := e.domainOf(); host != "" {
+			to = &domains
 		}
 		to.bytes += int64(len(e.raw))
 	}
-	all := []spaceUsage{live, removed, logins, others}
+	all := []spaceUsage{live, removed, logins, domains, others}
 	slices.SortStableFunc(all, func(a, b spaceUsage) int { return cmp.Compare(b.bytes, a.bytes) })
 	return all
 }

@@ -57,7 +57,13 @@ func (e *recordEntry) isAuthRecord() bool {
 
 // isNodeRecord reports whether e is signed by a node and is not an authorization record.
 func (e *recordEntry) isNodeRecord() bool {
-	return e.rec.Kind == record.KindWeb || e.rec.Kind == record.KindHome || e.rec.Kind == record.KindGood
+	switch body := e.body.(type) {
+	case *record.SharedTLSData, *record.Home, *record.GoodRevision, *record.DomainState:
+		return true
+	case *record.Domain:
+		return len(body.Chain) > 0
+	}
+	return false
 }
 
 // hasValidNodeSignature reports whether the node in the record's certificate chain has signed it. The key is part of the
@@ -100,6 +106,8 @@ type recordSet struct {
 	tlsRecords           map[perigee.WebName][]*recordEntry // certificates and other shared TLS data by name, oldest first
 	cachePurges          map[string][]*recordEntry          // cache purge records by function name, oldest first
 	storagePrimaryClaims map[string][]*recordEntry          // claims to be a function's storage primary, by function name, oldest first
+	domains              map[string][]*recordEntry          // the records of customers' domains by host, oldest first
+	domainRecordCounts   map[string]int                     // the number of those records by function
 	maxCachePurges       int                                // number of purges to keep per function
 	collectOrphans       bool                               // enables the rules in gc_orphans.go
 	merkle               merkleTree
@@ -138,6 +146,8 @@ func newRecordSet() *recordSet {
 		tlsRecords:           map[perigee.WebName][]*recordEntry{},
 		merkle:               newMerkleTree(),
 		goodRevisions:        map[string][]*recordEntry{},
+		domains:              map[string][]*recordEntry{},
+		domainRecordCounts:   map[string]int{},
 	}
 }
 
@@ -183,6 +193,10 @@ func (s *recordSet) insertByKind(e *recordEntry) {
 		s.cachePurges[body.Function] = insertSorted(s.cachePurges[body.Function], e)
 	case *record.Home:
 		s.storagePrimaryClaims[body.Function] = insertSorted(s.storagePrimaryClaims[body.Function], e)
+	case *record.Domain, *record.DomainState:
+		function, host := e.domainOf()
+		s.domains[host] = insertSorted(s.domains[host], e)
+		s.domainRecordCounts[function]++
 	default:
 		s.authRecords = insertSorted(s.authRecords, e)
 	}
@@ -214,6 +228,13 @@ func (s *recordSet) remove(entries []*recordEntry) {
 		}
 		if h, ok := e.body.(*record.Home); ok {
 			primaries[h.Function] = true
+		}
+		if function, host := e.domainOf(); host != "" {
+			dropFromMap(s.domains, host, gone)
+			s.domainRecordCounts[function]--
+			if s.domainRecordCounts[function] == 0 {
+				delete(s.domainRecordCounts, function)
+			}
 		}
 	}
 

@@ -24,6 +24,7 @@ type reducedState struct {
 	obsoleteRecords []*recordEntry            // entries to garbage-collect, excluding those of functions whose state was reused
 
 	lastPreviewEnd, nextPreviewExpiry time.Time // the state is valid between these times; zero = no limit
+	domainClock                       time.Time // the day by which the removals of domains were collected
 }
 
 // functionState is the state computed from one function's records.

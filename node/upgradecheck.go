@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"regexp"
@@ -72,6 +73,11 @@ func (n *Node) levelNeeds() (needs []levelNeed) {
 		if slices.ContainsFunc(v.Desired.Homes[name][0].Cells.All(), isRetired) {
 			needs = append(needs, levelNeed{level: uint32(feature.RetiredCells), reason: "function " + name + " has a retired cell"})
 		}
+	}
+
+	domains := v.Desired.Domains.Counts()
+	for _, name := range slices.Sorted(maps.Keys(domains)) {
+		needs = append(needs, levelNeed{level: uint32(feature.Domains), reason: fmt.Sprintf("function %s has domains (`perigee domain ls %[1]s`)", name)})
 	}
 
 	if len(v.Desired.DeletedGroups) > 0 {

@@ -118,6 +118,10 @@ func checkLevel(v *perigee.View, drill bool, header string) error {
 		return newRequestError(http.StatusConflict, "this release is too old for the cluster, because the replicas of a removed function or preview have been deleted: "+
 			"install release %s and join with the same token", perigee.Version)
 	}
+	if len(v.Desired.Domains.Counts()) > 0 && !feature.Domains.InLevel(uint32(level)) {
+		return newRequestError(http.StatusConflict, "this release is too old for the cluster, because functions have customers' domains: "+
+			"install release %s and join with the same token", perigee.Version)
+	}
 	if names := feature.FunctionsWithCells(v); len(names) > 0 && !feature.Cells.InLevel(uint32(level)) {
 		return newRequestError(http.StatusConflict, "this release is too old for the cluster, because %s has placed Durable Objects in several cells: "+
 			"install release %s and join with the same token", names[0], perigee.Version)

@@ -134,6 +134,8 @@ const (
 	LeavingGateways Feature = 10
 	// DNSChallenges orders wildcard certificates through the built-in name servers, and answers their challenges.
 	DNSChallenges Feature = 7
+	// Domains reads the records of customers' domains, serves them and orders their certificates.
+	Domains Feature = 13
 	// AliasTargets resolves NAME.DOMAIN for a function that has only custom hosts.
 	AliasTargets Feature = 10
 	// Commands runs one-off commands and release commands.

@@ -29,6 +29,9 @@ const (
 	KindHome     Kind = "home"
 	KindGood     Kind = "good"
 	KindBackup   Kind = "backup"
+
+	KindDomain      Kind = "domain"
+	KindDomainState Kind = "domain-state"
 )
 
 // Payload is the content of a record. Each Kind has one payload type.
@@ -62,6 +65,10 @@ func (k Kind) newPayload() Payload {
 		return new(GoodRevision)
 	case KindBackup:
 		return new(Backup)
+	case KindDomain:
+		return new(Domain)
+	case KindDomainState:
+		return new(DomainState)
 	}
 	return nil
 }
@@ -275,6 +282,8 @@ type Pointer struct {
 	Split *Split `json:"split,omitempty"`
 	// EndsPreview marks the removal of a preview, whose state is deleted at once instead of being retained.
 	EndsPreview bool `json:"ends_preview,omitempty"`
+	// TakesDomains lets an operator's deployment add routes on hosts that are other functions' domains.
+	TakesDomains bool `json:"takes_domains,omitempty"`
 	// Removed is set only in a removal. The function's data outlives its revisions, so its restrictions must too.
 	Removed *Restrictions `json:"removed,omitempty"`
 }
