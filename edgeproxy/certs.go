@@ -30,6 +30,7 @@ const (
 	certIssueRetryDelay    = time.Second     // delay after a failed issuance, because clients retry immediately
 	maxHostsInIssueBackoff = 1000            // maximum number of hosts tracked for issuance backoff; further hosts get none
 	challengeLookupRate    = 50              // ACME challenge lookups per second
+	domainChallengeRate    = 200             // the same for customers' domains
 	challengeLookupBurst   = 200
 )
 
@@ -50,6 +51,7 @@ type certManager struct {
 	certmagicConfig     *certmagic.Config
 	firstIssuanceByHost singleflight.Group // deduplicates the first issuance for each host
 	challengeLimiter    *rate.Limiter      // limits ACME challenge lookups
+	domainLimiter       *rate.Limiter      // the same for customers' domains, which must not hinder routes
 
 	defaultHostCache atomic.Pointer[cachedDefaultHost]
 	wildcardCerts    sync.Map // *tls.Certificate by wildcard route
@@ -67,6 +69,7 @@ func newCertManager(cfg *Config, mine func(host string) bool) *certManager {
 		log:              cfg.Logger,
 		store:            newCertStorage(cfg.CertDir),
 		challengeLimiter: rate.NewLimiter(challengeLookupRate, challengeLookupBurst),
+		domainLimiter:    rate.NewLimiter(domainChallengeRate, challengeLookupBurst),
 		backoffUntil:     map[string]time.Time{},
 	}
 }
@@ -126,9 +129,9 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 	}
 
 	// crypto/tls sends that alert when it gets neither a certificate nor an error.
-	if !c.cfg.View().Desired.HasHost(name) {
+	if d := c.cfg.View().Desired; !d.HasHost(name) {
 		c.cfg.Metrics.certRequests.WithLabelValues("unknown-host").Inc()
-		return nil, nil
+		return c.domainCheckCert(hello, d, name)
 	}
 	if !c.mayTerminateTLS(name) {
 		c.cfg.Metrics.certRequests.WithLabelValues("outside").Inc()
@@ -220,10 +223,28 @@ func (c *certManager) alpnChallengeCert(hello *tls.ClientHelloInfo, name string)
 	return nil, nil
 }
 
+// domainCheckCert returns a self-signed certificate while an issuer checks a claimed host, and otherwise nil. A CDN may pass
+// that check on by HTTPS.
+func (c *certManager) domainCheckCert(hello *tls.ClientHelloInfo, d *perigee.Desired, name string) (*tls.Certificate, error) {
+	if len(d.Domains.Claims(name)) == 0 {
+		return nil, nil
+	}
+	for _, ch := range c.pendingChallenges(hello.Context(), name) {
+		if ch.Type == acme.TypeHTTP {
+			return ch.HandshakeCert()
+		}
+	}
+	return nil, nil
+}
+
 // pendingChallenges returns the pending ACME challenges for a host. It is rate limited because any client can
 // trigger it.
 func (c *certManager) pendingChallenges(ctx context.Context, host string) []acme.Challenge {
-	if c.cfg.Challenges == nil || !c.challengeLimiter.Allow() {
+	limiter := c.challengeLimiter
+	if !c.cfg.View().Desired.HasRoute(host) {
+		limiter = c.domainLimiter
+	}
+	if c.cfg.Challenges == nil || !limiter.Allow() {
 		return nil
 	}
 	return c.cfg.Challenges(ctx, host)

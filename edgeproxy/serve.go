@@ -297,7 +297,10 @@ func (v *requestState) serveACMEChallenge() bool {
 	c, host := v.proxy.certs, canonicalHost(v.clientRequest.Host)
 	token, ok := strings.CutPrefix(v.clientRequest.URL.Path, acmeChallengePath)
 	isChallenge := ok && v.clientRequest.Method == http.MethodGet
-	if !isChallenge || c == nil || !v.view.Desired.HasHost(host) {
+	if !isChallenge || c == nil {
+		return false
+	}
+	if d := v.view.Desired; !d.HasHost(host) && len(d.Domains.Claims(host)) == 0 {
 		return false
 	}
 

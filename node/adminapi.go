@@ -50,6 +50,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 			Cluster: n.membership.Genesis.Cluster,
 		},
 		Deploys:     &adminapi.Deploys{Member: member, Replicator: n.replicator, Deployer: n.deployer},
+		Domains:     &adminapi.Domains{Member: member, Service: n.domains},
 		Functions:   &adminapi.Functions{Member: member, Rollouts: n.rollouts, Plans: n.plans, Logs: n.logs},
 		History:     &adminapi.History{Member: member, Journal: n.history, Changes: n.changes},
 		Invocations: &adminapi.Invocations{Member: member, Rollouts: n.rollouts, Serve: n.serveTarget},

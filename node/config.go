@@ -63,17 +63,18 @@ type Config struct {
 
 	Containers worker.ContainerConfig // default: no containers; the default Memory is like that of MemoryBudget
 
-	MaxConns      int            // limit on open client connections; default: set by edgeproxy
-	MaxConnsPerIP int            // limit on open connections per client; default: set by edgeproxy
-	MinBodyRate   int64          // minimum upload rate in bytes/s; default: set by edgeproxy; negative = no minimum
-	TraceEndpoint string         // URL of an OpenTelemetry collector; "" = off
-	TraceSample   float64        // fraction of untraced requests that start a sampled trace, 0 to 1
-	CacheSize     int64          // response cache size in bytes; default: set by edgeproxy; negative = off
-	NoCompression bool           // disables response compression
-	ACME          acme.Config    // public CA for web certificates; without a Directory, the cluster's CA is used
-	AccessLog     io.Writer      // receives one JSON line per request; nil = off
-	ProxyProtocol []netip.Prefix // load balancers that begin each TCP connection with a PROXY header
-	Trusted       []netip.Prefix // proxies whose X-Forwarded-For and X-Forwarded-Proto headers are trusted
+	MaxConns        int            // limit on open client connections; default: set by edgeproxy
+	MaxConnsPerIP   int            // limit on open connections per client; default: set by edgeproxy
+	MinBodyRate     int64          // minimum upload rate in bytes/s; default: set by edgeproxy; negative = no minimum
+	TraceEndpoint   string         // URL of an OpenTelemetry collector; "" = off
+	TraceSample     float64        // fraction of untraced requests that start a sampled trace, 0 to 1
+	CacheSize       int64          // response cache size in bytes; default: set by edgeproxy; negative = off
+	NoCompression   bool           // disables response compression
+	ACME            acme.Config    // public CA for web certificates; without a Directory, the cluster's CA is used
+	DomainResolvers []string       // "HOST:PORT" of the resolvers that check customers' domains; default: their name servers
+	AccessLog       io.Writer      // receives one JSON line per request; nil = off
+	ProxyProtocol   []netip.Prefix // load balancers that begin each TCP connection with a PROXY header
+	Trusted         []netip.Prefix // proxies whose X-Forwarded-For and X-Forwarded-Proto headers are trusted
 
 	MaxPeerStreams int // limit on concurrent streams of each connection from another node; default 10,000
 

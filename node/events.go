@@ -42,7 +42,7 @@ func (n *Node) withWebhookGate(local edgeproxy.Local) edgeproxy.Local {
 		Runner: n.events,
 		Secret: n.secrets.Value,
 		Path: func(m *perigee.Manifest, r *http.Request) string {
-			return worker.PathSeen(m, n.View().Desired.Domain, r)
+			return worker.FunctionPath(m, n.View().Desired, r)
 		},
 		Now: func() time.Time {
 			c := n.gossip.Clocks()

@@ -36,6 +36,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
+	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/monitor"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
@@ -123,6 +124,7 @@ type Node struct {
 	commands        *runner.Runner
 	certRenewer     *join.Renewer
 	certIssuer      *webcert.Issuer
+	domains         *customdomain.Service
 	webCertSigner   *webcert.Signer
 	webCerts        *webcert.Certs
 	sessionTickets  *webcert.Tickets

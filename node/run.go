@@ -325,6 +325,7 @@ func (n *Node) watchView(ctx context.Context) error {
 			continue
 		}
 		n.webCerts.Update(desired.Web)
+		n.webCerts.DropDomainKeys(before, desired)
 		n.sessionTickets.Update(desired)
 		n.secrets.Leave(desired) // deletes the secrets of functions that may no longer run here
 		n.proxy.ObeyPurges()     // otherwise, purged responses would stay until the next request

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -23,6 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/ops/access"
+	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/purge"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
@@ -187,6 +189,12 @@ func (n *Node) initComponents() error {
 	n.initRouteProfiles(mux)
 
 	n.initPurges(mux)
+	n.domains = customdomain.New(customdomain.Config{
+		Identity: n.membership.Identity,
+		Epoch:    n.membership.Epoch,
+		Gossip:   n.gossip,
+		CheckDNS: func(ctx context.Context, host string) error { return n.certIssuer.CheckDomain(ctx, host) },
+	})
 	n.initReplicator()
 	n.initCommands()
 	n.initDeployer()
@@ -194,12 +202,15 @@ func (n *Node) initComponents() error {
 	// Latest is the time of the newest record. peerAddrsFunc lists all peers, and puts the signers first.
 	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
 	web := webcert.Config{
-		Identity: n.membership.Identity,
-		Epoch:    n.membership.Epoch,
-		CA:       n.membership.Web,
-		Gossip:   n.gossip,
-		Control:  n.meshLink.Control,
-		Logger:   n.log,
+		Identity:  n.membership.Identity,
+		Epoch:     n.membership.Epoch,
+		CA:        n.membership.Web,
+		Gossip:    n.gossip,
+		Control:   n.meshLink.Control,
+		Logger:    n.log,
+		AllowDial: n.egress.CheckAddress,
+		Resolvers: n.cfg.DomainResolvers,
+		Drill:     n.isDrill(),
 	}
 	n.webCertSigner = webcert.NewSigner(web, n.replicator.Nearest)
 	n.handlePeerRoutes(mux, server)

@@ -92,6 +92,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	f.StringVar(&d.copyData, "copy-data", "", "start a new preview with a copy of the data of this `ENVIRONMENT`, such as production or staging")
 	f.BoolVar(&d.noBuild, "no-build", false, "skip the manifest's build command, or the build script of package.json")
 	f.BoolVar(&d.allowMissing, "allow-missing", false, "deploy a new function although a function that it calls is missing, or outbound forbids its database")
+	f.BoolVar(&d.opt.TakeDomains, "take-domains", false, "let the routes take hosts that are customers' domains of other functions; needs an operator's key")
 	f.BoolVar(&d.dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
 	return c
 }

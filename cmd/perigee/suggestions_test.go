@@ -21,6 +21,7 @@ var messageCommands = []string{
 	"placement set", "placement show", "plan", "preview ls", "queue key", "queue ls", "queue retry", "region ls", "secret import",
 	"secret ls", "secret set", "show", "split", "sql history", "sql ls", "sql migrations ls", "state import", "state ls", "state move",
 	"state put", "status", "token create", "token ls", "token revoke", "types", "usage", "version", "what-if", "workerd install",
+	"domain add", "domain ls", "domain show",
 }
 
 // targetRunning returns the state of a command line that is about to run, and its standard output.

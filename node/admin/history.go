@@ -58,6 +58,8 @@ func (c Change) Description() string {
 		ActionRemove:          "removed " + c.Function,
 		ActionSecretSet:       "set secret " + target + " of " + c.Function,
 		ActionSecretRemove:    "removed secret " + target + " of " + c.Function,
+		ActionDomainAdd:       "added domain " + target + " to " + c.Function,
+		ActionDomainRemove:    "removed domain " + target + " from " + c.Function,
 		ActionCachePurge:      "purged the cache of " + cmp.Or(c.Function, "all functions"),
 		ActionCommandStart:    "started command " + target + " of " + revision,
 		ActionCommandEnd:      "ended command " + target + " of " + revision,
@@ -116,6 +118,8 @@ const (
 	ActionRemove       Action = "remove"
 	ActionSecretSet    Action = "secret_set"
 	ActionSecretRemove Action = "secret_remove"
+	ActionDomainAdd    Action = "domain_add"
+	ActionDomainRemove Action = "domain_remove"
 	ActionCachePurge   Action = "cache_purge"
 	ActionCommandStart Action = "command_start" // a one-off command or a release command began; Target identifies it
 	ActionCommandEnd   Action = "command_end"

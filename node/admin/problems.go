@@ -126,6 +126,8 @@ const (
 	ProblemSplitErrors         ProblemKind = "split_errors"         // too many requests to the candidate of a traffic split get a 5xx response
 	ProblemBudgetSpent         ProblemKind = "budget_spent"         // a monthly budget of a function or its account is spent
 	ProblemCertificateMissing  ProblemKind = "certificate_missing"  // a host's certificate could not be ordered or has expired
+	ProblemDomainsPending      ProblemKind = "domains_pending"      // domains of customers wait for DNS or fail
+	ProblemDomainsStalled      ProblemKind = "domains_stalled"      // no issuer can order certificates for a function's domains
 	ProblemReplicaEjected      ProblemKind = "replica_ejected"      // a replica fails more often than its peers, so gateways avoid it
 	ProblemHostUnreachable     ProblemKind = "host_unreachable"     // some nodes cannot connect to a host that a function calls
 	ProblemCallsRefused        ProblemKind = "calls_refused"        // the hard rules of a function and of its callees conflict

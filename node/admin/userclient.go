@@ -231,6 +231,8 @@ type DeployOptions struct {
 	Commit, Message string
 	// Force creates a new revision even if the live one has the same manifest and bundle.
 	Force bool
+	// TakeDomains lets the routes of an operator's deploy take hosts that are customers' domains of other functions.
+	TakeDomains bool
 	// Confirm, if set, is called before a promotion or a rollback changes the live revision or its placement. next has the
 	// placement that will apply. An error cancels the change.
 	Confirm func(next *perigee.Manifest) error
@@ -382,6 +384,8 @@ func (p *UserClient) signDeploy(ctx context.Context, opt DeployOptions, m *perig
 		Placement: d.policy,
 		Rollout:   opt.Rollout,
 		Past:      d.old.Past,
+
+		TakesDomains: opt.TakeDomains,
 	}
 	if opt.Split != nil {
 		if ptr, err = splitPointer(d.live, record.ID(revBytes), *opt.Split); err != nil {

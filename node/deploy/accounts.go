@@ -11,7 +11,7 @@ import (
 )
 
 // CheckAccounts rejects a batch of records if it makes a revision live in an account or on a host outside its author's
-// scope. It ignores malformed records, which gossip rejects.
+// scope, or on another function's domain. It ignores malformed records, which gossip rejects.
 //
 // Unlike the other scope rules, this one is checked when records enter the cluster and not when gossip merges them. It
 // depends on which other functions are live, so nodes would disagree about it, and it must not invalidate old records.
@@ -29,7 +29,8 @@ func (d *Deployer) CheckAccounts(records ...[]byte) error {
 			continue
 		}
 		author, _ := d.gossip.Person(rec.Key)
-		if len(author.Scope.Functions)+len(author.Scope.Accounts) == 0 {
+		isScoped := len(author.Scope.Functions)+len(author.Scope.Accounts) > 0
+		if !isScoped && desired.Domains == nil {
 			continue
 		}
 		if fn := desired.Functions[ptr.Function]; fn != nil && fn.Live.ID == record.RevisionID(ptr.Revision) {
@@ -43,7 +44,15 @@ func (d *Deployer) CheckAccounts(records ...[]byte) error {
 			}
 			m = &rev.Manifest
 		}
-		if reason := cmp.Or(accountScopeViolation(rec.Key, author.Scope, m, desired), hostScopeViolation(rec.Key, author.Scope, m, desired)); reason != "" {
+
+		reason := ""
+		if isScoped {
+			reason = cmp.Or(accountScopeViolation(rec.Key, author.Scope, m, desired), hostScopeViolation(rec.Key, author.Scope, m, desired))
+		}
+		if !ptr.TakesDomains || author.Role != record.TokenOperator {
+			reason = cmp.Or(reason, domainViolation(m, desired))
+		}
+		if reason != "" {
 			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: reason}
 		}
 	}

@@ -25,6 +25,8 @@ type Certs struct {
 	log       *slog.Logger
 	decrypted atomic.Pointer[map[perigee.WebName]*decryptedCert]
 
+	domainCerts sync.Map // decryptedDomainCert by host
+
 	updating     sync.Mutex
 	caughtUpWith atomic.Pointer[perigee.Desired] // the state for which ForHost has called Update
 
@@ -95,6 +97,11 @@ func (w *Certs) decrypt(e *perigee.WebEntry) (cert *tls.Certificate, from string
 func (w *Certs) ForHost(host string) *tls.Certificate {
 	d := w.view().Desired
 	e := d.CertificateFor(host)
+
+	// A route that has taken a domain over uses the domain's certificate until it has its own.
+	if owner := d.Domains.Owner(host); owner != nil && (e == nil || e == owner.Certificate) {
+		return w.forDomain(d, owner)
+	}
 	if e == nil {
 		return nil
 	}

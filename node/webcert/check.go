@@ -28,10 +28,7 @@ func (s *Issuer) Check(certs *Certs, now time.Time) (faults []certfault.Fault) {
 	defer certs.checking.Unlock()
 
 	check := certCheck{issuer: s, certs: certs, view: certs.view(), now: now, access: map[string]keyAccess{}}
-	check.hasPublicCA = s.acmeClient.Load() != nil
-	for name := range check.view.Desired.Web {
-		check.hasPublicCA = check.hasPublicCA || name.Item == perigee.WebAccount
-	}
+	check.hasPublicCA = s.acmeClient.Load() != nil || hasPublicCA(check.view.Desired)
 
 	faultySince := map[string]time.Time{}
 	for host := range check.view.Desired.Hosts() {

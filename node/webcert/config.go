@@ -6,6 +6,7 @@ package webcert
 import (
 	"log/slog"
 	"net/http"
+	"net/netip"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
@@ -20,4 +21,9 @@ type Config struct {
 	Gossip   *gossip.Gossip
 	Control  func(perigee.NodeID) http.RoundTripper // the control connection to a member
 	Logger   *slog.Logger
+
+	// These are for the checks of customers' domains.
+	AllowDial func(netip.AddrPort) error // the outbound guard; nil refuses every address
+	Resolvers []string                   // "HOST:PORT" of the only resolvers to ask; nil = the domain's name servers, or the machine's resolver
+	Drill     bool                       // the cluster is a recovery drill, which checks nothing
 }

@@ -51,6 +51,9 @@ type Issuer struct {
 	resolve                    func(ctx context.Context, host string) (freshdns.Answer, error)
 	rejectedACMEAccountVersion atomic.Uint64 // account version that the CA no longer recognizes; 0 = none
 
+	domains *domainIssuer
+	isDrill bool
+
 	// Used only by the goroutine that calls Run:
 	settingsCheckedFor        *perigee.Desired
 	settingsUnshared          bool                 // this node's own settings have changed
@@ -105,6 +108,7 @@ func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 		lookupSemaphore:       make(chan struct{}, maxConcurrentLookups),
 		wake:                  make(chan struct{}, 1),
 	}
+	s.domains, s.isDrill = newDomainIssuer(s, cfg), cfg.Drill
 	if client != nil {
 		settings := client.Config()
 		s.ownSettings = &settings
@@ -124,6 +128,11 @@ func (s *Issuer) Run(ctx context.Context) error {
 	defer s.wg.Wait()
 	backoff.Sleep(ctx, issuerStartupDelay)
 	s.awaitClockCheck(ctx)
+	if !s.isDrill {
+		s.reconcileACMESettings(s.gossip.View()) // domains need to know the CA
+		s.wg.Go(func() { s.domains.run(ctx) })
+	}
+
 	changed := s.gossip.Watch(ctx)
 	tick := time.NewTicker(issuerCheckInterval)
 	defer tick.Stop()
@@ -181,12 +190,13 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 
 	// Work on the ACME account is tracked like an order, under the CA's URL. Issuers take turns to create a missing account.
 	names := s.namesNeedingCerts(view)
+	needsAccount := len(names) > 0 || (view.Desired.Domains != nil && s.acmeClient.Load() != nil)
 	switch {
 	case s.accountKeyExposedOrHalfRotated(view):
 		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.rotateAccountKey(ctx) })
 	case s.settingsUnshared && s.hasAccount(view):
 		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.shareOwnSettings(ctx) })
-	case len(names) == 0 || s.hasAccount(view):
+	case !needsAccount || s.hasAccount(view):
 		s.accountMissingSince = time.Time{}
 	case s.accountMissingSince.IsZero():
 		s.accountMissingSince, again = now, 0

@@ -25,6 +25,7 @@ const MaxImport = 64 << 10
 // Handle registers the issuer's endpoints for peers. trackWrite wraps the handlers that write, so that an upgrade can
 // cancel them.
 func (s *Issuer) Handle(mux *http.ServeMux, trackWrite func(http.Handler) http.Handler) {
+	s.domains.handle(mux, trackWrite)
 	mux.Handle("GET /web/challenges", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		control.WriteJSON(w, http.StatusOK, s.localChallenges(r.URL.Query().Get("host")))
 	}))
@@ -116,6 +117,10 @@ func (s *Issuer) ordersOfAllIssuers(ctx context.Context) (map[string]certOrder, 
 
 // Renew asks the responsible issuer to order a new certificate.
 func (s *Issuer) Renew(ctx context.Context, name string) error {
+	if d := s.gossip.View().Desired.ServedDomain(name); d != nil {
+		return fmt.Errorf("renew %s: it is a customer's domain, which is renewed automatically: see `perigee domain show %s %[1]s`", name, d.Function)
+	}
+
 	to := s.responsibleIssuer(s.gossip.View(), name)
 	if to == s.self() {
 		return s.renewNow(name)
@@ -162,6 +167,7 @@ func (s *Issuer) Challenges(ctx context.Context, host string) []acme.Challenge {
 }
 
 func (s *Issuer) localChallenges(host string) (list []acme.Challenge) {
+	list = s.domains.probeChallenges(host)
 	for _, c := range []*acme.Client{s.acmeClient.Load(), s.previousClient.Load()} {
 		if c != nil {
 			list = append(list, c.Challenges(host)...)
@@ -212,6 +218,9 @@ func (s *Issuer) importCert(ctx context.Context, in *admin.CertImport) error {
 	}
 	if route := s.gossip.View().Desired.RouteHost(in.Host); route != in.Host {
 		return fmt.Errorf("import a certificate for %s: it uses the certificate of the route %s: import that, or add a route for this host", in.Host, route)
+	}
+	if s.gossip.View().Desired.ServedDomain(in.Host) != nil {
+		return fmt.Errorf("import a certificate for %s: a customer's domain cannot use one: add a route for this host", in.Host)
 	}
 	if len(s.gossip.View().Desired.FunctionsAt(in.Host)) == 0 {
 		return fmt.Errorf("import a certificate for %s: no function serves this host: deploy one first", in.Host)

@@ -63,12 +63,17 @@ func (s *Issuer) writeEncryptedEntry(ctx context.Context, name perigee.WebName, 
 	if p.Sealed, err = env.Marshal(); err != nil {
 		return 0, err
 	}
+	return p.Version, s.submit(ctx, p)
+}
+
+// submit signs a record and stores it, even if ctx is canceled.
+func (s *Issuer) submit(ctx context.Context, p record.Payload) error {
 	_, b, err := record.Sign(s.identity.Key(), s.identity.Cluster(), s.epoch, s.gossip.Now(), nil, p)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	_, err = s.gossip.Submit(context.WithoutCancel(ctx), b)
-	return p.Version, err
+	return err
 }
 
 // encryptionRecipients returns the nodes that may decrypt an entry. Accounts and order histories go to issuers.

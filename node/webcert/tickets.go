@@ -29,8 +29,18 @@ type ticketKeys struct {
 }
 
 // ticketKeySetName returns the name of a host's key set. A host with a residency rule has its own keys, and all other
-// hosts share one set.
+// hosts share one set. A domain uses the set of one of its function's routes.
 func ticketKeySetName(d *perigee.Desired, host string) string {
+	if domain := d.ServedDomain(host); domain != nil {
+		fn := d.Functions[domain.Function]
+		if len(fn.Policy().Residency) == 0 {
+			return perigee.AllHosts
+		}
+		if routes := fn.Routes(d.Domain); len(routes) > 0 {
+			return routes[0].Host
+		}
+	}
+
 	for fn := range d.At(host) {
 		if len(fn.Policy().Residency) > 0 {
 			return d.RouteHost(host)

@@ -241,5 +241,5 @@ func (s *revisionSite) asSeenByFunction(u *url.URL) *http.Request {
 	req := newProbe(u.Host, u.Path)
 	req.URL.RawPath, req.URL.RawQuery = u.RawPath, u.RawQuery
 	req.RequestURI = req.URL.RequestURI()
-	return stripRoutePrefix(&s.local.rev.Manifest, s.routing.Domain, req)
+	return stripRoutePrefix(&s.local.rev.Manifest, s.routing, req)
 }

@@ -141,7 +141,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	defer m.finishAfterPanic()
 
 	// asked is the request as the function sees it.
-	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired.Domain, r)
+	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired, r)
 	if l.replicator.disposable { // under `perigee dev`, the function sees the browser's address
 		asked = devorigin.Restore(asked)
 	}

@@ -16,8 +16,8 @@ const headerForwardedPrefix = "X-Forwarded-Prefix"
 
 // stripRoutePrefix returns the request with the route's prefix removed if the route sets strip_prefix. It does not modify
 // r.
-func stripRoutePrefix(m *perigee.Manifest, domain string, r *http.Request) *http.Request {
-	prefix := routePrefixToStrip(m, domain, r)
+func stripRoutePrefix(m *perigee.Manifest, d *perigee.Desired, r *http.Request) *http.Request {
+	prefix := routePrefixToStrip(m, d, r)
 	if prefix == "" {
 		return r
 	}
@@ -29,26 +29,37 @@ func stripRoutePrefix(m *perigee.Manifest, domain string, r *http.Request) *http
 	return &out
 }
 
-// PathSeen returns the path of a request as the function sees it.
+// PathSeen is like FunctionPath, but knows only the hosts of routes.
+//
+// Deprecated: Use FunctionPath.
 func PathSeen(m *perigee.Manifest, domain string, r *http.Request) string {
-	return ensureLeadingSlash(r.URL.Path[len(routePrefixToStrip(m, domain, r)):])
+	return FunctionPath(m, &perigee.Desired{Domain: domain}, r)
+}
+
+// FunctionPath returns the path of a request as the function sees it.
+func FunctionPath(m *perigee.Manifest, d *perigee.Desired, r *http.Request) string {
+	return ensureLeadingSlash(r.URL.Path[len(routePrefixToStrip(m, d, r)):])
 }
 
 // routePrefixToStrip returns the prefix to strip, based on the longest matching route.
-func routePrefixToStrip(m *perigee.Manifest, domain string, r *http.Request) (prefix string) {
+func routePrefixToStrip(m *perigee.Manifest, d *perigee.Desired, r *http.Request) (prefix string) {
 	if !slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return r.StripPrefix }) {
 		return ""
 	}
 
 	host, longest := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), ".")), -1
 	isOnHost := func(route perigee.Route) bool {
-		return route.Host == host || (route.Host == "" && host == m.Name+"."+domain)
+		return route.Host == host || (route.Host == "" && host == m.Name+"."+d.Domain)
 	}
-	if !slices.ContainsFunc(m.Routes, isOnHost) {
+	routes := m.Routes
+	if route, ok := m.DomainRoute(); ok && d.ServedDomain(host) != nil {
+		route.Host = host
+		routes = []perigee.Route{route}
+	} else if !slices.ContainsFunc(routes, isOnHost) {
 		host = routehost.WildcardOf(host)
 	}
 
-	for _, route := range m.Routes {
+	for _, route := range routes {
 		own := strings.TrimSuffix(route.Path, "/")
 		rest, ok := strings.CutPrefix(r.URL.Path, own)
 		matchesWholeSegments := ok && (rest == "" || rest[0] == '/')

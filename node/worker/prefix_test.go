@@ -30,7 +30,7 @@ func TestRoutePrefixIsStripped(t *testing.T) {
 		r := httptest.NewRequest("GET", tt.url, nil)
 		r.RequestURI = r.URL.RequestURI()
 		before := r.URL.String()
-		got := stripRoutePrefix(m, "fn.test", r)
+		got := stripRoutePrefix(m, &perigee.Desired{Domain: "fn.test"}, r)
 		if got.RequestURI != tt.uri || got.URL.Path != tt.path || got.Header.Get(headerForwardedPrefix) != tt.prefix {
 			t.Errorf("%s: %s %s %v, want %s %s %s", tt.url, got.RequestURI, got.URL.Path, got.Header, tt.uri, tt.path, tt.prefix)
 		}

@@ -209,7 +209,7 @@ func startupTimeout(rev *perigee.Revision) time.Duration {
 
 // requestRoute probes a route, and ends a long response with cancel.
 func (r *Replicator) requestRoute(ctx context.Context, h *localRevision, route perigee.Route, cancel func()) (*probeRecorder, error) {
-	asked := stripRoutePrefix(&h.rev.Manifest, r.gossip.View().Desired.Domain, newProbe(route.Host, route.Path))
+	asked := stripRoutePrefix(&h.rev.Manifest, r.gossip.View().Desired, newProbe(route.Host, route.Path))
 	w := &probeRecorder{header: http.Header{}, onHeader: func() { time.AfterFunc(streamingProbeDuration, cancel) }}
 	return w, r.sendProbe(ctx, h, route.Path, asked, w)
 }
@@ -231,7 +231,7 @@ func readinessProbe(m *perigee.Manifest, domain string) *http.Request {
 	route := probedRoute(m, domain)
 	switch {
 	case m.Health == "":
-		return stripRoutePrefix(m, domain, newProbe(route.Host, route.Path))
+		return stripRoutePrefix(m, &perigee.Desired{Domain: domain}, newProbe(route.Host, route.Path))
 	case defaults.ProbesAsClient(m):
 		return newProbe(route.Host, m.Health)
 	}

@@ -54,8 +54,8 @@ func (f *splitFile) find() bool {
 	if err != nil {
 		return false // the client gets the 404
 	}
-	domain := f.local.replicator.gossip.View().Desired.Domain
-	f.found = h.transports.staticFiles.storesFile(stripRoutePrefix(&h.rev.Manifest, domain, f.r))
+	desired := f.local.replicator.gossip.View().Desired
+	f.found = h.transports.staticFiles.storesFile(stripRoutePrefix(&h.rev.Manifest, desired, f.r))
 	return f.found
 }
 

@@ -143,3 +143,6 @@ func parseRules(list []string) ([]origin.Rule, error) {
 	}
 	return rules, nil
 }
+
+// CheckAddress applies the guard to a connection that the node makes to an address of a stranger's choice.
+func (e *Egress) CheckAddress(a netip.AddrPort) error { return e.guard.Check(a) }

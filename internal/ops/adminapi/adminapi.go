@@ -30,6 +30,7 @@ type API struct {
 	Cluster     *Cluster
 	Commands    *Commands
 	Deploys     *Deploys
+	Domains     *Domains
 	Functions   *Functions
 	History     *History
 	Invocations *Invocations

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -53,6 +54,9 @@ func (api *Deploys) serveSubmitRecords(r *http.Request) (any, error) {
 	}
 	if len(frames) == 0 {
 		return nil, errors.New("the request contains no record")
+	}
+	if slices.ContainsFunc(frames, isDomainRecord) {
+		return nil, errors.New("send the records of domains to /v1/domains")
 	}
 	if err := api.Deployer.CheckAccounts(frames...); err != nil {
 		return nil, err

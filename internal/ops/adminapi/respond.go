@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )
@@ -35,6 +36,9 @@ func httpStatusForError(err error) int {
 		return http.StatusForbidden
 	case gossip.RuleStorage:
 		return http.StatusInsufficientStorage
+	}
+	if refusal, ok := errors.AsType[*customdomain.Error](err); ok {
+		return refusal.HTTPStatus()
 	}
 	if errors.Is(err, control.ErrRestarts) {
 		return http.StatusServiceUnavailable

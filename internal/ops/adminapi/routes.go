@@ -262,6 +262,15 @@ func (api *API) routes() []adminRoute {
 		// Imports a `CertImport`.
 		{"POST /v1/certs/import", api.operatorOnly("import a certificate"), api.TrackWrite(jsonHandler(api.Certs.serveCertImport))},
 
+		// # Customers' domains
+
+		// A list of `Domain`. It takes `function`.
+		{"GET /v1/domains", api.selectedFunctionInScope, jsonHandler(api.Domains.serveList)},
+		// A list of `DomainChange`. The body has up to 256 record frames, each of which adds or removes a domain.
+		{"POST /v1/domains", scopeCheckedByHandler, api.TrackWrite(jsonHandler(api.Domains.serveChange))},
+		// `Domain`, after a check of its DNS records. The query is `host=HOST`.
+		{"POST /v1/functions/{function}/domains/check", api.functionInScope, jsonHandler(api.Domains.serveCheck)},
+
 		// # Backups
 
 		// A [backup](../operate/backup.md). `?stale=1` saves the node's replica of state whose primary is unreachable.

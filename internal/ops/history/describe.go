@@ -30,6 +30,11 @@ func describe(a gossip.Applied) *entry {
 		if len(p.Sealed) == 0 {
 			e.Action = admin.ActionSecretRemove
 		}
+	case *record.Domain:
+		e.Action, e.Function, e.Target = admin.ActionDomainAdd, p.Function, p.Host
+		if p.Removed {
+			e.Action = admin.ActionDomainRemove
+		}
 	case *record.Purge:
 		e.Action, e.Function, e.Detail = admin.ActionCachePurge, p.Function, joinParts(labeled("host", p.Host), labeled("tag", p.Tag))
 	case *record.Region:

@@ -68,7 +68,7 @@ func (mon *Monitor) symptomProblems(ctx context.Context, key perigee.KeyID) (pro
 // revision, so an automatic rollback is such a change too.
 func (mon *Monitor) lastChange(function string) *admin.Change {
 	h := mon.History.Query(admin.HistoryQuery{Function: function, Limit: 1}, func(c *admin.Change) bool {
-		return c.Action != admin.ActionCachePurge
+		return c.Action != admin.ActionCachePurge && c.Action != admin.ActionDomainAdd && c.Action != admin.ActionDomainRemove
 	})
 	if len(h.Changes) == 0 {
 		return nil

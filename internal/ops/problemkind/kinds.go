@@ -141,6 +141,17 @@ var All = []Kind{
 		Headline:    Headline{"a store of %s is no longer declared", "%d functions have stores that are no longer declared"},
 	},
 	{
+		Name:        "domains_stalled",
+		Severity:    "warning",
+		Description: "A function has customers' domains, but no issuer runs within its residency to order their certificates.",
+		Headline:    Headline{"the domains of %s get no certificates", "the domains of %d functions get no certificates"},
+	},
+	{
+		Name:        "domains_pending",
+		Severity:    "info",
+		Description: "Some domains of customers wait for their DNS records, or the CA has refused them.",
+	},
+	{
 		Name:        "detour",
 		Severity:    "warning, or info behind NAT",
 		Description: "A node cannot connect to a peer directly, and uses a relay or a connection that the peer has opened.",

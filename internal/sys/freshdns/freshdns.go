@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/miekg/dns"
@@ -19,6 +20,11 @@ import (
 
 // Resolver looks hosts up. The zero value is ready to use.
 type Resolver struct {
+	// Allow, if set, decides which name servers may be asked. The owner of a domain chooses their addresses.
+	Allow func(netip.AddrPort) error
+	// Recursive, if set, lists the resolvers that Lookup asks instead, each as "HOST:PORT".
+	Recursive []string
+
 	system *net.Resolver // finds the name servers; nil = the default
 	port   string        // of the name servers; "" = 53
 }
@@ -28,6 +34,16 @@ type Answer struct {
 	Addrs []netip.Addr  // sorted; empty if the host does not exist
 	Via   string        // the aliases and delegations that led there; "" if there are none, or they are unknown
 	TTL   time.Duration // the longest among the aliases and addresses; 0 if there are none, or it is unknown
+}
+
+// Alias returns the target of the host's own CNAME record, or "" if it has none or that is unknown.
+func (a Answer) Alias() string {
+	for step := range strings.FieldsSeq(a.Via) {
+		if " "+step != viaDelegation {
+			return strings.TrimSuffix(step, ".")
+		}
+	}
+	return ""
 }
 
 const (
@@ -46,8 +62,13 @@ var (
 // Lookup returns the addresses of a host. It uses the machine's resolver if the name servers cannot be reached.
 func (r Resolver) Lookup(ctx context.Context, host string) (Answer, error) {
 	name := dns.Fqdn(host)
-	answer, err := r.follow(ctx, name)
-	if err != nil {
+	find := r.follow
+	if len(r.Recursive) > 0 {
+		find = r.askResolvers
+	}
+
+	answer, err := find(ctx, name)
+	if err != nil && len(r.Recursive) == 0 {
 		answer.Addrs, err = r.system.LookupNetIP(ctx, "ip", name)
 	}
 	if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsNotFound {
@@ -152,6 +173,29 @@ func (r Resolver) follow(ctx context.Context, name string) (answer Answer, err e
 	return answer, errTooManySteps
 }
 
+// askResolvers returns the answer of the first of r.Recursive that has one.
+func (r Resolver) askResolvers(ctx context.Context, name string) (Answer, error) {
+	client := dns.Client{Timeout: queryTimeout}
+servers:
+	for _, server := range r.Recursive {
+		var records []dns.RR
+		for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA} {
+			reply, _, err := client.ExchangeContext(ctx, new(dns.Msg).SetQuestion(name, kind).SetEdns0(dns.DefaultMsgSize, false), server)
+			if err != nil || (reply.Rcode != dns.RcodeSuccess && reply.Rcode != dns.RcodeNameError) {
+				continue servers
+			}
+			records = append(records, reply.Answer...)
+		}
+
+		answer := Answer{Addrs: addrsIn(records)}
+		if alias := aliasIn(&dns.Msg{Answer: records}); alias != "" {
+			answer.Via = " " + alias
+		}
+		return answer, nil
+	}
+	return Answer{}, errNoAnswer
+}
+
 func (r Resolver) serversOfDomain(ctx context.Context, name string) (servers []string) {
 	domain, err := publicsuffix.EffectiveTLDPlusOne(strings.TrimSuffix(name, "."))
 	if err != nil {
@@ -170,6 +214,15 @@ func (r Resolver) ask(ctx context.Context, servers []string, name string, kind u
 	query := new(dns.Msg).SetQuestion(name, kind).SetEdns0(dns.DefaultMsgSize, false)
 	query.RecursionDesired = false
 	client := dns.Client{Dialer: &net.Dialer{Resolver: r.system, Timeout: queryTimeout}}
+	if r.Allow != nil {
+		client.Dialer.Control = func(_, address string, _ syscall.RawConn) error {
+			addr, err := netip.ParseAddrPort(address)
+			if err != nil {
+				return err
+			}
+			return r.Allow(addr)
+		}
+	}
 
 	for _, server := range servers[:min(len(servers), maxServers)] {
 		reply, _, err := client.ExchangeContext(ctx, query, net.JoinHostPort(server, cmp.Or(r.port, "53")))

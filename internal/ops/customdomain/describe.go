@@ -1,0 +1,102 @@
+package customdomain
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/domainname"
+	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// Get returns the state of a function's domain.
+func (s *Service) Get(function, text string) (admin.Domain, error) {
+	v := s.cfg.Gossip.View()
+	claim, err := find(v.Desired, function, text)
+	if err != nil {
+		return admin.Domain{}, err
+	}
+	return describe(v, claim, advisedAddrs(v), time.Now()), nil
+}
+
+// List returns up to limit domains of a function whose hosts sort after a given one. An empty function selects all
+// functions, and a limit of 0 all domains.
+func (s *Service) List(function, after string, limit int) []admin.Domain {
+	v := s.cfg.Gossip.View()
+	var claims []*perigee.Domain
+	for d := range v.Desired.Domains.All() {
+		if (function == "" || d.Function == function) && d.Host > after {
+			claims = append(claims, d)
+		}
+	}
+	slices.SortFunc(claims, func(a, b *perigee.Domain) int {
+		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Function, b.Function))
+	})
+	if limit > 0 {
+		claims = claims[:min(limit, len(claims))]
+	}
+
+	addrs, now := advisedAddrs(v), time.Now()
+	list := make([]admin.Domain, len(claims))
+	for i, d := range claims {
+		list[i] = describe(v, d, addrs, now)
+	}
+	return list
+}
+
+// advisedAddrs returns the gateways' addresses that a customer should use.
+func advisedAddrs(v *perigee.View) []netip.Addr {
+	return ingress.DomainAddrs(v, (*perigee.Peer).Routable)
+}
+
+func describe(v *perigee.View, d *perigee.Domain, gateways []netip.Addr, now time.Time) admin.Domain {
+	out := admin.Domain{
+		Host:     d.Host,
+		Function: d.Function,
+		State:    d.State,
+		Reason:   d.Reason,
+		Expected: expectedRecords(v, d, gateways),
+		Added:    d.Added,
+		Expires:  d.Deadline(),
+	}
+	if d.Certificate != nil {
+		out.CertificateExpires = d.Certificate.Expires.Truncate(time.Second)
+	}
+	for _, found := range d.Found {
+		kind, value, _ := strings.Cut(found, " ")
+		out.Found = append(out.Found, admin.DNSRecord{Type: kind, Name: d.Host, Value: value})
+	}
+
+	_, mayHaveDomains := v.Desired.Functions[d.Function].Live.Manifest.DomainRoute()
+	switch {
+	case d.Lost || v.Desired.HasRoute(d.Host):
+		out.State, out.Reason = perigee.DomainFailing, "The domain is already in use elsewhere on this service."
+	case !mayHaveDomains:
+		out.State, out.Reason = perigee.DomainFailing, "The site is not public."
+	case d.State == perigee.DomainActive && d.Certificate != nil && now.After(d.Certificate.Expires):
+		out.State, out.Reason = perigee.DomainFailing, cmp.Or(d.Reason, "The certificate has expired.")
+	case d.State == perigee.DomainWaiting:
+		out.Reason = cmp.Or(d.Reason, "The DNS records have not been checked yet.")
+	case d.State == perigee.DomainOrdering:
+		out.Reason = cmp.Or(d.Reason, "The certificate is being ordered.")
+	}
+	return out
+}
+
+// expectedRecords prefers a CNAME record, which follows GeoDNS. A registered domain cannot have one.
+func expectedRecords(v *perigee.View, d *perigee.Domain, gateways []netip.Addr) (records []admin.DNSRecord) {
+	target := routehost.Target(d.Function, v.Desired.Domain)
+	if len(ingress.NameServers(v, target)) > 0 && !domainname.IsApex(d.Host) {
+		return []admin.DNSRecord{{Type: "CNAME", Name: d.Host, Value: target}}
+	}
+
+	for _, a := range gateways {
+		records = append(records, admin.DNSRecord{Type: ingress.RecordType(a), Name: d.Host, Value: a.String()})
+	}
+	return records
+}

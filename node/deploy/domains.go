@@ -1,0 +1,48 @@
+package deploy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+)
+
+// domainViolation explains which domains of other functions the routes of m would take, or returns "". A route always wins
+// over a domain, so this is their only protection.
+func domainViolation(m *perigee.Manifest, d *perigee.Desired) string {
+	if m.Private || d.Domains == nil {
+		return ""
+	}
+
+	var taken []string
+	consider := func(host string) {
+		if domain := d.ServedDomain(host); domain != nil && domain.Function != m.Name {
+			taken = append(taken, host)
+		}
+	}
+	for _, r := range m.FullRoutes(d.Domain) {
+		consider(r.Host)
+		if !routehost.IsWildcard(r.Host) {
+			continue
+		}
+		for domain := range d.Domains.All() {
+			if perigee.DirectlyBelow(domain.Host, strings.TrimPrefix(r.Host, "*.")) {
+				consider(domain.Host)
+			}
+		}
+	}
+	if len(taken) == 0 {
+		return ""
+	}
+
+	slices.Sort(taken)
+	taken = slices.Compact(taken)
+	subject := taken[0]
+	if len(taken) > 1 {
+		subject = fmt.Sprintf("%s and %d more", taken[0], len(taken)-1)
+	}
+	return fmt.Sprintf("the routes of %s would take %s from the customers' domains of another function: use another host, "+
+		"remove the domain with `perigee domain rm`, or deploy with --take-domains and an operator's key", m.Name, subject)
+}

@@ -1,0 +1,199 @@
+package webcert
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/acme"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// domainCert is the plaintext of a domain's certificate. Every node keeps all of them in memory, so it is encoded as CBOR
+// and DER, which take half the space of a route's JSON and PEM.
+type domainCert struct {
+	Chain [][]byte `json:"chain"` // leaf first
+	Key   []byte   `json:"key"`   // PKCS #8
+	From  string   `json:"from"`  // the CA's directory URL
+}
+
+var errNoCertificate = errors.New("the domain has no certificate")
+
+func openDomainCert(self *identity.Node, d *perigee.Domain) (*domainCert, error) {
+	e := d.Certificate
+	if e == nil {
+		return nil, errNoCertificate
+	}
+	env, err := identity.ParseEnvelope(e.Sealed)
+	if err != nil {
+		return nil, err
+	}
+	text, err := self.Unseal(env, encryptionContext(self, e.WebName, e.Version))
+	if err != nil {
+		return nil, err
+	}
+
+	c := new(domainCert)
+	return c, record.Unmarshal(text, c)
+}
+
+func (c *domainCert) leaf() (*x509.Certificate, error) {
+	if len(c.Chain) == 0 {
+		return nil, errNoCertificate
+	}
+	return x509.ParseCertificate(c.Chain[0])
+}
+
+// replacedLeaf returns the certificate that an order at the client's CA replaces, or nil.
+func replacedLeaf(self *identity.Node, d *perigee.Domain, client *acme.Client) *x509.Certificate {
+	held, err := openDomainCert(self, d)
+	if err != nil || held.From != client.Config().Directory {
+		return nil
+	}
+	leaf, _ := held.leaf() // nil after an error
+	return leaf
+}
+
+// publishCertificate shares a new certificate, and makes the domain active.
+func (s *domainIssuer) publishCertificate(ctx context.Context, d *perigee.Domain, cert *acme.Certificate) error {
+	parsed, err := cert.Parse(d.Host)
+	if err != nil {
+		return err
+	}
+	key, err := x509.MarshalPKCS8PrivateKey(parsed.PrivateKey)
+	if err != nil {
+		return err
+	}
+
+	// The residency decides who gets the key, and a domain that was removed meanwhile has none.
+	view, now := s.gossip.View(), time.Now()
+	if owner := view.Desired.ServedDomain(d.Host); owner == nil || owner.Function != d.Function {
+		return nil
+	}
+
+	p := perigee.DomainProgress{
+		State:    perigee.DomainActive,
+		Verified: d.Verified,
+		Issued:   max(now.UnixMicro(), d.Issued+1),
+		RenewAt:  latestRenewal(now, parsed.Leaf).UnixMicro(),
+		Expires:  parsed.Leaf.NotAfter.UnixMicro(),
+	}
+	return s.sealAndPublish(ctx, view, d, p, &domainCert{Chain: parsed.Certificate, Key: key, From: cert.From})
+}
+
+func (s *domainIssuer) sealAndPublish(ctx context.Context, view *perigee.View, d *perigee.Domain, p perigee.DomainProgress, c *domainCert) error {
+	text, err := record.Marshal(c)
+	if err != nil {
+		return err
+	}
+
+	name := perigee.WebName{Item: perigee.WebCertificate, Name: d.Host}
+	recipients := s.encryptionRecipients(view, name)
+	if p.Issued == d.Issued {
+		recipients = append(recipients, stoppedRecipients(view, d, recipients)...)
+	}
+	env, err := identity.Seal(text, recipients, encryptionContext(s.identity, name, uint64(p.Issued)))
+	if err != nil {
+		return err
+	}
+	sealed, err := env.Marshal()
+	if err != nil {
+		return err
+	}
+	return s.publishState(ctx, d, p, sealed)
+}
+
+// stoppedRecipients returns the members that have a domain's key, but are not among the running ones. They stay on its list
+// of recipients, so that their removal still replaces the key.
+func stoppedRecipients(view *perigee.View, d *perigee.Domain, running []identity.Recipient) (stopped []identity.Recipient) {
+	env, excluded := validEnvelope(d), noLongerAllowedRecipients(view, d.Certificate)
+	for id, p := range view.Observed.Nodes {
+		isRunning := slices.ContainsFunc(running, func(r identity.Recipient) bool { return r.Node == id })
+		if env != nil && env.SealedTo(id) && len(p.Sealing) > 0 && !isRunning && !slices.Contains(excluded, id) {
+			stopped = append(stopped, identity.Recipient{Node: id, Key: p.Sealing})
+		}
+	}
+	return stopped
+}
+
+// needsResealing reports whether a domain's certificate is encrypted for the wrong nodes, and its record does not reflect
+// that yet.
+func (s *domainIssuer) needsResealing(view *perigee.View, d *perigee.Domain) bool {
+	env := validEnvelope(d)
+	if env == nil {
+		return false
+	}
+	if !d.NeedsReplacement && keyKnownToExcludedNode(view, d.Certificate) {
+		return true
+	}
+
+	isMissing := func(r identity.Recipient) bool { return !env.SealedTo(r.Node) }
+	return env.SealedTo(s.self()) && slices.ContainsFunc(s.encryptionRecipients(view, d.Certificate.WebName), isMissing)
+}
+
+// reseal encrypts a domain's certificate for the nodes that may have it now. If another node knows the key, it marks the
+// certificate for replacement, which the CA's limits can postpone for days.
+func (s *domainIssuer) reseal(ctx context.Context, view *perigee.View, d *perigee.Domain) error {
+	p := d.DomainProgress
+	p.NeedsReplacement = p.NeedsReplacement || keyKnownToExcludedNode(view, d.Certificate)
+
+	held, err := openDomainCert(s.identity, d)
+	if errors.Is(err, identity.ErrNotRecipient) {
+		return s.publishProgress(ctx, d, p)
+	}
+	if err != nil {
+		return err
+	}
+	return s.sealAndPublish(ctx, view, d, p, held)
+}
+
+// decryptedDomainCert is a domain's certificate that a handshake has used.
+type decryptedDomainCert struct {
+	version uint64
+	cert    *tls.Certificate // without Leaf, which would triple its size
+}
+
+// forDomain returns a domain's certificate, or nil. It is decrypted at its first use, so that a node starts as fast with
+// many domains as with none.
+func (w *Certs) forDomain(d *perigee.Desired, domain *perigee.Domain) *tls.Certificate {
+	e := domain.Certificate
+	if e == nil || hasExpired(e) {
+		return nil
+	}
+	if cached, ok := w.domainCerts.Load(domain.Host); ok && cached.(decryptedDomainCert).version == e.Version {
+		return cached.(decryptedDomainCert).cert
+	}
+
+	if _, ok := placement.Terminates(d, domain.Host, w.identity.Claims()); !ok {
+		return nil
+	}
+	held, err := openDomainCert(w.identity, domain)
+	if err != nil {
+		return nil // an issuer is about to share it with this node
+	}
+	key, err := x509.ParsePKCS8PrivateKey(held.Key)
+	if err != nil {
+		return nil
+	}
+
+	cert := &tls.Certificate{Certificate: held.Chain, PrivateKey: key}
+	w.domainCerts.Store(domain.Host, decryptedDomainCert{e.Version, cert})
+	return cert
+}
+
+// DropDomainKeys forgets the keys of domains that were removed, or whose residency now excludes this node. One goroutine
+// calls it when the View changes.
+func (w *Certs) DropDomainKeys(before, now *perigee.Desired) {
+	for _, host := range now.Domains.ChangedSince(before.Domains) {
+		_, mayHoldKey := placement.Terminates(now, host, w.identity.Claims())
+		if !mayHoldKey || now.Domains.Owner(host) == nil {
+			w.domainCerts.Delete(host)
+		}
+	}
+}
