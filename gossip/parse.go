@@ -184,7 +184,8 @@ func (p *recordParser) checkEpoch(rec *record.Record) *RefusedError {
 		return newRefusedError(RuleEpoch, "the record belongs to epoch %d and has timestamp %s, later than the backup of %s from which the cluster was restored",
 			rec.Epoch, formatTime(rec.HLC.Time()), formatTime(end.Time()))
 	}
-	if of := rec.Kind == record.KindSecret || rec.Kind == record.KindWeb || rec.Kind == record.KindHome; of && int(rec.Epoch) < len(p.epochs) {
+	refersToNodes := rec.Kind == record.KindSecret || rec.Kind == record.KindWeb || rec.Kind == record.KindHome
+	if refersToNodes && int(rec.Epoch) < len(p.epochs) && !isActivePause(rec) {
 		return newRefusedError(RuleEpoch, "the record refers to nodes of epoch %d, which ceased to be members when the cluster was restored", rec.Epoch)
 	}
 	return nil

@@ -200,6 +200,7 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, go
 		Timeline:  l.recentDeployments(),
 		Split:     l.splitOf(win),
 		Expires:   l.previewDeadline(win),
+		Pauses:    reducePauses(secrets, auth),
 	}
 
 	// The last head has won. The others are concurrent deployments, which are reported as conflicts.

@@ -112,6 +112,9 @@ func functionNeeds(fn *perigee.Function, rollout *placement.Rollout) (needs []le
 	live.Placement = *fn.Policy()
 	add("function "+fn.Name, &live)
 
+	for _, p := range fn.ActivePauses() {
+		needs = append(needs, levelNeed{level: uint32(feature.Pauses), reason: "function " + fn.Name + " has a pause of " + p.Subject()})
+	}
 	if fn.Split != nil {
 		needs = append(needs, levelNeed{level: uint32(feature.Splits), reason: "function " + fn.Name + " has a traffic split"})
 		add("the candidate in the traffic split of "+fn.Name, &fn.Split.Candidate.Manifest)

@@ -22,6 +22,11 @@ func TestOnlyRevisionsThatMayServeCloseTheWayBack(t *testing.T) {
 	}{
 		{fn: perigee.Function{Live: old}},
 		{fn: lowered},
+		{fn: perigee.Function{Live: old, Pauses: []perigee.Pause{{Kind: perigee.TriggerCron, Resumed: true}}}},
+		{
+			fn:   perigee.Function{Live: old, Pauses: []perigee.Pause{{Kind: perigee.TriggerCron}}},
+			want: "function shop has a pause of all schedules",
+		},
 		{fn: perigee.Function{Live: raised}, want: `function shop uses compatibility = "0.8"`},
 		{
 			fn:   perigee.Function{Live: old, Split: &perigee.Split{Candidate: raised}},

@@ -16,7 +16,7 @@ import (
 )
 
 func newCron(t *clusterTarget) *cobra.Command {
-	return newCommandGroup("cron", "Manage scheduled runs", newCronLs(t), newCronRun(t))
+	return newCommandGroup("cron", "Manage scheduled runs", newCronLs(t), newCronRun(t), newCronPause(t), newCronResume(t))
 }
 
 func newCronLs(t *clusterTarget) *cobra.Command {
@@ -45,7 +45,11 @@ func newCronLs(t *clusterTarget) *cobra.Command {
 				if s.Trouble != "" {
 					last = append(last, s.Trouble)
 				}
-				out.AddRow(s.Function, s.Cron, cmp.Or(s.Zone, "UTC"), cmp.Or(s.Path, "/"), s.Next.Format("2006-01-02 15:04 MST"), cmp.Or(strings.Join(last, ", "), "-"))
+				next := s.Next.Format("2006-01-02 15:04 MST")
+				if s.Paused != nil {
+					next = describePause(s.Paused)
+				}
+				out.AddRow(s.Function, s.Cron, cmp.Or(s.Zone, "UTC"), cmp.Or(s.Path, "/"), next, cmp.Or(strings.Join(last, ", "), "-"))
 			}
 			return t.printTable(cmd, list, out)
 		},
@@ -84,5 +88,27 @@ func newCronRun(t *clusterTarget) *cobra.Command {
 			}
 			return t.invoke(cmd, p, args[0], r)
 		},
+	}
+}
+
+func newCronPause(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use:   "pause FUNCTION [PATH|CRON]",
+		Short: "Stop scheduled runs without a deploy",
+		Long: "Pause all schedules of a function, or those with a path or a cron expression. The pause lasts through\n" +
+			"deploys, restarts and failovers. A run in progress continues, and `perigee cron run` still works.",
+		Example: "  perigee cron pause digest\n  perigee cron pause digest /nightly\n  perigee cron pause digest '30 2 * * *'",
+		RunE:    func(cmd *cobra.Command, args []string) error { return t.pauseTriggers(cmd, perigee.TriggerCron, args) },
+	}
+}
+
+func newCronResume(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use:   "resume FUNCTION [PATH|CRON]",
+		Short: "Resume paused schedules",
+		Long: "End all pauses of a function's schedules, or the pause of a path or a cron expression. Each schedule\n" +
+			"continues with its next time. Runs that were missed during the pause are skipped.",
+		Example: "  perigee cron resume digest",
+		RunE:    func(cmd *cobra.Command, args []string) error { return t.resumeTriggers(cmd, perigee.TriggerCron, args) },
 	}
 }

@@ -8,13 +8,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/queue"
 )
 
 func newQueue(t *clusterTarget) *cobra.Command {
-	return newCommandGroup("queue", "Manage message queues", newQueueLs(t), newQueuePeek(t), newQueueRetry(t), newQueuePurge(t), newQueueKey(t))
+	return newCommandGroup("queue", "Manage message queues", newQueueLs(t), newQueuePeek(t), newQueueRetry(t), newQueuePurge(t), newQueuePause(t), newQueueResume(t), newQueueKey(t))
 }
 
 func newQueueLs(t *clusterTarget) *cobra.Command {
@@ -52,7 +53,11 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 					waiting, oldest, dead = "?", "?", "?"
 					unreadable++
 				}
-				out.AddRow(s.Function, s.Queue, cmp.Or(s.Path, "(no trigger)"), waiting, oldest, dead)
+				path := cmp.Or(s.Path, "(no trigger)")
+				if s.Paused != nil {
+					path += " (" + describePause(s.Paused) + ")"
+				}
+				out.AddRow(s.Function, s.Queue, path, waiting, oldest, dead)
 			}
 
 			if err := t.printTable(cmd, list, out); err != nil || unreadable == 0 {
@@ -174,6 +179,30 @@ func purgeWarning(cmd *cobra.Command, p *admin.UserClient, function, name string
 		what = display.List(ids)
 	}
 	return fmt.Sprintf("deleting %s from queue %s of %s cannot be undone", what, name, function)
+}
+
+func newQueuePause(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use:   "pause FUNCTION [QUEUE]",
+		Short: "Stop delivering messages without a deploy",
+		Long: "Pause one queue of a function, or all of them, including those of events and webhooks. A paused queue\n" +
+			"still accepts messages, and they do not expire. The pause lasts through deploys, restarts and failovers.\n" +
+			"Deliveries in progress continue.",
+		Example: "  perigee queue pause digest mail",
+		RunE:    func(cmd *cobra.Command, args []string) error { return t.pauseTriggers(cmd, perigee.TriggerQueue, args) },
+	}
+}
+
+func newQueueResume(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use:     "resume FUNCTION [QUEUE]",
+		Short:   "Resume paused queues",
+		Long:    "End the pause of one queue, or all pauses of a function's queues. The waiting messages are then delivered.",
+		Example: "  perigee queue resume digest mail",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return t.resumeTriggers(cmd, perigee.TriggerQueue, args)
+		},
+	}
 }
 
 func newQueueKey(t *clusterTarget) *cobra.Command {

@@ -58,6 +58,8 @@ func (c Change) Description() string {
 		ActionRemove:          "removed " + c.Function,
 		ActionSecretSet:       "set secret " + target + " of " + c.Function,
 		ActionSecretRemove:    "removed secret " + target + " of " + c.Function,
+		ActionPause:           "paused " + target + " of " + c.Function,
+		ActionResume:          "resumed " + target + " of " + c.Function,
 		ActionDomainAdd:       "added domain " + target + " to " + c.Function,
 		ActionDomainRemove:    "removed domain " + target + " from " + c.Function,
 		ActionCachePurge:      "purged the cache of " + cmp.Or(c.Function, "all functions"),
@@ -123,6 +125,10 @@ const (
 	ActionCachePurge   Action = "cache_purge"
 	ActionCommandStart Action = "command_start" // a one-off command or a release command began; Target identifies it
 	ActionCommandEnd   Action = "command_end"
+
+	// Target describes the schedules or queues, such as `queue "mail"`.
+	ActionPause  Action = "pause"
+	ActionResume Action = "resume"
 
 	// ActionRolloutFailed is automatic. Target is the revision that failed, and Revision is the one that serves instead, if any.
 	ActionRolloutFailed Action = "rollout_failed"

@@ -111,11 +111,17 @@ func (r *Runner) assignedJobs() map[scheduledJob]bool {
 	return out
 }
 
-// nextStep decides when a schedule runs next. If the schedule was removed and added again, the runs missed in between
-// are not caught up. started is when this node took the schedule over.
+// nextStep decides when a schedule runs next. If the schedule was removed and added again, or paused and resumed, the
+// runs missed in between are not caught up. started is when this node took the schedule over.
 func (r *Runner) nextStep(j scheduledJob, s *schedule.Schedule, last *schedule.Run, started, now time.Time) schedule.Step {
-	since, added := r.triggers(j.function).DeployedSince(j.trigger)
-	if since.After(now) { // a clock was ahead at the deploy
+	triggers := r.triggers(j.function)
+	since, added := triggers.DeployedSince(j.trigger)
+
+	// Unless the trigger is known to have been added, it may be older than since.
+	if resumed := triggers.ResumedAt(j.trigger); !resumed.IsZero() && (!added || resumed.After(since)) {
+		since, added = resumed, true
+	}
+	if since.After(now) { // a clock was ahead at the deploy or the resumption
 		since = now.Add(-now.Sub(started)) // the same as started, unless the clock has been corrected since
 	}
 

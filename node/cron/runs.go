@@ -178,6 +178,7 @@ type Status struct {
 	Next    time.Time      `json:"next"`
 	Runs    []schedule.Run `json:"runs"`              // the latest first
 	Trouble string         `json:"trouble,omitempty"` // why Runs is incomplete; empty if it is complete
+	Paused  *perigee.Pause `json:"paused,omitempty"`  // if set, the run at Next happens only if the pause ends first
 }
 
 // maxListedRuns is the maximum number of runs in a Status.
@@ -185,12 +186,13 @@ const maxListedRuns = 5
 
 // List returns the schedules of a function.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []Status) {
-	declared := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout).Declared()
+	triggers := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout)
+	declared := triggers.Declared()
 	for i, t := range declared {
 		if t.Cron == "" || slices.ContainsFunc(declared[:i], t.SameEventSource) {
 			continue
 		}
-		one := Status{Function: fn.Name, Trigger: t.Trigger, Runs: []schedule.Run{}}
+		one := Status{Function: fn.Name, Trigger: t.Trigger, Runs: []schedule.Run{}, Paused: triggers.Pause(t)}
 		s, err := schedule.Parse(&t.Trigger)
 		if err == nil {
 			one.ID, one.Next = s.ID, s.Next(time.Now())

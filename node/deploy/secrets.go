@@ -134,7 +134,7 @@ func (d *Deployer) CheckContainerScope(records ...[]byte) error {
 		}
 		author, _ := d.gossip.Person(rec.Key)
 		if concerned && author.Scope.ProtectsContainers && !author.Scope.Containers {
-			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s may neither remove a container nor change its secrets, and a function on V8 counts as one: ask an operator for a token created with --containers", rec.Key)}
+			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s may neither remove a container nor change its secrets or pauses, and a function on V8 counts as one: ask an operator for a token created with --containers", rec.Key)}
 		}
 	}
 	return nil

@@ -30,6 +30,8 @@ type Status struct {
 	Oldest   *time.Time `json:"oldest,omitempty"`  // when the oldest waiting message was sent, if known
 	More     bool       `json:"more,omitempty"`    // the counts are lower bounds
 	Trouble  string     `json:"trouble,omitempty"` // the error that interrupted counting, if any
+
+	Paused *perigee.Pause `json:"paused,omitempty"`
 }
 
 // Waiting is a queued or dead-lettered message.
@@ -49,15 +51,16 @@ const (
 
 // List returns the queues of a function, including those of removed triggers that still have messages.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
+	triggers := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout)
 	byName := map[string]*Status{}
 	of := func(queueName string) *Status {
 		if byName[queueName] == nil {
-			byName[queueName] = &Status{Function: fn.Name, Queue: queueName}
+			byName[queueName] = &Status{Function: fn.Name, Queue: queueName, Paused: triggers.QueuePause(queueName)}
 		}
 		return byName[queueName]
 	}
 
-	declared := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout).Declared()
+	declared := triggers.Declared()
 	for _, t := range slices.Backward(declared) { // backward, so that a queue's first trigger wins
 		if t.QueueName != "" {
 			of(t.QueueName).Path = t.Where()

@@ -22,7 +22,8 @@ type functionQueues struct {
 	attempts map[attemptOutcome]uint64
 }
 
-// queuesToConsume returns the queues of the functions whose state has this node as its primary.
+// queuesToConsume returns the queues of the functions whose state has this node as its primary. A paused queue has no
+// consumer, so its backlog takes no memory.
 func (r *Runner) queuesToConsume() map[queueID]*functionQueues {
 	jobs, functions := map[queueID]*functionQueues{}, map[string]*functionQueues{}
 	if r.cfg.Resting() {
@@ -32,7 +33,8 @@ func (r *Runner) queuesToConsume() map[queueID]*functionQueues {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, function := range led {
-		declared := slices.DeleteFunc(r.triggers(function).Declared(), func(t triggerset.Trigger) bool { return t.QueueName == "" })
+		triggers := r.triggers(function)
+		declared := slices.DeleteFunc(triggers.Declared(), func(t triggerset.Trigger) bool { return t.QueueName == "" })
 		if len(declared) == 0 {
 			continue
 		}
@@ -45,7 +47,9 @@ func (r *Runner) queuesToConsume() map[queueID]*functionQueues {
 			f.names[t.QueueName] = true
 		}
 		for name := range f.names {
-			jobs[queueID{function, name}] = f
+			if name == "" || triggers.QueuePause(name) == nil {
+				jobs[queueID{function, name}] = f
+			}
 		}
 	}
 	r.functions = functions

@@ -95,6 +95,8 @@ const (
 	// PeerProblems reports a node's own problems to the node that answers `perigee status`.
 	PeerProblems Feature = 6
 
+	// Pauses stops the schedules and queues that a record.Pause selects.
+	Pauses Feature = 13
 	// QueueConsent refuses messages from functions that a queue does not allow.
 	QueueConsent Feature = 7
 	// RevisionHeader lets a client choose between the revisions of a traffic split.

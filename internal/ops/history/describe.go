@@ -30,6 +30,12 @@ func describe(a gossip.Applied) *entry {
 		if len(p.Sealed) == 0 {
 			e.Action = admin.ActionSecretRemove
 		}
+		if p.IsPause() {
+			e.Action, e.Target = admin.ActionPause, perigee.Pause{Kind: p.Pause.Kind, Target: p.Pause.Target}.Subject()
+			if p.Pause.Resumed {
+				e.Action = admin.ActionResume
+			}
+		}
 	case *record.Domain:
 		e.Action, e.Function, e.Target = admin.ActionDomainAdd, p.Function, p.Host
 		if p.Removed {

@@ -433,6 +433,12 @@ var All = []Kind{
 		AlsoAlerts:  []string{"PerigeeQueueDeadLetters"},
 	},
 	{
+		Name:        "paused",
+		Severity:    "info, or warning if a node of an earlier release would ignore the pause",
+		Description: "A schedule or a queue is paused.",
+		Badge:       "Paused",
+	},
+	{
 		Name:        "queue_exemption",
 		Severity:    "info",
 		Description: "Functions that predate a queue's consent can still send to it.",

@@ -89,13 +89,15 @@ func ForFunction(v *perigee.View, fn *perigee.Function, rollout func(*perigee.Vi
 
 // Active returns the triggers that fire now. A trigger that the canary adds, changes or removes is paused
 // until the canary run is decided, because the canary may be the only running instance. The triggers of a
-// revision that needs a later release never fire.
+// revision that needs a later release never fire, nor does a schedule with a Pause. A trigger whose queue has a Pause
+// stays active, because it still adds messages.
 func (s FunctionTriggers) Active() []Trigger {
 	if s.ServingRevision == nil || s.ServingRevision.Manifest.FeatureLevel > feature.Level {
 		return nil
 	}
 	return slices.DeleteFunc(FromManifest(&s.ServingRevision.Manifest), func(t Trigger) bool {
-		return s.canaryRevision != nil && !t.HandledBy(&s.canaryRevision.Manifest)
+		awaitsCanary := s.canaryRevision != nil && !t.HandledBy(&s.canaryRevision.Manifest)
+		return awaitsCanary || (t.Cron != "" && s.Pause(t) != nil)
 	})
 }
 
