@@ -1,4 +1,4 @@
-# This workflow passes actionlint, but has not run on GitHub. CONTRIBUTING.md lists the steps of a release.
+# This workflow passes actionlint, but has not run on GitHub. docs/internals/releasing.md lists the steps of a release.
 name: Release
 
 on:
