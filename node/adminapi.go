@@ -1,9 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"net/http"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/adminapi"
+	"github.com/perigee-edge/perigee/internal/ops/debugreport"
 )
 
 // initAdminAPI gives each subject of the admin API the components that it uses, so it runs after they all exist.
@@ -48,6 +51,14 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 			Runner:  n.commands,
 			Changes: n.changes,
 			Cluster: n.membership.Genesis.Cluster,
+		},
+		Debug: &adminapi.Debug{
+			Member: member,
+			Collector: &debugreport.Collector{
+				Build:    cmp.Or(n.cfg.Build, perigee.Version),
+				Settings: n.cfg.publicSettings(),
+				Metrics:  n.metricsRegistry,
+			},
 		},
 		Deploys:     &adminapi.Deploys{Member: member, Replicator: n.replicator, Deployer: n.deployer},
 		Domains:     &adminapi.Domains{Member: member, Service: n.domains},

@@ -60,6 +60,7 @@ type Config struct {
 	EmbedBlobs bool                 // keeps those stores on the nodes instead, for development
 
 	Settings string // the text of node.toml without credentials, which a continuous backup keeps; optional
+	Build    string // the program's version and commit, for `perigee debug`; default perigee.Version
 
 	Containers worker.ContainerConfig // default: no containers; the default Memory is like that of MemoryBudget
 

@@ -69,7 +69,7 @@ var preservingCommands = []string{
 	"node drain", "node export", "node ls", "node run", "node upgrade",
 	"objects cells", "objects export", "objects keys", "objects ls", "objects move", "objects show", "objects sql",
 	"placement set", "placement show",
-	"cron pause", "cron resume",
+	"cron pause", "cron resume", "debug",
 	"queue key", "queue ls", "queue pause", "queue peek", "queue resume",
 	"region ls",
 	"sql export", "sql history", "sql ls", "sql migrations ls",

@@ -72,6 +72,8 @@ func (w withoutLeaks) Run() int {
 //	edit FILE OLD NEW                replaces text in a file; \n in NEW is a newline
 //	sigterm DIR                      sends SIGTERM to the last background command that was started in DIR
 //	unset NAME…                      removes variables from the environment of perigee
+//	unzip FILE                       extracts an archive, and prints its contents (debug_test.go)
+//	visit ADDRESS HOST PATH STATUS   sends a request over HTTP, which must get that status
 //
 // Each script has its own home directory, and the ports $MESH, $HTTPS, $HTTP and $ADMIN, which are free on 127.0.0.1
 // to 127.0.0.4. $LISTEN2 to $LISTEN4 are the mesh addresses of further nodes, and also work where only 127.0.0.1 exists.
@@ -107,6 +109,8 @@ func storyCommands() map[string]func(*testscript.TestScript, bool, []string) {
 		"edit":    edit,
 		"sigterm": sigterm,
 		"unset":   unset,
+		"unzip":   unzip,
+		"visit":   visit,
 	}
 }
 

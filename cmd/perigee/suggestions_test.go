@@ -14,7 +14,7 @@ import (
 
 // messageCommands print only Perigee's own messages, as all destructive commands do.
 var messageCommands = []string{
-	"cron pause", "cron resume", "queue pause", "queue resume",
+	"cron pause", "cron resume", "debug", "queue pause", "queue resume",
 	"backup", "backup create", "backup disable", "backup status", "backup verify", "bill", "blob put", "blob revoke-urls", "blob sign",
 	"budget", "build", "cache purge", "cert ca", "cert import", "cert ls", "cert renew", "check", "cluster init", "cluster join",
 	"context ls", "context use", "cron ls", "dashboard", "explain placement", "explain route", "key create", "key ls", "key rename",

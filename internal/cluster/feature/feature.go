@@ -94,6 +94,8 @@ const (
 	History Feature = 6
 	// PeerProblems reports a node's own problems to the node that answers `perigee status`.
 	PeerProblems Feature = 6
+	// DebugReports takes the profiles for `perigee debug`.
+	DebugReports Feature = 13
 
 	// Pauses stops the schedules and queues that a record.Pause selects.
 	Pauses Feature = 13

@@ -29,6 +29,7 @@ type API struct {
 	Certs       *Certs
 	Cluster     *Cluster
 	Commands    *Commands
+	Debug       *Debug
 	Deploys     *Deploys
 	Domains     *Domains
 	Functions   *Functions

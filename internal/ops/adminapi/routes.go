@@ -35,6 +35,9 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/tokens", anyKey, jsonHandler(func(*http.Request) (any, error) { return api.Cluster.tokenStatuses(), nil })},
 		// `History`. It takes `function`, `key`, `limit`, `since` and `until`.
 		{"GET /v1/history", scopeCheckedByHandler, jsonHandler(api.History.serveHistory)},
+		// The settings, totals of metrics and profiles of any running node, for [`perigee
+		// debug`](../operate/troubleshooting.md#reporting-a-bug). The query is `cpu=DURATION`, the length of the CPU profile.
+		{"GET /v1/debug/{node}", api.operatorOnly("take profiles"), jsonHandler(api.Debug.serveReport)},
 		// Stops the node from taking traffic.
 		{"POST /v1/drain", api.operatorOnly("drain"), jsonHandler(api.Cluster.serveDrain)},
 		// `RemovalLock`. The query is `node=NODE&token=TOKEN`. Takes the lock that makes [removals of
@@ -298,6 +301,7 @@ func (api *API) HandlePeers(mux *http.ServeMux) {
 	mux.Handle("GET /obeyed/{function}", control.MembersOnly(api.Deploys.serveNodeObeyed))
 	mux.Handle("GET /usage", control.MembersOnly(api.Usage.serveNodeUsage))
 	api.Commands.handlePeers(mux)
+	api.Debug.handlePeers(mux)
 	api.Queues.handlePeers(mux)
 	api.Removals.handlePeers(mux)
 	api.Restores.handlePeers(mux)
