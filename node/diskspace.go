@@ -3,19 +3,16 @@ package node
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io/fs"
-	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
 	goruntime "runtime"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/storage/retention"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
@@ -25,7 +22,6 @@ import (
 const (
 	diskReportInterval = 3 * time.Second
 	diskUsageInterval  = 30 * time.Second // measuring walks the data directory
-	maxDiskReportItems = 4
 
 	// dropPatience leaves a primary that has asked for room enough of its two seconds to get the response.
 	dropPatience     = time.Second
@@ -35,8 +31,8 @@ const (
 // diskReport has the details of a disk problem. They are prepared in the background, so that a hanging disk cannot block the
 // status.
 type diskReport struct {
-	usage  string // what takes the space; "" while there is enough
-	losses string // which histories were shortened
+	usage  []diagnosis.DiskUse // empty until space has been short
+	losses []retention.Loss
 }
 
 // initDiskRelief makes expendable bytes give way to data.
@@ -157,15 +153,6 @@ func (n *Node) diskTrouble() string {
 	return cmp.Or(n.disk.Trouble(), n.diskSpeed.Speed().Trouble())
 }
 
-// diskSpace describes a disk that is almost full and what takes its space, or returns "".
-func (n *Node) diskSpace() string {
-	warning, usage := n.diskWarning(), n.latestDiskReport().usage
-	if warning == "" || usage == "" {
-		return warning
-	}
-	return warning + "; " + usage
-}
-
 func (n *Node) latestDiskReport() *diskReport { return cmp.Or(n.diskReport.Load(), &diskReport{}) }
 
 func (n *Node) diskWarning() string {
@@ -177,40 +164,41 @@ func (n *Node) diskWarning() string {
 
 // reportDisk keeps the diskReport current until ctx is canceled.
 func (n *Node) reportDisk(ctx context.Context) error {
-	var usage string
+	var usage []diagnosis.DiskUse
 	var measuredAt time.Time
 	for backoff.Sleep(ctx, diskReportInterval) {
 		if n.diskWarning() != "" && time.Since(measuredAt) > diskUsageInterval {
-			usage, measuredAt = describeUsage(n.diskUsage()), time.Now()
+			usage, measuredAt = n.diskUsage(), time.Now()
 		}
-		n.diskReport.Store(&diskReport{usage: usage, losses: describeLosses(n.retention.Losses(time.Now()))})
+		n.diskReport.Store(&diskReport{usage: usage, losses: n.retention.Losses(time.Now())})
 	}
 	return nil
 }
 
-// diskUsage returns the bytes on the data directory's disk, by their descriptions.
-func (n *Node) diskUsage() map[string]int64 {
-	sizes := map[string]int64{}
-	if state := n.cfg.Dir.Path("buckets"); n.isOnDataDisk(state) {
-		sizes = n.retention.Sizes()
-		sizes["Raft logs and other copies of state"] = treeSize(state) - sumOf(sizes)
+// diskUsage returns what takes the space on the data directory's disk.
+func (n *Node) diskUsage() (uses []diagnosis.DiskUse) {
+	var total int64
+	add := func(function, what string, bytes int64) {
+		uses = append(uses, diagnosis.DiskUse{Function: function, What: what, Bytes: bytes})
+		total += bytes
 	}
-	for name, dir := range map[string]string{"compiled code": n.cfg.CodeDir, "bundles and images": n.cfg.Dir.Path("bundles")} {
+
+	if state := n.cfg.Dir.Path("buckets"); n.isOnDataDisk(state) {
+		for function, size := range n.retention.Sizes() {
+			add(function, "the data", size.Data)
+			add(function, "the history", size.History)
+		}
+		add("", "Raft logs and other copies of state", treeSize(state)-total)
+	}
+	for what, dir := range map[string]string{"compiled code": n.cfg.CodeDir, "bundles and images": n.cfg.Dir.Path("bundles")} {
 		if n.isOnDataDisk(dir) {
-			sizes[name] = treeSize(dir)
+			add("", what, treeSize(dir))
 		}
 	}
 
 	_, used := vfs.DiskSize(string(n.cfg.Dir))
-	sizes["other files"] = used - sumOf(sizes)
-	return sizes
-}
-
-func sumOf(sizes map[string]int64) (sum int64) {
-	for _, size := range sizes {
-		sum += size
-	}
-	return sum
+	add("", "other files", used-total)
+	return uses
 }
 
 // treeSize skips the files that vanish or cannot be read.
@@ -225,28 +213,4 @@ func treeSize(dir string) (size int64) {
 		return nil
 	})
 	return size
-}
-
-func describeUsage(sizes map[string]int64) string {
-	names := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b)) })
-	var largest []string
-	for _, name := range names[:min(len(names), maxDiskReportItems)] {
-		if mib := sizes[name] >> 20; mib > 0 {
-			largest = append(largest, fmt.Sprintf("%s (%d MiB)", name, mib))
-		}
-	}
-	if len(largest) == 0 {
-		return ""
-	}
-	return "most space is taken by " + strings.Join(largest, ", ")
-}
-
-func describeLosses(losses []string) string {
-	if len(losses) == 0 {
-		return ""
-	}
-	if more := len(losses) - maxDiskReportItems; more > 0 {
-		losses = append(losses[:maxDiskReportItems], fmt.Sprintf("earlier times for %d more", more))
-	}
-	return "history was shortened for lack of space here or on a replica, so a restore now reaches back to " + strings.Join(losses, ", and to ")
 }

@@ -55,6 +55,14 @@ type Problem struct {
 	Command string `json:"command,omitempty"`
 	// Since is when the problem began, or zero if that is unknown.
 	Since time.Time `json:"since,omitzero"`
+	// Parts divides Message by the functions that it names, if Subject is a node. A scoped key does not get it.
+	Parts []MessagePart `json:"parts,omitempty"`
+}
+
+// MessagePart is a piece of Problem.Message.
+type MessagePart struct {
+	Text     string `json:"text"`
+	Function string `json:"function,omitempty"` // if set, only keys with this function in their scope may see Text
 }
 
 // Subject identifies the node, region or function that has a problem. At most one field is set, except that a node

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/certfault"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/retention"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -69,7 +70,8 @@ type Local struct {
 	UpgradeFailure   string
 	Disk             string // "" if the disk is fine
 	DiskSpace        string // "" unless the disk is almost full
-	HistoryLosses    string // "" unless a short disk has recently cost history
+	DiskUsage        []DiskUse
+	HistoryLosses    []retention.Loss
 	CorruptFiles     int
 	UnknownRecords   int
 	Quarantined      []gossip.QuarantinedRecord

@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/problemevent"
+	"github.com/perigee-edge/perigee/internal/storage/retention"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -17,14 +19,19 @@ func TestEachStageOfAShortDiskStartsAnIncident(t *testing.T) {
 	var tracker problemevent.Tracker
 	var cursor problemevent.Cursor
 
-	for i, stage := range []*string{&s.DiskSpace, &s.HistoryLosses, &s.Disk} {
-		*stage = "the details"
+	const details = "the details"
+	for i, beginStage := range []func(){
+		func() { s.DiskSpace = details },
+		func() { s.HistoryLosses = []retention.Loss{{Function: "shop", Store: details}} },
+		func() { s.Disk = details },
+	} {
+		beginStage()
 		for range 2 { // an incident starts once its problem has lasted
 			s.Now = s.Now.Add(time.Minute)
 			problems := slices.Concat(s.processProblems(nil), s.localWarnings())
 			cursor = tracker.Step(cursor.Open, problemevent.Observation{At: s.Now, Problems: problems})
 		}
-		if len(cursor.Pending) != 1 || !strings.Contains(cursor.Pending[0].Message, *stage) {
+		if len(cursor.Pending) != 1 || !strings.Contains(cursor.Pending[0].Message, details) {
 			t.Errorf("stage %d has the events %+v", i, cursor.Pending)
 		}
 	}
@@ -32,12 +39,30 @@ func TestEachStageOfAShortDiskStartsAnIncident(t *testing.T) {
 
 func TestShortDiskNamesOnlyFunctionsInScope(t *testing.T) {
 	var s Snapshot
-	s.DiskSpace = "the data of shop-secret (9 MiB), the history of secret (8 MiB), the data of shop (7 MiB)"
-	s.HistoryLosses = "the class secret of other@3, and the database secret of other, and the class Room of shop@2"
+	s.DiskSpace = "little is free"
+	s.DiskUsage = []DiskUse{{"shop-secret", "the data", 9 << 20}, {"secret", "any wording", 8 << 20}, {"shop", "the data", 7 << 20}}
+	s.HistoryLosses = []retention.Loss{
+		{Function: "other", Store: "the class secret of other@3"},
+		{Function: "other", Store: "secret, in other words"},
+		{Function: "shop", Store: "the class Room of shop@2"},
+	}
+	fromOlderNode := admin.Problem{Kind: admin.ProblemDiskSpace, Subject: admin.Subject{Node: "ams-1"}, Message: "the data of secret"}
 
-	status := admin.Status{Health: admin.Health{Problems: s.diskSpaceWarnings()}}
+	status := admin.Status{Health: admin.Health{Problems: append(s.diskSpaceWarnings(), fromOlderNode)}}
 	RestrictToScope(&status, func(function string) bool { return function == "shop" })
-	if got := strings.Join(messages(status.Problems), "; "); strings.Contains(got, "secret") || strings.Count(got, "of shop") != 2 {
+	if got := fmt.Sprint(status.Problems); strings.Contains(got, "secret") || strings.Count(got, "of shop") != 2 || len(status.Problems) != 3 {
 		t.Errorf("a key for shop sees %q", got)
+	}
+}
+
+// A node of release 0.9 that relays these problems hides names by their wording.
+func TestShortDiskKeepsTheWordingThatOlderNodesMatch(t *testing.T) {
+	var s Snapshot
+	s.Self.ID, s.DiskSpace = "fra-1", "little is free"
+	s.DiskUsage = []DiskUse{{"", "compiled code", 2 << 20}, {"shop", "the data", 7 << 20}, {"shop", "the history", 100}}
+
+	const want = "on the disk of fra-1, little is free; most space is taken by the data of shop (7 MiB), compiled code (2 MiB)"
+	if got := s.diskSpaceWarnings()[0].Message; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

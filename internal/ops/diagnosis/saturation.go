@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -37,9 +36,8 @@ func (s *Snapshot) cpuSaturation() []admin.Problem {
 		total += used
 	}
 	holders, list := largestHolders(s.CPU.ByFunction, func(used time.Duration) string { return fmt.Sprintf("%d%%", 100*used/total) })
-	return s.saturation(admin.ProblemCPUSaturated, holders, fmt.Sprintf(
-		"the CPUs of %s are saturated, mostly by %s: look for loops or excess traffic there, set limits.fuel or limits.concurrency%s",
-		s.Self.ID, list, s.machineAdvice(", or add a node")))
+	return s.saturation(admin.ProblemCPUSaturated, holders, publicText("the CPUs of %s are saturated, mostly by ", s.Self.ID).then(list,
+		publicText(": look for loops or excess traffic there, set limits.fuel or limits.concurrency%s", s.machineAdvice(", or add a node"))))
 }
 
 func (s *Snapshot) memorySaturation() []admin.Problem {
@@ -52,9 +50,8 @@ func (s *Snapshot) memorySaturation() []admin.Problem {
 		return nil
 	}
 	holders, list := largestHolders(held, func(b perigee.Bytes) string { return fmt.Sprintf("%d MiB", b/perigee.MiB) })
-	return s.saturation(admin.ProblemMemorySaturated, holders, fmt.Sprintf(
-		"%s has refused work for lack of memory, which was mostly held by %s: look for slow origins or excess traffic there, set limits.concurrency%s",
-		s.Self.ID, list, s.machineAdvice(", raise memory in node.toml, or add a node")))
+	return s.saturation(admin.ProblemMemorySaturated, holders, publicText("%s has refused work for lack of memory, which was mostly held by ", s.Self.ID).then(list,
+		publicText(": look for slow origins or excess traffic there, set limits.concurrency%s", s.machineAdvice(", raise memory in node.toml, or add a node"))))
 }
 
 func (s *Snapshot) outboundSaturation() []admin.Problem {
@@ -62,9 +59,8 @@ func (s *Snapshot) outboundSaturation() []admin.Problem {
 		return nil
 	}
 	holders, list := largestHolders(s.OutboundCalls, strconv.Itoa)
-	return s.saturation(admin.ProblemOutboundSaturated, holders, fmt.Sprintf(
-		"%s has refused outbound calls, because too many were open, mostly by %s: look for slow origins there%s",
-		s.Self.ID, list, s.machineAdvice(", raise memory in node.toml and the limit on open files, or add a node")))
+	return s.saturation(admin.ProblemOutboundSaturated, holders, publicText("%s has refused outbound calls, because too many were open, mostly by ", s.Self.ID).then(list,
+		publicText(": look for slow origins there%s", s.machineAdvice(", raise memory in node.toml and the limit on open files, or add a node"))))
 }
 
 // refusedConnections reports the connection limits. Any client can exceed its own, so that does not affect the verdict.
@@ -106,39 +102,27 @@ func (s *Snapshot) machineAdvice(text string) string {
 	return text
 }
 
-func (s *Snapshot) saturation(kind admin.ProblemKind, holders []string, message string) []admin.Problem {
+func (s *Snapshot) saturation(kind admin.ProblemKind, holders []string, m scopedText) []admin.Problem {
 	if len(holders) == 0 {
 		return nil
 	}
-	problems := s.ownProblems(kind, admin.SeverityWarning, "perigee usage", []string{message})
-	problems[0].Functions = slices.Sorted(slices.Values(holders))
-	return problems
+	p := s.ownProblemWithParts(kind, "perigee usage", m)
+	p.Functions = slices.Sorted(slices.Values(holders))
+	return []admin.Problem{p}
 }
 
 // largestHolders returns the functions that hold more than half as much as the largest, and lists them with their amounts.
-func largestHolders[T ~int | ~int64](amounts map[string]T, format func(T) string) (holders []string, list string) {
+func largestHolders[T ~int | ~int64](amounts map[string]T, format func(T) string) (holders []string, list scopedText) {
 	names := slices.SortedFunc(maps.Keys(amounts), func(a, b string) int {
 		return cmp.Or(cmp.Compare(amounts[b], amounts[a]), cmp.Compare(a, b))
 	})
-	var items []string
+	separator := ""
 	for _, name := range names[:min(len(names), maxNamedHolders)] {
 		if amounts[name] > amounts[names[0]]/2 {
-			holders, items = append(holders, name), append(items, name+" ("+format(amounts[name])+")")
+			holders = append(holders, name)
+			list = list.then(publicText("%s", separator), functionText(name, name), publicText(" (%s)", format(amounts[name])))
+			separator = ", "
 		}
 	}
-	return holders, strings.Join(items, ", ")
-}
-
-// hideHolders removes the names that a key may not see from the list of largestHolders.
-func hideHolders(p *admin.Problem, inScope func(function string) bool) {
-	if p.Kind != admin.ProblemCPUSaturated && p.Kind != admin.ProblemMemorySaturated && p.Kind != admin.ProblemOutboundSaturated {
-		return
-	}
-	var replacements []string
-	for _, name := range p.Functions {
-		if !inScope(name) {
-			replacements = append(replacements, " "+name+" (", " a function outside your scope (")
-		}
-	}
-	p.Message = strings.NewReplacer(replacements...).Replace(p.Message)
+	return holders, list
 }

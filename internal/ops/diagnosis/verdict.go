@@ -95,8 +95,7 @@ func RestrictToScope(s *admin.Status, inScope func(function string) bool) {
 		if len(visible) < len(p.Functions) && IsAboutFunctions(&p) {
 			p.Message = strings.NewReplacer(strings.Join(p.Functions, ", "), Abbreviate(visible), Abbreviate(p.Functions), Abbreviate(visible)).Replace(p.Message)
 		}
-		hideHolders(&p, inScope)
-		hideDiskUsers(&p, inScope)
+		restrictParts(&p, inScope)
 		p.Functions = visible
 		problems = append(problems, p)
 		if isWorry {

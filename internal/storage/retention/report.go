@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"slices"
@@ -28,39 +29,51 @@ func summaries(replicas []*replica.Group, selects func(replica.Status) bool) ite
 
 func mayHaveTrims(s replica.Status) bool { return s.Settings.Uses&store.Undo != 0 }
 
-// Sizes returns the bytes of each function's data and history on this node, by their descriptions.
-func (s *Service) Sizes() map[string]int64 {
-	sizes := map[string]int64{}
+// Size is the space that a function's replicas take on this node, in bytes.
+type Size struct{ Data, History int64 }
+
+// Sizes returns the size of each function.
+func (s *Service) Sizes() map[string]Size {
+	sizes := map[string]Size{}
 	for g, summary := range summaries(s.replicas(), func(s replica.Status) bool { return s.HasData }) {
 		var history int64
 		for _, size := range historySizes(summary) {
 			history += size
 		}
+
 		function := group.KeyOf(g).Function
-		sizes["the history of "+function] += history
-		sizes["the data of "+function] += summary.Size - history
+		size := sizes[function]
+		size.Data += summary.Size - history
+		size.History += history
+		sizes[function] = size
 	}
 	return sizes
 }
 
-// Losses says how far back a restore reaches, for each store led here that has recently lost history to a short disk.
-func (s *Service) Losses(now time.Time) (losses []string) {
+// Loss is a store that has lost history to a short disk.
+type Loss struct {
+	Function string
+	Store    string    // such as "the database main of shop"
+	Reach    time.Time // how far back a restore reaches, rounded up to a second
+}
+
+// Losses returns the recent losses of the stores that this node leads. The shortest history comes first.
+func (s *Service) Losses(now time.Time) (losses []Loss) {
 	running := s.replicasOf(slices.DeleteFunc(group.Keys(s.View()), s.Groups.IsUnopened))
 	for g, summary := range summaries(running, func(s replica.Status) bool { return s.IsLeader && mayHaveTrims(s) }) {
 		sizes := historySizes(summary)
 		for name, t := range summary.Trims.ShortDisk {
 			if _, exists := sizes[name]; exists && now.Sub(t.At) < store.TrimMemory {
-				losses = append(losses, fmt.Sprintf("%s for %s", formatReach(t.Reach), describe(g, name)))
+				losses = append(losses, Loss{Function: group.KeyOf(g).Function, Store: describe(g, name), Reach: roundReach(t.Reach)})
 			}
 		}
 	}
-	slices.Sort(losses)
-	slices.Reverse(losses) // the shortest history comes first
+	slices.SortFunc(losses, func(a, b Loss) int { return cmp.Or(b.Reach.Compare(a.Reach), cmp.Compare(b.Store, a.Store)) })
 	return losses
 }
 
-// formatReach rounds up, so that the printed time can be restored.
-func formatReach(t time.Time) string { return t.Add(time.Second - 1).UTC().Format(time.RFC3339) }
+// roundReach rounds up, so that the printed time can be restored.
+func roundReach(t time.Time) time.Time { return t.Add(time.Second - 1).Truncate(time.Second).UTC() }
 
 // logDeletion returns a function that logs the history that a store has lost since the call. Even a trim that fails may have
 // deleted some.
@@ -75,7 +88,7 @@ func (s *Service) logDeletion(g *replica.Group, name string, disk perigee.NodeID
 		last, earlier := after.Trims.ShortDisk[name], before.Trims.ShortDisk[name]
 		if !last.At.Equal(earlier.At) || !last.Reach.Equal(earlier.Reach) {
 			s.Logger.Warn("deleted history, because it fills a short disk", "function", g.Name(), "store", describe(g, name),
-				"reach", formatReach(last.Reach), "bytes_left", historySizes(after)[name], "disk", disk)
+				"reach", roundReach(last.Reach).Format(time.RFC3339), "bytes_left", historySizes(after)[name], "disk", disk)
 		}
 	}
 }
@@ -90,7 +103,7 @@ func (s *Service) RecentlyTrimmed(now time.Time) (names []string) {
 	return names
 }
 
-// describe names a store. Package diagnosis relies on this wording, and on that of Sizes, to hide names from scoped keys.
+// describe names a store.
 func describe(g *replica.Group, name string) string {
 	if namespace, isClass := store.ParseClassStore(name); isClass {
 		return fmt.Sprintf("the class %s of %s", namespace, g.Name())

@@ -185,7 +185,7 @@ func TestLargestHistoryGivesWayOnlyIfThatEndsTheShortage(t *testing.T) {
 		w.expectMiB("with an explicit limit", "main", 4)
 
 		s, later := w.nodes["fra"], time.Now().Add(2*store.TrimMemory)
-		if losses := s.Losses(time.Now()); len(losses) != 1 || !strings.Contains(losses[0], "the class Cart of shop") || len(s.Losses(later)) > 0 {
+		if losses := s.Losses(time.Now()); len(losses) != 1 || losses[0].Function != "shop" || !strings.Contains(losses[0].Store, "the class Cart of shop") || len(s.Losses(later)) > 0 {
 			t.Errorf("losses = %q, and later %q", losses, s.Losses(later))
 		}
 		if len(s.RecentlyTrimmed(time.Now())) != 1 || len(s.RecentlyTrimmed(later)) > 0 {
@@ -209,7 +209,7 @@ func TestOnlyHistoryBeyondItsShareGivesWay(t *testing.T) {
 		w.free("fra", mib, 20*mib)
 		w.expectMiB("beyond the share", "main", 5) // with the MiB that each database keeps
 
-		reach, _, _ := strings.Cut(w.nodes["fra"].Losses(time.Now())[0], " ")
+		reach := w.nodes["fra"].Losses(time.Now())[0].Reach.Format(time.RFC3339)
 		if text := w.log.String(); strings.Count(text, "\n") != 1 || !strings.Contains(text, `store="the database main of shop" reach=`+reach) {
 			t.Errorf("the log says %q, want one line with the store and its reach %s", text, reach)
 		}
