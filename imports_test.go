@@ -3,9 +3,12 @@ package perigee_test
 import (
 	"encoding/json"
 	"errors"
+	"go/parser"
+	"go/token"
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -225,6 +228,22 @@ func TestNoPublicPackageIsAdded(t *testing.T) {
 		public := p.Name != "main" && !strings.Contains(p.ImportPath+"/", "/internal/")
 		if public && !strings.Contains(string(released), `"`+p.ImportPath+`"`) {
 			t.Errorf("%s is a new public package: move it under internal/", p.ImportPath)
+		}
+	}
+}
+
+func TestPublicPackagesSayWhetherProgramsShouldUseThem(t *testing.T) {
+	for _, p := range list(t) {
+		if p.Name == "main" || strings.Contains(p.ImportPath+"/", "/internal/") {
+			continue
+		}
+		files, _ := filepath.Glob(filepath.Join("."+strings.TrimPrefix(p.ImportPath, module), "*.go"))
+		isMarked := slices.ContainsFunc(files, func(name string) bool {
+			f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.PackageClauseOnly|parser.ParseComments)
+			return err == nil && strings.Contains(f.Doc.Text(), "meant for other programs")
+		})
+		if !isMarked {
+			t.Errorf("the comment of %s does not say whether it is meant for other programs", p.ImportPath)
 		}
 	}
 }

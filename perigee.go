@@ -4,6 +4,9 @@
 // The package does no I/O, starts no goroutines and holds no locks. It imports only the standard library, so every
 // other package can depend on it. Values reachable from a View are shared between goroutines and must never be
 // modified; the View's writer builds new ones instead.
+//
+// This package is meant for other programs too, as are the packages node, node/admin, configs and placement, and the Go SDK in
+// guest. The other public packages are parts of a node. The exported names of all of them stay compatible.
 package perigee
 
 import (

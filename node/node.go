@@ -7,6 +7,8 @@
 // clients, placement decides where functions run, and gossip replicates the cluster metadata.
 //
 // Several nodes can run in one process. New starts nothing. Run owns every goroutine and returns when all have exited.
+//
+// This package is meant for other programs too. The example starts a node and deploys a function to it.
 package node
 
 import (

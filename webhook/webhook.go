@@ -1,5 +1,7 @@
 // Package webhook verifies the signatures of Standard Webhooks, GitHub and Stripe. It does no I/O and keeps no
 // state, so the caller must detect duplicate events.
+//
+// This package is a part of a node, and not meant for other programs.
 package webhook
 
 import (

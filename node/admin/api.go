@@ -53,6 +53,8 @@
 //	POST /v1/upgrade              upgrade in place to ?program= (socket only)
 //
 // A record frame is a big-endian uint32 length followed by that many bytes. Errors are {"error": "…"}.
+//
+// This package is meant for other programs too. The example of package node deploys a function with it.
 package admin
 
 import (
