@@ -21,6 +21,9 @@ const (
 	pausePerCPUTime  = 150
 	pausePerDuration = 3
 
+	// backupSlowdown lengthens that pause if scans only find the rare edits without an event, such as through a hard link.
+	backupSlowdown = 10
+
 	// maxRecentFiles is how many of the last changed files are still polled during such a pause.
 	maxRecentFiles = 16
 )
@@ -32,6 +35,7 @@ type poller struct {
 	recent    []string
 	scannedAt time.Time // the start of the last scan
 	pace      pacer
+	isBackup  atomic.Bool // file events report the edits; any goroutine may set it
 
 	// The program's own files are the likeliest to be edited, so they do not wait for a scan of a large project.
 	inputs    atomic.Pointer[[]string] // any goroutine may set them
@@ -99,6 +103,10 @@ func (p *poller) poll() (changes []polledChange) {
 		}
 		p.files, p.scannedAt = files, start
 	})
+
+	if scanned && p.isBackup.Load() {
+		p.pace.next = time.Now().Add(backupSlowdown * time.Until(p.pace.next))
+	}
 
 	check := func(file string) {
 		now := stampOf(os.Lstat(file))

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/fsnotify/fsnotify"
+
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // maxOpenWatches is how many files a project may have on macOS, which needs a descriptor for each one that it watches.
@@ -44,6 +46,7 @@ func startWatcher(dir string, stderr io.Writer) *watcher {
 		}
 		w.add(dir)
 	}
+	w.poller.isBackup.Store(w.notifier != nil && osfile.HasReliableEvents(dir))
 
 	ctx, cancel := context.WithCancel(context.Background())
 	w.stopPoll = cancel
@@ -79,6 +82,7 @@ func (w *watcher) add(path string) {
 // giveUpEvents releases all watches, because the nodes and the user's editor share the limit that was reached.
 func (w *watcher) giveUpEvents(cause error) {
 	fmt.Fprintf(w.stderr, "note: the system refuses to watch more files (%v), so %s is polled, and a reload may take longer\n", cause, w.dir)
+	w.poller.isBackup.Store(false)
 	w.closeNotifier()
 }
 
