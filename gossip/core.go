@@ -59,7 +59,9 @@ type Core struct {
 	activeSubmit        *Submit
 	pendingReplications []*pendingReplication
 
+	isIdle                   func(now time.Time) bool // see Gossip.isIdle; nil in the simulator
 	syncInProgress           bool
+	lastSync                 time.Time
 	nextSync                 time.Time
 	obsoleteCacheExpiry      time.Time // when to clear the obsolete cache
 	nextDeferredCheck        time.Time // when to recheck records with future timestamps

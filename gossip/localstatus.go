@@ -48,6 +48,7 @@ type localStatus struct {
 	leaving             bool
 	publishingSuspended bool      // publishing is suspended; see Config.Hushed
 	signedAt            time.Time // when the status was last signed
+	changedAt           time.Time // when a status other than a heartbeat was last signed
 	nameConflictCount   int       // number of recent statuses that another process published in this node's name
 	lastNameConflictAt  time.Time // when another process last published a status in this node's name
 	wake                chan struct{}
@@ -219,6 +220,9 @@ func (o *localStatus) sign(now time.Time) (raw []byte, row perigee.Row, reach Re
 	case o.hasRoutineChange:
 		reach = ReachNear
 	}
+	if o.hasUrgentChange || o.hasRoutineChange {
+		o.changedAt = now
+	}
 	o.hasUrgentChange, o.hasRoutineChange, o.signedAt = false, false, now
 	raw, err = record.SignRow(o.node.Key(), o.node.Chain(), row)
 	if err != nil {
@@ -226,6 +230,17 @@ func (o *localStatus) sign(now time.Time) (raw []byte, row perigee.Row, reach Re
 	}
 	o.status = row
 	return raw, row, reach, nil
+}
+
+// isIdle reports whether anti-entropy has nothing to repair or to spread. Changes of load reach other regions only in that way.
+func (g *Gossip) isIdle(now time.Time) bool {
+	if g.conf.Faultless == nil || !g.conf.Faultless() {
+		return false
+	}
+
+	g.localStatus.mu.Lock()
+	defer g.localStatus.mu.Unlock()
+	return now.Sub(g.localStatus.changedAt) > idleSyncInterval
 }
 
 func (o *localStatus) get() perigee.Row {

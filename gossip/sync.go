@@ -15,6 +15,7 @@ import (
 
 const (
 	syncInterval            = time.Second
+	idleSyncInterval        = 5 * time.Second        // see Config.Faultless; every peer must still be sampled within clockSampleTTL
 	syncRequestTimeout      = 10 * time.Second       // timeout for each request of a sync
 	syncFirstRequestTimeout = 2 * time.Second        // timeout for the first request, since the peer may be down
 	syncTimeout             = time.Minute            // timeout for a whole sync; a new node may need several
@@ -50,10 +51,12 @@ func (c *Core) startAntiEntropyRound(now time.Time) {
 		c.startSync(now, suspects[c.rng.IntN(len(suspects))], c.recordSyncResult)
 	}
 	to, ok := c.pickSyncPeer(now)
-	if !ok {
+	maySkip := c.isIdle != nil && c.isIdle(now) && now.Sub(c.lastSync) < idleSyncInterval
+	if !ok || maySkip {
 		c.scheduleSync(now)
 		return
 	}
+	c.lastSync = now
 	c.syncInProgress = true
 	c.startSync(now, to, func(now time.Time, peer perigee.NodeID, differed bool, err error) {
 		c.syncInProgress = false

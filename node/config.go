@@ -100,6 +100,9 @@ type Config struct {
 	Disposable bool
 	// Simulated leaves the advice about machines out of the status, without the other effects of Disposable.
 	Simulated bool
+	// Faultless, if set, reports whether a simulated cluster is known to have no failed node or link. While it is, an idle
+	// node saves most of the packets that look for failures. It is called concurrently, several times per second.
+	Faultless func() bool
 
 	// Command is the argv that starts this node. In-place upgrades are disabled if it is empty. With "--check"
 	// appended, the command must report whether the node would start.

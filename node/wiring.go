@@ -343,6 +343,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Level:              n.peerLevel,
 		Members:            n.relayCapablePeers,
 		Down:               n.peerIsDown,
+		Faultless:          n.cfg.Faultless,
 		DisableCompression: n.cfg.NoCompression,
 		Hops:               n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
 		// Gossip is exempt from the membership check, because it delivers the membership records.
@@ -389,6 +390,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		AppliedSince:  time.Now().Add(-history.Retention),
 		Boot:          bootID(), // enables the quarantine of a record that crashes the process twice
 		Peer:          control.PeerOf,
+		Faultless:     n.cfg.Faultless,
 		Logger:        n.log,
 		Metrics:       gossip.NewMetrics(n.metricsRegistry),
 	})

@@ -132,6 +132,7 @@ func (d *session) run(ctx context.Context) (err error) {
 		Port:          d.Port,
 		Disposable:    !d.Tour,
 		Simulated:     true,
+		SaveIdleCPU:   !d.Tour,
 		OutboundAllow: d.OutboundAllow,
 		Containers:    containers.config(),
 		Logger:        logger,

@@ -23,6 +23,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -45,12 +46,13 @@ type Config struct {
 	Admit   []string         // argv of the compiler process
 	Receipt string           // default detail level of the Perigee-Receipt header; "" = "full"
 
-	IP         netip.Addr // address of the HTTPS listeners; default loopback
-	Port       int        // HTTPS port of the first node, incremented for each further node; 0 = any free port
-	PlainHTTP  bool       // also open plain HTTP listeners, on any free port
-	Disposable bool       // see node.Config
-	Simulated  bool       // see node.Config
-	NoLatency  bool       // disables the simulated latency
+	IP          netip.Addr // address of the HTTPS listeners; default loopback
+	Port        int        // HTTPS port of the first node, incremented for each further node; 0 = any free port
+	PlainHTTP   bool       // also open plain HTTP listeners, on any free port
+	Disposable  bool       // see node.Config
+	Simulated   bool       // see node.Config
+	SaveIdleCPU bool       // sets node.Config.Faultless, which holds until the first use of Faults
+	NoLatency   bool       // disables the simulated latency
 
 	OutboundAllow  []string // OutboundAllow and the fields below it are passed to node.Config
 	TraceEndpoint  string
@@ -77,6 +79,8 @@ type Cluster struct {
 	operator *admin.UserClient
 	genesis  []byte
 	roots    *x509.CertPool
+
+	hadFault atomic.Bool // see Config.SaveIdleCPU
 
 	mu      sync.Mutex // guards members
 	members []*Member  // in start order
@@ -278,6 +282,9 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 	}
 	cfg.NATS.Local = true // no external NATS server is needed
 	cfg.EmbedBlobs = true // nor an S3 service
+	if f.cfg.SaveIdleCPU {
+		cfg.Faultless = func() bool { return !f.hadFault.Load() }
+	}
 	if f.cfg.PlainHTTP {
 		cfg.HTTP = anyLoopbackPort()
 	}

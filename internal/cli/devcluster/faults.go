@@ -36,6 +36,7 @@ func (f *Faults) SetRegionStopped(ctx context.Context, region perigee.Region, st
 		switch {
 		case m.region != region:
 		case stopped && m.Running():
+			f.cluster.hadFault.Store(true)
 			err = errors.Join(err, m.Kill())
 		case !stopped && !m.Running():
 			err = errors.Join(err, f.cluster.Restart(ctx, m))
@@ -48,7 +49,12 @@ func (f *Faults) SetRegionStopped(ctx context.Context, region perigee.Region, st
 func (f *Faults) LinkCut(a, b perigee.Region) bool { return f.cluster.network.Blocked(a, b) }
 
 // SetLinkCut drops all mesh packets between two regions, or lets them through again.
-func (f *Faults) SetLinkCut(a, b perigee.Region, cut bool) { f.cluster.network.Block(a, b, cut) }
+func (f *Faults) SetLinkCut(a, b perigee.Region, cut bool) {
+	if cut {
+		f.cluster.hadFault.Store(true)
+	}
+	f.cluster.network.Block(a, b, cut)
+}
 
 // Repair restores all links and starts all stopped nodes. If anything was broken, it waits until the nodes are in sync.
 func (f *Faults) Repair(ctx context.Context) error {

@@ -61,6 +61,9 @@ type Config struct {
 	// means that no node is down.
 	Down func(perigee.NodeID) bool
 
+	// Faultless reports that no path is broken, so that pings can be rare. Only a simulation can know that. It may be nil.
+	Faultless func() bool
+
 	// The handlers of the four protocols. A protocol whose handler is nil is refused at the handshake,
 	// except that control also carries raw streams and is always offered.
 	Hops, Control, Join, Admin http.Handler

@@ -17,6 +17,8 @@ const (
 	busyPingInterval = 500 * time.Millisecond
 	idlePingInterval = 1500 * time.Millisecond
 
+	faultlessPingInterval = time.Minute // see Config.Faultless; the first ping still identifies the peer's process
+
 	// These limit the cost of pings in a large cluster. The path to any other peer is checked when a dial stalls.
 	maxWatchedPeers     = 64
 	maxWatchedIdlePeers = 16 // peers that have neither a connection for requests nor an open stream
@@ -59,6 +61,10 @@ func (c *conn) overdue(now time.Time) bool {
 
 // ping sends a ping if the previous one is unanswered, or older than interval.
 func (l *Link) ping(c *conn, now time.Time, interval time.Duration) {
+	if interval > 0 && l.cfg.Faultless != nil && l.cfg.Faultless() {
+		interval = faultlessPingInterval
+	}
+
 	p := &c.pings
 	p.mu.Lock()
 	due := p.unanswered > 0 || now.Sub(p.lastSent) >= interval-pathTick/2
