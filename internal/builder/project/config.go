@@ -56,6 +56,7 @@ const (
 	bindQueue       = "queue"
 	bindService     = "service"
 	bindRateLimit   = "ratelimit"
+	bindDomains     = "domains"
 	bindAnalytics   = "analytics"
 	bindModule      = "module"
 	bindJSON        = "json"
@@ -75,6 +76,7 @@ var bindingTypes = map[string]struct{ module, declaration string }{
 	bindQueue:       {"producer", "Perigee.Queue"},
 	bindService:     {"service", "Perigee.Service"},
 	bindRateLimit:   {"ratelimit", "Perigee.RateLimit"},
+	bindDomains:     {"domains", "Perigee.Domains"},
 	bindAnalytics:   {"analytics", "Perigee.AnalyticsEngineDataset"},
 	bindModule:      {"supplied", "any"},
 	bindJSON:        {"variables", "unknown"},
@@ -160,7 +162,7 @@ func (p *Project) triggerAt(index int) *trigger {
 	return nil
 }
 
-// addManifestBindings puts the manifest's files, buckets and queues on env and describes its triggers to the program.
+// addManifestBindings puts the manifest's files, domains, stores and queues on env and describes its triggers to the program.
 func (p *Project) addManifestBindings() {
 	m := p.Manifest
 	bind := func(kind, name, resource string) {
@@ -175,6 +177,9 @@ func (p *Project) addManifestBindings() {
 	}
 	if m.Files != "" && (m.Next == "" || m.Next == "files") {
 		bind(bindAssets, assetsBinding, "")
+	}
+	if m.MaxDomains > 0 {
+		bind(bindDomains, "DOMAINS", "")
 	}
 	p.bindStores(bind)
 	for _, t := range m.On {

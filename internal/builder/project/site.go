@@ -75,7 +75,7 @@ func (p *Project) detectSite() error {
 // be that program's private data.
 func expectsProgram(m *perigee.Manifest) bool {
 	namesProgram := m.Wasm != "" || m.Container != nil
-	hasResources := len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.Objects)+len(m.On)+len(m.Outbound) > 0
+	hasResources := len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.Objects)+len(m.On)+len(m.Outbound)+m.MaxDomains > 0
 	return namesProgram || hasResources || len(m.Assets.RunWorkerFirst) > 0
 }
 

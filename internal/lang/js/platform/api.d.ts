@@ -380,6 +380,52 @@ declare namespace Perigee {
     limit(options: { key: string }): Promise<{ success: boolean }>;
   }
 
+  /** The domains of the function's customers. A host may have capitals, Unicode and a trailing dot. Failures are DomainErrors. */
+  interface Domains {
+    /** Returns the existing domain if the function has it already. */
+    add(host: string): Promise<Domain>;
+    get(host: string): Promise<Domain | null>;
+    /** Is get after a new DNS lookup, which can take several seconds. */
+    check(host: string): Promise<Domain | null>;
+    /** Returns false if the function has no such domain. */
+    remove(host: string): Promise<boolean>;
+    /** Returns up to 1,000 domains, sorted by host. */
+    list(options?: { cursor?: string }): Promise<DomainList>;
+  }
+
+  interface Domain {
+    /** In lower case and ASCII, as in the URL of a request. */
+    host: string;
+    function: string;
+    state: 'waiting' | 'ordering' | 'active' | 'failing';
+    /** Why the domain is not active. */
+    reason?: string;
+    /** The records that the customer must create. */
+    expected?: DNSRecord[];
+    /** The records of the last check. */
+    found?: DNSRecord[];
+    added: string;
+    /** When the domain is dropped unless its DNS record leads here. */
+    expires?: string;
+    certificate_expires?: string;
+  }
+
+  interface DNSRecord {
+    type: string;
+    name: string;
+    value: string;
+  }
+
+  interface DomainList {
+    domains: Domain[];
+    /** Selects the next page, if there is one. */
+    cursor?: string;
+  }
+
+  interface DomainError extends Error {
+    code: 'invalid' | 'taken' | 'forbidden' | 'limit' | 'unavailable';
+  }
+
   /** Another function. Every property other than fetch is an RPC method. */
   type Service = Fetcher & Record<string, (...args: unknown[]) => Promise<unknown>>;
 
