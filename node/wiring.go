@@ -277,6 +277,7 @@ func (n *Node) initReplicator() {
 		Disposable:       n.cfg.Disposable,
 		UnloadDelay:      n.cfg.UnloadDelay,
 		Purges:           n.purges,
+		Domains:          n.domains,
 		SignGood:         n.signGoodRevision,
 		Containers:       n.cfg.Containers,
 		SandboxOwner:     fmt.Sprint(n.membership.Genesis.Cluster, "/", n.ID()),

@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/guestcache"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/purge"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
@@ -31,6 +32,7 @@ type bindings struct {
 	queueTransport func(*perigee.Revision, http.RoundTripper) http.RoundTripper
 	egress         *egress.Egress
 	purges         *purge.Service
+	domains        *customdomain.Service
 	guestCache     guestcache.Cache   // for the Cache API of source programs
 	rateLimiter    *ratelimit.Limiter // separate from the gateway's, whose keys a guest must not displace
 }
@@ -48,6 +50,7 @@ func newBindings(cfg Config) *bindings {
 		queueTransport: cfg.queueTransport,
 		egress:         cfg.Egress,
 		purges:         cfg.Purges,
+		domains:        cfg.Domains,
 		rateLimiter:    ratelimit.New(),
 	}
 }

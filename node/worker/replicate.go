@@ -27,6 +27,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
+	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/purge"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
@@ -183,7 +184,8 @@ type Config struct {
 
 	SignGood func(*record.GoodRevision) ([]byte, error) // adds this node's certificates and signs; nil = write no such records
 
-	Purges *purge.Service // nil = guests cannot purge
+	Purges  *purge.Service        // nil = guests cannot purge
+	Domains *customdomain.Service // nil = guests cannot add domains
 
 	OwnsCode func() bool // reports that no other process uses the Runtime's directory; nil = delete no compiled code
 

@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/guestlimit"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/purge"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/s3api"
@@ -63,6 +64,12 @@ var guestServices = []guestService{
 			return nil
 		}
 		return inProcess{bs.purges.ForGuest(rev.Manifest.Name)}
+	}},
+	{customdomain.GuestHost, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+		if bs.domains == nil {
+			return nil
+		}
+		return inProcess{bs.domains.ForGuest(&rev.Manifest)}
 	}},
 	{guestlimit.Host, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
 		return inProcess{guestlimit.Handler(bs.rateLimiter, rev.Manifest.Name)}

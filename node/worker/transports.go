@@ -40,7 +40,7 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		o.originProxy.AllowWait(longestWait(m))
 	}
 
-	hasDestinations := len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) > 0
+	hasDestinations := len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On)+m.MaxDomains > 0
 	needsOutbound := hasDestinations || m.Source != "" || m.Container != nil
 	if err != nil || !needsOutbound {
 		return o, err
