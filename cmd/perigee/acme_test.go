@@ -18,8 +18,10 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/clockoffset"
 	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
 // TestClusterObtainsCertificatesFromPebbleACMEServer runs the scripts in testdata/acme against Pebble, an ACME test
@@ -35,6 +37,8 @@ import (
 //	samecert DURATION HOST  waits until all three nodes have the same certificate for a host, issued by the CA in root.pem
 //	note REGEXP             counts the matches in ca.log, Pebble's log
 //	since N REGEXP          checks that there are N more matches than at the last note
+//	example NAME            copies a directory of examples/ into the current one
+//	forwarder FILE          writes a module that sends the request which its client describes (wasmtest.Relay)
 //	missing PROGRAM         reports that a part is skipped because a program is not installed
 //	skewed DIR SECONDS      copies the program to DIR/perigee, with a wall clock that is ahead by that many seconds
 func TestClusterObtainsCertificatesFromPebbleACMEServer(t *testing.T) {
@@ -55,10 +59,12 @@ func runWithPebble(t *testing.T, scripts string) {
 		t.Skip("needs the Pebble ACME server: run `make test-all`")
 	}
 	need.Loopback(t, otherLoopbacks...)
+	engineCode := enginetest.CodeDir(t)
 	testscript.Run(t, testscript.Params{
 		Dir: scripts, RequireExplicitExec: true, RequireUniqueNames: true,
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("PEBBLE", dir)
+			env.Setenv("ENGINE_CODE", engineCode)
 			port, err := freePort()
 			if err != nil {
 				return err
@@ -70,6 +76,7 @@ func runWithPebble(t *testing.T, scripts string) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"until": until, "saveas": saveAs, "capture": capture, "guest": writeGuest, "edit": edit, "pebbleconfig": pebbleConfig, "pointdns": pointDNS,
 			"relay": startRelay, "isolate": isolate, "samecert": sameCert, "note": note, "zoneempty": zoneEmpty, "since": since, "skewed": skewed,
+			"example": copyExample, "forwarder": writeForwarder,
 			"missing": func(_ *testscript.TestScript, _ bool, args []string) { t.Logf("%v is not installed: left out", args) },
 			"zone": func(ts *testscript.TestScript, neg bool, args []string) {
 				if neg || len(args) != 2 {
@@ -95,6 +102,20 @@ func storyOf(ts *testscript.TestScript) *acmeStory { return ts.Value("acme").(*a
 // addrs are the addresses of the nodes.
 var addrs = map[string]netip.Addr{
 	"fra": netip.AddrFrom4([4]byte{127, 0, 0, 2}), "wdc": netip.AddrFrom4([4]byte{127, 0, 0, 3}), "syd": netip.AddrFrom4([4]byte{127, 0, 0, 4}), "nobody": {},
+}
+
+func copyExample(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: example NAME")
+	}
+	ts.Check(os.CopyFS(ts.MkAbs(args[0]), os.DirFS("../../examples/"+args[0])))
+}
+
+func writeForwarder(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: forwarder FILE")
+	}
+	ts.Check(os.WriteFile(ts.MkAbs(args[0]), wasmtest.Relay(), 0o600))
 }
 
 func skewed(ts *testscript.TestScript, neg bool, args []string) {
