@@ -77,6 +77,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkBuckets(m.State)
 	c.checkDatabases(m)
 	c.checkBlobStores(m)
+	c.checkWorkflows(m)
 	c.checkObjects(m)
 	c.checkStores(m)
 	c.checkTriggers(m)
@@ -111,6 +112,7 @@ func withoutLaterKeys(m *perigee.Manifest) *perigee.Manifest {
 	old.WarmMore, old.Compatibility = nil, ""
 	old.Release, old.Args, old.SQL = "", nil, nil
 	old.Blobs, old.Objects, old.ObjectPlacement = nil, nil, ""
+	old.Workflows = nil
 	old.Container, old.Limits.CPU, old.Runtime = nil, 0, ""
 	if m.Container != nil && m.Limits.Memory <= maxContainerMemory { // manifestKeyLevels keeps more from earlier releases
 		old.Limits.Memory = min(m.Limits.Memory, maxMemory)

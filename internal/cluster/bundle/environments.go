@@ -106,6 +106,7 @@ func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string, rel
 	m.Env, m.Secrets = maps.Clone(m.Env), slices.Clone(m.Secrets)
 	keepsWildcards := defaults.ScopedWildcards.AppliesTo(&perigee.Manifest{Compatibility: release})
 	storekind.Relink(&m, func(s *storekind.Store) { isolateStore(s, e, keepsWildcards) })
+	m.Workflows = isolateWorkflows(m.Workflows, e, slices.Contains(inherit, InheritTriggers) && !e.IsPreview(), keepsWildcards)
 	m.Outbound, m.On = slices.Clone(m.Outbound), slices.Clone(m.On)
 	if !slices.Contains(inherit, InheritVariables) {
 		m.Env = nil

@@ -136,6 +136,7 @@ var manifestKeyLevels = []struct {
 	{12, `isolation = "single" with runtime = "v8"`, func(m *perigee.Manifest) bool { return m.Isolation == "single" && m.RunsOnV8() }},
 	{13, "assets.base_path (Wrangler)", func(m *perigee.Manifest) bool { return m.Assets.BasePath != "" }},
 	{13, "version_metadata (Wrangler)", func(m *perigee.Manifest) bool { return m.VersionVariable != "" }},
+	{13, "workflows", func(m *perigee.Manifest) bool { return len(m.Workflows) > 0 }},
 	{13, "jurisdiction (Wrangler)", func(m *perigee.Manifest) bool { return len(m.Jurisdictions) > 0 }},
 	{13, "max_domains", func(m *perigee.Manifest) bool { return m.MaxDomains != 0 }},
 }

@@ -27,7 +27,7 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 	case len(m.Objects) > maxObjectClasses:
 		c.addProblem("objects", "there are %d classes: use at most %d, including deleted ones", len(m.Objects), maxObjectClasses)
 		return
-	case len(m.Objects) > 0 && (m.Source == "" || strings.HasSuffix(m.Source, ".py")):
+	case len(m.Objects) > 0 && !isJavaScriptSource(m):
 		c.addProblem("objects", `only JavaScript and TypeScript can implement or call Durable Objects: use isolation = "single" with a database, or call a JavaScript function that has the objects`)
 		return
 	}
@@ -35,6 +35,11 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 	classByNamespace, classByBinding := map[string]string{}, map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(m.Objects)) {
 		key, class := "objects."+name, m.Objects[name]
+		workflow, hasPrefix := perigee.WorkflowOfClass(name)
+		_, isWorkflow := m.Workflows[workflow]
+		if hasPrefix && isWorkflow {
+			continue
+		}
 		if !isObjectKey(name, class) {
 			c.addProblem(key, "%s is not a valid class name: use the name of an export, in ASCII letters, digits and underscores", quote(name))
 		}
@@ -69,6 +74,10 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 		}
 		c.checkHistory(key, class.History, class.HistorySize)
 	}
+}
+
+func isJavaScriptSource(m *perigee.Manifest) bool {
+	return m.Source != "" && !strings.HasSuffix(m.Source, ".py")
 }
 
 // isObjectKey reports whether name may be the key of class under [objects]. FUNCTION.CLASS is reserved for the classes
