@@ -1,6 +1,8 @@
 package node
 
 import (
+	"context"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/node/object"
@@ -27,4 +29,12 @@ func (n *Node) initObjects() {
 	if n.isDrill() {
 		n.objectStore.HandleAlarms(nil)
 	}
+}
+
+// finishSteps waits for the running steps of Workflows, while the node still serves the calls that they make. That time is
+// in addition to the drain, and at most as long.
+func (n *Node) finishSteps(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
+	defer cancel()
+	n.objects.FinishSteps(ctx)
 }

@@ -216,6 +216,7 @@ func (n *Node) finishWork(ctx context.Context) {
 	defer n.drained.Store(true)
 	n.outlastPredecessor(ctx)
 	n.log.Info("draining", "timeout", n.cfg.DrainTimeout)
+	n.finishSteps(ctx)
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()
 	handover, endHandover := context.WithTimeout(ctx, n.cfg.DrainTimeout/2)

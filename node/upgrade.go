@@ -183,6 +183,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		return false, nil
 	}
 
+	n.finishSteps(ctx)
 	n.releaseDataDir(inner, s)
 	firstFailure := ""
 	for {

@@ -75,6 +75,7 @@ func (r *Runtime) RunObject(ctx context.Context, id perigee.RevisionID, o *mailb
 		case <-idle.C:
 			idle.Reset(s.offerHibernation())
 		case cause := <-s.object.stopping:
+			s.finishSteps()
 			s.finishCalls()
 			s.kill(cause)
 			<-s.ended
@@ -190,6 +191,9 @@ func (s *resident) becomeObject(o *mailbox.Object, started func()) {
 	guest.Object, guest.End, guest.Outbound, guest.Objects = o, s.kill, transport, s.rev.spec.Objects
 	s.mailbox.Attach(guest)
 	s.mailbox.NotifyAlarms()
+	if o.Workflow != nil {
+		q.exchange.Log.Prefix = "[" + o.Workflow.Label + "] "
+	}
 	requestID, _ := s.mailbox.Pending()
 	q.exchange.Log.Tag(requestID, s.object.onLogLine) // for the constructor
 }
@@ -207,6 +211,21 @@ func (s *resident) offerHibernation() time.Duration {
 	}
 	s.mailbox.OfferSleep(tolerated)
 	return hibernateAfter
+}
+
+// finishSteps lets a Workflow begin no more steps, and waits for the running ones. It takes calls meanwhile, which they may need.
+func (s *resident) finishSteps() {
+	const pollInterval = 10 * time.Millisecond
+	deadline := time.After(mailbox.StepGrace)
+	for w := s.object.Workflow; w != nil && !w.StopSteps(); {
+		select {
+		case <-s.ended:
+			return
+		case <-deadline:
+			return
+		case <-time.After(pollInterval):
+		}
+	}
 }
 
 // finishCalls admits no more calls, and waits briefly for the running ones.

@@ -397,6 +397,9 @@ func (m *residentMeter) record() error {
 	total := s.usage
 	s.mu.Unlock()
 	total.Wall = time.Since(s.q.started)
+	if s.object != nil && s.object.Workflow != nil { // waits cost nothing
+		total.Wall = s.object.Workflow.StepTime()
+	}
 	u := mailbox.Usage{
 		Wall:        total.Wall - m.recorded.Wall,
 		Guest:       max(0, total.Guest-m.recorded.Guest),

@@ -27,6 +27,9 @@ func (d *Deployer) checkObjects(ctx context.Context, v *perigee.View, next *peri
 		if err := objectaccess.CheckKeepsObjects(&live.Live.Manifest, m); err != nil {
 			return err
 		}
+		if err := checkWorkflowJurisdictions(&live.Live.Manifest, m); err != nil {
+			return err
+		}
 	}
 	if _, _, recorded := d.gossip.RevisionByID(next.Name, next.Live.ID); !recorded {
 		if err := objectaccess.CheckNewRevision(v, m); err != nil {
@@ -37,6 +40,18 @@ func (d *Deployer) checkObjects(ctx context.Context, v *perigee.View, next *peri
 		return d.checkListedObjects(ctx, v, live, next)
 	}
 	return d.state.CheckKeepsJurisdictions(ctx, next)
+}
+
+// checkWorkflowJurisdictions rejects a change that would hide instances, because the jurisdiction is part of their objects' IDs.
+func checkWorkflowJurisdictions(live, next *perigee.Manifest) error {
+	for name, w := range next.Workflows {
+		before, existed := live.Workflows[name]
+		isOwn := before.Function == "" && w.Function == ""
+		if existed && isOwn && before.Jurisdiction != w.Jurisdiction {
+			return fmt.Errorf("the jurisdiction of the Workflow %s cannot change from %q to %q: add a Workflow with another name, and let the instances of this one finish", name, before.Jurisdiction, w.Jurisdiction)
+		}
+	}
+	return nil
 }
 
 // checkListedObjects stands in for state.Service.CheckKeepsJurisdictions, whose question an earlier release cannot answer.

@@ -28,9 +28,17 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 		return fmt.Errorf("%w: %w", objectdb.ErrNotRun, err)
 	}
 
+	if isWorkflow(a.Ref) {
+		release, err := t.holdSteps(a.Ref)
+		if err != nil {
+			return fmt.Errorf("%w: %w", objectdb.ErrNotRun, err)
+		}
+		defer release()
+	}
+
 	answer := make(chan mailbox.Frame, 1)
 	c := &servedCall{
-		head:      &callHead{namespace: a.Namespace, id: a.ID, name: a.Name, requestID: fmt.Sprintf("%016x", rand.Uint64())},
+		head:      &callHead{namespace: a.Namespace, id: a.ID, name: a.Name, requestID: newRequestID()},
 		opening:   mailbox.FrameAlarm,
 		abandoned: func() {},
 		reply: func(f mailbox.Frame) {
@@ -72,6 +80,9 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 		}
 	}
 }
+
+// newRequestID identifies an event that no request has caused.
+func newRequestID() string { return fmt.Sprintf("%016x", rand.Uint64()) }
 
 func (s *Service) alarmResult(a objectdb.Alarm, answer mailbox.Frame) error {
 	switch {

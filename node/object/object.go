@@ -255,16 +255,17 @@ func (o *object) runInstance() *mailbox.Reset {
 	// A failure closes the object's sockets, so it waits out a brief shortage of memory.
 	for began := time.Now(); ; {
 		err = s.runner.RunObject(ctx, c.revision, &mailbox.Object{
-			Mailbox: o.mailbox,
-			Gate:    gate,
-			Class:   c.class,
-			ID:      hex.EncodeToString(o.ref.ID[:]),
-			Name:    name,
-			Within:  jurisdictionOf(o.ref).Group(),
-			Ops:     storage.Ops(),
-			EndTurn: storage.Commit,
-			Failed:  o.observeException,
-			Lease:   mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
+			Mailbox:  o.mailbox,
+			Gate:     gate,
+			Class:    c.class,
+			ID:       hex.EncodeToString(o.ref.ID[:]),
+			Name:     name,
+			Within:   jurisdictionOf(o.ref).Group(),
+			Workflow: o.newWorkflow(name),
+			Ops:      storage.Ops(),
+			EndTurn:  storage.Commit,
+			Failed:   o.observeException,
+			Lease:    mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
 		})
 		if !errors.Is(err, runtime.ErrOverloaded) || time.Since(began) > startPatience || !backoff.Sleep(o.life, startRetry) {
 			break
@@ -277,6 +278,12 @@ func (o *object) runInstance() *mailbox.Reset {
 	defer stopWaiting()
 	delivered := gate.Drain(wait)
 	durable := writes.Wait(wait) == nil
+
+	// A crash is a failed attempt of a step, which the status does not report.
+	if crash, ok := errors.AsType[*runtime.GuestError](err); ok && isWorkflow(o.ref) && name != workflowIndex {
+		o.noteCrash(name, crash)
+		return &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Workflow instance was reset: " + err.Error()}
+	}
 
 	// Sleep is invisible to clients. If output or writes may have been lost, the clients must see a reset instead.
 	if errors.Is(err, mailbox.ErrAsleep) && !(delivered && durable) {

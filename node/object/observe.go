@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
@@ -44,6 +45,7 @@ const (
 	failureStart     = "start"
 	failureAlarm     = "alarm"
 	failureLateAlarm = "late-alarm"
+	failureWorkflow  = "workflow"
 )
 
 // Metrics holds a Service's Prometheus metrics, which docs/reference/metrics.md lists.
@@ -64,7 +66,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		sockets: prometheus.NewGauge(prometheus.GaugeOpts{Name: "perigee_object_sockets", Help: "Open WebSockets of the Durable Objects on this node, including hibernating ones."}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "perigee_object_failures_total",
-			Help: "Failures of the Durable Objects on this node. Label cause: exception (of a handler), crash, storage, overloaded, start, alarm (dropped after its last retry), late-alarm (by 10 s or more).",
+			Help: "Failures of the Durable Objects on this node. Label cause: exception (of a handler), crash, storage, overloaded, start, alarm (dropped after its last retry), late-alarm (by 10 s or more), workflow (an instance has ended with an error).",
 		}, []string{"cause"}),
 		alarmLateness: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "perigee_object_alarm_lateness_seconds",
@@ -156,7 +158,7 @@ func objectPath(class, name string, id objectdb.ID) string {
 const (
 	// failureMemory is how long Failures reports a failure.
 	failureMemory = 5 * time.Minute
-	// droppedAlarmMemory is longer, because no caller sees that failure and the alarm does not come back.
+	// droppedAlarmMemory is longer, because no caller sees that failure and the alarm does not come back. The same holds for a Workflow.
 	droppedAlarmMemory = time.Hour
 )
 
@@ -165,6 +167,7 @@ type Failure struct {
 	Function     string
 	DroppedAlarm bool   // dropped alarms are counted separately, so that other failures do not hide them
 	LateAlarm    bool   // so are late ones
+	Workflow     string // the name of a Workflow whose instances are late, or else have ended with an error
 	Object       string // the latest, as /CLASS/NAME
 	Reason       string // reason for the latest failure
 	Count        int
@@ -172,7 +175,7 @@ type Failure struct {
 }
 
 func (f Failure) expired() bool {
-	if f.DroppedAlarm {
+	if f.DroppedAlarm || (f.Workflow != "" && !f.LateAlarm) {
 		return time.Since(f.Last) >= droppedAlarmMemory
 	}
 	return time.Since(f.Last) >= failureMemory
@@ -182,6 +185,7 @@ type failureKey struct {
 	function     string
 	droppedAlarm bool
 	lateAlarm    bool
+	workflow     string
 }
 
 type failureLog struct {
@@ -218,13 +222,17 @@ func (s *Service) recordFailureOf(ref objectdb.Ref, path, cause, reason string) 
 			reason = fmt.Sprintf("%s; `perigee tail %s --status error --no-follow` has the details", cause, ref.Function)
 		}
 	}
-	s.recordFailure(ref.Function, path, cause, reason)
+	key := failureKey{function: ref.Function, droppedAlarm: cause == failureAlarm, lateAlarm: cause == failureLateAlarm}
+	if workflow, ok := perigee.WorkflowOfClass(ref.Namespace); ok && (key.lateAlarm || cause == failureWorkflow) {
+		key.workflow = workflow
+	}
+	s.recordFailure(key, path, cause, reason)
 }
 
-func (s *Service) recordFailure(function, path, cause, reason string) {
+func (s *Service) recordFailure(key failureKey, path, cause, reason string) {
 	const maxReasonBytes = 300
 	s.cfg.Metrics.failures.WithLabelValues(cause).Inc()
-	log, key := &s.failures, failureKey{function, cause == failureAlarm, cause == failureLateAlarm}
+	log := &s.failures
 	log.mu.Lock()
 	defer log.mu.Unlock()
 	if log.latest == nil {
@@ -234,7 +242,7 @@ func (s *Service) recordFailure(function, path, cause, reason string) {
 	if f := log.latest[key]; !f.expired() {
 		count += f.Count
 	}
-	log.latest[key] = Failure{function, key.droppedAlarm, key.lateAlarm, path, reason[:min(len(reason), maxReasonBytes)], count, time.Now()}
+	log.latest[key] = Failure{key.function, key.droppedAlarm, key.lateAlarm, key.workflow, path, reason[:min(len(reason), maxReasonBytes)], count, time.Now()}
 }
 
 // Failures returns the recent failures on this node, ordered by function and time. It omits the exceptions of handlers.

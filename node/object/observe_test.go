@@ -39,7 +39,7 @@ func TestDroppedAlarmIsReportedBesideOtherFailuresAndForLonger(t *testing.T) {
 		s.recordDroppedAlarm(a, errors.New("no stock"))
 		const dropped = "true 2 /Basket/one no stock"
 		expectAfter(time.Second, dropped)
-		s.recordFailure("shop", "/Basket/two", failureCrash, "trap")
+		s.recordFailure(failureKey{function: "shop"}, "/Basket/two", failureCrash, "trap")
 		expectAfter(0, dropped, "false 1 /Basket/two trap")
 		expectAfter(failureMemory, dropped)
 		expectAfter(droppedAlarmMemory)

@@ -189,7 +189,7 @@ func (rt *route) recordFailure(cause error) {
 	s, function := rt.router.service, rt.router.function
 	id := objectid.ID(rt.object.id)
 	if id.Jurisdiction() != objectid.Anywhere || id.Cell() != 0 || group.HasCells(s.cfg.View(), function) {
-		s.recordFailure(function, "/"+rt.object.namespace, failureStart, cause.Error())
+		s.recordFailure(failureKey{function: function}, "/"+rt.object.namespace, failureStart, cause.Error())
 	}
 }
 

@@ -79,7 +79,9 @@ type Service struct {
 	ctx      context.Context // ends the links
 	cancel   context.CancelFunc
 
-	socketsClosed atomic.Bool // see CloseSockets
+	socketsClosed atomic.Bool  // see CloseSockets
+	stepsStopped  atomic.Bool  // see FinishSteps
+	stepAlarms    atomic.Int64 // the running alarms of Workflows
 
 	mu      sync.Mutex         // guards the fields below
 	routers map[string]*router // by function

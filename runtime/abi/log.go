@@ -66,6 +66,8 @@ type Log struct {
 	Dropped        *atomic.Int64 // counter of dropped bytes, shared with the caller
 
 	Trace string // the trace ID that is attached to each line; "" unless the request is sampled
+	// Prefix precedes each line, except for the heading of an uncaught exception, which the status must recognize.
+	Prefix string
 
 	Translate func(string) string // rewrites each line, for example with a source map; may be nil
 	// Redirect, if it is not nil, receives standard output and standard error as they are, instead of the log.
@@ -128,6 +130,9 @@ func (l *Log) Line(level slog.Level, msg []byte) {
 		return
 	}
 	l.remainingBytes -= len(text)
+	if l.Prefix != "" && !strings.HasPrefix(text, "Uncaught (") {
+		text = l.Prefix + text
+	}
 	l.write(now, level, text)
 }
 

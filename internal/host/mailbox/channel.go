@@ -125,7 +125,9 @@ func (s *stream) consumeLocked(e event) {
 		if observer, ok := ch.peer.(StartObserver); ok {
 			observer.Started()
 		}
-		m.calls.Add(1)
+		if !m.runsWorkflow() { // its steps count instead
+			m.calls.Add(1)
+		}
 		m.object.admission.begin(s)
 		s.unparkLocked()
 	case e.final:

@@ -19,7 +19,8 @@ type Object struct {
 	Gate    *Gate
 
 	Class, ID, Name string
-	Within          string // the group of regions of its jurisdiction, or ""
+	Within          string    // the group of regions of its jurisdiction, or ""
+	Workflow        *Workflow // nil unless the class belongs to a Workflow
 
 	Ops     hostcall.Ops // the operations of its storage
 	EndTurn func()       // called when the guest has no synchronous code or microtasks left

@@ -51,6 +51,14 @@ func Ops(from func(context.Context) *Mailbox) hostcall.Ops {
 			return op(m, c)
 		})
 	}
+	for name, op := range workflowOps {
+		add(name, func(m *Mailbox, c *hostcall.Call) (any, error) {
+			if !m.runsWorkflow() {
+				return nil, errors.New("the instance does not belong to a Workflow")
+			}
+			return op(m, c)
+		})
+	}
 	for name, op := range streamOps {
 		add(name, func(m *Mailbox, c *hostcall.Call) (any, error) {
 			handle := c.Int(0)

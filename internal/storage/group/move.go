@@ -261,11 +261,15 @@ func (s *Service) awaitTakeover(ctx context.Context, key Key, to perigee.NodeID)
 			followingAt = time.Now()
 		}
 		err := s.checkDestination(v, key, to)
+		limit := takeoverWait
+		if fn := v.Desired.Functions[key.Function]; fn != nil && len(fn.Live.Manifest.Workflows) > 0 {
+			limit += replica.MaxStepDrain
+		}
 		switch {
 		case time.Since(followingAt) > announceWait:
 			return nil
-		case err == nil && !leads && time.Since(began) > takeoverWait:
-			return fmt.Errorf("%s has not taken over within %v: see `perigee status`", to, takeoverWait)
+		case err == nil && !leads && time.Since(began) > limit:
+			return fmt.Errorf("%s has not taken over within %v: see `perigee status`", to, limit)
 		case err == nil:
 			availableAt = time.Now()
 		case time.Since(availableAt) > failoverWait:

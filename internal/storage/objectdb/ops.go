@@ -35,6 +35,10 @@ var operations = map[string]func(*Storage, *hostcall.Call) (any, error){
 
 	"storage.bookmark": opBookmark,
 	"storage.restore":  opRestore,
+
+	"storage.restoredAt": func(st *Storage, _ *hostcall.Call) (any, error) {
+		return number(st.term.group.Status().Settings.Restore.At, nil)
+	},
 }
 
 // Ops returns the host operations of the storage. They are synchronous, so no other event can run during one.

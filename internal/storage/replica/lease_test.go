@@ -321,7 +321,7 @@ func TestHandoverWaitsForProofsButNotForTheLease(t *testing.T) {
 		const oneWay = 50 * time.Millisecond
 		c.setLinks(allNodes, allNodes, link{delay: oneWay})
 		epoch, ctx, began := c.grantOf("b").Epoch, c.leasedRead("a"), time.Now()
-		if c.group("a").holds.drain() {
+		if c.group("a").holds.drain(true) {
 			c.t.Error("a handover may start before the proof")
 		}
 		c.setTarget(Target{Leader: "b", Voters: nodes("abc")})

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"maps"
 	"slices"
 	"time"
 
@@ -243,7 +244,8 @@ func (g *Group) transferTo(id uint64) bool {
 
 	// drain starts to refuse new calls and transactions, so it comes after all other checks.
 	triedRecently := time.Now().Before(g.transfers[id])
-	if triedRecently || !g.holds.drain() {
+	awaitsSteps := !slices.ContainsFunc(slices.Collect(maps.Keys(g.state.Config.Nodes)), g.isForbidden)
+	if triedRecently || !g.holds.drain(awaitsSteps) {
 		return false
 	}
 

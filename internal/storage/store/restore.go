@@ -14,6 +14,8 @@ type Restore struct {
 	Replaced perigee.RevisionID `json:"replaced,omitempty"`
 	// Fenced lists the other revisions that may still be running, separated by spaces, because Settings must be comparable.
 	Fenced string `json:"fenced,omitempty"`
+	// At is when the data was restored, in Unix milliseconds. Workflow instances from before then are paused.
+	At int64 `json:"at,omitempty"`
 }
 
 // finishRestore is a condition of OpSetPrimary that no Settings.Chooser meets. An earlier release therefore skips the

@@ -1,0 +1,103 @@
+package mailbox
+
+import (
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
+)
+
+// StepGrace is how long a deploy, a drain or a move waits for the running steps of a Workflow.
+const StepGrace = 30 * time.Second
+
+// Workflow follows the steps of an object that belongs to a Workflow. The guest's side is js/workflows/pass.ts.
+type Workflow struct {
+	Label  string              // names the instance in its log lines
+	Failed func(reason string) // called when the instance has ended with an error
+
+	mu       sync.Mutex // guards the fields below
+	running  int
+	stopping bool
+	since    time.Time     // when running last left 0
+	busy     time.Duration // with running steps, before since
+}
+
+// StopSteps lets no further step begin, and reports whether all have ended.
+func (w *Workflow) StopSteps() (ended bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stopping = true
+	return w.running == 0
+}
+
+// StepTime returns for how long any step has been running.
+func (w *Workflow) StepTime() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.running > 0 {
+		return w.busy + time.Since(w.since)
+	}
+	return w.busy
+}
+
+func (m *Mailbox) runsWorkflow() bool { return m.guest.Object != nil && m.guest.Object.Workflow != nil }
+
+// workflowOps are the operations that only the objects of a Workflow may use.
+var workflowOps = map[string]func(*Mailbox, *hostcall.Call) (any, error){
+	"workflow.beginStep": (*Mailbox).beginStepOp,
+	"workflow.endStep":   (*Mailbox).endStepOp,
+	"workflow.renew":     (*Mailbox).renewOp,
+	"workflow.failed":    (*Mailbox).workflowFailedOp,
+	"workflow.reset":     (*Mailbox).resetOp,
+}
+
+// beginStepOp implements workflow.beginStep(), which reports whether the step may run. It then counts as a call.
+func (m *Mailbox) beginStepOp(*hostcall.Call) (any, error) {
+	w := m.guest.Object.Workflow
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.stopping {
+		return false, nil
+	}
+
+	if w.running == 0 {
+		w.since = time.Now()
+	}
+	w.running++
+	m.calls.Add(1)
+	return true, nil
+}
+
+// endStepOp implements workflow.endStep().
+func (m *Mailbox) endStepOp(*hostcall.Call) (any, error) {
+	w := m.guest.Object.Workflow
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.running == 1 {
+		w.busy += time.Since(w.since)
+	}
+	w.running = max(0, w.running-1)
+	return nil, nil
+}
+
+// renewOp implements workflow.renew(). Like a new event, it commits the object's writes and renews its limits.
+func (m *Mailbox) renewOp(*hostcall.Call) (any, error) {
+	m.guest.BeginEvent(m.currentRequestID())
+	return nil, nil
+}
+
+// workflowFailedOp implements workflow.failed(reason).
+func (m *Mailbox) workflowFailedOp(c *hostcall.Call) (any, error) {
+	m.guest.Object.Workflow.Failed(truncate.UTF8(c.String(0), maxErrorBytes))
+	return nil, nil
+}
+
+// resetOp implements workflow.reset(). It ends the instance, and does not return. Unlike after object.abort, callers try again.
+func (m *Mailbox) resetOp(c *hostcall.Call) (any, error) {
+	m.guest.Object.EndTurn()
+	m.guest.End(&Reset{Code: socket.CloseRestart, Reason: "the steps of the Workflow instance were stopped", Requested: true})
+	c.Charge(1)
+	return nil, nil
+}

@@ -1,0 +1,102 @@
+package object
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+// The steps of a Workflow run during the alarms of its objects. So the node keeps steps from starting by refusing those alarms,
+// and lets the running ones finish by restarting their objects, for which the runtime allows mailbox.StepGrace.
+
+// newWorkflow returns nil unless the object belongs to a Workflow.
+func (o *object) newWorkflow(name string) *mailbox.Workflow {
+	workflow, ok := perigee.WorkflowOfClass(o.ref.Namespace)
+	if !ok {
+		return nil
+	}
+	return &mailbox.Workflow{Label: workflow + "/" + name, Failed: func(reason string) { o.recordFailure(failureWorkflow, reason) }}
+}
+
+func isWorkflow(ref objectdb.Ref) bool {
+	_, ok := perigee.WorkflowOfClass(ref.Namespace)
+	return ok
+}
+
+// holdSteps admits the alarm of a Workflow's object. Until release is called, a handover and FinishSteps wait for it.
+func (t *term) holdSteps(ref objectdb.Ref) (release func(), _ error) {
+	s := t.service
+	s.stepAlarms.Add(1) // before the check, so that FinishSteps either sees the alarm or keeps it out
+	if s.stepsStopped.Load() {
+		s.stepAlarms.Add(-1)
+		return nil, errors.New("the node is stopping")
+	}
+
+	releaseGroup, err := t.group.HoldSteps(func() {
+		if o := t.find(ref); o != nil {
+			o.requestRestart()
+		}
+	})
+	if err != nil {
+		s.stepAlarms.Add(-1)
+		return nil, err
+	}
+	return func() { releaseGroup(); s.stepAlarms.Add(-1) }, nil
+}
+
+// FinishSteps lets this process start no more steps of Workflows, and waits for the running ones until ctx is done or their
+// time is up. Other objects go on as usual, because the steps may call them.
+func (s *Service) FinishSteps(ctx context.Context) {
+	const pollInterval = 20 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, mailbox.StepGrace)
+	defer cancel()
+
+	s.stepsStopped.Store(true)
+	if s.stepAlarms.Load() > 0 {
+		s.cfg.Logger.Info("waiting for the running steps of Workflows", "instances", s.stepAlarms.Load())
+	}
+	for s.stepAlarms.Load() > 0 {
+		s.mu.Lock()
+		terms := slices.Collect(maps.Values(s.terms))
+		s.mu.Unlock()
+		for _, t := range terms {
+			t.group.StopSteps()
+		}
+		if !backoff.Sleep(ctx, pollInterval) {
+			return
+		}
+	}
+}
+
+// noteCrash stores why a Workflow's object has exceeded a limit, so that its next instance can fail the step that was running.
+// The new alarm replaces the one that has failed, whose retries would run out before those of the step.
+func (o *object) noteCrash(name string, crash *runtime.GuestError) {
+	const key = "crash" // see js/workflows/history.ts
+	t := o.term
+	ctx, cancel := context.WithTimeout(t.leading, commitWait)
+	defer cancel()
+	storage, err := t.service.cfg.Store.Open(t.group, o.ref, objectdb.Options{Name: name})
+	if err != nil {
+		return // as after the errors below, the step counts as interrupted
+	}
+	defer storage.Close()
+
+	// An object that stores nothing is no instance, or has been deleted.
+	message, _ := json.Marshal(crash.Error()) // a string can be encoded
+	if run, _ := storage.Get(ctx, "run"); run == "" || storage.Put(ctx, objectdb.Pair{Key: key, Value: plainJSON + string(message)}) != nil {
+		return
+	}
+	if storage.SetAlarm(time.Now().Add(time.Second).UnixMilli()) == nil {
+		storage.Commit()
+		_ = storage.WriteTicket().Wait(ctx)
+	}
+}

@@ -1,0 +1,121 @@
+package object
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+)
+
+// The instances of a Workflow are objects, whose code is in internal/lang/js/workflows. Deployed programs contain their side of
+// the names and formats in this file.
+
+const (
+	// workflowIndex is the name of the object that lists a Workflow's instances. No instance can have it as its ID.
+	workflowIndex = ".index"
+	// plainJSON precedes a value that is encoded as JSON (js/platform/clone.ts).
+	plainJSON = "1"
+	// An interrupted call is repeated this often, which outlasts a failover.
+	workflowCallAttempts = 5
+	workflowCallPause    = 500 * time.Millisecond
+)
+
+// WorkflowError is an instance's refusal of a request. Code is Cloudflare's, such as instance.not_found.
+type WorkflowError struct{ Code, Message string }
+
+func (e *WorkflowError) Error() string { return e.Message }
+
+var errInterrupted = errors.New("the call was interrupted")
+
+// CallWorkflow sends a request to an instance of one of m's Workflows, or to their index if id is "". The request and the reply
+// are JSON, as js/workflows/protocol.ts describes them.
+func (s *Service) CallWorkflow(ctx context.Context, m *perigee.Manifest, workflow, id string, request any) (json.RawMessage, error) {
+	w, ok := m.Workflows[workflow]
+	if !ok || w.Function != "" {
+		return nil, fmt.Errorf("%s does not implement a Workflow %.80q", m.Name, workflow)
+	}
+	if id == workflowIndex {
+		return nil, &WorkflowError{"instance.invalid_id", "Instance has invalid id"}
+	}
+	jurisdiction, err := objectid.ParseJurisdiction(w.Jurisdiction)
+	if err != nil {
+		return nil, err
+	}
+	arguments, err := json.Marshal([]any{request, rand.Text()}) // the token lets the instance recognize a repetition
+	if err != nil {
+		return nil, err
+	}
+
+	stub := mailbox.Stub{Class: perigee.WorkflowClass(workflow), Name: cmp.Or(id, workflowIndex)}
+	stub.ID = objectid.FromName(stub.Class, stub.Name, jurisdiction).String()
+	for attempt := 1; ; attempt++ {
+		text, err := s.callMethod(ctx, m, stub, "administer", arguments)
+		if errors.Is(err, errInterrupted) && attempt < workflowCallAttempts && backoff.Sleep(ctx, workflowCallPause) {
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("call the Workflow %s: %w", workflow, err)
+		}
+
+		var reply struct{ Refusal *WorkflowError }
+		if err := json.Unmarshal([]byte(text), &reply); err != nil {
+			return nil, fmt.Errorf("decode the reply of the Workflow %s: %w", workflow, err)
+		}
+		if reply.Refusal != nil {
+			return nil, reply.Refusal
+		}
+		return json.RawMessage(text), nil
+	}
+}
+
+// callMethod makes an RPC call whose arguments are a JSON array and whose result is a string (js/rpc/call.ts).
+func (s *Service) callMethod(ctx context.Context, m *perigee.Manifest, stub mailbox.Stub, method string, arguments []byte) (result string, _ error) {
+	open, err := caller{s.budgetOf(m.Name), s, m}.Find(ctx, stub)
+	if err != nil {
+		return "", err
+	}
+
+	answers := make(firstAnswer, 1)
+	first := mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: append([]byte("."+method+"\n"+plainJSON), arguments...)}
+	object := open(first, newRequestID(), answers)
+	defer object.Deliver(mailbox.CloseFrame(socket.CloseNormal, ""))
+
+	select {
+	case <-ctx.Done():
+		return "", context.Cause(ctx)
+	case f := <-answers:
+		text, isResult := bytes.CutPrefix(f.Data, []byte("="+plainJSON))
+		switch {
+		case f.Kind == mailbox.FrameLast && isResult:
+			err := json.Unmarshal(text, &result)
+			return result, err
+		case f.Kind == mailbox.FrameRefused || f.Code == socket.CloseRestart:
+			return "", fmt.Errorf("%w: %.300s", errInterrupted, f.Data)
+		}
+		return "", fmt.Errorf("%.300s", f.Data)
+	}
+}
+
+// firstAnswer is a mailbox.Peer that keeps one frame.
+type firstAnswer chan mailbox.Frame
+
+// Deliver implements mailbox.Peer.
+func (a firstAnswer) Deliver(f mailbox.Frame) {
+	if f.Kind == mailbox.FrameAck {
+		return
+	}
+	select {
+	case a <- f:
+	default:
+	}
+}
