@@ -29,12 +29,15 @@ type runtimeConfig struct {
 	UTF8Headers        bool           `json:"utf8Headers,omitempty"`
 	Vercel             map[string]any `json:"vercel,omitzero"`
 
-	Namespaces          map[string]string `json:"namespaces,omitempty"`
-	NullBodies          bool              `json:"nullBodies,omitempty"`
-	RequestSignal       signalMode        `json:"requestSignal,omitempty"`
-	KVByteOrderMark     bool              `json:"kvByteOrderMark,omitempty"`
-	DeleteAllKeepsAlarm bool              `json:"deleteAllKeepsAlarm,omitempty"`
-	SessionTransactions bool              `json:"sessionTransactions,omitempty"`
+	Namespaces          map[string]string         `json:"namespaces,omitempty"`
+	Workflows           map[string]workflowConfig `json:"workflows,omitempty"`
+	NullBodies          bool                      `json:"nullBodies,omitempty"`
+	RequestSignal       signalMode                `json:"requestSignal,omitempty"`
+	KVByteOrderMark     bool                      `json:"kvByteOrderMark,omitempty"`
+	DeleteAllKeepsAlarm bool                      `json:"deleteAllKeepsAlarm,omitempty"`
+	SessionTransactions bool                      `json:"sessionTransactions,omitempty"`
+
+	writtenCrons []string // the schedules of Workflows, as the Wrangler file has them
 }
 
 type binding struct {
@@ -53,6 +56,7 @@ const (
 	bindD1          = "d1"
 	bindR2          = "r2"
 	bindObject      = "object"
+	bindWorkflow    = "workflow"
 	bindQueue       = "queue"
 	bindService     = "service"
 	bindRateLimit   = "ratelimit"
@@ -73,6 +77,7 @@ var bindingTypes = map[string]struct{ module, declaration string }{
 	bindD1:          {"d1", "Perigee.D1Database"},
 	bindR2:          {"r2", "Perigee.R2Bucket"},
 	bindObject:      {"namespaces", "Perigee.DurableObjectNamespace"},
+	bindWorkflow:    {"workflows", "Perigee.Workflow"},
 	bindQueue:       {"producer", "Perigee.Queue"},
 	bindService:     {"service", "Perigee.Service"},
 	bindRateLimit:   {"ratelimit", "Perigee.RateLimit"},
@@ -103,6 +108,7 @@ type trigger struct {
 	DeadLetterQueue string     `json:"deadLetter,omitempty"`
 	LambdaHandler   handlerRef `json:"target,omitzero"`
 	Input           string     `json:"input,omitempty"`
+	Workflow        string     `json:"workflow,omitempty"`
 
 	manifestIndex int // the trigger's index in Manifest.On
 }
@@ -248,6 +254,11 @@ func (p *Project) bundlerPlatformOptions() source.Platform {
 	}
 	if m.HasObjects() {
 		platform.Modules = append(platform.Modules, "namespaces")
+	}
+	for _, w := range config.Workflows {
+		if w.Class != "" {
+			platform.Modules = append(platform.Modules, "workflows", "workflow-objects")
+		}
 	}
 	if config.BindingsAreGlobals {
 		platform.Modules = append(platform.Modules, "variables")

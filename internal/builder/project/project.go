@@ -422,6 +422,9 @@ func (p *Project) completeManifest(file string, sourceNamed bool) error {
 	if err := p.nameAfterPath(file); err != nil {
 		return err
 	}
+	if err := p.bindWorkflows(); err != nil {
+		return err
+	}
 	if err := p.bindObjects(); err != nil {
 		return err
 	}

@@ -154,7 +154,7 @@ func TestUnsupportedProjectsAreRejectedWithReason(t *testing.T) {
 		"cannot find the module":          {"perigee.toml": "source = 'shop:app'"},
 		"use pydantic==":                  {"app.py": "", "lib/pydantic_core-2.1.0.dist-info/METADATA": ""},
 		"several Go programs":             {"go.mod": "", "cmd/a/main.go": "func main() {}", "cmd/b/main.go": "func main() {}"},
-		"FLOW needs Workflows":            wrangler(`"workflows": [{"binding": "FLOW"}]`),
+		"Workflow FLOW: it needs a name":  wrangler(`"workflows": [{"binding": "FLOW"}]`),
 		"NEW needs future_product":        wrangler(`"future_product": [{"binding": "NEW"}]`),
 		"wrangler.queues.q":               wrangler(`"queues": {"producers": [{"binding": "Q", "queue": "q"}]}`),
 		"triggers.crons":                  wrangler(`"triggers": {"crons": ["0 0 L * *"]}`),

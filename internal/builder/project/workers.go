@@ -51,7 +51,7 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 		p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables,
 		p.applyWranglerDatabases, p.applyWranglerBlobStores, p.applyWranglerObjects, p.applyWranglerRateLimits,
 		p.applyWranglerAnalytics, p.applyWranglerEmail, p.applyWranglerVersion, p.applyWranglerBindings,
-		p.applyWranglerBasePath, p.applyWranglerJurisdictions, p.applyWranglerTriggers,
+		p.applyWranglerBasePath, p.applyWranglerJurisdictions, p.applyWranglerTriggers, p.applyWranglerWorkflows,
 	} {
 		if err := apply(c); err != nil {
 			obstacles = append(obstacles, fmt.Errorf("%s: %w", c.File, err))

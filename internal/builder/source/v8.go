@@ -48,8 +48,8 @@ var replacedOnV8 = map[string]string{
 	"web/with-content":              "messages",
 }
 
-// builtIntoWorkerd lists the Platform.Modules whose behaviour workerd has by itself.
-var builtIntoWorkerd = []string{"js/platform/status-text.ts", "js/platform/websocket-fetch.ts"}
+// omittedOnV8 lists the Platform.Modules whose behaviour workerd has by itself, or that only run in Durable Objects.
+var omittedOnV8 = []string{"js/platform/status-text.ts", "js/platform/websocket-fetch.ts", "js/platform/workflow-objects.ts"}
 
 // awsXMLError identifies the XML parser of the AWS SDK, even in minified code. It needs DOMParser, which workerd lacks.
 // Other programs do not get that global, because their packages may rely on its absence.
@@ -157,7 +157,7 @@ func (p *resolver) v8Warnings(program *Program) (warnings []string) {
 func (v *v8Bundler) entryModule(program *Program, file string, o Options) string {
 	text := "import { serve } from 'perigee:js/v8/serve.ts';\n"
 	for _, module := range v.platform.modulePaths() {
-		if !slices.Contains(builtIntoWorkerd, module) {
+		if !slices.Contains(omittedOnV8, module) {
 			text += fmt.Sprintf("import %s;\n", quoteJS("perigee:"+module))
 		}
 	}

@@ -29,7 +29,7 @@ var cfBindings = map[string]cfKind{
 	"rate-limit":               {"ratelimits", map[string]string{"binding": "name", "namespace": "namespace_id"}},
 	"analytics-engine-dataset": {"analytics_engine_datasets", map[string]string{"name": "dataset"}},
 	"send-email":               {"send_email", map[string]string{"binding": "name"}},
-	"workflow":                 {list: "workflows"},
+	"workflow":                 {"workflows", map[string]string{"worker": "script_name", "export_name": "class_name"}},
 	"worker-loader":            {list: "worker_loaders"},
 }
 

@@ -13,14 +13,12 @@ type Export struct {
 	Type      string
 	State     string // of a class of Durable Objects; "" = created
 	RenamedTo string `json:"renamed_to"`
-	Schedules any    // of a Workflow
+
+	WorkflowSettings
 }
 
-// The values of Export.Type that need more than the export itself.
-const (
-	objectExport   = "durable-object"
-	workflowExport = "workflow"
-)
+// objectExport is the value of Export.Type for a class of Durable Objects.
+const objectExport = "durable-object"
 
 // ExportedClasses returns the sorted names under exports that concern Durable Objects.
 func (c *Config) ExportedClasses() []string {
@@ -70,20 +68,4 @@ func (c *Config) declaredClasses(deployed map[string]string) ([]Class, error) {
 		}
 	}
 	return classes, nil
-}
-
-// warnAboutWorkflows names the Workflows under exports. Unlike a binding, such an entry does not fail the deploy.
-func (c *Config) warnAboutWorkflows(ignore []string) {
-	for _, name := range slices.Sorted(maps.Keys(c.Exports)) {
-		e := c.Exports[name]
-		if e.Type != workflowExport || slices.Contains(ignore, name) {
-			continue
-		}
-
-		effect := "cannot be started: use a queue"
-		if e.Schedules != nil {
-			effect = "will not run on its schedule: use a cron trigger and scheduled()"
-		}
-		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: exports: Perigee does not support Workflows, so %s %s, or add %[2]q to wrangler.ignore in perigee.toml", c.File, name, effect))
-	}
 }

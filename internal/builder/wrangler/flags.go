@@ -54,6 +54,7 @@ func (c *Config) HasUnlessIgnored(b Behavior, ignore []string) bool {
 var harmlessFlags = slices.Concat(
 	// Perigee always behaves as these ask.
 	strings.Fields(`nodejs_compat_populate_process_env enable_nodejs_process_v2 enable_ctx_exports allow_importable_env rpc js_rpc
+workflows_preserve_non_retryable_error_message
 enhanced_error_serialization rpc_params_dup_stubs fetcher_no_get_put_delete unique_ctx_per_invocation durable_object_alarms
 durable_object_fetch_requires_full_url streams_enable_constructors transformstream_enable_standard_constructor
 formdata_parser_supports_files url_standard fetch_standard_url response_redirect_url_standard fetch_refuses_unknown_protocols

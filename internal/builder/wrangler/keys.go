@@ -16,7 +16,6 @@ import (
 var unsupportedBindings = map[string]struct{ product, alternative string }{
 	"ai":                  {product: "Workers AI"},
 	"vectorize":           {product: "Vectorize"},
-	"workflows":           {"Workflows", "use a queue"},
 	"site":                {"Workers Sites", "use assets"},
 	"text_blobs":          {"text blobs", "import the file"},
 	"data_blobs":          {"data blobs", "import the file"},
@@ -52,6 +51,13 @@ var unsupportedBindings = map[string]struct{ product, alternative string }{
 // keysWithoutBindingField are the unsupportedBindings that the code can use although no field "binding" names them.
 var keysWithoutBindingField = strings.Fields("site text_blobs data_blobs wasm_modules containers logfwdr send_email unsafe")
 
+// workflowKeys are those of WorkflowSettings. The project refuses concurrency, unless it ignores the Workflow.
+var workflowKeys = strict.Table{
+	"name schedules concurrency": strict.Accepted,
+	"limits":                     strict.Table{"steps": strict.Accepted},
+	"default_retention":          strict.Table{"success_retention error_retention": strict.Accepted},
+}
+
 // knownKeys lists the keys other than unsupportedBindings, after an environment has been selected. A test compares
 // both tables with Wrangler's schema.
 var knownKeys = strict.Table{
@@ -85,7 +91,7 @@ var knownKeys = strict.Table{
 	"hyperdrive":            strict.Table{"binding id localConnectionString remote": strict.Accepted},
 	"services":              strict.Table{"binding service environment entrypoint props remote": strict.Accepted},
 	"version_metadata":      strict.Table{"binding": strict.Accepted},
-	"triggers":              strict.Table{"crons": strict.Accepted, "events": strict.Ignored("Perigee has no Workflows for them to start")},
+	"triggers":              strict.Table{"crons": strict.Accepted, "events": strict.Ignored("Perigee has none of the products that send them")},
 	"ratelimits": strict.Table{
 		"name namespace_id": strict.Accepted,
 		"simple":            strict.Table{"limit period": strict.Accepted},
@@ -95,19 +101,20 @@ var knownKeys = strict.Table{
 		"bindings":             strict.Table{"name class_name script_name environment": strict.Accepted},
 		"code_update_strategy": strict.Ignored("a deploy restarts the objects, and keeps their data"),
 	},
-	"exports": strict.Table{"*": strict.Table{
+	"workflows": workflowKeys.With(strict.Table{"binding class_name script_name jurisdiction remote": strict.Accepted}),
+	"exports": strict.Table{"*": workflowKeys.With(strict.Table{
 		"type": strict.Choice(func(value any) strict.Rule {
 			if value == objectExport || value == workflowExport || value == "worker" {
 				return strict.Accepted
 			}
-			return strict.Ignored("Perigee knows only the types durable-object and worker")
+			return strict.Ignored("Perigee knows only the types durable-object, workflow and worker")
 		}),
 		"state storage renamed_to jurisdiction": strict.Accepted,
 		"cache":                                 ignoredCache,
 
-		// A transfer and the key containers are refused, and each Workflow gets a warning of its own.
-		"transferred_to transfer_from container name limits concurrency schedules default_retention": strict.Accepted,
-	}},
+		// A transfer and the key containers are refused.
+		"transferred_to transfer_from container": strict.Accepted,
+	})},
 	"migrations": strict.Table{
 		"tag new_classes new_sqlite_classes deleted_classes": strict.Accepted,
 		"renamed_classes":     strict.Table{"from to": strict.Accepted},

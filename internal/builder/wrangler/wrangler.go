@@ -67,6 +67,7 @@ type Config struct {
 	DurableObjects struct{ Bindings []ObjectBinding } `json:"durable_objects"`
 	Migrations     []Migration                        `json:"migrations"`
 	Exports        map[string]Export                  `json:"exports"`
+	Workflows      []Workflow                         `json:"workflows"` // followed by those of Exports
 }
 
 // Build configures a custom build.
@@ -230,7 +231,7 @@ func (c *Config) decode(keys, previews map[string]any, ignore []string, generate
 	}
 
 	c.checkFlags(ignore)
-	c.warnAboutWorkflows(ignore)
+	c.addExportedWorkflows()
 	for i, s := range c.Services {
 		c.Services[i].IsForPreviews = slices.Contains(collectFieldValues(previews["services"], "binding"), s.Binding)
 		if s.Environment != "" && s.Environment != defaultServiceEnvironment {

@@ -3,19 +3,18 @@ import '../platform/callee.ts';
 import { waitUntil } from '../runtime/background.ts';
 import { env } from '../runtime/env.ts';
 
-export { DurableObject, loopback as exports, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub, WorkerEntrypoint } from '../rpc/classes.ts';
+export { DurableObject, loopback as exports, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub, WorkerEntrypoint, WorkflowEntrypoint } from '../rpc/classes.ts';
 export { cache } from '../platform/purge.ts';
 export { tracing } from '../platform/tracing.ts';
 export { env, waitUntil };
 
-// Frameworks export subclasses of these even if no binding uses them, so only creating an instance fails.
+// Frameworks import these even if they never use them, so only a call fails.
 function unsupported(feature: string): () => never {
   return function () {
     throw new TypeError(`Perigee does not support ${feature}: see docs/reference/javascript-compat.md`);
   };
 }
 
-export const WorkflowEntrypoint = unsupported('Workflows');
 export const withEnv = unsupported('withEnv');
 export const withExports = unsupported('withExports');
 export const withEnvAndExports = unsupported('withEnvAndExports');

@@ -1,4 +1,4 @@
-// cloudflare:workflows. A program that defines a Workflow can be deployed, although Perigee does not run it.
+// cloudflare:workflows
 
 export class NonRetryableError extends Error {
   constructor(message: string, name = 'NonRetryableError') {

@@ -39,6 +39,7 @@ export interface Config {
   utf8Headers?: boolean;
   /** The namespace of each class of Durable Objects that the program implements. */
   namespaces?: Record<string, string>;
+  workflows?: Record<string, WorkflowConfig>;
   /** A request without content has no body, unless its method calls for one. */
   nullBodies?: boolean;
   /**
@@ -56,8 +57,8 @@ export interface Config {
 
 export interface Binding {
   name: string;
-  type: 'assets' | 'kv' | 'd1' | 'r2' | 'object' | 'queue' | 'service' | 'ratelimit' | 'domains' | 'analytics' | 'module' | 'json' | 'version' | 'secret' | 'hyperdrive' | 'unsupported';
-  /** A bucket, a database, a class's key in the manifest, a function, a dataset, a module, the URL of a rate limit, or a queue as QUEUE or QUEUE.FUNCTION. */
+  type: 'assets' | 'kv' | 'd1' | 'r2' | 'object' | 'workflow' | 'queue' | 'service' | 'ratelimit' | 'domains' | 'analytics' | 'module' | 'json' | 'version' | 'secret' | 'hyperdrive' | 'unsupported';
+  /** A bucket, a database, a class's key in the manifest, a Workflow, a function, a dataset, a module, the URL of a rate limit, or a queue as QUEUE or QUEUE.FUNCTION. */
   resource: string;
   /** The default delay of a queue's messages, in seconds. */
   delay?: number;
@@ -83,6 +84,18 @@ export interface Trigger {
   target?: Target;
   /** For a schedule: Lambda's constant event, or Vercel's path with its query. */
   input?: string;
+  /** For a schedule: the Workflow of which it starts an instance. */
+  workflow?: string;
+}
+
+export interface WorkflowConfig {
+  /** Absent if another function implements the Workflow. */
+  className?: string;
+  jurisdiction?: string;
+  steps?: number;
+  /** Milliseconds. */
+  successRetention?: number;
+  errorRetention?: number;
 }
 
 export interface LambdaRoute {

@@ -21,6 +21,7 @@ export const adapters: {
   callee?: Middleware;
   email?: Middleware;
   objects?: Middleware;
+  workflows?: Middleware;
 } = {};
 
 /** Marks WorkerEntrypoint and its subclasses. */
@@ -47,7 +48,7 @@ export async function findHandler(program: Program, file: string): Promise<Handl
   let handler = adapters.router?.(program) ?? exportedHandler(program) ?? (await serverHandler());
   if (!handler && program.default === undefined) throw new TypeError(`${file} exports nothing that answers requests: ${advice}`);
   if (!handler) throw new TypeError(`the default export of ${file} is not a function and has no fetch method: ${advice}`);
-  for (const wrap of [adapters.triggers, adapters.callee, adapters.email, adapters.objects]) handler = wrap?.(handler, program) ?? handler;
+  for (const wrap of [adapters.triggers, adapters.callee, adapters.email, adapters.objects, adapters.workflows]) handler = wrap?.(handler, program) ?? handler;
   return handler;
 }
 

@@ -20,7 +20,7 @@ interface StubOptions {
   locationHint?: string | null;
 }
 
-class DurableObjectNamespace {
+export class DurableObjectNamespace {
   /** The class's key in the manifest. */
   readonly #key: string;
   readonly #jurisdiction: string;
@@ -126,10 +126,13 @@ function invoke(object: object, path: string[], args: unknown[] | undefined): un
   return invokeInstance(object, path, args);
 }
 
-for (const name in config.namespaces) loopback[name] = new DurableObjectNamespace(name);
+/** The class of a Workflow has a hyphen, and is no export. */
+const exportedClasses = Object.keys(config.namespaces ?? {}).filter((name) => !name.includes('-'));
+
+for (const name of exportedClasses) loopback[name] = new DurableObjectNamespace(name);
 
 adapters.objects = (next, program) => {
-  for (const name in config.namespaces) {
+  for (const name of exportedClasses) {
     if (typeof program[name] !== 'function') throw new TypeError(`the export ${name} must be a class, because the configuration declares it as a Durable Object`);
   }
   exportEntrypoints(program);

@@ -20,6 +20,8 @@ import * as sockets from './object-sockets.ts';
 export const objectHooks: {
   createId?(target: Target): unknown;
   exports?: unknown;
+  /** Returns an object of a class that no export stands for, or undefined. */
+  construct?(className: string, ctx: unknown, env: Env): object | undefined;
   /** Takes the first message of an RPC call. It must not throw. */
   serveCall?(object: object, first: Message, channel: Channel): void;
 } = {};
@@ -119,7 +121,8 @@ residency.serveObject = () => {
 function construct(target: Target): void {
   try {
     const Class = instance.program![className] as new (ctx: DurableObjectState, env: Env) => Members;
-    object = new Class(new DurableObjectState(target), env);
+    const state = new DurableObjectState(target);
+    object = (objectHooks.construct?.(className, state, env) as Members | undefined) ?? new Class(state, env);
   } catch (error) {
     reset(error);
   }

@@ -16,7 +16,11 @@ export class WorkerEntrypoint {
   constructor(readonly ctx: Context, readonly env: Env) {}
 }
 
-/** The value of ctx.exports: a namespace for each class of Durable Objects, and a stub for each entry point. */
+export class WorkflowEntrypoint {
+  constructor(readonly ctx: Context, readonly env: Env) {}
+}
+
+/** The value of ctx.exports: a binding for each Workflow and class of Durable Objects, and a stub for each entry point. */
 export const loopback: Record<string, unknown> = {};
 
 /** session.ts registers here, because it imports this module. */

@@ -1,0 +1,219 @@
+// The argument "step" of run(). A step that the history has is answered from there.
+import { host } from '../host.ts';
+import { decode, encode } from '../platform/clone.ts';
+import { completeConfig, errorOf, failureOf, fatalError, isRetryable, retryDelay, stepContext, timeoutError, withTimeout, type StepConfig, type StepContext } from './attempts.ts';
+import { oldestEvent, readResult, readStep, remove, setResult, writeStep, type Attempt, type Run, type Step } from './history.ts';
+import { forever, type Pass } from './pass.ts';
+import { encodeValue, milliseconds, namedError, unsupported, type StepType } from './protocol.ts';
+
+type Callback = (ctx: StepContext) => unknown;
+
+const maxNameLength = 256;
+const maxWait = milliseconds('5 years');
+/** This many interruptions in a row count as a failed attempt, so that a step that takes its node down comes to an end. */
+const interruptionsPerAttempt = 5;
+const keptAttempts = 10;
+const maxAttemptMessage = 300;
+
+export class Steps {
+  readonly #run: Run;
+  readonly #pass: Pass;
+  readonly #limit: number;
+  readonly #fail: (error: Error) => void;
+  readonly #counts = new Map<string, number>();
+  #calls = 0;
+
+  /** limit applies to the calls of do. fail ends the instance with an error that run() cannot catch. */
+  constructor(run: Run, pass: Pass, limit: number, fail: (error: Error) => void) {
+    this.#run = run;
+    this.#pass = pass;
+    this.#limit = limit;
+    this.#fail = fail;
+  }
+
+  /** Returns a plain object, because libraries add methods to it, and RPC can then pass it. */
+  forProgram(): object {
+    return { do: this.do.bind(this), sleep: this.sleep.bind(this), sleepUntil: this.sleepUntil.bind(this), waitForEvent: this.waitForEvent.bind(this) };
+  }
+
+  async do(name: string, ...rest: unknown[]): Promise<unknown> {
+    const [given, callback, options] = (typeof rest[0] === 'function' ? [undefined, ...rest] : rest) as [StepConfig?, Callback?, { rollback?: unknown }?];
+    if (typeof callback !== 'function') throw fatalError(`Step "${name}" requires a callback function`);
+    if (options?.rollback) return this.#abort(unsupported(`the rollback handler of the step "${name}"`, 'undo its work in a catch block, with further steps'));
+    if (++this.#calls > this.#limit) throw fatalError(`The limit of ${this.#limit} steps has been reached. This limit can be changed in your worker configuration.`);
+    const config = completeConfig(name, given);
+
+    const step = this.#find('do', name);
+    if (step.ended) await this.#pass.replay(step.order!);
+    while (!step.ended) {
+      if (step.due) await this.#pass.wait(this.#dueOf(step));
+      while (!this.#pass.beginStep()) await this.#pass.wait(0);
+      try {
+        await this.#attempt(step, config, callback);
+      } finally {
+        this.#pass.endStep();
+      }
+      if (this.#pass.over) return forever();
+    }
+    if (this.#pass.pausing) await this.#pass.wait(0);
+    return outcomeOf(step);
+  }
+
+  async sleep(name: string, duration: unknown): Promise<void> {
+    const step = this.#find('sleep', name);
+    if (!step.started) this.#beginWait(step, duration);
+    await (step.ended ? this.#pass.replay(step.order!) : this.#pass.wait(this.#dueOf(step)));
+    if (!step.ended) this.#finish(step);
+  }
+
+  async sleepUntil(name: string, time: Date | number): Promise<void> {
+    const step = this.#find('sleep', name);
+    if (!step.started) {
+      const duration = (time instanceof Date ? time.getTime() : time) - Date.now();
+      if (duration < 0) throw new Error("You can't sleep until a time in the past, time-traveler");
+      this.#beginWait(step, duration);
+    }
+    await (step.ended ? this.#pass.replay(step.order!) : this.#pass.wait(this.#dueOf(step)));
+    if (!step.ended) this.#finish(step);
+  }
+
+  async waitForEvent(name: string, options?: { type?: string; timeout?: unknown }): Promise<unknown> {
+    const type = options?.type;
+    if (typeof type !== 'string') throw fatalError(`Step "${name}" requires the type of an event`);
+    const timeout = options?.timeout || '24 hours';
+    const step = this.#find('waitForEvent', name);
+    step.eventType = type;
+    if (!step.started) this.#beginWait(step, timeout);
+
+    if (step.ended) await this.#pass.replay(step.order!);
+    while (!step.ended) {
+      const due = this.#dueOf(step);
+      await this.#pass.wait(Math.min(due, oldestEvent(type)?.[1].time ?? due), type);
+
+      const [key, event] = oldestEvent(type) ?? [];
+      if (event && event.time <= due) {
+        remove(key!);
+        setResult(step, encode({ type, payload: decode(event.payload), timestamp: new Date(event.time) }));
+        this.#finish(step);
+      } else if (Date.now() >= due) {
+        step.error = failureOf(timeoutError(milliseconds(timeout)));
+        this.#finish(step);
+      }
+    }
+    return outcomeOf(step);
+  }
+
+  /** Returns the record of the next step with a name, or a new one that has not started. */
+  #find(type: StepType, name: string): Step {
+    const isValidName = typeof name === 'string' && name.length <= maxNameLength && !/[^ -\uffff]/.test(name);
+    if (!isValidName) throw fatalError(`Step name "${name}" exceeds max length (${maxNameLength} chars) or invalid characters found`);
+
+    const count = (this.#counts.get(type + name) ?? 0) + 1;
+    this.#counts.set(type + name, count);
+    const step = { type, name: name.toWellFormed(), count, position: 0, started: 0 };
+    return readStep(step) ?? step;
+  }
+
+  #save(step: Step): void {
+    if (this.#pass.over) return;
+    if (!step.started) Object.assign(step, { started: Date.now(), position: this.#run.begun++ });
+    this.#run.running = this.#pass.running - (step.type === 'do' && !step.pass ? 1 : 0);
+    writeStep(this.#run, step);
+  }
+
+  #finish(step: Step): void {
+    Object.assign(step, { ended: Date.now(), order: this.#run.finished++, due: undefined });
+    this.#save(step);
+  }
+
+  #abort(error: Error): Promise<never> {
+    if (!this.#pass.over) this.#fail(error);
+    return forever();
+  }
+
+  #beginWait(step: Step, given: unknown): void {
+    const duration = milliseconds(given);
+    if (Number.isNaN(duration)) throw fatalError(`The duration of "${step.name}" is invalid: use milliseconds, or a text such as "10 seconds"`);
+    if (duration > maxWait) throw fatalError(`${step.type === 'sleep' ? 'Sleep' : 'Wait for Event timeout'} duration for "${step.name}" exceeds the maximum of 5 years`);
+    this.#setDue(step, duration);
+    this.#save(step);
+  }
+
+  #setDue(step: Step, duration: number): void {
+    step.due = Date.now() + Math.ceil(Math.min(Math.max(duration, 0), maxWait)) - this.#run.pausedFor;
+  }
+
+  #dueOf(step: Step): number {
+    return step.due! + this.#run.pausedFor;
+  }
+
+  /** Calls the callback once, unless an earlier pass has left an attempt that counts as failed. It records the outcome. */
+  async #attempt(step: Step, config: StepConfig, callback: Callback): Promise<void> {
+    const attempts = (step.attempts ??= []);
+    const lost = step.pass ? this.#judgeLostAttempt(step) : undefined;
+    if (!step.pass && attempts.push({ number: (attempts.at(-1)?.number ?? 0) + 1, started: Date.now() }) > keptAttempts) attempts.shift();
+    const attempt = attempts.at(-1)!;
+    const ctx = stepContext(step.name, step.count, attempt.number, config);
+
+    try {
+      if (lost) throw lost;
+      Object.assign(step, { pass: this.#run.passes, due: undefined, sensitive: config.sensitive && true });
+      this.#save(step);
+      host('workflow.renew'); // commits that record together with the result of the previous step
+
+      const value = await withTimeout(() => callback(ctx), milliseconds(config.timeout));
+      if (this.#pass.over) return;
+      this.#keepResult(step, value);
+    } catch (error) {
+      if (this.#pass.over) return;
+      await this.#noteFailure(step, attempt, config, ctx, error);
+    }
+
+    attempt.ended = Date.now();
+    step.pass = undefined;
+    if (step.due) this.#save(step);
+    else if (!this.#pass.over) this.#finish(step);
+  }
+
+  /** Returns the error of an attempt that was running when its object ended, or undefined if it begins again. */
+  #judgeLostAttempt(step: Step): Error | undefined {
+    const { crash } = this.#run;
+    if (crash && crash.pass === step.pass) return namedError('WorkflowInternalError', crash.message);
+    step.interruptions = (step.interruptions ?? 0) + 1;
+    if (step.interruptions < interruptionsPerAttempt) return undefined;
+    return namedError('WorkflowInternalError', `the step was interrupted ${interruptionsPerAttempt} times in a row`);
+  }
+
+  #keepResult(step: Step, value: unknown): void {
+    if (value === undefined) return;
+    if (value instanceof ReadableStream) return void this.#abort(unsupported(`a stream as the result of the step "${step.name}"`, 'write it to a blob store, and return its key'));
+    try {
+      setResult(step, encodeValue(value));
+    } catch (error) {
+      if (error instanceof RangeError) throw namedError('WorkflowInternalError', `Step ${step.name}-${step.count} output is too large. Maximum allowed size is 1MiB.`);
+      if (failureOf(error).name !== 'DataCloneError') throw error;
+      void this.#abort(fatalError(`The execution of the Workflow instance was terminated, as the step "${step.name}" returned a value which is not serialisable`));
+    }
+  }
+
+  /** Sets the time of the next attempt, or else the step's error. */
+  async #noteFailure(step: Step, attempt: Attempt, config: StepConfig, ctx: StepContext, error: unknown): Promise<void> {
+    const failure = failureOf(error);
+    console.warn('attempt %d of the step "%s" failed:', attempt.number, step.name, error);
+    attempt.error = { name: failure.name, message: failure.message.slice(0, maxAttemptMessage) };
+    step.interruptions = undefined;
+    if (attempt.number > config.retries.limit || !isRetryable(error)) return void (step.error = failure);
+
+    try {
+      this.#setDue(step, await retryDelay(config, ctx, errorOf(failure)));
+    } catch (thrown) {
+      step.error = failureOf(thrown);
+    }
+  }
+}
+
+function outcomeOf(step: Step): unknown {
+  if (step.error) throw errorOf(step.error);
+  const text = readResult(step);
+  return text === undefined ? undefined : decode(text);
+}
