@@ -170,10 +170,11 @@ func (p *Proxy) isGatewayHost(host string) bool {
 	return false
 }
 
-// canRedirectTo reports whether g serves the same function at its gateway-specific host.
+// canRedirectTo reports whether g serves the same function at its gateway-specific host. A customer's domain has none,
+// because the function tells its customers apart by host.
 func (v *requestState) canRedirectTo(g gateways.Gateway) bool {
 	own := v.proxy.gatewayHost(v.host, g.ID)
-	if own == "" {
+	if own == "" || v.view.Desired.ServedDomain(v.host) != nil {
 		return false
 	}
 	fn := v.view.Desired.Lookup(own, v.clientRequest.URL.Path)

@@ -155,6 +155,9 @@ var adminRoutes = []struct {
 	{route: "POST /v1/functions/{function}/secrets/try", request: "POST /v1/functions/shop/secrets/try", body: recordBody(&record.Secret{Function: "shop", Name: "TOKEN"}), needs: deployKey},
 	{route: "POST /v1/records", body: recordBody(&record.Secret{Function: "shop", Name: "TOKEN"}), needs: deployKey},
 	{route: "POST /v1/records", body: recordBody(&record.Region{Info: perigee.RegionInfo{Code: "moon"}}), needs: operatorKey},
+	{route: "POST /v1/domains", body: recordBody(&record.Domain{Function: "shop", Host: "a.example", Removed: true}), needs: deployKey},
+	{route: "GET /v1/domains", request: "GET /v1/domains?function=shop", needs: deployKey},
+	{route: "POST /v1/functions/{function}/domains/check", request: "POST /v1/functions/shop/domains/check?host=a.example", needs: deployKey, status: 404},
 	{route: "POST /v1/placement", body: placementChange, needs: placementKey},
 
 	{route: "GET /v1/backup", needs: operatorKey, reads: true},

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -281,4 +282,16 @@ func newDomainRm(t *clusterTarget) *cobra.Command {
 			return t.reportDomainChanges(cmd, "removed", append(invalid, results...), err)
 		},
 	}
+}
+
+// fateOfDomains continues the warning of `perigee rm`.
+func fateOfDomains(ctx context.Context, p *admin.UserClient, function string) string {
+	list, _ := p.Domains(ctx, function) // earlier releases have none
+	switch len(list) {
+	case 0:
+		return ""
+	case 1:
+		return "; its domain " + list[0].Host + " is removed too"
+	}
+	return fmt.Sprintf("; its %d domains are removed too", len(list))
 }

@@ -17,6 +17,8 @@ func (s *Server) routeHostFor(d *perigee.Desired, name string) string {
 		return host
 	case slices.Contains(s.conf.Servers, name):
 		return ""
+	case host == name && slices.ContainsFunc(d.Domains.Claims(name), func(c *perigee.Domain) bool { return c.ByOperator }):
+		return host // a domain in the cluster's own zone is verified only once it resolves
 	}
 
 	// NAME.DOMAIN is the CNAME target of all hosts of a function. The function's own residency applies on each of them,

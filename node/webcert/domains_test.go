@@ -1,0 +1,301 @@
+package webcert
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"path"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	rfc8555 "github.com/mholt/acmez/v3/acme"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/acme"
+	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/freshdns"
+	"github.com/perigee-edge/perigee/internal/test/member"
+)
+
+// customerZone stands in for the name servers of customers.
+type customerZone struct{ answers sync.Map }
+
+func (z *customerZone) point(host, addr string) {
+	z.answers.Store(host, freshdns.Answer{Addrs: []netip.Addr{netip.MustParseAddr(addr)}})
+}
+
+func (z *customerZone) lookUp(_ context.Context, host string) (freshdns.Answer, error) {
+	answer, _ := z.answers.Load(host)
+	found, _ := answer.(freshdns.Answer)
+	return found, nil
+}
+
+const gatewayAddr = "127.0.0.1"
+
+// startIssuer runs a member as a gateway and an issuer. ca may be nil.
+func (z *customerZone) startIssuer(t *testing.T, c *member.Cluster, m *member.Member, ca *acmetest.CA) *site {
+	var client *acme.Client
+	if ca != nil {
+		var err error
+		if client, err = acme.New(acme.Config{Directory: ca.Directory(), Logger: m.Log}); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	s := newSite(t, c, m, client)
+	s.issuer.domains.lookUpHost = z.lookUp
+	s.SetRow(func(r *perigee.Row) { r.HTTPS = gatewayAddr + ":443" })
+	s.Start(s.issuer.Run)
+	return s
+}
+
+func (s *site) awaitDomain(function, host, what string, ok func(*perigee.Domain) bool) (d *perigee.Domain) {
+	s.t.Helper()
+	member.Wait(s.t, time.Minute, host+" "+what, func() bool {
+		d = s.View().Desired.Domains.Find(function, host)
+		return d != nil && ok(d)
+	})
+	return d
+}
+
+// recheck checks a host at once, as a customer could a few seconds later.
+func (s *site) recheck(host string) {
+	domains := s.issuer.domains
+	member.Wait(s.t, time.Minute, host+" is idle", func() (isIdle bool) {
+		domains.update(func() { domains.tasks[host].requestedAt, isIdle = time.Time{}, !domains.tasks[host].isQueued })
+		return isIdle
+	})
+	if err := s.issuer.CheckDomain(s.t.Context(), host); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func hasCertificate(d *perigee.Domain) bool { return d.Certificate != nil }
+
+func TestDomainIsOrderedOnlyWhileItsRecordsLeadHere(t *testing.T) {
+	t.Parallel()
+	const host, refused = "www.customer.example", "refused.example"
+	ca, zone, c := acmetest.NewCA(t), new(customerZone), member.New(t, "localhost")
+	ca.Ask = func(name, _, _ string) error {
+		if name == refused {
+			return errors.New("10.1.2.3: connection refused")
+		}
+		return nil
+	}
+	s := zone.startIssuer(t, c, c.First, ca)
+	s.declare("shops", perigee.Policy{})
+	zone.point(host, "10.0.0.7")
+	zone.point(refused, gatewayAddr)
+	s.Write(&record.Domain{Function: "shops", Host: host})
+	s.Write(&record.Domain{Function: "shops", Host: refused})
+
+	d := s.awaitDomain("shops", host, "is checked", func(d *perigee.Domain) bool { return d.Reason != "" })
+	if !slices.Equal(d.Found, []string{"A " + hiddenAddress}) || s.View().Desired.HasHost(host) {
+		t.Errorf("with a wrong record: %+v", d)
+	}
+	d = s.awaitDomain("shops", refused, "fails", func(d *perigee.Domain) bool { return d.State == perigee.DomainFailing })
+	if !strings.Contains(d.Reason, hiddenAddress+": connection refused") || ca.Orders(host) != 0 {
+		t.Errorf("reason %q, and %d orders for the waiting domain", d.Reason, ca.Orders(host))
+	}
+
+	zone.point(host, gatewayAddr)
+	s.recheck(host)
+	d = s.awaitDomain("shops", host, "has a certificate", hasCertificate)
+	if s.webCerts.ForHost(host) == nil || d.State != perigee.DomainActive {
+		t.Errorf("the certificate is not in use: %+v", d)
+	}
+
+	// The renewal becomes due after the domain has moved away.
+	zone.point(host, "10.0.0.7")
+	domains, due := s.issuer.domains, d.DomainProgress
+	domains.update(func() { domains.tasks[host].checkedAt = time.Now().Add(-time.Hour) })
+	due.RenewAt = 1
+	if err := domains.publishProgress(t.Context(), d, due); err != nil {
+		t.Fatal(err)
+	}
+	d = s.awaitDomain("shops", host, "has moved", func(d *perigee.Domain) bool { return d.State == perigee.DomainWaiting })
+	if ca.Orders(host) != 1 || s.webCerts.ForHost(host) == nil || d.Deadline().IsZero() {
+		t.Errorf("after the move: %d orders, %+v", ca.Orders(host), d)
+	}
+
+	zone.point(host, gatewayAddr)
+	s.recheck(host)
+	s.awaitDomain("shops", host, "is renewed", func(now *perigee.Domain) bool { return now.Issued > d.Issued })
+	s.recheck(refused)
+	if ca.Orders(host) != 2 || ca.Orders(refused) != 1 {
+		t.Errorf("%d and %d orders, want 2 and 1", ca.Orders(host), ca.Orders(refused))
+	}
+}
+
+func TestDomainKeyFollowsResidencyAndMembership(t *testing.T) {
+	t.Parallel()
+	const host = "www.customer.example"
+	ca, zone, c := acmetest.NewCA(t), new(customerZone), member.New(t, "localhost")
+	fra := zone.startIssuer(t, c, c.First, ca)
+	fra.declare("shops", perigee.Policy{})
+	zone.point(host, gatewayAddr)
+	fra.Write(&record.Domain{Function: "shops", Host: host})
+	first := fra.awaitDomain("shops", host, "has a certificate", hasCertificate)
+
+	wdc := zone.startIssuer(t, c, c.Add("wdc", perigee.RoleIssuer), nil)
+	member.Wait(t, time.Minute, "the new node has the key", func() bool { return wdc.webCerts.ForHost(host) != nil })
+	if ca.Orders(host) != 1 {
+		t.Errorf("%d orders after a node has joined", ca.Orders(host))
+	}
+
+	before := wdc.View().Desired
+	fra.declare("shops", perigee.Policy{Residency: []string{"fra"}})
+	d := wdc.awaitDomain("shops", host, "has a new key", func(d *perigee.Domain) bool { return d.Issued > first.Issued })
+	wdc.webCerts.DropDomainKeys(before, wdc.View().Desired)
+	if _, isCached := wdc.webCerts.domainCerts.Load(host); isCached || validEnvelope(d).SealedTo(wdc.ID()) {
+		t.Error("a node outside the residency has a key")
+	}
+}
+
+func TestCheckPicksTheClaimThatTheRecordNamesAndExpiresOldOnes(t *testing.T) {
+	t.Parallel()
+	const host, forgotten = "www.customer.example", "forgotten.example"
+	zone, c := new(customerZone), member.New(t, "fn.example")
+	s := zone.startIssuer(t, c, c.First, nil)
+	s.declare("squatter", perigee.Policy{})
+	s.declare("shops", perigee.Policy{})
+	s.Write(&record.Domain{Function: "squatter", Host: host})
+	s.Write(&record.Domain{Function: "shops", Host: host})
+
+	_, old, err := record.Sign(c.Operator, s.Identity.Cluster(), 1, record.HLCAt(time.Now().Add(-8*24*time.Hour)), nil, &record.Domain{Function: "shops", Host: forgotten})
+	if err == nil {
+		_, err = s.Submit(t.Context(), old)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	member.Wait(t, time.Minute, "the old claim expires", func() bool { return s.View().Desired.Domains.Find("shops", forgotten) == nil })
+
+	s.awaitDomain("shops", host, "is checked", func(d *perigee.Domain) bool { return d.Reason != "" })
+	zone.answers.Store(host, freshdns.Answer{Addrs: []netip.Addr{netip.MustParseAddr(gatewayAddr)}, Via: " shops.fn.example."})
+	s.recheck(host)
+	s.awaitDomain("shops", host, "is active without a public CA", func(d *perigee.Domain) bool { return d.State == perigee.DomainActive })
+	if !s.View().Desired.Domains.Find("squatter", host).Lost {
+		t.Error("the earlier claim has not lost")
+	}
+}
+
+func TestIssuerRepeatsTheChecksOfAClaim(t *testing.T) {
+	m := perigee.Manifest{Name: "shops", MaxDomains: 1}
+	d := perigee.NewDesired(perigee.Desired{
+		Domain:    "fn.example.com",
+		Functions: map[string]*perigee.Function{"shops": {Name: "shops", Live: &perigee.Revision{Manifest: m}}},
+		Domains: (*perigee.Domains)(nil).With(map[string][]*perigee.Domain{
+			"first.example": {{Function: "shops", DomainProgress: perigee.DomainProgress{Verified: 1}}},
+		}),
+	})
+
+	for _, c := range []struct {
+		claim perigee.Domain
+		want  bool
+	}{
+		{perigee.Domain{Host: "second.example"}, true},
+		{perigee.Domain{Host: "second.example", ByFunction: true}, false},
+		{perigee.Domain{Host: "www.example.com"}, false},
+		{perigee.Domain{Host: "www.example.com", ByOperator: true}, true},
+		{perigee.Domain{Host: "shops.fn.example.com", ByOperator: true}, false},
+		{perigee.Domain{Host: "db.internal", ByOperator: true}, false},
+	} {
+		c.claim.Function = "shops"
+		if p := progressAfterCheck(d, &c.claim, dnsCheck{leadsHere: true}, time.Now()); (p.Verified != 0) != c.want {
+			t.Errorf("%+v: %+v", c.claim, p)
+		}
+	}
+}
+
+func TestProbeFindsTheClusterBehindACDNAndObeysTheGuard(t *testing.T) {
+	const host = "www.customer.example"
+	s, zone := alone(t), new(customerZone)
+	var forwards atomic.Bool
+	cdn := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body := path.Base(r.URL.Path) // a server that echoes proves nothing
+		if challenges := s.issuer.localChallenges(r.Host); forwards.Load() && len(challenges) > 0 {
+			body = challenges[0].KeyProof
+		}
+		_, _ = io.WriteString(w, body)
+	}))
+	defer cdn.Close()
+
+	var dialed []string
+	domains := s.issuer.domains
+	domains.lookUpHost = zone.lookUp
+	domains.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		dialed = append(dialed, address)
+		return new(net.Dialer).DialContext(ctx, network, cdn.Listener.Addr().String())
+	}
+	zone.point(host, "198.51.100.7")
+
+	forwards.Store(true)
+	if check := domains.checkDNS(t.Context(), host); check.leadsHere || len(dialed) > 0 {
+		t.Errorf("although the guard refuses, it dialed %v", dialed)
+	}
+
+	domains.allowDial = func(netip.AddrPort) error { return nil }
+	if check := domains.checkDNS(t.Context(), host); !check.leadsHere || check.isDirect {
+		t.Errorf("behind a CDN: %+v", check)
+	}
+
+	forwards.Store(false)
+	if check := domains.checkDNS(t.Context(), host); !reflect.DeepEqual(check, dnsCheck{found: []string{"A 198.51.100.7"}}) {
+		t.Errorf("at another server: %+v", check)
+	}
+}
+
+func TestDomainsLeaveOrdersForRenewalsAndRoutes(t *testing.T) {
+	const routes = 20
+	s := alone(t)
+	client, err := acme.New(acme.Config{Directory: letsEncryptDirectory}) // it is never contacted
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.issuer.acmeClient.Store(client)
+	for i := range routes {
+		revision := s.Write(&record.Revision{
+			Manifest: perigee.Manifest{Name: fmt.Sprint("f", i), Routes: []perigee.Route{{Host: fmt.Sprint("f", i, ".example")}}},
+			Bundle:   perigee.Digest{1},
+		})
+		s.Write(&record.Pointer{Function: fmt.Sprint("f", i), Revision: revision})
+	}
+
+	var placed []int
+	for _, priority := range []orderPriority{lowPriority, firstOrderPriority, renewalPriority} {
+		for range maxAccountOrders {
+			s.issuer.domains.nextOrderSlot(priority, true)
+		}
+		placed = append(placed, len(s.issuer.domains.orderTimes))
+	}
+	if !slices.Equal(placed, []int{115, 172, 230}) {
+		t.Errorf("orders placed after each priority: %v", placed)
+	}
+	if err := s.issuer.checkLimitsLocked(&certOrder{}, true, time.Now()); err != nil {
+		t.Errorf("a route waits: %v", err)
+	}
+}
+
+func TestCustomerSeesTheCAsReasonWithoutPrivateDetails(t *testing.T) {
+	for want, err := range map[string]error{
+		"CAA records forbid the certificate authority to issue: no": rfc8555.Problem{Type: rfc8555.ProblemTypeCAA, Detail: "no"},
+		"refused: a private address and 198.51.100.7 at 10:30:00":   rfc8555.Problem{Detail: "fd00::1 and 198.51.100.7 at 10:30:00"},
+		"failed, and will be repeated.":                             errors.New("proxy 10.0.0.1 refused"),
+	} {
+		if got := reasonForCustomer(err); !strings.HasSuffix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
