@@ -162,7 +162,7 @@ func TestMissingDataIsShownAsUnknown(t *testing.T) {
 	s.expect("/", "Region syd is down", "2 of 3", "Sydney syd Region is down", "Incomplete: no data from syd-1")
 	s.expect("/nodes", "Down Last seen 7 min ago")
 	s.expect("/nodes/syd-1", "its load and traffic are unknown")
-	s.expect("/functions/checkout/state", "Unknown: the primary did not respond")
+	s.expect("/functions/checkout/state", "Unknown: the primary did not respond", "Paused by on-call")
 	s.expect("/functions/checkout/state", "perigee objects ls checkout")
 	serve(t, newFakeCluster(1, 0), Config{}).expect("/", "No functions are deployed", "No requests", "p95 latency –")
 	serve(t, oldNode{newFakeCluster(3, 2)}, Config{}).expect("/", "Requests unknown", "does not record requests", "checkout Split at 10% unknown")

@@ -333,7 +333,7 @@ func (c *fakeCluster) State(_ context.Context, function string) (admin.State, er
 func (c *fakeCluster) Queues(context.Context, string) ([]queue.Status, error) {
 	return []queue.Status{
 		{Queue: "orders", Path: "/" + c.text, Waiting: 12, Dead: 2, Oldest: new(time.Now().Add(-3 * time.Minute))},
-		{Queue: "refunds", Path: "/refund", Trouble: "the primary did not respond"},
+		{Queue: "refunds", Path: "/refund", Trouble: "the primary did not respond", Paused: &perigee.Pause{AuthorName: "on-call"}},
 	}, c.call()
 }
 
