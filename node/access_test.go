@@ -161,6 +161,7 @@ var adminRoutes = []struct {
 	{route: "POST /v1/placement", body: placementChange, needs: placementKey},
 
 	{route: "GET /v1/backup", needs: operatorKey, reads: true},
+	{route: "GET /v1/debug/{node}", request: "GET /v1/debug/fra-1?cpu=0s", needs: operatorKey},
 	{route: "GET /v1/backup/status", needs: operatorKey},
 	{route: "POST /v1/backup/check/{service}", request: "POST /v1/backup/check/vault", needs: operatorKey, status: 409},
 	{route: "POST /v1/records", body: recordBody(&record.Backup{Service: "vault"}), needs: operatorKey},
