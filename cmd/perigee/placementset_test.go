@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
@@ -61,7 +62,7 @@ func TestOwnerKeepsSharedStoreInItsJurisdiction(t *testing.T) {
 	s.expect(0, "deploy "+s.project("crm", shared), "")
 }
 
-func TestRollbackOutOfJurisdictionLoosensHardRule(t *testing.T) {
+func TestRollbackKeepsStoresInTheirJurisdiction(t *testing.T) {
 	s := newOperatorShell(t, 1, t.TempDir())
 	t.Setenv(yesEnvVar, "1")
 
@@ -69,5 +70,15 @@ func TestRollbackOutOfJurisdictionLoosensHardRule(t *testing.T) {
 	if err := s.deployWithJurisdiction(s.project("shop", "placement.residency = ['eu27']", "[sql.main]"), ""); err != nil {
 		t.Fatal(err)
 	}
-	s.expect(0, "rollback shop", "", `loosens the hard rule residency = ["eu27"]`)
+	s.expect(0, "rollback shop", "", "!loosens")
+	fn, _, err := s.Operator().Function(t.Context(), "shop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := fn.Policy().Residency; len(fn.Live.Manifest.Jurisdictions) > 0 || !slices.Equal(got, []string{"eu27"}) {
+		t.Fatalf("the residency is %q, and the jurisdictions are %v", got, fn.Live.Manifest.Jurisdictions)
+	}
+
+	s.expect(0, "rollback shop", "")
+	s.expect(0, "rollback shop --placement manifest", "", `loosens the hard rule residency = \["eu27"\]`)
 }
