@@ -135,7 +135,7 @@ func (w *Certs) HasAll() bool {
 			return false
 		}
 	}
-	return true
+	return w.hasAllDomainCerts(d)
 }
 
 // decryptEntry decrypts an entry into v. ok is false if the entry is not encrypted for this node.

@@ -187,6 +187,21 @@ func (w *Certs) forDomain(d *perigee.Desired, domain *perigee.Domain) *tls.Certi
 	return cert
 }
 
+// hasAllDomainCerts reports whether the certificates of the domains that this node may serve are encrypted for it.
+func (w *Certs) hasAllDomainCerts(d *perigee.Desired) bool {
+	self := w.identity.Claims()
+	for domain := range d.Domains.All() {
+		env := validEnvelope(domain)
+		if env == nil || env.SealedTo(self.ID) || d.ServedDomain(domain.Host) != domain {
+			continue
+		}
+		if _, mayHoldKey := placement.Terminates(d, domain.Host, self); mayHoldKey {
+			return false
+		}
+	}
+	return true
+}
+
 // DropDomainKeys forgets the keys of domains that were removed, or whose residency now excludes this node. One goroutine
 // calls it when the View changes.
 func (w *Certs) DropDomainKeys(before, now *perigee.Desired) {

@@ -37,8 +37,7 @@ type domainIssuer struct {
 	allowDial  func(netip.AddrPort) error
 	dial       func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// Semaphores, so that slow name servers and new domains delay neither a waiting customer nor a renewal.
-	firstChecks, laterChecks, firstOrders, renewals chan struct{}
+	requestedChecks chan struct{} // a semaphore
 
 	probes  sync.Map // the acme.Challenge of each running probe, by host
 	running sync.WaitGroup
@@ -47,11 +46,21 @@ type domainIssuer struct {
 	ctx        context.Context // that of run; nil while it is not running
 	tasks      map[string]*domainTask
 	orderTimes []time.Time // this issuer's orders for domains within accountOrderWindow
+
+	// The queues are separate, so that slow name servers and new domains delay neither a new customer nor a renewal.
+	firstChecks, laterChecks, firstOrders, renewals *domainQueue
+}
+
+// domainQueue holds hosts whose work is due.
+type domainQueue struct {
+	hosts               []string
+	workers, maxWorkers int
+	mayOrder            bool
 }
 
 // domainTask is this issuer's memory of a host that it is responsible for.
 type domainTask struct {
-	work sync.Mutex // held while the host is checked or ordered
+	work chan struct{} // a lock, held while the host is checked or ordered
 
 	timer       *time.Timer
 	isQueued    bool
@@ -89,15 +98,16 @@ func newDomainIssuer(s *Issuer, cfg Config) *domainIssuer {
 	}
 
 	return &domainIssuer{
-		Issuer:      s,
-		lookUpHost:  freshdns.Resolver{Allow: allow, Recursive: cfg.Resolvers}.Lookup,
-		allowDial:   allow,
-		dial:        new(net.Dialer).DialContext,
-		firstChecks: make(chan struct{}, maxDomainChecks),
-		laterChecks: make(chan struct{}, maxDomainChecks),
-		firstOrders: make(chan struct{}, maxDomainOrders),
-		renewals:    make(chan struct{}, maxDomainOrders),
-		tasks:       map[string]*domainTask{},
+		Issuer:          s,
+		lookUpHost:      freshdns.Resolver{Allow: allow, Recursive: cfg.Resolvers}.Lookup,
+		allowDial:       allow,
+		dial:            new(net.Dialer).DialContext,
+		requestedChecks: make(chan struct{}, maxDomainChecks),
+		firstChecks:     &domainQueue{maxWorkers: maxDomainChecks},
+		laterChecks:     &domainQueue{maxWorkers: maxDomainChecks},
+		firstOrders:     &domainQueue{maxWorkers: maxDomainOrders, mayOrder: true},
+		renewals:        &domainQueue{maxWorkers: maxDomainOrders, mayOrder: true},
+		tasks:           map[string]*domainTask{},
 	}
 }
 
@@ -196,7 +206,7 @@ func (s *domainIssuer) plan(host string) *domainTask {
 
 	view, t := s.gossip.View(), s.tasks[host]
 	if !s.isResponsible(view, host) {
-		if t != nil && !t.isOrdering { // other issuers may ask about the order
+		if t != nil && !t.isQueued { // otherwise drain calls again
 			t.timer.Stop()
 			delete(s.tasks, host)
 		}
@@ -204,7 +214,7 @@ func (s *domainIssuer) plan(host string) *domainTask {
 	}
 
 	if t == nil {
-		t = &domainTask{}
+		t = &domainTask{work: make(chan struct{}, 1)}
 		t.timer = time.AfterFunc(activeDomainCheckInterval, func() { s.runWhenFree(host, t) })
 		s.tasks[host] = t
 
@@ -220,15 +230,15 @@ func (s *domainIssuer) plan(host string) *domainTask {
 	return t
 }
 
-// nextWorkLocked returns when a host with claims next needs attention, and the semaphore for that work.
-func (s *domainIssuer) nextWorkLocked(view *perigee.View, host string, t *domainTask) (due time.Time, semaphore chan struct{}) {
+// nextWorkLocked returns when a host with claims next needs attention, and the queue for that work.
+func (s *domainIssuer) nextWorkLocked(view *perigee.View, host string, t *domainTask) (due time.Time, q *domainQueue) {
 	claims := view.Desired.Domains.Claims(host)
 	newest := slices.MaxFunc(claims, func(a, b *perigee.Domain) int { return a.Added.Compare(b.Added) })
 	waited := t.checkedAt.Sub(maxTime(newest.Added, t.requestedAt))
 	due = t.checkedAt.Add(min(max(waited/domainCheckAgeDivisor, minDomainCheckInterval), maxDomainCheckInterval))
-	semaphore = s.laterChecks
+	q = s.laterChecks
 	if t.checkedAt.IsZero() && time.Since(newest.Added) < maxDomainCheckInterval {
-		semaphore = s.firstChecks
+		q = s.firstChecks
 	}
 
 	owner := view.Desired.ServedDomain(host)
@@ -239,55 +249,65 @@ func (s *domainIssuer) nextWorkLocked(view *perigee.View, host string, t *domain
 	case owner.State != perigee.DomainWaiting:
 		due = t.checkedAt.Add(activeDomainCheckInterval)
 		if at, ok := s.orderTime(owner); ok && at.Before(maxTime(due, time.Now())) {
-			due, semaphore = at, s.firstOrders
+			due, q = at, s.firstOrders
 			if priorityOf(owner) == renewalPriority {
-				semaphore = s.renewals
+				q = s.renewals
 			}
 		}
 	}
-	return maxTime(due, t.notBefore), semaphore
+	return maxTime(due, t.notBefore), q
 }
 
-// runWhenFree does the work that is due for a host, once its semaphore has room.
+// runWhenFree queues a host whose work is due. If the queue has room for another goroutine, it then works on that queue.
 func (s *domainIssuer) runWhenFree(host string, t *domainTask) {
 	s.tasksMu.Lock()
+	defer s.tasksMu.Unlock()
 	ctx, view := s.ctx, s.gossip.View()
 	if ctx == nil || t.isQueued || s.tasks[host] != t || len(view.Desired.Domains.Claims(host)) == 0 {
-		s.tasksMu.Unlock()
 		return
 	}
-	due, semaphore := s.nextWorkLocked(view, host, t)
+	due, q := s.nextWorkLocked(view, host, t)
 	if wait := time.Until(due); wait > 0 {
 		t.timer.Reset(wait)
-		s.tasksMu.Unlock()
 		return
 	}
+
 	t.isQueued = true
-	s.running.Add(1)
-	s.tasksMu.Unlock()
-	defer s.running.Done()
-
-	mayOrder := semaphore == s.firstOrders || semaphore == s.renewals
-	s.runStep(ctx, host, t, semaphore, mayOrder)
-
-	s.update(func() { t.isQueued = false })
-	s.plan(host)
+	q.hosts = append(q.hosts, host)
+	if q.workers < q.maxWorkers {
+		q.workers++
+		s.running.Go(func() { s.drain(ctx, q) })
+	}
 }
 
-// runStep calls step, unless the host is already being worked on.
-func (s *domainIssuer) runStep(ctx context.Context, host string, t *domainTask, semaphore chan struct{}, mayOrder bool) {
+// drain works on the hosts in a queue until it is empty.
+func (s *domainIssuer) drain(ctx context.Context, q *domainQueue) {
+	for {
+		s.tasksMu.Lock()
+		if len(q.hosts) == 0 || ctx.Err() != nil {
+			q.workers--
+			s.tasksMu.Unlock()
+			return
+		}
+		host := q.hosts[0]
+		t := s.tasks[host]
+		q.hosts = q.hosts[1:]
+		s.tasksMu.Unlock()
+
+		s.runStep(ctx, host, t, q.mayOrder)
+		s.update(func() { t.isQueued = false })
+		s.plan(host)
+	}
+}
+
+// runStep calls step once no other goroutine works on the host.
+func (s *domainIssuer) runStep(ctx context.Context, host string, t *domainTask, mayOrder bool) {
 	select {
-	case semaphore <- struct{}{}:
-		defer func() { <-semaphore }()
+	case t.work <- struct{}{}:
+		defer func() { <-t.work }()
 	case <-ctx.Done():
 		return
 	}
-
-	if !t.work.TryLock() {
-		s.postpone(t, time.Now().Add(busyRetryDelay))
-		return
-	}
-	defer t.work.Unlock()
 
 	if err := s.step(ctx, host, t, mayOrder); err != nil && ctx.Err() == nil {
 		s.log.Warn("failed to update a domain", "host", host, "err", err)
@@ -351,7 +371,7 @@ func (s *domainIssuer) checkNow(ctx context.Context, host string) {
 
 	var isTooSoon bool
 	s.update(func() {
-		isTooSoon = s.ctx == nil || time.Since(t.requestedAt) < requestedCheckInterval
+		isTooSoon = s.ctx == nil || t.isOrdering || time.Since(t.requestedAt) < requestedCheckInterval
 		if !isTooSoon {
 			t.requestedAt = time.Now()
 			s.running.Add(1)
@@ -362,7 +382,12 @@ func (s *domainIssuer) checkNow(ctx context.Context, host string) {
 	}
 	defer s.running.Done()
 
-	s.runStep(ctx, host, t, s.firstChecks, false)
+	select {
+	case s.requestedChecks <- struct{}{}:
+		s.runStep(ctx, host, t, false)
+		<-s.requestedChecks
+	case <-ctx.Done():
+	}
 	s.plan(host)
 }
 

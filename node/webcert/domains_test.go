@@ -150,6 +150,9 @@ func TestDomainKeyFollowsResidencyAndMembership(t *testing.T) {
 
 	wdc := zone.startIssuer(t, c, c.Add("wdc", perigee.RoleIssuer), nil)
 	member.Wait(t, time.Minute, "the new node has the key", func() bool { return wdc.webCerts.ForHost(host) != nil })
+	if !wdc.webCerts.HasAll() || newSite(t, c, c.Add("lon"), nil).webCerts.hasAllDomainCerts(fra.View().Desired) {
+		t.Error("a node is mistaken about having all keys")
+	}
 	if ca.Orders(host) != 1 {
 		t.Errorf("%d orders after a node has joined", ca.Orders(host))
 	}

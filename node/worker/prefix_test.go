@@ -39,3 +39,20 @@ func TestRoutePrefixIsStripped(t *testing.T) {
 		}
 	}
 }
+
+func TestDomainStripsThePrefixOfTheFirstRoute(t *testing.T) {
+	const host = "www.customer.example"
+	fn := &perigee.Function{Name: "shops", Live: &perigee.Revision{Manifest: perigee.Manifest{
+		Name:   "shops",
+		Routes: []perigee.Route{{Path: "/app", StripPrefix: true}},
+	}}}
+	claim := &perigee.Domain{Host: host, Function: fn.Name, DomainProgress: perigee.DomainProgress{Verified: 1}}
+	d := perigee.NewDesired(perigee.Desired{
+		Functions: map[string]*perigee.Function{fn.Name: fn},
+		Domains:   (*perigee.Domains)(nil).With(map[string][]*perigee.Domain{host: {claim}}),
+	})
+
+	if got := FunctionPath(&fn.Live.Manifest, d, httptest.NewRequest("GET", "https://"+host+"/app/cart", nil)); got != "/cart" {
+		t.Errorf("the function sees %s", got)
+	}
+}

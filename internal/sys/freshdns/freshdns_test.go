@@ -2,8 +2,10 @@ package freshdns
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -61,6 +63,16 @@ func TestLookupBypassesResolverCache(t *testing.T) {
 	} {
 		if got, err := r.Lookup(t.Context(), host); err != nil || fmt.Sprint(got.Addrs) != want {
 			t.Errorf("%s: got %v, %v, want %s", host, got, err, want)
+		}
+	}
+}
+
+func TestLookupAsksOnlyTheServersThatItMay(t *testing.T) {
+	guarded := startResolver(t)
+	guarded.Allow = func(netip.AddrPort) error { return errors.ErrUnsupported }
+	for name, r := range map[string]Resolver{"guarded": guarded, "recursive": {Recursive: []string{"127.0.0.1:" + guarded.port}}} {
+		if got, err := r.Lookup(t.Context(), "www.shop.example"); err != nil || fmt.Sprint(got.Addrs) != "[192.0.2.1]" {
+			t.Errorf("%s: got %v, %v, want the resolver's answer", name, got, err)
 		}
 	}
 }
