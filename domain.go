@@ -220,7 +220,7 @@ func (s *Domains) count(claims []*Domain, step int) {
 		}
 
 		switch {
-		case d.Lost || d.State == DomainFailing:
+		case d.Lost || d.State == DomainFailing || d.Failures > 0:
 			c.Failing += step
 		case d.State == DomainWaiting:
 			c.Waiting += step
