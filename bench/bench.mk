@@ -3,6 +3,7 @@
 WASMTIME    := github.com/bytecodealliance/wasmtime-go/v39
 WIZER       := @bytecodealliance/wizer@11.0.3
 WORKERD     := workerd@1.20261211.1
+WRANGLER    := wrangler@4.177.0
 MINIFLARE   := miniflare@4.20260426.0
 HTTPAPPS    := hono@4.13.28 zod@4.6.7 react@19.3.1 react-dom@19.3.1 express@5.3.0 drizzle-orm@0.45.4
 YJS         := yjs@13.6.33
@@ -119,16 +120,22 @@ sql-part-forbidden:
 
 REALTIME_PROGRAM := calls sync latency broadcast memory alarms large kills idle stop chats tokens
 REALTIME_PLACED  := local lone follow spread move-kills jurisdiction
-REALTIME_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(REALTIME_PROGRAM) $(REALTIME_PLACED) simulated)
+REALTIME_WORKFLOW := workflow-steps workflow-history workflow-deploy workflow-kills workflow-idle workflow-unused
+REALTIME_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(REALTIME_PROGRAM) $(REALTIME_PLACED) workflows simulated)
 
 .PHONY: bench-realtime
-bench-realtime: bin/perigee ## Durable Objects and their WebSockets compared with workerd, and chat streams (Linux, root; needs npm, wrk, runc and tini); ONLY=part,part selects parts
+bench-realtime: bin/perigee ## Durable Objects and their WebSockets compared with workerd, Workflows compared with wrangler dev, and chat streams (Linux, root; needs npm, wrk, runc and tini); ONLY=part,part selects parts
 	@$(MAKE) -s -k -j1 $(addprefix realtime-part-,$(REALTIME_PARTS))
 
 $(addprefix realtime-part-,$(REALTIME_PROGRAM)): realtime-part-%: bin/realtime/node_modules/workerd
 	$(call benchmark,realtime) $*
-$(addprefix realtime-part-,$(REALTIME_PLACED)): realtime-part-%:
+$(addprefix realtime-part-,$(REALTIME_PLACED) $(REALTIME_WORKFLOW)): realtime-part-%:
 	$(call benchmark,realtime) $*
+realtime-part-workflows: $(addprefix realtime-part-,$(REALTIME_WORKFLOW))
+realtime-part-workflow-steps: bin/realtime/wrangler/node_modules/wrangler
+bin/realtime/wrangler/node_modules/wrangler:
+	mkdir -p bin/realtime/wrangler && echo '{}' >bin/realtime/wrangler/package.json
+	npm install --prefix bin/realtime/wrangler --no-audit --no-fund $(WRANGLER) >&2
 bin/realtime/node_modules/workerd:
 	mkdir -p bin/realtime && echo '{}' >bin/realtime/package.json
 	npm install --prefix bin/realtime --no-audit --no-fund $(WORKERD) >&2

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command realtime measures Durable Objects and their WebSockets beside workerd, and chat streams; see bench/realtime/README.md.
+// Command realtime measures Durable Objects and their WebSockets beside workerd, Workflows and chat streams; see bench/realtime/README.md.
 //
 // Its argument names the part to run. SCALE multiplies the number of kills, sockets, objects and rounds, so SCALE=0.1
 // gives a quick run. SEED repeats a run. HOST_IP is the loopback address for all servers.
@@ -29,6 +29,7 @@ type bench struct {
 	program, host string
 	seed          uint64
 	scale         float64
+	codeDir       string // for withCluster; default sharedCodeDir
 }
 
 func main() {
@@ -47,7 +48,9 @@ func run(ctx context.Context) (err error) {
 		"kills": b.measureKills, "calls": b.measureCalls, "latency": b.measureLatency, "memory": b.measureMemory,
 		"broadcast": b.measureBroadcast, "idle": b.measureIdle, "alarms": b.measureAlarms, "large": b.measureLarge,
 		"sync": b.measureSync, "local": b.measureLocal, "lone": b.measureLone, "follow": b.measureFollow, "spread": b.measureSpread,
-		"tokens": b.measureTokens,
+		"tokens": b.measureTokens, "workflow-steps": b.measureWorkflowSteps, "workflow-history": b.measureWorkflowHistory,
+		"workflow-deploy": b.measureWorkflowDeploy, "workflow-kills": b.measureWorkflowKills, "workflow-idle": b.measureWorkflowIdle,
+		"workflow-unused": b.measureWorkflowUnused,
 	}
 	if len(os.Args) != 2 || parts[os.Args[1]] == nil {
 		return fmt.Errorf("usage: realtime %s", strings.Join(slices.Sorted(maps.Keys(parts)), "|"))

@@ -80,7 +80,8 @@ func sharedCodeDir() (string, error) {
 func (b *bench) withCluster(ctx context.Context, dir string, nodes int, use func(*survive.Cluster) error) error {
 	app, errApp := filepath.Abs(appDir)
 	code, errCode := sharedCodeDir()
-	if err := errors.Join(errApp, errCode, os.MkdirAll(dir, 0o700)); err != nil {
+	code = cmp.Or(b.codeDir, code)
+	if err := errors.Join(errApp, errCode, os.MkdirAll(dir, 0o700), os.MkdirAll(code, 0o700)); err != nil {
 		return err
 	}
 	if nodes > 1 { // the parts with several nodes expect the objects at the primary

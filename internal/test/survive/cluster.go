@@ -188,3 +188,14 @@ func (c *Cluster) Restart(ctx context.Context) error {
 	}
 	return err
 }
+
+// Reconfigure adds lines to the node.toml of every node, and restarts the cluster.
+func (c *Cluster) Reconfigure(ctx context.Context, settings string) error {
+	c.Kill()
+	for _, m := range c.machines {
+		if err := m.addSettings(settings); err != nil {
+			return err
+		}
+	}
+	return c.Restart(ctx)
+}

@@ -1,0 +1,255 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/perigee-edge/perigee/bench/serve"
+	"github.com/perigee-edge/perigee/internal/test/stats"
+	"github.com/perigee-edge/perigee/internal/test/survive"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// measureWorkflowSteps compares three nodes with `wrangler dev`, in alternating turns.
+func (b *bench) measureWorkflowSteps(ctx context.Context, dir string) error {
+	return b.withObserver(func(o *observer) error {
+		return b.withWrangler(ctx, filepath.Join(dir, "wrangler"), o, func(wrangler flowServer) error {
+			return b.withFlowCluster(ctx, filepath.Join(dir, "perigee"), voters, o, func(c *flowCluster) error {
+				return b.compareSteps(ctx, [2]flowServer{c.gateway(0), wrangler})
+			})
+		})
+	})
+}
+
+func (b *bench) compareSteps(ctx context.Context, servers [2]flowServer) error {
+	var times, rates [2][]float64
+	var timeRatios, rateRatios []float64
+	for turn := range b.scaled(5) {
+		for i, s := range servers {
+			prefix := fmt.Sprint("turn", turn, "-", i)
+			step, errTime := s.timeStep(ctx, prefix)
+			rate, errRate := s.stepsPerSecond(ctx, prefix)
+			if err := errors.Join(errTime, errRate); err != nil {
+				return err
+			}
+			times[i] = append(times[i], step.Seconds()*1000)
+			rates[i] = append(rates[i], rate)
+		}
+		timeRatios = append(timeRatios, times[0][turn]/times[1][turn])
+		rateRatios = append(rateRatios, rates[0][turn]/rates[1][turn])
+	}
+
+	for i, prefix := range []string{"workflow_", "wrangler_workflow_"} {
+		printFigure(prefix+"step_ms", stats.Median(times[i]))
+		printFigure(prefix+"steps_per_s", stats.Median(rates[i]))
+	}
+	printFigure("workflow_step_vs_wrangler", stats.Median(timeRatios))
+	printFigure("workflow_rate_vs_wrangler", stats.Median(rateRatios))
+	return nil
+}
+
+// timeStep returns the median time of a step in one instance.
+func (s flowServer) timeStep(ctx context.Context, id string) (time.Duration, error) {
+	const steps = 100
+	if err := s.create(ctx, flowParams{Steps: steps}, id); err != nil {
+		return 0, err
+	}
+	err := s.observer.awaitStep(ctx, steps-1, id)
+	return medianInterval(s.observer.of(id)), err
+}
+
+func medianInterval(reports []report) time.Duration {
+	var intervals []time.Duration
+	for i := 1; i < len(reports); i++ {
+		intervals = append(intervals, reports[i].at.Sub(reports[i-1].at))
+	}
+	return stats.Median(intervals)
+}
+
+// stepsPerSecond includes the time that it takes to create the instances.
+func (s flowServer) stepsPerSecond(ctx context.Context, prefix string) (float64, error) {
+	const instances, steps = 50, 20
+	ids, began := instanceIDs(prefix, instances), time.Now()
+	if err := s.create(ctx, flowParams{Steps: steps}, ids...); err != nil {
+		return 0, err
+	}
+	err := s.observer.awaitStep(ctx, steps-1, ids...)
+	return instances * steps / time.Since(began).Seconds(), err
+}
+
+// measureWorkflowHistory times the late steps of a long instance, and its replay after a restart of the node.
+func (b *bench) measureWorkflowHistory(ctx context.Context, dir string) error {
+	const id, window = "long", 100
+	steps := max(b.scaled(10_000), 3*window)
+	return b.withObserver(func(o *observer) error {
+		return b.withFlowCluster(ctx, dir, 1, o, func(c *flowCluster) error {
+			if err := c.gateway(0).create(ctx, flowParams{Steps: steps, After: "events"}, id); err != nil {
+				return err
+			}
+			if err := o.awaitStep(ctx, steps-1, id); err != nil {
+				return err
+			}
+			reports := o.of(id)
+			early, late := medianInterval(reports[window/2:][:window]), medianInterval(reports[len(reports)-window:])
+			printFigure("workflow_history_steps", float64(steps))
+			printFigure("workflow_last_step_vs_100", late.Seconds()/early.Seconds())
+
+			if err := sleep(ctx, time.Second); err != nil { // for the commit of the last step
+				return err
+			}
+			c.Kill()
+			if err := c.Restart(ctx); err != nil {
+				return err
+			}
+			if err := c.gateway(0).warmUp(ctx); err != nil {
+				return err
+			}
+
+			began := time.Now()
+			if err := c.gateway(0).send(ctx, id, 0); err != nil {
+				return err
+			}
+			err := o.awaitStep(ctx, steps, id)
+			printFigure("workflow_resume_s", time.Since(began).Seconds())
+			return err
+		})
+	})
+}
+
+// measureWorkflowIdle compares two nodes that differ only in their sleeping instances, before and after a restart.
+func (b *bench) measureWorkflowIdle(ctx context.Context, dir string) error {
+	return b.withObserver(func(o *observer) error {
+		return b.withFlowCluster(ctx, filepath.Join(dir, "empty"), 1, o, func(empty *flowCluster) error {
+			return b.withFlowCluster(ctx, filepath.Join(dir, "full"), 1, o, func(full *flowCluster) error {
+				ids := instanceIDs("sleeper", b.scaled(100_000))
+				printFigure("workflow_sleeping", float64(len(ids)))
+				if err := full.gateway(0).createSleepers(ctx, ids); err != nil {
+					return err
+				}
+				if err := compareIdleNodes(ctx, "workflow_idle", empty, full); err != nil {
+					return err
+				}
+
+				for _, c := range []*flowCluster{empty, full} {
+					c.Kill()
+					if err := c.Restart(ctx); err != nil {
+						return err
+					}
+					if err := c.gateway(0).warmUp(ctx); err != nil {
+						return err
+					}
+				}
+				return compareIdleNodes(ctx, "workflow_restarted_idle", empty, full)
+			})
+		})
+	})
+}
+
+func (s flowServer) createSleepers(ctx context.Context, ids []string) error {
+	const batchSize = 100
+	creating, ctx := errgroup.WithContext(ctx)
+	creating.SetLimit(2)
+	for batch := range slices.Chunk(ids, batchSize) {
+		creating.Go(func() error {
+			if err := await(ctx, func() error { return s.create(ctx, flowParams{Steps: 1, After: "sleep"}, batch...) }); err != nil {
+				return err
+			}
+			return s.observer.awaitStep(ctx, 0, batch...)
+		})
+	}
+	return creating.Wait()
+}
+
+func compareIdleNodes(ctx context.Context, figure string, empty, full *flowCluster) error {
+	without, with := []int{empty.PID(0)}, []int{full.PID(0)}
+	errSettle := sleep(ctx, 2*idleSettling)
+	beforeWithout, beforeWith := serve.ThreadTimes(without), serve.ThreadTimes(with)
+	if err := errors.Join(errSettle, sleep(ctx, idleWindow)); err != nil {
+		return err
+	}
+	printFigure(figure+"_cpu_vs_none", serve.CPUSince(beforeWith, with).Seconds()/serve.CPUSince(beforeWithout, without).Seconds())
+	printFigure(figure+"_memory_vs_none", serve.MemoryMiB(with)/serve.MemoryMiB(without))
+	return nil
+}
+
+// releaseWithoutWorkflows is the commit of release 0.9.
+const releaseWithoutWorkflows = "90ff3b7b"
+
+// measureWorkflowUnused compares the costs of a function that has no Workflow with those on releaseWithoutWorkflows.
+func (b *bench) measureWorkflowUnused(ctx context.Context, dir string) error {
+	earlier := *b
+	earlier.program = os.Getenv("BASELINE")
+	if earlier.program == "" {
+		build := exec.CommandContext(ctx, "internal/test/compat/build-release.sh", releaseWithoutWorkflows)
+		build.Stderr = os.Stderr
+		program, err := build.Output()
+		if err != nil {
+			return fmt.Errorf("build the baseline: %w", err)
+		}
+		earlier.program = strings.TrimSpace(string(program))
+	}
+	earlier.codeDir = filepath.Join(dir, "code") // releases evict each other's code
+
+	var costs [2]map[string]float64
+	for i, each := range []*bench{b, &earlier} {
+		err := each.withCluster(ctx, filepath.Join(dir, fmt.Sprint(i)), 1, func(c *survive.Cluster) (err error) {
+			costs[i], err = costsOfApp(ctx, c, filepath.Join(dir, fmt.Sprint("app", i)))
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	for _, name := range []string{"fuel", "startup", "bundle"} {
+		printFigure("workflow_unused_"+name+"_vs_0_9", costs[0][name]/costs[1][name])
+	}
+	return nil
+}
+
+// costsOfApp returns the fuel of a call to the program in appDir, the size of its bundle, and the node's CPU time for
+// starting a new revision. It copies the program to the directory app.
+func costsOfApp(ctx context.Context, c *survive.Cluster, app string) (map[string]float64, error) {
+	const calls, deploys = 200, 9
+	node := admin.NewSocketClient(c.DataDir(0).Socket())
+	before, errBefore := node.Usage(ctx, function)
+	for range calls {
+		if _, err := gateway(c, 0).call(ctx, "first", "write"); err != nil {
+			return nil, err
+		}
+	}
+	errSettle := sleep(ctx, idleSettling) // an object's fuel is counted when it goes to sleep, at the latest
+	after, errAfter := node.Usage(ctx, function)
+	fn, _, errFunction := node.Function(ctx, function)
+	if err := errors.Join(errBefore, errSettle, errAfter, errFunction, os.CopyFS(app, os.DirFS(appDir))); err != nil {
+		return nil, err
+	}
+
+	var startups []float64
+	for i := range deploys {
+		if err := os.WriteFile(filepath.Join(app, "perigee.toml"), fmt.Appendf(nil, "env.VERSION = '%d'", i), 0o600); err != nil {
+			return nil, err
+		}
+		pids := []int{c.PID(0)}
+		cpu := serve.ThreadTimes(pids)
+		if err := serve.Run(c.Command(ctx, "deploy", app, "--rollout", "all")); err != nil {
+			return nil, err
+		}
+		startups = append(startups, serve.CPUSince(cpu, pids).Seconds())
+	}
+	return map[string]float64{
+		"fuel":    float64(after.Total.Fuel-before.Total.Fuel) / calls,
+		"startup": stats.Median(startups),
+		"bundle":  float64(fn.Live.Size),
+	}, nil
+}
