@@ -56,8 +56,8 @@ type provenance struct {
 }
 
 // CopyToPreview gives a preview that is about to be deployed with the manifest m a copy of another function's data, as of one
-// moment in each cell. This node becomes its primary. Queues, alarms and the progress of triggers are left out, so that no work
-// is done twice.
+// moment in each cell. This node becomes its primary. Queues, alarms, Workflows and the progress of triggers are left out, so
+// that no work is done twice.
 func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.Manifest) (copied Copied, err error) {
 	st, err := s.groups.AwaitStorage(ctx)
 	if err != nil {
@@ -199,10 +199,14 @@ func (s *Service) keepDeclared(tx *store.Tx, source string, m *perigee.Manifest,
 	return nil
 }
 
-// ownStores returns the stores that a manifest declares for its own function, and whether each is kept on the nodes.
+// ownStores returns the stores that a manifest declares for its own function, and whether each is kept on the nodes. It leaves
+// out the instances of Workflows, whose copies would repeat the effects of the originals.
 func (s *Service) ownStores(m *perigee.Manifest) map[storeName]bool {
 	stores := map[storeName]bool{}
 	for _, own := range storekind.Own(m) {
+		if _, isWorkflow := perigee.WorkflowOfClass(own.Stored); isWorkflow && own.Kind == storekind.Objects {
+			continue
+		}
 		stores[storeName{own.Kind.Listed, own.Stored}] = own.External == "" || (own.External == perigee.StoreNATS && s.cfg.NATS.Local)
 	}
 	return stores

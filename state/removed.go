@@ -55,7 +55,9 @@ func (k Kept) Describe() string {
 type storeName struct{ kind, name string }
 
 func (n storeName) String() string {
-	switch {
+	switch workflow, isWorkflow := perigee.WorkflowOfClass(n.name); {
+	case n.kind == KindObjects && isWorkflow:
+		return "Workflow " + workflow
 	case n.kind == KindObjects:
 		return "object namespace " + n.name
 	case n.name == Messages:

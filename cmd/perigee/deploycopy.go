@@ -53,6 +53,9 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.UserClie
 	if isOpenToAnyone(m) {
 		fmt.Fprintf(stderr, "warning: anyone can open this preview, which gets the data of %s: set password_secret in [environments.preview], as `perigee help websites` shows\n", source)
 	}
+	if len(m.Workflows) > 0 {
+		fmt.Fprintf(stderr, "note: the instances of Workflows are not copied, because they would repeat the effects of those in %s\n", source)
+	}
 	if p, err = d.target.nodeForCopy(ctx, p, source, m); err != nil {
 		return nil, err
 	}

@@ -127,6 +127,10 @@ func (i *stateImport) selectStore(cmd *cobra.Command, fn *perigee.Function) erro
 	if i.kind == state.KindSQL {
 		return fmt.Errorf("%s is a SQL database: use `perigee sql import %s %[1]s FILE`", i.name, i.function)
 	}
+	if workflow, ok := perigee.WorkflowOfClass(i.stored); ok && i.kind == state.KindObjects {
+		return fmt.Errorf("the instances of the Workflow %s cannot be imported, because they would repeat the effects of the originals: "+
+			"start new ones with `perigee workflow run`, or use `perigee restore --function %s`", workflow, i.function)
+	}
 	if namespace, ok := objectaccess.Namespace(&i.live, i.stored); ok && i.kind == state.KindObjects {
 		i.stored = namespace
 	}

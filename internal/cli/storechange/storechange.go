@@ -108,7 +108,17 @@ func Find(s admin.State, kind, stored string) (found state.Kept, ok bool) {
 // store is a store that a manifest owns.
 type store struct{ storekind.Store }
 
-func (s store) table() string { return "[" + s.Key() + "]" }
+func (s store) table() string {
+	if name, _ := perigee.WorkflowOfClass(s.Name); s.isWorkflow() {
+		return "[workflows." + name + "]"
+	}
+	return "[" + s.Key() + "]"
+}
+
+func (s store) isWorkflow() bool {
+	_, ok := perigee.WorkflowOfClass(s.Name)
+	return ok && s.Kind == storekind.Objects
+}
 
 // sameData ignores the service of a blob store, because a deploy must follow `perigee blob move`.
 func (s store) sameData(other store) bool {
@@ -142,6 +152,8 @@ func compare(live, next *perigee.Manifest, deleted string) (changes []change) {
 		fate := deleted
 		if s.External != "" {
 			fate = "its data stays in " + s.External
+		} else if s.isWorkflow() {
+			fate = "its unfinished instances wait until a revision has it again"
 		} else if s.Kind == storekind.Objects && !slices.Contains(objectaccess.DeletedNamespaces(next), s.Stored) {
 			fate = "its objects would be unreachable, but not deleted"
 		}

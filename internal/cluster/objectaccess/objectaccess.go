@@ -109,6 +109,9 @@ func DeletedNamespaces(m *perigee.Manifest) (deleted []string) {
 // CheckKeepsObjects returns an error if a revision that replaces the live one would lose its objects without saying so.
 func CheckKeepsObjects(live, next *perigee.Manifest) error {
 	for _, class := range slices.Sorted(maps.Keys(live.Objects)) {
+		if _, isWorkflow := perigee.WorkflowOfClass(class); isWorkflow { // its instances wait for a revision that has it
+			continue
+		}
 		namespace, implemented := Namespace(live, class)
 		if _, kept := Class(next, namespace); implemented && !kept && !slices.Contains(DeletedNamespaces(next), namespace) {
 			return fmt.Errorf("the Durable Objects of the class %s would become unreachable, because the revision has no class with their namespace %q. "+

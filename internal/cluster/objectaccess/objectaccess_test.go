@@ -80,3 +80,13 @@ func TestObjectsNeitherVanishNorReturnSilently(t *testing.T) {
 		}
 	}
 }
+
+func TestRevisionMayLackWorkflowButNoOtherClass(t *testing.T) {
+	live := &perigee.Manifest{Objects: map[string]perigee.ObjectClass{"Room": {}, perigee.WorkflowClass("order"): {}}}
+	for kept, wantErr := range map[string]bool{"Room": false, perigee.WorkflowClass("order"): true} {
+		err := CheckKeepsObjects(live, &perigee.Manifest{Objects: map[string]perigee.ObjectClass{kept: {}}})
+		if (err != nil) != wantErr {
+			t.Errorf("keeping only %s: %v", kept, err)
+		}
+	}
+}

@@ -41,6 +41,7 @@ var sharedManifestKeys = []struct {
 	}},
 	{"sql", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{SQL: m.SQL} }},
 	{"blob", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Blobs: m.Blobs} }},
+	{"workflows", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Workflows: m.Workflows} }},
 	{"objects", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Objects: m.Objects} }},
 	{"replication", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Replication: m.Replication} }},
 	{"account", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Account: m.Account} }},

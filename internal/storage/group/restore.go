@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
@@ -22,8 +23,15 @@ import (
 //
 // A request of the replaced revision can outlast all this. Its calls are refused as long as the restored revision is live.
 
-// newRestore returns the settings that reserve data for the revision of ctx, or zero if it needs no hold.
+// newRestore returns the settings that reserve data for the revision of ctx, and record the time.
 func (s *Service) newRestore(ctx context.Context, key Key) store.Restore {
+	r := s.newHold(ctx, key)
+	r.At = time.Now().UnixMilli()
+	return r
+}
+
+// newHold returns zero if the data needs no hold.
+func (s *Service) newHold(ctx context.Context, key Key) store.Restore {
 	v, id := s.cfg.View(), revisionOf(ctx)
 	fn := v.Desired.Functions[key.Function]
 	switch {
@@ -49,15 +57,17 @@ func (s *Service) newRestore(ctx context.Context, key Key) store.Restore {
 	return store.Restore{Pending: true, Revision: id, Replaced: serving, Fenced: strings.Join(fenced, " ")}
 }
 
-// Reserve puts a staged database on hold for the revision of ctx, if that names one.
+// Reserve marks a staged database as restored, and puts it on hold for the revision of ctx if that names one.
 func (s *Service) Reserve(ctx context.Context, key Key, db *store.DB) error {
 	id := revisionOf(ctx)
-	if id == "" {
-		return nil
-	}
-
 	return db.Update(store.NoSync, func(tx *store.Tx) error {
 		saved := tx.Settings().Restore
+		if id == "" {
+			saved.At = time.Now().UnixMilli()
+			tx.SetRestore(saved)
+			return nil
+		}
+
 		heldForAnother := saved.Pending && saved.Revision != "" && saved.Revision != id
 		if heldForAnother && id != AnyRevision {
 			return fmt.Errorf("the backup is from an unfinished restore of %s, so its data belongs with revision %s instead of %s: choose another time, or add --data-only", key.Function, saved.Revision, id)
