@@ -139,6 +139,10 @@ var adminRoutes = []struct {
 	{route: "GET /v1/objects/{function}/-/cells", needs: deployKey, resident: true},
 	{route: "POST /v1/objects/{function}/{class}/import", needs: deployKey, status: 404, resident: true},
 	{route: "POST /v1/objects/{function}/{class}/drop", needs: deployKey, status: 404, resident: true},
+	{route: "GET /v1/workflows/{function}/{workflow}", needs: deployKey, status: 404, resident: true},
+	{route: "GET /v1/workflows/{function}/{workflow}/instances", needs: deployKey, status: 404, resident: true},
+	{route: "GET /v1/workflows/{function}/{workflow}/instance", needs: deployKey, status: 404, resident: true},
+	{route: "POST /v1/workflows/{function}/{workflow}/{command}", request: "POST /v1/workflows/shop/order/pause", needs: deployKey, status: 404, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "POST /v1/queue/shop/mail?delay=1h", body: literalBody(private), needs: deployKey, status: 202, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "GET /v1/queue/shop/mail", needs: deployKey, reads: true, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "GET /v1/queue/shop/mail?do=retry", needs: deployKey, reads: true, resident: true},
@@ -306,7 +310,7 @@ store = "s3:unused" # a development cluster keeps it on the nodes
 	period := "from=" + now.AddDate(0, 0, -1).Format(time.RFC3339) + "&to=" + now.AddDate(0, 0, 1).Format(time.RFC3339)
 	digest, err := perigee.Digest{1}.MarshalText()
 	noError(t, err)
-	return strings.NewReplacer("{name}", "shop", "{function}", "shop", "{database}", "main", "{class}", "Cart", "{node}", "fra-1", "{id}", bucket, "{period}", period, "{digest}", string(digest))
+	return strings.NewReplacer("{name}", "shop", "{function}", "shop", "{database}", "main", "{class}", "Cart", "{workflow}", "order", "{node}", "fra-1", "{id}", bucket, "{period}", period, "{digest}", string(digest))
 }
 
 // adminCaller is a key with a connection to one node's mesh port.

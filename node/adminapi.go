@@ -65,7 +65,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 		Functions:   &adminapi.Functions{Member: member, Rollouts: n.rollouts, Plans: n.plans, Logs: n.logs},
 		History:     &adminapi.History{Member: member, Journal: n.history, Changes: n.changes},
 		Invocations: &adminapi.Invocations{Member: member, Rollouts: n.rollouts, Serve: n.serveTarget},
-		Objects:     &adminapi.Objects{Member: member, Changes: n.changes, Store: n.objectStore, Activity: n.objectActivity},
+		Objects:     &adminapi.Objects{Member: member, Changes: n.changes, Store: n.objectStore, Activity: n.objectActivity, Service: n.objects},
 		Queues:      &adminapi.Queues{Member: member, Rollouts: n.rollouts, Queue: n.queue},
 		Removals:    &adminapi.Removals{Member: member, Drain: n.drainForRemoval},
 		Restores: &adminapi.Restores{

@@ -44,6 +44,8 @@ var destructiveCommands = map[string]string{
 	"state reinstate":      "writes that the reinstated copy lacks",
 	"state reset":          "state that a backup or a lost node could still supply",
 	"state rm":             "a key's value",
+	"workflow restart":     "the results of the steps that run again",
+	"workflow terminate":   "an instance's remaining steps",
 }
 
 // writingCommands store the values or run the code that the user supplies, as a client of the app would. They cannot tell
@@ -51,6 +53,7 @@ var destructiveCommands = map[string]string{
 var writingCommands = []string{
 	"blob proxy", "blob put", "cert import", "cron run", "dev", "invoke", "queue retry", "run", "secret import", "secret set",
 	"sql exec", "sql proxy", "sql shell", "state import", "state put", "trigger test",
+	"workflow event", "workflow resume", "workflow run",
 }
 
 // preservingCommands delete and overwrite none of a cluster's stored data.
@@ -75,6 +78,7 @@ var preservingCommands = []string{
 	"sql export", "sql history", "sql ls", "sql migrations ls",
 	"state export", "state get", "state ls", "state move",
 	"token create", "token ls", "token revoke",
+	"workflow ls", "workflow pause", "workflow show",
 }
 
 // commandName returns the name under which a command is declared.

@@ -292,6 +292,9 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	for _, name := range m.EndedSplits {
 		fmt.Fprintf(w, "%s: its traffic split has ended, and the live revision serves all clients\n", name)
 	}
+	for _, fn := range m.Backup.Desired().ByName() {
+		fmt.Fprint(w, restoredWorkflowNotes(&fn.Live.Manifest))
+	}
 	for _, p := range m.Pending {
 		fmt.Fprintf(w, "pending: %s of %s: %s\n", p.Kind, p.Function, p.nextStep(m.resumeArgs, m.selectFlag))
 	}

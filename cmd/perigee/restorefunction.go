@@ -68,7 +68,11 @@ func (r *restoreCommand) restoreFunction(cmd *cobra.Command, c restoreTarget, so
 	for i, command := range f.Undo { // the JSON output has them too
 		f.Undo[i] = suggest.Complete(command, func(suggest.Command) []string { return r.target.explicitSelection() })
 	}
-	err = errors.Join(err, r.target.printResult(cmd, f, "%s", describeRestored(f, source.Moment())))
+	text := describeRestored(f, source.Moment())
+	if saved := source.Backup.Desired().Functions[r.function]; saved != nil && f.State != nil {
+		text += restoredWorkflowNotes(&saved.Live.Manifest)
+	}
+	err = errors.Join(err, r.target.printResult(cmd, f, "%s", text))
 	if err == nil && f.State != nil {
 		if primary, err := c.Via(cmd.Context(), f.State.Node); err == nil { // other nodes may still report the replaced replicas
 			r.target.reportReplication(cmd, primary, r.function, "", settleTimeout)

@@ -28,7 +28,7 @@ var selectorFlags = []string{
 var selectorFlagsByCommand = map[string]string{"perigee deploy": "name", "perigee login": "name", "perigee state export": "id", "perigee tail": "id"}
 
 // selectorOperands are the arguments that must not be empty, by their name in the usage line.
-var selectorOperands = []string{"FUNCTION", "URL|FUNCTION", "DIR", "DIR|FILE", "REVISION", "BUCKET", "QUEUE", "ID", "NODE"}
+var selectorOperands = []string{"FUNCTION", "URL|FUNCTION", "DIR", "DIR|FILE", "REVISION", "BUCKET", "QUEUE", "ID", "NODE", "WORKFLOW"}
 
 // cellCommands accept one of a function's cells, such as chat@3, as FUNCTION.
 var cellCommands = []string{"perigee state move", "perigee state promote", "perigee state reset", "perigee state reinstate", "perigee state discard", "perigee state export"}

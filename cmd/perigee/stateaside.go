@@ -53,7 +53,11 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 				return err
 			}
 
-			err = t.printResult(cmd, map[string]string{"primary": node}, "reinstated the state of %s on %s; the state that it replaces is set aside\n", args[0], node)
+			var notes string
+			if fn, _, err := p.Function(cmd.Context(), withoutCell(args[0])); err == nil { // the function may have been removed
+				notes = restoredWorkflowNotes(&fn.Live.Manifest)
+			}
+			err = t.printResult(cmd, map[string]string{"primary": node}, "reinstated the state of %s on %s; the state that it replaces is set aside\n%s", args[0], node, notes)
 			if err == nil {
 				t.reportReplication(cmd, p, args[0], "", settleTimeout)
 			}

@@ -17,6 +17,7 @@ import (
 var dataCommands = []string{
 	"blob get", "blob ls", "cron run", "dev", "history", "invoke", "licenses", "logs", "objects export", "objects keys", "objects ls",
 	"objects show", "objects sql", "queue peek", "sql exec", "sql export", "sql shell", "state export", "state get", "tail", "trigger test",
+	"workflow ls", "workflow show",
 }
 
 // programCommands pass on the output of a program or a node, on standard error too.

@@ -23,6 +23,7 @@ var messageCommands = []string{
 	"secret ls", "secret set", "show", "split", "sql history", "sql ls", "sql migrations ls", "state import", "state ls", "state move",
 	"state put", "status", "token create", "token ls", "token revoke", "types", "usage", "version", "what-if", "workerd install",
 	"domain add", "domain ls", "domain show",
+	"workflow event", "workflow pause", "workflow resume", "workflow run",
 }
 
 // targetRunning returns the state of a command line that is about to run, and its standard output.

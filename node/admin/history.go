@@ -93,6 +93,9 @@ func (c Change) Description() string {
 		ActionBackupDisable:   "disabled continuous backup to " + target,
 		ActionClusterInit:     "created the cluster",
 		ActionClusterRestore:  "restored the cluster from a backup",
+
+		ActionWorkflowTerminate: "terminated an instance of Workflow " + target + " of " + c.Function,
+		ActionWorkflowRestart:   "restarted an instance of Workflow " + target + " of " + c.Function,
 	}[c.Action]
 	if !known {
 		text = string(c.Action) + " " + cmp.Or(c.Function, target)
@@ -153,6 +156,9 @@ const (
 	ActionObjectDelete  Action = "object_delete"
 	ActionObjectsImport Action = "objects_import"
 	ActionObjectsDrop   Action = "objects_drop"
+
+	ActionWorkflowTerminate Action = "workflow_terminate"
+	ActionWorkflowRestart   Action = "workflow_restart"
 )
 
 // The actions that concern the cluster.

@@ -44,6 +44,17 @@ func Duration(d time.Duration) string {
 	return fmt.Sprintf("%dd", int(d.Hours()/24))
 }
 
+// Elapsed is like Duration, but has enough digits for the time that a piece of work took.
+func Elapsed(d time.Duration) string {
+	switch {
+	case d < time.Second:
+		return fmt.Sprintf("%dms", max(d, 0).Milliseconds())
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%.1fs", d.Seconds())
+	}
+	return Duration(d)
+}
+
 // Size formats a byte count with a binary unit.
 func Size(b perigee.Bytes) string {
 	switch {

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/object"
 )
 
 const (
@@ -27,13 +28,14 @@ const (
 	maxObjectQueryBytes = 1 << 20
 )
 
-// Objects inspects, exports, moves and deletes Durable Objects.
+// Objects inspects, exports, moves and deletes Durable Objects, and controls those that are the instances of Workflows.
 type Objects struct {
 	*Member
 
 	Changes  *history.Recorder
 	Store    *objectdb.Service
 	Activity *ObjectActivity
+	Service  *object.Service
 }
 
 // objectRequest is a request below /v1/objects that this node may handle.

@@ -254,6 +254,22 @@ func (api *API) routes() []adminRoute {
 		// Deletes all objects of a class that has been deleted. Name it by its namespace.
 		{"POST /v1/objects/{function}/{class}/drop", api.functionInScope, api.Objects.objectRoute(api.Objects.dropObjects)},
 
+		// # Workflows
+		//
+		// The permissions and the residency are those of Durable Objects. A node outside the Workflow's jurisdiction responds
+		// with 403. Each request wakes the instance or the Workflow's index, and is billed like a call to an object.
+
+		// `WorkflowCounts`: the number of instances with each status.
+		{"GET /v1/workflows/{function}/{workflow}", api.functionInScope, api.Objects.workflowRoute(api.Objects.countWorkflowInstances)},
+		// `WorkflowPage`, newest first. It takes `status`, and `limit` and `after` like a list of objects.
+		{"GET /v1/workflows/{function}/{workflow}/instances", api.functionInScope, api.Objects.workflowRoute(api.Objects.listWorkflowInstances)},
+		// `WorkflowInstance`. The query is `id=ID`. It has up to 1,000 steps from `offset`, which counts from the end if it is
+		// negative.
+		{"GET /v1/workflows/{function}/{workflow}/instance", api.functionInScope, api.Objects.workflowRoute(api.Objects.showWorkflowInstance)},
+		// Takes a `WorkflowCommand`, and returns a `WorkflowSummary`. The query is `id=ID`. The commands are `create`, `event`,
+		// `pause`, `resume`, `terminate` and `restart`. `pause` and `resume` leave a finished instance as it is.
+		{"POST /v1/workflows/{function}/{workflow}/{command}", api.functionInScope, api.Objects.workflowRoute(api.Objects.controlWorkflowInstance)},
+
 		// # Certificates
 
 		// A list of `CertStatus`.
