@@ -173,6 +173,8 @@ const (
 	ProblemBuffersExhausted  ProblemKind = "buffers_exhausted"   // storage calls have waited in vain for memory
 	ProblemDatabaseLocked    ProblemKind = "database_locked"     // writers have waited in vain for the write lock of a SQL database
 	ProblemObjectsFailing    ProblemKind = "objects_failing"     // Durable Objects were reset, are overloaded, cannot start or have lost an alarm
+	ProblemWorkflowFailing   ProblemKind = "workflow_failing"    // instances of a Workflow have ended with an error
+	ProblemWorkflowOverdue   ProblemKind = "workflow_overdue"    // instances of a Workflow have not continued on time
 	ProblemStateFewNodes     ProblemKind = "state_few_nodes"     // fewer than three nodes may store a function's state
 	ProblemDistantReplica    ProblemKind = "distant_replica"     // writes wait for a replica that is far from the primary
 	ProblemStateFixed        ProblemKind = "state_fixed"         // a primary from an earlier release does not follow its traffic

@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
+	"github.com/perigee-edge/perigee/node/object"
 )
 
 // lockedDatabaseWarnings explains the SQLITE_BUSY errors of the databases whose primary is this node.
@@ -34,6 +36,10 @@ func (s *Snapshot) refusedWriteWarnings() (out []admin.Problem) {
 // failingObjectWarnings explains why callers of the objects on this node have recently seen errors, and which alarms were lost.
 func (s *Snapshot) failingObjectWarnings() (out []admin.Problem) {
 	for _, f := range s.ObjectFailures {
+		if f.Workflow != "" {
+			out = append(out, workflowWarning(f))
+			continue
+		}
 		what := "were reset or turned calls away"
 		if f.DroppedAlarm {
 			what = "lost alarms that failed on every retry, and have to set them again"
@@ -45,6 +51,20 @@ func (s *Snapshot) failingObjectWarnings() (out []admin.Problem) {
 			f.Function, what, f.Count, f.Last.UTC().Format(time.RFC3339), f.Object, f.Reason)))
 	}
 	return out
+}
+
+// workflowWarning reports the instances of a Workflow that have failed or are overdue.
+func workflowWarning(f object.Failure) admin.Problem {
+	kind, what, filter := admin.ProblemWorkflowFailing, "have failed", " --status errored"
+	if f.LateAlarm {
+		kind, what, filter = admin.ProblemWorkflowOverdue, "were overdue, because the node lacks CPU time or memory, or the budget is spent", ""
+	}
+	latest := strings.TrimPrefix(f.Object, "/"+perigee.WorkflowClass(f.Workflow)+"/")
+	p := functionProblem(kind, admin.SeverityWarning, f.Function, "perigee workflow ls", fmt.Sprintf(
+		"instances of the Workflow %s of %s %s (%d so far, the last at %s was %s): %q",
+		f.Workflow, f.Function, what, f.Count, f.Last.UTC().Format(time.RFC3339), latest, f.Reason))
+	p.Command += " " + f.Workflow + filter
+	return p
 }
 
 // failingInstanceWarnings explains why the clients of a single instance on this node have recently lost their sockets.

@@ -486,6 +486,22 @@ var All = []Kind{
 		QuotesGuest: true,
 	},
 	{
+		Name:        "workflow_failing",
+		Severity:    "warning",
+		Description: "In the last hour, an instance of a Workflow has ended with an error. A failed attempt that is retried does not count.",
+		QuotesGuest: true,
+		Level:       13,
+		Headline:    Headline{"function %s has failed Workflow instances", "%d functions have failed Workflow instances"},
+	},
+	{
+		Name:        "workflow_overdue",
+		Severity:    "warning",
+		Description: "In the last 5 minutes, an instance of a Workflow was at least 10 seconds late to start or to continue after a wait, for lack of CPU time, memory or budget.",
+		QuotesGuest: true,
+		Level:       13,
+		Headline:    Headline{"function %s has overdue Workflow instances", "%d functions have overdue Workflow instances"},
+	},
+	{
 		Name:          "state_few_nodes",
 		Severity:      "info",
 		Description:   "Fewer than three nodes may store a function's state or its objects in a jurisdiction, so that data does not fail over automatically.",
