@@ -19,6 +19,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/url"
 	"strconv"
 	"sync"
 	"time"
@@ -53,6 +54,9 @@ type Cluster interface {
 	Schedules(ctx context.Context, function string) ([]cron.Status, error)
 	Usage(ctx context.Context, function string) (admin.Usage, error)
 	Budgets(context.Context) ([]billing.State, error)
+	WorkflowCounts(ctx context.Context, function, workflow string) (admin.WorkflowCounts, error)
+	WorkflowInstances(ctx context.Context, function, workflow string, query url.Values) (admin.WorkflowPage, error)
+	WorkflowInstance(ctx context.Context, function, workflow, id string, offset int) (admin.WorkflowInstance, error)
 }
 
 // Config configures a Server.
@@ -185,6 +189,9 @@ func (s *Server) handler() http.Handler {
 		"/requests/{id}":              requestPage,
 		"/changes":                    changesPage,
 		"/":                           func(*visit) page { return notFound("There is no page at this address.") },
+
+		"/functions/{name}/workflows":                 functionPage(workflowsTab),
+		"/functions/{name}/workflows/{workflow}/{id}": functionPage(instanceTab),
 	} {
 		private.Handle("GET "+pattern, s.pageHandler(load))
 	}

@@ -27,6 +27,7 @@ var allPages = []string{
 	"/", "/functions?from=syd&sort=p95", "/requests", "/requests/" + refusedID, "/requests/00000000000000a4", "/changes",
 	"/functions/checkout", "/functions/checkout/requests", "/functions/checkout/slowest", "/functions/checkout/logs", "/functions/checkout/revisions",
 	"/functions/checkout/placement?lose=fra", "/functions/checkout/state", "/functions/checkout/usage",
+	"/functions/checkout/workflows", "/functions/checkout/workflows/order/1001",
 	"/nodes", "/nodes/wdc-1", "/nodes/nrt-1",
 }
 

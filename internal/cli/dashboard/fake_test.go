@@ -63,6 +63,7 @@ func newFakeCluster(nodes, functions int) *fakeCluster {
 		live.Manifest.Placement = perigee.Policy{Survive: "region", Forbid: []string{"af"}}
 		live.Manifest.State = map[string]perigee.Bucket{"carts": {}}
 		live.Manifest.Objects = map[string]perigee.ObjectClass{"Basket": {}}
+		live.Manifest.Workflows = map[string]perigee.Workflow{"order": {Class: "Order"}}
 		f := admin.FunctionStatus{Function: &perigee.Function{Name: name, Live: live}, URLs: []string{"https://" + name + ".example.com/"}}
 		for _, n := range []admin.NodeStatus{c.nodes[i%max(1, regions-1)], c.nodes[(i+1)%max(1, regions-1)]} {
 			n.Revisions[live.ID] = perigee.Warm
