@@ -31,22 +31,24 @@ var templates embed.FS
 
 // templateRequirements lists the templates of `perigee new` and their build requirements.
 var templateRequirements = map[string]string{
-	"go":     "Go functions need Go 1.26",
-	"c":      "C functions need clang with wasi-libc: apt install clang lld wasi-libc libclang-rt-dev-wasm32",
-	"rust":   "Rust functions need cargo and `rustup target add wasm32-wasip2`",
-	"js":     "JavaScript needs no build tools",
-	"ts":     "TypeScript needs no build tools",
-	"python": "Python functions need the Python engine, which ships with each release",
-	"site":   "static files need no build tools",
+	"go":       "Go functions need Go 1.26",
+	"c":        "C functions need clang with wasi-libc: apt install clang lld wasi-libc libclang-rt-dev-wasm32",
+	"rust":     "Rust functions need cargo and `rustup target add wasm32-wasip2`",
+	"js":       "JavaScript needs no build tools",
+	"ts":       "TypeScript needs no build tools",
+	"python":   "Python functions need the Python engine, which ships with each release",
+	"workflow": "Workflows are written in TypeScript, which needs no build tools",
+	"site":     "static files need no build tools",
 }
 
 // templateTests has the command that runs a template's tests against the function.
 var templateTests = map[string]string{
-	"go":     "go test",
-	"js":     "node --test",
-	"ts":     "node --test",
-	"python": "pytest",
-	"rust":   "cargo test -- --include-ignored",
+	"go":       "go test",
+	"js":       "node --test",
+	"ts":       "node --test",
+	"workflow": "node --test",
+	"python":   "pytest",
+	"rust":     "cargo test -- --include-ignored",
 }
 
 // templateSecrets has the secret that a template needs before its first deploy.
@@ -105,7 +107,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 				files = append(files, guestModuleDir)
 			}
 
-			if lang == "js" || lang == "ts" || lang == "python" {
+			if slices.Contains([]string{"js", "ts", "python", "workflow"}, lang) {
 				p, err := project.Load(dir, project.Options{})
 				if err != nil {
 					return err
@@ -135,7 +137,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 		},
 	}
 
-	c.Flags().StringVar(&lang, "lang", "go", "`LANGUAGE`: go, ts, js, python, rust, c (a CGI program) or site (static files)")
+	c.Flags().StringVar(&lang, "lang", "go", "`LANGUAGE`: go, ts, js, python, rust, c (a CGI program), site (static files) or workflow (TypeScript with a Workflow)")
 	c.Flags().StringVar(&guest, "guest", "", "use the Go guest module in this `DIR` instead of a copy")
 	return c
 }

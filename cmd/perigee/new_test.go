@@ -18,9 +18,9 @@ func TestGeneratedProjectBuildsAndPassesItsOwnTest(t *testing.T) {
 		t.Skip("builds with the toolchains of two languages")
 	}
 	t.Setenv("PERIGEE_HOME", t.TempDir())
-	for lang, test := range map[string]string{"js": "true", "ts": "true", "go": "go test -trimpath .", "c": "./test.sh"} {
+	for lang, test := range map[string]string{"js": "true", "ts": "true", "workflow": "true", "go": "go test -trimpath .", "c": "./test.sh"} {
 		t.Run(lang, func(t *testing.T) {
-			if lang != "js" && lang != "ts" {
+			if test != "true" {
 				need.Long(t)
 			}
 			if lang == "c" {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -30,6 +31,15 @@ export default {
 } satisfies Perigee.Handler;
 `
 
+const mistypedWorkflowCalls = `import { env, type WorkflowStep } from 'cloudflare:workers';
+export async function mistakes(step: WorkflowStep) {
+  // @ts-expect-error
+  await env.ORDERS.create({ params: { item: 'tea', cents: 'many' } });
+  // @ts-expect-error
+  await step.sleep('nap', '3 fortnights');
+}
+`
+
 func TestTemplatesAndObjectsPassTypeChecker(t *testing.T) {
 	need.Long(t)
 	need.Tool(t, "node")
@@ -38,12 +48,18 @@ func TestTemplatesAndObjectsPassTypeChecker(t *testing.T) {
 		t.Skip("needs the TypeScript compiler: run `make lint-js`")
 	}
 	dir := t.TempDir()
-	for _, lang := range []string{"js", "ts"} {
+	for _, lang := range []string{"js", "ts", "workflow"} {
 		typeUntil(t, dir, "perigee new "+lang+" --lang "+lang+" && '"+tsc+"' -p "+lang, "")
 	}
 	write(t, filepath.Join(dir, "ts/app.ts"), typedObject)
 	write(t, filepath.Join(dir, "ts/perigee.toml"), "name = 'ts'\nsource = 'app.ts'\n[objects.Room]\nbindings = ['ROOMS']\n")
 	typeUntil(t, dir, "perigee types ts && '"+tsc+"' -p ts --skipLibCheck false", "")
+
+	if err := os.CopyFS(filepath.Join(dir, "orders"), os.DirFS("../../examples/orders")); err != nil {
+		t.Fatal(err)
+	}
+	write(t, filepath.Join(dir, "orders/mistakes.ts"), mistypedWorkflowCalls)
+	typeUntil(t, dir, "cp ts/tsconfig.json orders && perigee types orders && '"+tsc+"' -p orders --skipLibCheck false", "")
 }
 
 func TestPythonTemplateRunsInCPythonAndDeploysOnlyItsApp(t *testing.T) {

@@ -21,6 +21,8 @@ var (
 	objectDeclarations string
 	//go:embed declarations/workers.d.ts
 	workersDeclarations string
+	//go:embed declarations/workflows.d.ts
+	workflowDeclarations string
 )
 
 // Declarations returns a TypeScript declaration file in which Perigee.Env describes the project's env. Its imports are
@@ -38,13 +40,16 @@ func (p *Project) Declarations(dir string) string {
 		if entry := p.importPath(dir, p.entryFile); entry != "" && b.Type == bindObject && p.Manifest.Objects[b.Resource].Function == "" {
 			types[b.Name] = fmt.Sprintf("Perigee.ObjectNamespace<InstanceType<typeof import(%q).%s>>", entry, b.Resource)
 		}
+		if entry, w := p.importPath(dir, p.entryFile), p.Manifest.Workflows[b.Resource]; entry != "" && b.Type == bindWorkflow && w.Function == "" {
+			types[b.Name] = fmt.Sprintf("Perigee.Workflow<Perigee.WorkflowParams<InstanceType<typeof import(%q).%s>>>", entry, w.Class)
+		}
 	}
 	var b strings.Builder
 	b.WriteString(DeclarationsHeader + "\ndeclare namespace Perigee {\n  interface Env {\n")
 	for _, name := range slices.Sorted(maps.Keys(types)) {
 		fmt.Fprintf(&b, "    %q: %s;\n", name, types[name])
 	}
-	b.WriteString("  }\n}\n\n" + source.BindingDeclarations() + "\n" + objectDeclarations)
+	b.WriteString("  }\n}\n\n" + source.BindingDeclarations() + "\n" + objectDeclarations + "\n" + workflowDeclarations)
 	if !p.hasCloudflareTypes() {
 		b.WriteString("\n" + workersDeclarations)
 	}

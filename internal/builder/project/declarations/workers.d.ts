@@ -21,11 +21,71 @@ declare module 'cloudflare:workers' {
     constructor(ctx: Perigee.Context, env: Env);
   }
 
+  export abstract class WorkflowEntrypoint<Env = Perigee.Env, Params = unknown> {
+    protected ctx: Perigee.Context;
+    protected env: Env;
+    constructor(ctx: Perigee.Context, env: Env);
+    run(event: WorkflowEvent<Params>, step: WorkflowStep): Promise<unknown>;
+  }
+
+  export interface WorkflowEvent<Params> {
+    readonly payload: Readonly<Params>;
+    readonly timestamp: Date;
+    readonly instanceId: string;
+    readonly workflowName: string;
+    /** It is set if a schedule has created the instance. */
+    readonly schedule?: { cron: string; scheduledTime: number };
+  }
+
+  export type WorkflowSleepDuration = Perigee.WorkflowDuration;
+
+  export interface WorkflowStepConfig {
+    retries?: {
+      limit: number;
+      delay: WorkflowSleepDuration | ((failure: { ctx: WorkflowStepContext; error: Error }) => WorkflowSleepDuration | Promise<WorkflowSleepDuration>);
+      backoff?: 'constant' | 'linear' | 'exponential';
+    };
+    /** The limit for each attempt. */
+    timeout?: WorkflowSleepDuration;
+    /** Hides the result from commands and the dashboard. */
+    sensitive?: 'output';
+  }
+
+  export interface WorkflowStepContext {
+    /** The count tells apart the steps with one name, from 1. */
+    readonly step: { name: string; count: number };
+    readonly attempt: number;
+    readonly config: WorkflowStepConfig;
+  }
+
+  export interface WorkflowStepEvent<Payload> {
+    readonly type: string;
+    readonly payload: Readonly<Payload>;
+    readonly timestamp: Date;
+  }
+
+  export abstract class WorkflowStep {
+    /** Runs the callback until it succeeds, and stores its result. */
+    do<T>(name: string, callback: (ctx: WorkflowStepContext) => Promise<T>): Promise<T>;
+    do<T>(name: string, config: WorkflowStepConfig, callback: (ctx: WorkflowStepContext) => Promise<T>): Promise<T>;
+    sleep(name: string, duration: WorkflowSleepDuration): Promise<void>;
+    sleepUntil(name: string, time: Date | number): Promise<void>;
+    /** Throws after the timeout, which is 24 hours by default. */
+    waitForEvent<Payload = unknown>(name: string, options: { type: string; timeout?: WorkflowSleepDuration }): Promise<WorkflowStepEvent<Payload>>;
+  }
+
   /** An instance of a subclass is passed by reference: the receiver gets a stub. */
   export abstract class RpcTarget {}
 
   export const env: Perigee.Env;
   export function waitUntil(promise: Promise<unknown>): void;
+}
+
+declare module 'cloudflare:workflows' {
+  /** Fails a step without further attempts. */
+  export class NonRetryableError extends Error {
+    constructor(message: string, name?: string);
+  }
 }
 
 interface DurableObjectState extends Perigee.Context {
