@@ -9,9 +9,9 @@
 //	make test-life BINARY=$(internal/test/compat/build-release.sh 0.6)
 //
 // The product has static files, a bucket, a SQL database, blobs, a queue, a schedule, Durable Objects with WebSockets,
-// a private function on V8, a container and a continuous backup. Users in Frankfurt, Washington and Sydney send five
-// requests a second in all, over HTTPS. They find the gateways through Unbound and the cluster's GeoDNS, trust only the
-// certificates of Pebble, and repeat only the requests that a browser would.
+// a Workflow, a private function on V8, a container and a continuous backup. Users in Frankfurt, Washington and Sydney
+// send five requests a second in all, over HTTPS. They find the gateways through Unbound and the cluster's GeoDNS, trust
+// only the certificates of Pebble, and repeat only the requests that a browser would.
 //
 // # Events
 //
@@ -41,7 +41,7 @@
 //     WebSocket may close for a restart, and a call may report that its outcome is unknown.
 //   - half_finished_requests: Payments in planned events that were charged but not recorded.
 //   - lost_writes, doubled_writes: A restore may lose the writes after its time, and a promotion those of the last two
-//     seconds. Triggers may run twice.
+//     seconds. Triggers and steps may run twice.
 //   - replaced_revision_answers: Responses from a replaced revision or with a replaced secret, from two seconds after
 //     the rollout.
 //   - unreported_failures: Series of failures that last 30 seconds while the status is healthy.

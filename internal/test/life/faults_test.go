@@ -165,6 +165,7 @@ func (r *run) restoreTo(at time.Time) {
 	r.perigee("restore", "s3:vault", "--function", club, "--at", at.Format(time.RFC3339))
 	r.journal.announceLoss(at)
 	r.must(errorIf(r.stored(club, "notes")[mistake] > 0, "the restore kept a later write"))
+	r.resumeWorkflows()
 }
 
 // restoreCluster loses all machines, and follows the manual's steps on new ones.
@@ -181,4 +182,16 @@ func (r *run) restoreCluster() {
 		}
 	}
 	r.product.finishRollout(secret, r.product.setSecret())
+	r.resumeWorkflows()
+}
+
+// resumeWorkflows continues the instances that a restore has paused.
+func (r *run) resumeWorkflows() {
+	if !r.product.hasWorkflows {
+		return
+	}
+	r.await("the restored instances", func() error {
+		_, err := r.tryOn(r.fleet.console(), "workflow", "resume", club, "signup", "--restored")
+		return err
+	})
 }

@@ -29,7 +29,7 @@ var (
 	// These problems describe the recent past or the test's machine, and need no remedy.
 	passingProblems = []admin.ProblemKind{
 		admin.ProblemFunctionErrors, admin.ProblemObjectsFailing, admin.ProblemReplicaEjected, admin.ProblemWritesRefused, admin.ProblemCPUSaturated,
-		admin.ProblemRouteErrors, admin.ProblemResponsesBroken, admin.ProblemRequestsAbandoned,
+		admin.ProblemRouteErrors, admin.ProblemResponsesBroken, admin.ProblemRequestsAbandoned, admin.ProblemWorkflowOverdue,
 	}
 )
 

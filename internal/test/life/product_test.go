@@ -38,6 +38,8 @@ type product struct {
 	s3Endpoint string
 	versions   int
 	live       map[string]string // the versions of club, box and secret
+
+	hasWorkflows bool // false if the test runs a release that has none
 }
 
 func newProduct(r *run) *product {
@@ -91,6 +93,7 @@ func (p *product) serve(host *lab.Node, port uint16, handler http.Handler) strin
 func (p *product) install() {
 	p.r.perigee("deploy", "../prices", "--timeout", commandTime.String()) // this may compile the engine
 	p.moveToV8("prices")
+	p.hasWorkflows = strings.Contains(p.r.perigee("--help"), "Workflows")
 	p.writeManifest(club)
 	p.finishRollout(secret, p.setSecret("--dir", "../club"))
 	p.release(club)
@@ -125,6 +128,9 @@ func (p *product) writeManifest(function string) (version string) {
 	text := fmt.Sprintf("env.VERSION = %q\n", version)
 	if function == club {
 		text += fmt.Sprintf("env.PAYMENT_API = %q\noutbound = [%[1]q]\nsecrets = ['SECRET']\n", p.paymentAPI)
+		if !p.hasWorkflows {
+			text += "wrangler.ignore = ['SIGNUPS']\n"
+		}
 	} else {
 		// One replica serves, and another only stores the image. Later revisions start more slowly, so that the first one
 		// would be ready sooner after a restart.

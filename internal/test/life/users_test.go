@@ -52,6 +52,7 @@ var (
 		read(club, "/home"),
 		write("notes", "mails"),
 		write("photos"),
+		write("members"),
 		pay,
 		callRoom,
 		{name: "chat", stores: []string{"rooms/chat-REGION"}, send: func(ctx context.Context, u *user, id string) (response, error) {

@@ -28,8 +28,8 @@ func (r *run) checkWrites(requests []request) {
 		copies := r.stored(club, store)
 		isLost := func(q request) bool { return q.err == nil && copies[q.id] == 0 && !r.journal.mayBeLost(q) }
 		isDoubled := func(q request) bool { return copies[q.id] > 1 }
-		// Only the queue may deliver later.
-		for began := time.Now(); store == "mails" && slices.ContainsFunc(writes, isLost) && time.Since(began) < patience; {
+		mayBeLate := store == "mails" || store == "members" // the queue and the Workflow write these
+		for began := time.Now(); mayBeLate && slices.ContainsFunc(writes, isLost) && time.Since(began) < patience; {
 			r.sleep(time.Second)
 			copies = r.stored(club, store)
 		}

@@ -1,6 +1,6 @@
 // A club's site. POST /STORE writes the ID in its body, and GET /stored/STORE lists the IDs. The header Versions names the
 // revisions and the secret that took part in a response.
-import { DurableObject } from 'cloudflare:workers';
+import { DurableObject, WorkflowEntrypoint, type WorkflowEvent, type WorkflowStep } from 'cloudflare:workers';
 
 interface Env {
   VERSION: string;
@@ -12,6 +12,8 @@ interface Env {
   MAIL: Queue<string>;
   PRICES: Fetcher;
   ROOMS: DurableObjectNamespace<Room>;
+  /** It is missing on a release without Workflows. */
+  SIGNUPS?: Workflow<string>;
 }
 
 type Row = { id: string };
@@ -43,6 +45,16 @@ export class Room extends DurableObject<Env> {
 }
 
 const insert = (env: Env, table: string, id: string) => env.DB.prepare(`INSERT INTO ${table} VALUES (?)`).bind(id);
+
+// An instance lasts a few seconds, so that every event meets some that are unfinished.
+export class Signup extends WorkflowEntrypoint<Env> {
+  async run({ payload }: WorkflowEvent<string>, step: WorkflowStep): Promise<void> {
+    const retries = { limit: 100, delay: '2 seconds', backoff: 'constant' } as const;
+    const id = await step.do('accept', async () => payload);
+    await step.sleep('cooling-off period', '5 seconds');
+    await step.do('enrol', { retries }, async () => void (await insert(this.env, 'members', id).run()));
+  }
+}
 
 async function textOf(pending: Promise<Response>): Promise<string> {
   const response = await pending;
@@ -129,6 +141,9 @@ async function handle(request: Request, env: Env): Promise<Response> {
       await textOf(env.PRICES.fetch('https://prices/annual'));
       await textOf(fetch(`${env.PAYMENT_API}/${id}`, { method: 'POST' }));
       await insert(env, 'payments', id).run();
+      break;
+    case 'POST /members':
+      await (env.SIGNUPS ? env.SIGNUPS.create({ params: id }) : insert(env, 'members', id).run());
       break;
     case 'POST /rooms':
       versions.push(await env.ROOMS.getByName(name).add(id));
