@@ -132,7 +132,8 @@ $(addprefix realtime-part-,$(REALTIME_PROGRAM)): realtime-part-%: bin/realtime/n
 $(addprefix realtime-part-,$(REALTIME_PLACED) $(REALTIME_WORKFLOW)): realtime-part-%:
 	$(call benchmark,realtime) $*
 realtime-part-workflows: $(addprefix realtime-part-,$(REALTIME_WORKFLOW))
-realtime-part-workflow-steps: bin/realtime/wrangler/node_modules/wrangler
+realtime-part-workflow-steps: export PATH := $(CURDIR)/bin/node24/bin:$(PATH)
+realtime-part-workflow-steps: node24 bin/realtime/wrangler/node_modules/wrangler
 bin/realtime/wrangler/node_modules/wrangler:
 	mkdir -p bin/realtime/wrangler && echo '{}' >bin/realtime/wrangler/package.json
 	npm install --prefix bin/realtime/wrangler --no-audit --no-fund $(WRANGLER) >&2
