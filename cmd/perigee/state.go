@@ -162,7 +162,10 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.UserClient, m *p
 	}
 	s, _ := p.State(ctx, m.Name) // `perigee state ls` explains a failure
 	for _, store := range stores {
+		workflow, isWorkflow := perigee.WorkflowOfClass(store.Name)
 		switch k, ok := storechange.Find(s, store.Kind.Listed, store.Stored); {
+		case isWorkflow && store.Kind == storekind.Objects:
+			fmt.Fprintf(w, "[workflows.%s]: `perigee workflow ls %s %[1]s` lists its instances\n", workflow, cmp.Or(store.Owner, m.Name))
 		case store.Owner != "":
 			fmt.Fprintf(w, "[%s]: belongs to %s\n", store.Key(), store.Owner)
 		case !ok || store.Deleted:

@@ -120,16 +120,26 @@ func (api *Objects) callInstance(o objectRequest, request any) (json.RawMessage,
 func (api *Objects) callWorkflow(o objectRequest, id string, request any) (json.RawMessage, error) {
 	name := o.PathValue("workflow")
 	result, err := api.Service.CallWorkflow(o.Context(), o.live, name, id, request)
-	refusal, isRefusal := errors.AsType[*object.WorkflowError](err)
-	switch {
-	case err == nil:
+	if err == nil {
 		return result, nil
-	case !isRefusal:
-		return nil, group.Errorf(http.StatusServiceUnavailable, "call the Workflow %s of %s: %v", name, o.function, err)
-	case refusal.Code == "instance.not_found":
-		return nil, group.Errorf(http.StatusNotFound, "the Workflow %s has no instance %.100q: `perigee workflow ls %s %[1]s` lists them", name, id, o.function)
-	case refusal.Code == "instance.invalid_id", refusal.Code == "body":
-		return nil, group.Errorf(http.StatusBadRequest, "%s", refusal.Message)
 	}
-	return nil, group.Errorf(http.StatusConflict, "%s", refusal.Message)
+	refusal, ok := errors.AsType[*object.WorkflowError](err)
+	if !ok {
+		return nil, group.Errorf(http.StatusServiceUnavailable, "%v", err)
+	}
+
+	// The messages are Cloudflare's, which programs match on. They name no next step.
+	switch instance := o.function + " " + name + " " + id; refusal.Code {
+	case "instance.not_found":
+		return nil, group.Errorf(http.StatusNotFound, "the Workflow %s has no instance %.100q: `perigee workflow ls %s %[1]s` lists them", name, id, o.function)
+	case "instance.invalid_id":
+		return nil, group.Errorf(http.StatusBadRequest, "invalid ID %.100q: use up to 100 letters, digits, hyphens and underscores", id)
+	case "instance.already_exists":
+		return nil, group.Errorf(http.StatusConflict, "the instance %s already exists: choose another ID, or run it again with `perigee workflow restart %s`", id, instance)
+	case "instance.cannot_terminate", "instance.not_running":
+		return nil, group.Errorf(http.StatusConflict, "the instance %s has already finished: see `perigee workflow show %s`", id, instance)
+	case "instance.cannot_restart":
+		return nil, group.Errorf(http.StatusConflict, "the instance %s has no step with that name, type and count: `perigee workflow show %s` lists them", id, instance)
+	}
+	return nil, group.Errorf(http.StatusBadRequest, "%s", refusal.Message)
 }

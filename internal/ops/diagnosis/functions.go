@@ -61,8 +61,8 @@ func workflowWarning(f object.Failure) admin.Problem {
 	}
 	latest := strings.TrimPrefix(f.Object, "/"+perigee.WorkflowClass(f.Workflow)+"/")
 	p := functionProblem(kind, admin.SeverityWarning, f.Function, "perigee workflow ls", fmt.Sprintf(
-		"instances of the Workflow %s of %s %s (%d so far, the last at %s was %s): %q",
-		f.Workflow, f.Function, what, f.Count, f.Last.UTC().Format(time.RFC3339), latest, f.Reason))
+		"instances of the Workflow %s of %s %s (%d so far, most recently %s at %s): %q",
+		f.Workflow, f.Function, what, f.Count, latest, f.Last.UTC().Format(time.RFC3339), f.Reason))
 	p.Command += " " + f.Workflow + filter
 	return p
 }

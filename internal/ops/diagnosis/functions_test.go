@@ -17,8 +17,8 @@ func TestFailedAndOverdueInstancesAreReportedAsWorkflows(t *testing.T) {
 	}
 	problems := s.failingObjectWarnings()
 	for i, want := range []admin.Problem{
-		{Kind: admin.ProblemWorkflowFailing, Message: "was 1001", Command: "perigee workflow ls shop order --status errored"},
-		{Kind: admin.ProblemWorkflowOverdue, Message: "was 1002", Command: "perigee workflow ls shop order"},
+		{Kind: admin.ProblemWorkflowFailing, Message: "recently 1001", Command: "perigee workflow ls shop order --status errored"},
+		{Kind: admin.ProblemWorkflowOverdue, Message: "recently 1002", Command: "perigee workflow ls shop order"},
 		{Kind: admin.ProblemObjectsFailing, Message: "late alarms", Command: "perigee logs shop"},
 	} {
 		if got := problems[i]; got.Kind != want.Kind || got.Command != want.Command || !strings.Contains(got.Message, want.Message) {
