@@ -35,6 +35,12 @@ func (c *Client) LockRemovalUnasked(ctx context.Context, id perigee.NodeID, toke
 	return c.lockRemoval(ctx, url.Values{"node": {string(id)}, "token": {token}, "unasked": {"1"}})
 }
 
+// LockRemovalUrgently is like LockRemovalUnasked, and also takes over a lock that the node has asked its peers for. A
+// compromised node could otherwise hold the lock forever.
+func (c *Client) LockRemovalUrgently(ctx context.Context, id perigee.NodeID, token string) (RemovalLock, error) {
+	return c.lockRemoval(ctx, url.Values{"node": {string(id)}, "token": {token}, "unasked": {"1"}, "urgent": {"1"}})
+}
+
 func (c *Client) lockRemoval(ctx context.Context, query url.Values) (lock RemovalLock, err error) {
 	resp, err := c.do(ctx, http.MethodPost, "/v1/removal-lock?"+query.Encode(), nil)
 	if err != nil {

@@ -31,33 +31,48 @@ type Removals struct {
 // therefore meet on at least one node.
 type removalLock struct {
 	mu      sync.Mutex // guards the fields below
-	node    perigee.NodeID
-	token   string
+	holder  removal
 	expires time.Time
+}
+
+// removal is a request for the lock.
+type removal struct {
+	node   perigee.NodeID // "" releases the lock
+	token  string
+	asker  perigee.NodeID // the node to which the command is connected
+	urgent bool           // node may be compromised, so a lock that it has asked for does not count
+}
+
+func parseRemoval(r *http.Request, asker perigee.NodeID) removal {
+	q := r.URL.Query()
+	return removal{node: perigee.NodeID(q.Get("node")), token: q.Get("token"), asker: asker, urgent: q.Has("urgent")}
 }
 
 // take returns the node whose removal holds the lock instead, or "". A removal that has succeeded holds the lock until
 // it is in this node's View, so that the next check sees it.
-func (l *removalLock) take(v *perigee.View, node perigee.NodeID, token string) (busy perigee.NodeID) {
+func (l *removalLock) take(v *perigee.View, next removal) (busy perigee.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.token != token && time.Now().Before(l.expires) && !v.Desired.Revoked[l.node] {
-		return l.node
+
+	isHeld := l.holder.token != next.token && time.Now().Before(l.expires) && !v.Desired.Revoked[l.holder.node]
+	isVoid := v.Desired.Revoked[l.holder.asker] || (next.urgent && l.holder.asker == next.node)
+	if isHeld && !isVoid {
+		return l.holder.node
 	}
-	l.node, l.token, l.expires = node, token, time.Now().Add(admin.RemovalLockLifetime)
+	l.holder, l.expires = next, time.Now().Add(admin.RemovalLockLifetime)
 	return ""
 }
 
 func (l *removalLock) hasSucceeded(v *perigee.View) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return v.Desired.Revoked[l.node]
+	return v.Desired.Revoked[l.holder.node]
 }
 
 func (l *removalLock) release(token string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.token == token {
+	if l.holder.token == token {
 		l.expires = time.Time{}
 	}
 }
@@ -66,49 +81,54 @@ func (l *removalLock) release(token string) {
 func (api *Removals) handlePeers(mux *http.ServeMux) {
 	mux.Handle("POST /removal-drain", control.MembersOnly(api.serveNodeDrain))
 	mux.Handle("POST /removal-lock", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		q := r.URL.Query()
-		control.WriteJSON(w, http.StatusOK, api.setRemovalLock(perigee.NodeID(q.Get("node")), q.Get("token")))
+		peer, _ := control.PeerOf(r) // MembersOnly has checked it
+		control.WriteJSON(w, http.StatusOK, api.setRemovalLock(parseRemoval(r, peer.ID)))
 	}))
 }
 
-// setRemovalLock takes this node's lock, or releases it if node is "".
-func (api *Removals) setRemovalLock(node perigee.NodeID, token string) (busy perigee.NodeID) {
-	if node == "" {
-		api.lock.release(token)
+// setRemovalLock takes or releases this node's lock.
+func (api *Removals) setRemovalLock(rm removal) (busy perigee.NodeID) {
+	if rm.node == "" {
+		api.lock.release(rm.token)
 		return ""
 	}
-	return api.lock.take(api.View(), node, token)
+	return api.lock.take(api.View(), rm)
 }
 
 func (api *Removals) serveLockRemoval(r *http.Request) (any, error) {
-	node, token := perigee.NodeID(r.URL.Query().Get("node")), r.URL.Query().Get("token")
-	if node == "" || token == "" {
+	rm := parseRemoval(r, api.ID())
+	if rm.node == "" || rm.token == "" {
 		return nil, errors.New("the parameters node and token are required")
 	}
-	lock := api.setRemovalLocks(r.Context(), node, token, r.URL.Query().Has("unasked"))
+	lock := api.setRemovalLocks(r.Context(), rm, r.URL.Query().Has("unasked"))
 	if lock.Busy != "" {
-		api.setRemovalLocks(context.WithoutCancel(r.Context()), "", token, false)
+		api.setRemovalLocks(context.WithoutCancel(r.Context()), removal{token: rm.token}, false)
 	}
 	return lock, nil
 }
 
 func (api *Removals) serveUnlockRemoval(r *http.Request) (any, error) {
 	if !api.lock.hasSucceeded(api.View()) { // otherwise each node keeps its lock until it knows that too
-		api.setRemovalLocks(r.Context(), "", r.URL.Query().Get("token"), false)
+		api.setRemovalLocks(r.Context(), removal{token: r.URL.Query().Get("token")}, false)
 	}
 	return struct{}{}, nil
 }
 
 // setRemovalLocks calls setRemovalLock on all nodes that have a lock. unasked leaves out the node that is being removed.
-func (api *Removals) setRemovalLocks(ctx context.Context, node perigee.NodeID, token string, unasked bool) (lock admin.RemovalLock) {
-	if lock.Busy = api.setRemovalLock(node, token); lock.Busy != "" {
+func (api *Removals) setRemovalLocks(ctx context.Context, rm removal, unasked bool) (lock admin.RemovalLock) {
+	if lock.Busy = api.setRemovalLock(rm); lock.Busy != "" {
 		return lock
 	}
-	v, path := api.View(), "/removal-lock?"+url.Values{"node": {string(node)}, "token": {token}}.Encode()
+
+	query := url.Values{"node": {string(rm.node)}, "token": {rm.token}}
+	if rm.urgent {
+		query.Set("urgent", "1")
+	}
+	v, path := api.View(), "/removal-lock?"+query.Encode()
 	var mu sync.Mutex // guards lock
 	// AskAll fails only for an unknown node name, and none is given.
 	_ = control.AskAll(ctx, api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		if p.ID == api.ID() || (unasked && p.ID == node) || v.Desired.Revoked[p.ID] || (p.Version != "" && !feature.Supports(p, feature.RemovalLock)) {
+		if p.ID == api.ID() || (unasked && p.ID == rm.node) || v.Desired.Revoked[p.ID] || (p.Version != "" && !feature.Supports(p, feature.RemovalLock)) {
 			return nil
 		}
 		ctx, cancel := monitor.LimitIfSuspect(ctx, p)

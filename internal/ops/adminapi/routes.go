@@ -42,7 +42,8 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/drain", api.operatorOnly("drain"), jsonHandler(api.Cluster.serveDrain)},
 		// `RemovalLock`. The query is `node=NODE&token=TOKEN`. Takes the lock that makes [removals of
 		// nodes](../operate/replication.md#removing-a-node) run one at a time, for two minutes or until `NODE` is removed.
-		// `TOKEN` is any unique text. With `unasked`, the lock is not taken on `NODE` itself.
+		// `TOKEN` is any unique text. With `unasked`, the lock is not taken on `NODE` itself. With `urgent`, it replaces a lock
+		// that was taken through `NODE`.
 		{"POST /v1/removal-lock", api.operatorOnly("remove a node"), jsonHandler(api.Removals.serveLockRemoval)},
 		// Releases that lock. The query is `token=TOKEN`.
 		{"DELETE /v1/removal-lock", api.operatorOnly("remove a node"), jsonHandler(api.Removals.serveUnlockRemoval)},
