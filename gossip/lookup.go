@@ -60,6 +60,7 @@ type TokenState struct {
 	Redeemed *record.Redeem `json:"redeemed,omitempty"` // nil if unused
 	Revoked  bool           `json:"revoked,omitempty"`
 	Former   bool           `json:"former,omitempty"` // the token predates a restore and can no longer be redeemed
+	UsedAt   time.Time      `json:"used_at,omitzero"` // when it was redeemed
 }
 
 // Token returns the token with the given key ID.
@@ -75,6 +76,7 @@ func (auth *authState) tokenState(st *tokenEntry) (TokenState, bool) {
 	state := TokenState{Token: *st.token, Record: st.effectiveRecord.id}
 	if st.redemption != nil {
 		state.Redeemed = st.redemption.body.(*record.Redeem)
+		state.UsedAt = st.redemption.rec.HLC.Time()
 	}
 	_, state.Revoked = auth.keyRevokedAt[st.effectiveRecord.subjectKeyID]
 	state.Former = st.effectiveRecord.rec.Epoch < auth.epoch

@@ -116,7 +116,7 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 	f.StringVar(&id, "id", "", "node `ID` (default: the region and a number)")
 	f.StringVar(&zone, "zone", "", "availability `ZONE` of this machine within its region")
 	addLabelFlag(f, &labels)
-	f.StringVar(&domain, "domain", join.DefaultDomain, "`DOMAIN` for the default host names of functions, NAME.DOMAIN")
+	f.StringVar(&domain, "domain", join.DefaultDomain, "`DOMAIN` for the default host names of functions, NAME.DOMAIN; it cannot be changed later, but routes can name any host")
 	f.StringVar(&keyName, "key-name", "operator", "`NAME` of the operator key, as shown in the history")
 	f.BoolVar(&start, "start", false, "write the files to /etc/perigee, then enable and start the systemd service")
 	place.register(f)

@@ -26,8 +26,11 @@ type clusterContext struct {
 	Name    string            `json:"name"`
 	Cluster perigee.ClusterID `json:"cluster"`
 	Role    string            `json:"role"`
-	Addrs   []string          `json:"addrs"` // node addresses as of the last use
+	Addrs   []string          `json:"addrs"` // node addresses, in the order in which they were learned
 	Genesis []byte            `json:"genesis"`
+
+	// Nodes has the node that was first seen at each of Addrs. A node that is compromised later cannot change it.
+	Nodes map[string]perigee.NodeID `json:"nodes,omitempty"`
 
 	// Config is the absolute path of a node.toml, in a context from `perigee cluster init`. Such a context uses the
 	// node's admin socket, and has no addresses or key of its own.

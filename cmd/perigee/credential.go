@@ -21,7 +21,7 @@ import (
 
 const (
 	credentialEnvVar = pipeline.CredentialEnvVar
-	addrsEnvVar      = "PERIGEE_ADDRS" // replaces the addresses in the credential
+	addrsEnvVar      = "PERIGEE_ADDRS" // replaces the addresses in a credential or a login
 
 	// nextAddrDelay is how long a connection attempt runs alone before the next address is tried as well. A credential
 	// cannot forget the addresses of former nodes, so each of them must cost much less than a timeout.
@@ -91,11 +91,8 @@ func (t *clusterTarget) connectViaCredential(ctx context.Context) (*admin.UserCl
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", credentialEnvVar, err)
 	}
-	if list := os.Getenv(addrsEnvVar); list != "" {
-		c.Addrs = strings.Fields(strings.ReplaceAll(list, ",", " "))
-		if err := identity.CheckCredentialAddrs(c.Addrs); err != nil {
-			return nil, nil, fmt.Errorf("%s: %w", addrsEnvVar, err)
-		}
+	if c.Addrs, err = overrideAddrs(c.Addrs); err != nil {
+		return nil, nil, err
 	}
 	if t.keyFile != "" {
 		if c.Key, err = loadKey(t.keyFile); err != nil {
@@ -117,6 +114,20 @@ func (t *clusterTarget) connectViaCredential(ctx context.Context) (*admin.UserCl
 		return nil, nil, fmt.Errorf("%s: %w\nif the nodes have moved, set %s=HOST:PORT, or create a new credential with `perigee key create --ci`", credentialEnvVar, err, addrsEnvVar)
 	}
 	return p, done, nil
+}
+
+// overrideAddrs returns the addresses in the environment, or else the saved ones.
+func overrideAddrs(saved []string) ([]string, error) {
+	list := os.Getenv(addrsEnvVar)
+	if list == "" {
+		return saved, nil
+	}
+
+	addrs := strings.Fields(strings.ReplaceAll(list, ",", " "))
+	if err := identity.CheckCredentialAddrs(addrs); err != nil {
+		return nil, fmt.Errorf("%s: %w", addrsEnvVar, err)
+	}
+	return addrs, nil
 }
 
 // dialFirst returns the first connection that succeeds. It starts the next attempt when one fails or after

@@ -35,7 +35,10 @@ With --cluster ID, it also fails if that leads to another cluster. Printed undo 
 
 A context is a saved login: a cluster's addresses and your key. Contexts are stored in PERIGEE_HOME,
 which defaults to "perigee" in your user configuration directory. Changes to a cluster are signed
-with the key given by --key, the key of the credential or context, or the operator.key next to node.toml.`
+with the key given by --key, the key of the credential or context, or the operator.key next to node.toml.
+
+A login learns the addresses of new nodes whenever you use it. If all nodes that it knows are gone, run
+one command with PERIGEE_ADDRS=HOST:PORT, which replaces its addresses.`
 
 const outputHelpText = `In --json output, sizes and durations are text, such as "64MiB". A key with the suffix _bytes, _count
 or _ms follows each and has the same value as a number.

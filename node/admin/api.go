@@ -249,6 +249,8 @@ type TokenStatus struct {
 	Name string `json:"name,omitempty"`
 	// KeyRevoked reports that the key registered with this token was revoked.
 	KeyRevoked bool `json:"key_revoked,omitempty"`
+	// UsedAt is when the token was redeemed. Nodes before 0.10 omit it.
+	UsedAt time.Time `json:"used_at,omitzero"`
 }
 
 // DeployEvent is one line of the streamed response to a deploy. The last line has Done or Error set.

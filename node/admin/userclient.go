@@ -36,6 +36,10 @@ type UserClient struct {
 	Epoch   uint32 // number of the cluster's current epoch, which each restore increments and each signature covers
 	Genesis perigee.Digest
 	Root    *x509.Certificate // certificate of the CA that certifies nodes
+
+	// Dial sets these two. Node comes from the certificate, and not from what the node says about itself.
+	Addr string
+	Node perigee.NodeID
 }
 
 // NewUserClient returns a signing client that uses c. genesis is the cluster's first record.
@@ -72,7 +76,8 @@ func Dial(ctx context.Context, addrs []string, key ed25519.PrivateKey, genesis [
 			errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 			continue
 		}
-		p.Client = NewClient(c, addr)
+		claims, _ := identity.PeerClaims(c.TLS()) // the handshake has verified them
+		p.Client, p.Addr, p.Node = NewClient(c, addr), addr, claims.ID
 		return p, func() { c.Close() }, nil
 	}
 	return nil, nil, errors.Join(errs...)

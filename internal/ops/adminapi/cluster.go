@@ -69,6 +69,7 @@ func (api *Cluster) tokenStatuses() []admin.TokenStatus {
 			Expires: t.Token.ExpiresAt(),
 			Revoked: t.Revoked || (t.Former && t.Redeemed == nil),
 			Scope:   t.Token.Scope,
+			UsedAt:  t.UsedAt,
 		}
 		if t.Redeemed == nil {
 			s.Name = api.Gossip.KeyName(s.ID)
