@@ -147,6 +147,13 @@ test-production: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed bin/proxies
 			internal/test/production/run.sh $(or $(BINARY),bin/perigee) $$proxy || exit 1; \
 	done
 
+.PHONY: test-guides
+test-guides: $(if $(BINARY),,bin/perigee) bin/pebble bin/proxies ## follow the guides to moving, CDNs, VPNs and renaming (Debian, root; needs nftables, wireguard-tools and wireguard-go; BINARY)
+	for guide in move hasty stolen cdn vpn rename; do \
+		PATH="$(CURDIR)/bin/proxies/usr/sbin:$$PATH" PERIGEE_PEBBLE=$(CURDIR)/bin/pebble \
+			internal/test/production/guides.sh $(or $(BINARY),bin/perigee) $$guide || exit 1; \
+	done
+
 # The packages are only unpacked, because installing them would start their services.
 bin/proxies:
 	mkdir -p $@.tmp

@@ -11,6 +11,7 @@ set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 page=$here/../../../docs/operate/production.md
 host=shop.fn.example.com
+. "$here/lib.sh"
 
 main() {
 	[ "$(id -u)" = 0 ] || { echo "$0 must run as root" >&2; exit 1; }
@@ -86,14 +87,6 @@ prepare_machine() {
 	overlay "$engines" "$work/engines"
 	chown -R perigee: engines
 	overlay "$engines" "$HOME/.cache/perigee/code"
-}
-
-# overlay SOURCE TARGET shows a directory at TARGET, and keeps all changes away from SOURCE.
-overlay() {
-	local changes
-	changes=$(mktemp -d -p "$work")
-	mkdir -p "$1" "$2" "$changes"/{upper,work}
-	mount -t overlay overlay -o "lowerdir=$1,upperdir=$changes/upper,workdir=$changes/work,metacopy=on" "$2"
 }
 
 start_s3() {
@@ -181,16 +174,6 @@ check_replacement() {
 	run 'Set up alerts'
 }
 
-# block HEADING LANGUAGE [N] prints the first or Nth code block in that language below a heading of the page.
-block() {
-	awk -v heading="$1" -v fence='```'"$2" -v n="${3:-1}" '
-		copying && /^```/ { exit }
-		copying { sub("https://s3.example.com", "http://127.0.0.1:8333"); print; next }
-		sub(/^##+ /, "") { below = $0 == heading }
-		below && $0 == fence && --n == 0 { copying = 1 }
-		END { exit !copying }' "$page" || fail "the page has no $2 block below '$1'"
-}
-
 # run HEADING [N] runs a block of commands. Those with sudo do not see the user's login.
 run() {
 	local commands
@@ -201,21 +184,6 @@ run() {
 
 # visit PATH [FLAG...] sends a request from an address that differs from the proxy's.
 visit() { curl -sS --max-time 60 --interface 127.0.0.9 "https://$host$1" "${@:2}"; }
-
-prints() {
-	local output
-	output=$("${@:2}" 2>&1) && [[ $output == *"$1"* ]] || fail "${*:2}: want '$1', got: $output"
-}
-
-await() {
-	local output deadline=$((SECONDS + 60))
-	until output=$("$@" 2>&1); do
-		((SECONDS < deadline)) || fail "$*: $output"
-		sleep 0.5
-	done
-}
-
-fail() { echo "FAIL: $*" >&2; exit 1; }
 
 if [ "$1" = --in-namespaces ]; then
 	follow_page "${@:2}"
