@@ -272,6 +272,8 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		}
 	}
 
+	r.bindings.secrets.fetchKeys(ctx, &rev.Manifest)
+
 	h := &localRevision{rev: rev, replicaState: to, secretVersions: values}
 	h.lastRequestUnixNanos.Store(start.UnixNano())
 	warmsUp := old != nil && old.replicaState == perigee.Held && to == perigee.Warm

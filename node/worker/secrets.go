@@ -221,6 +221,24 @@ func (s *Secrets) envelope(ctx context.Context, function string, e *perigee.Secr
 	return env, nil
 }
 
+// fetchKeys obtains the keys of all of a function's secrets without decrypting them. A replica needs them even while it does
+// not run the function, because the nodes that have them may be removed. A failure matters only to a load, which tries again.
+func (s *Secrets) fetchKeys(ctx context.Context, m *perigee.Manifest) {
+	ctx, cancel := context.WithTimeout(ctx, secretKeyFetchTimeout)
+	defer cancel()
+
+	d := s.gossip.View().Desired
+	for _, name := range slices.Concat(m.Secrets, slices.Collect(maps.Keys(d.Secrets[m.Name]))) {
+		owner, e := d.SecretFor(m, name)
+		if e == nil {
+			continue
+		}
+		if _, err := s.envelope(ctx, owner, e); err != nil {
+			s.log.Debug("failed to fetch a secret's key", "function", m.Name, "secret", name, "err", err)
+		}
+	}
+}
+
 // saveKey saves a key received from a peer, which may be down when this node restarts. A write error does not prevent
 // the function from running.
 func (s *Secrets) saveKey(file string, version uint64, wrap []byte) {
@@ -233,8 +251,8 @@ func (s *Secrets) saveKey(file string, version uint64, wrap []byte) {
 	}
 }
 
-// fetchKey requests an envelope key from peers, trying the original recipients before the other nodes that run the
-// function.
+// fetchKey requests an envelope key from peers, trying the original recipients before the function's other
+// replicas.
 func (s *Secrets) fetchKey(ctx context.Context, function string, e *perigee.Secret, env *identity.Envelope) ([]byte, error) {
 	v := s.gossip.View()
 	var first, rest []perigee.NodeID
@@ -243,7 +261,7 @@ func (s *Secrets) fetchKey(ctx context.Context, function string, e *perigee.Secr
 		case p.ID == s.self.Claims().ID || (p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect):
 		case env.SealedTo(p.ID):
 			first = append(first, p.ID)
-		case runsFunction(v, function, p):
+		case isReplica(v, function, p):
 			rest = append(rest, p.ID)
 		}
 	}
@@ -259,10 +277,10 @@ func (s *Secrets) fetchKey(ctx context.Context, function string, e *perigee.Secr
 	return nil, errors.Join(errs...)
 }
 
-func runsFunction(v *perigee.View, function string, p *perigee.Peer) bool {
-	isWarm := func(r *perigee.Revision) bool { return p.Revisions[r.ID] == perigee.Warm }
+func isReplica(v *perigee.View, function string, p *perigee.Peer) bool {
+	isStored := func(r *perigee.Revision) bool { return p.Revisions[r.ID] >= perigee.Held }
 	return slices.ContainsFunc(v.Desired.SecretUsers(function), func(fn *perigee.Function) bool {
-		return isWarm(fn.Live) || slices.ContainsFunc(fn.Kept, isWarm)
+		return isStored(fn.Live) || slices.ContainsFunc(fn.Kept, isStored)
 	})
 }
 
