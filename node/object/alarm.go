@@ -29,13 +29,13 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 	}
 
 	if isWorkflow(a.Ref) {
-		release, err := t.holdSteps(a.Ref)
-		if err != nil {
-			return fmt.Errorf("%w: %w", objectdb.ErrNotRun, err)
-		}
-		defer release()
+		return t.runSteps(ctx, a)
 	}
+	return t.deliverAlarm(ctx, a)
+}
 
+func (t *term) deliverAlarm(ctx context.Context, a objectdb.Alarm) error {
+	s := t.service
 	answer := make(chan mailbox.Frame, 1)
 	c := &servedCall{
 		head:      &callHead{namespace: a.Namespace, id: a.ID, name: a.Name, requestID: newRequestID()},

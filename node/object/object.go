@@ -252,6 +252,8 @@ func (o *object) runInstance() *mailbox.Reset {
 	}, s.budgetOf(t.key.Function))
 	defer o.outputWaits.Store(false)
 
+	workflow := o.newWorkflow(name)
+
 	// A failure closes the object's sockets, so it waits out a brief shortage of memory.
 	for began := time.Now(); ; {
 		err = s.runner.RunObject(ctx, c.revision, &mailbox.Object{
@@ -261,7 +263,7 @@ func (o *object) runInstance() *mailbox.Reset {
 			ID:       hex.EncodeToString(o.ref.ID[:]),
 			Name:     name,
 			Within:   jurisdictionOf(o.ref).Group(),
-			Workflow: o.newWorkflow(name),
+			Workflow: workflow,
 			Ops:      storage.Ops(),
 			EndTurn:  storage.Commit,
 			Failed:   o.observeException,
@@ -280,7 +282,7 @@ func (o *object) runInstance() *mailbox.Reset {
 	durable := writes.Wait(wait) == nil
 
 	// A crash is a failed attempt of a step, which the status does not report.
-	if crash, ok := errors.AsType[*runtime.GuestError](err); ok && isWorkflow(o.ref) && name != workflowIndex {
+	if crash, ok := errors.AsType[*runtime.GuestError](err); ok && workflow != nil && workflow.HasRun() {
 		o.noteCrash(name, crash)
 		return &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Workflow instance was reset: " + err.Error()}
 	}

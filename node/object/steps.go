@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -30,6 +31,25 @@ func (o *object) newWorkflow(name string) *mailbox.Workflow {
 func isWorkflow(ref objectdb.Ref) bool {
 	_, ok := perigee.WorkflowOfClass(ref.Namespace)
 	return ok
+}
+
+// runSteps delivers the alarm of a Workflow's object. A failure uses up none of its retries, because the instance would never
+// continue without it.
+func (t *term) runSteps(ctx context.Context, a objectdb.Alarm) error {
+	const failurePause = 5 * time.Second
+	release, err := t.holdSteps(a.Ref)
+	if err != nil {
+		return fmt.Errorf("%w: %w", objectdb.ErrNotRun, err)
+	}
+	err = t.deliverAlarm(ctx, a)
+	release()
+	if err == nil || errors.Is(err, objectdb.ErrNotRun) {
+		return err
+	}
+
+	t.service.recordLateAlarm(a, "it failed")
+	backoff.Sleep(ctx, failurePause)
+	return fmt.Errorf("%w: %w", objectdb.ErrNotRun, err)
 }
 
 // holdSteps admits the alarm of a Workflow's object. Until release is called, a handover and FinishSteps wait for it.
@@ -78,7 +98,6 @@ func (s *Service) FinishSteps(ctx context.Context) {
 }
 
 // noteCrash stores why a Workflow's object has exceeded a limit, so that its next instance can fail the step that was running.
-// The new alarm replaces the one that has failed, whose retries would run out before those of the step.
 func (o *object) noteCrash(name string, crash *runtime.GuestError) {
 	const key = "crash" // see js/workflows/history.ts
 	t := o.term
@@ -90,12 +109,8 @@ func (o *object) noteCrash(name string, crash *runtime.GuestError) {
 	}
 	defer storage.Close()
 
-	// An object that stores nothing is no instance, or has been deleted.
 	message, _ := json.Marshal(crash.Error()) // a string can be encoded
-	if run, _ := storage.Get(ctx, "run"); run == "" || storage.Put(ctx, objectdb.Pair{Key: key, Value: plainJSON + string(message)}) != nil {
-		return
-	}
-	if storage.SetAlarm(time.Now().Add(time.Second).UnixMilli()) == nil {
+	if storage.Put(ctx, objectdb.Pair{Key: key, Value: plainJSON + string(message)}) == nil {
 		storage.Commit()
 		_ = storage.WriteTicket().Wait(ctx)
 	}

@@ -151,7 +151,9 @@ func (p *Project) bindWorkflows() error {
 	m.Objects, config.Workflows = objects, map[string]workflowConfig{}
 	for _, name := range slices.Sorted(maps.Keys(m.Workflows)) {
 		w := m.Workflows[name]
-		objects[perigee.WorkflowClass(name)] = perigee.ObjectClass{Function: w.Function, AllowedFunctions: w.AllowedFunctions}
+		class := objects[perigee.WorkflowClass(name)] // perigee.toml may limit its size or history
+		class.Function, class.AllowedFunctions = w.Function, w.AllowedFunctions
+		objects[perigee.WorkflowClass(name)] = class
 		config.Workflows[name] = workflowConfig{
 			Class:                  w.Class,
 			Jurisdiction:           w.Jurisdiction,

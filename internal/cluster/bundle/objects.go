@@ -37,10 +37,7 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 		key, class := "objects."+name, m.Objects[name]
 		workflow, hasPrefix := perigee.WorkflowOfClass(name)
 		_, isWorkflow := m.Workflows[workflow]
-		if hasPrefix && isWorkflow {
-			continue
-		}
-		if !isObjectKey(name, class) {
+		if (!hasPrefix || !isWorkflow) && !isObjectKey(name, class) {
 			c.addProblem(key, "%s is not a valid class name: use the name of an export, in ASCII letters, digits and underscores", quote(name))
 		}
 

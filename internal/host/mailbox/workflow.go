@@ -2,6 +2,7 @@ package mailbox
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
@@ -17,12 +18,17 @@ type Workflow struct {
 	Label  string              // names the instance in its log lines
 	Failed func(reason string) // called when the instance has ended with an error
 
+	hasRun atomic.Bool
+
 	mu       sync.Mutex // guards the fields below
 	running  int
 	stopping bool
 	since    time.Time     // when running last left 0
 	busy     time.Duration // with running steps, before since
 }
+
+// HasRun reports whether the object has come as far as the code of the Workflow.
+func (w *Workflow) HasRun() bool { return w.hasRun.Load() }
 
 // StopSteps lets no further step begin, and reports whether all have ended.
 func (w *Workflow) StopSteps() (ended bool) {
@@ -84,6 +90,7 @@ func (m *Mailbox) endStepOp(*hostcall.Call) (any, error) {
 
 // renewOp implements workflow.renew(). Like a new event, it commits the object's writes and renews its limits.
 func (m *Mailbox) renewOp(*hostcall.Call) (any, error) {
+	m.guest.Object.Workflow.hasRun.Store(true)
 	m.guest.BeginEvent(m.currentRequestID())
 	return nil, nil
 }
