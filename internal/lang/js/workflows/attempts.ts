@@ -17,7 +17,8 @@ export interface StepContext {
   config: StepConfig;
 }
 
-const defaults: StepConfig = { retries: { limit: 5, delay: 10_000, backoff: 'exponential' }, timeout: '10 minutes' };
+const defaults: StepConfig = { retries: { limit: 5, backoff: 'exponential', delay: 10_000 }, timeout: '10 minutes' };
+const defaultTimeout = milliseconds(defaults.timeout);
 const delayFunctionTimeout = 5000;
 /** The longest delay that timers accept. */
 export const maxTimerDelay = 2 ** 31 - 1;
@@ -49,6 +50,8 @@ export function completeConfig(name: string, given: Partial<StepConfig> | null |
   return { ...given, retries, timeout: given.timeout ?? defaults.timeout };
 }
 
+export const timeoutOf = ({ timeout }: StepConfig): number => (timeout === defaults.timeout ? defaultTimeout : milliseconds(timeout));
+
 /** Returns the argument of a callback, which gets its own copy of the configuration. */
 export function stepContext(name: string, count: number, attempt: number, config: StepConfig): StepContext {
   const retries = { ...config.retries };
@@ -59,8 +62,9 @@ export function stepContext(name: string, count: number, attempt: number, config
 /** Calls a function, and rejects if it takes too long. Nothing can stop the function then. */
 export function withTimeout<T>(call: () => T | Promise<T>, duration: number): Promise<T> {
   return new Promise((resolve, reject) => {
+    const result = Promise.resolve(call());
     const timer = setTimeout(() => reject(timeoutError(duration)), Math.min(duration, maxTimerDelay));
-    void new Promise<T>((settle) => settle(call())).then(resolve, reject).then(() => clearTimeout(timer));
+    result.then((value) => (clearTimeout(timer), resolve(value)), (error) => (clearTimeout(timer), reject(error)));
   });
 }
 

@@ -119,7 +119,8 @@ export const readStep = (id: StepId): Step | undefined => read<Step>(`step/${suf
 export const readResult = (step: Step): string | undefined => (step.isLong ? readEncoded(`result/${suffix(step)}`) : step.result);
 
 export function writeStep(run: Run, step: Step): void {
-  hostPut(`"run"\n1${JSON.stringify(run)}\n${JSON.stringify(`step/${suffix(step)}`)}\n1${JSON.stringify(step)}\n`);
+  write('run', run); // one call for both would need a savepoint
+  write(`step/${suffix(step)}`, step);
 }
 
 /** Sets the result of a step, which the caller must then write. */

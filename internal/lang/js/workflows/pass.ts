@@ -2,7 +2,7 @@
 //
 // A step that has to wait is a promise that stays pending, never an exception, so catch and finally see no interruption. Steps
 // start only while the object's alarm handler is running. The alarm stays stored meanwhile, so the next primary repeats it.
-import { host } from '../host.ts';
+import { prepare } from '../host.ts';
 import { maxTimerDelay } from './attempts.ts';
 
 /** An alarm may run for 15 minutes, so after this time the next one continues the pass. */
@@ -15,6 +15,11 @@ interface Wait {
   eventType?: string;
   resolve(this: void): void;
 }
+
+const hostBeginStep = prepare<boolean>('workflow.beginStep');
+const hostEndStep = prepare('workflow.endStep', false);
+/** Commits the writes so far, and renews the limits of an event. Like the two above, it ignores its argument. */
+export const renew = prepare('workflow.renew', false);
 
 export const forever = (): Promise<never> => new Promise(() => {});
 
@@ -35,7 +40,9 @@ export class Pass {
   #stopping = false;
   #endAlarm: (() => void) | undefined;
   #checkTimer: ReturnType<typeof setTimeout> | undefined;
-  #turnBegan: number | undefined;
+  /** When the latest timer was set that tells whether the turn has ended. */
+  #markedAt = 0;
+  #isSameTurn = false;
 
   /** needsAlarm is called if code outside of steps reaches a step while no alarm is running. */
   constructor(needsAlarm: () => void) {
@@ -86,8 +93,8 @@ export class Pass {
   replay(order: number): Promise<void> {
     return new Promise((resolve) => {
       if (this.#replays.push({ order, resolve }) > 1) return;
-      if (!this.#isLongTurn()) return queueMicrotask(() => this.#releaseReplays());
-      setTimeout(() => (host('workflow.renew'), this.#releaseReplays()));
+      if (!this.#isLongTurn()) return void Promise.resolve().then(() => this.#releaseReplays());
+      setTimeout(() => (renew(''), this.#releaseReplays()));
     });
   }
 
@@ -103,21 +110,23 @@ export class Pass {
   beginStep(): boolean {
     const isPaused = this.pausing && this.running === 0; // a running step may be waiting for this one
     if (this.over || !this.#advancing || isPaused || this.#isLongTurn()) return false;
-    this.#stopping ||= !host<boolean>('workflow.beginStep');
+    this.#stopping ||= !hostBeginStep('');
     if (!this.#stopping) this.running++;
     return !this.#stopping;
   }
 
   endStep(): void {
-    host('workflow.endStep');
+    hostEndStep('');
     this.running--;
     if (this.#waits.size > 0 || this.pausing) this.checkSoon();
   }
 
   #isLongTurn(): boolean {
-    if (this.#turnBegan !== undefined) return Date.now() - this.#turnBegan > turnLength;
-    this.#turnBegan = Date.now();
-    setTimeout(() => (this.#turnBegan = undefined));
+    if (Math.abs(Date.now() - this.#markedAt) <= turnLength) return false; // a timer for each step would be expensive
+    if (this.#isSameTurn) return true;
+    this.#markedAt = Date.now();
+    this.#isSameTurn = true;
+    setTimeout(() => (this.#isSameTurn = false));
     return false;
   }
 

@@ -1,14 +1,14 @@
 // The argument "step" of run(). A step that the history has is answered from there.
-import { host } from '../host.ts';
 import { decode, encode } from '../platform/clone.ts';
-import { completeConfig, errorOf, failureOf, fatalError, isRetryable, retryDelay, stepContext, timeoutError, withTimeout, type StepConfig, type StepContext } from './attempts.ts';
+import { completeConfig, errorOf, failureOf, fatalError, isRetryable, retryDelay, stepContext, timeoutError, timeoutOf, withTimeout, type StepConfig, type StepContext } from './attempts.ts';
 import { oldestEvent, readResult, readStep, remove, setResult, writeStep, type Attempt, type Run, type Step } from './history.ts';
-import { forever, type Pass } from './pass.ts';
+import { forever, renew, type Pass } from './pass.ts';
 import { encodeValue, milliseconds, namedError, unsupported, type StepType } from './protocol.ts';
 
 type Callback = (ctx: StepContext) => unknown;
 
 const maxNameLength = 256;
+const controlCharacter = /[^ -\uffff]/;
 const maxWait = milliseconds('5 years');
 /** This many interruptions in a row count as a failed attempt, so that a step that takes its node down comes to an end. */
 const interruptionsPerAttempt = 5;
@@ -22,6 +22,8 @@ export class Steps {
   readonly #fail: (error: Error) => void;
   readonly #counts = new Map<string, number>();
   #calls = 0;
+  /** The number of recorded steps that this pass has not asked for. */
+  #unseen: number;
 
   /** limit applies to the calls of do. fail ends the instance with an error that run() cannot catch. */
   constructor(run: Run, pass: Pass, limit: number, fail: (error: Error) => void) {
@@ -29,6 +31,7 @@ export class Steps {
     this.#pass = pass;
     this.#limit = limit;
     this.#fail = fail;
+    this.#unseen = run.begun;
   }
 
   /** Returns a plain object, because libraries add methods to it, and RPC can then pass it. */
@@ -105,24 +108,31 @@ export class Steps {
 
   /** Returns the record of the next step with a name, or a new one that has not started. */
   #find(type: StepType, name: string): Step {
-    const isValidName = typeof name === 'string' && name.length <= maxNameLength && !/[^ -\uffff]/.test(name);
+    const isValidName = typeof name === 'string' && name.length <= maxNameLength && !controlCharacter.test(name);
     if (!isValidName) throw fatalError(`Step name "${name}" exceeds max length (${maxNameLength} chars) or invalid characters found`);
 
     const count = (this.#counts.get(type + name) ?? 0) + 1;
     this.#counts.set(type + name, count);
     const step = { type, name: name.toWellFormed(), count, position: 0, started: 0 };
-    return readStep(step) ?? step;
+    const recorded = this.#unseen > 0 ? readStep(step) : undefined;
+    if (recorded) this.#unseen--;
+    return recorded ?? step;
   }
 
   #save(step: Step): void {
     if (this.#pass.over) return;
-    if (!step.started) Object.assign(step, { started: Date.now(), position: this.#run.begun++ });
+    if (!step.started) {
+      step.started = Date.now();
+      step.position = this.#run.begun++;
+    }
     this.#run.running = this.#pass.running - (step.type === 'do' && !step.pass ? 1 : 0);
     writeStep(this.#run, step);
   }
 
   #finish(step: Step): void {
-    Object.assign(step, { ended: Date.now(), order: this.#run.finished++, due: undefined });
+    step.ended = Date.now();
+    step.order = this.#run.finished++;
+    step.due = undefined;
     this.#save(step);
   }
 
@@ -157,11 +167,13 @@ export class Steps {
 
     try {
       if (lost) throw lost;
-      Object.assign(step, { pass: this.#run.passes, due: undefined, sensitive: config.sensitive && true });
+      step.pass = this.#run.passes;
+      step.due = undefined;
+      if (config.sensitive) step.sensitive = true;
       this.#save(step);
-      host('workflow.renew'); // commits that record together with the result of the previous step
+      renew(''); // commits that record together with the result of the previous step
 
-      const value = await withTimeout(() => callback(ctx), milliseconds(config.timeout));
+      const value = await withTimeout(() => callback(ctx), timeoutOf(config));
       if (this.#pass.over) return;
       this.#keepResult(step, value);
     } catch (error) {
