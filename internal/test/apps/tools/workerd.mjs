@@ -33,7 +33,7 @@ const { outputFiles } = await build({
   plugins: [nodeModules],
 });
 
-await new Miniflare({
+const options = {
   host: process.env.HOST,
   port: Number(process.env.PORT),
   cf: false, // otherwise Miniflare downloads the value of request.cf
@@ -43,4 +43,8 @@ await new Miniflare({
   bindings: env,
   ...(files && { assets: { directory: files, binding: 'ASSETS', routerConfig: { has_user_worker: true } } }),
   ...miniflare,
-}).ready;
+};
+
+// Miniflare itself implements Workflows, and its earlier release lacks much of their API.
+const next = miniflare.workflows && (await import('miniflare-next'));
+await (next ? new next.Miniflare(next.convertV4MiniflareOptions(options)) : new Miniflare(options)).ready;
