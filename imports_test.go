@@ -167,7 +167,7 @@ var libraryUsers = map[string][]string{
 	"github.com/fxamacker/cbor/v2":         {"internal/cluster", "internal/storage"},
 	"github.com/ncruces/go-sqlite3":        {"internal/storage/store", "internal/cli/sqltool", "internal/storage/sqlrun", "internal/test"},
 	"go.etcd.io/raft/v3":                   {"internal/storage/replica"},
-	"google.golang.org/protobuf":           {"internal/storage/replica"},
+	"google.golang.org/protobuf":           {"internal/storage/replica", "internal/ops/debugreport"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},
 	"lukechampine.com/blake3":              {"internal/cluster/digest"},
 	"github.com/pelletier/go-toml/v2":      {"cmd/perigee", "internal/cluster/bundle", "internal/builder", "internal/sys/strict"},

@@ -2,7 +2,7 @@
 // nothing between reports.
 //
 // A report is meant for the public, so it has only numbers, and text that is part of the program. In particular, it has no
-// labels of metrics, which name functions and hosts, and no arguments in its stack traces.
+// labels of metrics, which name functions and hosts, no arguments in its stack traces, and no directories.
 package debugreport
 
 import (
@@ -70,8 +70,11 @@ func (c *Collector) Collect(ctx context.Context, cpuTime time.Duration) (*Report
 		pprof.Lookup("goroutine").WriteTo(&goroutines, 0),
 		pprof.Lookup("heap").WriteTo(&heap, 0),
 	)
+	if err != nil {
+		return nil, err
+	}
 
-	return &Report{
+	report := &Report{
 		Process: Process{
 			Build:    c.Build,
 			Go:       runtime.Version(),
@@ -80,11 +83,20 @@ func (c *Collector) Collect(ctx context.Context, cpuTime time.Duration) (*Report
 			Settings: c.Settings,
 		},
 		Metrics:    metricTotals(c.Metrics),
-		Stacks:     stacks.String(),
+		Stacks:     string(withoutDirs(stacks.Bytes())),
 		Goroutines: goroutines.Bytes(),
 		Heap:       heap.Bytes(),
 		CPU:        cpu,
-	}, err
+	}
+	for _, profile := range []*[]byte{&report.Goroutines, &report.Heap, &report.CPU} {
+		if *profile == nil {
+			continue
+		}
+		if *profile, err = profileWithoutDirs(*profile); err != nil {
+			return nil, fmt.Errorf("remove the directories from a profile: %w", err)
+		}
+	}
+	return report, nil
 }
 
 // profileCPU returns nil if another profile is in progress, because a process can take only one at a time.
