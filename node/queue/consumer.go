@@ -149,7 +149,10 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 // for a trigger.
 func (c *consumer) refreshTriggers() {
 	set := c.triggers(c.function)
-	if active, known := set.Active(), set.Declared(); !slices.Equal(active, c.activeTriggers) || !slices.Equal(known, c.declaredTriggers) {
+
+	// A paused queue has no consumer, but its trigger may also receive the messages that wait under an earlier name.
+	active := slices.DeleteFunc(set.Active(), func(t triggerset.Trigger) bool { return set.Pause(t) != nil })
+	if known := set.Declared(); !slices.Equal(active, c.activeTriggers) || !slices.Equal(known, c.declaredTriggers) {
 		c.activeTriggers, c.declaredTriggers = active, known
 		c.rescheduleMessages(c.messagesAwaitingTrigger)
 		c.mu.Lock()
