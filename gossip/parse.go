@@ -185,7 +185,7 @@ func (p *recordParser) checkEpoch(rec *record.Record) *RefusedError {
 			rec.Epoch, formatTime(rec.HLC.Time()), formatTime(end.Time()))
 	}
 	refersToNodes := rec.Kind == record.KindSecret || rec.Kind == record.KindWeb || rec.Kind == record.KindHome
-	if refersToNodes && int(rec.Epoch) < len(p.epochs) && !isActivePause(rec) {
+	if refersToNodes && int(rec.Epoch) < len(p.epochs) && !beginsPause(rec) {
 		return newRefusedError(RuleEpoch, "the record refers to nodes of epoch %d, which ceased to be members when the cluster was restored", rec.Epoch)
 	}
 	return nil

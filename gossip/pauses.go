@@ -24,8 +24,10 @@ func reducePauses(secrets []*recordEntry, auth *authState) (pauses []perigee.Pau
 	return pauses
 }
 
-// isActivePause reports whether a record begins a pause. Unlike a secret, it refers to no node, so it survives a restore.
-func isActivePause(rec *record.Record) bool {
+// beginsPause reports whether a record begins a pause. Unlike a secret, it refers to no node, so it survives a restore.
+// A resumption need not survive, because a backup lacks the pause that it ended. It must not, because earlier releases
+// refuse it, and may return to a cluster once nothing is paused.
+func beginsPause(rec *record.Record) bool {
 	body, err := rec.Open()
 	s, isSecret := body.(*record.Secret)
 	return err == nil && isSecret && s.IsPause() && !s.Pause.Resumed

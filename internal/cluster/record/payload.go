@@ -349,7 +349,7 @@ type Secret struct {
 	Function string `json:"function"`
 	Name     string `json:"name"`
 	Sealed   []byte `json:"sealed,omitempty"` // identity.Envelope whose version is the record's HLC; empty deletes the secret
-	Pause    *Pause `json:"pause,omitempty"`  // see IsPause
+	Pause    *Pause `json:"pause,omitempty"`  // set if the record is no secret, but carries a Pause
 }
 
 // Purge invalidates the matching responses that a gateway cached before it received the record. It supersedes earlier
