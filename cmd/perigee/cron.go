@@ -106,7 +106,7 @@ func newCronResume(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use:   "resume FUNCTION [PATH|CRON]",
 		Short: "Resume paused schedules",
-		Long: "End all pauses of a function's schedules, or the pause of a path or a cron expression. Each schedule\n" +
+		Long: "Resume all schedules of a function, or only those with a path or a cron expression. Each schedule\n" +
 			"continues with its next time. Runs that were missed during the pause are skipped.",
 		Example: "  perigee cron resume digest",
 		RunE:    func(cmd *cobra.Command, args []string) error { return t.resumeTriggers(cmd, perigee.TriggerCron, args) },

@@ -334,6 +334,7 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *adm
 		if s.Placement != nil {
 			fmt.Fprintf(w, "its placement override stays in effect: perigee placement show %s\n", s.Name)
 		}
+		printPauses(w, s)
 		if len(s.URLs) > 0 {
 			fmt.Fprintf(w, "try it from here: perigee invoke %s\n", s.Name)
 		}

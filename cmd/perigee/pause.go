@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
 )
 
 // pauseResult is the JSON output of the commands that pause and resume.
@@ -37,9 +38,11 @@ func (t *clusterTarget) pauseTriggers(cmd *cobra.Command, kind string, args []st
 	pauses := fn.ActivePauses()
 	existing := slices.IndexFunc(pauses, func(p perigee.Pause) bool { return p.Kind == kind && p.Target == want.Target })
 	if existing < 0 {
-		if _, err := p.Pause(ctx, fn.Name, kind, want.Target); err != nil {
+		ack, err := p.Pause(ctx, fn.Name, kind, want.Target)
+		if err != nil {
 			return err
 		}
+		warnOfUnsharedPause(ctx, cmd.ErrOrStderr(), p, ack)
 	}
 
 	switch {
@@ -66,35 +69,37 @@ func (t *clusterTarget) resumeTriggers(cmd *cobra.Command, kind string, args []s
 		return err
 	}
 
-	// The trigger of a pause may have been removed since, so only a command that ends none needs one.
-	selected := slices.DeleteFunc(deployedTriggers(fn), func(t triggerset.Trigger) bool { return !t.CoveredBy(want) })
-	var ending []perigee.Pause
-	for _, pause := range fn.ActivePauses() {
-		stopsSelected := slices.ContainsFunc(selected, func(t triggerset.Trigger) bool { return t.CoveredBy(pause) })
-		if pause.Kind == kind && (want.Target == "" || want.Target == pause.Target) {
-			ending = append(ending, pause)
-		} else if stopsSelected {
-			return fmt.Errorf("nothing was resumed, because %s paused %s of %s: end all pauses with `perigee %s resume %[3]s`, and pause again what should stay paused",
-				pause.By(), pause.Subject(), fn.Name, kind)
-		}
+	triggers := deployedTriggers(fn)
+	beginning, ending, err := triggerset.PlanResume(triggers, fn.ActivePauses(), want)
+	if err != nil {
+		return fmt.Errorf("nothing was resumed, because %w: end all pauses with `perigee %s resume %s`", err, kind, fn.Name)
 	}
-	if len(ending) == 0 && len(selected) == 0 {
+	if len(ending) == 0 && !slices.ContainsFunc(triggers, func(t triggerset.Trigger) bool { return t.CoveredBy(want) }) {
 		return errNoSuchTrigger(fn.Name, want)
 	}
 
+	// The narrower pauses come first, so that their triggers never run in between.
+	for _, pause := range beginning {
+		if _, err := p.Pause(ctx, fn.Name, kind, pause.Target); err != nil {
+			return err
+		}
+	}
 	for _, pause := range ending {
 		if _, err := p.Resume(ctx, fn.Name, kind, pause.Target); err != nil {
 			return err
 		}
-		if !t.jsonOutput {
-			fmt.Fprintf(out, "resumed %s of %s\n", pause.Subject(), fn.Name)
-		}
 	}
-	if t.jsonOutput {
+
+	switch {
+	case t.jsonOutput:
 		return printPauseResult(cmd, p, fn.Name, len(ending) > 0)
-	}
-	if len(ending) == 0 {
+	case len(ending) == 0:
 		fmt.Fprintf(out, "%s of %s: not paused\n", want.Subject(), fn.Name)
+	default:
+		fmt.Fprintf(out, "resumed %s of %s\n", want.Subject(), fn.Name)
+	}
+	for _, pause := range beginning {
+		fmt.Fprintf(out, "%s stays paused\n", pause.Subject())
 	}
 	return nil
 }
@@ -123,6 +128,16 @@ func deployedTriggers(fn *admin.FunctionStatus) []triggerset.Trigger {
 	return triggers
 }
 
+// warnOfUnsharedPause warns if no other node has confirmed a pause. Beyond a partition, the triggers go on firing.
+func warnOfUnsharedPause(ctx context.Context, w io.Writer, p *admin.UserClient, ack admin.Ack) {
+	if len(ack.Stored) > 1 {
+		return
+	}
+	if nodes, _ := p.Nodes(ctx); len(nodes) > 1 {
+		fmt.Fprintf(w, "warning: only %s has the pause so far, and the other nodes obey it once they can reach that node: see `perigee status`\n", display.List(ack.Stored))
+	}
+}
+
 func errNoSuchTrigger(function string, want perigee.Pause) error {
 	subject := strings.TrimPrefix(want.Subject(), "all ")
 	return fmt.Errorf("%s has no %s: see `perigee %s ls %[1]s`", function, subject, want.Kind)
@@ -138,7 +153,10 @@ func printPauseResult(cmd *cobra.Command, p *admin.UserClient, function string, 
 
 // printPausedBacklog says what becomes of the messages in the queues that a pause selects.
 func printPausedBacklog(ctx context.Context, out io.Writer, p *admin.UserClient, function string, pause perigee.Pause) {
-	list, _ := p.Queues(ctx, function) // the pause holds even if the primary is down
+	// The pause holds even if the primary is down, so the command does not wait long for it.
+	ctx, cancel := context.WithTimeout(ctx, control.AskTime)
+	defer cancel()
+	list, _ := p.Queues(ctx, function)
 	for _, s := range list {
 		if s.Oldest != nil && (triggerset.Trigger{QueueName: s.Queue}).CoveredBy(pause) {
 			fmt.Fprintf(out, "%s holds %s, the oldest for %s\n", s.Queue, display.Plural(s.Waiting, "message"), display.Age(*s.Oldest))
@@ -149,4 +167,11 @@ func printPausedBacklog(ctx context.Context, out io.Writer, p *admin.UserClient,
 
 func describePause(p *perigee.Pause) string {
 	return fmt.Sprintf("paused by %s %s ago", p.By(), display.Age(p.At))
+}
+
+// printPauses lists the pauses of a function, which are easily forgotten once the fix is deployed.
+func printPauses(w io.Writer, fn *admin.FunctionStatus) {
+	for _, p := range fn.ActivePauses() {
+		fmt.Fprintf(w, "%s: %s; end the pause with `perigee %s resume`\n", p.Subject(), describePause(&p), p.Kind)
+	}
 }

@@ -197,7 +197,7 @@ func newQueueResume(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use:     "resume FUNCTION [QUEUE]",
 		Short:   "Resume paused queues",
-		Long:    "End the pause of one queue, or all pauses of a function's queues. The waiting messages are then delivered.",
+		Long:    "Resume one queue of a function, or all of them. The waiting messages are then delivered.",
 		Example: "  perigee queue resume digest mail",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.resumeTriggers(cmd, perigee.TriggerQueue, args)

@@ -165,6 +165,7 @@ func printRevisions(cmd *cobra.Command, f *admin.FunctionStatus) error {
 	if s := f.SplitStatus; s != nil {
 		fmt.Fprintf(w, "traffic split: %s\n", s.Text())
 	}
+	printPauses(w, f)
 	for _, c := range f.Conflicts {
 		what := "deployed revision " + string(c.Revision)
 		if c.Revision == "" {

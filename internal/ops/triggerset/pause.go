@@ -1,6 +1,7 @@
 package triggerset
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -51,4 +52,44 @@ func (s FunctionTriggers) ResumedAt(t Trigger) (at time.Time) {
 		}
 	}
 	return at
+}
+
+// PlanResume returns the pauses to begin, and then those to end, so that the triggers which want selects run again and all
+// other paused triggers stay paused. A pause that selects more than want is replaced by pauses of its other triggers.
+func PlanResume(triggers []Trigger, active []perigee.Pause, want perigee.Pause) (begin, end []perigee.Pause, err error) {
+	var remaining []perigee.Pause
+	for _, p := range active {
+		isNamed := p.Kind == want.Kind && (want.Target == "" || want.Target == p.Target) // its trigger may have been removed
+		if isNamed || slices.ContainsFunc(triggers, func(t Trigger) bool { return t.CoveredBy(p) && t.CoveredBy(want) }) {
+			end = append(end, p)
+		} else {
+			remaining = append(remaining, p)
+		}
+	}
+
+	mustRun := func(t Trigger) bool { return t.CoveredBy(want) || !slices.ContainsFunc(active, t.CoveredBy) }
+	for _, t := range triggers {
+		if mustRun(t) || slices.ContainsFunc(remaining, t.CoveredBy) || slices.ContainsFunc(begin, t.CoveredBy) {
+			continue
+		}
+		candidates := slices.DeleteFunc(t.possiblePauses(), func(p perigee.Pause) bool {
+			return slices.ContainsFunc(triggers, func(other Trigger) bool { return mustRun(other) && other.CoveredBy(p) })
+		})
+		if len(candidates) == 0 {
+			return nil, nil, fmt.Errorf("%s cannot stay paused on its own", t.possiblePauses()[0].Subject())
+		}
+		begin = append(begin, candidates[0])
+	}
+	return begin, end, nil
+}
+
+// possiblePauses returns the pauses that name the trigger. Each may select other triggers too.
+func (t Trigger) possiblePauses() []perigee.Pause {
+	if t.Cron == "" {
+		return []perigee.Pause{{Kind: perigee.TriggerQueue, Target: t.QueueName}}
+	}
+	return []perigee.Pause{
+		{Kind: perigee.TriggerCron, Target: t.Where()},
+		{Kind: perigee.TriggerCron, Target: strings.Join(strings.Fields(t.Cron), " ")},
+	}
 }
