@@ -54,6 +54,9 @@ func (s *Service) serveGuest(m *perigee.Manifest, r *http.Request) (any, error) 
 
 	switch operation := r.Method + " " + r.URL.Path; operation {
 	case "PUT /domain":
+		if s.cfg.Gossip.View().Desired.Functions[m.Name] == nil { // clients take not_found for a missing domain
+			return nil, errorf(CodeUnavailable, "function %s cannot add domains until its first deploy has finished", m.Name)
+		}
 		return s.Add(r.Context(), m.Name, host)
 	case "GET /domain":
 		return s.Get(m.Name, host)

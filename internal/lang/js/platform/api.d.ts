@@ -398,11 +398,11 @@ declare namespace Perigee {
     host: string;
     function: string;
     state: 'waiting' | 'ordering' | 'active' | 'failing';
-    /** Why the domain is not active. */
+    /** Why the domain is not active, or why its renewal fails. */
     reason?: string;
     /** The records that the customer must create. */
     expected?: DNSRecord[];
-    /** The records of the last check. */
+    /** The records that lead elsewhere. */
     found?: DNSRecord[];
     added: string;
     /** When the domain is dropped unless its DNS record leads here. */

@@ -2,6 +2,9 @@
 import { refusal, runtimeFetch } from '../web/fetch.ts';
 import { bind } from './config.ts';
 
+/** The node refuses a text of this length with a message. A much longer one would not fit into a URL. */
+const maxHostLength = 2000;
+
 /** Returns the service's answer, or null if the function has no such domain. */
 async function call<T>(method: string, path: string, query: Record<string, string>): Promise<T | null> {
   const response = await runtimeFetch(`http://api.domains.internal/${path}?${new URLSearchParams(query)}`, { method });
@@ -18,7 +21,7 @@ async function call<T>(method: string, path: string, query: Record<string, strin
 bind('domains', ({ name }): Perigee.Domains => {
   async function callFor(host: string, method: string, path: string): Promise<Perigee.Domain | null> {
     if (typeof host !== 'string') throw new TypeError(`${name} needs the host name as a string, such as "shop.example.com"`);
-    return await call(method, path, { host });
+    return await call(method, path, { host: host.slice(0, maxHostLength) });
   }
 
   return {
