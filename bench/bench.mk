@@ -47,6 +47,10 @@ bench-front: bin/front ## gateway throughput compared with Caddy and a bare serv
 bench-certs: bin/front ## ACME issuance on three nodes, under load and with killed nodes
 	cd bench/front && ../../bin/front -acme ../../bin
 
+.PHONY: bench-domains
+bench-domains: bin/front ## customers' domains on three nodes (Linux); ONLY=ready, waiting, kills or scale for one part
+	cd bench/front && ../../bin/front -domains ../../bin '$(ONLY)'
+
 .PHONY: bench-attack
 bench-attack: bin/front ## cost of abusive clients to a gateway (Linux)
 	cd bench/front && ../../bin/front -attack ../../bin

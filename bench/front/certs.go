@@ -62,9 +62,13 @@ type acmeCluster struct {
 	roots           *x509.CertPool
 	dnsAdminAddr    string // management address of pebble-challtestsrv
 	pebbleProcesses []*server
+	caProxy         *caProxy
 }
 
 func (c *acmeCluster) stop() {
+	if c.caProxy != nil {
+		defer c.caProxy.server.Close()
+	}
 	for _, s := range append(c.pebbleProcesses, c.processes[:]...) {
 		if s != nil {
 			s.Kill()
@@ -126,8 +130,6 @@ func newACMECluster(bin, dir string) (*acmeCluster, error) {
 		return nil, err
 	}
 	c.pebbleProcesses = append(c.pebbleProcesses, dns)
-	os.Setenv("PEBBLE_WFE_NONCEREJECT", "30")
-	os.Setenv("PEBBLE_VA_SLEEPTIME", "1")
 	os.Setenv("PEBBLE_AUTHZREUSE", "0") // makes Pebble log a validation for every order
 	ca, err := startServer("pebble", "127.0.0.1:"+https, c.caLog, pebble+"/pebble", "-strict", "-config", conf, "-dnsserver", "127.0.0.1:"+mesh)
 	if err != nil {
@@ -151,6 +153,9 @@ func newACMECluster(bin, dir string) (*acmeCluster, error) {
 	}
 	c.roots = x509.NewCertPool()
 	c.roots.AppendCertsFromPEM(root)
+	if c.caProxy, err = startCAProxy("127.0.0.1:"+https, pebble, trust); err != nil {
+		return c, err
+	}
 	for i := range c.nodes {
 		n := perigeeNode{launch.Node{Program: perigee, Dir: filepath.Join(dir, c.ids[i])}}
 		c.nodes[i] = n
@@ -158,7 +163,7 @@ func newACMECluster(bin, dir string) (*acmeCluster, error) {
 			return c, err
 		}
 		set := []string{"--listen", nodeIP(i) + ":" + mesh, "--https", nodeIP(i) + ":" + https, "--http", nodeIP(i) + ":" + plain, "--admin-http", "",
-			"--acme-email", "ops@shop.example", "--acme-directory", "https://127.0.0.1:" + https + "/dir", "--acme-roots", pebble + "/minica.pem"}
+			"--acme-email", "ops@shop.example", "--acme-directory", c.caProxy.server.URL + "/dir", "--acme-roots", pebble + "/minica.pem"}
 		if i == 0 {
 			if err := n.Init(context.Background(), "fra", append(set, "--domain", "shop.example")...); err != nil {
 				return c, err
@@ -211,9 +216,11 @@ func (c *acmeCluster) deploy(from int, name string, wasm []byte) error {
 	return err
 }
 
+func defaultHost(function string) string { return function + ".shop.example" }
+
 // hasCertificate reports whether a node serves a host with the CA's certificate.
-func (c *acmeCluster) hasCertificate(i int, name string) bool {
-	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: time.Second}, "tcp", c.processes[i].addr, &tls.Config{ServerName: name + ".shop.example", RootCAs: c.roots})
+func (c *acmeCluster) hasCertificate(i int, host string) bool {
+	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: time.Second}, "tcp", c.processes[i].addr, &tls.Config{ServerName: host, RootCAs: c.roots})
 	if err != nil {
 		return false
 	}
@@ -221,17 +228,35 @@ func (c *acmeCluster) hasCertificate(i int, name string) bool {
 	return true
 }
 
-func (c *acmeCluster) waitForCertificate(name string, nodes []int, limit time.Duration) error {
+func (c *acmeCluster) waitForCertificate(host string, nodes []int, limit time.Duration) error {
 	for began := time.Now(); time.Since(began) < limit; time.Sleep(20 * time.Millisecond) {
 		ok := true
 		for _, i := range nodes {
-			ok = ok && c.hasCertificate(i, name)
+			ok = ok && c.hasCertificate(i, host)
 		}
 		if ok {
 			return nil
 		}
 	}
-	return fmt.Errorf("the certificate for %s did not reach nodes %v within %v", name, nodes, limit)
+	return fmt.Errorf("the certificate for %s did not reach nodes %v within %v", host, nodes, limit)
+}
+
+// validations returns how often the CA has validated a host.
+func (c *acmeCluster) validations(host string) int {
+	return c.caLog.count(fmt.Sprintf(`Value:%q}, Challenge:`, host))
+}
+
+// changeDNS sends a command with a JSON body to the name server.
+func (c *acmeCluster) changeDNS(command, format string, args ...any) error {
+	resp, err := http.Post("http://"+c.dnsAdminAddr+"/"+command, "application/json", strings.NewReader(fmt.Sprintf(format, args...)))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("the name server answered %s with %s", command, resp.Status)
+	}
+	return nil
 }
 
 func measureCerts(bin string) error {
@@ -250,6 +275,8 @@ func measureCerts(bin string) error {
 	if err != nil {
 		return err
 	}
+	os.Setenv("PEBBLE_WFE_NONCEREJECT", "30")
+	os.Setenv("PEBBLE_VA_SLEEPTIME", "1")
 	c, err := newACMECluster(bin, dir)
 	if c != nil {
 		defer c.stop()
@@ -265,7 +292,7 @@ func measureCerts(bin string) error {
 			return err
 		}
 		deployed := time.Since(began)
-		if err := c.waitForCertificate(name, []int{0, 1, 2}, time.Minute); err != nil {
+		if err := c.waitForCertificate(defaultHost(name), []int{0, 1, 2}, time.Minute); err != nil {
 			return err
 		}
 		log.Printf("%s: deployed after %.1f s, certificate ready after %.1f s", name, deployed.Seconds(), time.Since(began).Seconds())
@@ -331,13 +358,13 @@ func (c *acmeCluster) measureIssuerKills(module []byte) error {
 			return err
 		}
 		if i%ordersPerIssuerKill > 0 {
-			if err := c.waitForCertificate(name, []int{0, 1, 2}, 90*time.Second); err != nil {
+			if err := c.waitForCertificate(defaultHost(name), []int{0, 1, 2}, 90*time.Second); err != nil {
 				return err
 			}
 			continue
 		}
 		who := ""
-		for began := time.Now(); who == "" && time.Since(began) < 10*time.Second && !c.hasCertificate(0, name); {
+		for began := time.Now(); who == "" && time.Since(began) < 10*time.Second && !c.hasCertificate(0, defaultHost(name)); {
 			out, err := c.nodes[0].run("cert", "ls")
 			if err != nil {
 				return err
@@ -355,15 +382,12 @@ func (c *acmeCluster) measureIssuerKills(module []byte) error {
 			}
 			killed++
 			log.Printf("%s: killing node %s while it orders the certificate", name, who)
-			other := nodeIP(3 - n)
-			resp, err := http.Post("http://"+c.dnsAdminAddr+"/set-default-ipv4", "application/json", strings.NewReader(`{"ip":"`+other+`"}`))
-			if err != nil {
+			if err := c.changeDNS("set-default-ipv4", `{"ip":%q}`, nodeIP(3-n)); err != nil {
 				return err
 			}
-			resp.Body.Close()
 			c.processes[n].Kill()
 			up = []int{0, 3 - n}
-			if err := c.waitForCertificate(name, up, 90*time.Second); err != nil {
+			if err := c.waitForCertificate(defaultHost(name), up, 90*time.Second); err != nil {
 				return err
 			}
 			if err := c.start(n); err != nil {
@@ -373,7 +397,7 @@ func (c *acmeCluster) measureIssuerKills(module []byte) error {
 				return err
 			}
 		}
-		if err := c.waitForCertificate(name, []int{0, 1, 2}, 90*time.Second); err != nil {
+		if err := c.waitForCertificate(defaultHost(name), []int{0, 1, 2}, 90*time.Second); err != nil {
 			return err
 		}
 	}
@@ -381,7 +405,7 @@ func (c *acmeCluster) measureIssuerKills(module []byte) error {
 		return errors.New("no node was killed while it was ordering a certificate")
 	}
 	for i := range hostsForOrderCounting {
-		n := c.caLog.count(fmt.Sprintf(`Value:"kill%d.shop.example"}, Challenge:`, i))
+		n := c.validations(defaultHost(fmt.Sprint("kill", i)))
 		if n == 0 {
 			return fmt.Errorf("the CA's log has no validation for host kill%d", i)
 		}

@@ -3,6 +3,7 @@
 //
 //	front BIN                  compare throughput; BIN contains caddy, h2spec, perigee and pebble/ (make bench-front)
 //	front -acme BIN            measure certificate issuance with Pebble and separate node processes
+//	front -domains BIN [PART]  measure customers' domains in the same way; PART is a regexp filter, and -n their number
 //	front -restart BIN         count the requests that fail while nodes are upgraded
 //	front -attack BIN [NAME]   compare the cost of attacks to the node and to the attacker; NAME is a regexp filter
 //
@@ -48,6 +49,8 @@ func main() {
 	log.SetFlags(0)
 	serve := flag.String("serve", "", "run as a server: perigee or bare")
 	acme := flag.Bool("acme", false, "measure ACME certificate issuance")
+	domains := flag.Bool("domains", false, "measure customers' domains")
+	domainCount := flag.Int("n", 10_000, "the number of active domains for -domains")
 	restart := flag.Bool("restart", false, "count the requests that fail during in-place upgrades")
 	attack := flag.Bool("attack", false, "measure the cost of denial-of-service attacks on a local node")
 	attacker := flag.String("attacker", "", "run as the child process that sends the named attack")
@@ -65,6 +68,8 @@ func main() {
 		err = measureAttacks(flag.Arg(0), flag.Arg(1))
 	case *acme:
 		err = measureCerts(flag.Arg(0))
+	case *domains:
+		err = measureDomains(flag.Arg(0), flag.Arg(1), *domainCount)
 	case *restart:
 		err = measureRestarts(flag.Arg(0))
 	default:
