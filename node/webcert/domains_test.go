@@ -125,6 +125,7 @@ func TestDomainIsOrderedOnlyWhileItsRecordsLeadHere(t *testing.T) {
 		t.Fatal(err)
 	}
 	d = s.awaitDomain("shops", host, "has moved", func(d *perigee.Domain) bool { return d.State == perigee.DomainWaiting })
+	s.recheck(host) // it waits for the end of the renewal
 	if ca.Orders(host) != 1 || s.webCerts.ForHost(host) == nil || d.Deadline().IsZero() {
 		t.Errorf("after the move: %d orders, %+v", ca.Orders(host), d)
 	}
