@@ -17,6 +17,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
+	"github.com/perigee-edge/perigee/internal/cluster/domainname"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
@@ -108,7 +109,7 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 		return nil
 	}
 
-	if until := s.nextOrderSlot(priorityOf(d), false); time.Now().Before(until) {
+	if until := s.nextOrderSlot(d, false); time.Now().Before(until) {
 		s.postpone(t, until)
 		if p.State == perigee.DomainOrdering {
 			p.Reason = "Many certificates were ordered recently, so this one waits for the certificate authority's limit."
@@ -129,7 +130,7 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 	if err := s.checkCA(ctx); err != nil {
 		return s.recordFailure(ctx, d, err)
 	}
-	if s.isOrderedElsewhere(ctx, d) || time.Now().Before(s.nextOrderSlot(priorityOf(d), true)) {
+	if s.isOrderedElsewhere(ctx, d) || time.Now().Before(s.nextOrderSlot(d, true)) {
 		s.postpone(t, time.Now().Add(busyRetryDelay+rand.N(busyRetryDelay)))
 		return nil
 	}
@@ -154,23 +155,59 @@ func hasPublicCA(d *perigee.Desired) bool {
 	return false
 }
 
+// domainOrder is an order that counts against the account's limit.
+type domainOrder struct {
+	at         time.Time
+	function   string
+	registered string // the host's registered domain
+}
+
+func newDomainOrder(d *perigee.Domain, at time.Time) domainOrder {
+	return domainOrder{at: at, function: d.Function, registered: domainname.Registered(d.Host)}
+}
+
 // nextOrderSlot returns when Let's Encrypt's limit on orders has room for a domain. If take is set and there is room now,
 // it counts an order. Other CAs are left to enforce their own limits.
-func (s *domainIssuer) nextOrderSlot(priority orderPriority, take bool) time.Time {
+func (s *domainIssuer) nextOrderSlot(d *perigee.Domain, take bool) time.Time {
 	if s.acmeDirectoryURL() != letsEncryptDirectory {
 		return time.Time{}
 	}
-	view := s.gossip.View()
+	view, priority := s.gossip.View(), priorityOf(d)
 	share := domainOrderShare(len(s.namesNeedingCerts(view)), len(availableIssuers(view)), priority)
 
 	s.tasksMu.Lock()
 	defer s.tasksMu.Unlock()
-	now := time.Now()
-	until := belowLimitAt(s.orderTimes, share, accountOrderWindow)
-	if take && !now.Before(until) {
-		s.orderTimes = timesWithin(append(s.orderTimes, now), accountOrderWindow, now)
+	next := newDomainOrder(d, time.Now())
+	s.orders = slices.DeleteFunc(s.orders, func(o domainOrder) bool { return next.at.Sub(o.at) > accountOrderWindow })
+
+	until := earliestOrder(s.orders, next, share, priority)
+	if take && !next.at.Before(until) {
+		s.orders = append(s.orders, next)
 	}
 	return until
+}
+
+// earliestOrder returns when next may follow the sorted orders. One wildcard record leads any number of names here, and a
+// name can be removed and added again. So apart from renewals, a registered domain gets only a tenth of the share, and a
+// function leaves a tenth to the others.
+func earliestOrder(orders []domainOrder, next domainOrder, share int, priority orderPriority) time.Time {
+	var all, ofFunction, ofRegistered []time.Time
+	for _, o := range orders {
+		all = append(all, o.at)
+		if o.function == next.function {
+			ofFunction = append(ofFunction, o.at)
+		}
+		if o.registered == next.registered {
+			ofRegistered = append(ofRegistered, o.at)
+		}
+	}
+
+	until := belowLimitAt(all, share, accountOrderWindow)
+	if priority == renewalPriority {
+		return until
+	}
+	until = maxTime(until, belowLimitAt(ofFunction, share-share/10, accountOrderWindow))
+	return maxTime(until, belowLimitAt(ofRegistered, max(1, share/10), accountOrderWindow))
 }
 
 // domainOrderShare returns how many orders of an issuer within accountOrderWindow make one of the given priority wait.
@@ -182,11 +219,12 @@ func domainOrderShare(routeNames, issuers int, priority orderPriority) int {
 // recallOrdersLocked counts the certificates that this node obtained before it restarted.
 func (s *domainIssuer) recallOrdersLocked(view *perigee.View) {
 	for d := range view.Desired.Domains.All() {
-		if d.Certificate != nil && d.Certificate.By == s.self() {
-			s.orderTimes = append(s.orderTimes, time.UnixMicro(d.Issued))
+		isRecent := time.Since(time.UnixMicro(d.Issued)) <= accountOrderWindow
+		if isRecent && d.Certificate != nil && d.Certificate.By == s.self() {
+			s.orders = append(s.orders, newDomainOrder(d, time.UnixMicro(d.Issued)))
 		}
 	}
-	s.orderTimes = timesWithin(s.orderTimes, accountOrderWindow, time.Now())
+	slices.SortFunc(s.orders, func(a, b domainOrder) int { return a.at.Compare(b.at) })
 }
 
 // isOrderedElsewhere reports whether another issuer is ordering a domain's certificate, or knows a newer one.

@@ -42,10 +42,10 @@ type domainIssuer struct {
 	probes  sync.Map // the acme.Challenge of each running probe, by host
 	running sync.WaitGroup
 
-	tasksMu    sync.Mutex      // guards the fields below, and those of the tasks
-	ctx        context.Context // that of run; nil while it is not running
-	tasks      map[string]*domainTask
-	orderTimes []time.Time // this issuer's orders for domains within accountOrderWindow
+	tasksMu sync.Mutex      // guards the fields below, and those of the tasks
+	ctx     context.Context // that of run; nil while it is not running
+	tasks   map[string]*domainTask
+	orders  []domainOrder // this issuer's recent ones, oldest first
 
 	// The queues are separate, so that slow name servers and new domains delay neither a new customer nor a renewal.
 	firstChecks, laterChecks, firstOrders, renewals *domainQueue

@@ -277,18 +277,40 @@ func TestDomainsLeaveOrdersForRenewalsAndRoutes(t *testing.T) {
 		s.Write(&record.Pointer{Function: fmt.Sprint("f", i), Revision: revision})
 	}
 
-	var placed []int
-	for _, priority := range []orderPriority{lowPriority, firstOrderPriority, renewalPriority} {
-		for range maxAccountOrders {
-			s.issuer.domains.nextOrderSlot(priority, true)
+	retry := perigee.DomainProgress{Failures: 1}
+	for _, c := range []struct {
+		what   string
+		hosts  string // a format
+		domain perigee.Domain
+		want   int // orders in total
+	}{
+		{"names below one wildcard record", "n%d.stranger.example", perigee.Domain{Function: "f0"}, 17},
+		{"retries", "retry%d.example", perigee.Domain{Function: "f1", DomainProgress: retry}, 115},
+		{"new domains", "new%d.example", perigee.Domain{Function: "f2"}, 172},
+		{"renewals", "n%d.stranger.example", perigee.Domain{Function: "f0", Certificate: &perigee.WebEntry{}}, 230},
+	} {
+		for i := range maxAccountOrders {
+			c.domain.Host = fmt.Sprintf(c.hosts, i)
+			s.issuer.domains.nextOrderSlot(&c.domain, true)
 		}
-		placed = append(placed, len(s.issuer.domains.orderTimes))
-	}
-	if !slices.Equal(placed, []int{115, 172, 230}) {
-		t.Errorf("orders placed after each priority: %v", placed)
+		if got := len(s.issuer.domains.orders); got != c.want {
+			t.Errorf("%d orders after %s, want %d", got, c.what, c.want)
+		}
 	}
 	if err := s.issuer.checkLimitsLocked(&certOrder{}, true, time.Now()); err != nil {
 		t.Errorf("a route waits: %v", err)
+	}
+}
+
+func TestFunctionLeavesOrdersForOtherFunctions(t *testing.T) {
+	const share = 100
+	now := time.Now()
+	orders := slices.Repeat([]domainOrder{{at: now, function: "busy"}}, 90)
+	for function, waits := range map[string]bool{"busy": true, "other": false} {
+		until := earliestOrder(orders, domainOrder{function: function, registered: "new.example"}, share, firstOrderPriority)
+		if until.After(now) != waits {
+			t.Errorf("%s may order at %v", function, until)
+		}
 	}
 }
 

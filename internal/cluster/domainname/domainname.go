@@ -87,7 +87,7 @@ func normalize(text string) (host, problem string) {
 // domain. A wildcard record there may lead any name to the cluster, so DNS proves nothing about such a host.
 func Reserved(d *perigee.Desired, host string) (registered string, reserved bool) {
 	covers := func(name string) bool {
-		registered = registeredDomain(strings.TrimPrefix(name, "*."))
+		registered = Registered(strings.TrimPrefix(name, "*."))
 		return host == registered || strings.HasSuffix(host, "."+registered)
 	}
 
@@ -102,8 +102,9 @@ func Reserved(d *perigee.Desired, host string) (registered string, reserved bool
 	return "", false
 }
 
-// registeredDomain returns name itself if it is a public suffix, as the domain of a hosting service can be.
-func registeredDomain(name string) string {
+// Registered returns the registered domain of a name. That is name itself if it is a public suffix, as the domain of a
+// hosting service can be.
+func Registered(name string) string {
 	registered, err := publicsuffix.EffectiveTLDPlusOne(name)
 	if err != nil {
 		return name
@@ -112,4 +113,4 @@ func registeredDomain(name string) string {
 }
 
 // IsApex reports whether a host is a registered domain, which cannot have a CNAME record.
-func IsApex(host string) bool { return registeredDomain(host) == host }
+func IsApex(host string) bool { return Registered(host) == host }
