@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -101,6 +102,10 @@ func (s *domainIssuer) checkAndRecord(ctx context.Context, host string, t *domai
 
 // progressAfterCheck returns the progress of a claim that no other one has beaten.
 func progressAfterCheck(d *perigee.Desired, claim *perigee.Domain, check dnsCheck, now time.Time) perigee.DomainProgress {
+	if claim.Verified == 0 && !claim.ByOperator && namesAnotherFunction(d, claim, check.alias) {
+		check = dnsCheck{found: []string{"CNAME " + check.alias}}
+	}
+
 	p := claim.DomainProgress
 	if !check.leadsHere {
 		p.State, p.Found = perigee.DomainWaiting, check.found
@@ -134,6 +139,12 @@ func progressAfterCheck(d *perigee.Desired, claim *perigee.Domain, check dnsChec
 		p.State = perigee.DomainActive
 	}
 	return p
+}
+
+// namesAnotherFunction reports whether the target of a CNAME record is that of a function other than the claim's.
+func namesAnotherFunction(d *perigee.Desired, claim *perigee.Domain, alias string) bool {
+	function, domain, _ := strings.Cut(alias, ".")
+	return domain == d.Domain && function != claim.Function && d.Functions[function] != nil
 }
 
 // whyNotAdmitted repeats the checks of the node that took a claim, which may have had a stale View.

@@ -223,6 +223,31 @@ func TestIssuerRepeatsTheChecksOfAClaim(t *testing.T) {
 	}
 }
 
+func TestFunctionCannotTakeAHostWhoseRecordNamesAnother(t *testing.T) {
+	functions := map[string]*perigee.Function{}
+	for _, name := range []string{"shops", "squatter"} {
+		functions[name] = &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: perigee.Manifest{Name: name}}}
+	}
+	d := perigee.NewDesired(perigee.Desired{Domain: "fn.example.com", Functions: functions})
+
+	for _, c := range []struct {
+		claim perigee.Domain
+		alias string
+		want  perigee.DomainState
+	}{
+		{perigee.Domain{Function: "squatter"}, "shops.fn.example.com", perigee.DomainWaiting},
+		{perigee.Domain{Function: "squatter", ByOperator: true}, "shops.fn.example.com", perigee.DomainOrdering},
+		{perigee.Domain{Function: "squatter"}, "shops.cdn.example", perigee.DomainOrdering},
+		{perigee.Domain{Function: "shops"}, "shops.fn.example.com", perigee.DomainOrdering},
+		{perigee.Domain{Function: "shops"}, "customers.fn.example.com", perigee.DomainOrdering},
+	} {
+		c.claim.Host = "www.customer.example"
+		if p := progressAfterCheck(d, &c.claim, dnsCheck{leadsHere: true, alias: c.alias}, time.Now()); p.State != c.want {
+			t.Errorf("%+v with the alias %s: %+v", c.claim, c.alias, p)
+		}
+	}
+}
+
 func TestProbeFindsTheClusterBehindACDNAndObeysTheGuard(t *testing.T) {
 	const host = "www.customer.example"
 	s, zone := alone(t), new(customerZone)
