@@ -113,7 +113,7 @@ func progressAfterCheck(d *perigee.Desired, claim *perigee.Domain, check dnsChec
 		case check.hasFailed:
 			p.Reason = "The domain's name servers did not answer."
 		case len(check.found) == 0:
-			p.Reason = "The domain has no DNS record yet."
+			p.Reason = "The domain has no DNS record yet, or only a private address."
 		default:
 			p.Reason = "The domain's DNS records lead elsewhere."
 		}
@@ -183,6 +183,12 @@ func (s *domainIssuer) checkDNS(ctx context.Context, host string) dnsCheck {
 
 	if check.alias != "" {
 		check.found = []string{"CNAME " + record.OneLine(check.alias)}
+	}
+
+	// The machine's resolver may know internal names, and a stranger's CNAME record can name any of them. Such a name must
+	// look like one that does not exist.
+	if len(others) == len(answer.Addrs) && !slices.ContainsFunc(others, ingress.IsPublic) {
+		return check
 	}
 	for _, a := range others[:min(len(others), maxFoundRecords)] {
 		value := hiddenAddress

@@ -95,13 +95,13 @@ func TestDomainIsOrderedOnlyWhileItsRecordsLeadHere(t *testing.T) {
 	}
 	s := zone.startIssuer(t, c, c.First, ca)
 	s.declare("shops", perigee.Policy{})
-	zone.point(host, "10.0.0.7")
+	zone.point(host, "198.51.100.7")
 	zone.point(refused, gatewayAddr)
 	s.Write(&record.Domain{Function: "shops", Host: host})
 	s.Write(&record.Domain{Function: "shops", Host: refused})
 
 	d := s.awaitDomain("shops", host, "is checked", func(d *perigee.Domain) bool { return d.Reason != "" })
-	if !slices.Equal(d.Found, []string{"A " + hiddenAddress}) || s.View().Desired.HasHost(host) {
+	if !slices.Equal(d.Found, []string{"A 198.51.100.7"}) || s.View().Desired.HasHost(host) {
 		t.Errorf("with a wrong record: %+v", d)
 	}
 	d = s.awaitDomain("shops", refused, "fails", func(d *perigee.Domain) bool { return d.State == perigee.DomainFailing })
@@ -283,6 +283,21 @@ func TestProbeFindsTheClusterBehindACDNAndObeysTheGuard(t *testing.T) {
 	forwards.Store(false)
 	if check := domains.checkDNS(t.Context(), host); !reflect.DeepEqual(check, dnsCheck{found: []string{"A 198.51.100.7"}}) {
 		t.Errorf("at another server: %+v", check)
+	}
+}
+
+func TestCheckRevealsNoPrivateAddressesOrInternalNames(t *testing.T) {
+	zone, domains := new(customerZone), alone(t).issuer.domains
+	domains.lookUpHost = zone.lookUp
+
+	zone.point("db.corp.example", "10.0.0.7")
+	if internal, missing := domains.checkDNS(t.Context(), "db.corp.example"), domains.checkDNS(t.Context(), "no.corp.example"); !reflect.DeepEqual(internal, missing) {
+		t.Errorf("an internal name gives %+v, and a missing one %+v", internal, missing)
+	}
+
+	zone.answers.Store("mixed.example", freshdns.Answer{Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.7"), netip.MustParseAddr("198.51.100.7")}})
+	if check := domains.checkDNS(t.Context(), "mixed.example"); !slices.Equal(check.found, []string{"A " + hiddenAddress, "A 198.51.100.7"}) {
+		t.Errorf("found %q", check.found)
 	}
 }
 
