@@ -95,6 +95,10 @@ func Reserved(d *perigee.Desired, host string) (registered string, reserved bool
 		return registered, true
 	}
 	for name := range d.Hosts() {
+		// A route on a host such as "shop" or "app" must not reserve that top-level domain.
+		if suffix, isICANN := publicsuffix.PublicSuffix(name); isICANN && suffix == strings.TrimPrefix(name, "*.") {
+			continue
+		}
 		if covers(name) {
 			return registered, true
 		}

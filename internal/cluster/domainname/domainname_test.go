@@ -85,7 +85,7 @@ func FuzzParse(f *testing.F) {
 }
 
 func TestRegisteredDomainsOfClusterAndRoutesAreReserved(t *testing.T) {
-	routes := []perigee.Route{{Host: "www.example.co.uk"}, {Host: "*.tenants.example.org"}, {Host: "*.github.io"}}
+	routes := []perigee.Route{{Host: "www.example.co.uk"}, {Host: "*.tenants.example.org"}, {Host: "*.github.io"}, {Host: "shop"}, {Host: "*.co.uk"}}
 	shop := &perigee.Function{Name: "shop", Live: &perigee.Revision{Manifest: perigee.Manifest{Name: "shop", Routes: routes}}}
 	d := perigee.NewDesired(perigee.Desired{Domain: "fn.example.com", Functions: map[string]*perigee.Function{"shop": shop}})
 
@@ -97,6 +97,7 @@ func TestRegisteredDomainsOfClusterAndRoutesAreReserved(t *testing.T) {
 		"a.anna.github.io":  "github.io",
 		"myexample.com":     "",
 		"other.co.uk":       "",
+		"tea.shop":          "",
 	} {
 		if got, reserved := Reserved(d, host); got != want || reserved != (want != "") {
 			t.Errorf("Reserved(%q) = %q, %v, want %q", host, got, reserved, want)
