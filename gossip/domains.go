@@ -315,7 +315,7 @@ func (c *Core) obsoleteDomainRecords(entries []*recordEntry) (gone []*recordEntr
 }
 
 // checkDomainSubmission refuses a new claim or removal that would have no effect, and a function's claim if its removed
-// domains take up too much space.
+// domains take up too much space, or if the space that is left is needed for deploys.
 func (c *Core) checkDomainSubmission(e *recordEntry) *RefusedError {
 	d, ok := e.body.(*record.Domain)
 	if !ok {
@@ -330,6 +330,9 @@ func (c *Core) checkDomainSubmission(e *recordEntry) *RefusedError {
 		return err
 	}
 
+	if c.records.bytes > c.maxStateBytes/4*3 {
+		return newRefusedError(RuleStorage, "functions cannot add domains, because the cluster's metadata is three quarters full: remove domains or functions that are not used")
+	}
 	if c.records.domainRecordCounts[d.Function] >= recordsPerDomain*l.liveFunction.Live.Manifest.MaxDomains+spareDomainRecords {
 		return newRefusedError(RuleStorage, "function %s has removed too many domains in the last 30 days: wait, or raise max_domains in its manifest", d.Function)
 	}

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -150,7 +151,7 @@ func TestFunctionsDomainsSurviveDeploysButNotItsRemoval(t *testing.T) {
 		t.Error("a claim under a replaced deployment has taken effect")
 	}
 
-	for range 2 * maxRevisionHistory {
+	for range record.MaxPast + 2*maxRevisionHistory {
 		n.submit(t, w.redeploy(n, manifest("shops"))...)
 	}
 	if n.core.Holds(deployment) || servingFunction(n.View().Desired, customerHost) != "shops" {
@@ -185,6 +186,25 @@ func TestRemovedDomainsAreBoundedAndCollected(t *testing.T) {
 	if len(n.core.records.domains) > 0 {
 		t.Error("the removal is kept forever")
 	}
+}
+
+func TestFunctionsDomainsLeaveSpaceForDeploys(t *testing.T) {
+	w := newWorld(t)
+	n := w.node("fra-1", "fra")
+	m := manifest("shops")
+	m.MaxDomains = 1000
+	n.submit(t, w.redeploy(n, m)...)
+	n.core.maxStateBytes = 32 << 10
+
+	var err error
+	for i := 0; err == nil; i++ {
+		_, err = n.Submit(t.Context(), w.nodeClaim(fmt.Sprint("n", i, ".example"), n.Heads("shops")[0]))
+	}
+	if RuleOf(err) != RuleStorage {
+		t.Fatal(err)
+	}
+	n.submit(t, w.redeploy(n, manifest("blogs"))...)
+	n.submit(t, w.redeploy(n, manifest("wikis"))...)
 }
 
 func TestRestoredDomainIsServedAndNeedsANewCertificate(t *testing.T) {
