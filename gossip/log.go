@@ -9,6 +9,7 @@ import (
 	"hash/crc32"
 	"math"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -191,6 +192,20 @@ func appendEntry(b, rec []byte) []byte {
 	binary.BigEndian.PutUint32(head[:4], uint32(len(rec)))
 	binary.BigEndian.PutUint32(head[4:], entryChecksum(head[:4], rec))
 	return append(append(b, head[:]...), rec...)
+}
+
+// appendEntries allocates only once. Growing a large snapshot step by step would take five times its size.
+func appendEntries(b []byte, records [][]byte) []byte {
+	size := len(records) * entryHeaderSize
+	for _, rec := range records {
+		size += len(rec)
+	}
+
+	b = slices.Grow(b, size)
+	for _, rec := range records {
+		b = appendEntry(b, rec)
+	}
+	return b
 }
 
 // append adds all records or none, and returns once they are on disk. After an error the log is unchanged and a later

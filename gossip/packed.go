@@ -62,9 +62,7 @@ func (l *recordLog) writePackFile(head []byte, records [][]byte) {
 		return // unreachable: the header has a fixed size
 	}
 	b = append(append(b, logins.indexRows...), logins.compressedRecords...)
-	for _, rec := range append(rest, records...) {
-		b = appendEntry(b, rec)
-	}
+	b = appendEntries(b, append(rest, records...))
 	copy(b, packMagic)
 	copy(b[len(packMagic):], l.chunkedMAC(b, func([]byte, int) {}))
 	l.hasPackFile = vfs.Replace(l.fs, l.packPath(), b) == nil

@@ -72,10 +72,7 @@ func (l *recordLog) hasValidMAC(b []byte) bool {
 // returns nil, the records are durable even if the log could not be replaced.
 func (l *recordLog) compact(records [][]byte) error {
 	verified, others := l.recordsToPersist()
-	b := make([]byte, snapshotHeaderSize, snapshotHeaderSize+1<<16)
-	for _, rec := range append(verified, records...) {
-		b = appendEntry(b, rec)
-	}
+	b := appendEntries(make([]byte, snapshotHeaderSize), append(verified, records...))
 	copy(b, snapshotMagic)
 	copy(b[len(snapshotMagic):], l.mac(b[snapshotHeaderSize:]))
 	if err := vfs.Replace(l.fs, l.snapshotPath(), b); err != nil {
@@ -83,10 +80,7 @@ func (l *recordLog) compact(records [][]byte) error {
 	}
 	l.snapshotSize, l.garbageBytes = int64(len(b)), 0
 	l.writePackFile(b[:snapshotHeaderSize], records)
-	b = []byte(logMagic)
-	for _, rec := range others {
-		b = appendEntry(b, rec)
-	}
+	b = appendEntries([]byte(logMagic), others)
 	l.needsRewrite = vfs.Replace(l.fs, l.path(), b) != nil
 	l.size, l.sizeAfterCompaction = int64(len(b)), int64(len(b))
 	return nil
