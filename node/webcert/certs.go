@@ -25,7 +25,8 @@ type Certs struct {
 	log       *slog.Logger
 	decrypted atomic.Pointer[map[perigee.WebName]*decryptedCert]
 
-	domainCerts sync.Map // decryptedDomainCert by host
+	domainCerts   sync.Map // decryptedDomainCert by host
+	intermediates sync.Map // the one copy of each CA certificate in domainCerts, by its content
 
 	updating     sync.Mutex
 	caughtUpWith atomic.Pointer[perigee.Desired] // the state for which ForHost has called Update

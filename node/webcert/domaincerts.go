@@ -182,6 +182,12 @@ func (w *Certs) forDomain(d *perigee.Desired, domain *perigee.Domain) *tls.Certi
 		return nil
 	}
 
+	// A CA has few intermediate certificates, which are most of a chain.
+	for i := 1; i < len(held.Chain); i++ {
+		shared, _ := w.intermediates.LoadOrStore(string(held.Chain[i]), held.Chain[i])
+		held.Chain[i] = shared.([]byte)
+	}
+
 	cert := &tls.Certificate{Certificate: held.Chain, PrivateKey: key}
 	w.domainCerts.Store(domain.Host, decryptedDomainCert{e.Version, cert})
 	return cert
