@@ -6,7 +6,7 @@
 //   result/TYPE/COUNT/NAME   an encoded result that is too long for its Step
 //   event/"TYPE"/NUMBER      an Event that no step has taken yet
 //   call/TOKEN               marks a request that must not take effect twice
-//   crash                    why the object has crashed; the node writes it
+//   crash                    why the object has crashed; the node and memory.ts write it
 //
 // Records are JSON, in the format that ctx.storage reads too. The host calls are made directly, which halves the cost of a step.
 import { host, prepare } from '../host.ts';

@@ -14,6 +14,7 @@ import { failureOf } from './attempts.ts';
 import { callObject } from './call.ts';
 import { describe, summarize } from './describe.ts';
 import { addEvent, read, readEncoded, readStep, remove, removeAll, removeFrom, write, writeEncoded, type Run } from './history.ts';
+import { collectGarbageSooner, crashIfOutOfMemory } from './memory.ts';
 import { Pass } from './pass.ts';
 import { encodeValue, indexName, isFinal, isValidId, milliseconds, namedError, Refusal, type InstanceReply, type InstanceRequest, type StepName } from './protocol.ts';
 import { Steps } from './steps.ts';
@@ -56,6 +57,7 @@ export class Instance extends DurableObject {
     this.#config = config;
     this.#state = state;
     this.#id = state.id.name ?? '';
+    collectGarbageSooner();
     if (this.#run) this.#recover(this.#run);
   }
 
@@ -235,7 +237,9 @@ export class Instance extends DurableObject {
       if (pass.over) return;
       if (output !== undefined) writeEncoded('output', encodeValue(output));
     } catch (error) {
-      return pass.over ? undefined : fail(error);
+      if (pass.over) return;
+      crashIfOutOfMemory(error);
+      return fail(error);
     }
     this.#finish(run, 'complete');
     this.#save();

@@ -2,6 +2,7 @@
 import { decode, encode } from '../platform/clone.ts';
 import { completeConfig, errorOf, failureOf, fatalError, isRetryable, retryDelay, stepContext, timeoutError, timeoutOf, withTimeout, type StepConfig, type StepContext } from './attempts.ts';
 import { oldestEvent, readResult, readStep, remove, setResult, writeStep, type Attempt, type Run, type Step } from './history.ts';
+import { crashIfOutOfMemory } from './memory.ts';
 import { forever, renew, type Pass } from './pass.ts';
 import { encodeValue, milliseconds, namedError, unsupported, type StepType } from './protocol.ts';
 
@@ -178,6 +179,7 @@ export class Steps {
       this.#keepResult(step, value);
     } catch (error) {
       if (this.#pass.over) return;
+      crashIfOutOfMemory(error);
       await this.#noteFailure(step, attempt, config, ctx, error);
     }
 
