@@ -94,7 +94,7 @@ func (s *resident) logLostWork() {
 	switch {
 	case s.droppedWithWork.Load():
 		text = " was ended because the node is short of memory, and has lost its sockets, timers and I/O: raise the node's memory setting"
-	case s.object != nil && s.objectHadWork():
+	case s.object != nil && s.object.Workflow == nil && s.objectHadWork(): // a Workflow repeats its unfinished steps
 		text = " was stopped"
 		if errors.Is(s.result, mailbox.ErrAsleep) && !s.object.stopped.Load() {
 			text = " had no events for too long"
