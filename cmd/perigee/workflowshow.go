@@ -18,8 +18,8 @@ func newWorkflowShow(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use:   "show FUNCTION WORKFLOW ID",
 		Short: "Show an instance, and each step with its attempts, time and error",
-		Long: "Below a step are the failures among its last ten attempts. Results are shown as JSON, and shortened. --json has\n" +
-			"up to 1 KiB of each step's result, and 16 KiB of the instance's parameters and output.",
+		Long: "Below a step are the failures among its last ten attempts. Results are shown as JSON, and shortened. --json\n" +
+			"has up to 1 KiB of each step's result, and 16 KiB of the instance's parameters and output.",
 		Example: "  perigee workflow show shop order 1001",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			w, err := t.selectWorkflow(cmd.Context(), args[0], args[1])
