@@ -73,7 +73,7 @@ func TestComponentWithoutItsStoresGetsWarnings(t *testing.T) {
 	}
 
 	expectPacked(t, project, "add [sql.default]", "add [state.default]")
-	expectPacked(t, project.with(files{"perigee.toml": "[sql.a]\n[state.b]"}), "!the function has no")
+	expectPacked(t, project.with(files{"perigee.toml": "[sql.a]\n[state.b]"}), "!but the function has no")
 }
 
 func TestComponentIsFoundInTheTargetDirectoryOfItsWorkspace(t *testing.T) {

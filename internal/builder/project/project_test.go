@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 // files maps paths to contents. A content of "-> TARGET" makes a symbolic link.
@@ -23,13 +24,14 @@ const (
 func (f files) write(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "My_App")
+	now := time.Now() // otherwise the order of the map decides whether a build's output is older than its source
 	for name, text := range f {
 		file := filepath.Join(dir, name)
 		err := os.MkdirAll(filepath.Dir(file), 0o755)
 		if target, isLink := strings.CutPrefix(text, "-> "); isLink {
 			err = errors.Join(err, os.Symlink(target, file))
 		} else {
-			err = errors.Join(err, os.WriteFile(file, []byte(text), 0o644))
+			err = errors.Join(err, os.WriteFile(file, []byte(text), 0o644), os.Chtimes(file, now, now))
 		}
 		if err != nil {
 			t.Fatal(err)
