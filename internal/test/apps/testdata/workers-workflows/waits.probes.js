@@ -53,6 +53,15 @@ export default {
     await until(() => effects('ready'));
     await instance.sendEvent({ type: 'go', payload: 'late' });
   }),
+  'a wait that has lost a race still takes an event': workflow(async (step, { effect }) => {
+    const lost = step.waitForEvent('a', { type: 'go' });
+    await Promise.race([lost, step.sleep('b', 100)]);
+    await step.do('ready', () => effect('ready'));
+    return [(await step.waitForEvent('c', { type: 'go' })).payload, (await lost).payload];
+  }, async (instance, { effects }) => {
+    await until(() => effects('ready'));
+    for (const payload of [1, 2]) await delay(300).then(() => instance.sendEvent({ type: 'go', payload }));
+  }),
   'an event races a sleep': workflow(
     (step) => Promise.race([step.sleep('a', '1 hour'), step.waitForEvent('b', { type: 'go' }).then((/** @type {any} */ event) => event.payload)]),
     async (instance) => (await delay(300), instance.sendEvent({ type: 'go', payload: 'event' })),
