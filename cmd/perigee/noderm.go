@@ -88,13 +88,22 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 				}
 			}
 
+			keepLock := func() (err error) {
+				// A wait may outlast the lock, and other nodes may fail after the check above.
+				needsHandover = !lose
+				lock, err = lockRemoval(cmd.Context(), p.LockRemovalUnasked, id, token, display.NewProgress(cmd.ErrOrStderr()))
+				return err
+			}
 			if err == nil && !now {
-				err = drainForRemoval(cmd.Context(), p, id, nodes, cmd.ErrOrStderr(), func() (err error) {
-					// The wait may outlast the lock, and other nodes may fail after the check above.
-					needsHandover = !lose
-					lock, err = lockRemoval(cmd.Context(), p.LockRemovalUnasked, id, token, display.NewProgress(cmd.ErrOrStderr()))
-					return err
-				})
+				err = drainForRemoval(cmd.Context(), p, id, nodes, cmd.ErrOrStderr(), keepLock)
+			}
+			if err == nil && !now && !lose {
+				// A function with one replica gets another only once the node drains.
+				drainedAt := time.Now()
+				err = awaitCodeCopies(cmd.Context(), p, id, display.NewProgress(cmd.ErrOrStderr()))
+				if err == nil && time.Since(drainedAt) > codeCopyPoll {
+					err = keepLock()
+				}
 			}
 			if err == nil && needsHandover {
 				err = checkHandedOver(cmd.Context(), p, id, lock.Silent)

@@ -64,21 +64,8 @@ follow_move() {
 # follow_stolen revokes a first server that still runs, but answers nobody.
 follow_stolen() {
 	page=$docs/operate/move.md
-
-	# Some of these stay loaded only on the first server, and the new one must get their secrets all the same.
-	for app in app{1..5}; do
-		mkdir "laptop/$app"
-		echo 'export default { fetch: (request, env) => new Response(env.API_KEY) };' >"laptop/$app/app.js"
-		printf 'name = "%s"\nsource = "app.js"\nsecrets = ["API_KEY"]\n[placement]\nmax = 1\n' "$app" >"laptop/$app/perigee.toml"
-		echo "key of $app" | on laptop env --chdir "../$app" perigee secret set "$app" API_KEY
-		on laptop perigee deploy "../$app"
-	done
-
 	run 'Join the new server'
 	run 'Test it'
-	for app in app{1..5}; do
-		await on laptop sh -c "perigee show $app --json | tr -d ' \n' | grep -E '\"state\":\"live\",\"nodes\":[^]]*fra-2'"
-	done
 	visit / -d milk
 
 	page=$docs/operate/nodes.md
@@ -86,9 +73,6 @@ follow_stolen() {
 	run 'Revoke a stolen server'
 	point_dns new
 	await prints 'orders: tea,milk' visit /
-	for app in app{1..5}; do
-		await prints "key of $app" on laptop perigee invoke "$app"
-	done
 }
 
 # follow_hasty removes the first server as soon as the second one runs, before that has copied the code.
@@ -102,11 +86,23 @@ follow_hasty() {
 		on laptop perigee deploy "../$site"
 	done
 
+	# Some of these have their only replica on the first server until it drains.
+	for app in app{1..5}; do
+		mkdir "laptop/$app"
+		echo 'export default { fetch: (request, env) => new Response(env.API_KEY) };' >"laptop/$app/app.js"
+		printf 'name = "%s"\nsource = "app.js"\nsecrets = ["API_KEY"]\n[placement]\nmax = 1\n' "$app" >"laptop/$app/perigee.toml"
+		echo "key of $app" | on laptop env --chdir "../$app" perigee secret set "$app" API_KEY
+		on laptop perigee deploy "../$app"
+	done
+
 	run 'Join the new server'
 	await on laptop perigee node rm fra-1
 	point_dns new
 	for site in site{1..6}; do
 		await prints "$site" on laptop perigee invoke "$site"
+	done
+	for app in app{1..5}; do
+		await prints "key of $app" on laptop perigee invoke "$app"
 	done
 	await prints 'orders: tea, key: live_example' visit /
 }
