@@ -214,6 +214,7 @@ func hasMajority(r *state.Replication) bool {
 // waits briefly for replicas that are being rearranged, as they are after the removal of another node. It does not count
 // on the replicas on silent nodes. If willDrain is set, it accepts a primary that can hand over, and reports that it did.
 func checkStateSurvives(ctx context.Context, p *admin.UserClient, id perigee.NodeID, silent []perigee.NodeID, willDrain bool) (needsHandover bool, _ error) {
+	isRemoved := removedFunctions(ctx, p)
 	obstacles := map[string]string{} // by function or cell
 	for deadline := time.Now().Add(2 * settleTimeout); ; {
 		s, err := p.State(ctx, "")
@@ -234,7 +235,16 @@ func checkStateSurvives(ctx context.Context, p *admin.UserClient, id perigee.Nod
 			if h.Replication != nil || obstacles[function] == "" { // a missing report does not clear an obstacle
 				obstacles[function] = removalObstacle(function, h, id)
 			}
-			if why := obstacles[function]; why != "" && willDrain && canHandOver(h.Replication, id) {
+
+			// The state of a removed function cannot move, not even during a drain.
+			why, owner := obstacles[function], cmp.Or(s.Cells[function].Function, function)
+			isStuck := why != "" && h.Replication != nil && h.Replication.Primary == id && isRemoved(owner)
+			if isStuck {
+				why = fmt.Sprintf("%s keeps the data of the removed function %s: deploy that again to move the data, "+
+					"or delete it with `perigee rm %[2]s --data` and wait 15 seconds", id, owner)
+			}
+
+			if why != "" && willDrain && !isStuck && canHandOver(h.Replication, id) {
 				needsHandover = true
 			} else if why != "" {
 				blocked = append(blocked, function)
@@ -256,6 +266,14 @@ func checkStateSurvives(ctx context.Context, p *admin.UserClient, id perigee.Nod
 			reason += fmt.Sprintf("; the state of %s also depends on it (see `perigee state ls`)", display.Plural(len(blocked)-1, "other function"))
 		}
 		return false, fmt.Errorf("%s; --lose-state removes the node anyway", reason)
+	}
+}
+
+// removedFunctions returns a test for names that are not deployed. It reports none if the functions cannot be listed.
+func removedFunctions(ctx context.Context, p *admin.UserClient) func(name string) bool {
+	functions, err := p.BriefFunctions(ctx)
+	return func(name string) bool {
+		return err == nil && !slices.ContainsFunc(functions, func(fn admin.FunctionStatus) bool { return fn.Name == name })
 	}
 }
 

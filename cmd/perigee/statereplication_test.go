@@ -98,6 +98,32 @@ func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
 	}
 }
 
+// removedShop is an admin API without functions, which still has the state of shop.
+type removedShop state.Replication
+
+func (r removedShop) RoundTrip(req *http.Request) (*http.Response, error) {
+	var reply any = []admin.FunctionStatus{}
+	if req.URL.Path == "/v1/state" {
+		reply = admin.State{Homes: map[string]admin.StateHome{"shop": {Replication: (*state.Replication)(&r)}}}
+	}
+	w := httptest.NewRecorder()
+	err := json.NewEncoder(w).Encode(reply)
+	return w.Result(), err
+}
+
+func TestDataOfRemovedFunctionStopsNodeRemovalBeforeTheDrain(t *testing.T) {
+	primary, standby := state.Replica{Node: "a", Voter: true, Current: true}, state.Replica{Node: "b", Current: true}
+	for _, replicas := range [][]state.Replica{{primary}, {primary, standby}} {
+		p := &admin.UserClient{Client: admin.NewClient(removedShop{Primary: "a", Replicas: replicas}, "b")}
+		if _, err := checkStateSurvives(t.Context(), p, "a", nil, true); err == nil || !strings.Contains(err.Error(), "perigee rm shop --data") {
+			t.Errorf("removing the primary of %d replicas: %v", len(replicas), err)
+		}
+		if _, err := checkStateSurvives(t.Context(), p, "b", nil, true); err != nil {
+			t.Errorf("removing another node than the primary of %d replicas: %v", len(replicas), err)
+		}
+	}
+}
+
 // A deposed primary reports its bucket as the primary's until it notices the failover.
 func TestExportSelectsBucketOfNewPrimaryAfterFailover(t *testing.T) {
 	buckets := []state.Kept{{Bucket: "carts", ID: "x", Node: "a", Role: state.KeptHome}, {Bucket: "carts", ID: "x", Node: "b", Role: state.KeptHome}}
