@@ -47,13 +47,39 @@ func (c *clusterContext) connect(ctx context.Context, key ed25519.PrivateKey, av
 	}
 
 	if avoided != "" && c.leadsTo(p, avoided) {
-		return p, done, nil
+		other, hangUp := c.dialPast(ctx, p, addrs, avoided)
+		if other == nil {
+			return p, done, nil
+		}
+		done()
+		p, done = other, hangUp
 	}
 	if err := c.refreshAddrs(ctx, p, addrs); err != nil {
 		done()
 		return nil, nil, err
 	}
 	return p, done, nil
+}
+
+// dialPast tries the addresses after that of p, which leads to the avoided node, and returns nil if none leads to another.
+// That node is not always last, because a login of an earlier release has no names, and an address can be reused.
+func (c *clusterContext) dialPast(ctx context.Context, p *admin.UserClient, addrs []string, avoided perigee.NodeID) (*admin.UserClient, func()) {
+	if c.Nodes == nil {
+		c.Nodes = map[string]perigee.NodeID{}
+	}
+	c.Nodes[p.Addr] = avoided
+
+	for _, addr := range addrs[slices.Index(addrs, p.Addr)+1:] {
+		other, hangUp, err := admin.Dial(ctx, []string{addr}, p.Key, c.Genesis)
+		if err != nil {
+			continue
+		}
+		if !c.leadsTo(other, avoided) {
+			return other, hangUp
+		}
+		hangUp()
+	}
+	return nil, nil
 }
 
 func (c *clusterContext) withNodeLast(addrs []string, id perigee.NodeID) []string {

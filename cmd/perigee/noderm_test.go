@@ -91,8 +91,8 @@ func (s *removalScene) expectRemoved() {
 	if !s.cluster.Member("ams-1").View().Desired.Revoked["fra-1"] {
 		s.t.Error("ams-1 has not revoked fra-1")
 	}
-	if c, err := loadContext("default"); err != nil || !slices.Equal(c.Addrs, []string{s.second}) {
-		s.t.Errorf("the login has the addresses %v, want only %s: %v", c.Addrs, s.second, err)
+	if c, err := loadContext("default"); err != nil || !slices.Equal(c.Addrs, []string{s.second}) || c.Nodes[s.first] != "" {
+		s.t.Errorf("the login has the addresses %v of %v, want only %s: %v", c.Addrs, c.Nodes, s.second, err)
 	}
 }
 
@@ -161,6 +161,29 @@ func TestStolenSignerCannotPreventItsRevocation(t *testing.T) {
 			s.expect("node ls", 0, "") // must not make the login forget ams-1
 
 			s.expect("node rm fra-1 --now", 0, "may still connect to it")
+			s.expectRemoved()
+		})
+	}
+}
+
+func TestLoginWithoutTheNameOfAStolenNodeRevokesItThroughAnother(t *testing.T) {
+	for name, saved := range map[string]perigee.NodeID{"earlier release": "", "reused address": "fra-0"} {
+		t.Run(name, func(t *testing.T) {
+			s := newRemovalScene(t)
+			c, err := loadContext("default")
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.Addrs, c.Nodes = []string{s.first, s.second}, nil
+			if saved != "" {
+				c.Nodes = map[string]perigee.NodeID{s.first: saved}
+			}
+			if err := c.save(); err != nil {
+				t.Fatal(err)
+			}
+
+			s.steal("fra-1")
+			s.expect("node rm fra-1 --now", 0, "fra-1 removed")
 			s.expectRemoved()
 		})
 	}

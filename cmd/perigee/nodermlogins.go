@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -74,6 +75,7 @@ func (t *clusterTarget) forgetNode(stderr io.Writer, id perigee.NodeID, nodes []
 		isInUse := slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return n.ID != id && n.Addr.String() == addr })
 		return c.Nodes[addr] == id && !isInUse
 	})
+	maps.DeleteFunc(c.Nodes, func(_ string, name perigee.NodeID) bool { return name == id }) // its successor may get the address
 	if err := c.save(); err != nil {
 		fmt.Fprintf(stderr, "warning: context %s still has the address of %s: %v\n", c.Name, id, err)
 	}
