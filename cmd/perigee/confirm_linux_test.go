@@ -142,6 +142,7 @@ func TestDeclinedCommandsNameClusterAndLossAndChangeNothing(t *testing.T) {
 	for line, loss := range map[string]string{
 		"blob move shop photos --to s3:media --abort-uploads": "unfinished uploads",
 		"blob rm shop photos a.jpg":                           "a.jpg from blob store photos",
+		"node rm fra-1":                                       "loses any code and secrets",
 		"node rm fra-1 --lose-state":                          "the state of shop depends on it",
 		"preview rm shop cart":                                "data and secrets",
 		"queue purge shop jobs":                               "from queue jobs of shop",

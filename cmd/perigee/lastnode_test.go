@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 func TestDrainNamesFunctionsWithoutAnotherNode(t *testing.T) {
@@ -19,7 +20,11 @@ func TestDrainNamesFunctionsWithoutAnotherNode(t *testing.T) {
 	}
 	nodes := []admin.NodeStatus{node("fra", false), node("ams", true), node("syd", false)}
 	functions := []admin.FunctionStatus{function("anywhere"), function("here", "fra"), function("europe", "fra", "ams"), function("elsewhere", "syd")}
-	if got, want := servedOnlyBy("fra-1", nodes, functions, perigee.BuiltinRegions()), []string{"here", "europe"}; !slices.Equal(got, want) {
+	container := function("container")
+	container.Plan.Verdicts = []placement.Verdict{{Node: "syd-1", Reason: placement.ReasonNotAllowed}}
+	functions = append(functions, container)
+
+	if got, want := servedOnlyBy("fra-1", nodes, functions, perigee.BuiltinRegions()), []string{"here", "europe", "container"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -53,13 +53,15 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 				return err
 			}
 
-			if lose { // before the lock, which could expire during the question
-				if err := confirmStateLoss(cmd, p, id); err != nil {
-					return err
-				}
+			// Questions come before the lock, which could expire meanwhile.
+			isLastAllowed := !now && warnIfLastAllowedNode(cmd, p, func(n admin.NodeStatus) bool { return n.ID == id })
+			if lose {
+				err = confirmStateLoss(cmd, p, id)
+			} else if isLastAllowed {
+				err = confirmOutage(cmd, fmt.Sprintf("removing %s loses any code and secrets that only this node has", id))
 			}
-			if !now {
-				warnIfLastAllowedNode(cmd, p, func(n admin.NodeStatus) bool { return n.ID == id })
+			if err != nil {
+				return err
 			}
 			if !now && !lose {
 				if err := awaitCodeCopies(cmd.Context(), p, id, display.NewProgress(cmd.ErrOrStderr())); err != nil {
@@ -103,6 +105,9 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 				err = awaitCodeCopies(cmd.Context(), p, id, display.NewProgress(cmd.ErrOrStderr()))
 				if err == nil && time.Since(drainedAt) > codeCopyPoll {
 					err = keepLock()
+				}
+				if err != nil {
+					err = fmt.Errorf("%w; to keep %s, restart it if `perigee node ls` shows it as draining", err, id)
 				}
 			}
 			if err == nil && needsHandover {
