@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
@@ -73,5 +74,28 @@ func TestSecretsReachOnlyAllowedNodes(t *testing.T) {
 	list, err := op.Secrets(t.Context(), "shop")
 	if err != nil || len(list) != 1 || list[0].Name != "DB" || !list[0].Used || len(list[0].Secret.Sealed) != 0 {
 		t.Errorf("%+v, %v", list, err)
+	}
+}
+
+// The nodes that have a secret's key may be removed before a replica that only stores the function has to load it.
+func TestReplicaThatOnlyStoresAFunctionGetsItsSecrets(t *testing.T) {
+	t.Parallel()
+	f := cluster(t, "fra")
+	fn := pack(t, "shop", wasmtest.Environ(), perigee.Policy{Warm: map[string]int{"fra": 1}})
+	fn.Secrets = []string{"DB"}
+	if _, _, err := f.Operator().SetSecret(t.Context(), "shop", "DB", []byte("hunter2"), &fn.Placement); err != nil {
+		t.Fatal(err)
+	}
+	live := deploy(t, f, fn)
+
+	later, err := f.Join(t.Context(), "ams")
+	if err != nil {
+		t.Fatal(err)
+	}
+	poll.Until(t, "the new node stores the function", func() bool {
+		return later.View().Observed.Nodes[later.ID()].Revisions[live.Revision] == perigee.Held
+	})
+	if _, err := os.Stat(filepath.Join(string(later.Dir), "secrets", "shop.DB")); err != nil {
+		t.Errorf("the new node lacks the key: %v", err)
 	}
 }
