@@ -191,7 +191,7 @@ func TestSystemdUnitAgreesWithDefaultDataDirAndTimeouts(t *testing.T) {
 		t.Errorf("ExecStop=%s does not wait for the main process, so systemd kills a node that was upgraded", got)
 	}
 	stop, err := time.ParseDuration(setting("TimeoutStopSec"))
-	if err != nil || stop <= 90*time.Second+time.Duration(Default().DrainTimeout) { // with a new node's dns_drain_timeout
+	if err != nil || stop <= 90*time.Second+2*time.Duration(Default().DrainTimeout) { // a new node's dns_drain_timeout, the steps of Workflows and the drain
 		t.Errorf("systemd waits %v (%v), the node drains for %v", stop, err, Default().DrainTimeout)
 	}
 }
