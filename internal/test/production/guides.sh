@@ -45,6 +45,7 @@ follow_move() {
 	patience=600 run 'Test it'
 	point_dns new
 	sleep 5 # the TTL
+	run 'Change the DNS records'
 	run 'Remove the old server' | tee removal.out
 	sleep 3
 	stop_load
