@@ -15,8 +15,11 @@ import (
 const (
 	fewDomains         = 100
 	domainsAddedSingly = 20
-	requestsPerRound   = 5000
-	handshakesPerRound = 1500
+
+	// The rounds are short, so that both clusters see the same machine. Together they span many garbage collections.
+	cpuRounds          = 60
+	requestsPerRound   = 1000
+	handshakesPerRound = 300
 )
 
 // measureManyDomains compares a cluster that gets count domains with one that has none. Rounds alternate between them,
@@ -52,7 +55,7 @@ func measureManyDomains(small, large *acmeCluster, count int) error {
 			return c.cpuSecondsOf(func() error { return c.shakeHands(hostOf) })
 		}},
 	} {
-		ratio, err := compareClusters(small, large, m.measure, func(a, b float64) float64 { return b / a })
+		ratio, err := ratioOfTotals(small, large, m.measure)
 		if err != nil {
 			return err
 		}
@@ -86,6 +89,22 @@ func measureManyDomains(small, large *acmeCluster, count int) error {
 	}
 	printResult("domains_added_restart_s", restart)
 	return nil
+}
+
+// ratioOfTotals returns the sum of the large cluster's results, relative to the small one's. A median would leave out the
+// large heap's garbage collections, which are rare and long.
+func ratioOfTotals(small, large *acmeCluster, measure func(*acmeCluster) (float64, error)) (float64, error) {
+	var totals [2]float64
+	for range cpuRounds {
+		for i, c := range []*acmeCluster{small, large} {
+			result, err := measure(c)
+			if err != nil {
+				return 0, err
+			}
+			totals[i] += result
+		}
+	}
+	return totals[1] / totals[0], nil
 }
 
 // compareClusters returns the median of compare over several rounds.
