@@ -195,8 +195,13 @@ func (s *Issuer) renewNow(name string) error {
 	if s.acmeClient.Load() == nil {
 		return fmt.Errorf("renew %s: no public CA is configured on %s, which is responsible for it: see acme_email in node.toml", name, s.self())
 	}
+	isNeeded := slices.Contains(s.namesNeedingCerts(s.gossip.View()), name)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if isNeeded && s.orders[name] == nil { // Run has not got to it yet, as in the seconds after a start
+		s.orders[name] = &certOrder{}
+	}
 	o := s.orders[name]
 	if o == nil {
 		return fmt.Errorf("renew %s: no function serves a public host with this name: `perigee cert ls` lists the hosts", name)

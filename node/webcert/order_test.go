@@ -364,6 +364,26 @@ func TestAccountUnknownToCAIsReplaced(t *testing.T) {
 	}
 }
 
+// A node that has just started has not looked at its hosts yet.
+func TestRenewalBeforeFirstCheckOfHostIsOrdered(t *testing.T) {
+	t.Parallel()
+	s, _ := certified(t, acmetest.NewCA(t))
+	s.declare("a", perigee.Policy{})
+	e, _ := s.shared("a.shop.example", 0, "fra-1")
+
+	s.issuer.mu.Lock()
+	delete(s.issuer.orders, "a.shop.example")
+	s.issuer.mu.Unlock()
+
+	if err := s.issuer.renewNow("a.shop.example"); err != nil {
+		t.Fatal(err)
+	}
+	s.shared("a.shop.example", e.Version, "fra-1")
+	if err := s.issuer.renewNow("b.shop.example"); err == nil {
+		t.Error("a host without a function was renewed")
+	}
+}
+
 // The CA's Retry-After decides when the next order starts, unless an operator requests one.
 func TestOrdersRateLimitedByCADoNotCountTowardDailyLimit(t *testing.T) {
 	t.Parallel()
