@@ -51,7 +51,7 @@ else
 	for version in "${VERSIONS[@]}"; do
 		if is_at_least "${COMMIT[$version]}" 0.3; then check behaviour-kept "$version"; fi
 	done
-	for name in api-kept old-data-opens calls-kept deletion-waits mixed cells-kept usage-upgrade; do check $name; done
+	for name in api-kept old-data-opens calls-kept order-kept deletion-waits mixed cells-kept usage-upgrade; do check $name; done
 fi
 wait
 
