@@ -116,9 +116,7 @@ export function decodeText(lenient: TextDecoder, bytes: Uint8Array): string {
  * text as UTF-8 if keepsBytes accepts that.
  */
 export function prepare<T = void>(op: string, hasResult = true, keepsBytes?: (text: Uint8Array) => boolean): (text: string) => T {
-  const name = encoder.encode(op);
-  const prefix = Uint8Array.of(0, 0, 0, 0, ...name);
-  new DataView(prefix.buffer).setUint32(0, (name.length << 3) | Tag.String, true);
+  const prefix = frameOf(op);
   const headerAt = prefix.length;
   const room = windowBytes.subarray(headerAt + Size.Header);
   const longest = hasHost ? room.length / 3 : -1; // A UTF-16 unit takes at most three bytes.
@@ -128,7 +126,48 @@ export function prepare<T = void>(op: string, hasResult = true, keepsBytes?: (te
     windowBytes.set(prefix);
     windowView.setUint32(headerAt, (written << 3) | Tag.String, true);
     const replySize = call(Step.Call, address, (headerAt + Size.Header + written) | 0);
-    return (hasResult || replySize > Size.Header ? receive(keepsBytes) : null) as T;
+    if (!hasResult && replySize <= Size.Header) return null as T;
+    // Most results are numbers or null, which need no further call.
+    const tag: Tag = windowBytes[0] & 7;
+    return (tag === Tag.Number ? windowView.getFloat64(Size.Header, true) : tag === Tag.Null ? null : receive(keepsBytes)) as T;
+  };
+}
+
+/** Returns the request frame of an operation whose arguments are the given short texts. */
+function frameOf(...texts: string[]): Uint8Array {
+  return concatBytes(texts.flatMap((text) => {
+    const bytes = encoder.encode(text);
+    return [new Uint8Array(Uint32Array.of((bytes.length << 3) | Tag.String).buffer), bytes];
+  }));
+}
+
+/** Prepares an operation without arguments and result, which costs half as much as one that takes a string. */
+export function prepareSignal(op: string): () => void {
+  if (!hasHost) return () => host(op);
+  const frame = frameOf(op);
+  const { length } = frame;
+  return () => {
+    windowBytes.set(frame);
+    if (call(Step.Call, address, length) > (Size.Header as number)) receive();
+  };
+}
+
+/**
+ * Prepares an operation with a constant argument, whose result goes to a callback. That result is a number, or a number of the
+ * given digits that a short text follows. Decoding the two parts costs a third of slicing them from one string.
+ */
+export function prepareNumbered(op: string, argument: string, digits: number, take: (number: number, text?: string) => void): () => void {
+  if (!hasHost) return () => host(op);
+  const frame = frameOf(op, argument);
+  const { length } = frame;
+  const textAt = Size.Header + digits;
+  const number = windowBytes.subarray(Size.Header, textAt);
+  return () => {
+    windowBytes.set(frame);
+    const replySize = call(Step.Call, address, length);
+    const tag: Tag = windowBytes[0] & 7;
+    if (tag === Tag.String) take(+decoder.decode(number), decoder.decode(new Uint8Array(memory, address + textAt, replySize - textAt)));
+    else take(receive() as number);
   };
 }
 
@@ -252,13 +291,14 @@ function write(bytes: Uint8Array, used: number): number {
 }
 
 function receive(keepsBytes?: (text: Uint8Array) => boolean): unknown {
-  const header = windowView.getUint32(0, true);
-  const tag: Tag = header & 7;
-  if (tag === Tag.Null) return null;
-  if (tag === Tag.Bool) return windowBytes[Size.Header] !== 0;
+  const tag: Tag = windowBytes[0] & 7;
   if (tag === Tag.Number) return windowView.getFloat64(Size.Header, true);
+  if (tag === Tag.Null) return null;
+  return tag === Tag.Bool ? windowBytes[Size.Header] !== 0 : receivePayload(tag, keepsBytes);
+}
 
-  const length = header >>> 3;
+function receivePayload(tag: Tag, keepsBytes: ((text: Uint8Array) => boolean) | undefined): unknown {
+  const length = windowView.getUint32(0, true) >>> 3;
   const fits = length <= Size.Window - Size.Header;
   const payload = fits ? new Uint8Array(memory, address + Size.Header, length) : receiveParts(length);
   if (tag === Tag.Bytes) return fits ? new Uint8Array(payload) : payload;

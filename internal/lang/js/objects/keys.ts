@@ -21,6 +21,11 @@ function line(key: string, value: unknown): string {
   return `${JSON.stringify(key)}\n${encode(value, asStored)}\n`;
 }
 
+export function getOne(key: unknown): unknown {
+  const text = hostGet(`${key}`);
+  return text === null ? undefined : decode(text);
+}
+
 /** Returns the values of those keys that have one, in the order of the keys. */
 export function getMany(keys: unknown[]): Map<string, unknown> {
   const values = new Map<string, unknown>();
@@ -42,8 +47,7 @@ const optionalText = (value: unknown) => (value === undefined ? undefined : Stri
 
 export class SyncKvStorage {
   get(key: string): unknown {
-    const text = hostGet(`${key}`);
-    return text === null ? undefined : decode(text);
+    return getOne(key);
   }
 
   put(key: string, value: unknown): void {

@@ -2,7 +2,7 @@
 // host commits the writes when the program next waits, and holds its outputs back until they are durable. The options
 // allowConcurrency, allowUnconfirmed and noCache only permit weaker guarantees, and are ignored.
 import { host, whenReady } from '../host.ts';
-import { getMany, type ListOptions, putMany, SyncKvStorage } from './keys.ts';
+import { getMany, getOne, type ListOptions, putMany, SyncKvStorage } from './keys.ts';
 import { SqlStorage } from './sql.ts';
 
 export interface StorageOptions {
@@ -34,6 +34,7 @@ class Operations {
 
   async get(keys: string | string[]): Promise<unknown> {
     this.#check?.('get');
+    if (typeof keys === 'string') return getOne(keys);
     if (keys === undefined) throw new TypeError('get() needs a key or an array of keys.');
     return Array.isArray(keys) ? getMany(keys) : kv.get(keys);
   }

@@ -46,7 +46,7 @@ export function fetchHandlerOf(program: Program, entrypoint: string): Handler {
 /** Answers the first message of a link. Outside a resident instance, its event lasts as long as the request, with waitUntil. */
 export function serveEntrypoint(main: Main, first: Message, link: Link): void {
   if (!instance.resident) holdEvent();
-  serveCall(main, first, link);
+  serveCall(main, first, (text) => link.send(text, true), () => link)?.();
 }
 
 /** Begins a call within the program. Like a remote one, it is an event of its own. */

@@ -118,12 +118,13 @@ class DurableObjectStub {
   }
 }
 
-function invoke(object: object, path: string[], args: unknown[] | undefined): unknown {
-  if (!(object instanceof DurableObject)) {
-    throw new TypeError('The receiving Durable Object does not support RPC, because its class was not declared with `extends DurableObject`. ' +
-      'In order to enable RPC, make sure your class extends the special class `DurableObject`, which can be imported from the module "cloudflare:workers".');
-  }
-  return invokeInstance(object, path, args);
+function refuseCall(): never {
+  throw new TypeError('The receiving Durable Object does not support RPC, because its class was not declared with `extends DurableObject`. ' +
+    'In order to enable RPC, make sure your class extends the special class `DurableObject`, which can be imported from the module "cloudflare:workers".');
+}
+
+function mainOf(object: object): Main {
+  return { invoke: object instanceof DurableObject ? invokeInstance.bind(undefined, object) : refuseCall, failed: reportFailure };
 }
 
 /** The class of a Workflow has a hyphen, and is no export. */
@@ -144,7 +145,6 @@ adapters.objects = (next, program) => {
 
 objectHooks.exports = loopback;
 objectHooks.createId = ({ className, id, name }) => new DurableObjectId(config.namespaces![className], id, name);
-let main: Main | undefined; // an instance has one object
-objectHooks.serveCall = (object, first, channel) => serveCall((main ??= { invoke: invoke.bind(undefined, object), failed: reportFailure }), first, channel);
+objectHooks.callServer = (object) => serveCall.bind(undefined, mainOf(object));
 
 bind('object', ({ resource }) => new DurableObjectNamespace(resource));

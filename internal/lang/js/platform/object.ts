@@ -3,7 +3,8 @@
 import '../runtime/resident.ts';
 import { host } from '../host.ts';
 import { createStorage, runAlarm } from '../objects/storage.ts';
-import { Channel, type Message, type Target } from '../runtime/channel.ts';
+import { asyncContext } from '../runtime/async-context.ts';
+import { acceptCall, Channel, type CallServer, type Message, type Target } from '../runtime/channel.ts';
 import { logException, logUncaught } from '../runtime/console.ts';
 import { residency, whenStarted } from '../runtime/dispatch.ts';
 import { instance } from '../runtime/engine.ts';
@@ -22,13 +23,14 @@ export const objectHooks: {
   exports?: unknown;
   /** Returns an object of a class that no export stands for, or undefined. */
   construct?(className: string, ctx: unknown, env: Env): object | undefined;
-  /** Takes the first message of an RPC call. It must not throw. */
-  serveCall?(object: object, first: Message, channel: Channel): void;
+  /** Returns what takes the first message of each RPC call. That must not throw. */
+  callServer?(object: object): CallServer;
 } = {};
 
 type Members = Record<string, ((...args: unknown[]) => unknown) | undefined>;
 
 let object: Members;
+let serveCall: CallServer | undefined;
 let className = '';
 /** The handlers and promises of waitUntil that have not settled. */
 let running = 0;
@@ -131,10 +133,10 @@ function construct(target: Target): void {
 /** The levels of mailbox.Work. */
 const enum Work { None, Timers, Pending }
 
-function receive(kind: number, data: Message, handle: number): void {
-  if (kind === Kind.Call) objectHooks.serveCall!(object, data, Channel.of(handle));
-  else if (kind === Kind.Fetch) track(serveRequest(data as string, Channel.of(handle)));
-  else if (kind === Kind.Alarm) track(serveAlarm(data as string, Channel.of(handle)));
+function receive(kind: Kind, data: Message, handle: number): void {
+  if (kind === Kind.Call) acceptCall((serveCall ??= objectHooks.callServer!(object)), data, handle);
+  else if (kind === Kind.Fetch) track(serveRequest(data as string, Channel.of(handle, asyncContext.frame)));
+  else if (kind === Kind.Alarm) track(serveAlarm(data as string, Channel.of(handle, asyncContext.frame)));
   else if (kind === Kind.Idle) answerIdle();
   else if (kind === Kind.Text || kind === Kind.Bytes || kind === Kind.Close) serveSocket(kind, data, handle);
 }
@@ -192,7 +194,7 @@ async function serveAlarm(event: string, channel: Channel): Promise<void> {
 /** The codes with which the host ends a connection whose client has violated the protocol. */
 const protocolErrors = [1002, 1007, 1009];
 
-function serveSocket(kind: number, data: Message, handle: number): void {
+function serveSocket(kind: Kind, data: Message, handle: number): void {
   const socket = sockets.socketFor(handle);
   if (!socket) return;
   try {

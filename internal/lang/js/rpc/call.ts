@@ -2,10 +2,10 @@
 // Such a call is ".METHOD\nARGUMENTS", and its answer "=RESULT". Either side continues with a Session when it needs one,
 // in which the call has the ID 1.
 import type { ByteParts } from '../host.ts';
-import { decode, encode } from '../platform/clone.ts';
+import { decodeAfter, encode } from '../platform/clone.ts';
 import type { Message, Receiver } from '../runtime/channel.ts';
-import { holdEventUntil } from '../runtime/event-scope.ts';
-import { untraced } from '../runtime/untraced.ts';
+import { eventScopes, holdEventUntil } from '../runtime/event-scope.ts';
+import { untracedThen } from '../runtime/untraced.ts';
 import { ignore } from '../web/source.ts';
 import { currentCaller } from '../web/stack-trace.ts';
 import { maxInlineBytes } from './attachments.ts';
@@ -72,7 +72,7 @@ class DataCall extends Result {
 
   message(data: Message, last: boolean): void {
     if (data[0] !== '=') return this.startSession().message(data, last);
-    const value = decode((data as string).slice(1));
+    const value = decodeAfter('=', data as string);
     this.resolve(typeof value === 'object' && value !== null ? Object.defineProperty(value, dispose, nothingToDispose) : value);
   }
 
@@ -92,32 +92,83 @@ class DataCall extends Result {
   }
 }
 
-/** Answers the first message of a link. */
-export function serveCall(main: Main, first: Message, link: Link): void {
-  if (first[0] !== '.') return (link.receiver = new Session(link, main)).message(first, false);
-  const at = (first as string).indexOf('\n');
+/**
+ * Answers the first message of a link. Until the link has been opened, a result that is only data goes to answer. If the
+ * method is still running, serveCall returns a function that opens the link, which must happen before its next message.
+ */
+export function serveCall(main: Main, first: Message, answer: (text: string) => void, open: () => Link): (() => void) | undefined {
+  if (first[0] !== '.') return serveSession(main, first, open());
   let outcome: unknown;
   try {
-    const args = first.slice(at + 1) as string;
-    outcome = main.invoke([first.slice(1, at) as string], args === noArguments ? [] : (decode(args) as unknown[]));
-    if (typeof (outcome as Promise<unknown> | undefined)?.then !== 'function' && sendData(link, outcome)) return;
+    const known = first.length <= maxKnownLength && knownCalls.get(first);
+    outcome = known ? main.invoke(known, []) : parseAndInvoke(main, first as string);
+    const text = typeof (outcome as Promise<unknown> | undefined)?.then !== 'function' && encodeResult(outcome);
+    if (text) return void answer(text);
   } catch (error) {
     outcome = Promise.reject(error);
   }
+
   const promise = Promise.resolve(outcome);
-  holdEventUntil(promise);
-  let session: Session | undefined;
-  const startSession = (): Session => {
-    if (!session) (link.receiver = session = new Session(link, main)).adoptAnswer(promise);
-    return session;
+  if (eventScopes.startup) holdEventUntil(promise);
+  let later: LateAnswer | undefined;
+  const listen = (): LateAnswer => (later ??= new LateAnswer(main, open(), promise));
+  const resolved = (value: unknown): void => {
+    if (later?.session) return;
+    const text = encodeResult(value);
+    if (!text) listen().startSession();
+    else if (later) later.link.send(text, true);
+    else answer(text);
   };
-  link.receiver = { message: (data, last) => startSession().message(data, last), close: (error) => startSession().close(error) };
-  void untraced(() => promise.then((value) => void (session || sendData(link, value) || startSession()), () => void startSession()));
+  void untracedThen(promise, resolved, () => listen().startSession());
+  return listen;
 }
 
-/** Sends a result and returns true, unless it needs a Session. That sends a Uint8Array as it is. */
-function sendData(link: Link, value: unknown): boolean {
+function serveSession(main: Main, first: Message, link: Link): undefined {
+  (link.receiver = new Session(link, main)).message(first, false);
+}
+
+/** Receives the messages of the caller while a method is running. */
+class LateAnswer implements Receiver {
+  declare session: Session | undefined;
+
+  constructor(private readonly main: Main, readonly link: Link, private readonly promise: Promise<unknown>) {
+    link.receiver = this;
+  }
+
+  message(data: Message, last: boolean): void {
+    this.startSession().message(data, last);
+  }
+
+  close(error: Error | undefined): void {
+    this.startSession().close(error);
+  }
+
+  startSession(): Session {
+    if (this.session) return this.session;
+    this.link.receiver = this.session = new Session(this.link, this.main);
+    this.session.adoptAnswer(this.promise);
+    return this.session;
+  }
+}
+
+/** The paths of earlier calls without arguments, by their message. Looking one up costs a tenth of parsing it. */
+const knownCalls = new Map<Message, string[]>();
+const maxKnownCalls = 100;
+const maxKnownLength = 100;
+
+/** In the engine, split and replace cost half as much as slice. */
+function parseAndInvoke(main: Main, message: string): unknown {
+  const line = message.split('\n', 1)[0];
+  const path = [line.replace('.', '')];
+  const head = line + '\n';
+  if (message !== head + noArguments) return main.invoke(path, decodeAfter(head, message) as unknown[]);
+
+  if (message.length <= maxKnownLength && knownCalls.size < maxKnownCalls) knownCalls.set(message, path);
+  return main.invoke(path, []);
+}
+
+/** Returns the answer for a result, or "" if that needs a Session. A Session sends a Uint8Array as it is. */
+function encodeResult(value: unknown): string {
   const text = typeof value === 'object' && value !== null && (value instanceof Uint8Array || dispose in value) ? '' : encodeData(value);
-  if (text) link.send(`=${text}`, true);
-  return text !== '';
+  return text && '=' + text;
 }

@@ -57,9 +57,11 @@ export class ServiceStub {
   }
 }
 
+const { hasOwn, prototype: objectPrototype } = Object;
+
 /** Reports whether callers may use a member of a class instance. Its own properties, such as env, stay private. */
 export function isExposed(instance: object, name: string): boolean {
-  return name in instance && !Object.hasOwn(instance, name) && !(name in Object.prototype);
+  return name in instance && !hasOwn(instance, name) && !(name in objectPrototype);
 }
 
 export function notImplemented(name: string): TypeError {

@@ -1,7 +1,7 @@
 // What a program sees of remote objects: stubs, their members, and the promises of calls. All three are proxies of a
 // function, whose handlers are the classes in this file.
 import { currentCaller, withCaller, type Caller } from '../web/stack-trace.ts';
-import { newResolvers, untraced } from '../runtime/untraced.ts';
+import { newResolvers, untracedThen } from '../runtime/untraced.ts';
 import { DurableObject, isExposed, notImplemented, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub, WorkerEntrypoint } from './classes.ts';
 
 /** The bundler's translation of `using` falls back to the same symbol. */
@@ -141,7 +141,7 @@ export class Result extends Handler {
   resolve(value: unknown): this {
     this.state = 'resolved';
     this.value = value;
-    if (this.waiting) untraced(this.waiting.resolve, value);
+    this.waiting?.resolve(value);
     return this;
   }
 
@@ -153,7 +153,7 @@ export class Result extends Handler {
   }
 
   get(_target: object, key: Key): unknown {
-    if (key === 'then') return (resolved?: () => unknown, rejected?: () => unknown) => untraced(() => this.promise.then(resolved, rejected));
+    if (key === 'then') return (resolved?: () => unknown, rejected?: () => unknown) => untracedThen(this.promise, resolved, rejected);
     if (isPromiseMethod(key)) return (callback: () => void) => (key === 'catch' ? this.promise.catch(callback) : this.promise.finally(callback));
     return key === dispose ? () => void this.promise.then(disposeOf, callable) : this.member(key);
   }
@@ -176,13 +176,17 @@ export function disposeOf(value: unknown): void {
 
 const reserved = new Set(['fetch', 'connect', 'alarm', 'webSocketMessage', 'webSocketClose', 'webSocketError', 'dup', 'constructor']);
 
+/** Is Reflect.apply at half the cost. */
+const apply = Function.prototype.call.bind(Function.prototype.apply) as typeof Reflect.apply;
+
 /** Is follow for the instance with which a session begins: a Durable Object or a WorkerEntrypoint. */
 export function invokeInstance(object: object, path: string[], args: unknown[] | undefined): unknown {
-  if (reserved.has(path[0])) throw new TypeError(`'${path[0]}' is a reserved method and cannot be called over RPC.`);
-  if (!args || path.length > 1 || !isExposed(object, path[0])) return follow(object, path, args);
-  const member: unknown = Reflect.get(object, path[0]);
-  if (typeof member !== 'function') throw new TypeError(`"${path[0]}" is not a function.`);
-  return Reflect.apply(member, object, args);
+  const name = path[0];
+  if (reserved.has(name)) throw new TypeError(`'${name}' is a reserved method and cannot be called over RPC.`);
+  if (!args || path.length > 1 || !isExposed(object, name)) return follow(object, path, args);
+  const member = (object as Record<string, unknown>)[name];
+  if (typeof member !== 'function') throw new TypeError(`"${name}" is not a function.`);
+  return apply(member, object, args);
 }
 
 /** Calls the member of a local value at a path, or reads it if there are no arguments. */

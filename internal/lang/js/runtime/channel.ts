@@ -2,9 +2,10 @@
 // internal/host/mailbox/channel.go.
 import { host, prepare, type ByteParts } from '../host.ts';
 import type { Bytes } from '../web/source.ts';
+import { asyncContext, type Frame } from './async-context.ts';
 import { closeError, normalClose } from './close-error.ts';
 import { instance } from './engine.ts';
-import { forget, Kind, listen, Written } from './mailbox.ts';
+import { forget, Kind, postponed, subscribe, wait, Written, type Subscriber } from './mailbox.ts';
 
 export interface Target {
   /** The class's key in the caller's manifest. */
@@ -13,6 +14,8 @@ export interface Target {
   name?: string;
   /** Where the object should start if it is new. */
   hint?: string;
+  /** openChannel keeps the result of linesOf here. */
+  lines?: string;
 }
 
 export type Message = string | Bytes;
@@ -30,7 +33,7 @@ export interface Receiver {
 
 // A prepared operation costs a sixth of one with several arguments, so those of a short call have theirs in one text.
 const openWithText = prepare<number>('channel.openText');
-const sendText = prepare<number>('channel.sendText');
+const sendText = prepare<Written>('channel.sendText');
 
 const isText = (data: Message | ByteParts): boolean => typeof data === 'string' || (data as ByteParts).isText === true;
 
@@ -60,25 +63,27 @@ function closeIdleChannels(): void {
   if (closed.length > 0) console.warn(`closed the unused stubs and streams of ${closed.length} calls to Durable Objects: dispose the stubs that you no longer need`);
 }
 
-export class Channel {
+export class Channel implements Subscriber {
   declare readonly handle: number;
   declare receiver: Receiver | undefined;
+  declare readonly frame: Frame;
+  declare readonly request: number;
   declare open: boolean;
   /** Whether a resident instance has opened it, so that no end of a request closes it. */
-  declare readonly reclaimable?: boolean;
+  declare reclaimable?: boolean;
   declare private room: PromiseWithResolvers<void> | undefined;
 
   /** Begins to listen on a handle. A literal costs a fraction of a constructor. */
-  static of(handle: number, receiver?: Receiver, reclaimable = false): Channel {
-    const channel = { __proto__: Channel.prototype, handle, receiver, reclaimable, open: true, room: undefined } as unknown as Channel;
-    listen(handle, (kind, data) => channel.receive(kind, data));
+  static of(this: void, handle: number, frame: Frame, receiver?: Receiver): Channel {
+    const channel = { __proto__: Channel.prototype, handle, receiver, frame, request: instance.requests, open: true } as unknown as Channel;
+    subscribe(handle, channel);
     return channel;
   }
 
   /** Returns false if the channel has ended, or if the sender should await writable(). */
-  send(data: Message | ByteParts, last = false): boolean {
+  send(data: Message | ByteParts, last?: boolean): boolean {
     if (!this.open) return false;
-    const written = typeof data === 'string' ? sendText(`${this.handle}${last ? '.' : ' '}${data}`) : host<number>('channel.send', this.handle, data, isText(data), last);
+    const written = typeof data === 'string' ? sendText(this.handle + (last ? '.' : ' ') + data) : host<Written>('channel.send', this.handle, data, isText(data), last === true);
     if (last && written !== Written.Closed) this.release();
     else if (written !== Written.Sent) this.room ??= Promise.withResolvers(); // after Closed, an event follows
     return written === Written.Sent;
@@ -107,7 +112,7 @@ export class Channel {
     this.room?.resolve();
   }
 
-  receive(kind: number, data: Message): void {
+  receive(kind: Kind, data: Message): void {
     if (kind === Kind.Writable) {
       this.room?.resolve();
       this.room = undefined;
@@ -127,11 +132,35 @@ export class Channel {
   }
 }
 
-/** Begins an RPC call, or with isFetch a request. */
-export function openChannel({ className, id, name = '', hint = '' }: Target, first: Message | ByteParts, receiver: Receiver, isFetch = false): Channel {
-  if (instance.resident && kept.size > maxKept) closeIdleChannels();
+/** The function serveCall of rpc/call.ts, bound to one object. */
+export type CallServer = (first: Message, answer: (text: string) => void, open: () => Channel) => (() => void) | undefined;
 
-  const isSimple = typeof first === 'string' && !hint && !name.includes('\n');
-  const handle = isSimple ? openWithText(`${isFetch ? 'fetch' : ''}\n${className}\n${id}\n${name}\n${first}`) : host<number>('channel.open', className, id, name, first, isText(first), isFetch, hint);
-  return Channel.of(handle, receiver, instance.resident !== undefined);
+/** Passes on the first message of a call. A call that is answered with data before the next event needs no Channel. */
+export function acceptCall(serve: CallServer, first: Message, handle: number): void {
+  const { frame } = asyncContext;
+  const answer = (text: string): void => {
+    sendText(handle + '.' + text);
+    postponed.subscribe = undefined;
+  };
+  wait();
+  postponed.subscribe = serve(first, answer, () => Channel.of(handle, frame));
+}
+
+/** Returns a target as channel.openText takes it, or "" if that operation cannot express it. */
+function linesOf({ className, id, name = '', hint }: Target): string {
+  return hint || name.includes('\n') ? '' : `\n${className}\n${id}\n${name}\n`;
+}
+
+/** Begins an RPC call, or with isFetch a request. */
+export function openChannel(target: Target, first: Message | ByteParts, receiver: Receiver, isFetch?: boolean): Channel {
+  const { resident } = instance;
+  if (resident && kept.size > maxKept) closeIdleChannels();
+
+  const lines = typeof first === 'string' && (target.lines ??= linesOf(target));
+  const handle = lines
+    ? openWithText((isFetch ? 'fetch' + lines : lines) + (first as string))
+    : host<number>('channel.open', target.className, target.id, target.name ?? '', first, isText(first), isFetch === true, target.hint ?? '');
+  const channel = Channel.of(handle, asyncContext.frame, receiver);
+  if (resident) channel.reclaimable = true;
+  return channel;
 }

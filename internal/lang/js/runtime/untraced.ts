@@ -36,5 +36,17 @@ export function untraced<A, R>(run: (argument: A) => R, argument?: A): R {
 
 const withResolvers = Promise.withResolvers.bind(Promise);
 
-/** Is like Promise.withResolvers. */
-export const newResolvers = <T>(): PromiseWithResolvers<T> => untraced(withResolvers<T>);
+function untracedResolvers<T>(): PromiseWithResolvers<T> {
+  const { promise, resolve, reject } = untraced(withResolvers<T>);
+  return { promise, resolve: (value) => untraced(resolve, value), reject };
+}
+
+/** Is like Promise.withResolvers. Its resolve is untraced too. */
+export const newResolvers: typeof untracedResolvers = config.shortStacks ? withResolvers : untracedResolvers;
+
+type Reaction = ((value: never) => unknown) | undefined;
+
+const then = (promise: Promise<unknown>, resolved: Reaction, rejected: Reaction): Promise<unknown> => (promise as Promise<never>).then(resolved, rejected as never);
+
+/** Calls the then method of a promise. */
+export const untracedThen: typeof then = config.shortStacks ? then : (promise, resolved, rejected) => untraced(() => then(promise, resolved, rejected));

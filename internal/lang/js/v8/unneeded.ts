@@ -7,6 +7,7 @@ const unchanged = <T>(value: T): T => value;
 export { unchanged as namingCaller, unchanged as withCaller };
 export const currentCaller = (): undefined => undefined;
 export const untraced = <A, R>(run: (argument: A) => R, argument: A): R => run(argument);
+export const untracedThen = <T>(promise: Promise<T>, resolved?: (value: T) => unknown, rejected?: (error: unknown) => unknown): Promise<unknown> => promise.then(resolved, rejected);
 export const newResolvers = <T>(): PromiseWithResolvers<T> => Promise.withResolvers<T>();
 
 export const hasHost = true;

@@ -30,7 +30,8 @@ export function whenReady(callback, op) {
 }
 
 export const listeners = new Map();
-export const listen = (handle, listener) => listeners.set(handle, listener);
+export const subscribe = (handle, subscriber) => listeners.set(handle, (kind, data) => subscriber.receive(kind, data));
+export const postponed = {};
 export const forget = (handle) => listeners.delete(handle);
 
 export const instance = { resident: {} };
@@ -38,4 +39,4 @@ export const abnormalClose = 1006;
 export const Kind = {};
 export const Written = {};
 export function ignore() {}
-export { ignore as free, ignore as readText, ignore as toSource, ignore as HeaderList, whenReady as whenAnnounced };
+export { ignore as free, ignore as readText, ignore as toSource, ignore as HeaderList, ignore as wait, whenReady as whenAnnounced };

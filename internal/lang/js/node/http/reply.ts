@@ -4,7 +4,7 @@ import type { Context } from '../../runtime/dispatch.ts';
 import { instance, nodeSettings } from '../../runtime/engine.ts';
 import { whenIdle } from '../../runtime/idle.ts';
 import '../../runtime/linger.ts';
-import { newResolvers, untraced } from '../../runtime/untraced.ts';
+import { newResolvers } from '../../runtime/untraced.ts';
 import { Content, extractContent } from '../../web/content.ts';
 import { state } from '../../web/define.ts';
 import { fromState, isBodyless, Response as WebResponse } from '../../web/response.ts';
@@ -79,7 +79,7 @@ export class Reply implements MessageObserver, SocketObserver {
     const hasBody = res._hasBody && !isBodyless(status);
     const content = !hasBody ? null : whole ? new Content(whole as Bytes) : extractContent(this.openStream(), headers[state].values);
     this.response = fromState({ status, statusText: '', headers, content }) as unknown as Response;
-    if (this.waiting) untraced(this.waiting.resolve, this.response);
+    this.waiting?.resolve(this.response);
   }
 
   private openStream(): ReadableStream<Uint8Array> {
@@ -115,7 +115,7 @@ export class Reply implements MessageObserver, SocketObserver {
   /** Loggers do their work in the last events. A handler whose client has left goes on until it ends the response. */
   closed(): void {
     this.stopWatching?.();
-    if (!instance.event || instance.resident) untraced(this.release);
+    if (!instance.event || instance.resident) this.release();
     else whenIdle(this.release, () => this.clientGone === true && !this.res.finished && hasReferencedTimer(this.earlierTimer));
   }
 }
