@@ -6,12 +6,12 @@ import { openChannel, type Channel, type Receiver, type Target } from '../runtim
 import { residency } from '../runtime/dispatch.ts';
 import { Written } from '../runtime/mailbox.ts';
 import { Client, isDisconnect } from '../web/client-signal.ts';
-import { Content } from '../web/content.ts';
+import { Content, textType } from '../web/content.ts';
 import { currentCaller, withCaller } from '../web/stack-trace.ts';
 import { state } from '../web/define.ts';
-import { HeaderList, Headers, type Entry } from '../web/headers.ts';
-import { incomingRequest, type Request as WebRequest } from '../web/request.ts';
-import { immutableResponse, Response as WebResponse } from '../web/response.ts';
+import { headersWithValues, type Entry, type Headers } from '../web/headers.ts';
+import { incomingRequest, noHeaders, type Request as WebRequest } from '../web/request.ts';
+import { fromState, Response as WebResponse } from '../web/response.ts';
 import type { Source } from '../web/source.ts';
 import { attach, readyStates, unconnected, WebSocket, workerBinaryType } from '../web/websocket.ts';
 import { IncomingBody, sendBody, splitBody, type BodyField, type RequestHead, type ResponseHead } from './object-body.ts';
@@ -19,18 +19,30 @@ import { describeError, remoteError } from './remote-error.ts';
 
 const switchingProtocols = 101;
 
-function headersFrom(entries: Entry[]): Headers {
-  return { __proto__: Headers.prototype, [state]: new HeaderList(entries) } as unknown as Headers;
+/** Spreading a Map costs as much as 15 calls, and forEach half of that. */
+function entriesOf(headers: Headers): Entry[] {
+  const { values } = headers[state];
+  const type = values.size === 1 && values.get('content-type');
+  if (type) return [['content-type', type]];
+
+  const entries: Entry[] = [];
+  values.forEach((value, name) => (entries[entries.length] = [name, value]));
+  return entries;
 }
 
-const entriesOf = (headers: Headers): Entry[] => [...headers[state].values];
+/** Does not create the headers of a plain text or JSON response, unless the program has replaced their getter. */
+function responseEntries(response: WebResponse): Entry[] {
+  const { headers, isJSON } = response[state];
+  if (headers || Object.getPrototypeOf(response) !== WebResponse.prototype || Object.hasOwn(response, 'headers')) return entriesOf(response.headers);
+  return [['content-type', isJSON ? 'application/json' : textType]];
+}
 
 /** Sends a request to an object. It follows no redirects. */
 export function fetchObject(target: Target, given: Request): Promise<Response> {
   const caller = currentCaller();
   return new Promise((resolve, reject) => {
     const request = given as unknown as WebRequest;
-    const { method, url, content, signal } = request[state];
+    const { method, url, headers, content, signal } = request[state];
     if (signal?.aborted) throw signal.reason;
     const [field, upload] = splitBody(content && content.take());
     let body: IncomingBody | undefined;
@@ -57,11 +69,12 @@ export function fetchObject(target: Target, given: Request): Promise<Response> {
         if (typeof size === 'number') body = new IncomingBody(channel, size, () => fail(undefined));
         const payload = body ?? (size as string | null);
         const webSocket = status === switchingProtocols ? (finish(), socketOf(channel)) : undefined;
-        const fields = { status, statusText, headers: headersFrom(entries), content: payload === null ? null : new Content(payload), url, webSocket };
-        resolve(immutableResponse(fields) as unknown as Response);
+        const fields = { status, statusText, headers: headersWithValues(entries, true), content: payload === null ? null : new Content(payload), url, webSocket };
+        resolve(fromState(fields) as unknown as Response);
       },
     };
-    const channel = openChannel(target, JSON.stringify([method, url, entriesOf(request.headers), field, request.cf] satisfies RequestHead), receiver, true);
+    const first: RequestHead = [method, url, headers === noHeaders ? [] : entriesOf(request.headers), field, request.cf];
+    const channel = openChannel(target, JSON.stringify(first), receiver, true);
     signal?.addEventListener('abort', abort);
     if (upload) void sendBody(channel, upload, false);
   });
@@ -80,6 +93,8 @@ function socketOf(channel: Channel): WebSocket {
 export interface FetchServer {
   fetch(request: Request): unknown;
   failed(error: unknown): void;
+  /** Follows each call of fetch, when its response has been sent. */
+  finished(): void;
   /** Wraps the connection of the object's end of a WebSocketPair to the host. */
   connect(socket: WebSocket | undefined, handle: number, connect: () => void): void;
 }
@@ -89,10 +104,11 @@ export async function serveFetch(server: FetchServer, first: string, channel: Ch
   const [method, url, entries, field, cf] = JSON.parse(first) as RequestHead;
   const body = typeof field === 'number' ? new IncomingBody(channel, field) : undefined;
   const caller = Client.create();
-  const request = incomingRequest(url, method, () => headersFrom(entries), null, caller);
-  if (field !== null) request[state].content = new Content(body ?? (field as string));
-  request[state].cf = cf ?? undefined;
-  request[state].incoming = undefined;
+  const request = incomingRequest(url, method, () => headersWithValues(entries, false), null, caller);
+  const fields = request[state];
+  if (field !== null) fields.content = new Content(body ?? (field as string));
+  if (cf !== null) fields.cf = cf;
+  fields.incoming = undefined;
   let download: Source | undefined;
   channel.receiver = {
     message: (data) => body?.push(data),
@@ -108,7 +124,7 @@ export async function serveFetch(server: FetchServer, first: string, channel: Ch
     const { status, statusText, content, webSocket } = response[state];
     let responseField: BodyField;
     [responseField, download] = splitBody(content && content.take());
-    const head = JSON.stringify([status, statusText, entriesOf(response.headers), responseField] satisfies ResponseHead);
+    const head = JSON.stringify([status, statusText, responseEntries(response), responseField] satisfies ResponseHead);
     if (webSocket) return upgrade(server, channel, request, head, webSocket);
     channel.send(head, !download);
     if (download) await (channel.open ? sendBody(channel, download, true) : download.cancel());
@@ -117,6 +133,7 @@ export async function serveFetch(server: FetchServer, first: string, channel: Ch
     channel.send(JSON.stringify([0, ...describeError(error)] satisfies ResponseHead), true);
   } finally {
     body?.fail(new TypeError("Can't read from request stream after response has been sent."));
+    server.finished();
   }
 }
 

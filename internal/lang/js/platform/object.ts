@@ -9,7 +9,7 @@ import { logException, logUncaught } from '../runtime/console.ts';
 import { residency, whenStarted } from '../runtime/dispatch.ts';
 import { instance } from '../runtime/engine.ts';
 import { env, type Env } from '../runtime/env.ts';
-import { holdEventUntil } from '../runtime/event-scope.ts';
+import { eventScopes, holdEventUntil } from '../runtime/event-scope.ts';
 import { blockConcurrency, existingHandles, hasPendingWaits, installInputGate } from '../runtime/input-gate.ts';
 import { abnormalClose, Kind } from '../runtime/mailbox.ts';
 import { hasReferencedTimer } from '../web/timers.ts';
@@ -135,13 +135,13 @@ const enum Work { None, Timers, Pending }
 
 function receive(kind: Kind, data: Message, handle: number): void {
   if (kind === Kind.Call) acceptCall((serveCall ??= objectHooks.callServer!(object)), data, handle);
-  else if (kind === Kind.Fetch) track(serveRequest(data as string, Channel.of(handle, asyncContext.frame)));
+  else if (kind === Kind.Fetch) serveRequest(data as string, Channel.of(handle, asyncContext.frame));
   else if (kind === Kind.Alarm) track(serveAlarm(data as string, Channel.of(handle, asyncContext.frame)));
   else if (kind === Kind.Idle) answerIdle();
   else if (kind === Kind.Text || kind === Kind.Bytes || kind === Kind.Close) serveSocket(kind, data, handle);
 }
 
-const pendingWork = (): Work => (running > 0 || hasPendingWaits() ? Work.Pending : hasReferencedTimer() ? Work.Timers : Work.None);
+const pendingWork = (): Work => (running > 0 || runningRequests > 0 || hasPendingWaits() ? Work.Pending : hasReferencedTimer() ? Work.Timers : Work.None);
 
 function answerIdle(): void {
   if (pendingWork() === Work.None) closeUnconnected();
@@ -162,19 +162,28 @@ let runningRequests = 0;
 let requestFailed = false;
 
 const fetchServer: FetchServer = {
-  fetch: (request) => invoke('fetch', request),
+  fetch(request) {
+    runningRequests++;
+    return invoke('fetch', request);
+  },
   connect: sockets.connectSocket,
   failed(error) {
     requestFailed = true;
     reportFailure(error);
   },
+  finished() {
+    runningRequests--;
+    if (requestFailed) track(Promise.resolve().then(closeSocketsOfFailures));
+  },
 };
 
+function serveRequest(head: string, channel: Channel): void {
+  const served = serveFetch(fetchServer, head, channel);
+  if (eventScopes.startup) track(served.then()); // otherwise runningRequests is enough, and spares three promises
+}
+
 /** A socket does not say which request has accepted it, so those of a failed request are known once no other is running. */
-async function serveRequest(head: string, channel: Channel): Promise<void> {
-  runningRequests++;
-  await serveFetch(fetchServer, head, channel);
-  runningRequests--;
+function closeSocketsOfFailures(): void {
   if (runningRequests > 0 || !requestFailed) return;
   requestFailed = false;
   closeUnconnected();

@@ -25,7 +25,9 @@ export async function followRedirects(request: Request, send: (request: Request)
 
 /** Gives a response the URL that the program asked for, in place of an internal one. */
 function withURL(response: Response, url: string, redirected: boolean): Response {
-  Object.assign((response as unknown as WebResponse)[state], { url: url.split('#', 1)[0], redirected });
+  const fields = (response as unknown as WebResponse)[state];
+  fields.url = url.includes('#') ? url.split('#', 1)[0] : url;
+  fields.redirected = redirected;
   return response;
 }
 

@@ -66,6 +66,12 @@ function listOf(values: Map<string, string>, addedAddress?: string): HeaderList 
   return { __proto__: HeaderList.prototype, values, immutable: false, sorted: undefined, addedAddress } as unknown as HeaderList;
 }
 
+/** Returns the headers with the values of a HeaderList. */
+export function headersWithValues(values: Iterable<Entry>, immutable: boolean): Headers {
+  const list = { __proto__: HeaderList.prototype, values: new Map(values), immutable };
+  return { __proto__: Headers.prototype, [state]: list } as unknown as Headers;
+}
+
 export function headersWithType(type: string): Headers {
   return { __proto__: Headers.prototype, [state]: listOf(new Map().set('content-type', type)) } as unknown as Headers;
 }

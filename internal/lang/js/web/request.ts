@@ -49,14 +49,14 @@ interface RequestState {
   headers: Headers | (() => Headers);
   content: Content | null;
   /** It aborts the sending of the request. */
-  signal: AbortSignal | undefined;
+  signal?: AbortSignal;
   /** Without that signal, the request shows the one of this client. */
-  client: Client | undefined;
+  client?: Client;
   options: Options;
   /** The platform properties of Workers. */
-  cf: unknown;
+  cf?: unknown;
   /** The incoming request, whose cf this one shares. That is created when it is first used. */
-  incoming: RequestState | undefined;
+  incoming?: RequestState;
 }
 
 const noInit: Init = {};
@@ -66,22 +66,7 @@ export class Request extends Body {
 
   constructor(input: unknown, init: Init | null = null) {
     super();
-    init ??= noInit;
-    if (Object(init) !== init) throw new TypeError('the options of a request must be an object');
-    const base = input instanceof Request ? input : undefined;
-    const url = base ? base.url : absoluteURL(input);
-    const method = init.method === undefined ? (base?.method ?? 'GET') : validMethod(init.method);
-    const headers = new Headers(init.headers ?? base?.headers);
-    const options = mergeOptions(base?.[state]?.options ?? defaults, init);
-    const { signal, client } = signalsOf(init, base);
-
-    const supplied = contentOf(init, headers);
-    const bodyless = method === 'GET' || method === 'HEAD';
-    const inherited = supplied || !base || (bodyless && init.body === null) ? null : contentOf(base, headers);
-    if (bodyless && (supplied || inherited)) throw new TypeError('Request with a GET or HEAD method cannot have a body');
-    const content = inherited ? new Content(inherited.take()) : supplied;
-    const incoming = unlocatedOrigin(init) ?? (base && (init.cf ?? null) === null ? unlocatedOrigin(base) : undefined);
-    this[state] = { url, method, headers, content, signal, client, options, cf: incoming ? undefined : (init.cf ?? base?.cf), incoming };
+    this[state] = init === null && typeof input === 'string' ? stateForURL(input) : initialize(input, init ?? noInit);
   }
 
   get url(): string {
@@ -135,8 +120,33 @@ for (const name of optionNames) {
   });
 }
 
+/** Is the result of initialize for a URL without options. */
+function stateForURL(url: string): RequestState {
+  return { url: absoluteURL(url), method: 'GET', headers: noHeaders, content: null, options: defaults };
+}
+
+export const noHeaders = (): Headers => new Headers();
+
+function initialize(input: unknown, init: Init): RequestState {
+  if (Object(init) !== init) throw new TypeError('the options of a request must be an object');
+  const base = input instanceof Request ? input : undefined;
+  const url = base ? base.url : absoluteURL(input);
+  const method = init.method === undefined ? (base?.method ?? 'GET') : validMethod(init.method);
+  const headers = new Headers(init.headers ?? base?.headers);
+  const options = mergeOptions(base?.[state]?.options ?? defaults, init);
+  const { signal, client } = signalsOf(init, base);
+
+  const supplied = contentOf(init, headers);
+  const bodyless = method === 'GET' || method === 'HEAD';
+  const inherited = supplied || !base || (bodyless && init.body === null) ? null : contentOf(base, headers);
+  if (bodyless && (supplied || inherited)) throw new TypeError('Request with a GET or HEAD method cannot have a body');
+  const content = inherited ? new Content(inherited.take()) : supplied;
+  const incoming = unlocatedOrigin(init) ?? (base && (init.cf ?? null) === null ? unlocatedOrigin(base) : undefined);
+  return { url, method, headers, content, signal, client, options, cf: incoming ? undefined : (init.cf ?? base?.cf), incoming };
+}
+
 export function incomingRequest(url: string, method: string, headers: () => Headers, body: Source | null, client?: Client): Request {
-  const fields: RequestState = { url, method, headers, content: body && new Content(body), signal: undefined, client, options: incomingOptions, cf: undefined, incoming: undefined };
+  const fields: RequestState = { url, method, headers, content: body && new Content(body), client, options: incomingOptions };
   fields.incoming = fields;
   return { __proto__: Request.prototype, [state]: fields } as unknown as Request; // cheaper than fromState
 }
@@ -197,7 +207,7 @@ export function absoluteURL(input: unknown): string {
   const text = `${input}`;
   try {
     // As in a service worker, a relative URL has a base: the URL of the incoming request.
-    return new URL(text, /^https?:/.test(text) ? undefined : instance.event?.request.url).href;
+    return new URL(text, text.startsWith('https:') || text.startsWith('http:') ? undefined : instance.event?.request.url).href;
   } catch {
     throw new TypeError(`Invalid URL: ${text}`);
   }

@@ -28,7 +28,7 @@ export interface ResponseState {
   webSocket?: unknown;
 }
 
-export const isRedirect = (status: number): boolean => [301, 302, 303, 307, 308].includes(status);
+export const isRedirect = (status: number): boolean => status === 301 || status === 302 || status === 303 || status === 307 || status === 308;
 export const isBodyless = (status: number): boolean => status === 204 || status === 205 || status === 304;
 
 export class Response extends Body {
