@@ -24,6 +24,7 @@ export class Room {
   nothing() {}
   edit() { this.text = new Uint8Array(8 << 20).fill(1); this.timer = setTimeout(() => {}, 3600_000) }
   save() { clearTimeout(this.timer) }
+  read() { for (let i = 0; i < 10; i++) this.ctx.storage.kv.get('large') }
   reject() { setTimeout(async () => { throw new Error('the save has failed') }) }
   accept() {
     const [client, server] = Object.values(new WebSocketPair());
@@ -49,7 +50,7 @@ func newRoomFixture(t *testing.T, memory perigee.Bytes) *residentFixture {
 	return f
 }
 
-// testRoom plays the node's part for one instance of roomScript, without storage.
+// testRoom plays the node's part for one instance of roomScript, whose storage has only getLargeValue.
 type testRoom struct {
 	t       *testing.T
 	mailbox *mailbox.Mailbox
@@ -78,12 +79,16 @@ func (f *residentFixture) startRoom(name string, m *mailbox.Mailbox) *testRoom {
 			Class:   "Room",
 			ID:      strings.Repeat("0", 64),
 			Name:    name,
-			Ops:     hostcall.Ops{},
+			Ops:     hostcall.Ops{"storage.get": getLargeValue},
 			EndTurn: func() {},
 			Failed:  func(_, _ string) {},
 		}))
 	}()
 	return &testRoom{f.T, m, stop, running}
+}
+
+func getLargeValue(*hostcall.Call) (any, error) {
+	return `1"` + strings.Repeat("x", 900_000) + `"`, nil
 }
 
 type frameQueue chan mailbox.Frame
@@ -139,6 +144,21 @@ func TestObjectWithTimersOutlastsAShortageOfMemory(t *testing.T) {
 	editors[0].mustCall("nothing")
 	editors[0].stop()
 	f.awaitLine("the Durable Object Room/0 was stopped, and has lost pending timers")
+}
+
+func TestObjectCollectsLargeValues(t *testing.T) {
+	r := newRoomFixture(t, 0).startRoom("a", nil)
+	for call := range 12 {
+		_, replies := r.send("read")
+		select {
+		case f := <-replies:
+			if !strings.Contains(string(f.Data), "done") {
+				t.Fatalf("call %d: %s", call, f.Data)
+			}
+		case <-r.running.Done():
+			t.Fatalf("call %d: %v", call, context.Cause(r.running))
+		}
+	}
 }
 
 func TestObjectLogsUnhandledRejections(t *testing.T) {

@@ -2,6 +2,7 @@
 // runtime/object.go.
 import '../runtime/resident.ts';
 import { host } from '../host.ts';
+import { collectGarbageSooner } from '../objects/garbage.ts';
 import { createStorage, runAlarm } from '../objects/storage.ts';
 import { asyncContext } from '../runtime/async-context.ts';
 import { acceptCall, Channel, type CallServer, type Message, type Target } from '../runtime/channel.ts';
@@ -110,6 +111,7 @@ residency.serveObject = () => {
   className = identity[0];
   const target = { className, id: identity[1], name: identity[2] || undefined };
   installInputGate();
+  collectGarbageSooner();
   instance.keepRunning = track;
   if (instance.started) {
     construct(target);

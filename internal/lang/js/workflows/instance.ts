@@ -14,7 +14,7 @@ import { failureOf } from './attempts.ts';
 import { callObject } from './call.ts';
 import { describe, summarize } from './describe.ts';
 import { addEvent, read, readEncoded, readStep, remove, removeAll, removeFrom, write, writeEncoded, type Run } from './history.ts';
-import { collectGarbageSooner, crashIfOutOfMemory } from './memory.ts';
+import { crashIfOutOfMemory } from './memory.ts';
 import { Pass } from './pass.ts';
 import { encodeValue, indexName, isFinal, isValidId, milliseconds, namedError, Refusal, type InstanceReply, type InstanceRequest, type StepName } from './protocol.ts';
 import { Steps } from './steps.ts';
@@ -57,7 +57,6 @@ export class Instance extends DurableObject {
     this.#config = config;
     this.#state = state;
     this.#id = state.id.name ?? '';
-    collectGarbageSooner();
     if (this.#run) this.#recover(this.#run);
   }
 
