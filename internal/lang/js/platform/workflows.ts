@@ -1,7 +1,7 @@
 // Bindings to Workflows, and their schedules. The instances run in Durable Objects (workflow-objects.ts).
 import { loopback } from '../rpc/classes.ts';
 import { callObject } from '../workflows/call.ts';
-import { encodeValue, isValidId, milliseconds, namedError, Refusal, unsupported, type InstanceReply, type InstanceRequest, type StepName } from '../workflows/protocol.ts';
+import { encodeValue, isValidId, milliseconds, namedError, Refusal, unsupported, withoutUndefined, type InstanceReply, type InstanceRequest, type StepName } from '../workflows/protocol.ts';
 import { decode } from './clone.ts';
 import { bind, config, triggerOf } from './config.ts';
 import { adapters } from './entry.ts';
@@ -104,7 +104,7 @@ class Workflow {
 
   async #create(id: string, { params, retention, locationHint }: CreateOptions): Promise<WorkflowInstance> {
     const [success, error] = [retention?.successRetention, retention?.errorRetention].map((value) => (value === undefined ? undefined : milliseconds(value)));
-    await send(this.#name, id, { op: 'create', params: encodeArgument(params ?? {}, 'instance parameters'), retention: { success, error } }, locationHint);
+    await send(this.#name, id, { op: 'create', params: encodeArgument(params ?? {}, 'instance parameters'), retention: withoutUndefined({ success, error }) }, locationHint);
     return new WorkflowInstance(this.#name, id);
   }
 

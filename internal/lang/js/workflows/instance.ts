@@ -16,7 +16,7 @@ import { describe, summarize } from './describe.ts';
 import { addEvent, read, readEncoded, readStep, remove, removeAll, removeFrom, write, writeEncoded, type Run } from './history.ts';
 import { crashIfOutOfMemory } from './memory.ts';
 import { Pass } from './pass.ts';
-import { encodeValue, indexName, isFinal, isValidId, milliseconds, namedError, Refusal, type InstanceReply, type InstanceRequest, type StepName } from './protocol.ts';
+import { encodeValue, indexName, isFinal, isValidId, milliseconds, namedError, Refusal, withoutUndefined, type InstanceReply, type InstanceRequest, type StepName } from './protocol.ts';
 import { Steps } from './steps.ts';
 
 const defaultStepLimit = 10_000;
@@ -78,7 +78,7 @@ export class Instance extends DurableObject {
     try {
       const run = this.#apply(request, token);
       const output = request.op === 'status' && run.status === 'complete' ? readEncoded('output') : undefined;
-      return { status: run.status as InstanceReply['status'], output, error: run.error };
+      return withoutUndefined({ status: run.status as InstanceReply['status'], output, error: run.error });
     } catch (error) {
       if (!(error instanceof Refusal)) throw error;
       return { refusal: { code: error.code, message: error.reason } };
@@ -295,7 +295,7 @@ export class Instance extends DurableObject {
     const summary = run.status === 'deleted' ? undefined : { ...summarize(this.#id, run), ...(key.startsWith('running') && { status: 'running', wakes: undefined }) };
     this.#reporting = true;
     try {
-      await callObject(this.#workflow, indexName, 'report', [this.#id, run.confirmed, summary]);
+      await callObject(this.#workflow, indexName, 'report', [this.#id, run.confirmed, summary && withoutUndefined(summary)]);
       run.indexed = key;
     } catch {
       this.#reportAfter = Date.now() + reportRetry; // the node reports why objects cannot be called

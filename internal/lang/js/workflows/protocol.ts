@@ -68,6 +68,12 @@ export class Refusal extends Error {
   }
 }
 
+/** Deletes the properties that are undefined. A message without any travels as JSON, for a tenth of the fuel. */
+export function withoutUndefined<T extends object>(message: T): T {
+  for (const key in message) if (message[key] === undefined) delete message[key];
+  return message;
+}
+
 export const namedError = (name: string, message: string): Error => Object.assign(new Error(message), { name });
 
 export function unsupported(feature: string, advice: string): Error {
