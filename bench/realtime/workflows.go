@@ -201,55 +201,65 @@ func (b *bench) measureWorkflowUnused(ctx context.Context, dir string) error {
 	}
 	earlier.codeDir = filepath.Join(dir, "code") // releases evict each other's code
 
-	var costs [2]map[string]float64
-	for i, each := range []*bench{b, &earlier} {
-		err := each.withCluster(ctx, filepath.Join(dir, fmt.Sprint(i)), 1, func(c *survive.Cluster) (err error) {
-			costs[i], err = costsOfApp(ctx, c, filepath.Join(dir, fmt.Sprint("app", i)))
-			return err
+	return b.withCluster(ctx, filepath.Join(dir, "present"), 1, func(present *survive.Cluster) error {
+		return earlier.withCluster(ctx, filepath.Join(dir, "earlier"), 1, func(baseline *survive.Cluster) error {
+			return b.compareCosts(ctx, [2]*survive.Cluster{present, baseline}, filepath.Join(dir, "app"))
 		})
-		if err != nil {
+	})
+}
+
+// compareCosts prints the costs of the program in appDir on one cluster, relative to another. It copies the program to app.
+func (b *bench) compareCosts(ctx context.Context, clusters [2]*survive.Cluster, app string) error {
+	var fuel, size [2]float64
+	for i, c := range clusters {
+		var err error
+		if fuel[i], size[i], err = fuelAndSize(ctx, c); err != nil {
 			return err
 		}
 	}
-	for _, name := range []string{"fuel", "startup", "bundle"} {
-		printFigure("workflow_unused_"+name+"_vs_0_9", costs[0][name]/costs[1][name])
+	printFigure("workflow_unused_fuel_vs_0_9", fuel[0]/fuel[1])
+	printFigure("workflow_unused_bundle_vs_0_9", size[0]/size[1])
+
+	if err := os.CopyFS(app, os.DirFS(appDir)); err != nil {
+		return err
 	}
+
+	// The machine's speed drifts by more than the difference, so the clusters take turns, and each goes first in half of them.
+	var ratios []float64
+	for turn := range b.scaled(40) {
+		if err := os.WriteFile(filepath.Join(app, "perigee.toml"), fmt.Appendf(nil, "env.VERSION = '%d'", turn), 0o600); err != nil {
+			return err
+		}
+		var used [2]time.Duration
+		for _, i := range []int{turn % 2, 1 - turn%2} {
+			pids := []int{clusters[i].PID(0)}
+			before := serve.ThreadTimes(pids)
+			if err := serve.Run(clusters[i].Command(ctx, "deploy", app, "--rollout", "all")); err != nil {
+				return err
+			}
+			used[i] = serve.CPUSince(before, pids)
+		}
+		ratios = append(ratios, used[0].Seconds()/used[1].Seconds())
+	}
+	printFigure("workflow_unused_startup_vs_0_9", stats.Median(ratios))
 	return nil
 }
 
-// costsOfApp returns the fuel of a call to the program in appDir, the size of its bundle, and the node's CPU time for
-// starting a new revision. It copies the program to the directory app.
-func costsOfApp(ctx context.Context, c *survive.Cluster, app string) (map[string]float64, error) {
-	const calls, deploys = 200, 9
+// fuelAndSize returns the fuel of a call to the program in appDir, and the size of its bundle.
+func fuelAndSize(ctx context.Context, c *survive.Cluster) (fuel, size float64, _ error) {
+	const calls = 200
 	node := admin.NewSocketClient(c.DataDir(0).Socket())
 	before, errBefore := node.Usage(ctx, function)
 	for range calls {
 		if _, err := gateway(c, 0).call(ctx, "first", "write"); err != nil {
-			return nil, err
+			return 0, 0, err
 		}
 	}
 	errSettle := sleep(ctx, idleSettling) // an object's fuel is counted when it goes to sleep, at the latest
 	after, errAfter := node.Usage(ctx, function)
 	fn, _, errFunction := node.Function(ctx, function)
-	if err := errors.Join(errBefore, errSettle, errAfter, errFunction, os.CopyFS(app, os.DirFS(appDir))); err != nil {
-		return nil, err
+	if err := errors.Join(errBefore, errSettle, errAfter, errFunction); err != nil {
+		return 0, 0, err
 	}
-
-	var startups []float64
-	for i := range deploys {
-		if err := os.WriteFile(filepath.Join(app, "perigee.toml"), fmt.Appendf(nil, "env.VERSION = '%d'", i), 0o600); err != nil {
-			return nil, err
-		}
-		pids := []int{c.PID(0)}
-		cpu := serve.ThreadTimes(pids)
-		if err := serve.Run(c.Command(ctx, "deploy", app, "--rollout", "all")); err != nil {
-			return nil, err
-		}
-		startups = append(startups, serve.CPUSince(cpu, pids).Seconds())
-	}
-	return map[string]float64{
-		"fuel":    float64(after.Total.Fuel-before.Total.Fuel) / calls,
-		"startup": stats.Median(startups),
-		"bundle":  float64(fn.Live.Size),
-	}, nil
+	return float64(after.Total.Fuel-before.Total.Fuel) / calls, float64(fn.Live.Size), nil
 }
