@@ -155,7 +155,7 @@ func TestFunctionsDomainsSurviveDeploysButNotItsRemoval(t *testing.T) {
 		n.submit(t, w.redeploy(n, manifest("shops"))...)
 	}
 	if n.core.Holds(deployment) || servingFunction(n.View().Desired, customerHost) != "shops" {
-		t.Fatal("the domain has not outlived the record of its deployment")
+		t.Fatal("the domain must still be served after the record of its deployment is collected")
 	}
 
 	n.submit(t, w.sign("operator", n.Heads("shops"), &record.Pointer{Function: "shops", Past: n.Past("shops")}))

@@ -115,7 +115,8 @@ func stoppedRecipients(view *perigee.View, d *perigee.Domain, running []identity
 	env, excluded := validEnvelope(d), noLongerAllowedRecipients(view, d.Certificate)
 	for id, p := range view.Observed.Nodes {
 		isRunning := slices.ContainsFunc(running, func(r identity.Recipient) bool { return r.Node == id })
-		if env != nil && env.SealedTo(id) && len(p.Sealing) > 0 && !isRunning && !slices.Contains(excluded, id) {
+		hasKey := env != nil && env.SealedTo(id) && len(p.Sealing) > 0
+		if hasKey && !isRunning && !slices.Contains(excluded, id) {
 			stopped = append(stopped, identity.Recipient{Node: id, Key: p.Sealing})
 		}
 	}

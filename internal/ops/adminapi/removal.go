@@ -128,7 +128,9 @@ func (api *Removals) setRemovalLocks(ctx context.Context, rm removal, unasked bo
 	var mu sync.Mutex // guards lock
 	// AskAll fails only for an unknown node name, and none is given.
 	_ = control.AskAll(ctx, api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		if p.ID == api.ID() || (unasked && p.ID == rm.node) || v.Desired.Revoked[p.ID] || (p.Version != "" && !feature.Supports(p, feature.RemovalLock)) {
+		isLeftOut := p.ID == api.ID() || (unasked && p.ID == rm.node) || v.Desired.Revoked[p.ID]
+		isTooOld := p.Version != "" && !feature.Supports(p, feature.RemovalLock)
+		if isLeftOut || isTooOld {
 			return nil
 		}
 		ctx, cancel := monitor.LimitIfSuspect(ctx, p)
