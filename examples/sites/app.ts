@@ -23,8 +23,14 @@ export default {
 } satisfies Perigee.Handler;
 
 async function createSite(form: FormData, env: Perigee.Env): Promise<Response> {
+  const entered = String(form.get('domain') ?? '');
+  const isNew = (await env.DOMAINS.get(entered)) === null;
   // Store the host that add() returns: it is spelled as in later requests.
-  const { host } = await env.DOMAINS.add(String(form.get('domain') ?? ''));
+  const { host } = await env.DOMAINS.add(entered);
+
+  // A site whose domain has expired must not keep the real owner out. The age protects one that has just been created.
+  if (isNew) await env.DB.prepare('DELETE FROM sites WHERE host = ? AND created < unixepoch() - 3600').bind(host).run();
+
   const id = crypto.randomUUID();
   const insert = env.DB.prepare('INSERT INTO sites (id, host, title) VALUES (?, ?, ?) ON CONFLICT DO NOTHING RETURNING id');
   const created = await insert.bind(id, host, String(form.get('title') || host)).first();
