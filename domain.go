@@ -42,6 +42,7 @@ type DomainProgress struct {
 	Found     []string    `json:"found,omitempty"`      // the DNS records that lead elsewhere, as in "A 192.0.2.1"
 	Verified  int64       `json:"verified,omitempty"`   // when the DNS records first led to the cluster; 0 = never
 	AwaySince int64       `json:"away_since,omitempty"` // since when they no longer do
+	Unchecked bool        `json:"unchecked,omitempty"`  // the issuer could look up neither the host nor the cluster's own domain
 
 	Failures    int      `json:"failures,omitempty"`    // consecutive failed orders
 	FailedAt    int64    `json:"failed_at,omitempty"`   // the latest of them; 0 if the CA has set RetryAt
@@ -90,6 +91,7 @@ type domainShard struct{ claims map[string][]*Domain } // by host
 type DomainCounts struct {
 	Total, Verified  int
 	Waiting, Failing int
+	Unchecked        int // these also count as waiting or failing
 }
 
 func shardOf(host string) uint64 { return maphash.String(domainSeed, host) % domainShards }
@@ -217,6 +219,9 @@ func (s *Domains) count(claims []*Domain, step int) {
 		c.Total += step
 		if d.IsOwner() {
 			c.Verified += step
+		}
+		if d.Unchecked {
+			c.Unchecked += step
 		}
 
 		switch {

@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 )
 
 const (
@@ -30,11 +31,12 @@ const (
 
 // dnsCheck says where a host leads.
 type dnsCheck struct {
-	leadsHere bool
-	isDirect  bool     // all its addresses are those of gateways, so there is no CDN
-	hasFailed bool     // its name servers gave no answer
-	alias     string   // the target of its CNAME record
-	found     []string // see perigee.DomainProgress; empty if it leads here
+	leadsHere  bool
+	isDirect   bool     // all its addresses are those of gateways, so there is no CDN
+	hasFailed  bool     // its name servers gave no answer
+	isOwnFault bool     // the cluster's domain gave none either
+	alias      string   // the target of its CNAME record
+	found      []string // see perigee.DomainProgress; empty if it leads here
 }
 
 // step does the next piece of work for a host. The caller holds t.work.
@@ -82,6 +84,7 @@ func (s *domainIssuer) checkAndRecord(ctx context.Context, host string, t *domai
 			next.DomainProgress = progressAfterCheck(d, claim, check, time.Now())
 			hasOwner = next.Verified != 0
 		}
+		next.Unchecked = check.isOwnFault
 
 		// The cluster's own resolver may be the one that fails, which must not cost a customer a working domain.
 		deadline := next.Deadline()
@@ -110,6 +113,8 @@ func progressAfterCheck(d *perigee.Desired, claim *perigee.Domain, check dnsChec
 	if !check.leadsHere {
 		p.State, p.Found = perigee.DomainWaiting, check.found
 		switch {
+		case check.isOwnFault:
+			p.Reason = "This service cannot look up DNS records at the moment."
 		case check.hasFailed:
 			p.Reason = "The domain's name servers did not answer."
 		case len(check.found) == 0:
@@ -166,11 +171,9 @@ func whyNotAdmitted(d *perigee.Desired, claim *perigee.Domain) string {
 }
 
 func (s *domainIssuer) checkDNS(ctx context.Context, host string) dnsCheck {
-	lookupCtx, cancel := context.WithTimeout(ctx, dnsLookupTimeout)
-	defer cancel()
-	answer, err := s.lookUpHost(lookupCtx, host)
+	answer, err := s.lookUpInTime(ctx, host)
 	if err != nil {
-		return dnsCheck{hasFailed: true}
+		return dnsCheck{hasFailed: true, isOwnFault: s.cannotResolve(ctx)}
 	}
 
 	gateways := ingress.DomainAddrs(s.gossip.View(), func(*perigee.Peer) bool { return true })
@@ -199,6 +202,22 @@ func (s *domainIssuer) checkDNS(ctx context.Context, host string) dnsCheck {
 	}
 	check.found = slices.Compact(check.found)
 	return check
+}
+
+func (s *domainIssuer) lookUpInTime(ctx context.Context, host string) (freshdns.Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, dnsLookupTimeout)
+	defer cancel()
+	return s.lookUpHost(ctx, host)
+}
+
+// cannotResolve reports whether lookups also fail for a name that no customer controls. The name need not exist.
+func (s *domainIssuer) cannotResolve(ctx context.Context) bool {
+	domain := s.gossip.View().Desired.Domain
+	if domain == "" {
+		return false
+	}
+	_, err := s.lookUpInTime(ctx, domain)
+	return err != nil
 }
 
 // probe reports whether a proxy at the addresses passes requests for a host on to this cluster. It asks for a challenge of

@@ -236,6 +236,9 @@ func (s *domainIssuer) nextWorkLocked(view *perigee.View, host string, t *domain
 	newest := slices.MaxFunc(claims, func(a, b *perigee.Domain) int { return a.Added.Compare(b.Added) })
 	waited := t.checkedAt.Sub(maxTime(newest.Added, t.requestedAt))
 	due = t.checkedAt.Add(min(max(waited/domainCheckAgeDivisor, minDomainCheckInterval), maxDomainCheckInterval))
+	if slices.ContainsFunc(claims, func(d *perigee.Domain) bool { return d.Unchecked }) {
+		due = t.checkedAt.Add(domainErrorDelay) // so that the warning ends soon after the fault
+	}
 	q = s.laterChecks
 	if t.checkedAt.IsZero() && time.Since(newest.Added) < maxDomainCheckInterval {
 		q = s.firstChecks

@@ -37,6 +37,9 @@ func (z *customerZone) point(host, addr string) {
 
 func (z *customerZone) lookUp(_ context.Context, host string) (freshdns.Answer, error) {
 	answer, _ := z.answers.Load(host)
+	if err, ok := answer.(error); ok {
+		return freshdns.Answer{}, err
+	}
 	found, _ := answer.(freshdns.Answer)
 	return found, nil
 }
@@ -136,6 +139,36 @@ func TestDomainIsOrderedOnlyWhileItsRecordsLeadHere(t *testing.T) {
 	s.recheck(refused)
 	if ca.Orders(host) != 2 || ca.Orders(refused) != 1 {
 		t.Errorf("%d and %d orders, want 2 and 1", ca.Orders(host), ca.Orders(refused))
+	}
+}
+
+func TestFailingResolverIsNotBlamedOnTheCustomer(t *testing.T) {
+	t.Parallel()
+	const host = "www.customer.example"
+	zone, c := new(customerZone), member.New(t, "localhost")
+	s := zone.startIssuer(t, c, c.First, nil)
+	s.declare("shops", perigee.Policy{})
+	unchecked := func() int { return s.View().Desired.Domains.Counts()["shops"].Unchecked }
+
+	zone.answers.Store(host, errors.New("no answer"))
+	s.Write(&record.Domain{Function: "shops", Host: host})
+	s.awaitDomain("shops", host, "has silent servers", func(d *perigee.Domain) bool { return strings.Contains(d.Reason, "name servers") })
+	if unchecked() != 0 {
+		t.Error("the customer's name servers count as a fault of the cluster")
+	}
+
+	zone.answers.Store(s.View().Desired.Domain, errors.New("no answer"))
+	s.recheck(host)
+	s.awaitDomain("shops", host, "is unchecked", func(d *perigee.Domain) bool { return strings.HasPrefix(d.Reason, "This service") })
+	if unchecked() != 1 {
+		t.Errorf("%d domains count as unchecked, want 1", unchecked())
+	}
+
+	zone.point(host, gatewayAddr)
+	s.recheck(host)
+	s.awaitDomain("shops", host, "is verified", (*perigee.Domain).IsOwner)
+	if unchecked() != 0 {
+		t.Error("the fault is still reported after it has ended")
 	}
 }
 

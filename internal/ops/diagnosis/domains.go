@@ -21,14 +21,14 @@ func domainProblems(v *perigee.View) (out []admin.Problem) {
 		waiting += counts[name].Waiting
 		failing += counts[name].Failing
 
-		if !hasIssuerFor(v, v.Desired.Functions[name]) {
+		if command, cause := whyDomainsStall(v, name); cause != "" {
 			out = append(out, admin.Problem{
 				Kind:      admin.ProblemDomainsStalled,
 				Severity:  admin.SeverityWarning,
 				Subject:   admin.Subject{Function: name},
 				Functions: []string{name},
-				Command:   "perigee node ls",
-				Message:   fmt.Sprintf("the domains of %s get no certificates, because no issuer runs within its residency: start or add one", name),
+				Command:   command,
+				Message:   fmt.Sprintf("the domains of %s get no certificates, because %s", name, cause),
 			})
 		}
 	}
@@ -54,6 +54,18 @@ func domainProblems(v *perigee.View) (out []admin.Problem) {
 		})
 	}
 	return out
+}
+
+// whyDomainsStall returns a fault of the cluster that keeps a function's domains waiting, or "".
+func whyDomainsStall(v *perigee.View, function string) (command, cause string) {
+	switch {
+	case !hasIssuerFor(v, v.Desired.Functions[function]):
+		return "perigee node ls", "no issuer runs within its residency: start or add one"
+	case v.Desired.Domains.Counts()[function].Unchecked > 0:
+		return "perigee domain ls " + function,
+			"an issuer can look up neither them nor " + v.Desired.Domain + ": repair its resolver, or set acme_dns_resolvers"
+	}
+	return "", ""
 }
 
 func hasIssuerFor(v *perigee.View, fn *perigee.Function) bool {

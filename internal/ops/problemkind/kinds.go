@@ -143,7 +143,7 @@ var All = []Kind{
 	{
 		Name:        "domains_stalled",
 		Severity:    "warning",
-		Description: "A function has customers' domains, but no issuer runs within its residency to order their certificates.",
+		Description: "A function has customers' domains, but no issuer runs within its residency, or an issuer's DNS lookups fail.",
 		Headline:    Headline{"the domains of %s get no certificates", "the domains of %d functions get no certificates"},
 	},
 	{
