@@ -23,11 +23,14 @@ const (
 
 // workerdConfig has one Worker. Its fetch and its bindings use the service "node" (js/v8/fetch.ts). Go's server insists on a
 // Host header, which workerd does not send to a proxy.
+//
+// No request has the cfBlobHeader, since gateways strip its prefix. Without that option, workerd would describe the node's
+// connection in request.cf, and parse and copy that object twice before the script replaces it.
 const workerdConfig = `using Workerd = import "/workerd/workerd.capnp";
 const config :Workerd.Config = (
   v8Flags = [$V8_FLAGS],
   $EXTENSIONS,
-  sockets = [(name = "http", address = "$LISTEN", http = (forwardedProtoHeader = "X-Forwarded-Proto"), service = "app")],
+  sockets = [(name = "http", address = "$LISTEN", http = (forwardedProtoHeader = "X-Forwarded-Proto", cfBlobHeader = "Perigee-Cf"), service = "app")],
   services = [
     (name = "node", external = (address = "$NODE", http = (style = proxy, injectRequestHeaders = [(name = "Host", value = "node")]))),
     (name = "internet", network = ($NETWORK)),

@@ -28,6 +28,7 @@ func TestProgramOnV8BehavesAsInWebAssembly(t *testing.T) {
 	c.expect("app/status?"+origin.URL+"/pause", "200")
 	c.expect("app/proxy?"+origin.URL+"/agent", "[]")
 	c.expect("app/scheme", "https")
+	c.expect("app/colo", "FRA")
 
 	c.expect("app/swallow?https://"+origin.Listener.Addr().String(), "swallowed")
 	c.awaitLog("app", "is denied")

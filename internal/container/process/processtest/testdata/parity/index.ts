@@ -26,6 +26,7 @@ const routes: Record<string, (call: Call) => unknown> = {
   browser: ({ query }) => fetch(query, { headers: { 'accept-encoding': 'gzip, deflate, br, zstd' } }),
   swallow: ({ query }) => fetch(query).catch(() => 'swallowed'),
   scheme: ({ request }) => request.headers.get('x-forwarded-proto'),
+  colo: ({ request }) => Reflect.get(request, 'cf').colo,
   table: () => console.table(['a row']),
   forget: ({ notes }) => void notes.put('forgotten', 'written'),
   read: ({ notes, query }) => notes.get(query),
