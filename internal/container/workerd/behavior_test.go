@@ -61,6 +61,20 @@ export default { async test() {
 } };`, "garbage.js")
 }
 
+func TestSmallRequestsDoNotPileUpBetweenCollections(t *testing.T) {
+	const requests, maxBetweenCollections = 50_000, 450 // enough requests for the optimizing compiler
+	script := fmt.Sprintf(`import { accountForNativeObjects } from './garbage.js';
+export default { test() {
+	for (let i = 0; i < %d; i++) accountForNativeObjects();
+} };`, requests)
+	flags := append(HeapFlags(&perigee.Manifest{Runtime: "v8"}), "--min-semi-space-size=8", "--trace-gc")
+
+	collections := strings.Count(runInWorkerd(t, script, "garbage.js", flags...), "Scavenge")
+	if collections < requests/maxBetweenCollections {
+		t.Errorf("%d requests have caused only %d collections", requests, collections)
+	}
+}
+
 func TestShortStringsAreEncodedAsByWorkerd(t *testing.T) {
 	runInWorkerd(t, encoderTest, "encoder.js")
 }

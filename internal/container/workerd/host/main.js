@@ -7,6 +7,7 @@ import './encoder.js';
 import './exit.js';
 import './listeners.js';
 import './timers.js';
+import { accountForNativeObjects } from './garbage.js';
 import { headMark, unwrapHead, wrapHead } from './head.js';
 import { activity, ignore, Lifetime, lifetimes, running } from './lifetime.js';
 import { applyNotice } from './notices.js';
@@ -36,6 +37,7 @@ export class Host {
     if (token === headMark) return this.fetch(unwrapHead(request));
     if (token === 'notice') return request.json().then((notice) => new Response(JSON.stringify(applyNotice(notice))));
 
+    accountForNativeObjects();
     const lifetime = new Lifetime();
     /** @type {PromiseWithResolvers<Response>} */
     const { promise, resolve, reject } = Promise.withResolvers();

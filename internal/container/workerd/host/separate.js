@@ -1,7 +1,7 @@
 // Takes the place of main.js for a script whose requests each need their own context (host.go). workerd cleans up after them.
 import { Response } from './bindings.js';
 import './encoder.js';
-import { collectGarbage } from './garbage.js';
+import { accountForNativeObjects, collectGarbage } from './garbage.js';
 import program from './source.js';
 
 /** The configuration declares this class for every script. */
@@ -15,5 +15,10 @@ function report({ left = [], timedOut = [], collect }) {
 
 export default {
   /** @param {Request} request */
-  fetch: (request) => (request.headers.get('perigee-call') === 'notice' ? request.json().then(report) : program.fetch(request)),
+  fetch(request) {
+    if (request.headers.get('perigee-call') === 'notice') return request.json().then(report);
+
+    accountForNativeObjects();
+    return program.fetch(request);
+  },
 };
