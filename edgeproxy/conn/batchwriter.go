@@ -13,6 +13,18 @@ const maxBatchBytes = 32 << 10
 // net/http.
 const maxIdleBufferBytes = 4 << 10
 
+// fullQueues holds the queues that outgrew maxIdleBufferBytes. A download empties its queue many times per second.
+var fullQueues = sync.Pool{New: func() any { return new([maxBatchBytes]byte) }}
+
+// releaseQueue returns an empty queue to use instead of q, whose memory goes to the pool if it came from there.
+func releaseQueue(q []byte) []byte {
+	if cap(q) != maxBatchBytes {
+		return q[:0]
+	}
+	fullQueues.Put((*[maxBatchBytes]byte)(q[:maxBatchBytes]))
+	return nil
+}
+
 // batchWriter coalesces writes to a connection, preserving their order. Everything written while one batch is being
 // sent forms the next batch. Concurrent responses thus share a TLS record and a system call, which dominate their cost.
 // A lone write is sent immediately.
@@ -56,6 +68,9 @@ func (g *batchWriter) Write(p []byte) (n int, err error) {
 			return n, net.ErrClosed
 		}
 		part := p[n:min(len(p), n+maxBatchBytes-len(g.queued))]
+		if size := len(g.queued) + len(part); size > max(cap(g.queued), maxIdleBufferBytes) {
+			g.queued = append(fullQueues.Get().(*[maxBatchBytes]byte)[:0], g.queued...)
+		}
 		g.queued = append(g.queued, part...)
 		g.dataReady.Signal()
 		n += len(part)
@@ -81,10 +96,11 @@ func (g *batchWriter) run() {
 		if len(g.queued) == 0 || g.err != nil {
 			return
 		}
-		sending, g.queued = g.queued, sending[:0]
+		sending, g.queued = g.queued, sending
 		g.spaceAvailable.Signal()
 		g.mu.Unlock()
 		err := g.send(sending)
+		sending = releaseQueue(sending)
 		g.mu.Lock()
 		if err != nil && g.err == nil {
 			g.err = err
