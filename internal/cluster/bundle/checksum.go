@@ -4,11 +4,14 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"slices"
 	"sync"
 )
 
-// checksumBlockSize is the unit in which an on-disk blob is reverified. Every read loads whole blocks.
-const checksumBlockSize = 16 << 10
+const (
+	checksumBlockSize = 4 << 10  // the unit in which an on-disk blob is reverified; every read loads whole blocks
+	readBufferSize    = 64 << 10 // the size of the buffer for a read that begins or ends within a block
+)
 
 var crc32cTable = crc32.MakeTable(crc32.Castagnoli)
 
@@ -49,28 +52,58 @@ type checksumReader struct {
 	onCorrupt func() error // called when a block changed; returns the error to report
 }
 
-var blockBuffers = sync.Pool{New: func() any { return new([checksumBlockSize]byte) }}
+var readBuffers = sync.Pool{New: func() any { return new([readBufferSize]byte) }}
 
 // ReadAt implements io.ReaderAt.
 func (g *checksumReader) ReadAt(p []byte, off int64) (int, error) {
-	buf := blockBuffers.Get().(*[checksumBlockSize]byte)
-	defer blockBuffers.Put(buf)
+	isWholeBlocks := off%checksumBlockSize == 0 && len(p)%checksumBlockSize == 0
+	if isWholeBlocks && off+int64(len(p)) <= g.size {
+		if err := g.readBlocks(p, off); err != nil {
+			clear(p)
+			return 0, err
+		}
+		return len(p), nil
+	}
+
+	buf := readBuffers.Get().(*[readBufferSize]byte)
+	defer readBuffers.Put(buf)
+
 	done := 0
 	for done < len(p) && off < g.size {
-		i := off / checksumBlockSize
-		block := buf[:min(checksumBlockSize, g.size-i*checksumBlockSize)]
-		_, err := g.r.ReadAt(block, i*checksumBlockSize)
-		switch {
-		case err != nil && !isMediaError(err) && !errors.Is(err, io.EOF):
+		skip := off % checksumBlockSize
+		start := off - skip
+		blocks := (skip + int64(len(p)-done) + checksumBlockSize - 1) / checksumBlockSize
+		data := buf[:min(blocks*checksumBlockSize, readBufferSize, g.size-start)]
+		if err := g.readBlocks(data, start); err != nil {
 			return done, err
-		case isMediaError(err) || crc32.Checksum(block, crc32cTable) != g.blockSums[i]:
-			return done, g.onCorrupt()
 		}
-		n := copy(p[done:], block[off-i*checksumBlockSize:])
-		done, off = done+n, off+int64(n)
+
+		n := copy(p[done:], data[skip:])
+		done += n
+		off += int64(n)
 	}
 	if done < len(p) {
 		return done, io.EOF
 	}
 	return done, nil
+}
+
+// readBlocks fills data with the whole blocks that begin at start, and verifies them.
+func (g *checksumReader) readBlocks(data []byte, start int64) error {
+	n, err := g.r.ReadAt(data, start)
+	switch {
+	case err != nil && !isMediaError(err) && !errors.Is(err, io.EOF):
+		return err
+	case isMediaError(err) || n < len(data):
+		return g.onCorrupt()
+	}
+
+	i := start / checksumBlockSize
+	for block := range slices.Chunk(data, checksumBlockSize) {
+		if crc32.Checksum(block, crc32cTable) != g.blockSums[i] {
+			return g.onCorrupt()
+		}
+		i++
+	}
+	return nil
 }

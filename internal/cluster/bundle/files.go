@@ -17,6 +17,26 @@ type archiveFS struct {
 
 // Open implements fs.FS.
 func (f *archiveFS) Open(name string) (fs.File, error) {
+	n, err := f.lookup(name)
+	if err != nil {
+		return nil, err
+	}
+	if n.dir {
+		return &archiveDir{node: n}, nil
+	}
+	return &archiveFile{node: n, SectionReader: *io.NewSectionReader(f.content, n.offset, n.size)}, nil
+}
+
+// Stat implements fs.StatFS.
+func (f *archiveFS) Stat(name string) (fs.FileInfo, error) {
+	n, err := f.lookup(name)
+	if err != nil {
+		return nil, err
+	}
+	return nodeInfo{n}, nil
+}
+
+func (f *archiveFS) lookup(name string) (*treeNode, error) {
 	if !fs.ValidPath(name) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
 	}
@@ -27,20 +47,33 @@ func (f *archiveFS) Open(name string) (fs.File, error) {
 	if !ok {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
-	if n.dir {
-		return &archiveDir{node: n}, nil
-	}
-	return &archiveFile{node: n, SectionReader: io.NewSectionReader(f.content, n.offset, n.size)}, nil
+	return n, nil
 }
 
 // archiveFile is an open file, backed by a section of the archive.
 type archiveFile struct {
 	node *treeNode
-	*io.SectionReader
+	io.SectionReader
 }
 
 func (f *archiveFile) Stat() (fs.FileInfo, error) { return nodeInfo{f.node}, nil }
 func (f *archiveFile) Close() error               { return nil }
+
+// Sequential returns a reader for a regular file of a Bundle that is cheaper for long transfers. It may fill less of a buffer
+// than the file itself, which guests expect to be read in full.
+func Sequential(f fs.File) io.ReadSeeker { return alignedFile{f.(*archiveFile)} }
+
+type alignedFile struct{ *archiveFile }
+
+// Read ends a long read at the boundary of a checksum block, so that the following ones need no intermediate buffer.
+func (f alignedFile) Read(p []byte) (int, error) {
+	at, _ := f.Seek(0, io.SeekCurrent) // cannot fail
+	end := at + int64(len(p))
+	if len(p) > checksumBlockSize && end < f.node.size {
+		p = p[:len(p)-int((f.node.offset+end)%checksumBlockSize)]
+	}
+	return f.archiveFile.Read(p)
+}
 
 // archiveDir is an open directory.
 type archiveDir struct {

@@ -256,6 +256,42 @@ func TestReadingFileFailsIfBundleIsCorruptedOnDiskAfterLoading(t *testing.T) {
 	}
 }
 
+// Reads of whole blocks and of parts take different paths, and earlier reads must not vouch for later ones.
+func TestSequentialReadReturnsNoByteOfDamagedBlock(t *testing.T) {
+	big := strings.Repeat("0123456789abcdef", 3*readBufferSize/16)
+	b := archive(module, entry{"files/big", big})
+	s := open(t, t.TempDir())
+	for _, at := range []int{0, checksumBlockSize, len(big) / 2, len(big) - 1} {
+		d := put(t, s, b)
+		loaded, err := s.Load(d)
+		if err != nil {
+			t.Fatal(err)
+		}
+		read := func(bufferSize int) (string, error) {
+			f, err := loaded.Files.Open("big")
+			if err != nil {
+				t.Fatal(err)
+			}
+			var got strings.Builder
+			_, err = io.CopyBuffer(&got, Sequential(f), make([]byte, bufferSize))
+			return got.String(), err
+		}
+
+		sizes := []int{1000, checksumBlockSize + 1, 8 * checksumBlockSize, 47 << 10, 2 * readBufferSize}
+		for _, size := range sizes {
+			if got, err := read(size); err != nil || got != big {
+				t.Fatalf("intact, in reads of %d: got %d bytes, %v", size, len(got), err)
+			}
+		}
+		damage(t, s, d, int64(bytes.Index(b, []byte(big))+at))
+		for _, size := range sizes {
+			if got, err := read(size); !errors.Is(err, ErrCorrupt) || !strings.HasPrefix(big[:at], got) {
+				t.Errorf("damage at %d, in reads of %d: got %d bytes, %v", at, size, len(got), err)
+			}
+		}
+	}
+}
+
 func TestStoreBoundsQuarantinedBlobs(t *testing.T) {
 	s := open(t, t.TempDir())
 	for i := range maxQuarantinedBlobs + 3 {
@@ -309,7 +345,7 @@ func TestBadSectorIsTreatedAsCorruption(t *testing.T) {
 }
 
 func TestChecksumVerifiedReadsReturnOriginalBytesAtAnyOffset(t *testing.T) {
-	for _, size := range []int{1, checksumBlockSize - 1, checksumBlockSize, checksumBlockSize + 1, 3*checksumBlockSize + 7} {
+	for _, size := range []int{1, checksumBlockSize - 1, checksumBlockSize, checksumBlockSize + 1, 3*checksumBlockSize + 7, 2*readBufferSize + 7} {
 		src := bytes.Repeat([]byte("0123456789"), size/10+1)[:size]
 		var blocks blockChecksums
 		for rest := src; len(rest) > 0; rest = rest[min(len(rest), 1000):] {
