@@ -76,6 +76,7 @@ type Conn struct {
 	Life               context.Context                            // canceling it stops a lingering Close
 	lingerOnClose      atomic.Bool                                // the client is still uploading after the response
 	response           pendingResponse
+	records            recordBatch
 
 	mu                       sync.Mutex // guards the rest
 	clientPrefix             netip.Prefix
@@ -118,8 +119,16 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write sends to the client.
-func (c *Conn) Write(b []byte) (int, error) { return c.response.write(c.Conn, b) }
+// Write sends to the client, or adds to the current batch.
+func (c *Conn) Write(b []byte) (int, error) {
+	switch taken, err := c.records.add(b); {
+	case err != nil:
+		return 0, err
+	case taken:
+		return len(b), nil
+	}
+	return c.response.write(c.Conn, b)
+}
 
 // Count counts the connection towards its client's limit. If the limit is reached, it closes the connection and returns
 // false.
