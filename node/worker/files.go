@@ -192,23 +192,32 @@ func (s *staticSite) serveFile(w http.ResponseWriter, r *http.Request, name stri
 		return
 	}
 	defer f.Close()
-	content := f.(io.ReadSeeker) // guaranteed by package bundle
+	content := bundle.Sequential(f)
 	h := w.Header()
 	if _, set := h["Content-Type"]; !set {
 		h["Content-Type"] = []string{detectContentType(name, content)}
 	}
 	made := time.Time{}
 	if kept, ok := w.(interface{ Kept() bool }); !ok || !kept.Kept() { // otherwise the guest may rewrite the body
-		made = s.modTime
+		if comparesDates(r.Header) {
+			made = s.modTime
+		} else if s.modTime.Unix() > 0 {
+			h["Last-Modified"] = []string{s.lastModifiedHeader} // http.ServeContent would format it each time
+		}
 		if _, set := h["Etag"]; !set {
 			d := info.Sys().(perigee.Digest)
-			h["Etag"] = []string{strconv.Quote(hex.EncodeToString(d[:16]))}
+			h["Etag"] = []string{`"` + hex.EncodeToString(d[:16]) + `"`}
 		}
 		if _, set := h["Cache-Control"]; !set { // heuristic caching would make browsers miss the next deploy
 			h["Cache-Control"] = []string{"no-cache"}
 		}
 	}
-	http.ServeContent(w, s.sanitizeConditionalHeaders(r), name, made, content)
+	http.ServeContent(fileWriter{w}, s.sanitizeConditionalHeaders(r), name, made, content)
+}
+
+// comparesDates reports whether the response to a request may depend on the modification time.
+func comparesDates(h http.Header) bool {
+	return len(h["If-Modified-Since"])+len(h["If-Unmodified-Since"])+len(h["If-Range"]) > 0
 }
 
 // sanitizeConditionalHeaders removes request headers that http.ServeContent would mishandle. Ranges with unknown units must be

@@ -184,7 +184,10 @@ func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 
 // cleanURLPath is like path.Clean, but keeps a trailing slash.
 func cleanURLPath(p string) string {
-	name := path.Clean("/" + p)
+	if !strings.HasPrefix(p, "/") {
+		p = "/" + p
+	}
+	name := path.Clean(p)
 	if name != "/" && strings.HasSuffix(p, "/") {
 		name += "/"
 	}
@@ -194,7 +197,14 @@ func cleanURLPath(p string) string {
 // uriComponentReplacer turns the result of url.QueryEscape into that of encodeURIComponent, and keeps slashes.
 var uriComponentReplacer = strings.NewReplacer("+", "%20", "%2F", "/", "%21", "!", "%27", "'", "%28", "(", "%29", ")", "%2A", "*")
 
-func escapePath(name string) string { return uriComponentReplacer.Replace(url.QueryEscape(name)) }
+func escapePath(name string) string {
+	for segment := range strings.SplitSeq(name, "/") {
+		if url.QueryEscape(segment) != segment {
+			return uriComponentReplacer.Replace(url.QueryEscape(name))
+		}
+	}
+	return name // the usual case, without an allocation
+}
 
 // lookupFile returns the file that a path refers to, or "", and the path under which that file is served.
 func (rt *Router) lookupFile(name string) (file, canonical string) {

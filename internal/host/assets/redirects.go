@@ -158,8 +158,11 @@ func (r *redirectRules) hasFile(escapedPath string) bool {
 // match returns the rule and the destination for a URL. The rule's status is 0 if none applies.
 func (r *redirectRules) match(u *url.URL) (_ redirectRule, target *url.URL) {
 	rule := r.find(u.EscapedPath())
+	if rule.status == 0 {
+		return redirectRule{}, nil
+	}
 	target, err := url.Parse(rule.target)
-	if rule.status == 0 || err != nil {
+	if err != nil {
 		return redirectRule{}, nil
 	}
 	target.RawQuery = cmp.Or(target.RawQuery, u.RawQuery)
