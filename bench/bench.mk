@@ -40,8 +40,8 @@ bench-readme: ## the figures of the README and the manual, in one run (Debian, r
 	@$(MAKE) -s -j1 bench-python-engine
 
 .PHONY: bench-front
-bench-front: bin/front ## gateway throughput compared with Caddy and a bare server (needs wrk and h2load)
-	cd bench/front && ../../bin/front ../../bin
+bench-front: bin/front ## gateway throughput and the cost of static files, compared with Caddy (Linux; needs wrk and h2load); ONLY=throughput or files for one part
+	cd bench/front && ../../bin/front ../../bin '$(ONLY)'
 
 .PHONY: bench-certs
 bench-certs: bin/front ## ACME issuance on three nodes, under load and with killed nodes

@@ -1,7 +1,7 @@
 // Command front compares the gateway with Caddy and a bare net/http server in alternating rounds on this
 // machine. It prints "name value" lines; see bench/front/README.md.
 //
-//	front BIN                  compare throughput; BIN contains caddy, h2spec, perigee and pebble/ (make bench-front)
+//	front BIN [PART]           compare the parts throughput and files; BIN contains caddy, h2spec, perigee and pebble/
 //	front -acme BIN            measure certificate issuance with Pebble and separate node processes
 //	front -domains BIN [PART]  measure customers' domains in the same way; PART is a regexp filter, and -n their number
 //	front -restart BIN         count the requests that fail while nodes are upgraded
@@ -19,12 +19,12 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"log"
 	"math/big"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -73,7 +73,7 @@ func main() {
 	case *restart:
 		err = measureRestarts(flag.Arg(0))
 	default:
-		err = measure(flag.Arg(0))
+		err = measure(flag.Arg(0), flag.Arg(1))
 	}
 	if err != nil {
 		log.Fatal(err)
@@ -157,18 +157,49 @@ const caddyfile = `{
 }
 https://localhost:%s {
 	tls %s %s
-	respond "%s"
+	%s
 }
 `
 
-func measure(bin string) error {
+// startCaddy starts Caddy with the given directives for localhost. It keeps its files in a new directory below dir.
+func startCaddy(bin, dir, directives string) (*server, error) {
+	dir, err := os.MkdirTemp(dir, "caddy-")
+	if err != nil {
+		return nil, err
+	}
+	cert, key, err := writeCertificate(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	addr := freeAddr()
+	conf := filepath.Join(dir, "Caddyfile")
+	if err := os.WriteFile(conf, fmt.Appendf(nil, caddyfile, portOf(addr), cert, key, directives), 0o600); err != nil {
+		return nil, err
+	}
+	return startServer("caddy", addr, io.Discard, filepath.Join(bin, "caddy"), "run", "--config", conf, "--adapter", "caddyfile")
+}
+
+// measure runs one part, or both if only is empty.
+func measure(bin, only string) error {
+	switch only {
+	case "throughput":
+		return measureThroughput(bin)
+	case "files":
+		return measureFiles(bin)
+	case "":
+		return errors.Join(measureThroughput(bin), measureFiles(bin))
+	}
+	return fmt.Errorf("unknown part %q: use throughput or files", only)
+}
+
+func measureThroughput(bin string) error {
 	dir, err := os.MkdirTemp("", "front-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	cert, key, err := writeCertificate(dir)
-	if err != nil {
+	if _, _, err := writeCertificate(dir); err != nil {
 		return err
 	}
 	self, err := os.Executable()
@@ -187,15 +218,11 @@ func measure(bin string) error {
 			return err
 		}
 	}
-	addr := freeAddr()
-	_, port, _ := net.SplitHostPort(addr)
-	conf := filepath.Join(dir, "Caddyfile")
-	if err := os.WriteFile(conf, fmt.Appendf(nil, caddyfile, port, cert, key, strings.TrimSpace(responseBody)), 0o600); err != nil {
+	caddy, err := startCaddy(bin, dir, fmt.Sprintf("respond %q", strings.TrimSpace(responseBody)))
+	if err != nil {
 		return err
 	}
-	if servers["caddy"], err = startServer("caddy", addr, io.Discard, filepath.Join(bin, "caddy"), "run", "--config", conf, "--adapter", "caddyfile"); err != nil {
-		return err
-	}
+	servers["caddy"] = caddy
 	isolated, err := startNode(filepath.Join(bin, "perigee"), dir, "")
 	if err != nil {
 		return err
