@@ -21,7 +21,8 @@ type Domain struct {
 	Lost       bool // another function's claim was verified first
 
 	DomainProgress
-	Certificate *WebEntry // nil if there is none, or if it predates a restore
+	Certificate *WebEntry // nil if there is none, or if it predates a restore; only its key is sealed
+	Chain       [][]byte  // the DER certificates that belong to that key, leaf first
 }
 
 // DomainState says how far a domain has come.

@@ -27,7 +27,7 @@ type signerCache struct {
 type nodeSigner struct {
 	root                *x509.Certificate
 	chain               [][]byte
-	claims              perigee.NodeClaims
+	claims              *perigee.NodeClaims
 	key                 ed25519.PublicKey
 	notBefore, notAfter time.Time
 }
@@ -60,7 +60,7 @@ func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, 
 	proved := nodeSigner{
 		root:      root,
 		chain:     chain,
-		claims:    claims,
+		claims:    &claims,
 		key:       key,
 		notBefore: root.NotBefore,
 		notAfter:  leaf.NotAfter,

@@ -58,7 +58,7 @@ func (p *recordParser) parseDomainState(e *recordEntry, s *record.DomainState) e
 	if err := cmp.Or(perigee.CheckLabel(s.Function), perigee.CheckHost(s.Host)); err != nil {
 		return err
 	}
-	if n := max(len(s.Chain), len(s.Progress.Found)); n > maxPayloadListEntries {
+	if n := max(len(s.Chain), len(s.Certificates), len(s.Progress.Found)); n > maxPayloadListEntries {
 		return fmt.Errorf("it has a list of %d entries, the limit is %d", n, maxPayloadListEntries)
 	}
 
@@ -66,12 +66,22 @@ func (p *recordParser) parseDomainState(e *recordEntry, s *record.DomainState) e
 		if _, err := identity.ParseEnvelope(s.Sealed); err != nil {
 			return err
 		}
-		// The certificate is most of the record, so keep only one copy.
-		if at := bytes.Index(e.raw, s.Sealed); at >= 0 {
-			s.Sealed = slices.Clip(e.raw[at : at+len(s.Sealed)])
-		}
+	}
+
+	// The certificate is most of the record, so keep only one copy.
+	s.Sealed = e.partOfRaw(s.Sealed)
+	for i, der := range s.Certificates {
+		s.Certificates[i] = e.partOfRaw(der)
 	}
 	return p.verifySigner(e, &s.Chain)
+}
+
+// partOfRaw returns the bytes of a decoded field where they are in the encoded record.
+func (e *recordEntry) partOfRaw(field []byte) []byte {
+	if at := bytes.Index(e.raw, field); at > 0 {
+		return slices.Clip(e.raw[at : at+len(field)])
+	}
+	return field
 }
 
 // updateDomains sets the domains of a new state f, and adds their obsolete records to it. It reuses the domains of old,
@@ -239,7 +249,7 @@ func (f *reducedState) checkDomainRecord(l *functionState, e *recordEntry, isVer
 	}
 
 	live := l.history.winningDeploy()
-	refusal := f.auth.checkFunctionClaim(d.Host, e.signer, l.liveFunction, live, f.desired.Regions)
+	refusal := f.auth.checkFunctionClaim(d.Host, *e.signer, l.liveFunction, live, f.desired.Regions)
 	if refusal == nil || !l.history.replacedIDs[d.Deployment] {
 		return refusal
 	}
@@ -263,7 +273,7 @@ func (f *reducedState) checkDomainRecord(l *functionState, e *recordEntry, isVer
 		return refusal
 	}
 	fn := &perigee.Function{Name: d.Function, Live: deployed.Revision, Placement: deployed.Placement, Split: deployed.Split}
-	return f.auth.checkFunctionClaim(d.Host, e.signer, fn, then, f.desired.Regions)
+	return f.auth.checkFunctionClaim(d.Host, *e.signer, fn, then, f.desired.Regions)
 }
 
 // newDomain returns the View's form of a claim. state may be nil.
@@ -290,7 +300,8 @@ func (f *reducedState) newDomain(claim, state *recordEntry) *perigee.Domain {
 	switch {
 	case state.rec.Epoch < f.auth.epoch && d.Verified != 0: // no node of the restored cluster can decrypt the certificate
 		d.DomainProgress = perigee.DomainProgress{State: perigee.DomainOrdering, Verified: d.Verified}
-	case len(s.Sealed) > 0:
+	case len(s.Sealed) > 0 && len(s.Certificates) > 0:
+		d.Chain = s.Certificates
 		d.Certificate = &perigee.WebEntry{
 			WebName: perigee.WebName{Item: perigee.WebCertificate, Name: host},
 			Version: uint64(d.Issued),

@@ -185,7 +185,7 @@ func keyIDToUint64(id perigee.KeyID) (n uint64, ok bool) {
 
 // decodeEntry decodes a record without filling in its signer.
 func (t *loginArchive) decodeEntry(row int) *recordEntry {
-	e := &recordEntry{id: t.id(row), raw: t.encodedRecord(row), subjectKeyID: t.keyID(row), fromSnapshot: true}
+	e := &recordEntry{id: t.id(row), raw: t.encodedRecord(row), subjectKeyID: t.keyID(row), fromSnapshot: true, signer: noSigner}
 	var err error
 	if e.rec, err = record.DecodeTrusted(e.raw); err == nil {
 		e.body, err = e.rec.OpenTrusted()

@@ -99,7 +99,7 @@ func (p *recordParser) parseRecord(raw []byte, sealed bool) (e *recordEntry, err
 	if err != nil {
 		return nil, newRefusedError(RuleShape, "invalid or unsupported record format").withCause(err).withRecord(id)
 	}
-	e = &recordEntry{id: id, raw: raw, rec: rec, fromSnapshot: sealed}
+	e = &recordEntry{id: id, raw: raw, rec: rec, fromSnapshot: sealed, signer: noSigner}
 	if err := p.parsePayload(e); err != nil {
 		return nil, err.withRecord(id)
 	}

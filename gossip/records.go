@@ -26,7 +26,7 @@ type recordEntry struct {
 
 	// signer and signerKey identify the signing node, as proved by its certificate chain. For a redemption, tokenKey is
 	// set once the bearer's proof has been verified.
-	signer    perigee.NodeClaims
+	signer    *perigee.NodeClaims // shared with that node's other records; noSigner if a user has signed
 	signerKey ed25519.PublicKey
 	tokenKey  ed25519.PublicKey
 
@@ -38,6 +38,8 @@ type recordEntry struct {
 	revision      *perigee.Revision
 	validationErr error
 }
+
+var noSigner = new(perigee.NodeClaims)
 
 // compareEntries orders records by timestamp, then by ID. The order is total and the same on every node.
 func compareEntries(a, b *recordEntry) int {

@@ -42,7 +42,7 @@ func newMemberRoster(a *authState) *memberRoster {
 			continue
 		}
 		if _, ok := r.nodes[e.signer.ID]; !ok && a.isActiveMember(e.signer.ID, e.signerKey) {
-			r.nodes[e.signer.ID] = rosterEntry{claims: e.signer}
+			r.nodes[e.signer.ID] = rosterEntry{claims: *e.signer}
 		}
 		if body := e.body.(*record.Redeem); body.Node != "" && a.isActiveMember(body.Node, body.Public) {
 			t := st.token

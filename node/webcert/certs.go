@@ -25,8 +25,8 @@ type Certs struct {
 	log       *slog.Logger
 	decrypted atomic.Pointer[map[perigee.WebName]*decryptedCert]
 
-	domainCerts   sync.Map // decryptedDomainCert by host
-	intermediates sync.Map // the one copy of each CA certificate in domainCerts, by its content
+	domainKeysMu sync.RWMutex
+	domainKeys   map[string]decryptedDomainKey // by host
 
 	updating     sync.Mutex
 	caughtUpWith atomic.Pointer[perigee.Desired] // the state for which ForHost has called Update
@@ -46,7 +46,7 @@ type decryptedCert struct {
 
 // NewCerts returns an empty certificate set.
 func NewCerts(cfg Config) *Certs {
-	w := &Certs{identity: cfg.Identity, view: cfg.Gossip.View, log: cfg.Logger}
+	w := &Certs{identity: cfg.Identity, view: cfg.Gossip.View, log: cfg.Logger, domainKeys: map[string]decryptedDomainKey{}}
 	w.decrypted.Store(&map[perigee.WebName]*decryptedCert{})
 	return w
 }

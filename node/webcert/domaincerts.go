@@ -2,6 +2,7 @@ package webcert
 
 import (
 	"context"
+	"crypto/ecdsa"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -15,17 +16,16 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// domainCert is the plaintext of a domain's certificate. Every node keeps all of them in memory, so it is encoded as CBOR
-// and DER, which take half the space of a route's JSON and PEM.
-type domainCert struct {
-	Chain [][]byte `json:"chain"` // leaf first
-	Key   []byte   `json:"key"`   // PKCS #8
-	From  string   `json:"from"`  // the CA's directory URL
+// domainKey is the sealed part of a domain's certificate. The chain is public and stays outside, so that a handshake can
+// use the copy in the record.
+type domainKey struct {
+	Key  []byte `json:"key"`  // PKCS #8
+	From string `json:"from"` // the CA's directory URL
 }
 
 var errNoCertificate = errors.New("the domain has no certificate")
 
-func openDomainCert(self *identity.Node, d *perigee.Domain) (*domainCert, error) {
+func openDomainKey(self *identity.Node, d *perigee.Domain) (*domainKey, error) {
 	e := d.Certificate
 	if e == nil {
 		return nil, errNoCertificate
@@ -39,24 +39,17 @@ func openDomainCert(self *identity.Node, d *perigee.Domain) (*domainCert, error)
 		return nil, err
 	}
 
-	c := new(domainCert)
+	c := new(domainKey)
 	return c, record.Unmarshal(text, c)
-}
-
-func (c *domainCert) leaf() (*x509.Certificate, error) {
-	if len(c.Chain) == 0 {
-		return nil, errNoCertificate
-	}
-	return x509.ParseCertificate(c.Chain[0])
 }
 
 // replacedLeaf returns the certificate that an order at the client's CA replaces, or nil.
 func replacedLeaf(self *identity.Node, d *perigee.Domain, client *acme.Client) *x509.Certificate {
-	held, err := openDomainCert(self, d)
+	held, err := openDomainKey(self, d)
 	if err != nil || held.From != client.Config().Directory {
 		return nil
 	}
-	leaf, _ := held.leaf() // nil after an error
+	leaf, _ := x509.ParseCertificate(d.Chain[0]) // nil after an error
 	return leaf
 }
 
@@ -84,11 +77,11 @@ func (s *domainIssuer) publishCertificate(ctx context.Context, d *perigee.Domain
 		RenewAt:  latestRenewal(now, parsed.Leaf).UnixMicro(),
 		Expires:  parsed.Leaf.NotAfter.UnixMicro(),
 	}
-	return s.sealAndPublish(ctx, view, d, p, &domainCert{Chain: parsed.Certificate, Key: key, From: cert.From})
+	return s.sealAndPublish(ctx, view, d, p, parsed.Certificate, &domainKey{Key: key, From: cert.From})
 }
 
-func (s *domainIssuer) sealAndPublish(ctx context.Context, view *perigee.View, d *perigee.Domain, p perigee.DomainProgress, c *domainCert) error {
-	text, err := record.Marshal(c)
+func (s *domainIssuer) sealAndPublish(ctx context.Context, view *perigee.View, d *perigee.Domain, p perigee.DomainProgress, chain [][]byte, key *domainKey) error {
+	text, err := record.Marshal(key)
 	if err != nil {
 		return err
 	}
@@ -106,7 +99,7 @@ func (s *domainIssuer) sealAndPublish(ctx context.Context, view *perigee.View, d
 	if err != nil {
 		return err
 	}
-	return s.publishState(ctx, d, p, sealed)
+	return s.publishState(ctx, d, p, chain, sealed)
 }
 
 // stoppedRecipients returns the members that have a domain's key, but are not among the running ones. They stay on its list
@@ -144,54 +137,59 @@ func (s *domainIssuer) reseal(ctx context.Context, view *perigee.View, d *perige
 	p := d.DomainProgress
 	p.NeedsReplacement = p.NeedsReplacement || keyKnownToExcludedNode(view, d.Certificate)
 
-	held, err := openDomainCert(s.identity, d)
+	held, err := openDomainKey(s.identity, d)
 	if errors.Is(err, identity.ErrNotRecipient) {
 		return s.publishProgress(ctx, d, p)
 	}
 	if err != nil {
 		return err
 	}
-	return s.sealAndPublish(ctx, view, d, p, held)
+	return s.sealAndPublish(ctx, view, d, p, d.Chain, held)
 }
 
-// decryptedDomainCert is a domain's certificate that a handshake has used.
-type decryptedDomainCert struct {
+// decryptedDomainKey is a domain's key that a handshake has used.
+type decryptedDomainKey struct {
 	version uint64
-	cert    *tls.Certificate // without Leaf, which would triple its size
+	key     ecdsa.PrivateKey
 }
 
-// forDomain returns a domain's certificate, or nil. It is decrypted at its first use, so that a node starts as fast with
-// many domains as with none.
+// forDomain returns a domain's certificate, without Leaf, or nil. Its key is decrypted at its first use, so that a node
+// starts as fast with many domains as with none.
 func (w *Certs) forDomain(d *perigee.Desired, domain *perigee.Domain) *tls.Certificate {
 	e := domain.Certificate
 	if e == nil || hasExpired(e) {
 		return nil
 	}
-	if cached, ok := w.domainCerts.Load(domain.Host); ok && cached.(decryptedDomainCert).version == e.Version {
-		return cached.(decryptedDomainCert).cert
-	}
 
+	// Each handshake gets a copy, because crypto/ecdsa retains half a kilobyte for as long as a key that has signed exists.
+	w.domainKeysMu.RLock()
+	held, ok := w.domainKeys[domain.Host]
+	w.domainKeysMu.RUnlock()
+	if !ok || held.version != e.Version {
+		key := w.decryptDomainKey(d, domain)
+		if key == nil {
+			return nil
+		}
+		held = decryptedDomainKey{e.Version, *key}
+		w.domainKeysMu.Lock()
+		w.domainKeys[domain.Host] = held
+		w.domainKeysMu.Unlock()
+	}
+	return &tls.Certificate{Certificate: domain.Chain, PrivateKey: &held.key}
+}
+
+// decryptDomainKey returns nil if this node may not have the key, or if an issuer has yet to share it.
+func (w *Certs) decryptDomainKey(d *perigee.Desired, domain *perigee.Domain) *ecdsa.PrivateKey {
 	if _, ok := placement.Terminates(d, domain.Host, w.identity.Claims()); !ok {
 		return nil
 	}
-	held, err := openDomainCert(w.identity, domain)
-	if err != nil {
-		return nil // an issuer is about to share it with this node
-	}
-	key, err := x509.ParsePKCS8PrivateKey(held.Key)
+	held, err := openDomainKey(w.identity, domain)
 	if err != nil {
 		return nil
 	}
-
-	// A CA has few intermediate certificates, which are most of a chain.
-	for i := 1; i < len(held.Chain); i++ {
-		shared, _ := w.intermediates.LoadOrStore(string(held.Chain[i]), held.Chain[i])
-		held.Chain[i] = shared.([]byte)
-	}
-
-	cert := &tls.Certificate{Certificate: held.Chain, PrivateKey: key}
-	w.domainCerts.Store(domain.Host, decryptedDomainCert{e.Version, cert})
-	return cert
+	parsed, _ := x509.ParsePKCS8PrivateKey(held.Key)
+	key, _ := parsed.(*ecdsa.PrivateKey) // issuers generate no other kind
+	return key
 }
 
 // hasAllDomainCerts reports whether the certificates of the domains that this node may serve are encrypted for it.
@@ -215,7 +213,9 @@ func (w *Certs) DropDomainKeys(before, now *perigee.Desired) {
 	for _, host := range now.Domains.ChangedSince(before.Domains) {
 		_, mayHoldKey := placement.Terminates(now, host, w.identity.Claims())
 		if !mayHoldKey || now.Domains.Owner(host) == nil {
-			w.domainCerts.Delete(host)
+			w.domainKeysMu.Lock()
+			delete(w.domainKeys, host)
+			w.domainKeysMu.Unlock()
 		}
 	}
 }

@@ -301,16 +301,17 @@ func (s *domainIssuer) publishProgress(ctx context.Context, claim *perigee.Domai
 	if claim.Certificate != nil {
 		sealed = claim.Certificate.Sealed
 	}
-	return s.publishState(ctx, claim, p, sealed)
+	return s.publishState(ctx, claim, p, claim.Chain, sealed)
 }
 
-func (s *domainIssuer) publishState(ctx context.Context, claim *perigee.Domain, p perigee.DomainProgress, sealed []byte) error {
+func (s *domainIssuer) publishState(ctx context.Context, claim *perigee.Domain, p perigee.DomainProgress, chain [][]byte, sealed []byte) error {
 	return s.submit(ctx, &record.DomainState{
-		Function: claim.Function,
-		Host:     claim.Host,
-		Claimed:  record.HLC(claim.Claimed),
-		Progress: p,
-		Sealed:   sealed,
-		Chain:    s.identity.Chain(),
+		Function:     claim.Function,
+		Host:         claim.Host,
+		Claimed:      record.HLC(claim.Claimed),
+		Progress:     p,
+		Certificates: chain,
+		Sealed:       sealed,
+		Chain:        s.identity.Chain(),
 	})
 }

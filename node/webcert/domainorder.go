@@ -3,6 +3,7 @@ package webcert
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"math/rand/v2"
@@ -73,10 +74,10 @@ func (s *domainIssuer) reviewCertificate(ctx context.Context, d *perigee.Domain)
 		p.RetryAt = min(p.RetryAt, time.UnixMicro(p.FailedAt).Add(min(retryDelay(p.Failures), requestedRetryDelay)).UnixMicro())
 	}
 
-	if held, err := openDomainCert(s.identity, d); err == nil && client != nil {
+	if held, err := openDomainKey(s.identity, d); err == nil && client != nil {
 		if held.From != client.Config().Directory {
 			p.NeedsReplacement = true
-		} else if leaf, err := held.leaf(); err == nil {
+		} else if leaf, err := x509.ParseCertificate(d.Chain[0]); err == nil {
 			at, _ := client.RenewAt(ctx, leaf)
 			at = maxTime(at, earliestRenewal(time.UnixMicro(d.Issued), leaf))
 			if time.Until(at) < activeDomainCheckInterval {

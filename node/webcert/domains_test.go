@@ -195,7 +195,7 @@ func TestDomainKeyFollowsResidencyAndMembership(t *testing.T) {
 	fra.declare("shops", perigee.Policy{Residency: []string{"fra"}})
 	d := wdc.awaitDomain("shops", host, "has a new key", func(d *perigee.Domain) bool { return d.Issued > first.Issued })
 	wdc.webCerts.DropDomainKeys(before, wdc.View().Desired)
-	if _, isCached := wdc.webCerts.domainCerts.Load(host); isCached || validEnvelope(d).SealedTo(wdc.ID()) {
+	if _, isCached := wdc.webCerts.domainKeys[host]; isCached || validEnvelope(d).SealedTo(wdc.ID()) {
 		t.Error("a node outside the residency has a key")
 	}
 }

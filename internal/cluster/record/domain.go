@@ -21,8 +21,11 @@ type DomainState struct {
 	Host     string                 `json:"host"`
 	Claimed  HLC                    `json:"claimed"` // the timestamp of the Domain record; a later removal ends this record too
 	Progress perigee.DomainProgress `json:"progress"`
-	Sealed   []byte                 `json:"sealed,omitempty"` // the certificate: an identity.Envelope whose version is Progress.Issued
-	Chain    [][]byte               `json:"chain"`            // DER certificates of the issuer, leaf first, without the root
+	Chain    [][]byte               `json:"chain"` // DER certificates of the issuer, leaf first, without the root
+
+	// These are set once the domain has a certificate.
+	Certificates [][]byte `json:"certificates,omitempty"` // DER, leaf first
+	Sealed       []byte   `json:"sealed,omitempty"`       // the key: an identity.Envelope whose version is Progress.Issued
 }
 
 func (*Domain) kind() Kind      { return KindDomain }

@@ -151,8 +151,13 @@ func decode(b []byte) (*Record, error) {
 	case len(r.Signature) != ed25519.SignatureSize:
 		return nil, fmt.Errorf("decode record: signature of %d bytes, want %d", len(r.Signature), ed25519.SignatureSize)
 	}
+
+	// Alias b instead of retaining copies.
+	if bytes.HasSuffix(b, r.Signature) {
+		r.Signature = b[len(b)-len(r.Signature):]
+	}
 	if tail := b[:len(b)-encodedSignatureSize]; bytes.HasSuffix(tail, r.Payload) {
-		r.Payload = tail[len(tail)-len(r.Payload):] // alias b instead of retaining a copy
+		r.Payload = tail[len(tail)-len(r.Payload):]
 	}
 	return &r, nil
 }
