@@ -81,6 +81,9 @@ func (p *Proxy) servePassthrough(w hopResponder, r *http.Request) {
 	}
 	select {
 	case <-c.closed:
+		// TLS expires the write deadline when it closes. The mesh could then not end the response, and would reset it with all
+		// that the client has yet to read.
+		_ = c.SetWriteDeadline(time.Now().Add(p.cfg.StallTimeout)) // fails only if the stream has ended
 	case <-r.Context().Done():
 	}
 }

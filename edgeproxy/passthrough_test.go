@@ -385,6 +385,22 @@ func TestGatewayFreesCertificateOfRemovedHost(t *testing.T) {
 	poll.Until(t, "the certificate leaves the cache", func() bool { return !w.outside.certs.isCached(testHost) })
 }
 
+// The real mesh moves a large body to a lane, and needs one more write to end it there.
+func TestPassthroughDeliversLargeResponseBeforeClosing(t *testing.T) {
+	body := make([]byte, 4<<20)
+	w := newPassWorld(t, newLocal(func(rw http.ResponseWriter, _ *http.Request) { _, _ = rw.Write(body) }))
+	mesh := newQUIC(t, []perigee.NodeID{"wdc-1", "fra-1", "ams-1"}, w.inside["fra-1"].HopHandler())
+	outside := newProxy(t, w.world, "wdc-1", w.local, mesh, withTLS(t, w.ca))
+	run(t, outside)
+
+	for range 10 {
+		r := newRequest(t, "GET", "https://"+testHost+"/", nil)
+		r.Close = true
+		_, got := do(t, client(t, outside, w.ca, false), r)
+		equal(t, "length", len(got), len(body))
+	}
+}
+
 func TestDrainWaitsForPassthroughConnections(t *testing.T) {
 	running, release := make(chan struct{}), make(chan struct{})
 	w := newPassWorld(t, newLocal(func(rw http.ResponseWriter, r *http.Request) {
