@@ -1,7 +1,5 @@
 package edgeproxy
 
-import "github.com/perigee-edge/perigee/edgeproxy/conn"
-
 // BeginBatch lets the server of static files send several TLS records with one system call. It returns the number of bytes
 // that the caller may write without blocking before it must call EndBatch, or 0 if this response has no batches.
 func (a *responseWriter) BeginBatch() int {
@@ -12,8 +10,7 @@ func (a *responseWriter) BeginBatch() int {
 		return 0
 	}
 
-	session.Conn.BeginBatch()
-	return conn.MaxBatchedBytes
+	return session.Conn.BeginBatch()
 }
 
 // EndBatch sends what was written since BeginBatch.

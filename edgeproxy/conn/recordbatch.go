@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// MaxBatchedBytes is the plaintext that fits into one batch. The rest of the buffer is for the records' overhead.
-	MaxBatchedBytes = recordBufferBytes - 1<<10
+	// maxPlaintextBytes is the plaintext that fits into one batch. The rest of the buffer is for the records' overhead.
+	maxPlaintextBytes = recordBufferBytes - 1<<10
 
 	// recordBufferBytes is all that a slow client holds of a batch. Without batches, it holds a copy buffer of 32 KiB and a
 	// record of 16 KiB.
@@ -53,12 +53,13 @@ func (b *recordBatch) add(p []byte) (taken bool, err error) {
 	return true, nil
 }
 
-// BeginBatch makes writes collect in memory, without blocking, until the same goroutine calls EndBatch. The caller should
-// write at most MaxBatchedBytes.
-func (c *Conn) BeginBatch() {
+// BeginBatch makes writes collect in memory, without blocking, until the same goroutine calls EndBatch. It returns the number
+// of bytes that the caller may write to the TLS connection.
+func (c *Conn) BeginBatch() int {
 	c.records.mu.Lock()
 	defer c.records.mu.Unlock()
 	c.records.open = true
+	return maxPlaintextBytes
 }
 
 // EndBatch sends the batch, or discards it if abort is not nil. It returns the number of bytes that it did not send. After an
