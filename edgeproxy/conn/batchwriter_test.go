@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -42,6 +43,35 @@ func TestBatchWriterCoalescesPendingWrites(t *testing.T) {
 			t.Errorf("write after close: %v", err)
 		}
 	})
+}
+
+// Large queues come from a pool, so one that is released too early would carry another connection's bytes.
+func TestBatchWritersKeepTheirDataApart(t *testing.T) {
+	var connections sync.WaitGroup
+	for _, letter := range []string{"a", "b", "c", "d"} {
+		near, far := net.Pipe()
+		g := newBatchWriter(near, time.Minute)
+		var parts []string
+		for range 50 {
+			for _, size := range []int{9, maxIdleBufferBytes, maxBatchBytes + 1} {
+				parts = append(parts, strings.Repeat(letter, size-1)+".")
+			}
+		}
+
+		connections.Go(func() {
+			defer near.Close()
+			defer g.Close()
+			for _, part := range parts {
+				_, _ = io.WriteString(g, part) // the reader notices a failure
+			}
+		})
+		connections.Go(func() {
+			if got, err := io.ReadAll(far); err != nil || string(got) != strings.Join(parts, "") {
+				t.Errorf("connection %s got other data: %d bytes, %v", letter, len(got), err)
+			}
+		})
+	}
+	connections.Wait()
 }
 
 // A large write to a client that does not read must block, and fail after the stall timeout.
