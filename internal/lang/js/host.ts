@@ -133,6 +133,31 @@ export function prepare<T = void>(op: string, hasResult = true, keepsBytes?: (te
   };
 }
 
+/**
+ * Prepares an operation that takes one string and returns an encoded value, or null for undefined. Most values are JSON after a
+ * mark of one ASCII character. Skipping that mark in the window costs a tenth of removing it from a string. Other texts go to decode.
+ */
+export function prepareValue(op: string, mark: string, decode: (text: string) => unknown): (text: string) => unknown {
+  const prefix = frameOf(op);
+  const headerAt = prefix.length;
+  const room = windowBytes.subarray(headerAt + Size.Header);
+  const longest = hasHost ? room.length / 3 : -1;
+  const markByte = mark.charCodeAt(0);
+  const jsonAt = Size.Header + 1;
+  const decodeResult = (result: unknown): unknown => (result === null ? undefined : decode(result as string));
+  return (text) => {
+    if (text.length > longest) return decodeResult(host(op, text));
+    const { written } = encoder.encodeInto(text, room);
+    windowBytes.set(prefix);
+    windowView.setUint32(headerAt, (written << 3) | Tag.String, true);
+    const replySize = call(Step.Call, address, (headerAt + Size.Header + written) | 0);
+    const tag: Tag = windowBytes[0] & 7;
+    if (tag === Tag.Null) return undefined;
+    const isShortJSON = tag === Tag.String && replySize > jsonAt && replySize < (Size.Window as number) && windowBytes[Size.Header] === markByte;
+    return isShortJSON ? JSON.parse(decoder.decode(new Uint8Array(memory, address + jsonAt, replySize - jsonAt))) : decodeResult(receive());
+  };
+}
+
 /** Returns the request frame of an operation whose arguments are the given short texts. */
 function frameOf(...texts: string[]): Uint8Array {
   return concatBytes(texts.flatMap((text) => {

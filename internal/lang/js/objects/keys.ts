@@ -1,6 +1,6 @@
 // The keys and values of a Durable Object, as ctx.storage.kv offers them. The host operations are in internal/storage/objectdb.
-import { prepare } from '../host.ts';
-import { decode, encode } from '../platform/clone.ts';
+import { prepare, prepareValue } from '../host.ts';
+import { decode, encode, plainMark } from '../platform/clone.ts';
 
 export interface ListOptions {
   start?: string;
@@ -11,6 +11,8 @@ export interface ListOptions {
   limit?: number;
 }
 
+/** Returns the value of a key, or undefined. */
+export const getOne = prepareValue('storage.get', plainMark, decode);
 const hostGet = prepare<string | null>('storage.get');
 const hostPut = prepare('storage.put', false);
 const hostDelete = prepare<boolean>('storage.delete');
@@ -19,11 +21,6 @@ const asStored = { instances: true };
 
 function line(key: string, value: unknown): string {
   return `${JSON.stringify(key)}\n${encode(value, asStored)}\n`;
-}
-
-export function getOne(key: unknown): unknown {
-  const text = hostGet(`${key}`);
-  return text === null ? undefined : decode(text);
 }
 
 /** Returns the values of those keys that have one, in the order of the keys. */
@@ -47,7 +44,7 @@ const optionalText = (value: unknown) => (value === undefined ? undefined : Stri
 
 export class SyncKvStorage {
   get(key: string): unknown {
-    return getOne(key);
+    return getOne(`${key}`);
   }
 
   put(key: string, value: unknown): void {

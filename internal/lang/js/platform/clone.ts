@@ -19,6 +19,9 @@ const maxPlainText = 4 << 20;
 
 const enum Format { Plain = '1', Typed = '2' }
 
+/** The first character of a text whose rest is the value as JSON. */
+export const plainMark: string = Format.Plain;
+
 export interface EncodeOptions {
   /** Describes a function or an object that is not plain data as JSON, or returns undefined. */
   replace?(this: void, object: object): unknown;
@@ -61,7 +64,7 @@ export const deserialize = (encoded: unknown): unknown => restore(encoded, [], u
 const cloneError = (message: string) => new DOMException(message, 'DataCloneError');
 
 /** JSON has no NaN, infinities or -0. Operators cost a tenth of Number.isFinite and Object.is. */
-const isPlainNumber = (value: number): boolean => (value === 0 ? 1 / value > 0 : value - value === 0);
+export const isPlainNumber = (value: number): boolean => (value === 0 ? 1 / value > 0 : value - value === 0);
 
 /** Reports whether JSON keeps all of a value, and its texts are shorter than a limit. */
 function isPlain(value: unknown, seen: Set<object> | undefined, limit: number): boolean {

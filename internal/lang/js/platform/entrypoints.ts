@@ -1,7 +1,7 @@
 // The entry points of this program, as the receivers of calls and as the stubs in ctx.exports. A call through such a stub stays in
 // the instance, so it always reaches the same revision.
 import type { ByteParts } from '../host.ts';
-import { remoteMember, serveCall } from '../rpc/call.ts';
+import { remoteMember, serveCall, type Callers } from '../rpc/call.ts';
 import { loopback, notImplemented, ServiceStub } from '../rpc/classes.ts';
 import { LocalLink, type Link } from '../rpc/link.ts';
 import type { Main } from '../rpc/session.ts';
@@ -43,10 +43,12 @@ export function fetchHandlerOf(program: Program, entrypoint: string): Handler {
   return handler as Handler;
 }
 
+const openLinks: Callers<Link> = { answer: (link, text) => link.send(text, true), open: (link) => link };
+
 /** Answers the first message of a link. Outside a resident instance, its event lasts as long as the request, with waitUntil. */
 export function serveEntrypoint(main: Main, first: Message, link: Link): void {
   if (!instance.resident) holdEvent();
-  serveCall(main, first, (text) => link.send(text, true), () => link)?.();
+  serveCall(main, first, openLinks, link)?.();
 }
 
 /** Begins a call within the program. Like a remote one, it is an event of its own. */

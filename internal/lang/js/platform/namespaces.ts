@@ -1,7 +1,7 @@
 // Bindings to classes of Durable Objects: namespaces and stubs. Also connects RPC to the objects that the program runs.
 import { host, prepare } from '../host.ts';
 import { DurableObjectId } from '../objects/id.ts';
-import { remoteMember, serveCall } from '../rpc/call.ts';
+import { remoteMember } from '../rpc/call.ts';
 import { DurableObject, loopback, ServiceStub } from '../rpc/classes.ts';
 import type { Main } from '../rpc/session.ts';
 import { invokeInstance } from '../rpc/stub.ts';
@@ -124,7 +124,7 @@ function refuseCall(): never {
 }
 
 function mainOf(object: object): Main {
-  return { invoke: object instanceof DurableObject ? invokeInstance.bind(undefined, object) : refuseCall, failed: reportFailure };
+  return { invoke: object instanceof DurableObject ? (path, args) => invokeInstance(object, path, args) : refuseCall, failed: reportFailure };
 }
 
 /** The class of a Workflow has a hyphen, and is no export. */
@@ -145,6 +145,6 @@ adapters.objects = (next, program) => {
 
 objectHooks.exports = loopback;
 objectHooks.createId = ({ className, id, name }) => new DurableObjectId(config.namespaces![className], id, name);
-objectHooks.callServer = (object) => serveCall.bind(undefined, mainOf(object));
+objectHooks.mainOf = mainOf;
 
 bind('object', ({ resource }) => new DurableObjectNamespace(resource));

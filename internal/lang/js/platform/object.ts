@@ -4,15 +4,17 @@ import '../runtime/resident.ts';
 import { host } from '../host.ts';
 import { collectGarbageSooner } from '../objects/garbage.ts';
 import { createStorage, runAlarm } from '../objects/storage.ts';
+import { serveCall } from '../rpc/call.ts';
+import type { Main } from '../rpc/session.ts';
 import { asyncContext } from '../runtime/async-context.ts';
-import { acceptCall, Channel, type CallServer, type Message, type Target } from '../runtime/channel.ts';
+import { Channel, objectCallers, type Message, type Target } from '../runtime/channel.ts';
 import { logException, logUncaught } from '../runtime/console.ts';
 import { residency, whenStarted } from '../runtime/dispatch.ts';
 import { instance } from '../runtime/engine.ts';
 import { env, type Env } from '../runtime/env.ts';
 import { eventScopes, holdEventUntil } from '../runtime/event-scope.ts';
 import { blockConcurrency, existingHandles, hasPendingWaits, installInputGate } from '../runtime/input-gate.ts';
-import { abnormalClose, Kind } from '../runtime/mailbox.ts';
+import { abnormalClose, Kind, postponed, wait } from '../runtime/mailbox.ts';
 import { hasReferencedTimer } from '../web/timers.ts';
 import { config } from './config.ts';
 import { serveFetch, type FetchServer } from './object-fetch.ts';
@@ -24,14 +26,14 @@ export const objectHooks: {
   exports?: unknown;
   /** Returns an object of a class that no export stands for, or undefined. */
   construct?(className: string, ctx: unknown, env: Env): object | undefined;
-  /** Returns what takes the first message of each RPC call. That must not throw. */
-  callServer?(object: object): CallServer;
+  /** Returns the receiver of an object's RPC calls. */
+  mainOf?(object: object): Main;
 } = {};
 
 type Members = Record<string, ((...args: unknown[]) => unknown) | undefined>;
 
 let object: Members;
-let serveCall: CallServer | undefined;
+let main: Main | undefined;
 let className = '';
 /** The handlers and promises of waitUntil that have not settled. */
 let running = 0;
@@ -136,8 +138,13 @@ function construct(target: Target): void {
 const enum Work { None, Timers, Pending }
 
 function receive(kind: Kind, data: Message, handle: number): void {
-  if (kind === Kind.Call) acceptCall((serveCall ??= objectHooks.callServer!(object)), data, handle);
-  else if (kind === Kind.Fetch) serveRequest(data as string, Channel.of(handle, asyncContext.frame));
+  if (kind === Kind.Call) {
+    wait();
+    postponed.subscribe = serveCall((main ??= objectHooks.mainOf!(object)), data, objectCallers, handle);
+    return;
+  }
+
+  if (kind === Kind.Fetch) serveRequest(data as string, Channel.of(handle, asyncContext.frame));
   else if (kind === Kind.Alarm) track(serveAlarm(data as string, Channel.of(handle, asyncContext.frame)));
   else if (kind === Kind.Idle) answerIdle();
   else if (kind === Kind.Text || kind === Kind.Bytes || kind === Kind.Close) serveSocket(kind, data, handle);

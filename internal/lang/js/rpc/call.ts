@@ -2,7 +2,8 @@
 // Such a call is ".METHOD\nARGUMENTS", and its answer "=RESULT". Either side continues with a Session when it needs one,
 // in which the call has the ID 1.
 import type { ByteParts } from '../host.ts';
-import { decodeAfter, encode } from '../platform/clone.ts';
+import { decodeAfter, encode, isPlainNumber, plainMark } from '../platform/clone.ts';
+import { asyncContext, type Frame } from '../runtime/async-context.ts';
 import type { Message, Receiver } from '../runtime/channel.ts';
 import { eventScopes, holdEventUntil } from '../runtime/event-scope.ts';
 import { untracedThen } from '../runtime/untraced.ts';
@@ -35,6 +36,7 @@ function encodeData(value: unknown): string {
 }
 
 const noArguments = encode([]);
+const plainAnswer = '=' + plainMark;
 const nothingToDispose = { value: ignore, configurable: true, writable: true };
 
 /** Begins a call with its first message. */
@@ -72,7 +74,7 @@ class DataCall extends Result {
 
   message(data: Message, last: boolean): void {
     if (data[0] !== '=') return this.startSession().message(data, last);
-    const value = decodeAfter('=', data as string);
+    const value: unknown = data[1] === plainMark ? JSON.parse((data as string).replace(plainAnswer, '')) : decodeAfter('=', data as string);
     this.resolve(typeof value === 'object' && value !== null ? Object.defineProperty(value, dispose, nothingToDispose) : value);
   }
 
@@ -92,18 +94,27 @@ class DataCall extends Result {
   }
 }
 
+/** Reaches the callers of one transport. Closures for each call would cost as much as five calls. */
+export interface Callers<Caller> {
+  /** Sends the only message of a link that has not been opened. */
+  answer(caller: Caller, text: string): void;
+  /** frame is the async context in which the call has arrived. */
+  open(caller: Caller, frame: Frame): Link;
+}
+
 /**
- * Answers the first message of a link. Until the link has been opened, a result that is only data goes to answer. If the
- * method is still running, serveCall returns a function that opens the link, which must happen before its next message.
+ * Answers the first message of a link. A result that is only data needs no open link. If the method is still running,
+ * serveCall returns a function that opens the link, which must happen before its next message.
  */
-export function serveCall(main: Main, first: Message, answer: (text: string) => void, open: () => Link): (() => void) | undefined {
-  if (first[0] !== '.') return serveSession(main, first, open());
+export function serveCall<Caller>(main: Main, first: Message, callers: Callers<Caller>, caller: Caller): (() => void) | undefined {
+  const { frame } = asyncContext;
+  if (first[0] !== '.') return serveSession(main, first, callers.open(caller, frame));
   let outcome: unknown;
   try {
     const known = first.length <= maxKnownLength && knownCalls.get(first);
     outcome = known ? main.invoke(known, []) : parseAndInvoke(main, first as string);
     const text = typeof (outcome as Promise<unknown> | undefined)?.then !== 'function' && encodeResult(outcome);
-    if (text) return void answer(text);
+    if (text) return void callers.answer(caller, text);
   } catch (error) {
     outcome = Promise.reject(error);
   }
@@ -111,13 +122,13 @@ export function serveCall(main: Main, first: Message, answer: (text: string) => 
   const promise = Promise.resolve(outcome);
   if (eventScopes.startup) holdEventUntil(promise);
   let later: LateAnswer | undefined;
-  const listen = (): LateAnswer => (later ??= new LateAnswer(main, open(), promise));
+  const listen = (): LateAnswer => (later ??= new LateAnswer(main, callers.open(caller, frame), promise));
   const resolved = (value: unknown): void => {
     if (later?.session) return;
     const text = encodeResult(value);
     if (!text) listen().startSession();
     else if (later) later.link.send(text, true);
-    else answer(text);
+    else callers.answer(caller, text);
   };
   void untracedThen(promise, resolved, () => listen().startSession());
   return listen;
@@ -169,6 +180,7 @@ function parseAndInvoke(main: Main, message: string): unknown {
 
 /** Returns the answer for a result, or "" if that needs a Session. A Session sends a Uint8Array as it is. */
 function encodeResult(value: unknown): string {
+  if (typeof value === 'number' && isPlainNumber(value)) return plainAnswer + value;
   const text = typeof value === 'object' && value !== null && (value instanceof Uint8Array || dispose in value) ? '' : encodeData(value);
   return text && '=' + text;
 }

@@ -1,11 +1,12 @@
 // A channel carries ordered messages between a caller and one instance of a Durable Object. The host's side is
 // internal/host/mailbox/channel.go.
 import { host, prepare, type ByteParts } from '../host.ts';
+import type { Callers } from '../rpc/call.ts';
 import type { Bytes } from '../web/source.ts';
 import { asyncContext, type Frame } from './async-context.ts';
 import { closeError, normalClose } from './close-error.ts';
 import { instance } from './engine.ts';
-import { forget, Kind, postponed, subscribe, wait, Written, type Subscriber } from './mailbox.ts';
+import { forget, Kind, postponed, subscribe, Written, type Subscriber } from './mailbox.ts';
 
 export interface Target {
   /** The class's key in the caller's manifest. */
@@ -113,16 +114,18 @@ export class Channel implements Subscriber {
   }
 
   receive(kind: Kind, data: Message): void {
-    if (kind === Kind.Writable) {
+    if (kind === Kind.Last) {
+      this.release();
+      this.receiver?.message(data, true);
+    } else if (kind === Kind.Writable) {
       this.room?.resolve();
       this.room = undefined;
     } else if (kind === Kind.Close) {
       this.release();
       this.receiver?.close(closeError(data as string));
     } else {
-      if (kind === Kind.Last) this.release();
-      else if (this.reclaimable) this.markUsed();
-      this.receiver?.message(data, kind === Kind.Last);
+      if (this.reclaimable) this.markUsed();
+      this.receiver?.message(data, false);
     }
   }
 
@@ -132,19 +135,14 @@ export class Channel implements Subscriber {
   }
 }
 
-/** The function serveCall of rpc/call.ts, bound to one object. */
-export type CallServer = (first: Message, answer: (text: string) => void, open: () => Channel) => (() => void) | undefined;
-
-/** Passes on the first message of a call. A call that is answered with data before the next event needs no Channel. */
-export function acceptCall(serve: CallServer, first: Message, handle: number): void {
-  const { frame } = asyncContext;
-  const answer = (text: string): void => {
+/** The callers of an object, by their handle. A call that is answered with data before the next event needs no Channel. */
+export const objectCallers: Callers<number> = {
+  answer(handle, text) {
     sendText(handle + '.' + text);
     postponed.subscribe = undefined;
-  };
-  wait();
-  postponed.subscribe = serve(first, answer, () => Channel.of(handle, frame));
-}
+  },
+  open: Channel.of,
+};
 
 /** Returns a target as channel.openText takes it, or "" if that operation cannot express it. */
 function linesOf({ className, id, name = '', hint }: Target): string {

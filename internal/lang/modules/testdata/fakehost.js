@@ -39,4 +39,4 @@ export const abnormalClose = 1006;
 export const Kind = {};
 export const Written = {};
 export function ignore() {}
-export { ignore as free, ignore as readText, ignore as toSource, ignore as HeaderList, ignore as wait, whenReady as whenAnnounced };
+export { ignore as free, ignore as readText, ignore as toSource, ignore as HeaderList, whenReady as whenAnnounced };

@@ -14,6 +14,13 @@ const cases = {
     for (const [i, value] of values.entries()) await storage.put(`${i}`, value);
     return [show(await Promise.all(values.map((_, i) => storage.get(`${i}`)))), await errorName(() => storage.put('f', () => {})), await errorName(() => storage.put('u', undefined))];
   },
+  // The host passes 64 KiB at a time, and a value that fits is read on a path of its own.
+  'values and keys of any length'({ kv }) {
+    const survives = (key, value) => (kv.put(key, value), kv.get(key) === value);
+    const lengths = [0, 1, 65527, 65528, 65529, 65530, 65531, 140000];
+    const longKey = 'k'.repeat(30000);
+    return [lengths.map((n) => survives('k', 'a'.repeat(n))), survives('k', '\ufeffé1'), show(kv.get(longKey)), survives(longKey, 11), survives(longKey, 1n)];
+  },
   async 'values are copies'(storage) {
     const value = { n: 1 };
     storage.put('k', value);
