@@ -22,7 +22,7 @@ import (
 
 const (
 	// PinnedVersion is the version of workerd with which this release is tested.
-	PinnedVersion = "1.20261211.1"
+	PinnedVersion = "1.20261229.1"
 
 	// DefaultRegistry is where the makers of workerd publish it.
 	DefaultRegistry = "https://registry.npmjs.org"
@@ -33,10 +33,10 @@ const (
 
 // pinnedPackages has the output of `npm view @cloudflare/NAME@VERSION dist.integrity` for each system.
 var pinnedPackages = map[string]Package{
-	"linux/amd64":  {"workerd-linux-64", PinnedVersion, "sha512-yKgtx8aOxOEKI1M0Oiisq7Yt2EkW6sDOnrATwPi5O+Qo19rPLLLxEEz+8FC8taWOHgjdNbM+QoC1pXtE0TYjYA=="},
-	"linux/arm64":  {"workerd-linux-arm64", PinnedVersion, "sha512-drxdKW9jzxRBLEnBkgXoGzDsM/sUQsgyjMtp3IOQzqepqGi4MdHq8Q36kC0Cjfc3NzW7AfpV2C2upUD4n2PrBg=="},
-	"darwin/amd64": {"workerd-darwin-64", PinnedVersion, "sha512-GudjtwLsONqO+yhSXbY2mE+NbEVya7GOAT7rb5sDpliBLXjiruCmprHRRypoJ3xWQGR04Jl4RiDle9eUkHAgag=="},
-	"darwin/arm64": {"workerd-darwin-arm64", PinnedVersion, "sha512-DPOh6GJptWrSZSxU2UY+zHK0trurvHgEzX3eGpUow9lRtJTtwXINMCxeOra1M2Pt5RZx6QL5VtGnASoQNRfXyQ=="},
+	"linux/amd64":  {"workerd-linux-64", PinnedVersion, "sha512-Di3nZ2r1RhSyEeYjOapEU/cWH0GzyNxqjBPJWOnL9sBkmmitHKJB+oEcB0FAIz3Wmm+tBywm2iNFy23OziG/NA=="},
+	"linux/arm64":  {"workerd-linux-arm64", PinnedVersion, "sha512-lAYIEOLyw8ziLLf6SLlRBUD3biZUOukAl3dZUhPakYKSEyV4GRI3SSk7HTq3X5EulzKinW733OFj07HGyCJXrA=="},
+	"darwin/amd64": {"workerd-darwin-64", PinnedVersion, "sha512-mz5My973YuV2WOwbGlbWrKibGvDH6F65FWvF3VtCEKTJq8cjsPBUj2YZuyG4q/mD9AZsXJDLBZLRBBRyugqgOA=="},
+	"darwin/arm64": {"workerd-darwin-arm64", PinnedVersion, "sha512-qmB2NurL7/3CyN3KfWPTZrxVpb9LFiC58CsPEaM8DRui17j2X+9BOoV6ZcZWA0Z4XyLq6FLMK2ZyxgbGnoXloA=="},
 }
 
 // Package is an npm package with workerd for one system.

@@ -38,7 +38,7 @@ async function outcome(action) {
 async function observe() {
   const { value: encode, ...attributes } = Object.getOwnPropertyDescriptor(prototype, 'encode');
   const actions = [
-    () => [attributes, Object.getOwnPropertyDescriptors(encode), Reflect.ownKeys(prototype), `${encode}`.includes('[native code]')],
+    () => [attributes, Object.getOwnPropertyDescriptors(encode), Reflect.ownKeys(prototype)],
     () => new encode('a'),
     () => [encoder.encode(), encoder.encode('a', 'b'), encoder.encode('').buffer === encoder.encode('').buffer],
     ...otherArguments.map((value) => () => describe(encoder.encode(value))),
@@ -60,6 +60,7 @@ export default {
     prototype.encode = new Proxy(prototype.encode, { apply: (...call) => (nativeCalls++, Reflect.apply(...call)) });
     await import('./encoder.js');
     (await observe()).forEach((got, i) => assert.deepStrictEqual(got, expected[i]));
+    assert.match(`${prototype.encode}`, /\[native code\]/); // workerd's own method shows its source in later releases
 
     nativeCalls = 0;
     for (let i = 0; i < 10; i++) encoder.encode('<li>');
