@@ -23,8 +23,11 @@ import (
 const (
 	// workflowIndex is the name of the object that lists a Workflow's instances. No instance can have it as its ID.
 	workflowIndex = ".index"
-	// plainJSON precedes a value that is encoded as JSON (js/platform/clone.ts).
+	// plainJSON precedes a value that is encoded as JSON, and typedJSON any other (js/platform/clone.ts).
 	plainJSON = "1"
+	typedJSON = "2"
+	// thrownHead precedes the exception of a session's first call (js/rpc/session.ts).
+	thrownHead = "[2,1]\n"
 	// An interrupted call is repeated this often, which outlasts a failover.
 	workflowCallAttempts = 5
 	workflowCallPause    = 500 * time.Millisecond
@@ -102,8 +105,25 @@ func (s *Service) callMethod(ctx context.Context, m *perigee.Manifest, stub mail
 		case f.Kind == mailbox.FrameRefused || f.Code == socket.CloseRestart:
 			return "", fmt.Errorf("%w: %.300s", errInterrupted, f.Data)
 		}
-		return "", fmt.Errorf("%.300s", f.Data)
+		return "", fmt.Errorf("%.300s", failureIn(f.Data))
 	}
+}
+
+// failureIn describes an answer that is no result: the exception of the method, or else the reason why the call was closed.
+func failureIn(answer []byte) string {
+	encoded, isException := bytes.CutPrefix(answer, []byte(thrownHead))
+	if !isException {
+		return string(answer)
+	}
+
+	// An Error is ["Error", [NAME, MESSAGE], ...].
+	var kind string
+	var contents [2]string
+	text, isTyped := bytes.CutPrefix(encoded, []byte(typedJSON))
+	if !isTyped || json.Unmarshal(text, &[2]any{&kind, &contents}) != nil || kind != "Error" {
+		return "it has thrown a value that is not an Error: see `perigee logs`"
+	}
+	return contents[0] + ": " + contents[1]
 }
 
 // firstAnswer is a mailbox.Peer that keeps one frame.
