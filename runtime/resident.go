@@ -166,11 +166,17 @@ func (s *resident) run() {
 	s.logLostWork()
 	s.kill(nil)
 	s.publishUsage()
-	s.q.instanceReusable = false
+	s.q.instanceReusable = s.isReusable()
 	s.q.finishAndRelease()
 	s.countMemory(0)
 	s.runtime.residents.remove(s)
 	close(s.ended)
+}
+
+// isReusable reports whether an instance that has ended may be reset and used again. That pays for Workflows, which start an
+// object for each of their instances and often end it within milliseconds. A shared instance would not be reset.
+func (s *resident) isReusable() bool {
+	return s.object != nil && s.object.Workflow != nil && errors.Is(s.result, mailbox.ErrAsleep) && !s.q.instance.Shared()
 }
 
 // closeMailbox fails the requests that are left when the guest has ended with err.

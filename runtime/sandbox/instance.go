@@ -151,7 +151,7 @@ func (i *Instance) Waited() time.Duration { return i.blockedTime }
 func (i *Instance) Delayed() time.Duration { return i.schedulerWaitTime }
 
 // End returns the instance to the pool, resetting it if necessary, or discards it. clean means that the last call
-// returned normally and changed nothing but memory and globals.
+// changed nothing but memory and globals. Unless the instance is reset, that call must also have returned normally.
 func (i *Instance) End(clean bool) {
 	i.releaseTimeSlice()
 	i.releaseHeapReservations()

@@ -4,8 +4,10 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // stepOrigin counts the requests of steps by path. It answers /held/ID only once the test has released that ID.
@@ -83,6 +86,7 @@ func TestWorkflowsKeepTheirGuaranteesOnCluster(t *testing.T) {
 		run  func(workflowSession)
 	}{
 		{"each step has its own limits", workflowSession.limitsApplyToSteps},
+		{"sleeping instances are listed, and share no variables", workflowSession.sleepersAreSeparate},
 		{"finished instances go", workflowSession.retentionEnds},
 		{"a deploy lets a step finish", workflowSession.deployWaits},
 		{"a move lets a step finish", workflowSession.moveWaits},
@@ -161,6 +165,23 @@ func (s workflowSession) limitsApplyToSteps() {
 	s.contains("the log", s.log(), "[job/many] all done")
 }
 
+// awaitListed waits until the index has a status for an instance.
+func (s workflowSession) awaitListed(id, status string) {
+	s.t.Helper()
+	poll.Until(s.t, "the listing of "+id+" as "+status, func() bool {
+		page, err := s.primary.Client().WorkflowInstances(s.t.Context(), "flows", "job", url.Values{"status": {status}})
+		return err == nil && slices.ContainsFunc(page.Instances, func(i admin.WorkflowSummary) bool { return i.ID == id })
+	})
+}
+
+func (s workflowSession) sleepersAreSeparate() {
+	for _, id := range []string{"nap-1", "nap-2", "nap-3", "nap-4"} {
+		s.do("/create/" + id)
+		s.awaitListed(id, "waiting")
+		s.expectCalls(id, map[string]int{"visit1": 1})
+	}
+}
+
 func (s workflowSession) retentionEnds() {
 	s.do("/create/quick/3000")
 	s.contains("a second create", s.get(s.primary, "/create/quick"), "instance.already_exists")
@@ -172,6 +193,7 @@ func (s workflowSession) deployWaits() {
 	s.do("/event/race/first")
 	s.awaitStep("decided", "race", 1)
 	s.holdStep("held-deploy")
+	s.awaitListed("held-deploy", "running")
 
 	if text := s.deployError("flows", func(m *perigee.Manifest) { m.Env["VERSION"] = "2" }); text != "" {
 		s.t.Fatal(text)

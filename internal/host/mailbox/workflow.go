@@ -56,6 +56,7 @@ var workflowOps = map[string]func(*Mailbox, *hostcall.Call) (any, error){
 	"workflow.endStep":   (*Mailbox).endStepOp,
 	"workflow.renew":     (*Mailbox).renewOp,
 	"workflow.failed":    (*Mailbox).workflowFailedOp,
+	"workflow.hibernate": (*Mailbox).hibernateOp,
 	"workflow.reset":     (*Mailbox).resetOp,
 }
 
@@ -98,6 +99,12 @@ func (m *Mailbox) renewOp(*hostcall.Call) (any, error) {
 // workflowFailedOp implements workflow.failed(reason).
 func (m *Mailbox) workflowFailedOp(c *hostcall.Call) (any, error) {
 	m.guest.Object.Workflow.Failed(truncate.UTF8(c.String(0), maxErrorBytes))
+	return nil, nil
+}
+
+// hibernateOp implements workflow.hibernate(). The object hibernates without the usual delay, unless it has callers or work.
+func (m *Mailbox) hibernateOp(*hostcall.Call) (any, error) {
+	m.OfferSleep(NoWork)
 	return nil, nil
 }
 

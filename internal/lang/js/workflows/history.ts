@@ -30,12 +30,11 @@ export interface Run {
   /** The duration of the earlier pauses, by which every wait is extended. */
   pausedFor: number;
 
-  /** These count the steps that have begun and ended, the events, and the executions of run(). */
+  /** These count the steps that have begun, the events, and the executions of run(). */
   begun: number;
-  finished: number;
   events: number;
   passes: number;
-  /** The number of callbacks that are running. */
+  /** The number of callbacks that are running. It is stored when one begins, so the stored number may be too high. */
   running: number;
   /** The latest pass that has exceeded a limit. */
   crash?: { pass: number; message: string };
@@ -55,8 +54,9 @@ export interface Step {
   name: string;
   /** Tells apart the steps with the same type and name, from 1. */
   count: number;
-  /** The values of Run.begun and Run.finished when it began and ended. */
+  /** The value of Run.begun when it began. */
   position: number;
+  /** Is greater for a step that has ended later. */
   order?: number;
   started: number;
   ended?: number;
@@ -118,15 +118,15 @@ const suffix = ({ type, count, name }: StepId): string => `${type}/${count}/${na
 export const readStep = (id: StepId): Step | undefined => read<Step>(`step/${suffix(id)}`);
 export const readResult = (step: Step): string | undefined => (step.isLong ? readEncoded(`result/${suffix(step)}`) : step.result);
 
-export function writeStep(run: Run, step: Step): void {
-  write('run', run); // one call for both would need a savepoint
-  write(`step/${suffix(step)}`, step);
-}
+export const writeStep = (step: Step): void => write(`step/${suffix(step)}`, step);
+/** Like write, without the cost of encoding the key. */
+export const writeRun = (run: Run): void => void hostPut(`"run"\n1${JSON.stringify(run)}\n`);
 
 /** Sets the result of a step, which the caller must then write. */
 export function setResult(step: Step, text: string): void {
-  step.result = text.slice(0, maxShortResult);
+  step.result = text;
   if (text.length <= maxShortResult) return;
+  step.result = text.slice(0, maxShortResult);
   step.isLong = true;
   writeEncoded(`result/${suffix(step)}`, text);
 }

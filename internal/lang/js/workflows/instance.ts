@@ -13,9 +13,9 @@ import { ignore } from '../web/source.ts';
 import { failureOf } from './attempts.ts';
 import { callObject } from './call.ts';
 import { describe, summarize } from './describe.ts';
-import { addEvent, read, readEncoded, readStep, remove, removeAll, removeFrom, write, writeEncoded, type Run } from './history.ts';
+import { addEvent, read, readEncoded, readStep, remove, removeAll, removeFrom, write, writeEncoded, writeRun, type Run } from './history.ts';
 import { crashIfOutOfMemory } from './memory.ts';
-import { Pass } from './pass.ts';
+import { Pass, renew } from './pass.ts';
 import { encodeValue, indexName, isFinal, isValidId, milliseconds, namedError, Refusal, withoutUndefined, type InstanceReply, type InstanceRequest, type StepName } from './protocol.ts';
 import { Steps } from './steps.ts';
 
@@ -30,6 +30,8 @@ const warmWait = 100_000;
 /** When a report to the index is repeated: if the object has ended during it, and if it has failed. */
 const reportCheck = 3000;
 const reportRetry = 30_000;
+/** Most new instances finish or begin a long wait within this time, and then need one report instead of two. */
+const firstReportDelay = 2000;
 
 export interface ObjectState {
   id: { name?: string; jurisdiction?: string };
@@ -50,6 +52,8 @@ export class Instance extends DurableObject {
   #resetting = false;
   #reporting = false;
   #reportAfter = 0;
+  /** Set while the index need not know that a new instance is running. */
+  #firstReportTimer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(state: ObjectState, env: Env, workflow: string, config: WorkflowConfig) {
     super(state, env);
@@ -69,7 +73,7 @@ export class Instance extends DurableObject {
     remove('crash');
     if (isRestored) Object.assign(run, { status: 'paused', pausedBy: 'restore' });
     else if (run.running > 0) run.crash = { pass: run.passes, message: message! };
-    else if (run.status === 'running') this.#fail(run, namedError('WorkflowInternalError', message!));
+    else if (run.status === 'running' || (run.status === 'queued' && run.passes === 0)) this.#fail(run, namedError('WorkflowInternalError', message!));
     this.#save();
   }
 
@@ -128,7 +132,13 @@ export class Instance extends DurableObject {
     if (this.#run && this.#run.status !== 'deleted') throw new Refusal('instance.already_exists', `Workflow instance with id "${this.#id}" already exists`);
 
     writeEncoded('params', params);
-    const counters = { pausedFor: 0, begun: 0, finished: 0, events: 0, passes: 0, running: 0 };
+    clearTimeout(this.#firstReportTimer);
+    this.#firstReportTimer = setTimeout(() => {
+      this.#firstReportTimer = undefined;
+      if (this.#run) this.#save();
+    }, firstReportDelay);
+
+    const counters = { pausedFor: 0, begun: 0, events: 0, passes: 0, running: 0 };
     return (this.#run = { status: 'queued', created: Date.now(), confirmed: confirmationTime(), retention, schedule, ...counters });
   }
 
@@ -196,12 +206,17 @@ export class Instance extends DurableObject {
 
   async #advance(run: Run): Promise<void> {
     this.#inAlarm = true;
+    const isFirst = run.passes === 0;
     const isNew = !this.#pass;
     const pass = (this.#pass ??= new Pass(() => this.#wakeNow(run)));
     if (isNew) Object.assign(run, { passes: run.passes + 1, running: 0 });
     if (!pass.pausing) run.status = 'running';
-    this.#save();
-    host('workflow.renew'); // commits the status, by which the next object can tell where this one has crashed
+
+    // The next object tells by the committed status where this one has crashed. An instance without passes has nothing else
+    // that could crash, so its status is committed with its first step.
+    if (!isFirst) this.#save();
+    renew();
+    if (isFirst) this.#save();
 
     const advanced = pass.advance();
     if (isNew) void this.#execute(run, pass);
@@ -278,9 +293,11 @@ export class Instance extends DurableObject {
   /** Stores the Run together with the alarm that it needs. */
   #save(): void {
     const run = this.#run!;
-    write('run', run);
-    const isReported = run.indexed === indexKeyOf(run);
-    if (!isReported && !this.#reporting && Date.now() >= this.#reportAfter) waitUntil(this.#report(run));
+    writeRun(run);
+    const key = indexKeyOf(run);
+    const isReported = run.indexed === key;
+    const isDeferred = this.#firstReportTimer !== undefined && isRunningKey(key);
+    if (!isReported && !isDeferred && !this.#reporting && Date.now() >= this.#reportAfter) waitUntil(this.#report(run, key));
     if (this.#inAlarm) return; // the running alarm stays stored, and ends with another save
 
     let due = Infinity;
@@ -290,9 +307,11 @@ export class Instance extends DurableObject {
     host('storage.setAlarm', due === Infinity ? 0 : Math.max(Math.ceil(due), Date.now()));
   }
 
-  async #report(run: Run): Promise<void> {
-    const key = indexKeyOf(run);
-    const summary = run.status === 'deleted' ? undefined : { ...summarize(this.#id, run), ...(key.startsWith('running') && { status: 'running', wakes: undefined }) };
+  async #report(run: Run, key: string): Promise<void> {
+    clearTimeout(this.#firstReportTimer);
+    this.#firstReportTimer = undefined;
+
+    const summary = run.status === 'deleted' ? undefined : { ...summarize(this.#id, run), ...(isRunningKey(key) && { status: 'running', wakes: undefined }) };
     this.#reporting = true;
     try {
       await callObject(this.#workflow, indexName, 'report', [this.#id, run.confirmed, summary && withoutUndefined(summary)]);
@@ -302,9 +321,20 @@ export class Instance extends DurableObject {
     }
     this.#reporting = false;
 
-    if (this.#run!.status !== 'deleted' || this.#run!.indexed !== indexKeyOf(this.#run!)) return this.#save();
-    this.#run = undefined;
-    removeAll();
+    const present = this.#run!;
+    if (present.status === 'deleted' && present.indexed === indexKeyOf(present)) {
+      this.#run = undefined;
+      removeAll();
+    } else {
+      this.#save();
+    }
+    if (this.#mayHibernate(present)) host('workflow.hibernate');
+  }
+
+  /** Reports whether the object need not wait for shortWait before it hibernates. An event, however, may come at any time. */
+  #mayHibernate(run: Run): boolean {
+    if (run.status !== 'waiting') return !isActive(run);
+    return run.wakes! - Date.now() > shortWait && !this.#pass?.awaitsEvent;
   }
 }
 
@@ -312,6 +342,8 @@ const isActive = ({ status }: Run): boolean => status !== 'paused' && status !==
 
 /** The clock of the node that restored the data may be ahead. */
 const confirmationTime = (): number => Math.max(Date.now(), host<number>('storage.restoredAt'));
+
+const isRunningKey = (key: string): boolean => key.startsWith('running');
 
 /** Changes whenever the index needs a report. */
 function indexKeyOf(run: Run): string {

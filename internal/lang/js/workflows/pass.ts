@@ -2,7 +2,7 @@
 //
 // A step that has to wait is a promise that stays pending, never an exception, so catch and finally see no interruption. Steps
 // start only while the object's alarm handler is running. The alarm stays stored meanwhile, so the next primary repeats it.
-import { prepare } from '../host.ts';
+import { prepare, prepareSignal } from '../host.ts';
 import { maxTimerDelay } from './attempts.ts';
 
 /** An alarm may run for 15 minutes, so after this time the next one continues the pass. */
@@ -17,9 +17,9 @@ interface Wait {
 }
 
 const hostBeginStep = prepare<boolean>('workflow.beginStep');
-const hostEndStep = prepare('workflow.endStep', false);
-/** Commits the writes so far, and renews the limits of an event. Like the two above, it ignores its argument. */
-export const renew = prepare('workflow.renew', false);
+const hostEndStep = prepareSignal('workflow.endStep');
+/** Commits the writes so far, and renews the limits of an event. */
+export const renew = prepareSignal('workflow.renew');
 
 export const forever = (): Promise<never> => new Promise(() => {});
 
@@ -68,6 +68,11 @@ export class Pass {
     return this.#advancing || this.#stopping ? 0 : this.#earliestWait();
   }
 
+  get awaitsEvent(): boolean {
+    for (const { eventType } of this.#waits) if (eventType !== undefined) return true;
+    return false;
+  }
+
   end(): void {
     this.over = true;
     clearTimeout(this.#checkTimer);
@@ -94,7 +99,7 @@ export class Pass {
     return new Promise((resolve) => {
       if (this.#replays.push({ order, resolve }) > 1) return;
       if (!this.#isLongTurn()) return void Promise.resolve().then(() => this.#releaseReplays());
-      setTimeout(() => (renew(''), this.#releaseReplays()));
+      setTimeout(() => (renew(), this.#releaseReplays()));
     });
   }
 
@@ -116,7 +121,7 @@ export class Pass {
   }
 
   endStep(): void {
-    hostEndStep('');
+    hostEndStep();
     this.running--;
     if (this.#waits.size > 0 || this.pausing) this.checkSoon();
   }

@@ -1,12 +1,13 @@
 // The argument "step" of run(). A step that the history has is answered from there.
 import { decode, encode } from '../platform/clone.ts';
 import { completeConfig, errorOf, failureOf, fatalError, isRetryable, retryDelay, stepContext, timeoutError, timeoutOf, withTimeout, type StepConfig, type StepContext } from './attempts.ts';
-import { oldestEvent, readResult, readStep, remove, setResult, writeStep, type Attempt, type Run, type Step } from './history.ts';
+import { oldestEvent, readResult, readStep, remove, setResult, writeRun, writeStep, type Attempt, type Run, type Step } from './history.ts';
 import { crashIfOutOfMemory } from './memory.ts';
 import { forever, renew, type Pass } from './pass.ts';
 import { encodeValue, milliseconds, namedError, unsupported, type StepType } from './protocol.ts';
 
 type Callback = (ctx: StepContext) => unknown;
+type StepOptions = { rollback?: unknown } | undefined;
 
 const maxNameLength = 256;
 const controlCharacter = /[^ -\uffff]/;
@@ -15,6 +16,8 @@ const maxWait = milliseconds('5 years');
 const interruptionsPerAttempt = 5;
 const keptAttempts = 10;
 const maxAttemptMessage = 300;
+/** Each pass has a range of its own for Step.order, so that the end of a step need not store a counter. */
+const ordersPerPass = 2 ** 28;
 
 export class Steps {
   readonly #run: Run;
@@ -25,6 +28,7 @@ export class Steps {
   #calls = 0;
   /** The number of recorded steps that this pass has not asked for. */
   #unseen: number;
+  #nextOrder: number;
 
   /** limit applies to the calls of do. fail ends the instance with an error that run() cannot catch. */
   constructor(run: Run, pass: Pass, limit: number, fail: (error: Error) => void) {
@@ -33,6 +37,7 @@ export class Steps {
     this.#limit = limit;
     this.#fail = fail;
     this.#unseen = run.begun;
+    this.#nextOrder = run.passes * ordersPerPass;
   }
 
   /** Returns a plain object, because libraries add methods to it, and RPC can then pass it. */
@@ -40,8 +45,13 @@ export class Steps {
     return { do: this.do.bind(this), sleep: this.sleep.bind(this), sleepUntil: this.sleepUntil.bind(this), waitForEvent: this.waitForEvent.bind(this) };
   }
 
-  async do(name: string, ...rest: unknown[]): Promise<unknown> {
-    const [given, callback, options] = (typeof rest[0] === 'function' ? [undefined, ...rest] : rest) as [StepConfig?, Callback?, { rollback?: unknown }?];
+  /** The configuration is optional. Spreading and destructuring the arguments would be slow. */
+  do(name: string, second?: unknown, third?: unknown, fourth?: unknown): Promise<unknown> {
+    if (typeof second === 'function') return this.#do(name, undefined, second as Callback, third as StepOptions);
+    return this.#do(name, second as StepConfig, third as Callback, fourth as StepOptions);
+  }
+
+  async #do(name: string, given: StepConfig | undefined, callback: Callback | undefined, options: StepOptions): Promise<unknown> {
     if (typeof callback !== 'function') throw fatalError(`Step "${name}" requires a callback function`);
     if (options?.rollback) return this.#abort(unsupported(`the rollback handler of the step "${name}"`, 'undo its work in a catch block, with further steps'));
     if (++this.#calls > this.#limit) throw fatalError(`The limit of ${this.#limit} steps has been reached. This limit can be changed in your worker configuration.`);
@@ -122,17 +132,19 @@ export class Steps {
 
   #save(step: Step): void {
     if (this.#pass.over) return;
-    if (!step.started) {
-      step.started = Date.now();
+    const isNew = !step.started;
+    if (isNew) {
+      step.started = step.attempts?.[0].started ?? Date.now();
       step.position = this.#run.begun++;
     }
     this.#run.running = this.#pass.running - (step.type === 'do' && !step.pass ? 1 : 0);
-    writeStep(this.#run, step);
+    if (isNew || step.pass) writeRun(this.#run); // one call for both records would need a savepoint
+    writeStep(step);
   }
 
-  #finish(step: Step): void {
-    step.ended = Date.now();
-    step.order = this.#run.finished++;
+  #finish(step: Step, now = Date.now()): void {
+    step.ended = now;
+    step.order = this.#nextOrder++;
     step.due = undefined;
     this.#save(step);
   }
@@ -172,7 +184,7 @@ export class Steps {
       step.due = undefined;
       if (config.sensitive) step.sensitive = true;
       this.#save(step);
-      renew(''); // commits that record together with the result of the previous step
+      renew(); // commits that record together with the result of the previous step
 
       const value = await withTimeout(() => callback(ctx), timeoutOf(config));
       if (this.#pass.over) return;
@@ -186,7 +198,7 @@ export class Steps {
     attempt.ended = Date.now();
     step.pass = undefined;
     if (step.due) this.#save(step);
-    else if (!this.#pass.over) this.#finish(step);
+    else if (!this.#pass.over) this.#finish(step, attempt.ended);
   }
 
   /** Returns the error of an attempt that was running when its object ended, or undefined if it begins again. */
