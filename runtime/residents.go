@@ -30,6 +30,8 @@ type residents struct {
 	ended     int         // instances since returnMemory
 	quiet     *time.Timer // calls returnMemory; nil unless a burst has ended instances
 	byKey     map[string]*resident
+
+	cachesDropped *time.Timer // fires cachesAfterBurst after the latest returnMemory; nil before the first
 }
 
 // residentBudget accounts for the memory of a revision's resident instances and sockets. They can stay for days, so
@@ -251,11 +253,19 @@ func (t *residents) remove(s *resident) {
 const (
 	burstInstances  = 200
 	quietAfterBurst = 2 * time.Second
+	// cachesAfterBurst is when the node has dropped the rest of what objects leave behind, such as their SQLite connections.
+	// An idle process would take many minutes to collect and return that.
+	cachesAfterBurst = 90 * time.Second
 )
 
 func (t *residents) returnMemory() {
 	t.mu.Lock()
 	t.ended, t.quiet = 0, nil
+	if t.cachesDropped == nil {
+		t.cachesDropped = time.AfterFunc(cachesAfterBurst, debug.FreeOSMemory)
+	} else {
+		t.cachesDropped.Reset(cachesAfterBurst)
+	}
 	t.mu.Unlock()
 	debug.FreeOSMemory()
 }
