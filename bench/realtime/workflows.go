@@ -134,9 +134,14 @@ func (b *bench) measureWorkflowIdle(ctx context.Context, dir string) error {
 			return b.withFlowCluster(ctx, filepath.Join(dir, "full"), 1, o, func(full *flowCluster) error {
 				ids := instanceIDs("sleeper", b.scaled(100_000))
 				printFigure("workflow_sleeping", float64(len(ids)))
+				pids := []int{full.PID(0)}
+				before, began := serve.ThreadTimes(pids), time.Now()
 				if err := full.gateway(0).createSleepers(ctx, ids); err != nil {
 					return err
 				}
+				printFigure("workflow_created_per_s", float64(len(ids))/time.Since(began).Seconds())
+				printFigure("workflow_create_cpu_ms", serve.CPUSince(before, pids).Seconds()*1000/float64(len(ids)))
+
 				if err := compareIdleNodes(ctx, "workflow_idle", empty, full); err != nil {
 					return err
 				}
@@ -179,7 +184,9 @@ func compareIdleNodes(ctx context.Context, figure string, empty, full *flowClust
 		return err
 	}
 	printFigure(figure+"_cpu_vs_none", serve.CPUSince(beforeWith, with).Seconds()/serve.CPUSince(beforeWithout, without).Seconds())
-	printFigure(figure+"_memory_vs_none", serve.MemoryMiB(with)/serve.MemoryMiB(without))
+	memory := serve.MemoryMiB(with)
+	printFigure(figure+"_mib", memory)
+	printFigure(figure+"_memory_vs_none", memory/serve.MemoryMiB(without))
 	return nil
 }
 
