@@ -30,8 +30,9 @@ type fileWriter struct{ http.ResponseWriter }
 
 // ReadFrom implements io.ReaderFrom.
 func (w fileWriter) ReadFrom(r io.Reader) (int64, error) {
+	// For a short body, io.Copy allocates a buffer that just fits. A slow client would hold more with a batch or a pooled buffer.
 	body, ok := r.(*io.LimitedReader)
-	if !ok {
+	if !ok || body.N < copyBufferBytes {
 		return io.Copy(w.ResponseWriter, r)
 	}
 
@@ -40,14 +41,9 @@ func (w fileWriter) ReadFrom(r io.Reader) (int64, error) {
 		return batched, err
 	}
 
-	// For a short body, io.CopyBuffer allocates a buffer that just fits. A slow client would hold more with a pooled one.
-	var buf []byte
-	if body.N >= copyBufferBytes {
-		pooled := copyBuffers.Get().(*[copyBufferBytes]byte)
-		defer copyBuffers.Put(pooled)
-		buf = pooled[:]
-	}
-	n, err := io.CopyBuffer(w.ResponseWriter, body, buf)
+	buf := copyBuffers.Get().(*[copyBufferBytes]byte)
+	defer copyBuffers.Put(buf)
+	n, err := io.CopyBuffer(w.ResponseWriter, body, buf[:])
 	return batched + n, err
 }
 

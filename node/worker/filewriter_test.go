@@ -64,8 +64,12 @@ func TestFileArrivesWholeWithAndWithoutBatches(t *testing.T) {
 				}
 				sent += size
 			}
-			if room > 0 && sent != gateway.Body.Len() {
-				t.Errorf("room for %d, %q: batches have %d of %d bytes", room, ranges, sent, gateway.Body.Len())
+			wantSent := gateway.Body.Len()
+			if room == 0 || wantSent < copyBufferBytes { // a slow client would hold a whole batch for a short body
+				wantSent = 0
+			}
+			if sent != wantSent {
+				t.Errorf("room for %d, %q: batches have %d bytes, want %d", room, ranges, sent, wantSent)
 			}
 			if got := joinRanges(t, gateway.Result()); got != want {
 				t.Errorf("room for %d, %q: wrong body of %d bytes, want %d", room, ranges, len(got), len(want))
