@@ -191,7 +191,10 @@ func (s *Store) load(d perigee.Digest, f vfs.File, size int64) (*Bundle, error) 
 	if _, err := content.ReadAt(wasm, tarBlockSize); err != nil {
 		return nil, fmt.Errorf("load bundle %s: %w", d, err)
 	}
-	return scan.toBundle(d, wasm, content), nil
+
+	files := &repairedReader{store: s, digest: d}
+	files.current.Store(content)
+	return scan.toBundle(d, wasm, files), nil
 }
 
 // Has reports whether the store has a blob, without reading it.

@@ -246,13 +246,36 @@ func TestReadingFileFailsIfBundleIsCorruptedOnDiskAfterLoading(t *testing.T) {
 		t.Errorf("a file that is not damaged: %q, %v", got, err)
 	}
 	put(t, s, b) // after the repair, errors in the old bundle must not quarantine the new blob
-	if _, err := fs.ReadFile(loaded.Files, "big"); !errors.Is(err, ErrCorrupt) || !s.Has(d) {
+	if got, err := fs.ReadFile(loaded.Files, "big"); err != nil || string(got) != big || !s.Has(d) {
 		t.Errorf("after the repair: %v, has %v", err, s.Has(d))
 	}
 	if again, err := s.Load(d); err != nil {
 		t.Error(err)
 	} else if got, err := fs.ReadFile(again.Files, "big"); err != nil || string(got) != big {
 		t.Errorf("loaded again: %d bytes, %v", len(got), err)
+	}
+}
+
+func TestLoadedBundleReadsRepairedCopy(t *testing.T) {
+	page := strings.Repeat("0123456789abcdef", checksumBlockSize)
+	b := archive(module, entry{"files/page", page})
+	s := open(t, t.TempDir())
+	d := put(t, s, b)
+	loaded, err := s.Load(d)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for round := range 2 { // the new copy is verified too
+		damage(t, s, d, int64(len(b)/2))
+		if _, err := fs.ReadFile(loaded.Files, "page"); !errors.Is(err, ErrCorrupt) || s.Has(d) {
+			t.Fatalf("round %d, before the repair: %v; still stored: %v", round, err, s.Has(d))
+		}
+
+		put(t, s, b)
+		if got, err := fs.ReadFile(loaded.Files, "page"); err != nil || string(got) != page || !s.Has(d) {
+			t.Fatalf("round %d, after the repair: %d bytes, %v; stored: %v", round, len(got), err, s.Has(d))
+		}
 	}
 }
 
