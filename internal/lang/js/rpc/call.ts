@@ -74,8 +74,12 @@ class DataCall extends Result {
 
   message(data: Message, last: boolean): void {
     if (data[0] !== '=') return this.startSession().message(data, last);
-    const value: unknown = data[1] === plainMark ? JSON.parse((data as string).replace(plainAnswer, '')) : decodeAfter('=', data as string);
-    this.resolve(typeof value === 'object' && value !== null ? Object.defineProperty(value, dispose, nothingToDispose) : value);
+    try {
+      const value: unknown = data[1] === plainMark ? JSON.parse((data as string).replace(plainAnswer, '')) : decodeAfter('=', data as string);
+      this.resolve(typeof value === 'object' && value !== null ? Object.defineProperty(value, dispose, nothingToDispose) : value);
+    } catch (error) {
+      this.reject(error);
+    }
   }
 
   close(error: Error | undefined): void {
@@ -125,10 +129,14 @@ export function serveCall<Caller>(main: Main, first: Message, callers: Callers<C
   const listen = (): LateAnswer => (later ??= new LateAnswer(main, callers.open(caller, frame), promise));
   const resolved = (value: unknown): void => {
     if (later?.session) return;
-    const text = encodeResult(value);
-    if (!text) listen().startSession();
-    else if (later) later.link.send(text, true);
-    else callers.answer(caller, text);
+    try {
+      const text = encodeResult(value);
+      if (!text) listen().startSession();
+      else if (later) later.link.send(text, true);
+      else callers.answer(caller, text);
+    } catch (error) { // no memory for a large result
+      listen().startSession(Promise.reject(error));
+    }
   };
   void untracedThen(promise, resolved, () => listen().startSession());
   return listen;
@@ -154,10 +162,10 @@ class LateAnswer implements Receiver {
     this.startSession().close(error);
   }
 
-  startSession(): Session {
+  startSession(outcome = this.promise): Session {
     if (this.session) return this.session;
     this.link.receiver = this.session = new Session(this.link, this.main);
-    this.session.adoptAnswer(this.promise);
+    this.session.adoptAnswer(outcome);
     return this.session;
   }
 }
