@@ -142,6 +142,10 @@ func (b *bench) measureWorkflowIdle(ctx context.Context, dir string) error {
 				printFigure("workflow_created_per_s", float64(len(ids))/time.Since(began).Seconds())
 				printFigure("workflow_create_cpu_ms", serve.CPUSince(before, pids).Seconds()*1000/float64(len(ids)))
 
+				// Otherwise this node would have been idle for half an hour longer, and have returned more memory.
+				if err := empty.gateway(0).warmUp(ctx); err != nil {
+					return err
+				}
 				if err := compareIdleNodes(ctx, "workflow_idle", empty, full); err != nil {
 					return err
 				}
@@ -176,9 +180,12 @@ func (s flowServer) createSleepers(ctx context.Context, ids []string) error {
 	return creating.Wait()
 }
 
+// burstSettling includes the last release of memory after a burst of objects (runtime/residents.go).
+const burstSettling = 2 * time.Minute
+
 func compareIdleNodes(ctx context.Context, figure string, empty, full *flowCluster) error {
 	without, with := []int{empty.PID(0)}, []int{full.PID(0)}
-	errSettle := sleep(ctx, 2*idleSettling)
+	errSettle := sleep(ctx, burstSettling)
 	beforeWithout, beforeWith := serve.ThreadTimes(without), serve.ThreadTimes(with)
 	if err := errors.Join(errSettle, sleep(ctx, idleWindow)); err != nil {
 		return err
