@@ -252,7 +252,11 @@ func (o *object) runInstance() *mailbox.Reset {
 	}, s.budgetOf(t.key.Function))
 	defer o.outputWaits.Store(false)
 
+	ops := storage.Ops()
 	workflow := o.newWorkflow(name)
+	if workflow != nil {
+		workflow.WatchWrites(ops)
+	}
 
 	// A failure closes the object's sockets, so it waits out a brief shortage of memory.
 	for began := time.Now(); ; {
@@ -264,7 +268,7 @@ func (o *object) runInstance() *mailbox.Reset {
 			Name:     name,
 			Within:   jurisdictionOf(o.ref).Group(),
 			Workflow: workflow,
-			Ops:      storage.Ops(),
+			Ops:      ops,
 			EndTurn:  storage.Commit,
 			Failed:   o.observeException,
 			Lease:    mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
@@ -272,6 +276,13 @@ func (o *object) runInstance() *mailbox.Reset {
 		if !errors.Is(err, runtime.ErrOverloaded) || time.Since(began) > startPatience || !backoff.Sleep(o.life, startRetry) {
 			break
 		}
+	}
+
+	// The result of a step is committed with the start of the next one. If the code between them has crashed, a rollback would
+	// blame the finished step, and run it again.
+	crash, hasCrashed := errors.AsType[*runtime.GuestError](err)
+	if hasCrashed && workflow != nil && workflow.AtCheckpoint() {
+		storage.Commit()
 	}
 
 	writes := storage.WriteTicket() // also those that no output has followed
@@ -282,7 +293,7 @@ func (o *object) runInstance() *mailbox.Reset {
 	durable := writes.Wait(wait) == nil
 
 	// A crash is a failed attempt of a step, which the status does not report.
-	if crash, ok := errors.AsType[*runtime.GuestError](err); ok && workflow != nil && workflow.HasRun() {
+	if hasCrashed && workflow != nil && workflow.HasRun() {
 		o.noteCrash(name, crash)
 		return &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Workflow instance was reset: " + err.Error()}
 	}

@@ -86,6 +86,7 @@ func TestWorkflowsKeepTheirGuaranteesOnCluster(t *testing.T) {
 		run  func(workflowSession)
 	}{
 		{"each step has its own limits", workflowSession.limitsApplyToSteps},
+		{"a crash after a step keeps its result", workflowSession.crashKeepsFinishedStep},
 		{"sleeping instances are listed, and share no variables", workflowSession.sleepersAreSeparate},
 		{"finished instances go", workflowSession.retentionEnds},
 		{"a deploy lets a step finish", workflowSession.deployWaits},
@@ -163,6 +164,14 @@ func (s workflowSession) limitsApplyToSteps() {
 	s.expectCalls("many", map[string]int{"many": 120})
 	s.expectCalls("spin", map[string]int{"spin": 2})
 	s.contains("the log", s.log(), "[job/many] all done")
+}
+
+func (s workflowSession) crashKeepsFinishedStep() {
+	for _, id := range []string{"spinAfter", "spinAfter-wait"} {
+		s.do("/create/" + id)
+		s.expectEnd(id, "errored", "fuel")
+		s.expectCalls(id, map[string]int{"a": 1})
+	}
 }
 
 // awaitListed waits until the index has a status for an instance.

@@ -18,7 +18,8 @@ type Workflow struct {
 	Label  string              // names the instance in its log lines
 	Failed func(reason string) // called when the instance has ended with an error
 
-	hasRun atomic.Bool
+	hasRun       atomic.Bool
+	atCheckpoint atomic.Bool
 
 	mu       sync.Mutex // guards the fields below
 	running  int
@@ -29,6 +30,23 @@ type Workflow struct {
 
 // HasRun reports whether the object has come as far as the code of the Workflow.
 func (w *Workflow) HasRun() bool { return w.hasRun.Load() }
+
+// AtCheckpoint reports whether the object has written nothing since workflow.checkpoint. Its open transaction then has only
+// complete changes, and may be committed even after a crash.
+func (w *Workflow) AtCheckpoint() bool { return w.atCheckpoint.Load() }
+
+// WatchWrites changes the operations of the object's storage so that each write leaves the checkpoint.
+func (w *Workflow) WatchWrites(storage hostcall.Ops) {
+	for name, op := range storage {
+		if name == "storage.get" || name == "storage.list" {
+			continue
+		}
+		storage[name] = func(c *hostcall.Call) (any, error) {
+			w.atCheckpoint.Store(false)
+			return op(c)
+		}
+	}
+}
 
 // StopSteps lets no further step begin, and reports whether all have ended.
 func (w *Workflow) StopSteps() (ended bool) {
@@ -52,12 +70,13 @@ func (m *Mailbox) runsWorkflow() bool { return m.guest.Object != nil && m.guest.
 
 // workflowOps are the operations that only the objects of a Workflow may use.
 var workflowOps = map[string]func(*Mailbox, *hostcall.Call) (any, error){
-	"workflow.beginStep": (*Mailbox).beginStepOp,
-	"workflow.endStep":   (*Mailbox).endStepOp,
-	"workflow.renew":     (*Mailbox).renewOp,
-	"workflow.failed":    (*Mailbox).workflowFailedOp,
-	"workflow.hibernate": (*Mailbox).hibernateOp,
-	"workflow.reset":     (*Mailbox).resetOp,
+	"workflow.beginStep":  (*Mailbox).beginStepOp,
+	"workflow.endStep":    (*Mailbox).endStepOp,
+	"workflow.checkpoint": (*Mailbox).checkpointOp,
+	"workflow.renew":      (*Mailbox).renewOp,
+	"workflow.failed":     (*Mailbox).workflowFailedOp,
+	"workflow.hibernate":  (*Mailbox).hibernateOp,
+	"workflow.reset":      (*Mailbox).resetOp,
 }
 
 // beginStepOp implements workflow.beginStep(), which reports whether the step may run. It then counts as a call.
@@ -86,6 +105,12 @@ func (m *Mailbox) endStepOp(*hostcall.Call) (any, error) {
 		w.busy += time.Since(w.since)
 	}
 	w.running = max(0, w.running-1)
+	return nil, nil
+}
+
+// checkpointOp implements workflow.checkpoint(). See AtCheckpoint.
+func (m *Mailbox) checkpointOp(*hostcall.Call) (any, error) {
+	m.guest.Object.Workflow.atCheckpoint.Store(true)
 	return nil, nil
 }
 

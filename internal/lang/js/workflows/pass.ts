@@ -20,6 +20,8 @@ const hostBeginStep = prepare<boolean>('workflow.beginStep');
 const hostEndStep = prepareSignal('workflow.endStep');
 /** Commits the writes so far, and renews the limits of an event. */
 export const renew = prepareSignal('workflow.renew');
+/** Lets the writes so far survive a crash of the object, without the cost of a commit. The next write undoes that. */
+export const checkpoint = prepareSignal('workflow.checkpoint');
 
 export const forever = (): Promise<never> => new Promise(() => {});
 

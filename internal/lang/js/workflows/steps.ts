@@ -3,7 +3,7 @@ import { decode, encode } from '../platform/clone.ts';
 import { completeConfig, errorOf, failureOf, fatalError, isRetryable, retryDelay, stepContext, timeoutError, timeoutOf, withTimeout, type StepConfig, type StepContext } from './attempts.ts';
 import { oldestEvent, readResult, readStep, remove, setResult, writeRun, writeStep, type Attempt, type Run, type Step } from './history.ts';
 import { crashIfOutOfMemory } from './memory.ts';
-import { forever, renew, type Pass } from './pass.ts';
+import { checkpoint, forever, renew, type Pass } from './pass.ts';
 import { encodeValue, milliseconds, namedError, unsupported, type StepType } from './protocol.ts';
 
 type Callback = (ctx: StepContext) => unknown;
@@ -140,6 +140,7 @@ export class Steps {
     this.#run.running = this.#pass.running - (step.type === 'do' && !step.pass ? 1 : 0);
     if (isNew || step.pass) writeRun(this.#run); // one call for both records would need a savepoint
     writeStep(step);
+    if (!step.pass) checkpoint(); // the code outside of steps runs next, and may crash
   }
 
   #finish(step: Step, now = Date.now()): void {
