@@ -62,7 +62,7 @@ type WorkflowStep struct {
 	Name      string         `json:"name"`
 	Count     int            `json:"count"`  // tells apart the steps with one name and type, from 1
 	Type      string         `json:"type"`   // "do", "sleep" or "waitForEvent"
-	Status    string         `json:"status"` // "running", "waiting", "complete" or "errored"
+	Status    string         `json:"status"` // "running", "waiting", "complete", "errored", or "stopped" by the end of its instance
 	Started   time.Time      `json:"started"`
 	Ended     time.Time      `json:"ended,omitzero"`
 	Wakes     time.Time      `json:"wakes,omitzero"` // the end of the wait, or the time of the next attempt

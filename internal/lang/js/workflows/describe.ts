@@ -1,7 +1,7 @@
 // Describes an instance for `perigee workflow` and the dashboard.
 import { decode } from '../platform/clone.ts';
 import { maxShortResult, readEncoded, records, type Run, type Step } from './history.ts';
-import type { Status, Summary } from './protocol.ts';
+import { isFinal, type Status, type Summary } from './protocol.ts';
 
 const maxSteps = 1000;
 /** A page ends after this many characters, so that the reply stays one message. */
@@ -41,16 +41,16 @@ export function describe(id: string, run: Run, { offset = 0, limit = maxSteps }:
 }
 
 function describeStep(run: Run, step: Step): object {
-  const finalStatus = step.error ? 'errored' : 'complete';
+  const status = statusOf(run, step);
   const output = step.isLong ? `${step.result!.slice(1).toWellFormed()}…` : preview(step.result);
   return {
     name: step.name,
     count: step.count,
     type: step.type,
-    status: step.ended ? finalStatus : step.pass ? 'running' : 'waiting',
+    status,
     started: dateOf(step.started),
     ended: dateOf(step.ended),
-    wakes: dateOf(step.due && step.due + run.pausedFor),
+    wakes: status === 'waiting' ? dateOf(step.due! + run.pausedFor) : undefined,
     event_type: step.eventType,
     output: step.sensitive && output ? '[REDACTED]' : output,
     error: step.error,
@@ -58,6 +58,12 @@ function describeStep(run: Run, step: Step): object {
     interruptions: step.interruptions,
     attempts: step.attempts?.map((attempt) => ({ ...attempt, started: dateOf(attempt.started), ended: dateOf(attempt.ended) })),
   };
+}
+
+function statusOf(run: Run, step: Step): string {
+  if (step.ended) return step.error ? 'errored' : 'complete';
+  if (isFinal(run.status)) return 'stopped';
+  return step.pass ? 'running' : 'waiting';
 }
 
 /** Returns an encoded value as JSON, which is cut if it is long. */
