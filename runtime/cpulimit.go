@@ -105,6 +105,9 @@ func (q *invocation) limitCPU() {
 		q.cpuLimit = cpuLimit{limit: q.rev.timeout, threads: &q.runtime.lockedThreads}
 		q.instance.OnTimeSlice(q.checkCPU)
 	}
+	if s := q.resident; s != nil && s.object != nil && s.object.Workflow != nil {
+		q.instance.OnTimeSlice(s.onWorkflowTimeSlice)
+	}
 }
 
 func (q *invocation) times() guestTimes {

@@ -213,6 +213,18 @@ func (s *resident) offerHibernation() time.Duration {
 	return hibernateAfter
 }
 
+// onWorkflowTimeSlice replaces checkCPU for a Workflow. If the code after a step computes for long, it commits the result of
+// that step, whose transaction would otherwise time out.
+func (s *resident) onWorkflowTimeSlice() {
+	const longTurn = time.Second
+	if s.object.Workflow.AtCheckpoint() && time.Since(time.Unix(0, s.runningSince.Load())) > longTurn {
+		s.object.EndTurn()
+	}
+	if s.q.cpuLimit.limit > 0 {
+		s.q.checkCPU()
+	}
+}
+
 // finishSteps lets a Workflow begin no more steps, and waits for the running ones. It takes calls meanwhile, which they may need.
 func (s *resident) finishSteps() {
 	const pollInterval = 10 * time.Millisecond

@@ -87,6 +87,7 @@ func TestWorkflowsKeepTheirGuaranteesOnCluster(t *testing.T) {
 	}{
 		{"each step has its own limits", workflowSession.limitsApplyToSteps},
 		{"a crash after a step keeps its result", workflowSession.crashKeepsFinishedStep},
+		{"a long computation after a step keeps its result", workflowSession.computationKeepsFinishedStep},
 		{"sleeping instances are listed, and share no variables", workflowSession.sleepersAreSeparate},
 		{"finished instances go", workflowSession.retentionEnds},
 		{"a deploy lets a step finish", workflowSession.deployWaits},
@@ -172,6 +173,27 @@ func (s workflowSession) crashKeepsFinishedStep() {
 		s.expectEnd(id, "errored", "fuel")
 		s.expectCalls(id, map[string]int{"a": 1})
 	}
+}
+
+func (s workflowSession) computationKeepsFinishedStep() {
+	limits := func(m *perigee.Manifest) {
+		m.Limits.Fuel = 1e12
+		m.Limits.Timeout = perigee.Duration(2 * time.Minute)
+		m.Env["VERSION"] = "slow"
+	}
+	if text := s.deployError("flows", limits); text != "" {
+		s.t.Fatal(text)
+	}
+	s.expect([]string{"POLL", "/version"}, "200 slow")
+
+	// Unlike /create, this does not ask the busy instance for its status.
+	_, err := s.primary.Client().ControlWorkflow(s.t.Context(), "flows", "job", "slowAfter", "create", admin.WorkflowCommand{})
+	s.check(err)
+	poll.Within(s.t, 2*time.Minute, "the step after the computation", func() bool { return s.origin.count("b", "slowAfter") > 0 })
+	s.expectCalls("slowAfter", map[string]int{"a": 1})
+
+	s.deploy("flows", "")
+	s.expect([]string{"POLL", "/version"}, "200 1")
 }
 
 // awaitListed waits until the index has a status for an instance.

@@ -32,17 +32,17 @@ type Workflow struct {
 func (w *Workflow) HasRun() bool { return w.hasRun.Load() }
 
 // AtCheckpoint reports whether the object has written nothing since workflow.checkpoint. Its open transaction then has only
-// complete changes, and may be committed even after a crash.
+// complete changes, and may be committed within a turn or after a crash.
 func (w *Workflow) AtCheckpoint() bool { return w.atCheckpoint.Load() }
 
-// WatchWrites changes the operations of the object's storage so that each write leaves the checkpoint.
+// WatchWrites changes the operations of the object's storage so that each write leaves the checkpoint. A read leaves it only
+// while it runs, because a commit must not interrupt it.
 func (w *Workflow) WatchWrites(storage hostcall.Ops) {
 	for name, op := range storage {
-		if name == "storage.get" || name == "storage.list" {
-			continue
-		}
+		isRead := name == "storage.get" || name == "storage.list"
 		storage[name] = func(c *hostcall.Call) (any, error) {
-			w.atCheckpoint.Store(false)
+			wasAtCheckpoint := w.atCheckpoint.Swap(false)
+			defer w.atCheckpoint.Store(wasAtCheckpoint && isRead)
 			return op(c)
 		}
 	}
