@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
@@ -221,7 +222,9 @@ func TestBackupSurvivesFaultsOfRealS3Server(t *testing.T) {
 			t.Errorf("%s is not encrypted", r.URL)
 		}
 		if n := requests.Add(1); n%3 == 0 && strings.Contains(r.URL.String(), "_backup") {
-			return []s3test.Fault{s3test.Refuse, s3test.LoseResponse, s3test.CutResponse}[n/3%3]
+			// With the faults in a fixed cycle, a retry of nine requests could lose the same response forever.
+			kind := mathrand.New(mathrand.NewPCG(uint64(n), 0)).IntN(3)
+			return []s3test.Fault{s3test.Refuse, s3test.LoseResponse, s3test.CutResponse}[kind]
 		}
 		return s3test.Pass
 	})
