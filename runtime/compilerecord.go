@@ -8,11 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	goruntime "runtime"
-	"sync"
 	"time"
-
-	"golang.org/x/sys/cpu"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
@@ -72,17 +68,6 @@ func (rec compileRecord) rewriteCoreModule(wasm []byte) (*wasmbin.Rewritten, err
 	// During an upgrade, the compiler process may belong to another release than the node that wrote the record.
 	return other(wasm)
 }
-
-// compilerFingerprint identifies everything that compiled code depends on. Code compiled for a different CPU model must not be
-// used, even if it appears to run.
-func compilerFingerprint(codeID string) string { return codeID + "+" + cpuFingerprint() }
-
-// cpuFingerprint hashes the CPU features and the rewriter version. It is cached because every load needs it.
-var cpuFingerprint = sync.OnceValue(func() string {
-	h := digest.New()
-	fmt.Fprintf(h, "%v %v %s rewriter %d", cpu.X86, cpu.ARM64, goruntime.GOARCH, wasmbin.RewriterVersion(goruntime.GOARCH))
-	return digest.FromHash(h).Short()
-})
 
 func digestFileName(d perigee.Digest) string { return hex.EncodeToString(d[:]) }
 
