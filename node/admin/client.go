@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -120,7 +121,17 @@ func (c *Client) Plan(ctx context.Context, m *perigee.Manifest) (p placement.Pla
 	if err != nil {
 		return p, err
 	}
-	return p, c.post(ctx, "/v1/plan", bytes.NewReader(b), &p)
+	if err = c.post(ctx, "/v1/plan", bytes.NewReader(b), &p); err == nil {
+		return p, nil
+	}
+
+	// An older node's own refusal reads as if this program were too old.
+	if status, statusErr := c.Status(ctx); statusErr == nil {
+		if key := bundle.UnsupportedManifestKey(m, status.Manifests); key != "" {
+			err = bundle.ErrUnknownKey(key, string(status.Node))
+		}
+	}
+	return p, err
 }
 
 // ExplainRoute explains how a request for a URL would be routed. from is the client's location: a region, its city, an
@@ -423,7 +434,12 @@ func (c *Client) responseError(resp *http.Response) error {
 	if json.Unmarshal(b, &e) == nil && e.Error != "" {
 		return errors.New(e.Error)
 	}
-	return fmt.Errorf("request to %s: %s: %s", c.name, resp.Status, strings.TrimSpace(string(b)))
+
+	text := strings.TrimSpace(string(b))
+	if text == "404 page not found" { // the answer of a ServeMux that lacks the route
+		text = "the node runs an earlier release: upgrade it, or connect to another node"
+	}
+	return fmt.Errorf("request to %s: %s: %s", c.name, resp.Status, text)
 }
 
 // SetPath sets the path of u from an escaped path, preserving its exact escaping.
