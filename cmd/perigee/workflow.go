@@ -72,7 +72,7 @@ func newWorkflowLs(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "ls FUNCTION [WORKFLOW]",
 		Short: "List a function's Workflows, or the instances of one",
-		Long: "Instances are listed newest first, until their retention ends. The list follows a change within moments, but\n" +
+		Long: "Instances are listed newest first, until their retention ends. The list can lag by a few seconds, and\n" +
 			"shows a wait of under 10 seconds as running. For the exact status, use `perigee workflow show`.",
 		Example: "  perigee workflow ls shop\n  perigee workflow ls shop order --status errored",
 		RunE: func(cmd *cobra.Command, args []string) error {
