@@ -88,16 +88,13 @@ func TestFunctionThatBeginsToCallOutLosesItsAdvanceReplicaWithoutAFailure(t *tes
 	first := deploy(t, f, shop).Revision
 	planned := status(t, f.Operator(), "shop").Plan.Holders
 	third := f.Members()[slices.IndexFunc(f.Members(), func(m *devcluster.Member) bool { return !slices.Contains(planned, m.ID()) })]
-	await := func(what string, want perigee.Warmth) {
-		t.Helper()
-		eventually(t, time.Minute, what, func() error {
-			if got := third.View().Observed.Nodes[third.ID()].Revisions[first]; got != want {
-				return fmt.Errorf("%s has it %s", third.ID(), got)
-			}
-			return nil
-		})
+	expect := func(want perigee.Warmth) error {
+		if got := third.View().Observed.Nodes[third.ID()].Revisions[first]; got != want {
+			return fmt.Errorf("%s has it %s", third.ID(), got)
+		}
+		return nil
 	}
-	await("the third region loads it", perigee.Warm)
+	eventually(t, time.Minute, "the third region loads it", func() error { return expect(perigee.Warm) })
 
 	// A request is always in flight while the replica goes.
 	visiting, stop := context.WithCancel(t.Context())
@@ -113,10 +110,16 @@ func TestFunctionThatBeginsToCallOutLosesItsAdvanceReplicaWithoutAFailure(t *tes
 	})
 	shop.Outbound = []string{"https://db.example.com"}
 	deploy(t, f, shop)
-	await("the third region drops the first revision", perigee.Absent)
+	eventually(t, time.Minute, "the third region drops the first revision", func() error {
+		// The visitors earn the region a planned replica within seconds, and that stores the revision for a rollback.
+		if slices.Contains(status(t, f.Operator(), "shop").Plan.Holders, third.ID()) {
+			return expect(perigee.Held)
+		}
+		return expect(perigee.Absent)
+	})
 	stop()
 
-	// These visitors may have earned the region a planned replica, so a new function shows the explanation.
+	// A new function has had no visitors, so it shows the explanation.
 	shop = pack(t, "other", nil, perigee.Policy{})
 	shop.Outbound = []string{"https://db.example.com"}
 	deploy(t, f, shop)
