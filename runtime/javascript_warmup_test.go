@@ -97,6 +97,11 @@ func TestFrameworksKeepTheirWarmUpAndNothingOfItsRequests(t *testing.T) {
 			function T(e,t){if(!t)throw new Error(new URL(e.url).host)}
 			export default e=>{try{T(e,r.\u0275disableAllowedHostsCheck)}catch(i){return new Response(rendered+" rejected "+i.message+" "+Math.random())}
 				return new Response(rendered++)}`, "2 rejected shop.test ", ""},
+		"Angular 22.3.2": {"dist/server/server.mjs", `let rendered=0;class r{static \u0275disableAllowedHostsCheck=!1}
+			function T(e,t){if(!t)throw new Error(new URL(e.url).host)}
+			export default e=>{let t=r.\u0275disableAllowedHostsCheck,o;
+				try{o=T(e,t)}catch(i){return new Response(rendered+" rejected "+i.message+" "+Math.random())}
+				return new Response(rendered++)}`, "2 rejected shop.test ", ""},
 		"Nuxt": {".output/server/index.mjs", `let served=0,stored;function useStorage(){return{async setItem(e,t){stored=t}}}
 			export default async e=>{const h=new URL(e.url).host,v=stored??h+" "+(h==="localhost"?0:Math.random());
 				const a=useStorage().setItem("key",v).catch(e=>{console.error("[cache] Cache write error.",e)});await a;

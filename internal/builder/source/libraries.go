@@ -109,7 +109,7 @@ var libraryHooks = []libraryHook{
 	},
 	{ // Angular rejects every host that the app has not listed, including that of a warm-up request.
 		angularLibrary, inFileOrCopy("/server/"),
-		[]edit{mentions("disableAllowedHostsCheck"), replace(`(\.(?:ɵ|\\u0275)disableAllowedHostsCheck)\)`, "$1||perigeeIsWarmUp())")},
+		[]edit{mentions("disableAllowedHostsCheck"), replace(`(\.(?:ɵ|\\u0275)disableAllowedHostsCheck)([),;])`, "$1||perigeeIsWarmUp()$2")},
 		"",
 	},
 	{ // Nuxt caches responses in memory. That of a warm-up request would never be replaced, because requests keep no changes.
