@@ -142,6 +142,7 @@ var adminRoutes = []struct {
 	{route: "GET /v1/workflows/{function}/{workflow}", needs: deployKey, status: 404, resident: true},
 	{route: "GET /v1/workflows/{function}/{workflow}/instances", needs: deployKey, status: 404, resident: true},
 	{route: "GET /v1/workflows/{function}/{workflow}/instance", needs: deployKey, status: 404, resident: true},
+	{route: "POST /v1/workflows/{function}/{workflow}/resume-restored", needs: deployKey, status: 404, resident: true},
 	{route: "POST /v1/workflows/{function}/{workflow}/{command}", request: "POST /v1/workflows/shop/order/pause", needs: deployKey, status: 404, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "POST /v1/queue/shop/mail?delay=1h", body: literalBody(private), needs: deployKey, status: 202, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "GET /v1/queue/shop/mail", needs: deployKey, reads: true, resident: true},

@@ -182,6 +182,9 @@ func (t *clusterTarget) resumeRestored(cmd *cobra.Command, function, workflow st
 	if err != nil {
 		return err
 	}
+	if err := w.client.ResumeUnlistedInstances(cmd.Context(), function, workflow); err != nil {
+		return err
+	}
 	paused, err := w.list(cmd.Context(), "paused", pageFlags{})
 	if err != nil {
 		return err

@@ -129,6 +129,12 @@ func (c *Client) WorkflowInstance(ctx context.Context, function, workflow, id st
 	return instance, err
 }
 
+// ResumeUnlistedInstances lets the instances that a restore has paused continue when they next report to the index. A restored
+// index lacks the newest instances, so call this before you list and resume the others.
+func (c *Client) ResumeUnlistedInstances(ctx context.Context, function, workflow string) error {
+	return c.post(ctx, workflowPath(function, workflow)+"/resume-restored", nil, &WorkflowCounts{})
+}
+
 // ControlWorkflow sends an instance one of the commands create, event, pause, resume, terminate and restart.
 func (c *Client) ControlWorkflow(ctx context.Context, function, workflow, id, command string, args WorkflowCommand) (after WorkflowSummary, _ error) {
 	body, err := json.Marshal(args)

@@ -270,6 +270,9 @@ func (api *API) routes() []adminRoute {
 		// Takes a `WorkflowCommand`, and returns a `WorkflowSummary`. The query is `id=ID`. The commands are `create`, `event`,
 		// `pause`, `resume`, `terminate` and `restart`. `pause` and `resume` leave a finished instance as it is.
 		{"POST /v1/workflows/{function}/{workflow}/{command}", api.functionInScope, api.Objects.workflowRoute(api.Objects.controlWorkflowInstance)},
+		// `WorkflowCounts`. Any instance that the latest restore has paused now continues when it next reports to the index.
+		// Then resume those that the index already lists.
+		{"POST /v1/workflows/{function}/{workflow}/resume-restored", api.functionInScope, api.Objects.workflowRoute(api.Objects.resumeUnlistedInstances)},
 
 		// # Certificates
 

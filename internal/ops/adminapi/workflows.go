@@ -56,6 +56,10 @@ func (api *Objects) countWorkflowInstances(o objectRequest) (any, error) {
 	return api.callWorkflow(o, "", map[string]any{"op": "count"})
 }
 
+func (api *Objects) resumeUnlistedInstances(o objectRequest) (any, error) {
+	return api.callWorkflow(o, "", map[string]any{"op": "resumeRestored"})
+}
+
 func (api *Objects) listWorkflowInstances(o objectRequest) (any, error) {
 	limit, err := o.limit()
 	if err != nil {

@@ -314,8 +314,9 @@ export class Instance extends DurableObject {
     const summary = run.status === 'deleted' ? undefined : { ...summarize(this.#id, run), ...(isRunningKey(key) && { status: 'running', wakes: undefined }) };
     this.#reporting = true;
     try {
-      await callObject(this.#workflow, indexName, 'report', [this.#id, run.confirmed, summary && withoutUndefined(summary)]);
+      const resumedAt = await callObject<number | undefined>(this.#workflow, indexName, 'report', [this.#id, run.confirmed, summary && withoutUndefined(summary)]);
       run.indexed = key;
+      if (resumedAt && run.pausedBy === 'restore' && resumedAt >= host<number>('storage.restoredAt')) this.#resume(run);
     } catch {
       this.#reportAfter = Date.now() + reportRetry; // the node reports why objects cannot be called
     }

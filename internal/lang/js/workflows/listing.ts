@@ -4,6 +4,7 @@ import { host } from '../host.ts';
 import type { DurableObjectStorage } from '../objects/storage.ts';
 import { DurableObject } from '../rpc/classes.ts';
 import type { Env } from '../runtime/env.ts';
+import { read, write } from './history.ts';
 import type { Summary } from './protocol.ts';
 
 const schema = `
@@ -15,10 +16,16 @@ const isRestored = `(confirmed < ?1 AND status IN ('running', 'waiting'))`;
 const presentStatus = `iif(${isRestored}, 'paused', status)`;
 
 interface ListRequest {
-  op: 'list' | 'count';
+  op: 'list' | 'count' | 'resumeRestored';
   status?: string;
   limit?: number;
   after?: string;
+}
+
+/** The latest order to resume all restored instances, under the key "resumed". The next restore voids it. */
+interface Resumed {
+  time: number;
+  restoredAt: number;
 }
 
 export class Listing extends DurableObject {
@@ -36,16 +43,23 @@ export class Listing extends DurableObject {
     return this.#storage.sql.exec(sql, ...values).toArray() as Row[];
   }
 
-  /** Records an instance, or drops it if there is no summary. */
-  report(id: string, confirmed: number, summary?: Summary): void {
+  /**
+   * Records an instance, or drops it if there is no summary. A restored index can lack instances, so one that reports the pause
+   * of a restore gets the time of the order to resume them all, which may have missed it.
+   */
+  report(id: string, confirmed: number, summary?: Summary): number | undefined {
     if (!summary) this.#query('DELETE FROM instances WHERE id = ?', id);
     else this.#query('REPLACE INTO instances VALUES (?, ?, ?, ?, ?)', id, `${summary.created} ${id}`, summary.status, confirmed, JSON.stringify(summary));
+
+    const resumed = summary?.paused_by === 'restore' ? read<Resumed>('resumed') : undefined;
+    return resumed && resumed.restoredAt === host<number>('storage.restoredAt') ? resumed.time : undefined;
   }
 
   /** Answers the node. */
   administer(request: ListRequest): string {
     const restoredAt = host<number>('storage.restoredAt');
-    return JSON.stringify(request.op === 'count' ? this.#count(restoredAt) : this.#list(restoredAt, request));
+    if (request.op === 'resumeRestored') write('resumed', { time: Math.max(Date.now(), restoredAt), restoredAt } satisfies Resumed);
+    return JSON.stringify(request.op === 'list' ? this.#list(restoredAt, request) : this.#count(restoredAt));
   }
 
   #count(restoredAt: number): object {
