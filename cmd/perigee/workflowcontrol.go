@@ -152,7 +152,8 @@ func newWorkflowResume(t *clusterTarget) *cobra.Command {
 		Use:   "resume FUNCTION WORKFLOW {ID | --restored}",
 		Short: "Continue a paused instance, or all that a restore has paused",
 		Long: "A restored instance does not know which steps it has run since the backup, and runs them again. Terminate the\n" +
-			"instances that must not do so before you resume the others.",
+			"instances that must not do so before you resume the others. The list can lack instances that began just before\n" +
+			"the backup. With --restored, those continue too, when they next wake.",
 		Example: "  perigee workflow resume shop order 1001\n  perigee workflow resume shop order --restored",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if hasID := len(args) == 3; hasID == restored {

@@ -151,6 +151,8 @@ export class Instance extends DurableObject {
   }
 
   #pause(run: Run): void {
+    // The order to resume all restored instances must not undo this pause.
+    if (run.pausedBy === 'restore') Object.assign(run, { pausedBy: 'user', pausedAt: Date.now() });
     if (!isActive(run)) return;
     if (this.#pass?.running) {
       this.#pass.pausing = true;
@@ -348,7 +350,7 @@ const isRunningKey = (key: string): boolean => key.startsWith('running');
 
 /** Changes whenever the index needs a report. */
 function indexKeyOf(run: Run): string {
-  if (!isActive(run)) return `${run.status} ${run.confirmed}`;
+  if (!isActive(run)) return `${run.status} ${run.confirmed} ${run.pausedBy ?? ''}`;
   const waiting = `waiting ${run.confirmed} ${run.wakes}`;
   const isLongWait = run.status === 'waiting' && (run.indexed === waiting || run.wakes! - Date.now() > shortWait);
   return isLongWait ? waiting : `running ${run.confirmed}`;
