@@ -8,13 +8,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 )
 
-const (
-	// resolverCacheTime includes the time that name servers need to learn of a change.
-	resolverCacheTime = ingress.AddressTTL + 5*time.Second
-	// browserCacheTime covers Chromium, which keeps an address for a minute whatever its TTL.
-	browserCacheTime = 62 * time.Second
-)
-
 // noteRequest records the second of the latest request. Most requests only read it.
 func (c *Chooser) noteRequest(now time.Time) {
 	if last := c.lastRequest.Load(); last == nil || now.Sub(*last) >= time.Second {
@@ -33,8 +26,8 @@ func (c *Chooser) ExpectsClients(v *perigee.View, leftAt, now time.Time) bool {
 
 	// A browser looks an address up in order to send a request, so its cache entry is no newer than the last request.
 	last := c.lastRequest.Load()
-	inBrowsers := last != nil && now.Sub(*last) < browserCacheTime
-	inResolvers := now.Sub(leftAt) < resolverCacheTime
+	inBrowsers := last != nil && now.Sub(*last) < ingress.BrowserCacheTime
+	inResolvers := now.Sub(leftAt) < ingress.ResolverCacheTime
 	if !inBrowsers && !inResolvers {
 		return false
 	}

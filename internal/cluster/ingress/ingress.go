@@ -24,6 +24,14 @@ const HTTPSPort = 443
 // AddressTTL is the TTL of address records, which determines the failover time.
 const AddressTTL = 20 * time.Second
 
+// The times for which an outdated address stays in use.
+const (
+	// ResolverCacheTime includes the time that name servers need to learn of a change.
+	ResolverCacheTime = AddressTTL + 5*time.Second
+	// BrowserCacheTime covers Chromium, which keeps an address for a minute whatever its TTL.
+	BrowserCacheTime = 62 * time.Second
+)
+
 // ChallengePrefix precedes a host in the name of its dns-01 record (RFC 8555, section 8.4).
 const ChallengePrefix = "_acme-challenge."
 

@@ -111,6 +111,7 @@ type Service struct {
 	claims           roomClaims
 	reservations     reservations
 	sockets          openSockets
+	returning        returningRegions
 	admission        admission
 	writeOutcomes    WriteOutcomes
 

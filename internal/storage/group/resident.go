@@ -129,15 +129,20 @@ func (t *openSockets) count(function string) int {
 
 // leaderStays reports whether this node should go on leading although another one is preferred. After a failover, going
 // back would close the sockets a second time. An operator's choice and a move are worth that. So is the way back to the
-// anchor's region, because the users are there.
+// anchor's region, because the users are there, but only once they would reconnect to a gateway in it.
 func (s *Service) leaderStays(key Key, status replica.Status) bool {
-	if _, region, ok := anchorOf(s.cfg.View(), key, status.Settings); ok && region != s.cfg.Self.Region {
-		return false
-	}
 	if to, moving := s.moves.Load(key); moving && string(*to.(*perigee.NodeID)) == status.Settings.Primary {
 		return false
 	}
-	return status.Settings.Chooser == store.ChosenAutomatically && s.sockets.count(key.String()) > 0
+	if s.sockets.count(key.String()) == 0 {
+		return false
+	}
+
+	v := s.cfg.View()
+	if _, region, ok := anchorOf(v, key, status.Settings); ok && region != s.cfg.Self.Region {
+		return s.returning.includes(v, region)
+	}
+	return status.Settings.Chooser == store.ChosenAutomatically
 }
 
 // lacksCode reports whether a node would have to load code that runs at the primary, and that the leader has loaded.
