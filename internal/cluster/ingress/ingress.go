@@ -96,6 +96,22 @@ func HasNameServer(v *perigee.View) bool {
 	return false
 }
 
+// RegionsInDNS returns the regions with a gateway that GeoDNS offers, whatever the rules of single hosts are.
+func RegionsInDNS(v *perigee.View) map[perigee.Region]bool {
+	if !HasNameServer(v) {
+		return nil
+	}
+
+	regions, failing := map[perigee.Region]bool{}, Failing(v)
+	works := func(addr netip.AddrPort) bool { return failing[addr] == nil }
+	for id, p := range v.Observed.Nodes {
+		if p.Routable() && !p.Gateway.Leaving && !v.Desired.Revoked[id] && slices.ContainsFunc(GatewayAddrs(p), works) {
+			regions[p.Region] = true
+		}
+	}
+	return regions
+}
+
 // NameServers returns the nodes that answer for a name, sorted by ID. It includes those that are down. Nodes of earlier
 // releases are missing, because they do not advertise their zones.
 func NameServers(v *perigee.View, name string) (out []*perigee.Peer) {

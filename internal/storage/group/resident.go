@@ -139,7 +139,11 @@ func (s *Service) leaderStays(key Key, status replica.Status) bool {
 	}
 
 	v := s.cfg.View()
-	if _, region, ok := anchorOf(v, key, status.Settings); ok && region != s.cfg.Self.Region {
+	_, region, ok := anchorOf(v, key, status.Settings)
+	if status.Settings.Chooser == store.ChosenByOperator { // a cell may have been moved away from its anchor
+		region = nodeRegion(v, perigee.NodeID(status.Settings.Primary))
+	}
+	if ok && region != s.cfg.Self.Region {
 		return s.returning.includes(v, region)
 	}
 	return status.Settings.Chooser == store.ChosenAutomatically

@@ -12,36 +12,33 @@ import (
 // A browser can take that address from a resolver just before it expires there.
 const staleAddressTime = ingress.ResolverCacheTime + ingress.BrowserCacheTime
 
-// returningRegions tracks the regions that GeoDNS has only just begun to name. A WebSocket that reconnects from there
-// goes through another region's gateway, and keeps that detour for as long as it is open. The zero value is ready to use.
+// returningRegions tracks the regions whose gateway is back in DNS, but not yet in all caches. A WebSocket that reconnects
+// from there may use another region's gateway, and keeps that detour while it is open. The zero value is ready to use.
 type returningRegions struct {
 	mu sync.Mutex
-	// staleUntil has the regions with a working gateway. The time is zero once all clients know it. The map is nil until
-	// the first update.
+	// staleUntil says for each region in DNS when the last outdated cache entry expires, and is zero once it has. The map is
+	// nil until the first update.
 	staleUntil map[perigee.Region]time.Time
 }
 
-// update reports whether a region has finished its return. Those in the first View count as finished.
-func (r *returningRegions) update(v *perigee.View, now time.Time) (finished bool) {
+// update reports whether the caches of a region have just expired. The regions in the first View count as up to date.
+func (r *returningRegions) update(v *perigee.View, now time.Time) (expired bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	next := map[perigee.Region]time.Time{}
-	for _, p := range v.Observed.Nodes {
-		if !isWorkingGateway(p) {
-			continue
-		}
-		until, known := r.staleUntil[p.Region]
+	for region := range ingress.RegionsInDNS(v) {
+		until, known := r.staleUntil[region]
 		switch {
 		case !known && r.staleUntil != nil:
 			until = now.Add(staleAddressTime)
 		case !until.IsZero() && now.After(until):
-			until, finished = time.Time{}, true
+			until, expired = time.Time{}, true
 		}
-		next[p.Region] = until
+		next[region] = until
 	}
 	r.staleUntil = next
-	return finished
+	return expired
 }
 
 // includes reports whether a region is returning. The View may be newer than that of the last update.
@@ -50,17 +47,6 @@ func (r *returningRegions) includes(v *perigee.View, region perigee.Region) bool
 	defer r.mu.Unlock()
 
 	until, known := r.staleUntil[region]
-	if (known && until.IsZero()) || !ingress.HasNameServer(v) {
-		return false
-	}
-	for _, p := range v.Observed.Nodes {
-		if p.Region == region && isWorkingGateway(p) {
-			return true
-		}
-	}
-	return false
-}
-
-func isWorkingGateway(p *perigee.Peer) bool {
-	return p.State == perigee.NodeAlive && !p.Draining && len(ingress.GatewayAddrs(p)) > 0
+	upToDate := known && until.IsZero()
+	return !upToDate && ingress.RegionsInDNS(v)[region]
 }

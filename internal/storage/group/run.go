@@ -101,8 +101,8 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	// The records and the nodes can affect every group. Otherwise, only the changed groups need a full check.
 	v, changed := r.cfg.View(), r.changedFunctions.take()
 	nodes := r.fingerprintNodes(v)
-	regionHasReturned := r.returning.update(v, now)
-	fullCheck := v.Desired != r.desired || nodes != r.nodesFingerprint || regionHasReturned || now.After(r.fullCheckAt)
+	cachesExpired := ticked && r.returning.update(v, now)
+	fullCheck := v.Desired != r.desired || nodes != r.nodesFingerprint || cachesExpired || now.After(r.fullCheckAt)
 	if fullCheck {
 		r.desired, r.nodesFingerprint, r.fullCheckAt = v.Desired, nodes, now.Add(fullCheckInterval)
 		r.notifyLocalReadersOfView()

@@ -6,7 +6,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 )
 
 func TestPrimaryStaysNearItsRegionAndReturnsDespiteSockets(t *testing.T) {
@@ -31,64 +30,6 @@ func TestPrimaryStaysNearItsRegionAndReturnsDespiteSockets(t *testing.T) {
 		w.start("fra-1")
 		w.awaitLeader(cell0, "fra-1")
 	})
-}
-
-func TestPrimaryWithSocketsReturnsOnceClientsKnowTheGatewayOfItsRegion(t *testing.T) {
-	for _, tt := range []struct {
-		name                             string
-		noDNS, noSocket, noGateway, move bool
-		secondGateway                    bool
-		waits                            bool
-	}{
-		{name: "sockets", waits: true},
-		{name: "no sockets", noSocket: true},
-		{name: "no GeoDNS", noDNS: true},
-		{name: "no gateway in the region", noGateway: true},
-		{name: "a gateway has stayed up", secondGateway: true},
-		{name: "an operator moves it", move: true},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
-				w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
-				w.awaitMembers(cell0, "fra-1", "syd-1", "wdc-1")
-				listen := func(p *perigee.Peer) { p.HTTPS = "192.0.2.1:443" }
-				if !tt.noGateway {
-					w.ChangePeer("fra-1", listen)
-				}
-				if tt.secondGateway {
-					w.AddNodes(feature.Level, "fra-2")
-					w.ChangePeer("fra-2", func(p *perigee.Peer) { listen(p); p.Full = true })
-				}
-				if !tt.noDNS {
-					w.ChangePeer("wdc-1", func(p *perigee.Peer) { p.DNS = "192.0.2.2:53" })
-				}
-				if !tt.noSocket {
-					w.node("wdc-1").TrackSocket(chat, "wdc", func() (_, _ int64) { return 0, 0 })
-				}
-
-				for range 2 {
-					time.Sleep(3 * time.Minute)
-					w.kill("fra-1")
-					w.awaitLeader(cell0, "wdc-1")
-					time.Sleep(30 * time.Second)
-					w.start("fra-1")
-					back := time.Now()
-					if tt.move {
-						w.must(w.node("wdc-1").Move(t.Context(), cell0, "fra-1"))
-					}
-					w.awaitLeader(cell0, "fra-1")
-
-					var want time.Duration
-					if tt.waits {
-						want = ingress.ResolverCacheTime + ingress.BrowserCacheTime
-					}
-					if took := time.Since(back); took < want || took > want+10*time.Second {
-						t.Fatalf("the primary returned after %v, want about %v", took, want)
-					}
-				}
-			})
-		})
-	}
 }
 
 func TestResigningPrimaryChoosesTheNearestVoter(t *testing.T) {

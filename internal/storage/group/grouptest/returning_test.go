@@ -1,0 +1,84 @@
+package grouptest
+
+import (
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+)
+
+func TestPrimaryWithSocketsReturnsOnceClientsKnowTheGatewayOfItsRegion(t *testing.T) {
+	const secondAddress = "192.0.2.9:443"
+	addGateway := func(w *world) {
+		w.AddNodes(feature.Level, "fra-2")
+		w.ChangePeer("fra-2", func(p *perigee.Peer) { p.HTTPS, p.Full = secondAddress, true })
+	}
+
+	for _, tt := range []struct {
+		name                                 string
+		prepare                              func(w *world)
+		noSocket, movedCell, suspected, move bool
+		waits                                bool
+	}{
+		{name: "sockets", waits: true},
+		{name: "a cell that an operator has moved", movedCell: true, waits: true},
+		{name: "the other gateway fails its checks", waits: true, prepare: func(w *world) {
+			addGateway(w)
+			w.ChangePeer("wdc-1", func(p *perigee.Peer) { p.Checks = map[string]string{secondAddress: "timeout"} })
+		}},
+		{name: "the other gateway works", prepare: addGateway},
+		{name: "no sockets", noSocket: true},
+		{name: "no GeoDNS", prepare: func(w *world) { w.ChangePeer("wdc-1", func(p *perigee.Peer) { p.DNS = "" }) }},
+		{name: "no gateway", prepare: func(w *world) { w.ChangePeer("fra-1", func(p *perigee.Peer) { p.HTTPS = "" }) }},
+		{name: "the node is only suspected", suspected: true},
+		{name: "an operator moves it", move: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
+				w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
+				w.awaitMembers(cell0, "fra-1", "syd-1", "wdc-1")
+				key := cell0
+				if tt.movedCell {
+					key = w.ensure("syd-1", objectid.Anywhere)
+					w.must(w.node("fra-1").Move(t.Context(), key, "fra-1"))
+				}
+				w.ChangePeer("fra-1", func(p *perigee.Peer) { p.HTTPS = "192.0.2.1:443" })
+				w.ChangePeer("wdc-1", func(p *perigee.Peer) { p.DNS = "192.0.2.2:53" })
+				if tt.prepare != nil {
+					tt.prepare(w)
+				}
+				if !tt.noSocket {
+					for _, id := range (nodes{"syd-1", "wdc-1"}) {
+						w.node(id).TrackSocket(key.String(), "wdc", func() (_, _ int64) { return 0, 0 })
+					}
+				}
+
+				var want time.Duration
+				if tt.waits {
+					want = ingress.ResolverCacheTime + ingress.BrowserCacheTime
+				}
+				for range 2 {
+					time.Sleep(3 * time.Minute)
+					w.kill("fra-1")
+					if tt.suspected {
+						w.ChangePeer("fra-1", func(p *perigee.Peer) { p.State = perigee.NodeSuspect })
+					}
+					time.Sleep(30 * time.Second)
+
+					w.start("fra-1")
+					back := time.Now()
+					if tt.move {
+						w.must(w.node("wdc-1").Move(t.Context(), key, "fra-1"))
+					}
+					w.awaitLeader(key, "fra-1")
+					if took := time.Since(back); took < want || took > want+10*time.Second {
+						t.Fatalf("the primary returned after %v, want about %v", took, want)
+					}
+				}
+			})
+		})
+	}
+}
