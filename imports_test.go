@@ -48,7 +48,7 @@ var groups = map[string][]string{
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"internal/lang":    {"internal/cluster/digest", "internal/test/need"},
 	"internal/host":    {"internal/sys", "internal/cluster/consent", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
-	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/routehost", "internal/cluster/signedurl", "internal/cluster/storekind", "internal/cluster/storename", "placement", "state/engine"},
+	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/ingress", "internal/cluster/objectaccess", "internal/cluster/routehost", "internal/cluster/signedurl", "internal/cluster/storekind", "internal/cluster/storename", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record", "placement"},
