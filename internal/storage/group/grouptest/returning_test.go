@@ -61,12 +61,12 @@ func TestPrimaryWithSocketsReturnsOnceClientsKnowTheGatewayOfItsRegion(t *testin
 					want = ingress.ResolverCacheTime + ingress.BrowserCacheTime
 				}
 				for range 2 {
-					time.Sleep(3 * time.Minute)
+					time.Sleep(3 * time.Minute) // the region has been in DNS for longer than any cache lasts
 					w.kill("fra-1")
 					if tt.suspected {
 						w.ChangePeer("fra-1", func(p *perigee.Peer) { p.State = perigee.NodeSuspect })
 					}
-					time.Sleep(30 * time.Second)
+					time.Sleep(30 * time.Second) // another node takes over, and fra-1 is not yet replaced
 
 					w.start("fra-1")
 					back := time.Now()
