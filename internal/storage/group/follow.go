@@ -125,6 +125,9 @@ func (s *Service) reconsiderPrimary(ctx context.Context, function string, m *tra
 	if !ok || !healthy || status.Settings.Chooser != store.ChosenAutomatically {
 		return nil
 	}
+	if _, region, ok := anchorOf(v, Main(function), status.Settings); ok && region != s.cfg.Self.Region && s.returning.includes(v, region) {
+		return nil // the traffic of that region still counts for the gateways that have stood in
+	}
 
 	s.log.Info("moving the primary towards its traffic", "function", function, "peer", move.To, "reason", move.Reason)
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout+time.Duration(in.Bytes/slowestCopyRate)*time.Second)

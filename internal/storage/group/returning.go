@@ -12,25 +12,33 @@ import (
 // A browser can take that address from a resolver just before it expires there.
 const staleAddressTime = ingress.ResolverCacheTime + ingress.BrowserCacheTime
 
+// gossipJoinTime is how long a node that has started may take to learn of the gateways that were in DNS all along.
+const gossipJoinTime = 10 * time.Second
+
 // returningRegions tracks the regions whose gateway is back in DNS, but not yet in all caches. A WebSocket that reconnects
 // from there may use another region's gateway, and keeps that detour while it is open. The zero value is ready to use.
 type returningRegions struct {
-	mu sync.Mutex
-	// staleUntil says for each region in DNS when the last outdated cache entry expires, and is zero once it has. The map is
-	// nil until the first update.
+	mu          sync.Mutex
+	firstUpdate time.Time
+	// staleUntil says for each region in DNS when the last outdated cache entry expires, and is zero once it has.
 	staleUntil map[perigee.Region]time.Time
 }
 
-// update reports whether the caches of a region have just expired. The regions in the first View count as up to date.
+// update reports whether the caches of a region have just expired.
 func (r *returningRegions) update(v *perigee.View, now time.Time) (expired bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	if r.firstUpdate.IsZero() {
+		r.firstUpdate = now
+	}
+	hasJoined := now.Sub(r.firstUpdate) > gossipJoinTime
 
 	next := map[perigee.Region]time.Time{}
 	for region := range ingress.RegionsInDNS(v) {
 		until, known := r.staleUntil[region]
 		switch {
-		case !known && r.staleUntil != nil:
+		case !known && hasJoined:
 			until = now.Add(staleAddressTime)
 		case !until.IsZero() && now.After(until):
 			until, expired = time.Time{}, true

@@ -137,8 +137,10 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 		// This converts the buckets of all functions from the format of an earlier release, in the background.
 		r.legacy.Convert("")
 	}
-	if ticked {
+	if ticked && !cachesExpired { // a primary that has waited first plans its return
 		r.followTraffic(v, now) // may move primaries toward their callers
+	}
+	if ticked {
 		r.closeUnusedGroups(v, st, now)
 	}
 

@@ -82,3 +82,50 @@ func TestPrimaryWithSocketsReturnsOnceClientsKnowTheGatewayOfItsRegion(t *testin
 		})
 	}
 }
+
+// withGeoDNS gives fra-1, the anchor of cell 0, the only gateway. Both other nodes have a socket with the given traffic.
+func (w *world) withGeoDNS(origin perigee.Region, traffic func() (_, _ int64)) {
+	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.HTTPS = "192.0.2.1:443" })
+	w.ChangePeer("wdc-1", func(p *perigee.Peer) { p.DNS = "192.0.2.2:53" })
+	for _, id := range (nodes{"syd-1", "wdc-1"}) {
+		w.node(id).TrackSocket(cell0.String(), origin, traffic)
+	}
+}
+
+func TestNodeThatHasJustStartedDoesNotWaitForDNSCaches(t *testing.T) {
+	inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
+		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
+		w.awaitMembers(cell0, "fra-1", "syd-1", "wdc-1")
+		w.kill("syd-1", "wdc-1")
+		w.start("syd-1", "wdc-1")
+		time.Sleep(3 * time.Second) // gossip has not yet told them of the gateway
+		w.withGeoDNS("fra", func() (_, _ int64) { return 0, 0 })
+		w.awaitMembers(cell0, "fra-1", "syd-1", "wdc-1")
+
+		w.kill("fra-1")
+		w.ChangePeer("fra-1", func(p *perigee.Peer) { p.State = perigee.NodeSuspect }) // it stays in DNS
+		time.Sleep(30 * time.Second)
+		w.start("fra-1")
+		back := time.Now()
+		w.awaitLeader(cell0, "fra-1")
+		if took := time.Since(back); took > 10*time.Second {
+			t.Fatalf("the primary returned after %v, want no wait", took)
+		}
+	})
+}
+
+func TestPrimaryThatWaitsToReturnDoesNotFollowItsTraffic(t *testing.T) {
+	inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
+		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
+		w.awaitMembers(cell0, "fra-1", "syd-1", "wdc-1")
+		// During the outage, the users of fra enter through another region.
+		start := time.Now()
+		w.withGeoDNS("syd", func() (_, _ int64) { return time.Since(start).Milliseconds(), 0 })
+		w.kill("fra-1")
+		time.Sleep(4 * time.Minute)
+
+		w.start("fra-1")
+		time.Sleep(ingress.ResolverCacheTime + ingress.BrowserCacheTime)
+		w.awaitLeader(cell0, "fra-1")
+	})
+}
