@@ -177,6 +177,11 @@ func TestOnlyForgottenSocketsOnV8AreClosed(t *testing.T) {
 		for range 15 {
 			get("/leak")
 		}
+		// The sockets look like those of a pool until another opens after the process has heard that their requests have ended.
+		awaitV8(t, "a socket to count as forgotten", func() bool {
+			get("/leak")
+			return strings.Contains(program.Log(), "closed an idle socket")
+		})
 		awaitV8(t, "the surplus sockets to close", func() bool { return open.Load() == tc.open })
 
 		close(resume)
