@@ -10,6 +10,8 @@ export class Cart extends DurableObject {
   async add(item: string): Promise<void> {
     await this.ctx.storage.put('private-key', item);
     await text('http://stock.internal/from-object');
+    // A call costs only what its caller waits for it, and a caller on a busy machine may not run before a quick call has ended.
+    await new Promise((resolve) => setTimeout(resolve, 300));
     console.log('in the object');
   }
 }
