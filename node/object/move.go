@@ -3,6 +3,7 @@ package object
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
 const (
@@ -22,7 +24,7 @@ const (
 
 // Move moves an object from a cell that this node leads to another one. The object runs while most of its data is copied. Then
 // its instance finishes, its sockets close with the code 1012, and further calls wait until they can follow it. A move to the same
-// cell changes only the placement.
+// cell changes only the placement. If the leader changes meanwhile, the error wraps replica.ErrNotLeader.
 func (s *Service) Move(ctx context.Context, from group.Key, ref objectdb.Ref, to uint16, p objectdb.Placement) error {
 	return s.move(ctx, from, ref, to, p, locality.Interrupt)
 }
@@ -33,7 +35,11 @@ func (s *Service) move(ctx context.Context, from group.Key, ref objectdb.Ref, to
 		return err
 	}
 	p = s.locality.PlacementIn(group.Key{Function: from.Function, Cell: to}, p)
-	return s.cfg.Store.Move(ctx, t.group, ref, to, p, func(ctx context.Context) (func(), error) { return t.pause(ctx, ref, ifBusy) })
+	err = s.cfg.Store.Move(ctx, t.group, ref, to, p, func(ctx context.Context) (func(), error) { return t.pause(ctx, ref, ifBusy) })
+	if err != nil && !errors.Is(err, replica.ErrNotLeader) && !t.check() { // not every step says that the term has ended
+		return fmt.Errorf("%w (%w)", err, errTermEnded)
+	}
+	return err
 }
 
 // pause asks the goroutine of an object to run no instance.

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
@@ -17,7 +19,16 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// A move is repeated if the leader of the object's cell changes meanwhile. The attempts are few, because each copies the object
+// and closes its sockets.
+const (
+	maxMoveAttempts = 3
+	moveRetryDelay  = time.Second
 )
 
 // moveObject fixes an object at the node or region in the parameter to. With auto, it lets the object follow its users again.
@@ -31,17 +42,24 @@ func (api *Objects) moveObject(o objectRequest, ref objectdb.Ref) (any, error) {
 	if auto {
 		action, placement = admin.ActionObjectAuto, objectdb.Placement{Reason: "released by an operator"}
 	}
-	_, err = objectdb.AtOwner(ctx, api.Store, ref, func(owner objectdb.Owner) (any, error) {
+	moveFrom := func(owner objectdb.Owner) (interrupted bool, _ error) {
 		_, err := api.describeAtOwner(ctx, owner, ref) // a mistyped name must not create an object
 		to := owner.Key
 		if err == nil && !auto {
 			to, err = api.ensureCellAt(o, place, owner.Key, ref.Jurisdiction())
 		}
 		if err != nil || (auto && !owner.Fixed) {
-			return nil, err
+			return false, err
 		}
-		return nil, api.Activity.move(ctx, owner.Key, moveRequest{ref, to.Cell, placement})
-	})
+		return api.Activity.move(ctx, owner.Key, moveRequest{ref, to.Cell, placement})
+	}
+	for attempt := 1; ; attempt++ {
+		var interrupted bool
+		interrupted, err = objectdb.AtOwner(ctx, api.Store, ref, moveFrom)
+		if !interrupted || attempt == maxMoveAttempts || !backoff.Sleep(ctx, moveRetryDelay) {
+			break
+		}
+	}
 	if _, err := api.recordObjectCommand(o, action, err); err != nil {
 		return nil, err
 	}
@@ -96,11 +114,12 @@ type moveRequest struct {
 
 // moveResult ends the response to a moveRequest, which starts before the outcome is known.
 type moveResult struct {
-	Error     string
-	Elsewhere bool // the cell no longer owns the object
+	Error       string
+	Elsewhere   bool // the cell no longer owns the object
+	Interrupted bool // the cell's leader is changing
 }
 
-func (oa *ObjectActivity) move(ctx context.Context, from group.Key, m moveRequest) error {
+func (oa *ObjectActivity) move(ctx context.Context, from group.Key, m moveRequest) (interrupted bool, _ error) {
 	request, _ := json.Marshal(m) // strings and numbers can be encoded
 	var result moveResult
 	if err := oa.send(ctx, from, moveObject, url.Values{"move": {string(request)}}, &result); err != nil {
@@ -108,11 +127,11 @@ func (oa *ObjectActivity) move(ctx context.Context, from group.Key, m moveReques
 	}
 	switch {
 	case result.Elsewhere:
-		return objectdb.CommandError(objectdb.ErrMoved)
+		return false, objectdb.CommandError(objectdb.ErrMoved)
 	case result.Error != "":
-		return group.Errorf(http.StatusServiceUnavailable, "the move was not confirmed: %s; `perigee objects show` says where the object is, and repeating the command is harmless", result.Error)
+		return result.Interrupted, group.Errorf(http.StatusServiceUnavailable, "the move was not confirmed: %s; `perigee objects show` says where the object is, and repeating the command is harmless", result.Error)
 	}
-	return nil
+	return false, nil
 }
 
 func (oa *ObjectActivity) serveMove(call *group.Call) (*http.Response, error) {
@@ -127,7 +146,11 @@ func (oa *ObjectActivity) serveMove(call *group.Call) (*http.Response, error) {
 		_, _ = io.WriteString(w, "\n") // sends the head, for which the caller waits only briefly
 		var result moveResult
 		if err := oa.objects.Move(r.Context(), call.Key(), m.Ref, m.To, m.Placement); err != nil {
-			result = moveResult{err.Error(), objectdb.IsElsewhere(objectdb.CommandError(err))}
+			result = moveResult{
+				Error:       err.Error(),
+				Elsewhere:   objectdb.IsElsewhere(objectdb.CommandError(err)),
+				Interrupted: errors.Is(err, replica.ErrNotLeader) && !errors.Is(err, replica.ErrDiskFull),
+			}
 		}
 		w.CloseWithError(json.NewEncoder(w).Encode(result))
 	}()
