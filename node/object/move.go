@@ -1,6 +1,7 @@
 package object
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +38,7 @@ func (s *Service) move(ctx context.Context, from group.Key, ref objectdb.Ref, to
 	p = s.locality.PlacementIn(group.Key{Function: from.Function, Cell: to}, p)
 	err = s.cfg.Store.Move(ctx, t.group, ref, to, p, func(ctx context.Context) (func(), error) { return t.pause(ctx, ref, ifBusy) })
 	if err != nil && !errors.Is(err, replica.ErrNotLeader) && !t.check() { // not every step says that the term has ended
-		return fmt.Errorf("%w (%w)", err, errTermEnded)
+		return fmt.Errorf("%w (%w)", err, cmp.Or(context.Cause(t.leading), errTermEnded))
 	}
 	return err
 }
