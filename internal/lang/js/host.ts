@@ -8,9 +8,14 @@ export type HostValue = string | number | boolean | null | undefined | object;
 export class ByteParts {
   readonly length: number;
 
-  /** With isText, a channel sends the bytes as a text message. */
-  constructor(readonly parts: Uint8Array[], readonly isText = false) {
+  /** With isText, a channel sends the bytes as a text message. temporary has the buffers that nothing else refers to. */
+  constructor(readonly parts: Uint8Array[], readonly isText = false, private readonly temporary: ArrayBuffer[] = []) {
     this.length = parts.reduce((size, part) => size + part.length, 0);
+  }
+
+  /** Frees the temporary buffers once the parts are no longer needed. The engine might not collect them before an answer needs the memory. */
+  release(): void {
+    for (const buffer of this.temporary.splice(0)) buffer.transfer(0);
   }
 }
 
@@ -292,8 +297,12 @@ function send(tags: Tag[], payloads: (Uint8Array | ByteParts | number)[], size: 
       used += Size.Number;
       continue;
     }
-    if (payload instanceof ByteParts) for (const part of payload.parts) used = write(part, used);
-    else used = write(payload, used);
+    if (payload instanceof ByteParts) {
+      for (const part of payload.parts) used = write(part, used);
+      payload.release();
+    } else {
+      used = write(payload, used);
+    }
   }
   call(Step.Call, address, used | 0); // The import reads its arguments as int32 without converting them.
 }

@@ -47,6 +47,7 @@ export class Attachments {
     const leastText = this.items.reduce((size, item) => size + (typeof item === 'string' ? item.length : (item.length * 4) / 3), 0);
     const text = leastText <= maxMessageBytes ? this.write(Form.Text, head, gaps) : undefined;
     if (text && text.length <= maxMessageBytes) return text;
+    text?.release();
     const binary = this.write(Form.Binary, head, gaps);
     if (binary.length <= maxMessageBytes) return binary;
     throw tooLarge(binary.length);
@@ -54,8 +55,13 @@ export class Attachments {
 
   private write(form: Form, head: unknown[], gaps: string[]): ByteParts {
     const parts: Uint8Array[] = [];
+    const temporary: ArrayBuffer[] = [];
     const append = (bytes: Uint8Array): number => (parts.push(bytes), bytes.length);
-    const appendText = (text: string): number => append(encodeText(text));
+    const appendText = (text: string): number => {
+      const bytes = encodeText(text);
+      temporary.push(bytes.buffer as ArrayBuffer);
+      return append(bytes);
+    };
     const quote = form === Form.Text ? '"' : '';
     const directory: Directory = this.items.map((item, i) => {
       const before = sum(piecesOf((i > 0 ? quote : '') + gaps[i] + quote).map(appendText));
@@ -67,7 +73,7 @@ export class Attachments {
     });
     piecesOf(quote + gaps[this.items.length]).forEach(appendText);
     const line = encodeText(`${JSON.stringify([head[0], head[1], head[2] ?? 0, head[3] ?? 0, directory])}\n`);
-    return new ByteParts([new Uint8Array(markerSize).fill(form), line, ...parts], form === Form.Text);
+    return new ByteParts([new Uint8Array(markerSize).fill(form), line, ...parts], form === Form.Text, temporary);
   }
 }
 
