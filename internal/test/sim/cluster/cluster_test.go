@@ -67,6 +67,14 @@ func TestGarbageCollectingOldDeploysDoesNotLoseConcurrentDeploy(t *testing.T) {
 	}
 }
 
+// TestConcurrentDeploysWithEqualTimestampsAreOrderedByID replays a trial in which only one of two such deploys fits into
+// the history.
+func TestConcurrentDeploysWithEqualTimestampsAreOrderedByID(t *testing.T) {
+	if v, err := RunFaultTrial(1223968436); err != nil || len(v.Lost) > 0 {
+		t.Errorf("lost %v, error %v", v.Lost, err)
+	}
+}
+
 func TestReplacedDeploysNeverReturn(t *testing.T) {
 	each(t, "what was replaced, by a deploy or a removal, never counts again", func(v TrialResult) []string { return v.Resurrected })
 }

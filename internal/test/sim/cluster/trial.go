@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -305,7 +307,9 @@ func (t *faultTrial) retainedForRollback(id perigee.Digest, past map[perigee.Dig
 		}
 		later := map[perigee.Digest]bool{}
 		for _, old := range olds {
-			if o := t.signedChanges[old]; o.timestamp > mine.timestamp && o.revision != t.signedChanges[by].revision {
+			o := t.signedChanges[old]
+			isLater := cmp.Or(cmp.Compare(o.timestamp, mine.timestamp), bytes.Compare(old[:], id[:])) > 0
+			if isLater && o.revision != t.signedChanges[by].revision {
 				later[o.revision] = true
 			}
 		}
