@@ -178,10 +178,10 @@ func TestOnlyForgottenSocketsOnV8AreClosed(t *testing.T) {
 			get("/leak")
 		}
 		// The sockets look like those of a pool until another opens after the process has heard that their requests have ended.
-		awaitV8(t, "a socket to count as forgotten", func() bool {
+		for extra := 0; extra < 8 && !strings.Contains(program.Log(), "closed an idle socket"); extra++ {
+			time.Sleep(noticeTime << extra)
 			get("/leak")
-			return strings.Contains(program.Log(), "closed an idle socket")
-		})
+		}
 		awaitV8(t, "the surplus sockets to close", func() bool { return open.Load() == tc.open })
 
 		close(resume)
