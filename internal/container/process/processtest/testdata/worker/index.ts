@@ -34,7 +34,7 @@ const routes: Record<string, (env: Env, value: string, ctx: Context, request: Re
   '/put-later': (env, value, ctx) => ctx.waitUntil(sleep(1500).then(() => env.NOTES.put('note', value))),
   '/count': async (env) => (await env.COUNTER.getByName('a').fetch('http://counter/')).text(),
   '/loop': loop,
-  '/loop-later': (_env, _value, ctx) => ctx.waitUntil(sleep(10).then(loop)),
+  '/loop-later': (_env, _value, ctx) => ctx.waitUntil(sleep(1500).then(loop)), // an overdue timer runs before the response is sent
   '/leak': (_env, mib) => leaked.push(new Uint8Array(Number(mib) << 20).fill(1)),
   async '/leak-slowly'() {
     for (;;) {
