@@ -15,7 +15,7 @@ import (
 )
 
 // Version is the release version. It is not overridden at build time, so update it in the commit that is tagged.
-const Version = "0.10.0"
+const Version = "0.11.0"
 
 // NodeID names a node. It is a DNS label, unique in the cluster, and never reused for another key.
 type NodeID string
