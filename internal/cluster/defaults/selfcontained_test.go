@@ -31,12 +31,8 @@ func TestManifestDecidesWhetherAFunctionIsSelfContained(t *testing.T) {
 		"shared store":     {manifest{SQL: map[string]perigee.Database{"main": {Function: "owner"}}}, "another function"},
 		"NATS":             {manifest{State: map[string]perigee.Bucket{"kv": {Store: perigee.StoreNATS}}}, "NATS"},
 		"S3":               {manifest{Blobs: map[string]perigee.BlobStore{"photos": {Store: "s3"}}}, "S3"},
-		"old defaults":     {manifest{SQL: own, Compatibility: "0.5"}, "before 0.6"},
 	} {
 		c.m.Name = "shop"
-		if c.m.Compatibility == "" {
-			c.m.Compatibility = "0.8"
-		}
 		if why := WhyNotSelfContained(&c.m); !strings.Contains(why, c.why) || IsSelfContained(&c.m) != (c.why == "") {
 			t.Errorf("%s: the reason is %q, want %q", name, why, c.why)
 		}
