@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
@@ -32,12 +31,11 @@ const mib = 1 << 20
 // world runs the storage of the function shop, whose primary is fra.
 type world struct {
 	*storagetest.Cluster
-	t       *testing.T
-	nodes   map[perigee.NodeID]*retention.Service
-	settled bool
-	share   int64
-	rooms   sync.Map // by node: an int64; there is no limit without one
-	log     bytes.Buffer
+	t     *testing.T
+	nodes map[perigee.NodeID]*retention.Service
+	share int64
+	rooms sync.Map // by node: an int64; there is no limit without one
+	log   bytes.Buffer
 }
 
 // inWorld runs a test in fake time, in which a busy machine can neither cause an election nor make a step time out.
@@ -50,7 +48,7 @@ func inWorld(t *testing.T, ids []perigee.NodeID, test func(*testing.T, *world)) 
 }
 
 func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
-	w := &world{Cluster: storagetest.New(t, perigee.Manifest{Name: "shop"}, ids...), t: t, nodes: map[perigee.NodeID]*retention.Service{}, settled: true}
+	w := &world{Cluster: storagetest.New(t, perigee.Manifest{Name: "shop"}, ids...), t: t, nodes: map[perigee.NodeID]*retention.Service{}}
 	w.Delay = func(_, _ perigee.NodeID) time.Duration { return time.Millisecond }
 	w.Configure = func(c *state.Config) {
 		c.Room = func() int64 {
@@ -68,9 +66,8 @@ func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 				Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
 					return perigee.NodeClaims{ID: perigee.NodeID(r.RemoteAddr)}, true
 				},
-				Settled: func(feature.Feature) bool { return w.settled },
-				Share:   func() int64 { return w.share },
-				Logger:  slog.New(slog.NewTextHandler(&w.log, nil)),
+				Share:  func() int64 { return w.share },
+				Logger: slog.New(slog.NewTextHandler(&w.log, nil)),
 			}
 			objects := objectdb.New(objectdb.Config{Pages: pagedb.NewSet(pagedb.Config{Write: groups.Write}), Write: groups.Write})
 			objects.Register(groups, w.View)
@@ -164,11 +161,7 @@ func TestLargestHistoryGivesWayOnlyIfThatEndsTheShortage(t *testing.T) {
 
 		w.free("fra", 12*mib, 20*mib)
 		w.expectMiB("after a hopeless shortage", cart(1), 8)
-		w.settled = false
-		w.free("fra", mib, mib)
-		w.expectMiB("just after an upgrade", cart(1), 8)
 
-		w.settled = true
 		before := w.fileBytes()
 		w.free("fra", mib, 4*mib)
 		w.expectMiB("after a small shortage", cart(1), 4)

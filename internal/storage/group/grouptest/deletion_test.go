@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/store"
@@ -15,10 +14,9 @@ import (
 
 var threeNodes = nodes{"fra-1", "fra-2", "fra-3"}
 
-// inSettledWorld runs a test on three nodes that may delete groups. The counter is 1 on all of them.
-func inSettledWorld(t *testing.T, test func(*testing.T, *world)) {
+// inCountedWorld runs a test on three nodes. The counter is 1 on all of them.
+func inCountedWorld(t *testing.T, test func(*testing.T, *world)) {
 	inWorld(t, threeNodes, func(t *testing.T, w *world) {
-		w.settled.Store(true)
 		w.count("fra-1", cell0, 1)
 		time.Sleep(time.Second)
 		test(t, w)
@@ -77,7 +75,7 @@ func (w *world) closeWithoutMarker() {
 }
 
 func TestNameOfDeletedGroupStartsEmptyAndKeepsNewData(t *testing.T) {
-	inSettledWorld(t, func(t *testing.T, w *world) {
+	inCountedWorld(t, func(t *testing.T, w *world) {
 		w.endPreview()
 		w.awaitDeletion()
 		_, err := w.node("fra-1").increment(cell0, store.NewRequestID(time.Now()))
@@ -94,7 +92,7 @@ func TestNameOfDeletedGroupStartsEmptyAndKeepsNewData(t *testing.T) {
 }
 
 func TestGroupStaysWhileRemovedFunctionHasData(t *testing.T) {
-	inSettledWorld(t, func(t *testing.T, w *world) {
+	inCountedWorld(t, func(t *testing.T, w *world) {
 		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Functions, chat) })
 		w.must(group.Propose(t.Context(), w.node("fra-1").CellReplica(w.View(), cell0), store.CloseOp()))
 		w.expectGroupToStay()
@@ -105,46 +103,17 @@ func TestGroupStaysWhileRemovedFunctionHasData(t *testing.T) {
 }
 
 func TestAbsentRecordsDeleteNoGroup(t *testing.T) {
-	inSettledWorld(t, func(t *testing.T, w *world) {
+	inCountedWorld(t, func(t *testing.T, w *world) {
 		w.endPreview()
 		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Homes, chat) })
 		w.expectGroupToStay()
 	})
 }
 
-func TestGroupIsDeletedOnlyOnceNoNodeCanGoBack(t *testing.T) {
-	inWorld(t, threeNodes, func(t *testing.T, w *world) {
-		w.endPreview()
-		w.expectGroupToStay()
-
-		w.kill(threeNodes...)
-		w.settled.Store(true)
-		w.start(threeNodes...)
-		w.awaitDeletion()
-	})
-}
-
-func TestMixedClusterReusesTheGroupUntilItsLastUpgrade(t *testing.T) {
-	inSettledWorld(t, func(t *testing.T, w *world) {
-		w.ChangePeer("fra-3", func(p *perigee.Peer) { p.Manifests = uint32(feature.DeletedGroups) - 1 })
-		w.endPreview()
-		w.expectGroupToStay()
-
-		w.redeploy("fra-2")
-		w.count("fra-3", cell0, 1)
-		w.ChangePeer("fra-3", func(p *perigee.Peer) { p.Manifests = feature.Level })
-		w.expectGroupToStay()
-		w.count("fra-3", cell0, 2)
-
-		w.endPreview()
-		w.awaitDeletion()
-	})
-}
-
 func TestNodeThatReturnsAfterAMonthRevivesNothing(t *testing.T) {
 	for name, recordsAreLate := range map[string]bool{"marker first": false, "invitation first": true} {
 		t.Run(name, func(t *testing.T) {
-			inSettledWorld(t, func(t *testing.T, w *world) {
+			inCountedWorld(t, func(t *testing.T, w *world) {
 				cell := w.ensure("fra-2", objectid.Anywhere)
 				w.count("fra-1", cell, 1)
 				w.count("fra-1", cell0, 2)
@@ -177,7 +146,7 @@ func TestNodeThatReturnsAfterAMonthRevivesNothing(t *testing.T) {
 }
 
 func TestDeployKeepsTheGroupThatItFinds(t *testing.T) {
-	inSettledWorld(t, func(t *testing.T, w *world) {
+	inCountedWorld(t, func(t *testing.T, w *world) {
 		w.endPreview()
 		w.node("fra-3").KeepForDeploy(t.Context(), chat)
 		w.expectGroupToStay()
@@ -189,7 +158,7 @@ func TestDeployKeepsTheGroupThatItFinds(t *testing.T) {
 }
 
 func TestFunctionDeployedOntoClosedGroupLosesNoWrite(t *testing.T) {
-	inSettledWorld(t, func(t *testing.T, w *world) {
+	inCountedWorld(t, func(t *testing.T, w *world) {
 		w.closeWithoutMarker()
 		w.deploy(func(*perigee.Manifest) {})
 		if _, err := w.node("fra-2").increment(cell0, store.NewRequestID(time.Now())); err == nil {
@@ -205,7 +174,7 @@ func TestFunctionDeployedOntoClosedGroupLosesNoWrite(t *testing.T) {
 }
 
 func TestRestoreAndSetAsideCopiesOutlastADeletion(t *testing.T) {
-	inSettledWorld(t, func(t *testing.T, w *world) {
+	inCountedWorld(t, func(t *testing.T, w *world) {
 		st, db := w.stage("fra-1", cell0)
 		aside, err := w.node("fra-1").Replace(t.Context(), st, cell0, db, true)
 		w.must(err)
@@ -243,7 +212,7 @@ func (w *world) beginRestore() (aside string) {
 }
 
 func TestGroupWithPendingRestoreDoesNotClose(t *testing.T) {
-	inSettledWorld(t, func(t *testing.T, w *world) {
+	inCountedWorld(t, func(t *testing.T, w *world) {
 		w.beginRestore()
 		w.must(group.Propose(t.Context(), w.node("fra-1").CellReplica(w.View(), cell0), store.CloseOp()))
 		w.expectGroupToStay()
@@ -256,7 +225,7 @@ func TestGroupWithPendingRestoreDoesNotClose(t *testing.T) {
 }
 
 func TestRemovalDuringPendingRestoreKeepsTheReplacedData(t *testing.T) {
-	inSettledWorld(t, func(t *testing.T, w *world) {
+	inCountedWorld(t, func(t *testing.T, w *world) {
 		w.count("fra-1", cell0, 2)
 		aside := w.beginRestore()
 		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Functions, chat) })
@@ -270,7 +239,7 @@ func TestRemovalDuringPendingRestoreKeepsTheReplacedData(t *testing.T) {
 }
 
 func TestForkOfDeletedGroupIsSetAside(t *testing.T) {
-	inSettledWorld(t, func(t *testing.T, w *world) {
+	inCountedWorld(t, func(t *testing.T, w *world) {
 		w.Claim(chat, &perigee.Home{Node: "fra-1", Number: cell0.LatestHome(w.View()).Number, ClosedAt: 2})
 		time.Sleep(30 * time.Second)
 		w.awaitAside(cell0, 3)
@@ -283,7 +252,6 @@ func TestLastMemberDeletesGroupOnceItReachesAllNodes(t *testing.T) {
 		w.endPreview()
 		w.kill("fra-1", "fra-2", "syd-1")
 		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["fra-1"], d.Revoked["fra-2"] = true, true })
-		w.settled.Store(true)
 		time.Sleep(30 * time.Second)
 		w.expectGroupToStay()
 

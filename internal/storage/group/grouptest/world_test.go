@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
@@ -36,9 +35,8 @@ type world struct {
 	t     *testing.T
 	nodes sync.Map // by ID: its *node, while it runs
 
-	frozen  sync.Map    // by ID: the *perigee.View of a node that gets no news
-	full    sync.Map    // the IDs of the nodes whose disk is full
-	settled atomic.Bool // the features that all nodes have are settled
+	frozen sync.Map // by ID: the *perigee.View of a node that gets no news
+	full   sync.Map // the IDs of the nodes whose disk is full
 	// These hooks see each request between nodes and each claim, and may fail it.
 	onRequest atomic.Pointer[func(*http.Request) error]
 	onClaim   atomic.Pointer[func(perigee.NodeID, group.Key, perigee.Home) error]
@@ -111,7 +109,6 @@ func (w *world) configure(c *state.Config) {
 		}
 		return w.View()
 	}
-	c.Settled = func(f feature.Feature) bool { return w.settled.Load() && len(feature.Lacking(w.View(), f)) == 0 }
 	c.Full = func() error {
 		if _, full := w.full.Load(id); full {
 			return store.ErrDiskFull
