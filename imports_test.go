@@ -36,7 +36,7 @@ var groups = map[string][]string{
 	"internal/cluster/defaults":     {"internal/cluster/storekind"},
 	"internal/cluster/callgraph":    {"internal/cluster/storekind"},
 	"internal/cluster/consent":      {"internal/cluster/defaults", "internal/cluster/storekind"},
-	"internal/cluster/opening":      {"internal/cluster/defaults", "internal/cluster/queueaccess", "internal/cluster/storekind", "placement"},
+	"internal/cluster/opening":      {"internal/cluster/storekind", "placement"},
 	"internal/cluster/swarm":        nil,
 	"internal/cluster/replicastats": {"internal/sys/backoff", "placement"},
 	"internal/cluster/routestats":   {"placement"},

@@ -70,7 +70,6 @@ var adminRoutes = []struct {
 	{route: "GET /v1/functions/{name}/removed", needs: anyKey},
 	{route: "GET /v1/functions/{function}/secrets/late", request: "GET /v1/functions/shop/secrets/late?since=0", needs: deployKey},
 	{route: "POST /v1/functions/{function}/secrets/rules", request: "POST /v1/functions/shop/secrets/rules", needs: deployKey, status: 409},
-	{route: "GET /v1/functions/{name}/compatibility", needs: anyKey},
 	{route: "GET /v1/engines/{digest}", needs: anyKey},
 	{route: "GET /v1/explain/route", request: "GET /v1/explain/route?url=shop.localhost", needs: anyKey},
 	{route: "POST /v1/plan", needs: anyKey, status: 409},

@@ -1,46 +1,70 @@
 package node_test
 
 import (
-	"fmt"
 	"testing"
-	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// The records of both functions look alike, and the node that is asked may not store their bundles.
-func TestRedeployKeepsTheReleaseThatBuiltTheBundle(t *testing.T) {
+func TestOnlyADeployWithConsentEndsOlderDefaults(t *testing.T) {
 	t.Parallel()
-	f, ctx := cluster(t, "fra", "syd"), t.Context()
+	f, ctx := cluster(t, "fra"), t.Context()
 	p := f.Operator()
-	for name, tt := range map[string]struct{ content, want string }{"older": {"", "0.3"}, "newer": {"perigee_watches_client", "0.4"}} {
-		policy := perigee.Policy{Near: perigee.NearClient, Pin: []string{"syd"}}
-		fn := pack(t, name, wasmtest.Answer(name+tt.content), policy)
-		s, err := p.Status(ctx)
-		noError(t, err)
-		rev, revision, err := record.Sign(p.Key, p.Cluster, p.Epoch, s.Now, nil, &record.Revision{Manifest: *fn.Manifest, Bundle: fn.Digest, Size: perigee.Bytes(fn.Size)})
-		noError(t, err)
-		_, pointer, err := record.Sign(p.Key, p.Cluster, p.Epoch, rev.HLC+1, nil, &record.Pointer{Function: name, Revision: record.ID(revision), Rollout: placement.RolloutAll})
-		noError(t, err)
-		last, err := p.Client.Deploy(ctx, revision, pointer, fn.Open(), nil)
-		noError(t, err)
-		warm(t, f, name, last.Revision)
-		eventually(t, time.Minute, "a replica inspects the bundle", func() error {
-			if got, err := p.Compatibility(ctx, fn.Manifest); err != nil || got.Assumed {
-				return fmt.Errorf("got %+v, %v", got, err)
-			}
-			return nil
-		})
-
-		_, _, err = deployAs(ctx, p, pack(t, name, wasmtest.Answer("next"), policy))
-		noError(t, err)
-		live, _, err := p.Function(ctx, name)
-		noError(t, err)
-		if got := live.Live.Manifest.Compatibility; got != tt.want {
-			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+	for name, release := range map[string]string{"unrecorded": "", "recorded": "0.6"} {
+		packAs := func(compatibility, answer string) function {
+			fn := pack(t, name, wasmtest.Answer(answer), perigee.Policy{})
+			fn.Compatibility = compatibility
+			return fn
 		}
+		send := func(fn function, opt admin.DeployOptions) error {
+			body := fn.Open()
+			defer body.Close()
+			opt.Rollout = placement.RolloutAll
+			_, err := p.DeployWith(ctx, opt, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, nil)
+			return err
+		}
+		wantLive := func(step, compatibility string) *admin.FunctionStatus {
+			t.Helper()
+			s, _, err := p.Function(ctx, name)
+			noError(t, err)
+			if m := s.Live.Manifest; m.Compatibility != compatibility || m.QueueExemptions == nil {
+				t.Fatalf("%s, %s: the record has the release %q and the exemptions %v", name, step, m.Compatibility, m.QueueExemptions)
+			}
+			warm(t, f, name, s.Live.ID)
+			return s
+		}
+		advice := []string{"nothing was changed", "migrations", "release command", "publish", `set compatibility = "0.10"`}
+
+		noError(t, send(packAs(release, "old"), admin.DeployOptions{Restores: "0123456789ab"}))
+		old := wantLive("a restore", release)
+
+		wantError(t, "a deploy", send(packAs("", "new"), admin.DeployOptions{}), advice...)
+		wantError(t, "a split", send(packAs("", "new"), admin.DeployOptions{Split: &perigee.SplitSettings{Percent: 10}}), advice...)
+
+		// A command of 0.10 signs the release of the live revision, or 0.3 if it cannot find that out.
+		for _, inherited := range []string{"", "0.3", "0.6"} {
+			fn := packAs(inherited, "new")
+			revision, pointer := signDeploy(t, p, fn, old.Heads)
+			_, err := p.Client.Deploy(ctx, revision, pointer, fn.Open(), nil)
+			wantError(t, "a command of 0.10", err, advice...)
+		}
+
+		_, err := p.SetPlacement(ctx, name, &perigee.Policy{Pin: []string{"fra"}}, "")
+		noError(t, err)
+		wantLive("a change of placement", release)
+
+		noError(t, send(packAs(defaults.Current, "new"), admin.DeployOptions{}))
+		wantLive("a deploy with consent", defaults.Current)
+		noError(t, send(packAs("", "newer"), admin.DeployOptions{}))
+		wantLive("the next deploy", defaults.Current)
+
+		_, err = p.Promote(ctx, name, old.Live.ID, admin.DeployOptions{Rollout: placement.RolloutAll})
+		noError(t, err)
+		wantLive("a rollback", release)
+		wantError(t, "a deploy after the rollback", send(packAs("", "new"), admin.DeployOptions{}), advice...)
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
@@ -42,9 +41,6 @@ func packSite(t *testing.T, name, script, keys, redirects string) function {
 	m, err := bundle.LoadManifest(dir)
 	if err != nil {
 		t.Fatal(err)
-	}
-	if m.Compatibility == "" {
-		m.Compatibility = defaults.Current
 	}
 	archive, err := bundle.Pack(dir, m)
 	if err != nil {
@@ -84,7 +80,6 @@ func TestDeployChecksFrontPage(t *testing.T) {
 		{step: "a route's redirect", script: "/old/ok.js", keys: oldPath},
 
 		{step: "health elsewhere", script: "b.js", keys: "health = '/ok.js'", warning: "b.js is missing"},
-		{step: "earlier defaults", script: "c.js", keys: "compatibility = '0.8'", warning: `with compatibility = "0.9"`},
 		{step: "no stages", script: "d.js", rollout: placement.RolloutAll, warning: "d.js is missing"},
 		{step: "a wildcard", script: "e.js", keys: "[[route]]\nhost = '*.tenants.example'", warning: "e.js is missing"},
 		{step: "a private function", script: "f.js", keys: "private = true"},

@@ -297,7 +297,6 @@ func (n *Node) initDeployer() {
 		SQL:           n.sql,
 		SQLAdmin:      n.sqlAdmin,
 		Blobs:         n.blobs,
-		Objects:       n.objectStore,
 		Control:       n.meshLink.Control,
 		Metrics:       deploy.NewMetrics(n.metricsRegistry),
 		Logger:        n.log,

@@ -22,7 +22,7 @@ func TestFirstDeployWithForbiddenDatabaseIsRefused(t *testing.T) {
 	s.expect(1, "deploy "+s.project("shop", variable), "", missingRule, "--allow-missing", noPassword)
 	s.expect(0, "check "+s.project("shop", variable), "", "warning: "+missingRule, noPassword)
 	s.expect(0, "deploy --dry-run "+s.project("shop", variable), "", "warning: "+missingRule)
-	s.expect(0, "deploy "+s.project("old", variable, "compatibility = '0.9'"), "", "warning: "+missingRule)
+	s.expect(0, "deploy --allow-missing "+s.project("old", variable), "", "warning: "+missingRule)
 	s.expect(0, "deploy "+s.project("edge", variable, "outbound = ['*']"), "", "warning: "+missingRule+".*unless the driver uses HTTPS")
 
 	const secret = "secrets = ['DATABASE_URL']"

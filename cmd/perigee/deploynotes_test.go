@@ -17,12 +17,7 @@ func TestDeployNotesEachNewRiskOnce(t *testing.T) {
 	database := func(reads string) perigee.Manifest {
 		return perigee.Manifest{SQL: map[string]perigee.Database{"main": {Reads: reads}}}
 	}
-	worker := func(release string) perigee.Manifest {
-		return perigee.Manifest{Source: "app.js", Compatibility: release, Reads: "local", SQL: database("").SQL}
-	}
-	v8 := func(release string, outbound ...string) perigee.Manifest {
-		return perigee.Manifest{Runtime: "v8", Compatibility: release, Outbound: outbound}
-	}
+	worker := perigee.Manifest{Source: "app.js", Reads: "local", SQL: database("").SQL}
 	onlyEurope := []placement.Verdict{{Node: "wdc-1", Reason: placement.ReasonNotAllowed, Rule: `residency = ["eu"]`}}
 	deployed := map[string]perigee.Manifest{
 		"auth":   wasm(),
@@ -47,13 +42,10 @@ func TestDeployNotesEachNewRiskOnce(t *testing.T) {
 		want       string
 	}{
 		"local reads":              {live: database(""), next: database("local"), want: "can undo another user's change"},
-		"raised compatibility":     {live: worker("0.5"), next: worker("0.6"), want: "can undo"},
+		"the function's reads":     {live: database(""), next: worker, want: "can undo"},
 		"reads at the primary":     {next: database("")},
 		"callee with a residency":  {next: wasm("fn:auth"), want: "auth refuses calls"},
 		"the same residency":       {next: wasm("fn:auth"), verdicts: onlyEurope},
-		"pool moves to V8":         {live: wasm("tcp://db:5432"), next: v8("0.7", "tcp://db:5432"), want: `compatibility = "0.8"`},
-		"V8 keeps sockets":         {next: v8("0.8", "tcp://db:5432")},
-		"V8 without sockets":       {next: v8("0.7")},
 		"unknown callee":           {next: container("", "fn:other")},
 		"loop in WebAssembly":      {next: wasm("fn:back")},
 		"loop in a Lambda image":   {next: container(perigee.ProtocolLambda, "fn:back")},

@@ -117,7 +117,7 @@ func (c *Client) Function(ctx context.Context, name string) (s *FunctionStatus, 
 
 // Plan returns the placement that a function with this manifest would get.
 func (c *Client) Plan(ctx context.Context, m *perigee.Manifest) (p placement.Plan, err error) {
-	b, err := json.Marshal(m)
+	b, err := json.Marshal(withCurrentDefaults(m))
 	if err != nil {
 		return p, err
 	}
@@ -144,6 +144,9 @@ func (c *Client) ExplainRoute(ctx context.Context, address, from, at, prefer, fo
 
 // WhatIf simulates a change to the cluster.
 func (c *Client) WhatIf(ctx context.Context, ask WhatIf) (o placement.Outcome, err error) {
+	if ask.Manifest != nil {
+		ask.Manifest = withCurrentDefaults(ask.Manifest)
+	}
 	b, err := json.Marshal(ask)
 	if err != nil {
 		return o, err

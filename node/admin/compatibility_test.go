@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
@@ -22,34 +23,41 @@ func (a answers) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), err
 }
 
-func TestDeployTakesOverTheRelease(t *testing.T) {
+func TestDeployOverOlderDefaultsNeedsConsent(t *testing.T) {
 	deployed := func(release string) FunctionStatus {
-		m := perigee.Manifest{Compatibility: release, Placement: perigee.Policy{Near: perigee.NearClient}}
-		return FunctionStatus{Function: &perigee.Function{Name: "f", Live: &perigee.Revision{ID: perigee.RevisionID(release), Manifest: m}}}
+		rev := &perigee.Revision{ID: perigee.RevisionID("of-" + release), Manifest: perigee.Manifest{Compatibility: release}}
+		return FunctionStatus{Function: &perigee.Function{Name: "f", Live: rev}}
 	}
-	failed := deployed("0.5")
-	failed.Kept, failed.Rollout = []*perigee.Revision{deployed("0.3").Live}, &placement.Rollout{Stage: placement.StageStopped, Before: "0.3"}
-	var old NodeStatus
-	old.Version, old.Manifests = "0.4.0", 7
+	old, current, raised, failed := deployed("0.9"), deployed("0.10"), deployed("0.10"), deployed("0.10")
+	raised.Kept = []*perigee.Revision{old.Live}
+	failed.Kept = raised.Kept
+	failed.Rollout = &placement.Rollout{Stage: placement.StageStopped, Before: old.Live.ID}
+
 	const own, production = "/v1/functions/f", "/v1/functions/shop"
 	staging, preview := perigee.Environment{Of: "shop", Name: "staging"}, perigee.Environment{Of: "shop", Name: "preview", Branch: "a"}
 	for name, tt := range map[string]struct {
 		node        answers
 		environment perigee.Environment
-		want        string
-		assumed     bool
+		refused     bool
 	}{
-		"new beside an old node": {node: answers{"/v1/nodes": []NodeStatus{old}}, want: "0.4"},
-		"failed rollout":         {node: answers{own: failed}, want: "0.3"},
-		"inspected bundle":       {node: answers{own: deployed(""), own + "/compatibility": "0.4"}, want: "0.4"},
-		"through an old node":    {node: answers{own: deployed("")}, want: "0.3", assumed: true},
-		"new environment":        {node: answers{production: deployed("0.3")}, environment: staging, want: "0.3"},
-		"existing environment":   {node: answers{production: deployed("0.3"), own: deployed("0.4")}, environment: staging, want: "0.4"},
-		"existing preview":       {node: answers{production: deployed("0.3"), own: deployed("0.4")}, environment: preview, want: "0.3"},
+		"new function":           {node: answers{}},
+		"current defaults":       {node: answers{own: current}},
+		"older defaults":         {node: answers{own: old}, refused: true},
+		"no recorded release":    {node: answers{own: deployed("")}, refused: true},
+		"after the first deploy": {node: answers{own: raised}},
+		"failed rollout":         {node: answers{own: failed}, refused: true},
+		"without production":     {node: answers{}, environment: staging},
+		"new environment":        {node: answers{production: old}, environment: staging, refused: true},
+		"new preview":            {node: answers{production: old}, environment: preview, refused: true},
+		"raised environment":     {node: answers{production: old, own: current}, environment: staging},
+		"older environment":      {node: answers{production: current, own: old}, environment: staging, refused: true},
 	} {
-		got, err := NewClient(tt.node, "test").Compatibility(t.Context(), &perigee.Manifest{Name: "f", Environment: tt.environment})
-		if err != nil || got.Release != tt.want || got.Assumed != tt.assumed {
-			t.Errorf("%s: got %+v, %v", name, got, err)
+		for key, refused := range map[string]bool{"": tt.refused, "0.10": false, "0.9": true} {
+			m := &perigee.Manifest{Name: "f", Environment: tt.environment, Compatibility: key}
+			err := NewClient(tt.node, "test").CheckDefaults(t.Context(), m)
+			if (err != nil) != refused || (refused && !strings.Contains(err.Error(), `set compatibility = "0.10"`)) {
+				t.Errorf("%s with compatibility = %q: %v", name, key, err)
+			}
 		}
 	}
 }

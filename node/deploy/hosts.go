@@ -27,7 +27,7 @@ func hostScopeViolation(key perigee.KeyID, scope record.Scope, m *perigee.Manife
 			return fmt.Sprintf("key %s may not add the route %s%s, because %s: use another host, or ask an operator to deploy it", key, r.Host, r.Path, reason)
 		}
 
-		if !scope.ProtectsHosts || len(scope.Hosts) > 0 || r.Host == m.Name+"."+d.Domain {
+		if len(scope.Hosts) > 0 || r.Host == m.Name+"."+d.Domain {
 			continue
 		}
 		for other := range d.At(r.Host) {

@@ -17,7 +17,7 @@ func TestScopedKeyCannotTakePathOnAnotherFunctionsHost(t *testing.T) {
 		"blog":      function("blog", "shop.test", "/blog"),
 		"blog-next": function("blog-next", "next.test", "/"),
 	}})
-	blogs := record.Scope{Functions: []string{"blog*"}, ProtectsHosts: true}
+	blogs := record.Scope{Functions: []string{"blog*"}}
 	for name, tt := range map[string]struct {
 		scope      record.Scope
 		host, path string
@@ -28,8 +28,7 @@ func TestScopedKeyCannotTakePathOnAnotherFunctionsHost(t *testing.T) {
 		"route that it has":  {blogs, "shop.test", "/blog", true},
 		"unused host":        {blogs, "blog.test", "/", true},
 		"host in its scope":  {blogs, "next.test", "/old", true},
-		"host that it lists": {record.Scope{Functions: blogs.Functions, Hosts: []string{"shop.test"}, ProtectsHosts: true}, "shop.test", "/checkout", true},
-		"key of 0.5":         {record.Scope{Functions: blogs.Functions}, "shop.test", "/checkout", true},
+		"host that it lists": {record.Scope{Functions: blogs.Functions, Hosts: []string{"shop.test"}}, "shop.test", "/checkout", true},
 	} {
 		if got := hostScopeViolation("key", tt.scope, &function("blog", tt.host, tt.path).Live.Manifest, d); (got == "") != tt.allowed {
 			t.Errorf("%s: violation = %q, want allowed = %v", name, got, tt.allowed)

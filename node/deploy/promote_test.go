@@ -1,53 +1,14 @@
 package deploy
 
 import (
-	"crypto/ed25519"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
-	"github.com/perigee-edge/perigee/placement"
 )
-
-func TestMixedClusterRefusesDeployThatDisplacesLastGoodRevision(t *testing.T) {
-	_, pointer, err := record.Sign(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), "c", 1, 1, nil, &record.Pointer{Function: "shop"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	const old = uint32(feature.GoodRevisions) - 1
-	for _, tt := range []struct {
-		level   uint32
-		failed  []perigee.RevisionID
-		rollout string
-		refused bool
-	}{
-		{old, []perigee.RevisionID{"live", "previous"}, "", true},
-		{old, []perigee.RevisionID{"live", "previous"}, placement.RolloutAll, false},
-		{old, []perigee.RevisionID{"live"}, "", false},
-		{old, []perigee.RevisionID{"previous"}, "", false},
-		{old + 1, []perigee.RevisionID{"live", "previous"}, "", false},
-	} {
-		p := &perigee.Peer{State: perigee.NodeAlive}
-		p.ID, p.Region, p.Manifests = "fra-1", "fra", tt.level
-		p.Revisions = map[perigee.RevisionID]perigee.Warmth{"live": perigee.Held, "previous": perigee.Held, "good": perigee.Warm}
-		p.Trials = map[perigee.RevisionID]perigee.Trial{}
-		for _, id := range tt.failed {
-			p.Trials[id] = perigee.TrialFailed
-		}
-		fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{ID: "live"}, Kept: []*perigee.Revision{{ID: "previous"}, {ID: "good"}}}
-		v := &perigee.View{
-			Desired:  perigee.NewDesired(perigee.Desired{Functions: map[string]*perigee.Function{"shop": fn}, Regions: perigee.BuiltinRegions()}),
-			Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{p.ID: p}},
-		}
-		if err := checkKeepsGoodRevision(v, &perigee.Function{Name: "shop", Rollout: tt.rollout}, nil, pointer); (err != nil) != tt.refused {
-			t.Errorf("%+v: %v", tt, err)
-		}
-	}
-}
 
 func TestPrimaryOfObjectsMustServeAllCallers(t *testing.T) {
 	v := &perigee.View{Desired: perigee.NewDesired(perigee.Desired{Regions: perigee.BuiltinRegions()}), Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}}
@@ -80,7 +41,7 @@ func TestPrimaryOfObjectsMustServeAllCallers(t *testing.T) {
 func TestCanaryRunsWhereObjectsAreInUse(t *testing.T) {
 	m := perigee.Manifest{Name: "chat", Objects: map[string]perigee.ObjectClass{"Room": {}}}
 	view := viewtest.New(m)
-	view.AddNodes(uint32(feature.Cells), "fra", "syd")
+	view.AddNodes(feature.Level, "fra", "syd")
 	view.Claim("chat", &perigee.Home{Node: "fra", Number: 1 << 44})
 	view.AddCell("chat", perigee.Cell{Number: 1, Anchor: "syd"})
 	next := &perigee.Function{Name: "chat", Live: &perigee.Revision{ID: "next", Manifest: m}}

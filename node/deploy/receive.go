@@ -63,7 +63,7 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		// A release command cannot start long after it was signed, so fail before the migrations take effect.
 		if time.Since(began) > Timeout && d.awaitsRelease(fn) {
 			return fmt.Errorf("the upload took more than %v, so the release command can no longer start: "+
-				"upgrade perigee and the nodes, or deploy over a faster connection", Timeout)
+				"set DeployOptions.Archive, or deploy over a faster connection", Timeout)
 		}
 		if err := d.replicator.Expect(fn); err != nil { // the registration may have expired during a long upload
 			return err
@@ -114,8 +114,7 @@ func (d *Deployer) storeUpload(ctx context.Context, rev *perigee.Revision, archi
 	return nil
 }
 
-// withWarning adds a warning, which may be "", to the probe result, and creates a result for it if there was no probe. Nodes
-// and clients of every release pass that event on.
+// withWarning adds a warning, which may be "", to the probe result, and creates a result for it if there was no probe.
 func (d *Deployer) withWarning(probeResult *admin.DeployEvent, id perigee.RevisionID, warning string) *admin.DeployEvent {
 	if warning == "" {
 		return probeResult

@@ -54,7 +54,7 @@ func (d *Deployer) askRecorded(ctx context.Context, to perigee.NodeID, fn *perig
 		return err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusNotFound { // earlier releases lack the route
+	if resp.StatusCode == http.StatusOK {
 		return nil
 	}
 	return peerError(resp)

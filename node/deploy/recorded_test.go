@@ -35,7 +35,6 @@ func TestDeploySucceedsOnlyOnceAReplicaHasItsRecords(t *testing.T) {
 		{"they arrive late", nodes{"ams-1", "lon-1"}, []int{503, 503, 200}, 3},
 		{"they never arrive", nodes{"ams-1"}, []int{503}, -1},
 		{"only another replica has them", nodes{"ams-1", "fra-2"}, []int{503}, 1},
-		{"the replica runs an earlier release", nodes{"ams-1"}, []int{404}, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			replica := &scriptedReplica{statuses: tt.statuses}

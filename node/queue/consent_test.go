@@ -36,7 +36,7 @@ func TestSenderNeedsPermissionFromOldAndNewRevisionAfterFailedRollout(t *testing
 		r.cfg.Rollout = func(*perigee.View, *perigee.Function) *placement.Rollout {
 			return &placement.Rollout{Stage: placement.StageStopped, Live: "new", Before: "old"}
 		}
-		shop := &perigee.Manifest{Name: "shop", Outbound: []string{"fn:digest"}, QueueExemptions: &perigee.QueueExemptions{}}
+		shop := &perigee.Manifest{Name: "shop", Outbound: []string{"fn:digest"}}
 		resp, err := r.Transport(shop, nil).RoundTrip(httptest.NewRequest(http.MethodPost, "http://mail.digest.queue.internal/", nil))
 		if err != nil || resp.StatusCode != c.want {
 			t.Errorf("%s: got %v, %v, want status %d", name, resp, err, c.want)

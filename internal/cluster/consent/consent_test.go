@@ -74,7 +74,7 @@ func TestWildcardsOfEveryListStayWithinTheirEnvironment(t *testing.T) {
 			{"0.7", "admin-ui", staging, production, true},
 			{"0.7", "*-staging", production, staging, true},
 			{"0.7", "admin-ui-preview-*", staging, preview, true},
-			{"0.6", "admin-*", production, preview, true},
+			{"0.6", "admin-*", production, preview, false},
 		} {
 			owner, _, err := bundle.DecodeManifest("perigee.toml", fmt.Appendf(nil, l.toml, tt.pattern))
 			if err != nil {

@@ -134,12 +134,10 @@ type Scope struct {
 	Accounts []string `json:"accounts,omitempty"`
 	// Containers lets the key run native code, which reaches the kernel of a node.
 	Containers bool `json:"containers,omitempty"`
-	// ProtectsContainers makes Containers necessary also for changing a container's secrets and for removing it. Tokens of
-	// releases before 0.6 lack it.
+	// ProtectsContainers and ProtectsHosts are written only for nodes of 0.10. Without them, such a node lets the key change
+	// a container's secrets, and add routes on the hosts of functions outside its scope.
 	ProtectsContainers bool `json:"-" cbor:"protects_containers,omitempty"`
-	// ProtectsHosts keeps a key without Hosts from adding routes on the hosts of functions outside its scope. Tokens of
-	// releases before 0.6 lack it.
-	ProtectsHosts bool `json:"-" cbor:"protects_hosts,omitempty"`
+	ProtectsHosts      bool `json:"-" cbor:"protects_hosts,omitempty"`
 }
 
 // AllowsAccount reports whether the key may add functions to an account, and set and read its budgets. A scope that lists

@@ -76,16 +76,6 @@ func (s *Snapshot) failingInstanceWarnings() (out []admin.Problem) {
 	return out
 }
 
-// queueExemptionProblems reports the senders that predate a queue's consent. They keep working, so this is only
-// informational.
-func (s *Snapshot) queueExemptionProblems() (out []admin.Problem) {
-	for _, e := range s.ExemptSenders {
-		out = append(out, functionProblem(admin.ProblemQueueExemption, admin.SeverityInfo, e.Function, "perigee queue ls",
-			fmt.Sprintf("functions that could send to the queues of %s before these needed consent still can (%s): list the intended senders under allowed_senders in its manifest", e.Function, e)))
-	}
-	return out
-}
-
 // SpentBudgets reports the functions whose budget is spent.
 func SpentBudgets(spent map[string]billing.State) (out []admin.Problem) {
 	for _, name := range slices.Sorted(maps.Keys(spent)) {

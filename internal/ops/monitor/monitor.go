@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
@@ -166,7 +165,6 @@ func (mon *Monitor) functions(v *perigee.View) diagnosis.Functions {
 		Releases:        mon.releases(v),
 		PendingRestores: mon.Restores.Pending(v),
 		RestoreErr:      mon.RestoreErr(),
-		ExemptSenders:   queueaccess.ListExempt(v.Desired, mon.Gossip.InScope),
 	}
 }
 

@@ -439,11 +439,6 @@ var All = []Kind{
 		Badge:       "Paused",
 	},
 	{
-		Name:        "queue_exemption",
-		Severity:    "info",
-		Description: "Functions that predate a queue's consent can still send to it.",
-	},
-	{
 		Name:        "state_degraded",
 		Severity:    "warning",
 		Description: "A replica is unreachable, damaged or behind, an election is running, or the move of a Durable Object does not finish.",

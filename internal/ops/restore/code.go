@@ -75,7 +75,8 @@ func (c *Code) Deploy(ctx context.Context, p *admin.UserClient, m *perigee.Manif
 		return admin.Deployed{}, err
 	}
 	defer archive.Close()
-	opt.Commit, opt.Message = c.rev.Commit, group.RestoredMessage(c.rev)
+	opt.Commit = c.rev.Commit
+	opt.Restores = group.OriginalID(c.rev)
 	opt.Force = true // the data waits for the message, even if the same code is live
 	opt.Archive = archive
 	opt.Layer = func(d perigee.Digest) (io.ReadSeekCloser, error) { return os.Open(c.path(d)) }

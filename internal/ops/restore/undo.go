@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
@@ -37,9 +36,6 @@ func (c *Cluster) Reinstate(ctx context.Context, function string, aside admin.Re
 			return fmt.Errorf("nothing was changed: %w", err)
 		}
 	}
-	if _, err := c.warnIfNotAtomic(ctx); err != nil {
-		return err
-	}
 	if err := reinstate(); err != nil {
 		return err
 	}
@@ -47,13 +43,4 @@ func (c *Cluster) Reinstate(ctx context.Context, function string, aside admin.Re
 		return fmt.Errorf("the data is back, but is unavailable until you run `perigee promote %s %s --rollout all`: %w", function, id, err)
 	}
 	return c.AwaitServing(c.Admin, function, id)
-}
-
-// warnIfNotAtomic returns a member that cannot keep data on hold, or "".
-func (c *Cluster) warnIfNotAtomic(ctx context.Context) (perigee.NodeID, error) {
-	id, err := c.nodeLacking(ctx, feature.AtomicRestore)
-	if id != "" {
-		c.Warn("%s runs an earlier release, so code and data change one after the other, and the settings and triggers of one revision can delete the data of the other: upgrade all nodes first if you can", id)
-	}
-	return id, err
 }

@@ -1,0 +1,18 @@
+package bundle
+
+import (
+	"fmt"
+
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+)
+
+// ErrOlderDefaults returns the refusal of a deploy that needs its owner's consent, because subject has the defaults of a
+// release before 0.10.
+func ErrOlderDefaults(subject string) error {
+	return fmt.Errorf("%s has the defaults of a release before %s, which are no longer available. With today's defaults, a deploy may:\n"+
+		"  - apply SQL migrations in folders, as Drizzle and Prisma write them, even if you have applied them by hand\n"+
+		"  - run a release command from a Procfile, render.yaml, app.json or fly.toml, and the build script of package.json\n"+
+		"  - publish or pack files that were left out before; `perigee deploy --dry-run` lists all files\n"+
+		"Check these in your project, then set compatibility = %[2]q in %s and deploy again",
+		subject, defaults.Current, ManifestName)
+}
