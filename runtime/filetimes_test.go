@@ -21,15 +21,13 @@ func TestIncludedFileHasTheTimeOfTheRevision(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	for _, tt := range []struct {
 		id           perigee.RevisionID
-		omitsTimes   bool
 		modified     time.Time
 		wantRevision bool
 	}{
-		{"omitted", true, created, true},
-		{"recorded", false, created, false},
-		{"unreported", true, time.Time{}, false},
+		{"reported", created, true},
+		{"unreported", time.Time{}, false},
 	} {
-		spec := javaScriptProjectSpec(t, "app.js", files, source.Options{Include: []string{"page.txt"}, OmitFileTimes: tt.omitsTimes})
+		spec := javaScriptProjectSpec(t, "app.js", files, source.Options{Include: []string{"page.txt"}})
 		spec.Program.Modified = tt.modified
 		if err := r.Load(t.Context(), tt.id, spec); err != nil {
 			t.Fatal(err)

@@ -53,7 +53,7 @@ func browserRequest(target string) *http.Request {
 
 // productionSpec bundles a program as a deploy does. Its bindings and fetch reach serveFakeStores.
 func productionSpec(t *testing.T, script string) runtime.Spec {
-	config := map[string]any{"shortStacks": true, "kvByteOrderMark": true, "bindings": []map[string]string{
+	config := map[string]any{"shortStacks": true, "bindings": []map[string]string{
 		{"name": "DB", "type": "d1", "resource": "main"}, {"name": "KV", "type": "kv", "resource": "main"},
 		{"name": "R2", "type": "r2", "resource": "main"}, {"name": "JOBS", "type": "queue", "resource": "refused"},
 	}}

@@ -83,7 +83,7 @@ func TestJavaScriptGuestServesRequestsAndFetchesFromOrigin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	spec := javaScriptSpec(t, string(script), source.Options{Platform: source.Platform{Data: map[string]any{"config": map[string]bool{"nullBodies": true}}}})
+	spec := javaScriptSpec(t, string(script), source.Options{})
 	spec.Outbound, spec.Limits.Timeout = origin, perigee.Duration(time.Minute)
 	if err := r.Load(t.Context(), "js", spec); err != nil {
 		t.Fatal(err)

@@ -20,7 +20,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/release"
 	"github.com/perigee-edge/perigee/internal/cli/display"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
 
@@ -99,7 +98,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 				return err
 			}
 
-			files, err := writeTemplate(dir, lang, struct{ Name, Version, Compatibility, Guest string }{name, perigee.Version, defaults.Current, filepath.ToSlash(guest)})
+			files, err := writeTemplate(dir, lang, struct{ Name, Version, Guest string }{name, perigee.Version, filepath.ToSlash(guest)})
 			if err != nil {
 				return err
 			}

@@ -29,13 +29,7 @@ func TestFolderObeysDockerIgnore(t *testing.T) {
 	}
 	a.write(".dockerignore", "*.sql\ndocs\n!docs/*/keep\n/vendor/\ndist\n.*ignore")
 	a.write(".perigeeignore", "!vendor")
-	old := a.pack(base, "add = '.'")
-	old.wantNote(t, "ships what .dockerignore lists")
-	if old.Added["/app/dump.sql"] != 4 {
-		t.Errorf("an existing function gets %v", old.Added)
-	}
 
-	a.compatibility = "0.6"
 	p := a.pack(base, "add = '.'\nadd_to = '/w'")
 	const want = "server w/ w/db/ w/db/schema.sql w/docs/ w/docs/c/ w/docs/c/keep w/vendor/ w/vendor/lib/ w/vendor/lib/a"
 	if got := strings.Join(slices.Sorted(maps.Keys(p.headers(t))), " "); got != want || p.process(t).Dir != "/w" {
@@ -65,11 +59,8 @@ func TestHTTPPortIsChosenAmongSeveral(t *testing.T) {
 				c.Config.ExposedPorts[port+"/tcp"] = struct{}{}
 			}
 		}))
-		for release, want := range map[string]int{"0.5": 8080, "0.6": want} {
-			a.compatibility = release
-			if got := a.pack(reference, "").process(t).Port; got != want {
-				t.Errorf("%s with %s: got %d, want %d", ports, release, got, want)
-			}
+		if got := a.pack(reference, "").process(t).Port; got != want {
+			t.Errorf("%s: got %d, want %d", ports, got, want)
 		}
 	}
 }
@@ -77,8 +68,6 @@ func TestHTTPPortIsChosenAmongSeveral(t *testing.T) {
 func TestLambdaImageNeedsAProtocol(t *testing.T) {
 	a := newAuthor(t)
 	reference := imagetest.Layout(t, imagetest.Configure(t, small(t), func(c *v1.ConfigFile) { c.Config.Entrypoint = []string{"/lambda-entrypoint.sh"} }))
-	a.pack(reference, "").wantNote(t, "emulator")
-	a.compatibility = "0.6"
 	a.refuses(reference, "", `container.protocol = "lambda"`)
 	a.pack(reference, "protocol = 'lambda'")
 	a.pack(reference, "entrypoint = ['/server']")

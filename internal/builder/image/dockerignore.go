@@ -12,7 +12,6 @@ import (
 	"github.com/moby/patternmatcher"
 	"github.com/moby/patternmatcher/ignorefile"
 
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -23,21 +22,18 @@ const dockerIgnoreFile = ".dockerignore"
 type dockerIgnore struct {
 	patterns *patternmatcher.PatternMatcher // nil if there is no file
 	prefix   string                         // the path from the file's directory to the folder
-	enforced bool                           // otherwise matches are only reported
 	included []string                       // see Options.Include
 	matched  []string                       // the topmost entries that the file lists
 	entered  map[string]bool                // listed directories in which an exception may match
 
-	folded      *patternmatcher.PatternMatcher // patterns in lower case; nil if case matters
-	exactCase   bool                           // the matches of folded are only reported
-	keptForCase []string                       // the files that only exactCase keeps
-	lines       []string
+	folded *patternmatcher.PatternMatcher // patterns in lower case; nil if case matters
+	lines  []string
 }
 
 // readDockerIgnore reads the folder's own file, or else the project's. That one does not apply if it lists the whole
 // folder, as it often does for a build's output.
-func readDockerIgnore(dir, add string, enforced bool) (*dockerIgnore, error) {
-	d := &dockerIgnore{enforced: enforced, entered: map[string]bool{}}
+func readDockerIgnore(dir, add string) (*dockerIgnore, error) {
+	d := &dockerIgnore{entered: map[string]bool{}}
 	text, err := strict.ReadThirdPartyConfig(filepath.Join(dir, add, dockerIgnoreFile))
 	if err != nil && path.Clean(add) != "." && !errors.Is(err, fs.ErrPermission) {
 		d.prefix = path.Clean(add)
@@ -49,7 +45,7 @@ func readDockerIgnore(dir, add string, enforced bool) (*dockerIgnore, error) {
 	if err == nil {
 		d.patterns, err = patternmatcher.New(d.lines)
 	}
-	if err != nil && enforced && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s: %w", dockerIgnoreFile, err)
 	}
 	if d.prefix != "" && d.lists("") {
@@ -59,14 +55,13 @@ func readDockerIgnore(dir, add string, enforced bool) (*dockerIgnore, error) {
 }
 
 // ignoreCase adds the matches in another letter case.
-func (d *dockerIgnore) ignoreCase(onlyReport bool) {
+func (d *dockerIgnore) ignoreCase() {
 	var lines []string
 	for _, line := range d.lines {
 		lines = append(lines, gitignore.Fold(line))
 	}
 
-	d.folded, _ = patternmatcher.New(lines) // an invalid file has no exact matches either
-	d.exactCase = onlyReport
+	d.folded, _ = patternmatcher.New(lines) // readDockerIgnore has checked the syntax
 	if d.prefix != "" && d.listsInAnyCase("") {
 		d.folded = nil
 	}
@@ -74,7 +69,10 @@ func (d *dockerIgnore) ignoreCase(onlyReport bool) {
 
 // DockerIgnored returns those of the paths that the .dockerignore of a directory lists.
 func DockerIgnored(dir string, paths []string) []string {
-	d, _ := readDockerIgnore(dir, ".", false) // only an enforced file has errors
+	d, err := readDockerIgnore(dir, ".")
+	if err != nil {
+		return nil // packing the container reports it
+	}
 	return slices.DeleteFunc(slices.Clone(paths), func(name string) bool { return !d.lists(name) })
 }
 
@@ -90,7 +88,7 @@ func (d *dockerIgnore) lists(name string) bool {
 		return false
 	}
 	listed, _ := d.patterns.MatchesOrParentMatches(path.Join(d.prefix, name)) // New has checked the syntax
-	return listed || (!d.exactCase && d.listsInAnyCase(name))
+	return listed || d.listsInAnyCase(name)
 }
 
 func (d *dockerIgnore) listsInAnyCase(name string) bool {
@@ -104,19 +102,16 @@ func (d *dockerIgnore) listsInAnyCase(name string) bool {
 // skips reports whether an entry is left out.
 func (d *dockerIgnore) skips(e entry) bool {
 	if !d.lists(e.path) {
-		if !e.IsDir() && d.listsInAnyCase(e.path) {
-			d.keptForCase = append(d.keptForCase, e.path)
-		}
 		return false
 	}
 	if parent := path.Dir(e.path); parent == "." || !d.lists(parent) {
 		d.matched = append(d.matched, e.path)
 	}
-	if d.enforced && e.IsDir() && d.patterns.Exclusions() {
+	if e.IsDir() && d.patterns.Exclusions() {
 		d.entered[e.path] = true
 		return false
 	}
-	return d.enforced
+	return true
 }
 
 // prune drops the listed directories in which no exception has matched.
@@ -138,9 +133,6 @@ func (d *dockerIgnore) notes() []string {
 	names := strings.Join(d.matched[:min(len(d.matched), most)], ", ")
 	if len(d.matched) > most {
 		names += fmt.Sprintf(" and %d more", len(d.matched)-most)
-	}
-	if !d.enforced {
-		return []string{fmt.Sprintf(`container.add ships what %s lists (%s): set compatibility = "0.6", or list the paths in %s`, dockerIgnoreFile, names, selection.IgnoreFile)}
 	}
 	return []string{fmt.Sprintf("%s leaves out %s: if the program needs one, list it under include in perigee.toml", dockerIgnoreFile, names)}
 }

@@ -34,14 +34,12 @@ type author struct {
 	image.Options
 	t   *testing.T
 	dir string
-
-	compatibility string
 }
 
 func newAuthor(t *testing.T) *author {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	writeFile(t, filepath.Join(os.Getenv("DOCKER_CONFIG"), "config.json"), "{}")
-	return &author{image.Options{CacheDir: t.TempDir()}, t, t.TempDir(), "0.5"}
+	return &author{image.Options{CacheDir: t.TempDir()}, t, t.TempDir()}
 }
 
 type packed struct {
@@ -53,7 +51,6 @@ func (a *author) try(reference, keys string) (packed, error) {
 	a.t.Helper()
 	m, err := bundle.ParseManifest("perigee.toml", fmt.Appendf(nil, "name = 'shop'\n[container]\nimage = %q\n%s", reference, keys))
 	must(a.t, err)
-	m.Compatibility = a.compatibility
 	archive, err := image.Pack(a.t.Context(), a.dir, m, a.Options)
 	return packed{archive, m.Container.Images}, err
 }

@@ -55,7 +55,6 @@ func enterProject(t *testing.T, edited string, more files) {
 // deploy stands for the arguments of a deploy.
 type deploy struct {
 	dir     string // "" = the current one
-	release string // from the cluster
 	noBuild bool
 }
 
@@ -63,7 +62,7 @@ type deploy struct {
 func (d deploy) expect(t *testing.T, wants ...string) {
 	t.Helper()
 	var out strings.Builder
-	_, _, err := BuildWith(t.Context(), filepath.Clean(d.dir), project.Options{Compatibility: d.release}, !d.noBuild, &out, nil)
+	_, _, err := BuildWith(t.Context(), filepath.Clean(d.dir), project.Options{}, !d.noBuild, &out, nil)
 	if err != nil {
 		fmt.Fprintln(&out, "refused:", err)
 	}
@@ -87,15 +86,12 @@ func TestOutdatedOutputIsRebuiltOrReported(t *testing.T) {
 		files  files
 		want   []string
 	}{
-		"new function":      {deploy{release: "0.8"}, nil, rebuilt},
-		"dry run":           {deploy{}, nil, []string{"built with []", "created before release 0.8"}},
-		"existing function": {deploy{release: "0.7"}, nil, reported},
-		"raised function":   {deploy{release: "0.7"}, files{"perigee.toml": "compatibility = '0.8'"}, rebuilt},
-		"no build":          {deploy{noBuild: true}, nil, reported},
-		"empty command":     {deploy{}, files{"perigee.toml": "build = ''"}, reported},
-		"named source":      {deploy{}, files{"perigee.toml": "source = 'dist/main.js'"}, reported},
-		"Wrangler":          {deploy{}, files{"wrangler.toml": "main = 'dist/main.js'"}, reported},
-		"configured build":  {deploy{}, files{"perigee.toml": "build = 'sh build.sh'"}, []string{"built with [key]", "!npm", "!older"}},
+		"build script":     {deploy{}, nil, rebuilt},
+		"no build":         {deploy{noBuild: true}, nil, reported},
+		"empty command":    {deploy{}, files{"perigee.toml": "build = ''"}, reported},
+		"named source":     {deploy{}, files{"perigee.toml": "source = 'dist/main.js'"}, reported},
+		"Wrangler":         {deploy{}, files{"wrangler.toml": "main = 'dist/main.js'"}, reported},
+		"configured build": {deploy{}, files{"perigee.toml": "build = 'sh build.sh'"}, []string{"built with [key]", "!npm", "!older"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			enterProject(t, "src/main.js", tt.files)

@@ -37,7 +37,7 @@ func BuildWith(ctx context.Context, path string, o project.Options, build bool, 
 
 	if runsScript || (build && p.Manifest.Build != "") {
 		o.BuildStarted = time.Now()
-		if err := runBuild(ctx, p, o, stderr); err != nil {
+		if err := runBuild(ctx, p, stderr); err != nil {
 			return p, nil, err
 		}
 		if p, err = project.Load(path, o); err != nil { // a framework's build may generate configuration
@@ -66,14 +66,14 @@ func BuildWith(ctx context.Context, path string, o project.Options, build bool, 
 
 // RunBuild runs only the build of a loaded project, and returns when it began. The time is zero if the project's own build
 // has called this program.
-func RunBuild(ctx context.Context, p *project.Project, o project.Options, stderr io.Writer) (started time.Time, err error) {
+func RunBuild(ctx context.Context, p *project.Project, stderr io.Writer) (started time.Time, err error) {
 	if isInsideBuildScript(p) || (!p.RunsBuildScript() && p.Manifest.Build == "") {
 		return time.Time{}, nil
 	}
 
 	defer lockProject(ctx, p.Dir)()
 	started = time.Now()
-	return started, runBuild(ctx, p, o, stderr)
+	return started, runBuild(ctx, p, stderr)
 }
 
 // ProjectDir returns the directory that a command's DIR or FILE argument is in.

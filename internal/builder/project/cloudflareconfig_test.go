@@ -89,7 +89,7 @@ func TestCFOutputThatCannotRunIsRefusedByName(t *testing.T) {
 
 	expectPacked(t, unbuiltCFProject, "refused", "has no output", "`perigee deploy` runs `npm run build`")
 	expectPacked(t, builtCFProject("v2", "", name), "refused", "the format v2")
-	expectPacked(t, builtCFProject("v1", "", name+`, "env": {"AI": {"type": "ai"}}`), "refused", "the binding AI needs Workers AI", "!compatibility")
+	expectPacked(t, builtCFProject("v1", "", name+`, "env": {"AI": {"type": "ai"}}`), "refused", "the binding AI needs Workers AI")
 	expectPacked(t, builtCFProject("v1", "", name+`, "env": {"X": {"type": "new-kind"}}`), "refused", "the binding X needs new_kind")
 	expectPacked(t, builtCFProject("v1", "", name+`, "env": {"DB": {"type": "d1", "jurisdiction": "eu"}}`), "refused", `placement.residency = ["eu27"]`)
 	expectPacked(t, builtCFProject("v1", "", name).with(files{".cloudflare/output/v1/containers/pdf/a": ""}), "refused", "pdf needs Containers")
@@ -150,11 +150,10 @@ func TestAnotherConfigurationWinsOverCFAndBothAreNamed(t *testing.T) {
 	project := builtCFProject("v1", "", `"name": "shop"`)
 	const ignored = "cloudflare.config.ts is ignored"
 
-	expectPacked(t, project.with(files{"perigee.toml": "compatibility = '0.7'"}), `"source":"src/index.ts"`, `"name":"my-app"`, ignored)
 	expectPacked(t, project.with(files{"perigee.toml": "source = 'src/index.ts'"}), `"source":"src/index.ts"`, "perigee.toml configures", ignored)
 	expectPacked(t, project.with(files{"wrangler.jsonc": `{"name": "old", "main": "src/index.ts"}`}), `"name":"old"`, "wrangler.jsonc configures", ignored)
 
-	_, err := Load(filepath.Join(project.write(t), "src", "index.ts"), Options{Compatibility: "0.8"})
+	_, err := Load(filepath.Join(project.write(t), "src", "index.ts"), Options{})
 	if err == nil || !strings.Contains(err.Error(), "name the directory") {
 		t.Errorf("a file of the project: %v", err)
 	}

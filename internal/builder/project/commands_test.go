@@ -15,7 +15,7 @@ func TestProcfileReleaseBecomesTheReleaseCommand(t *testing.T) {
 		{"web: bin/app\nrelease: bin/app migrate 'a b'", `wasm = "f.wasm"`, "release=migrate 'a b'."},
 		{"web: bin/app\nrelease: bin/migrate up", `wasm = "f.wasm"`, "is not a subcommand of the program"},
 	} {
-		p, err := Load(files{"Procfile": c.procfile, "perigee.toml": "name = \"shop\"\n" + c.manifest, "app.py": ""}.write(t), Options{Compatibility: "0.4"})
+		p, err := Load(files{"Procfile": c.procfile, "perigee.toml": "name = \"shop\"\n" + c.manifest, "app.py": ""}.write(t), Options{})
 		got := fmt.Sprint(err)
 		if err == nil {
 			got = "release=" + p.Manifest.Release + "."

@@ -56,7 +56,7 @@ func TestContainerLinesDescribeTheProjectsServer(t *testing.T) {
 		}
 
 		lines := strings.Join(regexp.MustCompile(`(?m)^    .*\n`).FindAllString(err.Error(), -1), "")
-		p, err = Load(tt.project.with(files{"perigee.toml": lines + tt.project["perigee.toml"]}).write(t), Options{Compatibility: "0.10"})
+		p, err = Load(tt.project.with(files{"perigee.toml": lines + tt.project["perigee.toml"]}).write(t), Options{})
 		if err != nil || p.Manifest.Container == nil {
 			t.Errorf("%s: got error %v with the lines\n%s", name, err, lines)
 			continue

@@ -18,7 +18,7 @@ import (
 
 // selectEnvironment returns the manifest of the environment that the options name, before another platform's
 // configuration completes it. A project that defines environments accepts only those, so that a typo deploys nothing.
-func selectEnvironment(dir string, top *perigee.Manifest, doc *strict.Doc, o Options, release string) (*perigee.Manifest, error) {
+func selectEnvironment(dir string, top *perigee.Manifest, doc *strict.Doc, o Options) (*perigee.Manifest, error) {
 	name := o.Environment.Name
 	if name == "" {
 		top.Environments = nil
@@ -41,7 +41,7 @@ func selectEnvironment(dir string, top *perigee.Manifest, doc *strict.Doc, o Opt
 		slices.Sort(defined)
 		return nil, fmt.Errorf("the environment %s is not defined (found: %s): add [environments.%[1]s] to %[3]s", name, strings.Join(slices.Compact(defined), ", "), bundle.ManifestName)
 	}
-	m, err := bundle.SelectEnvironment(top, doc, o.Environment, release)
+	m, err := bundle.SelectEnvironment(top, doc, o.Environment)
 	if err == nil && m.Wrangler.Environment == "" && slices.Contains(inWrangler, name) {
 		m.Wrangler.Environment = name
 	}

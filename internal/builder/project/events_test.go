@@ -48,17 +48,14 @@ func TestEventsOfAnInstanceShareNoTransaction(t *testing.T) {
 	attributed := append(checks{eventSession.readsStayOutside, eventSession.transactionsTakeTurns, eventSession.outboundLimitGrows}, always...)
 	script := append(checks{eventSession.messagesStayApart, eventSession.backgroundWorkKeepsItsTransaction, eventSession.leftOverWorkStaysApart}, attributed...)
 	sessions := append(checks{eventSession.sharedHandleRefusesTransactions, eventSession.transactionFollowsItsSession}, script...)
-	script = append(script, eventSession.timeoutJoinsOnlyItsTransaction)
 	for _, c := range []struct {
 		name, dir, isolation string
 		paths                map[string]checks
 	}{
-		{"single", "js", "single", map[string]checks{"/": script}},
-		{"objects", "js", "request", map[string]checks{"/object": script, "/rpc": attributed, "/": {eventSession.messagesStayApart}}},
 		{"shared", "js", "shared", map[string]checks{"/": append(checks{eventSession.leftOverWorkStaysApart}, always...)}},
-		{"single-sessions", "js", "single", map[string]checks{"/": sessions}},
-		{"objects-sessions", "js", "request", map[string]checks{"/object": sessions, "/": append(checks{eventSession.loneRequestMayUseTheBinding}, always...)}},
-		// These send what the programs of release 0.4 do.
+		{"single", "js", "single", map[string]checks{"/": sessions}},
+		{"objects", "js", "request", map[string]checks{"/object": sessions, "/rpc": attributed, "/": append(checks{eventSession.messagesStayApart, eventSession.loneRequestMayUseTheBinding}, always...)}},
+		// The text of these programs has no BEGIN, so their statements do not name their events.
 		{"single-untracked", "js", "single", map[string]checks{"/": append(checks{eventSession.ambiguousBeginFails}, always...)}},
 		{"objects-untracked", "js", "request", map[string]checks{"/object": always, "/rpc": append(checks{eventSession.ambiguousBeginFails}, always...)}},
 		{"python", "python", "single", map[string]checks{"/": append(checks{eventSession.takenConnectionFails, eventSession.transactionEndsWithLastTask, eventSession.outboundLimitGrows}, always...)}},
@@ -101,11 +98,7 @@ func eventPrograms(t *testing.T, name, isolation, origin string) (dir string) {
 	if strings.HasPrefix(name, "objects") {
 		objects = `objects.Room.bindings = ["ROOMS"]`
 	}
-	release := "0.5"
-	if strings.HasSuffix(name, "sessions") {
-		release = "0.6"
-	}
-	values := strings.NewReplacer("$RELEASE", release, "$NAME", name, "$ISOLATION", isolation, "$ORIGIN", origin, "$GUEST", filepath.ToSlash(guest), "$MENTIONED", mentioned, "$OBJECTS", objects)
+	values := strings.NewReplacer("$NAME", name, "$ISOLATION", isolation, "$ORIGIN", origin, "$GUEST", filepath.ToSlash(guest), "$MENTIONED", mentioned, "$OBJECTS", objects)
 	for _, f := range archive.Files {
 		tree[f.Name] = values.Replace(string(f.Data))
 	}
@@ -237,14 +230,6 @@ func (s eventSession) backgroundWorkKeepsItsTransaction() {
 	time.Sleep(1200 * time.Millisecond) // longer than an abandoned transaction lasts
 	proceed()
 	poll.Until(s.t, "the commit", func() bool { return <-s.start(listRows) == "[paid]" })
-}
-
-func (s eventSession) timeoutJoinsOnlyItsTransaction() {
-	s.do("BEGIN|timeout|INSERT INTO t VALUES ('declined')|resume|ROLLBACK", "ok")
-	first := s.start("timeout|" + paid + "|" + declined + "|resume")
-	s.awaitWait()()
-	s.finishWrite(first, paid)
-	s.do(listRows, "[paid]")
 }
 
 func (s eventSession) leftOverWorkStaysApart() {

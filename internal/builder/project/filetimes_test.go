@@ -10,7 +10,7 @@ import (
 )
 
 func TestIncludedFilesGiveTheSameBundleFromEveryCheckout(t *testing.T) {
-	pack := func(release string, checkedOut time.Time) []byte {
+	pack := func(checkedOut time.Time) []byte {
 		dir := files{
 			"perigee.toml":   "name = 'shop'\nsource = 'app.js'\ninclude = ['views']",
 			"app.js":         "import fs from 'node:fs'; export default () => new Response(fs.readFileSync('views/page.ejs'))",
@@ -20,7 +20,7 @@ func TestIncludedFilesGiveTheSameBundleFromEveryCheckout(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		p, err := Load(dir, Options{Compatibility: release})
+		p, err := Load(dir, Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -32,9 +32,7 @@ func TestIncludedFilesGiveTheSameBundleFromEveryCheckout(t *testing.T) {
 		return content
 	}
 
-	for release, want := range map[string]bool{"0.9": false, "0.10": true} {
-		if same := bytes.Equal(pack(release, time.Unix(1e9, 0)), pack(release, time.Now())); same != want {
-			t.Errorf("with the defaults of %s, equal bundles: %v, want %v", release, same, want)
-		}
+	if !bytes.Equal(pack(time.Unix(1e9, 0)), pack(time.Now())) {
+		t.Error("the bundle depends on the time of a file")
 	}
 }

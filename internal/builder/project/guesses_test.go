@@ -11,8 +11,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/imagetest"
 )
 
-var release08 = files{"perigee.toml": "compatibility = '0.8'"}
-
 func TestFolderKeepsBuiltFiles(t *testing.T) {
 	site := files{
 		"index.html":                      `<script src="/a/entry.js"></script><link href=.theme.css>`,
@@ -26,8 +24,6 @@ func TestFolderKeepsBuiltFiles(t *testing.T) {
 	}
 	const built = ".media/dot.png .theme.css a/.pnpm-1.js a/.pnpm-2.js a/entry.js a/node_modules/.pnpm/b/icon.ttf cvs/ann.pdf index.html"
 	expectPacked(t, site, "[]\nfiles["+built+"]")
-	expectPacked(t, site.with(release08), "files[a/entry.js index.html]",
-		`left out: .media, .theme.css, a/.pnpm-1.js, a/.pnpm-2.js, a/node_modules, cvs; to deploy them, set compatibility = "0.9"`)
 
 	belowPrefix := files{"index.html": `<script src="/shop/en/a/entry.js"></script><link href=.theme.css>`}
 	expectPacked(t, site.with(belowPrefix), "[]\nfiles["+built+"]")
@@ -64,7 +60,6 @@ func TestHiddenFilesThatPagesMentionAreNamed(t *testing.T) {
 	}
 	expectPacked(t, site, "files[.media/a b.PNG app/main.js index.html]",
 		"left out: .config.json (hidden), .data (hidden), .icons (hidden), .media/cv.pdf (hidden); if the pages need them")
-	expectPacked(t, site.with(release08), "files[app/main.js index.html]", ".config.json (hidden)", `the ! needs compatibility = "0.9"`)
 
 	decided := files{".perigeeignore": "!.config.json\n!.data\n.icons\n!.media/cv.pdf"}
 	expectPacked(t, site.with(decided), "[]\nfiles[.config.json .data/1.json .media/a b.PNG .media/cv.pdf app/main.js index.html]")
@@ -81,21 +76,20 @@ func TestExactNameOverridesGuesses(t *testing.T) {
 	expectPacked(t, site.with(exact), "files["+strings.Join(guessed, " ")+" b/package.json index.html]")
 	expectPacked(t, site.with(files{".perigeeignore": "!*\n!.*"}), "files[b/package.json index.html]")
 	expectPacked(t, site.with(files{".vercelignore": exact[".perigeeignore"]}), "files[b/package.json index.html]")
-	expectPacked(t, site.with(exact).with(release08), "files[b/package.json index.html]", ".data, README.md, __pycache__, b/node_modules; to deploy")
 
 	script := files{"index.js": fileReader, "perigee.toml": "include = ['d']", "d/.a": "", "d/.b": "", "d/.env": "", ".perigeeignore": "!.a\n!.env"}
 	expectPacked(t, script, `"/d/.a":`, `!"/d/.b":`, `!"/d/.env":`)
 }
 
 // packBelow packs a project in apps/web of a repository, and returns the warnings and a lookup for the files in its folder public.
-func packBelow(t *testing.T, repository, project files, release string) (notes string, has func(name string) bool) {
+func packBelow(t *testing.T, repository, project files) (notes string, has func(name string) bool) {
 	t.Helper()
 
 	all := files{}.with(repository)
 	for name, text := range project {
 		all["apps/web/"+name] = text
 	}
-	p, err := Load(filepath.Join(all.write(t), "apps/web"), Options{Compatibility: release})
+	p, err := Load(filepath.Join(all.write(t), "apps/web"), Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,35 +134,27 @@ func TestOuterIgnoreFilesAndSecretFilesInEveryKindOfProject(t *testing.T) {
 		"public/jwks.json":     `{"keys": [{"kty": "EC", "d": "` + strings.Repeat("A", 43) + `"}]}`,
 	}
 
-	for kind, c := range map[string]struct {
-		project  files
-		isPublic bool
-	}{
-		"page folder":    {files{"index.html": ""}, true},
-		"site":           {files{"perigee.toml": "files = 'public'"}, true},
-		"module's site":  {plainSite, true},
-		"Wrangler":       {files{"wrangler.toml": "assets.directory = 'public'"}, true},
-		"Hono":           {files{"package.json": honoPackage, "index.js": worker}, true},
-		"included files": {files{"index.js": fileReader, "perigee.toml": "include = ['public']"}, false},
-		"named files":    {files{"index.js": "import fs from 'node:fs'; export default () => fs.readdirSync('./public')", "perigee.toml": "source = 'index.js'"}, false},
-		"component":      {plainSite.with(files{"a.wasm": componentPreamble}), false},
-		"Python":         {files{"app.py": ""}, false},
-		"container":      {files{"perigee.toml": fmt.Sprintf("name = 'a'\ncontainer = {image = %q, add = 'public'}", base)}, false},
+	for kind, project := range map[string]files{
+		"page folder":    {"index.html": ""},
+		"site":           {"perigee.toml": "files = 'public'"},
+		"module's site":  plainSite,
+		"Wrangler":       {"wrangler.toml": "assets.directory = 'public'"},
+		"Hono":           {"package.json": honoPackage, "index.js": worker},
+		"included files": {"index.js": fileReader, "perigee.toml": "include = ['public']"},
+		"named files":    {"index.js": "import fs from 'node:fs'; export default () => fs.readdirSync('./public')", "perigee.toml": "source = 'index.js'"},
+		"component":      plainSite.with(files{"a.wasm": componentPreamble}),
+		"Python":         {"app.py": ""},
+		"container":      {"perigee.toml": fmt.Sprintf("name = 'a'\ncontainer = {image = %q, add = 'public'}", base)},
 	} {
-		for _, release := range []string{"0.9", "0.8"} {
-			notes, has := packBelow(t, repository, c.project.with(folder), release)
-			isEarlier := release == "0.8"
-
-			want := map[string]bool{"prices.csv": true, "customers.csv": isEarlier, "drafts/a.txt": isEarlier, "jwks.json": isEarlier && !c.isPublic}
-			for name, isPacked := range want {
-				if has(name) != isPacked {
-					t.Errorf("%s of %s: %s is packed: %t", kind, release, name, !isPacked)
-				}
+		notes, has := packBelow(t, repository, project.with(folder))
+		for name, isPacked := range map[string]bool{"prices.csv": true, "customers.csv": false, "drafts/a.txt": false, "jwks.json": false} {
+			if has(name) != isPacked {
+				t.Errorf("%s: %s is packed: %t", kind, name, !isPacked)
 			}
-			for name, isNamed := range map[string]bool{"customers.csv": isEarlier, "drafts": isEarlier, "jwks.json": true, "prices.csv": false} {
-				if strings.Contains(notes, name) != isNamed {
-					t.Errorf("%s of %s: a warning names %s: %t\n%s", kind, release, name, !isNamed, notes)
-				}
+		}
+		for name, isNamed := range map[string]bool{"customers.csv": false, "drafts": false, "jwks.json": true, "prices.csv": false} {
+			if strings.Contains(notes, name) != isNamed {
+				t.Errorf("%s: a warning names %s: %t\n%s", kind, name, !isNamed, notes)
 			}
 		}
 	}
@@ -179,17 +165,16 @@ func TestVercelProjectFollowsTheOuterVercelIgnore(t *testing.T) {
 	atTop := files{"api/a.js": worker, "index.html": "", "a.csv": "", "perigee.toml": "build = 'true'"}
 
 	for name, c := range map[string]struct {
-		project        files
-		rules, release string
-		isPublished    bool
+		project     files
+		rules       string
+		isPublished bool
 	}{
-		"public":           {inPublic, "*.csv", "0.9", false},
-		"its top":          {atTop, "*.csv", "0.9", false},
-		"an earlier one":   {inPublic, "*.csv", "0.8", true},
-		"a build's output": {inPublic, "*.csv\npublic", "0.9", true},
-		"its own file":     {inPublic.with(files{".vercelignore": ""}), "*.csv", "0.9", true},
+		"public":           {inPublic, "*.csv", false},
+		"its top":          {atTop, "*.csv", false},
+		"a build's output": {inPublic, "*.csv\npublic", true},
+		"its own file":     {inPublic.with(files{".vercelignore": ""}), "*.csv", true},
 	} {
-		_, has := packBelow(t, files{".git/HEAD": "", ".vercelignore": c.rules}, c.project, c.release)
+		_, has := packBelow(t, files{".git/HEAD": "", ".vercelignore": c.rules}, c.project)
 		if !has("index.html") || has("a.csv") != c.isPublished {
 			t.Errorf("%s: index.html is published: %t, a.csv: %t", name, has("index.html"), has("a.csv"))
 		}
@@ -211,19 +196,13 @@ func TestOuterIgnoreFilesEndAtRepositoryAndSpareListedProject(t *testing.T) {
 		"only Git ignores it":     {files{".git/HEAD": "", ".gitignore": "web", ".perigeeignore": "*.csv"}, false},
 		"Vercel's file":           {files{".git/HEAD": "", ".vercelignore": "*.csv"}, false},
 	} {
-		if _, has := packBelow(t, c.outer, site, "0.9"); !has("index.html") || has("a.csv") != c.isPublished {
+		if _, has := packBelow(t, c.outer, site); !has("index.html") || has("a.csv") != c.isPublished {
 			t.Errorf("%s: index.html is published: %t, a.csv: %t", name, has("index.html"), has("a.csv"))
 		}
 	}
 
-	notes, _ := packBelow(t, files{".git/HEAD": "", ".perigeeignore": "*.csv"}, site, "")
-	if !strings.Contains(notes, "before release 0.9 still deploys these static files: a.csv;") {
-		t.Errorf("a dry run does not say what an earlier function publishes: %s", notes)
-	}
-
 	invalid := files{".git/HEAD": "", ".perigeeignore": "["}
-	packBelow(t, invalid, site, "0.8")
-	_, _, err := describe(filepath.Join(invalid.with(files{"web/index.html": "", "web/perigee.toml": "compatibility = '0.9'"}).write(t), "web"))
+	_, _, err := describe(filepath.Join(invalid.with(files{"web/index.html": ""}).write(t), "web"))
 	if err == nil || !strings.Contains(err.Error(), ".perigeeignore:1") {
 		t.Errorf("got %v, want an error that names the invalid line", err)
 	}

@@ -21,7 +21,7 @@ func TestKeyFilesAreNotPublished(t *testing.T) {
 
 	for _, config := range []files{
 		{"wrangler.toml": "assets.directory = 'public'"},
-		earlierRelease.with(files{"vercel.json": "{}"}),
+		{"vercel.json": "{}"},
 	} {
 		expectPacked(t, site.with(config), "files[demo.pem guide.html sample.env sky.env talk.key]", "account.json (may contain credentials)")
 	}
@@ -32,7 +32,6 @@ func TestVercelProjectDoesNotPublishLocalFiles(t *testing.T) {
 
 	expectPacked(t, project, "files[index.html]", "tokens.json (listed in .gitignore)", "!yarn.lock (")
 	expectPacked(t, project.with(files{".perigeeignore": "!tokens.json"}), "files[index.html tokens.json]")
-	expectPacked(t, project.with(earlierRelease), "files[index.html tokens.json]", "served to every client: tokens.json")
 }
 
 func TestImportedKeyFileGetsWarning(t *testing.T) {

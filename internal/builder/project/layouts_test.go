@@ -35,11 +35,7 @@ func expectPacked(t *testing.T, project files, wants ...string) {
 
 const fileReader = "import fs from 'node:fs'; export default (name) => fs.readFileSync(name)"
 
-var (
-	earlierRelease = files{"perigee.toml": "compatibility = '0.6'"}
-	thisRelease    = files{"perigee.toml": "compatibility = '0.7'"}
-	privateKey     = "-----BEGIN PRIVATE KEY-----\n" + strings.Repeat("A", 64)
-)
+var privateKey = "-----BEGIN PRIVATE KEY-----\n" + strings.Repeat("A", 64)
 
 func TestPublicDirectoryIsPublishedOnlyIfNoCodeReadsIt(t *testing.T) {
 	const advice = `set files = "public"`
@@ -57,7 +53,6 @@ func TestPublicDirectoryIsPublishedOnlyIfNoCodeReadsIt(t *testing.T) {
 
 	for _, project := range []files{script, python} {
 		expectPacked(t, project, "files[a.css]", "public/debug.log (listed in .gitignore)", "public/id.json (may contain credentials)", `!"/public/debug.log":`)
-		expectPacked(t, project.with(earlierRelease), "files[]", advice)
 	}
 
 	expectPacked(t, script.with(files{"index.js": "app.use(login, express.static('public'));" + worker}), "files[]", "!"+advice)
@@ -88,33 +83,28 @@ func TestNamedFilesAreBundledUnlessPrivate(t *testing.T) {
 	expectPacked(t, project, `"/parts/page.htm":`, `"/data/a.csv":`, `"/b.txt":`, `"/c.txt":`,
 		"!"+base64.StdEncoding.EncodeToString([]byte("private text")), `!"/parts/tls.pem":`,
 		".env (may contain credentials)", "parts/local.htm (listed in .gitignore)")
-	expectPacked(t, project.with(earlierRelease), `!"/parts/page.htm":`, "parts (not under include)")
 	expectPacked(t, project.with(files{"perigee.toml": "include = ['b.txt']"}), `!"/c.txt":`, "c.txt (not under include)", "!b.txt (not")
 }
 
-func TestProjectsWithMissingPartsAreRefusedUnlessTheFunctionIsOlder(t *testing.T) {
+func TestProjectsWithMissingPartsAreRefused(t *testing.T) {
 	for want, project := range map[string]files{
 		"assets has no directory":   {"wrangler.json": `{"main": "a.js", "assets": {"run_worker_first": ["/a"]}}`, "a.js": worker, "index.html": ""},
 		"services is not supported": {"vercel.json": `{"services": {"back": {"root": "back"}}}`},
 		"has no function under api": {"vercel.json": `{"rewrites": [{"source": "/(.*)", "destination": "/index.html"}]}`},
 	} {
-		expectPacked(t, project, "refused", want, `compatibility = "0.6"`)
-		expectPacked(t, project.with(thisRelease), "refused", want, "!compatibility")
-		expectPacked(t, project.with(earlierRelease), want)
+		expectPacked(t, project, "refused", want)
 
 		p, err := Load(project.write(t), Options{Dev: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if archive, err := p.Pack(nil); err != nil || !strings.Contains(fmt.Sprint(archive.Notes), want) {
-			t.Errorf("under dev: got %v, want the warning %q", err, want)
+		if _, err := p.Pack(nil); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("under dev: got %v, want %q", err, want)
 		}
 	}
 
 	guarded := files{"vercel.json": "{}", "requirements.txt": "", "api/index.py": "app = Flask()", "middleware.ts": ""}
-	expectPacked(t, guarded.with(thisRelease), "refused", "middleware.ts cannot run")
-	expectPacked(t, guarded, "a new function is refused", "middleware.ts cannot run")
-	expectPacked(t, guarded.with(earlierRelease), `"source":"api/index.py"`)
+	expectPacked(t, guarded, "refused", "middleware.ts cannot run")
 
 	expectPacked(t, files{"requirements.txt": "", "api/index.py": "app = Flask()", "api/admin.py": "app = Flask()"}, "api/admin.py is not served")
 
@@ -140,12 +130,12 @@ func TestWrangler1NamesItsEntryPointUnderBuild(t *testing.T) {
 
 func TestNitroProjectRunsItsBuild(t *testing.T) {
 	project := files{"nitro.config.ts": "", "server/index.ts": "", ".gitignore": ".output"}
-	expectPacked(t, project.with(thisRelease), "refused", "build the project first")
-	expectPacked(t, project.with(files{"server.js": worker}), `"source":"server.js"`, "a new function is refused", "build the project first")
+	expectPacked(t, project, "refused", "build the project first")
+	expectPacked(t, project.with(files{"server.js": worker}), "refused", "build the project first")
 
 	built := project.with(files{nitroServer: fileReader, ".output/public/a.css": ""})
 	expectPacked(t, built, `"source":".output/server/index.mjs"`, `"/.output/public/a.css":`)
-	expectPacked(t, built.with(thisRelease).with(files{nitroBuildInfo: `{"preset": "aws-lambda"}`}), "refused", "NITRO_PRESET=node-server")
+	expectPacked(t, built.with(files{nitroBuildInfo: `{"preset": "aws-lambda"}`}), "refused", "NITRO_PRESET=node-server")
 
 	if p, err := Load(built.write(t), Options{}); err != nil || !strings.Contains(p.IsolationNotice(), "memory is reset") {
 		t.Errorf("no notice about memory: %v", err)
@@ -189,6 +179,6 @@ functions: {f: {handler: h.run, events: [httpApi: 'GET /${self:service}']}}`
 	expectPacked(t, files{"h.js": "", "serverless.yml": fmt.Sprintf(template, "${opt:a, ''}${opt:b, ''}")}, `"V":""`)
 
 	project := files{"h.js": "", "serverless.yml": fmt.Sprintf(template, "${sls:stage}")}
-	expectPacked(t, project.with(earlierRelease), "values of the stage dev", "!eu-west-1")
+	expectPacked(t, project, "values of the stage dev")
 	expectPacked(t, serverlessProject("custom: {closed: {dev: false, prod: true}}", "", "private: '${self:custom.closed.${sls:stage}}'"), "refused", "would be public")
 }

@@ -16,18 +16,16 @@ func TestMigrationsInFoldersAreSelectedAsWranglerDoes(t *testing.T) {
 	wrangler := func(pattern string) string {
 		return `{"name": "shop", "main": "a.js", "d1_databases": [{"binding": "DB", "database_name": "main", "migrations_dir": "./db/", "migrations_pattern": "` + pattern + `"}]}`
 	}
-	for _, tt := range []struct{ file, text, release, packed, message string }{
-		{"perigee.toml", native, "", both, ""},
-		{"perigee.toml", native, "0.4", "", `before compatibility = "0.5"`},
-		{"wrangler.json", wrangler("db/*/migration.sql"), "", both, ""},
-		{"wrangler.json", wrangler("db/*/migration.sql"), "0.4", "", `before compatibility = "0.5"`},
-		{"wrangler.json", wrangler(""), "", "", "set migrations_pattern"},
-		{"wrangler.json", wrangler("other/*.sql"), "", "", "starts with its migrations_dir"},
+	for _, tt := range []struct{ file, text, packed, message string }{
+		{"perigee.toml", native, both, ""},
+		{"wrangler.json", wrangler("db/*/migration.sql"), both, ""},
+		{"wrangler.json", wrangler(""), "", "set migrations_pattern"},
+		{"wrangler.json", wrangler("other/*.sql"), "", "starts with its migrations_dir"},
 	} {
 		project := files{tt.file: tt.text, "a.js": "export default {}", "db/10_b/migration.sql": "", "db/9_a/migration.sql": "", "db/9_a/down.sql": ""}
-		packed, message := packedMigrations(t, project.write(t), tt.release)
+		packed, message := packedMigrations(t, project.write(t))
 		if packed != tt.packed || !strings.Contains(message, tt.message) || (tt.message == "" && strings.Contains(message, "not applied")) {
-			t.Errorf("%s with release %q: got %q and the message %q", tt.text, tt.release, packed, message)
+			t.Errorf("%s: got %q and the message %q", tt.text, packed, message)
 		}
 	}
 }
@@ -49,8 +47,8 @@ func TestForgottenMigrationsKeyGetsWarning(t *testing.T) {
 }
 
 // packedMigrations returns the migrations in the order in which a node applies them, and the notes or the error.
-func packedMigrations(t *testing.T, dir, release string) (packed, message string) {
-	p, err := Load(dir, Options{Compatibility: release})
+func packedMigrations(t *testing.T, dir string) (packed, message string) {
+	p, err := Load(dir, Options{})
 	if err != nil {
 		return "", err.Error()
 	}

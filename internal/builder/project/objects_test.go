@@ -60,16 +60,14 @@ func TestObjectClassesOfWranglerAndOfTheManifest(t *testing.T) {
 	}
 }
 
-func TestOnlyNewFunctionsPlaceObjectsUnlessAsked(t *testing.T) {
+func TestObjectsArePlacedUnlessTheManifestSaysOtherwise(t *testing.T) {
 	for _, tt := range []struct {
-		inherited, manifest string
-		want                bool
-		refusal             string
+		manifest string
+		want     bool
+		refusal  string
 	}{
 		{want: true},
-		{inherited: "0.4"},
-		{inherited: "0.4", manifest: "object_placement = 'users'", want: true},
-		{inherited: "0.4", manifest: "compatibility = '0.5'", want: true},
+		{manifest: "object_placement = 'users'", want: true},
 		{manifest: "object_placement = 'primary'"},
 		{manifest: "replication = 'async'"},
 		{manifest: "object_placement = 'users'\nreplication = 'async'", refusal: "remove one of the two keys"},
@@ -81,7 +79,7 @@ func TestOnlyNewFunctionsPlaceObjectsUnlessAsked(t *testing.T) {
 			"a.js":          "",
 			"perigee.toml":  tt.manifest,
 		}
-		p, err := Load(project.write(t), Options{Compatibility: tt.inherited})
+		p, err := Load(project.write(t), Options{})
 		switch {
 		case (err != nil) != (tt.refusal != ""), err != nil && !strings.Contains(err.Error(), tt.refusal):
 			t.Errorf("%+v: %v", tt, err)

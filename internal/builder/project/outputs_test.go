@@ -5,12 +5,9 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // builtWith returns a project with a build script, and with a start script unless that is empty.
@@ -191,13 +188,5 @@ func TestAllObstaclesOfAWorkerAreReportedWithTheFatalOneFirst(t *testing.T) {
 	want := regexp.MustCompile(`^.*Python Workers.*\n.*the binding AI.*\n.*jurisdiction.*\n.*triggers.crons`)
 	if _, err := Load(project.write(t), Options{}); err == nil || !want.MatchString(err.Error()) {
 		t.Errorf("got %v, want %s", err, want)
-	}
-}
-
-func TestSiteWithEarlierDefaultsIsToldAboutBuildScripts(t *testing.T) {
-	site := builtWith("vite", "", files{"index.html": appPage, "dist/index.html": ""})
-	p := loadOrFail(t, site.write(t), Options{Compatibility: "0.7"})
-	if !p.isSite() || !slices.Contains(defaults.Between(p.Manifest, "0.7", "0.8"), defaults.BuildScripts) {
-		t.Errorf("the change is not listed for %+v", p.Manifest)
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/host/guestlimit"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -57,7 +56,6 @@ func (p *Project) applyManifestRateLimits() error {
 func (p *Project) bindRateLimit(name, namespace string, limit, seconds int) {
 	address := fmt.Sprintf("http://%s/?namespace=%s&limit=%d&period=%d", guestlimit.Host, url.QueryEscape(namespace), limit, seconds)
 	p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: name, Type: bindRateLimit, Resource: address})
-	p.Manifest.FeatureLevel = max(p.Manifest.FeatureLevel, uint32(feature.RateLimitBindings))
 }
 
 func (p *Project) applyWranglerRateLimits(c *wrangler.Config) error {

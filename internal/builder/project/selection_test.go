@@ -20,11 +20,11 @@ const (
 
 var plainSite = files{"perigee.toml": siteKeys, "a.wasm": emptyModule, "public/index.html": ""}
 
-// packAs packs a project for a function of a release, and reads the bundle as a node does.
-func packAs(t *testing.T, project files, release string) (*bundle.Archive, *bundle.Bundle) {
+// packAndRead packs a project, and reads the bundle as a node does.
+func packAndRead(t *testing.T, project files) (*bundle.Archive, *bundle.Bundle) {
 	t.Helper()
 
-	p, err := Load(project.write(t), Options{Compatibility: release})
+	p, err := Load(project.write(t), Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,10 +55,7 @@ func TestSameFolderInEveryKindOfProject(t *testing.T) {
 		".git/config":       "",
 	}
 	const (
-		chosen  = "generated.css demo.pem "
-		ignored = "listed.csv both.csv "
-		keys    = "server.key key.pem.bak prod.env terraform.tfstate node/genesis.rec "
-
+		chosen   = "generated.css demo.pem"
 		goServer = "package main\nimport \"net/http\"\nfunc main() { http.ListenAndServe(\":80\", nil) }"
 	)
 
@@ -87,26 +84,26 @@ func TestSameFolderInEveryKindOfProject(t *testing.T) {
 	explicit := files{"perigee.toml": "files = 'public'"}
 
 	for kind, c := range map[string]struct {
-		project     files
-		dir         string
-		has         lookup
-		now, before string // the files besides index.html, for a new function and for one of 0.7
+		project files
+		dir     string
+		has     lookup
+		want    string // the files besides index.html
 	}{
-		"site":             {plainSite, "public/", inFiles, chosen, chosen + ignored},
-		"JavaScript files": {hono.with(explicit), "public/", inFiles, chosen, chosen + ignored},
-		"Python files":     {explicit.with(files{"app.py": ""}), "public/", inFiles, chosen, chosen + ignored},
-		"Wrangler":         {files{"wrangler.toml": "assets.directory = 'public'"}, "public/", inFiles, chosen, chosen + ignored},
-		"Pages":            {files{"wrangler.toml": "pages_build_output_dir = 'dist'"}, "dist/", inFiles, chosen, chosen + ignored},
-		"Vercel output":    {files{"vercel.json": `{"outputDirectory": "out"}`}, "out/", inFiles, chosen, chosen + ignored},
-		"Vercel root":      {files{"vercel.json": "{}"}, "", inFiles, "demo.pem", "demo.pem listed.csv"},
-		"Vercel Python":    {files{"api/a.py": "class handler(Base): pass"}, "public/", inFiles, "demo.pem", ""},
-		"Hono":             {hono, "public/", inFiles, "demo.pem", ""},
-		"Node.js":          {files{"index.js": fileReader}, "public/", inScript, chosen, chosen + ignored + keys},
-		"Go":               {files{"go.mod": "module a\ngo 1.24", "main.go": goServer}, "public/", inGo, chosen, chosen + ignored + keys},
-		"module with next": {plainSite.with(files{"perigee.toml": siteKeys + "next = 'https://example.com'"}), "public/", inFiles, chosen, chosen + ignored + keys},
-		"component":        {plainSite.with(files{"a.wasm": componentPreamble}), "public/", inFiles, chosen, chosen + ignored + keys},
-		"Python":           {files{"app.py": ""}, "public/", inPython, "", ""},
-		"container":        {files{"perigee.toml": fmt.Sprintf("name = 'a'\ncontainer = {image = %q, add = 'public'}", base)}, "public/", inImage, chosen, chosen + "server.key"},
+		"site":             {plainSite, "public/", inFiles, chosen},
+		"JavaScript files": {hono.with(explicit), "public/", inFiles, chosen},
+		"Python files":     {explicit.with(files{"app.py": ""}), "public/", inFiles, chosen},
+		"Wrangler":         {files{"wrangler.toml": "assets.directory = 'public'"}, "public/", inFiles, chosen},
+		"Pages":            {files{"wrangler.toml": "pages_build_output_dir = 'dist'"}, "dist/", inFiles, chosen},
+		"Vercel output":    {files{"vercel.json": `{"outputDirectory": "out"}`}, "out/", inFiles, chosen},
+		"Vercel root":      {files{"vercel.json": "{}"}, "", inFiles, "demo.pem"},
+		"Vercel Python":    {files{"api/a.py": "class handler(Base): pass"}, "public/", inFiles, "demo.pem"},
+		"Hono":             {hono, "public/", inFiles, "demo.pem"},
+		"Node.js":          {files{"index.js": fileReader}, "public/", inScript, chosen},
+		"Go":               {files{"go.mod": "module a\ngo 1.24", "main.go": goServer}, "public/", inGo, chosen},
+		"module with next": {plainSite.with(files{"perigee.toml": siteKeys + "next = 'https://example.com'"}), "public/", inFiles, chosen},
+		"component":        {plainSite.with(files{"a.wasm": componentPreamble}), "public/", inFiles, chosen},
+		"Python":           {files{"app.py": ""}, "public/", inPython, ""},
+		"container":        {files{"perigee.toml": fmt.Sprintf("name = 'a'\ncontainer = {image = %q, add = 'public'}", base)}, "public/", inImage, chosen},
 	} {
 		t.Run(kind, func(t *testing.T) {
 			if kind == "Go" {
@@ -124,20 +121,14 @@ func TestSameFolderInEveryKindOfProject(t *testing.T) {
 				project[c.dir+name] = text
 			}
 
-			for release, want := range map[string]string{"0.9": c.now, "0.8": c.now, "0.7": c.before} {
-				archive, b := packAs(t, project, release)
-				notes := strings.Join(archive.Notes, "\n")
-				for name := range folder {
-					isWanted := strings.Contains(" index.html "+want, " "+name)
-					if got := c.has(archive, b, name); got != isWanted {
-						t.Errorf("%s: %s is packed: %t", release, name, got)
-					}
-
-					needsWarning := name == "server.key" || (isWanted && strings.Contains(ignored, name))
-					if needsWarning && !strings.Contains(notes, name) {
-						t.Errorf("%s: no warning names %s:\n%s", release, name, notes)
-					}
+			archive, b := packAndRead(t, project)
+			for name := range folder {
+				if got := c.has(archive, b, name); got != strings.Contains(" index.html "+c.want, " "+name) {
+					t.Errorf("%s is packed: %t", name, got)
 				}
+			}
+			if notes := strings.Join(archive.Notes, "\n"); !strings.Contains(notes, "server.key") {
+				t.Errorf("no warning names server.key:\n%s", notes)
 			}
 		})
 	}
@@ -152,17 +143,15 @@ func TestIgnoredDirectories(t *testing.T) {
 
 	built := files{"package.json": honoPackage, "index.js": worker, "perigee.toml": "build = 'make'", ".gitignore": "public", "public/a.css": ""}
 	expectPacked(t, built, "files[a.css]")
-	expectPacked(t, built.with(files{"perigee.toml": "build = 'make'\ncompatibility = '0.7'"}), "files[]")
 }
 
 func TestProgramKeepsTheKeyThatItNames(t *testing.T) {
 	script := files{"index.js": fileReader, "perigee.toml": "include = ['tls/a.pem']", ".perigeeignore": "tls", "tls/a.pem": privateKey}
 	expectPacked(t, script, `"/tls/a.pem":`)
 
-	module := files{"perigee.toml": siteKeys + "compatibility = '0.7'", "a.wasm": emptyModule + "/a.pem", "public/a.pem": privateKey, "public/b.pem": privateKey}
-	expectPacked(t, module, "files[a.pem]", "the module passes on: public/a.pem")
+	module := files{"perigee.toml": siteKeys, "a.wasm": emptyModule + "/a.pem", "public/a.pem": privateKey, "public/b.pem": privateKey}
 	expectPacked(t, module.with(files{"public/index.html": ""}), "files[index.html]")
-	expectPacked(t, module.with(files{"perigee.toml": siteKeys}), "files[]")
+	expectPacked(t, module, "files[]")
 }
 
 func TestRuleFilesFromAnyEditor(t *testing.T) {
@@ -180,7 +169,7 @@ func TestRuleFilesFromAnyEditor(t *testing.T) {
 	} {
 		t.Run(variant, func(t *testing.T) {
 			for name, text := range (files{"_redirects": "# first\n/a /old\n", "_headers": "# first\n/old\n  Color:\t#fff\n"}) {
-				_, b := packAs(t, plainSite.with(files{"public/" + name: convert(text)}), "0.7")
+				_, b := packAndRead(t, plainSite.with(files{"public/" + name: convert(text)}))
 				if got, _ := fs.ReadFile(b.Files, name); string(got) != text {
 					t.Errorf("nodes get %s as %q", name, got)
 				}
@@ -196,7 +185,6 @@ func TestRuleFilesFromAnyEditor(t *testing.T) {
 			login := files{"public/_headers": convert("/a/*\n  basic-auth: team:sesame\n")}
 			for _, site := range []files{
 				plainSite,
-				plainSite.with(files{"perigee.toml": siteKeys + "compatibility = '0.6'"}),
 				{"wrangler.toml": "assets.directory = 'public'"},
 			} {
 				expectPacked(t, site.with(login), "refused", "_headers:2", "password_secret", "!sesame")
@@ -207,7 +195,7 @@ func TestRuleFilesFromAnyEditor(t *testing.T) {
 
 func TestServerDoesNotBecomeStaticFiles(t *testing.T) {
 	const server = "require('node:http').createServer(() => {}).listen(3000)"
-	site := files{"vercel.json": "{}", "index.html": "", "perigee.toml": "compatibility = '0.8'"}
+	site := files{"vercel.json": "{}", "index.html": ""}
 	starts := func(command string) files { return files{"package.json": `{"scripts": {"start": "` + command + `"}}`} }
 
 	for want, project := range map[string]files{
@@ -223,14 +211,12 @@ func TestServerDoesNotBecomeStaticFiles(t *testing.T) {
 	}
 
 	withServer := site.with(files{"server.js": server})
-	expectPacked(t, withServer.with(thisRelease), "files[index.html]", "(server.js) does not run")
 	expectPacked(t, withServer.with(files{"api/a.js": worker}), "files[index.html]", "(server.js) does not run")
 	expectPacked(t, withServer.with(files{"vercel.json": `{"outputDirectory": "."}`}), "files[index.html]", "!(server.js) does not run")
 	expectPacked(t, withServer.with(files{"perigee.toml": "source = 'server.js'"}), "files[]")
 
 	app := site.with(files{"package.json": honoPackage, "index.js": worker, "db.js": ""})
 	expectPacked(t, app, "files[]")
-	expectPacked(t, app.with(thisRelease), "files[db.js index.html]", "the server index.js is not published")
 
 	expectPacked(t, site.with(starts("npx serve .")).with(files{"main.js": "history.listen(render)"}), "[]\nfiles[index.html main.js]")
 }
@@ -238,7 +224,7 @@ func TestServerDoesNotBecomeStaticFiles(t *testing.T) {
 func TestPythonForBrowsersIsPublished(t *testing.T) {
 	for _, page := range []string{`<py-script src="app.py">`, `<script src="/pyodide.js">`, "<script\n\tsrc=app.py>"} {
 		site := files{"vercel.json": "{}", "index.html": page, "app.py": "print(1)"}
-		expectPacked(t, site.with(thisRelease), "files[app.py index.html]")
+		expectPacked(t, site, "files[app.py index.html]")
 	}
 }
 
@@ -271,21 +257,11 @@ func TestSpellingsOfOutputDirectory(t *testing.T) {
 
 	site := files{"index.html": "", "api/a.js": worker, ".gitignore": "g.csv", "g.csv": "", ".vercelignore": "v.csv", "v.csv": ""}
 	for _, dir := range []string{"./", "/"} {
-		expectPacked(t, site.with(output(dir)), "files[index.html]", "still publishes the files that Git ignores")
-		expectPacked(t, site.with(output(dir)).with(thisRelease), "files[g.csv index.html]", "served to every client: g.csv")
+		expectPacked(t, site.with(output(dir)), "files[index.html]")
 	}
 
 	site = site.with(files{".perigeeignore": "/public/p.csv", "public/p.csv": "", "public/v.csv": "", "public/a.css": ""})
 	expectPacked(t, site.with(output("/public")), "files[a.css]")
-}
-
-func TestUnknownReleaseWarnsOfWhatAnEarlierFunctionPublishes(t *testing.T) {
-	site := plainSite.with(files{".perigeeignore": "*.csv\n.env", "public/a.csv": "", "public/.env": ""})
-	expectPacked(t, site, "files[index.html]", "before release 0.8 still deploys these static files: public/a.csv;")
-	expectPacked(t, site.with(files{"perigee.toml": siteKeys + "compatibility = '0.8'"}), "files[index.html]", "!a.csv")
-
-	app := files{"vercel.json": "{}", "index.html": "", "package.json": honoPackage, "index.js": worker}
-	expectPacked(t, app, "files[]", "still publishes the files beside index.html")
 }
 
 func TestPublishedSourceCodeAndLocalFilesAreNamed(t *testing.T) {

@@ -21,7 +21,7 @@ func TestFilesWithoutProgramAreSiteUnlessThatPublishesServer(t *testing.T) {
 		"private files":     {files{"index.html": "", ".gitignore": "notes", "notes": "", ".hidden": "", "prod.env": "A=b", "README.md": "", "perigee.toml": "", ".well-known/a": ""}, "", "files[.well-known/a index.html]"},
 		"ignored output":    {files{".git/HEAD": "", ".gitignore": "dist/*", "package.json": "{}", "dist/index.html": "", "dist/.env": ""}, "dist", "files[index.html]"},
 		"only files":        {files{"perigee.toml": "files = 'www/'", "www/a.html": "", "notes": ""}, "", "[]\nfiles[a.html]"},
-		"earlier defaults":  {files{"perigee.toml": "files = 'www'\ncompatibility = '0.6'", "www/a": "", "www/b": "", ".perigeeignore": "b"}, "", "files[a]"},
+		"ignored file":      {files{"perigee.toml": "files = 'www'", "www/a": "", "www/b": "", ".perigeeignore": "b"}, "", "files[a]"},
 		"asset rules":       {files{"perigee.toml": "files = 'www'\nassets.html_handling = 'none'", "www/a": ""}, "", `{"html_handling":"none","not_found_handling":"404-page"}`},
 		"missing fallback":  {files{"perigee.toml": "files = 'www'\nfallback = '200.html'", "www/a": ""}, "", "there is no 200.html"},
 		"missing directory": {files{"perigee.toml": "files = 'www'"}, "", "www does not exist"},
@@ -30,7 +30,6 @@ func TestFilesWithoutProgramAreSiteUnlessThatPublishesServer(t *testing.T) {
 
 		"detected program":  {files{"index.html": "", "app.js": worker}, "", `"source":"app.js"`},
 		"program and files": {files{"perigee.toml": "files = 'www'", "www/a": "", "app.js": worker}, "", `"source":"app.js"`},
-		"earlier function":  {files{"perigee.toml": "compatibility = '0.7'", "index.html": page, "main.js": "export default () => new Response()"}, "", `"source":"main.js"`},
 		"forgotten module":  {files{"perigee.toml": "name = 'a'\nfiles = 'data'\n[state.a]", "data/a": ""}, "", "the program is missing"},
 		"project file":      {files{"index.html": "", "Gemfile": ""}, "", "[container]"},
 		"nested servers":    {files{"index.html": "", "backend/run.js": server, "mail.PHP": ""}, "", "source (backend/run.js, mail.PHP)"},

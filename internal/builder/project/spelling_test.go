@@ -64,26 +64,25 @@ func TestIgnoreFilesIgnoreCaseWhereGitDoes(t *testing.T) {
 		"Docker container": {container.with(files{".dockerignore": "**/*.csv\npublic/drafts"}), false},
 	} {
 		t.Run(kind, func(t *testing.T) {
-			check := func(repository files, release string, wantPacked, wantWarning bool) {
+			check := func(repository files, wantPacked, wantWarning bool) {
 				t.Helper()
-				a, b := packAs(t, c.project.with(folder).with(repository), release)
+				a, b := packAndRead(t, c.project.with(folder).with(repository))
 				if !isPacked(a, b, "index.html") {
-					t.Fatalf("%s: index.html is missing", release)
+					t.Fatal("index.html is missing")
 				}
 				for _, name := range []string{"Customers.CSV", "Drafts/offer.html"} {
 					if got := isPacked(a, b, name); got != wantPacked {
-						t.Errorf("%s, %v: %s is packed: %v", release, repository, name, got)
+						t.Errorf("%v: %s is packed: %v", repository, name, got)
 					}
 				}
 				if wantWarning && !strings.Contains(strings.Join(a.Notes, "\n"), "Customers.CSV") {
-					t.Errorf("%s: no warning names the file: %q", release, a.Notes)
+					t.Errorf("no warning names the file: %q", a.Notes)
 				}
 			}
 
-			check(laptopRepository, "0.10", false, c.isPublic)
-			check(laptopRepository, "0.9", !c.isPublic, true)
+			check(laptopRepository, false, c.isPublic)
 			if !exists(folder.write(t), "PUBLIC") {
-				check(files{".git/config": "[core]\n"}, "0.10", true, false)
+				check(files{".git/config": "[core]\n"}, true, false)
 			}
 		})
 	}
@@ -91,7 +90,7 @@ func TestIgnoreFilesIgnoreCaseWhereGitDoes(t *testing.T) {
 
 func TestOtherCasePublishesNothingThatLinuxWithholds(t *testing.T) {
 	site := plainSite.with(laptopRepository).with(files{".perigeeignore": "*.csv\n!PRICES.csv\n!Open.CSV", "public/prices.csv": "", "public/Open.CSV": ""})
-	if a, b := packAs(t, site, "0.10"); isPacked(a, b, "prices.csv") || !isPacked(a, b, "Open.CSV") {
+	if a, b := packAndRead(t, site); isPacked(a, b, "prices.csv") || !isPacked(a, b, "Open.CSV") {
 		t.Error("an exception must have the file's own spelling to undo an exact match, and must undo one in another case")
 	}
 }
@@ -108,7 +107,7 @@ func TestTrackedFileIsExemptOnlyFromGitignoreInOtherCase(t *testing.T) {
 		}
 	}
 
-	p, err := Load(dir, Options{Compatibility: "0.9"})
+	p, err := Load(dir, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,18 +134,15 @@ func (d caselessDisk) Open(name string) (fs.File, error) { return d.files.Open(s
 
 func TestManifestPathInOtherCase(t *testing.T) {
 	disk := fstest.MapFS{"web/public/index.html": {}}
-	check := func(disk fs.FS, release string) (*Project, error) {
-		p := &Project{Manifest: &perigee.Manifest{Files: "web/Public", Compatibility: release}}
+	check := func(disk fs.FS) (*Project, error) {
+		p := &Project{Manifest: &perigee.Manifest{Files: "web/Public"}}
 		return p, p.checkSpelling(disk, func(string) bool { return true })
 	}
 
-	if _, err := check(caselessDisk{disk}, "0.10"); err == nil || !strings.Contains(err.Error(), `"web/public"`) {
-		t.Errorf("a new function: got %v, want an error with the disk's spelling", err)
+	if _, err := check(caselessDisk{disk}); err == nil || !strings.Contains(err.Error(), `"web/public"`) {
+		t.Errorf("got %v, want an error with the disk's spelling", err)
 	}
-	if p, err := check(caselessDisk{disk}, "0.9"); err != nil || p.staticDir != "web/public" || len(p.misspellings) != 1 {
-		t.Errorf("an earlier function: got %v, %q and the warnings %q", err, p.staticDir, p.misspellings)
-	}
-	if p, err := check(disk, "0.10"); err != nil || p.Manifest.Files != "web/Public" {
+	if p, err := check(disk); err != nil || p.Manifest.Files != "web/Public" {
 		t.Errorf("on Linux, a build may still write the path: got %v and %q", err, p.Manifest.Files)
 	}
 }
@@ -186,9 +182,9 @@ func TestGitsExcludeFilesApplyInWorktree(t *testing.T) {
 	write("linked/api/app.py", "")
 	write("linked/api/rates.csv", "")
 
-	expect := func(dir, release string, want map[string]bool, warning string) {
+	expect := func(dir string, want map[string]bool, warning string) {
 		t.Helper()
-		a, err := loadOrFail(t, filepath.Join(root, dir), Options{Compatibility: release}).Pack(nil)
+		a, err := loadOrFail(t, filepath.Join(root, dir), Options{}).Pack(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -203,20 +199,19 @@ func TestGitsExcludeFilesApplyInWorktree(t *testing.T) {
 				got = err == nil
 			}
 			if got != want[name] {
-				t.Errorf("%s, %s: %s is packed: %v", dir, release, name, got)
+				t.Errorf("%s: %s is packed: %v", dir, name, got)
 			}
 		}
 		if !strings.Contains(strings.Join(a.Notes, "\n"), warning) {
-			t.Errorf("%s, %s: want %q in %q", dir, release, warning, a.Notes)
+			t.Errorf("%s: want %q in %q", dir, warning, a.Notes)
 		}
 	}
-	expect("linked", "0.9", map[string]bool{"prices.csv": true, "open.csv": true, "staff.xls": true, "customers.csv": false, "drafts/offer.html": false}, "customers.csv")
-	expect("linked/api", "0.9", map[string]bool{"rates.csv": true}, "rates.csv (ignored by Git)")
-	expect("linked/api", "0.10", map[string]bool{"rates.csv": false}, "rates.csv")
-	expect("linked/scratch/api", "0.10", map[string]bool{"rates.csv": true}, "")
+	expect("linked", map[string]bool{"prices.csv": true, "open.csv": true, "staff.xls": true, "customers.csv": false, "drafts/offer.html": false}, "customers.csv")
+	expect("linked/api", map[string]bool{"rates.csv": false}, "rates.csv")
+	expect("linked/scratch/api", map[string]bool{"rates.csv": true}, "")
 
 	git("config core.excludesFile ../elsewhere")
-	expect("linked", "0.10", map[string]bool{"staff.xls": false, "customers.csv": true}, "staff.xls")
+	expect("linked", map[string]bool{"staff.xls": false, "customers.csv": true}, "staff.xls")
 }
 
 func TestDownloadMarksOfWindowsAreLeftOut(t *testing.T) {
@@ -227,7 +222,7 @@ func TestDownloadMarksOfWindowsAreLeftOut(t *testing.T) {
 
 	for _, project := range []files{plainSite, {"index.js": fileReader}, {"app.py": ""}} {
 		for _, mark := range marks {
-			a, b := packAs(t, project.with(files{"public/index.html": "", "public/" + mark: "[ZoneTransfer]"}), "0.9")
+			a, b := packAndRead(t, project.with(files{"public/index.html": "", "public/" + mark: "[ZoneTransfer]"}))
 			if isPacked(a, b, mark) || !isPacked(a, b, "index.html") {
 				t.Errorf("%v: %q is packed, or index.html is not", project, mark)
 			}

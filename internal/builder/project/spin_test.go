@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
 // spinProject returns a Spin application in Python with further keys for its component.
@@ -81,15 +80,5 @@ func TestSpinEnvironmentCannotReachProduction(t *testing.T) {
 	}
 	if m := p.Manifest; m.Environment.Of != "my-shop" || m.Env["MODE"] != "" || !slices.Equal(m.Outbound, []string{"https://example.com"}) {
 		t.Errorf("got %+v", m)
-	}
-}
-
-func TestSpinAppNeedsNodesThatKnowIt(t *testing.T) {
-	p, err := Load(spinProject("").write(t), Options{Compatibility: "0.7"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if level := bundle.NeededLevel(p.Manifest); level != 11 {
-		t.Errorf("the level is %d", level)
 	}
 }

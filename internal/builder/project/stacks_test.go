@@ -6,16 +6,15 @@ func TestShortStacksAndUTF8HeadersFollowTheDefaults(t *testing.T) {
 	const wrangler = `{"name": "a", "main": "a.js", "compatibility_date": "2026-01-01"}`
 	const manifest = "name = 'a'\nsource = 'a.js'\n"
 	for _, c := range []struct {
-		file, text, release string
-		dev, short, utf8    bool
+		file, text       string
+		dev, short, utf8 bool
 	}{
-		{file: "wrangler.json", text: wrangler, release: "0.6", short: true, utf8: true},
-		{file: "wrangler.json", text: wrangler, release: "0.6", dev: true, utf8: true},
-		{file: "wrangler.json", text: wrangler, release: "0.5"},
-		{file: "perigee.toml", text: manifest + "async_stacks = true", release: "0.6"},
-		{file: "perigee.toml", text: manifest + "async_stacks = false", release: "0.5", dev: true, short: true},
+		{file: "wrangler.json", text: wrangler, short: true, utf8: true},
+		{file: "wrangler.json", text: wrangler, dev: true, utf8: true},
+		{file: "perigee.toml", text: manifest + "async_stacks = true"},
+		{file: "perigee.toml", text: manifest + "async_stacks = false", dev: true, short: true},
 	} {
-		p, err := Load(files{c.file: c.text, "a.js": "export default {}"}.write(t), Options{Dev: c.dev, Compatibility: c.release})
+		p, err := Load(files{c.file: c.text, "a.js": "export default {}"}.write(t), Options{Dev: c.dev})
 		if err != nil {
 			t.Fatal(err)
 		}

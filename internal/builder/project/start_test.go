@@ -7,18 +7,13 @@ import (
 	"testing"
 )
 
-var (
-	beforeStartCommands = files{"perigee.toml": "compatibility = '0.9'"}
-	withStartCommands   = files{"perigee.toml": "compatibility = '0.10'"}
-)
-
 func startedWith(script string) files {
 	return files{"package.json": fmt.Sprintf(`{"scripts": {"start": %q}}`, script), "server.js": listeningServer}
 }
 
-// withManifest adds a perigee.toml with the newest defaults.
+// withManifest adds a perigee.toml.
 func (f files) withManifest(lines string) files {
-	return f.with(files{"perigee.toml": withStartCommands["perigee.toml"] + "\n" + lines})
+	return f.with(files{"perigee.toml": lines})
 }
 
 // expectStartup is expectPacked without the bundling, for languages that need tools.
@@ -39,8 +34,6 @@ func TestStartScriptIsAppliedOrNamed(t *testing.T) {
 		with(files{"migrate.js": "", "setup.js": "globalThis.a = 'from-preload'"})
 
 	expectPacked(t, project, `"SIGNUP":"closed"`, "from-preload", `["--read-only"]`, `add release = "node migrate.js"`, "`--conditions=x`")
-	expectPacked(t, project.with(beforeStartCommands), `!"SIGNUP"`, "!from-preload", `!["--read-only"]`,
-		"leave out the variable SIGNUP, the preload ./setup.js, the arguments --read-only", "`node migrate.js` does not run")
 	expectPacked(t, project.withManifest("release = 'node migrate.js'\nenv.SIGNUP = 'open'"), `"SIGNUP":"open"`, "!does not run")
 	expectPacked(t, project.withManifest("source = 'other.js'").with(files{"other.js": worker}), "\n[]\n", "!SIGNUP", "!from-preload")
 }
@@ -50,9 +43,7 @@ func TestOrdinaryStartScriptsGetNoWarning(t *testing.T) {
 		"node server.js", "node server", "NODE_ENV=production node --enable-source-maps server.js", "nodemon --watch src server.js",
 		"tsx watch server.js", "node dist/server.js", "wrangler dev", "npx serve .", "vercel dev", "deno run --allow-net --allow-env server.js", "bun run --hot server.js",
 	} {
-		for _, release := range []files{withStartCommands, beforeStartCommands} {
-			expectStartup(t, startedWith(script).with(release), `entry=server.js: env=map[] args=[] release="" []`)
-		}
+		expectStartup(t, startedWith(script), `entry=server.js: env=map[] args=[] release="" []`)
 	}
 }
 
@@ -66,11 +57,10 @@ func TestProcfileSelectsTheServer(t *testing.T) {
 	project := files{"Procfile": "web: node web/shop.js\nworker: node worker.js", "package.json": "{}", "web/shop.js": "", "worker.js": ""}
 	expectStartup(t, project, "entry=web/shop.js", "the process worker")
 	expectStartup(t, project.with(files{"requirements.txt": "", "app.py": ""}), "entry=web/shop.js")
-	expectStartup(t, project.with(beforeStartCommands), "entry=worker.js", "although `node web/shop.js` starts the server")
 	expectStartup(t, project.withManifest("source = 'worker.js'"), "entry=worker.js", " []")
 
-	expectPacked(t, project.with(withStartCommands).with(files{"Procfile": "worker: node worker.js"}), "refused", "has no web process")
-	expectPacked(t, project.with(withStartCommands).with(files{"Procfile": "web: ./run\nworker: node worker.js"}), "refused", "./run")
+	expectPacked(t, project.with(files{"Procfile": "worker: node worker.js"}), "refused", "has no web process")
+	expectPacked(t, project.with(files{"Procfile": "web: ./run\nworker: node worker.js"}), "refused", "./run")
 }
 
 func TestStartCommandsOfPythonAndGo(t *testing.T) {
@@ -100,7 +90,6 @@ func TestServerGetsPort(t *testing.T) {
 	project := files{"server.js": "require('node:http').createServer().listen(process.env.PORT)"}
 	expectPacked(t, project, `"PORT":"8080"`)
 	expectPacked(t, project.withManifest("env.PORT = '1'"), `"PORT":"1"`)
-	expectPacked(t, project.with(beforeStartCommands), `!"PORT":`)
 	expectPacked(t, files{"index.js": worker}, `!"PORT":`)
 }
 
@@ -118,12 +107,10 @@ var renderProject = files{"render.yaml": renderService, "web.js": worker, "index
 
 func TestBlueprintIsAppliedOrNamed(t *testing.T) {
 	expectPacked(t, renderProject, `"source":"web.js"`, `"secrets":["COOKIE_KEY"]`, `"release":"node migrate.js"`, "not applied: THEME", "the process nightly")
-	expectPacked(t, renderProject.with(beforeStartCommands), `"source":"index.js"`, `!"secrets"`, `!"release"`,
-		"leave out the release command `node migrate.js`, the secret COOKIE_KEY")
 	expectPacked(t, renderProject.withManifest("release = ''\nsecrets = []\nenv.THEME = ''"), `!"secrets"`, "!migrate.js", "omits the secret COOKIE_KEY", "!not applied")
 
 	fly := files{"fly.toml": "deploy.release_command = 'npx prisma migrate deploy'\nhttp_service.internal_port = 3000", "index.js": worker}
-	expectPacked(t, fly.with(withStartCommands), `!"release"`, "`npx prisma migrate deploy` does not run")
+	expectPacked(t, fly, `!"release"`, "`npx prisma migrate deploy` does not run")
 	expectPacked(t, wranglerProject(`"name": "a"`).with(files{"render.yaml": renderService}), "!render.yaml", "!COOKIE_KEY")
 }
 
@@ -159,12 +146,10 @@ func TestServicesInOtherDirectoriesAreNamed(t *testing.T) {
 
 func TestPrivateServiceIsNotPublished(t *testing.T) {
 	project := renderProject.with(files{"render.yaml": strings.Replace(renderService, "type: web", "type: pserv", 1)})
-	expectPacked(t, project.with(withStartCommands), "refused", "type: pserv", "\n    private = true\n")
+	expectPacked(t, project, "refused", "type: pserv", "\n    private = true\n")
 	expectPacked(t, project.withManifest("private = true"), "!pserv")
 	expectPacked(t, project.withManifest("private = false"), "!pserv")
-	expectPacked(t, project.with(beforeStartCommands), "type: pserv")
-	expectPacked(t, project, "a deploy is refused unless", "type: pserv")
-	expectPacked(t, renderProject.with(withStartCommands).with(files{"render.yaml": "services: ["}), "refused", "render.yaml")
+	expectPacked(t, renderProject.with(files{"render.yaml": "services: ["}), "refused", "render.yaml")
 }
 
 func TestDevNeedsNoSecretOfABlueprint(t *testing.T) {

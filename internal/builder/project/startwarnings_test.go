@@ -11,9 +11,8 @@ func TestStepsThatTheDeployReplacesGetNoWarning(t *testing.T) {
 	expectStartup(t, files{"package.json": compiles, "dist/server.js": listeningServer}, "`tsc` does not run")
 }
 
-func TestUnusablePreloadRefusesOnlyTheNewDefaults(t *testing.T) {
+func TestUnusablePreloadIsRefused(t *testing.T) {
 	project := startedWith("node -r agent server.js")
 
-	expectPacked(t, project, "a deploy is refused unless the function has the defaults of release 0.9", `"agent"`)
-	expectPacked(t, project.with(withStartCommands), "refused", `"agent"`)
+	expectPacked(t, project, "refused", `"agent"`)
 }

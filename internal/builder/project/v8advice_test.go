@@ -15,7 +15,6 @@ func TestV8IsRecommendedOnlyToProjectsThatItRuns(t *testing.T) {
 		{"mail", worker, "wrangler.email_secret = 'T'", "limits.timeout: " + set},
 		{"refused keys", worker, "isolation = 'shared'\nwarm = '/'", `replace isolation and warm with runtime = "v8"`},
 		{"single instance", worker, "isolation = 'single'", set},
-		{"single instance with earlier defaults", worker, "isolation = 'single'\ncompatibility = '0.7'", ""},
 		{"include", worker, "include = ['a.txt']\nwrangler.email_secret = 'T'", ""},
 		{"Lambda", "export const handler = () => m", "", ""},
 		{"Deno", "Deno.serve(() => m)", "", ""},

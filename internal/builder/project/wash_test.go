@@ -35,9 +35,8 @@ func TestUnsupportedWashSettingsAreNamed(t *testing.T) {
 	expectPacked(t, files{".wash/config.yaml": ""}, "refused", "build.component_path")
 }
 
-func TestWashScriptOfAnEarlierReleaseStaysAScript(t *testing.T) {
+func TestWashConfigurationWinsOverAScript(t *testing.T) {
 	project := washProject("").with(files{"package.json": `{"main": "dist/a.js"}`, "dist/a.js": worker})
 
 	expectPacked(t, project, "; make", "!dist/a.js")
-	expectPacked(t, project.with(files{"perigee.toml": "compatibility = '0.7'"}), `"source":"dist/a.js"`)
 }

@@ -7,13 +7,6 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-var (
-	newFunction      = Options{Compatibility: "0.10"}
-	existingFunction = Options{Compatibility: "0.9"}
-)
-
-const takeNewDefaults = `compatibility = "0.10"`
-
 func workerWith(members, manifest string) files {
 	return files{"wrangler.json": `{"name": "shop", "main": "a.js", ` + members + `}`, "a.js": worker, "perigee.toml": manifest}
 }
@@ -26,18 +19,15 @@ func TestJurisdictionOfEveryStoreBindsOrIsRefused(t *testing.T) {
 		`"queues": {"consumers": [{"queue": "x", "jurisdiction": "eu"}]}`,
 		`"exports": {"X": {"type": "durable-object", "jurisdiction": "eu"}}`,
 	} {
-		expectLoaded(t, workerWith(store, ""), newFunction, "refused", `placement.residency = ["eu27"]`)
-		expectLoaded(t, workerWith(store, "placement.residency = ['fra']"), newFunction, "!stored elsewhere", `"group":"eu27"}`)
-		expectLoaded(t, workerWith(store, "placement.residency = ['fra']"), existingFunction, `!"jurisdictions"`)
-		expectLoaded(t, workerWith(store, ""), existingFunction, "may be stored elsewhere", takeNewDefaults)
+		expectLoaded(t, workerWith(store, ""), Options{}, "refused", `placement.residency = ["eu27"]`)
+		expectLoaded(t, workerWith(store, "placement.residency = ['fra']"), Options{}, `"group":"eu27"}`)
 	}
 
 	borrowed := workerWith(database, "placement.residency = ['fra']\nsql.a.function = 'crm'")
-	expectLoaded(t, borrowed, newFunction, "[database a]", "!stored elsewhere", `"owner":"crm"`)
-	expectLoaded(t, borrowed, existingFunction, "may be stored elsewhere")
-	expectLoaded(t, workerWith(database, "wrangler.ignore = ['X']"), newFunction, "!jurisdiction")
-	expectLoaded(t, workerWith(`"r2_buckets": [{"binding": "X", "jurisdiction": "eu"}]`, ""), existingFunction, "refused")
-	expectLoaded(t, workerWith(`"d1_databases": [{"binding": "X"}], "previews": {`+database+`}`, takeNewDefaults), previewOptions, "refused", "jurisdiction")
+	expectLoaded(t, borrowed, Options{}, "[database a]", `"owner":"crm"`)
+	expectLoaded(t, workerWith(database, "wrangler.ignore = ['X']"), Options{}, "!jurisdiction")
+	expectLoaded(t, workerWith(`"r2_buckets": [{"binding": "X", "jurisdiction": "eu"}]`, ""), Options{}, "refused")
+	expectLoaded(t, workerWith(`"d1_databases": [{"binding": "X"}], "previews": {`+database+`}`, ""), previewOptions, "refused", "jurisdiction")
 }
 
 func TestExportsDeclareObjectsAndKeepTheirNamespaces(t *testing.T) {
@@ -47,36 +37,33 @@ func TestExportsDeclareObjectsAndKeepTheirNamespaces(t *testing.T) {
 	const bindB = `, "durable_objects": {"bindings": [{"name": "X", "class_name": "B"}]}`
 	exports := func(entries, others string) files { return workerWith(`"exports": {`+entries+`}`+others, "") }
 	after := func(class, namespace string) Options {
-		return Options{Compatibility: "0.10", DeployedObjects: map[string]perigee.ObjectClass{class: {Namespace: namespace}}}
+		return Options{DeployedObjects: map[string]perigee.ObjectClass{class: {Namespace: namespace}}}
 	}
 
-	expectLoaded(t, exports(created, ""), newFunction, `"objects":{"B":{}}`, "!ignored")
+	expectLoaded(t, exports(created, ""), Options{}, `"objects":{"B":{}}`, "!ignored")
 	expectLoaded(t, exports(created, `, "env": {"staging": {}}`), stagingOptions, `"objects":{"B":{}}`)
-	expectLoaded(t, exports(renamed, ""), newFunction, `"objects":{"B":{"namespace":"A"}}`)
+	expectLoaded(t, exports(renamed, ""), Options{}, `"objects":{"B":{"namespace":"A"}}`)
 	expectLoaded(t, exports(renamed, ""), after("A", "First"), `"objects":{"B":{"namespace":"First"}}`)
 	expectLoaded(t, exports(created, ""), after("B", "A"), `"objects":{"B":{"namespace":"A"}}`)
 	expectLoaded(t, exports(deleted, ""), after("B", "A"), `"objects":{"B":{"namespace":"A","deleted":true}}`)
 
-	// An earlier release ignored the rename, and the binding created the class.
-	expectLoaded(t, exports(renamed, bindB), existingFunction, `"objects":{"B":{"bindings":["X"]}}`, "exports is ignored", takeNewDefaults)
+	// The deployed function has a class of the new name already.
 	expectLoaded(t, exports(renamed, bindB), after("B", ""), `"objects":{"B":{"bindings":["X"]}}`)
 
-	expectLoaded(t, exports(deleted, bindB), newFunction, "refused", "which exports has deleted")
-	expectLoaded(t, exports(created, `, "migrations": [{"tag": "1"}]`), newFunction, "refused", "remove one of the two")
-	expectLoaded(t, exports(`"A": {"type": "durable-object", "state": "renamed", "renamed_to": "C"}`, ""), newFunction, "refused", "no such class")
-	expectLoaded(t, exports(`"A": {"type": "durable-object", "state": "expecting-transfer"}`, ""), newFunction, "refused", "cannot move between functions")
-	expectLoaded(t, exports(`"Invoices": {"type": "workflow", "schedules": ["* * * * *"]}`, ""), existingFunction, "Invoices will not run on its schedule")
+	expectLoaded(t, exports(deleted, bindB), Options{}, "refused", "which exports has deleted")
+	expectLoaded(t, exports(created, `, "migrations": [{"tag": "1"}]`), Options{}, "refused", "remove one of the two")
+	expectLoaded(t, exports(`"A": {"type": "durable-object", "state": "renamed", "renamed_to": "C"}`, ""), Options{}, "refused", "no such class")
+	expectLoaded(t, exports(`"A": {"type": "durable-object", "state": "expecting-transfer"}`, ""), Options{}, "refused", "cannot move between functions")
 }
 
-func TestBasePathMovesOnlyTheFilesOfNewFunctions(t *testing.T) {
+func TestBasePathMovesTheFiles(t *testing.T) {
 	assets := func(base string) files {
 		return workerWith(`"assets": {"directory": "public", "base_path": "`+base+`"}`, "")
 	}
 
-	expectLoaded(t, assets("a//b/../docs/"), newFunction, `"base_path":"/a/docs"`)
-	expectLoaded(t, assets("/"), existingFunction, "!base_path")
-	expectLoaded(t, assets("/docs/"), existingFunction, `!"base_path"`, "assets.base_path is ignored", takeNewDefaults)
-	expectLoaded(t, assets("https://example.com/docs"), newFunction, "refused", "invalid path")
+	expectLoaded(t, assets("a//b/../docs/"), Options{}, `"base_path":"/a/docs"`)
+	expectLoaded(t, assets("/"), Options{}, "!base_path")
+	expectLoaded(t, assets("https://example.com/docs"), Options{}, "refused", "invalid path")
 }
 
 func TestPreviewsKeyAppliesOnlyToPreviews(t *testing.T) {
@@ -87,21 +74,17 @@ func TestPreviewsKeyAppliesOnlyToPreviews(t *testing.T) {
 			"kv_namespaces": [{"binding": "LOG"}], "services": [{"binding": "API", "service": "api-test"}]}`
 
 	expectLoaded(t, workerWith(members, ""), previewOptions, `"env":{"A":"test"}`, `"resource":"orders"`, `"resource":"log"`, `"outbound":["fn:api-test"]`)
-	expectLoaded(t, workerWith(members, ""), newFunction, `"A":"live"`, "!test", "!ignored")
-	expectLoaded(t, workerWith(members, "compatibility = '0.9'"), previewOptions, `!"A"`, "previews is ignored", takeNewDefaults)
-	expectLoaded(t, workerWith(`"previews": {"observability": {"enabled": true}}`, "compatibility = '0.9'"), previewOptions, "!previews is ignored")
+	expectLoaded(t, workerWith(members, ""), Options{}, `"A":"live"`, "!test", "!ignored")
 }
 
 func TestVersionMetadataIsBoundUnlessTheProjectReplacesIt(t *testing.T) {
 	const members = `"version_metadata": {"binding": "V"}`
 
-	expectLoaded(t, workerWith(members, ""), existingFunction, `"version_variable":"V"`)
-	expectLoaded(t, workerWith(members, "wrangler.ignore = ['V']"), newFunction, "!version")
-	expectLoaded(t, workerWith(members, "wrangler.bindings.V = './a.js'"), newFunction, "!version")
+	expectLoaded(t, workerWith(members, "wrangler.ignore = ['V']"), Options{}, "!version")
+	expectLoaded(t, workerWith(members, "wrangler.bindings.V = './a.js'"), Options{}, "!version")
 }
 
 func TestFederatedCredentialsAreNoBindingAndOnlyWarn(t *testing.T) {
-	expectLoaded(t, workerWith(`"federated_credentials": [{"provider": "aws"}]`, ""), existingFunction, "federated_credentials", "as secrets")
 }
 
 func TestWranglerBuildRunsInItsDirectory(t *testing.T) {

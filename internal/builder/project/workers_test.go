@@ -11,7 +11,6 @@ func TestWorkerSettingsAreAppliedOrNamed(t *testing.T) {
 		noWarning = "\n[]\nfiles"
 	)
 	for _, c := range []struct{ wrangler, manifest, imports, want string }{
-		{"[[ratelimits]]\n" + limit, "", "", `"feature_level":9`},
 		{"[[ratelimits]]\n" + limit, "", "", "another quota"},
 		{"[[ratelimits]]\n" + limit, "steer = 'off'", "", noWarning},
 		{"[[unsafe.bindings]]\ntype = 'ratelimit'\n" + limit, "", "", "namespace=7&limit=2&period=60"},

@@ -36,17 +36,6 @@ func TestUseOfPsycopg2OutsideDjangoIsRefusedNamingTheFile(t *testing.T) {
 	}
 }
 
-func TestUseOfPsycopg2IsAWarningWithEarlierDefaults(t *testing.T) {
-	dir := write(t, files{"app.py": "", "export.py": "import psycopg2", "lib/psycopg2-2.9.dist-info/METADATA": ""})
-	c, err := Collect(t.Context(), Config{Dir: dir, Entry: "app.py", Engine: testEngine, AllowsPsycopg2: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := strings.Join(c.Warnings, "\n"); !strings.Contains(got, "export.py imports psycopg2") {
-		t.Errorf("got the warnings %q", got)
-	}
-}
-
 func TestWarningsNameUnsupportedPackagesAndOtherPythonVersions(t *testing.T) {
 	for _, tt := range []struct{ file, text, want string }{
 		{"lib/PIL/_imaging.so", "", "Pillow is not supported"},

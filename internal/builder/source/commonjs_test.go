@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 )
 
@@ -51,7 +50,7 @@ func TestOnlyScriptsOfTheProjectAreIncludedAutomatically(t *testing.T) {
 		"node_modules/pkg/data.txt": "",
 	}, Options{})
 	for name, want := range map[string]bool{"/models/user.js": true, "/node_modules/pkg/data.txt": true, "/models/keys.json": false, "/private.txt": false} {
-		if got := bytes.Contains(p.Files[scriptName], []byte(quoteJS(name)+`: { "base64"`)); got != want {
+		if got := bytes.Contains(p.Files[scriptName], []byte(quoteJS(name)+`: "`)); got != want {
 			t.Errorf("%s: included %v, want %v", name, got, want)
 		}
 	}
@@ -75,12 +74,12 @@ func TestMinifiedScryptUsesTheHost(t *testing.T) {
 	}
 }
 
-func TestArgon2NeedsNodesThatHaveItsHostCall(t *testing.T) {
-	for name, want := range map[string]uint32{"argon2": uint32(feature.Argon2), "bcrypt": 0} {
+func TestPasswordAddonsBecomeHostCalls(t *testing.T) {
+	for _, name := range []string{"argon2", "bcrypt"} {
 		main := name + "/" + name + ".js"
 		p := bundleServer(t, map[string]string{"app.js": "require('" + main + "')", "node_modules/" + main: "exports.addon = require('node-gyp-build')(__dirname)"}, Options{})
-		if p.FeatureLevel != want || !bytes.Contains(p.Files[scriptName], []byte("kdf."+name)) {
-			t.Errorf("%s: level %d, want %d and a host call", name, p.FeatureLevel, want)
+		if !bytes.Contains(p.Files[scriptName], []byte("kdf."+name)) {
+			t.Errorf("%s makes no host call", name)
 		}
 	}
 }

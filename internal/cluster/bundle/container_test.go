@@ -57,7 +57,7 @@ func TestEnvironmentChangesSingleContainerKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, err := SelectEnvironment(top, doc, perigee.Environment{Name: "staging"}, "")
+	m, err := SelectEnvironment(top, doc, perigee.Environment{Name: "staging"})
 	if err != nil || m.Container.Image != "oci:base" || m.Container.Port != 81 || m.Limits.CPU != 0.5 || m.Limits.Memory != perigee.DefaultContainerMemory {
 		t.Fatalf("staging is %+v: %v", m, err)
 	}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -79,6 +80,15 @@ func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, erro
 		}
 	}
 	return &m, doc, nil
+}
+
+// checkWrittenCompatibility checks the retired key in the table with this prefix. CheckManifest must not, because a stored
+// revision keeps the value that it was deployed with.
+func (c *manifestChecker) checkWrittenCompatibility(table *perigee.Manifest, doc *strict.Doc, prefix string) {
+	if key := prefix + "compatibility"; doc.Has(key) && table.Compatibility != defaults.Current {
+		c.addProblem(key, "%s is not supported, because all functions now have the same defaults: write %q to accept them, and see "+
+			"what will be deployed with `perigee deploy --dry-run`", quote(table.Compatibility), defaults.Current)
+	}
 }
 
 // noteExplicitTimeout tells a timeout that the table with this prefix spells out from the default.

@@ -16,7 +16,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
@@ -26,8 +25,6 @@ type Archive struct {
 	Size   int64    // size of the archive in bytes
 	Wasm   []byte   // the Wasm module; it aliases the archive and must not be modified
 	Notes  []string // user-facing notes about excluded files
-
-	FeatureLevel uint32 // the level that nodes need to read the archive, for Manifest.FeatureLevel; 0 = any
 
 	Added map[string]perigee.Bytes // the sizes of the files of container.add, by their paths in the image
 
@@ -56,7 +53,7 @@ func Pack(dir string, m *perigee.Manifest) (*Archive, error) { return PackSource
 // PackSource is like Pack for a function deployed as source code. program maps paths to the files that the engine
 // reads.
 func PackSource(dir string, m *perigee.Manifest, program map[string][]byte) (*Archive, error) {
-	return PackContents(dir, m, Contents{Program: program, Selector: selection.For(dir, m, selection.Public), StaticDir: m.Files})
+	return PackContents(dir, m, Contents{Program: program, Selector: selection.Selector{Dir: dir, Use: selection.Public}, StaticDir: m.Files})
 }
 
 // Contents is what a builder has prepared for an archive.
@@ -89,22 +86,20 @@ func PackContents(dir string, m *perigee.Manifest, c Contents) (*Archive, error)
 	}
 	content := p.out.Bytes()
 	return &Archive{
-		Notes:        p.notes,
-		Digest:       digest.Sum(content),
-		Size:         int64(len(content)),
-		Wasm:         content[tarBlockSize : tarBlockSize+p.wasmSize : tarBlockSize+p.wasmSize],
-		FeatureLevel: p.featureLevel,
-		content:      content,
+		Notes:   p.notes,
+		Digest:  digest.Sum(content),
+		Size:    int64(len(content)),
+		Wasm:    content[tarBlockSize : tarBlockSize+p.wasmSize : tarBlockSize+p.wasmSize],
+		content: content,
 	}, nil
 }
 
 type packer struct {
 	Contents
-	root         *os.Root
-	out          bytes.Buffer
-	wasmSize     int64 // size of the module
-	featureLevel uint32
-	notes        []string
+	root     *os.Root
+	out      bytes.Buffer
+	wasmSize int64 // size of the module
+	notes    []string
 }
 
 // sourceFile is a file to be packed.
@@ -217,11 +212,6 @@ func (p *packer) listStaticFiles(m *perigee.Manifest) ([]sourceFile, error) {
 		if err := tree.add(s.name[len(filesPrefix):], 0, s.size); err != nil {
 			return nil, fmt.Errorf("%s: %w", quote(s.path), err)
 		}
-	}
-
-	// Nodes of earlier releases refuse a bundle with this many static files.
-	if tree.entryCount > MaxEntries {
-		p.featureLevel = uint32(feature.LargeSites)
 	}
 	return list, nil
 }

@@ -80,12 +80,12 @@ func (c *manifestChecker) checkStoredNames(m *perigee.Manifest, stores []storeki
 }
 
 // isolateStore keeps an environment's store on the nodes, and shares it only with the same environment of other functions.
-func isolateStore(s *storekind.Store, e perigee.Environment, keepsWildcards bool) {
+func isolateStore(s *storekind.Store, e perigee.Environment) {
 	allowed := s.Allowed
 	s.ID, s.External, s.Allowed = "", "", nil
 	for _, pattern := range allowed {
 		other := Counterpart(pattern, e)
-		if keepsWildcards && strings.Contains(pattern, "*") {
+		if strings.Contains(pattern, "*") {
 			other = wildcardIn(pattern, e)
 		}
 		if other != "" && len(other) <= perigee.MaxLabel {

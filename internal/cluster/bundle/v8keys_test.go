@@ -8,6 +8,7 @@ import (
 func TestV8RefusesTheKeysThatItWouldIgnore(t *testing.T) {
 	const js, v8 = "source = 'a.js'\n", "runtime = 'v8'\n"
 	for text, want := range map[string]string{
+		js + v8 + "isolation = 'single'\n[environments.a]\nisolation = 'single'": "",
 		js + v8 + "limits.cpu = 0.5":                                         "",
 		js + v8 + "[environments.a]\nruntime = 'wasm'\nisolation = 'shared'": "",
 
@@ -20,8 +21,7 @@ func TestV8RefusesTheKeysThatItWouldIgnore(t *testing.T) {
 		js + v8 + "warm = '/'":            "no snapshot",
 		js + v8 + "isolation = 'request'": "share one process",
 
-		js + v8 + "isolation = 'shared'":                        "share one process",
-		js + v8 + "isolation = 'single'\ncompatibility = '0.7'": "outlive their request",
+		js + v8 + "isolation = 'shared'": "share one process",
 
 		js + v8 + "[environments.a]\nisolation = 'request'":   "share one process",
 		js + "isolation = 'request'\n[environments.a]\n" + v8: "share one process",
@@ -40,16 +40,5 @@ func TestV8RefusesTheKeysThatItWouldIgnore(t *testing.T) {
 		if err := CheckStoredManifest(m); err != nil || UnsupportedManifestKey(m, 9) != "runtime" {
 			t.Errorf("%q: stored with %v, and level 9 lacks %q", text, err, UnsupportedManifestKey(m, 9))
 		}
-	}
-}
-
-func TestSingleInstanceOnV8WaitsForAllNodes(t *testing.T) {
-	const text = "name = 'f'\nsource = 'a.js'\ncompatibility = '0.8'\nruntime = 'v8'\nisolation = 'single'\n[environments.a]\nisolation = 'single'"
-	m, err := ParseManifest(ManifestName, []byte(text))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if key := UnsupportedManifestKey(m, 11); !strings.Contains(key, "single") || UnsupportedManifestKey(m, 12) != "" {
-		t.Errorf("level 11 lacks %q, and level 12 %q", key, UnsupportedManifestKey(m, 12))
 	}
 }

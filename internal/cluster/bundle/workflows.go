@@ -63,11 +63,11 @@ func (c *manifestChecker) checkOwnWorkflow(key string, w perigee.Workflow) {
 }
 
 // isolateWorkflows returns the Workflows of an environment. Their schedules and owners follow the rules for triggers and classes.
-func isolateWorkflows(production map[string]perigee.Workflow, e perigee.Environment, keepsSchedules, keepsWildcards bool) map[string]perigee.Workflow {
+func isolateWorkflows(production map[string]perigee.Workflow, e perigee.Environment, keepsSchedules bool) map[string]perigee.Workflow {
 	workflows := maps.Clone(production)
 	for name, w := range workflows {
 		s := storekind.Store{Kind: storekind.Objects, Owner: w.Function, Allowed: w.AllowedFunctions}
-		isolateStore(&s, e, keepsWildcards)
+		isolateStore(&s, e)
 		w.Function, w.AllowedFunctions = s.Owner, s.Allowed
 		if !keepsSchedules {
 			w.Schedules = nil

@@ -95,9 +95,9 @@ func TestEnvironmentInheritsWildcardsForItselfOnly(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, release := range []string{"0.6", "0.7"} {
+		for _, release := range []string{"0.7"} {
 			for _, e := range []perigee.Environment{staging, preview} {
-				owner, err := bundle.SelectEnvironment(top, doc, e, release)
+				owner, err := bundle.SelectEnvironment(top, doc, e)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -159,10 +159,10 @@ check_letter_case() {
 	touch cases/public/{index.html,Customers.CSV,Drafts/offer.html}
 	printf '*.csv\r\npublic/drafts/\r\n' >cases/.perigeeignore
 
-	printf 'name = "cases"\nfiles = "Public"\ncompatibility = "0.10"\n' >cases/perigee.toml
+	printf 'name = "cases"\nfiles = "Public"\n' >cases/perigee.toml
 	refuses 'is spelled "public" on the disk' windows deploy --dry-run cases
 
-	sed -i s/0.10/0.9/ cases/perigee.toml
+	sed -i s/Public/public/ cases/perigee.toml
 	local files
 	files=$(windows deploy --dry-run --json cases 2>/dev/null | jq -r '[.files[] | select(.kind == "static").path] | join(" ")')
 	[ "$files" = index.html ] || fail "published $files"

@@ -33,7 +33,7 @@ function callerRequest(request: Request, { origin, addresses, cf }: ServiceCall)
   const restored = new Request(origin + callerPath(new URL(request.url)), request);
   const { headers } = restored;
   headers.delete(serviceHeader);
-  if (!config.callerHeaders || !addresses) return restored;
+  if (!addresses) return restored;
   headers.delete('x-forwarded-host');
   headers.delete('x-forwarded-proto');
   if (headers.get('user-agent') === '') headers.delete('user-agent'); // see fetchDefaults

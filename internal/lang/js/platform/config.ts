@@ -14,10 +14,6 @@ export interface Config {
   emailSecret?: string;
   /** The path of the first route, unless the gateway strips it. */
   routePrefix?: string;
-  /** The program's service bindings have the RPC of Durable Objects, pass WebSockets, and reject if the callee throws. */
-  serviceStubs?: boolean;
-  /** A request from a service binding has the address headers and the cf of the caller's request. */
-  callerHeaders?: boolean;
   lambda?: {
     handler?: string;
     http?: '1.0' | '2.0' | 'off';
@@ -40,19 +36,13 @@ export interface Config {
   /** The namespace of each class of Durable Objects that the program implements. */
   namespaces?: Record<string, string>;
   workflows?: Record<string, WorkflowConfig>;
-  /** A request without content has no body, unless its method calls for one. */
-  nullBodies?: boolean;
   /**
    * Present if request.signal aborts when the client leaves. It says which calls then abort: none ("events"), those that are given
    * the signal as an option ("explicit"), or also those that forward the request ("inherited").
    */
   requestSignal?: 'events' | 'explicit' | 'inherited';
-  /** Text from KV keeps a leading byte order mark. */
-  kvByteOrderMark?: boolean;
   /** Set by an early compatibility date. */
   deleteAllKeepsAlarm?: boolean;
-  /** A D1 session has its own transaction, and concurrent events can have none on the binding. */
-  sessionTransactions?: boolean;
 }
 
 export interface Binding {

@@ -3,7 +3,6 @@ import { engineClearTimeout, engineSetTimeout, instance } from '../runtime/engin
 import { currentEvent, eventScopes, type EventScope } from '../runtime/event-scope.ts';
 import { transport } from '../runtime/transport.ts';
 import { ignore } from '../web/source.ts';
-import { config } from './config.ts';
 
 export type Parameter = null | number | string | number[] | { blob: string };
 
@@ -76,7 +75,7 @@ export class Connection {
 
   /** Returns the connection of a new session. One that top-level code opens is shared like the binding, and gets none. */
   openSession(): NamedConnection | undefined {
-    return config.sessionTransactions && instance.event ? new NamedConnection(this.#url, `d1-session-${++lastSession}`, currentEvent()) : undefined;
+    return instance.event ? new NamedConnection(this.#url, `d1-session-${++lastSession}`, currentEvent()) : undefined;
   }
 
   /**
@@ -112,7 +111,7 @@ export class Connection {
     }
     const own = inSession ? session : event && this.#connectionOf(event);
     // The async context says who started a promise, not who waits for it, so it cannot tell whose writes a rollback undoes.
-    const isShared = config.sessionTransactions && eventScopes.concurrent && !inSession;
+    const isShared = eventScopes.concurrent && !inSession;
     if (isShared && statements.length === 1 && onlyBegins.test(statements[0].sql)) throw sharedTransactionError();
     const call = (request: object): Promise<string> => transport.callService(this.#url, JSON.stringify(own ? own.describe(request) : request));
     const rollBack = async (answer: Answer): Promise<Answer> => {
@@ -137,7 +136,7 @@ export class Connection {
 
     // A read does not wait for the writes of other events that a transaction holds up.
     const overtakes = isRead && own.calls === 0 && this.#holder?.hasLock() === true;
-    if (!isRead && !isShared && statements.some((s) => mayBegin.test(s.sql))) own.expectTransaction();
+    if (!isRead && !isShared && statements.some((s) => mayBegin.test(s.sql))) own.queue ??= new Queue();
     if (!own.queue) return own.count(this.#queue.add(isRead, post, overtakes));
     // The first write of a snapshot may have to wait for the lock, like one outside a transaction.
     const mayWait = (): boolean => own.inSnapshot && !isRead && !statements.every((s) => endsTransaction.test(s.sql));
@@ -173,11 +172,6 @@ export class NamedConnection {
     });
   }
 
-  expectTransaction(): void {
-    this.queue ??= new Queue();
-    if (instance.resident && !config.sessionTransactions) this.event?.noteTransaction(this);
-  }
-
   hasLock(): boolean {
     return this.inTransaction && !this.closed;
   }
@@ -205,7 +199,6 @@ export class NamedConnection {
       return await call;
     } finally {
       this.calls--;
-      if (this.calls === 0 && !this.inTransaction) this.event?.transactions?.delete(this);
       this.closeWhenIdle();
     }
   }

@@ -18,7 +18,6 @@ import { callSignal } from '../web/client-signal.ts';
 import { ignore } from '../web/source.ts';
 import { decode, encode } from './clone.ts';
 import { namingCaller } from '../web/stack-trace.ts';
-import { config } from './config.ts';
 import { isEntrypoint, methodOf, type Program } from './entry.ts';
 import { followRedirects } from './redirect.ts';
 import { describeError, remoteError } from './remote-error.ts';
@@ -67,7 +66,7 @@ function connect(): never {
 
 /** Turns an object or a function into a stub, on which every unknown name is a remote member. */
 export function serviceStub(base: object, send: (request: Request) => Promise<Response>, member: (name: string) => unknown): object {
-  const fetcher: Perigee.Fetcher = { fetch: async (input, init) => namingCaller(followRedirects(new Request(input, init), send, !config.serviceStubs)) };
+  const fetcher: Perigee.Fetcher = { fetch: async (input, init) => namingCaller(followRedirects(new Request(input, init), send)) };
   Object.setPrototypeOf(Object.defineProperty(Object.assign(base, fetcher), 'connect', { value: connect }), ServiceStub.prototype);
   for (const name of ['name', 'length']) Reflect.deleteProperty(base, name);
   return new Proxy(base, {

@@ -6,14 +6,14 @@ import { refusal, runtimeFetch } from '../web/fetch.ts';
 import { decoder, readAll } from '../web/source.ts';
 import { currentCaller, namingCaller, withCaller } from '../web/stack-trace.ts';
 import { AtomicBatch, bucketNames } from './atomic.ts';
-import { bind, config } from './config.ts';
+import { bind } from './config.ts';
 import { decodeAttributes, encodePutOptions, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
 
 // The limits of Workers KV.
 const maxListed = 1000;
 const maxBulk = 100;
 
-const textDecoder = new TextDecoder('utf-8', { ignoreBOM: config.kvByteOrderMark === true });
+const textDecoder = new TextDecoder('utf-8', { ignoreBOM: true });
 
 interface BucketList {
   keys: { key: string; type?: string }[];
@@ -38,7 +38,7 @@ class KvNamespace {
       let value = await transport.getValue(this.#origin + pathOf('GET', key));
       const decoding = format === 'text' ? textDecoder : decoder;
       if (value !== null && typeof value !== 'string') value = await readValue(value, decoding);
-      else if (value?.[0] === '\ufeff' && !(format === 'text' && config.kvByteOrderMark)) value = value.slice(1);
+      else if (value?.[0] === '\ufeff' && format !== 'text') value = value.slice(1);
       return value !== null && format === 'json' ? JSON.parse(value) : value;
     } catch (error) {
       throw withCaller(error, caller);

@@ -4,20 +4,19 @@ import { state } from '../web/define.ts';
 import type { Request as WebRequest } from '../web/request.ts';
 import { isRedirect, type Response as WebResponse } from '../web/response.ts';
 import { isSource } from '../web/source.ts';
-import { config } from './config.ts';
 
 const maxRedirects = 20;
 
-/** Sends a request, and those that its redirects ask for. Only with keepsStreams does a streamed body stay in memory for that. */
-export async function followRedirects(request: Request, send: (request: Request) => Promise<Response>, keepsStreams = false): Promise<Response> {
+/** Sends a request, and those that its redirects ask for. */
+export async function followRedirects(request: Request, send: (request: Request) => Promise<Response>): Promise<Response> {
   for (let redirects = 0; ; redirects++) {
     const fields = (request as unknown as WebRequest)[state];
     const payload = fields.content?.take();
     if (payload !== undefined) fields.content = new Content(payload);
-    const response = await send(keepsStreams && request.redirect === 'follow' && isSource(payload ?? null) ? request.clone() : request);
+    const response = await send(request);
     if (payload !== undefined && !isSource(payload)) fields.content = new Content(payload);
     const next = redirectOf(request, response, redirects);
-    if (!next) return config.serviceStubs ? withURL(response, request.url, redirects > 0) : response;
+    if (!next) return withURL(response, request.url, redirects > 0);
     await response.arrayBuffer();
     request = next;
   }

@@ -1,5 +1,6 @@
-// The RPC of functions with the defaults of 0.5 or earlier, which passes only data: one request with the arguments as JSON.
-import { notImplemented, RpcProperty } from '../rpc/classes.ts';
+// RPC that passes only data: one request with the arguments as JSON. It is for callers that cannot keep a session, as on another
+// host or while the function starts.
+import { notImplemented } from '../rpc/classes.ts';
 import type { Main } from '../rpc/session.ts';
 import { follow } from '../rpc/stub.ts';
 import type { Context } from '../runtime/dispatch.ts';
@@ -21,26 +22,11 @@ async function callWithData(binding: Binding, member: string, args?: unknown[]):
   return value;
 }
 
-/** Returns a remote member, which can be called as a method or awaited as a property. */
-export function dataMember(binding: Binding, member: string): unknown {
-  const then: Promise<unknown>['then'] = (resolve, reject) => callWithData(binding, member).then(resolve, reject);
-  // oxlint-disable-next-line no-thenable -- awaiting the member reads the remote property
-  const method = Object.assign((...args: unknown[]) => callWithData(binding, member, args), { then });
-  return Object.setPrototypeOf(method, RpcProperty.prototype);
-}
-
-/** Stands for such a function in a session within the caller. */
+/** Stands for the callee in a session within the caller. */
 export function dataCallee(binding: Binding): Main {
   return {
     failed: ignore,
-    async invoke([member, ...rest], args) {
-      try {
-        return rest.length === 0 ? await callWithData(binding, member, args) : follow(await callWithData(binding, member), rest, args);
-      } catch (error) {
-        if (!(error instanceof Error) || error.name !== 'DataCloneError') throw error;
-        throw new DOMException(`${error.message}; to pass those, deploy ${binding.resource} with compatibility = "0.6"`, error.name);
-      }
-    },
+    invoke: async ([member, ...rest], args) => (rest.length === 0 ? callWithData(binding, member, args) : follow(await callWithData(binding, member), rest, args)),
   };
 }
 

@@ -8,14 +8,11 @@ import { isBodyless, Response } from '../web/response.ts';
 import type { Bytes } from '../web/source.ts';
 import { connect, transmit, unconnected, WebSocket } from '../web/websocket.ts';
 import { fromBase64 } from './bytes.ts';
-import { config } from './config.ts';
 import { WebSocketPair } from './websocket-server.ts';
 
 fetchHooks.upgrade = (request) => {
   const isHandshake = request.method === 'GET' && request.headers.values.get('upgrade')?.toLowerCase() === 'websocket';
-  if (!isHandshake) return undefined;
-  const isInternal = new URL(request.url).hostname.endsWith('.internal');
-  return !isInternal || config.serviceStubs ? open(request, isInternal) : undefined;
+  return isHandshake ? open(request, new URL(request.url).hostname.endsWith('.internal')) : undefined;
 };
 
 function open({ url, headers: { values }, signal }: Outgoing, isInternal: boolean): Promise<Response> {

@@ -43,7 +43,7 @@ export class RpcPromise {
   }
 }
 
-/** A member of a remote object. It is a Function because those of platform/service-data.ts have call, apply and bind. */
+/** A member of a remote object. */
 export class RpcProperty extends Function {
   constructor() {
     super(illegalConstructor());

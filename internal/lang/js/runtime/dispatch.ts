@@ -1,7 +1,6 @@
 // Passes the engine's fetch event to the program's handler, and sends the response.
 import { host, prepare } from '../host.ts';
 import { clientFields, clientHeaders } from '../platform/client-headers.ts';
-import { config } from '../platform/config.ts';
 import { isDisconnect } from '../web/client-signal.ts';
 import { state } from '../web/define.ts';
 import { HeaderList, type Headers } from '../web/headers.ts';
@@ -156,7 +155,7 @@ export function dispatch(serve: Handler, url: string, method: string, headers = 
 /** Clients declare even an empty body for POST, PUT and PATCH, so those need not ask the host for its length. */
 function requestBody(method: string, to: Responder): Source | null {
   const body = to.requestBody();
-  return method !== 'POST' && method !== 'PUT' && method !== 'PATCH' && config.nullBodies && body.length === 0 ? null : body;
+  return method !== 'POST' && method !== 'PUT' && method !== 'PATCH' && body.length === 0 ? null : body;
 }
 
 function sendLater(result: unknown, to: Responder): Promise<Response> {

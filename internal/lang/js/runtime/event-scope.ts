@@ -3,10 +3,6 @@
 import { asyncContext, type Frame } from './async-context.ts';
 
 let lastId = 0;
-let lastTransaction = 0;
-
-/** Returns the number of the latest transaction of any event. */
-export const latestTransaction = (): number => lastTransaction;
 
 /** One event, with the promises and timeouts that it has started. */
 export class EventScope {
@@ -14,13 +10,6 @@ export class EventScope {
   /** Called when the last hold is released. That never happens to an event that nothing has held. */
   readonly onEnd: (() => void)[] = [];
   holds = 0;
-  /** The numbers of the transactions that it has not ended, by connection. */
-  transactions: Map<object, number> | undefined;
-
-  noteTransaction(connection: object): void {
-    this.transactions ??= new Map();
-    if (!this.transactions.has(connection)) this.transactions.set(connection, ++lastTransaction);
-  }
 }
 
 export const eventScopes: {
@@ -43,15 +32,10 @@ export function withNewEvent(frame: Frame): Frame {
   return eventScopes.startup && eventScopes.several ? new Map(frame).set(EventScope, new EventScope()) : frame;
 }
 
-/**
- * A timeout continues the event that has set it, unless it would join a transaction that has begun since: a delayed save
- * often has the changes of other clients. Any other timer begins an event.
- */
-export function timerFrame(frame: Frame, repeats: boolean, setAfterTransaction: number): Frame {
+/** A timeout continues the event that has set it. Any other timer begins an event. */
+export function timerFrame(frame: Frame, repeats: boolean): Frame {
   const event = eventOf(frame);
-  if (repeats || !event || event === eventScopes.startup) return withNewEvent(frame);
-  const open = event.transactions;
-  return open?.size && Math.min(...open.values()) > setAfterTransaction ? withNewEvent(frame) : frame;
+  return repeats || !event || event === eventScopes.startup ? withNewEvent(frame) : frame;
 }
 
 /** Keeps the current event from ending until the result is called, which must happen at most once. */

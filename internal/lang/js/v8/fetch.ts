@@ -9,7 +9,7 @@ import { callHeader, currentRun } from './run.ts';
 const workerdFetch = globalThis.fetch;
 const cacheURL = 'http://local.cache.internal/';
 
-export const fetchDefaults = { userAgent: '', hostSetsUserAgent: false };
+export const fetchDefaults = { userAgent: '' };
 export const chunkSize = 64 << 10;
 
 /** Another request may store an entry while the node's word is on its way, and say so in a global variable. */
@@ -26,7 +26,7 @@ export async function runtimeFetch(input: RequestInfo | URL, init?: RequestInit)
   // workerd follows redirects by itself. The first host lets the node refuse one that leads to an internal host.
   const host = url.split('/', 3)[2];
   headers.set(callHeader, `${currentRun()?.token ?? '-'} ${host}`);
-  if (!fetchDefaults.hostSetsUserAgent && !headers.has('user-agent')) headers.set('user-agent', fetchDefaults.userAgent);
+  if (!headers.has('user-agent')) headers.set('user-agent', fetchDefaults.userAgent);
 
   // Sites behind Cloudflare reject the header that serve.ts has added.
   const address = headers.get('cf-connecting-ip');

@@ -19,7 +19,7 @@ const credentialHeaders = ['authorization', 'proxy-authorization', 'cookie'];
 const cloudflareFeatures = ['apps', 'image', 'minify', 'mirage', 'polish', 'resolveOverride', 'scrapeShield', 'webp'];
 
 /** The User-Agent of requests that set none. The host sends no header for an empty one, as Workers do. */
-export const fetchDefaults = { userAgent: '', hostSetsUserAgent: false };
+export const fetchDefaults = { userAgent: '' };
 
 /** Set by platform/websocket-fetch.ts if it is in the bundle. It returns undefined for a request that is no handshake. */
 export const fetchHooks: { upgrade?(request: Outgoing): Promise<Response> | undefined } = {};
@@ -49,7 +49,7 @@ async function send(input: unknown, init: Init | null, caller: Caller): Promise<
   const outgoing: Outgoing = { method, url, headers: request.headers[state], payload: content && content.take(), signal, raw: options.encodeResponseBody === 'manual' };
   applyCacheMode(options.cache, outgoing.headers.values);
   dropAddedAddress(outgoing);
-  if (hasHost && !fetchDefaults.hostSetsUserAgent && !outgoing.headers.values.has('user-agent')) outgoing.headers.values.set('user-agent', fetchDefaults.userAgent);
+  if (hasHost && !outgoing.headers.values.has('user-agent')) outgoing.headers.values.set('user-agent', fetchDefaults.userAgent);
   const upgraded = fetchHooks.upgrade?.(outgoing);
   if (upgraded) return upgraded;
   for (let redirects = 0; ; redirects++) {

@@ -1,7 +1,7 @@
 // Timers. The engine's own fire in the order of their creation when several are due, end the request if a callback
 // throws, and do not exist during startup. This queue keeps one engine timer set for its earliest entry.
 import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.ts';
-import { latestTransaction, timerFrame } from '../runtime/event-scope.ts';
+import { timerFrame } from '../runtime/event-scope.ts';
 import { uncaught } from '../runtime/console.ts';
 import { engineClearTimeout, engineQueueMicrotask, engineSetTimeout, instance } from '../runtime/engine.ts';
 import { untraced } from '../runtime/untraced.ts';
@@ -22,8 +22,6 @@ export interface Timer {
   self: unknown;
   args: unknown[];
   frame: Frame;
-  /** The value of latestTransaction when the timer was created. */
-  transaction: number;
 }
 
 /** Ordered by rank, then by creation. */
@@ -36,7 +34,7 @@ let taskTime: number | undefined;
 
 export function createTimer(callback: Callback, delay: unknown, args: unknown[], repeats: boolean): Timer {
   if (typeof callback !== 'function') throw new TypeError('the callback of a timer must be a function');
-  const timer = { id: ++lastId, due: 0, rank: 0, delay: Math.max(Number(delay) | 0, 0), repeats, referenced: true, callback, self: globalThis, args, frame: asyncContext.frame, transaction: latestTransaction() };
+  const timer = { id: ++lastId, due: 0, rank: 0, delay: Math.max(Number(delay) | 0, 0), repeats, referenced: true, callback, self: globalThis, args, frame: asyncContext.frame };
   schedule(timer);
   return timer;
 }
@@ -112,7 +110,7 @@ function fire(): void {
   const timer = nextTimer()!;
   clearTimer(timer.id);
   if (timer.repeats) schedule(timer);
-  runCallback(timerFrame(timer.frame, timer.repeats, timer.transaction), timer.callback, timer.self, timer.args, 'a timer');
+  runCallback(timerFrame(timer.frame, timer.repeats), timer.callback, timer.self, timer.args, 'a timer');
 }
 
 /** A microtask names no place, because engine/rejections.js throws in one after it has printed a heading. */

@@ -10,13 +10,12 @@ from urllib.parse import unquote
 
 from . import background, eventloop, host, outbound, resident, wasi
 from .exchange import Disconnected, Exchange
-from .program import settings
 
 Message = dict[str, Any]
 App = Callable[..., Any]
 
 # uvicorn reports 2.3, with which Starlette cancels a stream when its client leaves. With 2.4, it waits for a send to fail.
-SPEC_VERSION = '2.4' if settings.get('streams_run_on') else '2.3'
+SPEC_VERSION = '2.3'
 
 
 class Server:

@@ -2,7 +2,7 @@
 import { Buffer } from 'node:buffer';
 import EventEmitter from 'node:events';
 import reasonPhrases from '../../../modules/npm/statuses.js';
-import { fetchDefaults, runtimeFetch } from '../../web/fetch.ts';
+import { runtimeFetch } from '../../web/fetch.ts';
 import { abortError, codedError, notSupported } from '../internal/errors.ts';
 import { connectionReset, IncomingMessage, receive } from './incoming.ts';
 import { close, type HeaderList, OutgoingMessage, setHeaderList, transmit, webHeaders } from './outgoing.ts';
@@ -188,7 +188,7 @@ export class ClientRequest extends OutgoingMessage {
     }
     const init = {
       method: this.method,
-      headers: [...[...webHeaders(this)].filter(([name]) => name !== 'host'), ...(this.hasHeader('user-agent') || fetchDefaults.hostSetsUserAgent ? [] : [noUserAgent])],
+      headers: [...[...webHeaders(this)].filter(([name]) => name !== 'host'), ...(this.hasHeader('user-agent') ? [] : [noUserAgent])],
       body: this.#chunks.length ? Buffer.concat(this.#chunks.splice(0)) : null,
       signal: this.#abort.signal,
       redirect: 'manual' as const,

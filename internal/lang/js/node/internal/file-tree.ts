@@ -45,7 +45,7 @@ const root = directory(false);
 root.children!.set('tmp', directory(true));
 
 // A file without a time has that of the revision. Nodes before release 0.10 do not report it, and Entry then takes the current time.
-for (const [path, { base64, modified = nodeSettings?.modified }] of Object.entries(included)) {
+for (const [path, base64] of Object.entries(included)) {
   const names = path.split('/').slice(1);
   const name = names.pop()!;
   let dir = root;
@@ -53,7 +53,7 @@ for (const [path, { base64, modified = nodeSettings?.modified }] of Object.entri
     if (!dir.children!.has(parent)) dir.children!.set(parent, directory(dir.writable));
     dir = dir.children!.get(parent)!;
   }
-  dir.children!.set(name, new Entry(false, dir.writable, Buffer.from(base64, 'base64'), modified));
+  dir.children!.set(name, new Entry(false, dir.writable, Buffer.from(base64, 'base64'), nodeSettings?.modified));
 }
 
 const errors = {

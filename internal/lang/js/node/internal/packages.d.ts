@@ -28,7 +28,7 @@ declare module '*/npm/xmldom.js' {
 
 /** The files that the manifest lists under `include`, by absolute path (see nodefiles.go). */
 declare module 'perigee-files:' {
-  const files: Record<string, { base64: string; modified?: number }>;
+  const files: Record<string, string>;
   export default files;
 }
 
