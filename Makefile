@@ -77,7 +77,7 @@ test: ## run the tests that need only Go and make, and list the skipped ones
 .PHONY: test-all
 test-all: bin/pebble ## also run the long tests, and those that need optional toolchains
 	PATH="$(CURDIR)/bin/v8:$$PATH:$(CURDIR)/bin/python/bin:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_LONG=1 PERIGEE_PEBBLE=$(CURDIR)/bin/pebble \
-		PERIGEE_OLD=$$(internal/test/compat/build-release.sh 0.1) $(MAKE) test
+		PERIGEE_OLD=$$(internal/test/compat/build-release.sh 0.10) $(MAKE) test
 
 .PHONY: test-rest
 test-rest: ## run what .ci/run and .ci/release leave out: all apps and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
@@ -161,7 +161,7 @@ bin/proxies:
 	mv $@.tmp $@
 
 .PHONY: test-compat
-test-compat: bin/perigee bin/seaweedfs/bin/weed bin/v8/workerd ## check that the APIs and data of earlier releases still work (Linux; needs curl, jq, openssl, python3, runc, tini, npm and micromamba); QUICK=1 runs a subset
+test-compat: bin/perigee bin/seaweedfs/bin/weed bin/v8/workerd ## check the last release's names and upgrade, and the data of every release (Linux; needs curl, jq, openssl, python3, runc, tini, npm and micromamba); QUICK=1 runs a subset
 	QUICK=$(QUICK) internal/test/compat/run.sh
 
 .PHONY: test-releases

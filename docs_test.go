@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/inputs"
 )
 
@@ -83,24 +82,6 @@ func TestIndexListsEveryPage(t *testing.T) {
 		name, ok := strings.CutPrefix(page, "docs/")
 		if ok && name != "README.md" && !strings.Contains(m["docs/README.md"], "]("+name+")") {
 			t.Errorf("docs/README.md has no link to %s", name)
-		}
-	}
-}
-
-// TestNoPageAdvisesEarlierDefaults guards against advice that a release has outdated, which would turn later fixes off.
-func TestNoPageAdvisesEarlierDefaults(t *testing.T) {
-	setting := regexp.MustCompile(`compatibility *= *"([0-9.]+)"`)
-	for page, text := range readManual(t) {
-		if page == "CHANGELOG.md" {
-			continue
-		}
-		for line := range strings.Lines(text) {
-			quotesRefusedDowngrade := strings.HasPrefix(line, "upgrade: ")
-			for _, match := range setting.FindAllStringSubmatch(line, -1) {
-				if !strings.HasPrefix(perigee.Version, match[1]+".") && !quotesRefusedDowngrade {
-					t.Errorf("%s has %s, but the release is %s", page, match[0], perigee.Version)
-				}
-			}
 		}
 	}
 }

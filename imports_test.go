@@ -6,7 +6,6 @@ import (
 	"go/parser"
 	"go/token"
 	"io"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -214,20 +213,6 @@ func TestPackagesImportOnlyAllowedPackageGroups(t *testing.T) {
 			} else if host, _, _ := strings.Cut(imp, "/"); strings.Contains(host, ".") && imp != module {
 				checkLibraryUser(t, pkg, imp)
 			}
-		}
-	}
-}
-
-// Every public package is a compatibility promise. The Go SDK in guest is another module, and may gain packages.
-func TestNoPublicPackageIsAdded(t *testing.T) {
-	released, err := os.ReadFile("internal/test/compat/testdata/surface/ddfab048/uses.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range list(t) {
-		public := p.Name != "main" && !strings.Contains(p.ImportPath+"/", "/internal/")
-		if public && !strings.Contains(string(released), `"`+p.ImportPath+`"`) {
-			t.Errorf("%s is a new public package: move it under internal/", p.ImportPath)
 		}
 	}
 }

@@ -9,54 +9,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// releasesWithScrapes is the number of early releases whose metrics were recorded from a scrape.
-const releasesWithScrapes = 4
-
-func releasedCommits(t *testing.T) (commits []string) {
-	table, err := os.ReadFile("../internal/test/compat/releases.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(table)) {
-		if !strings.HasPrefix(line, "#") {
-			commits = append(commits, strings.Fields(line)[1])
-		}
-	}
-	return commits
-}
-
-func TestReleasedMetricsAreStillRegistered(t *testing.T) {
-	t.Parallel()
-	registered, _ := described(t, newSingle(t).metricsRegistry)
-	for _, commit := range releasedCommits(t)[:releasesWithScrapes] {
-		file := commit + "/metrics.txt"
-		recorded, err := os.ReadFile("../internal/test/compat/testdata/surface/" + file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for line := range strings.Lines(string(recorded)) {
-			name := strings.TrimSpace(line)
-			if strings.Contains(name, " ") { // a type or label, which api-kept.sh checks
-				continue
-			}
-			if !slices.ContainsFunc(registered, func(m metric) bool { return m.name == name }) {
-				t.Errorf("%s lists %s, which is no longer registered", file, name)
-			}
-		}
-	}
-}
-
 // A scrape omits the metrics without samples, so api-kept.sh cannot check them all. Each recorded line has a name, a type
 // and the labels. The registry does not know types; they come from the page that is generated from the collectors.
 func TestReleasedMetricsKeepTheirTypesAndLabels(t *testing.T) {
 	t.Parallel()
-	var recorded []byte
-	for _, commit := range releasedCommits(t)[releasesWithScrapes:] {
-		lines, err := os.ReadFile("../internal/test/compat/testdata/surface/" + commit + "/metrics.txt")
-		if err != nil {
-			t.Fatal(err)
-		}
-		recorded = append(recorded, lines...)
+	recorded, err := os.ReadFile("../internal/test/compat/testdata/surface/metrics.txt")
+	if err != nil {
+		t.Fatal(err)
 	}
 	page, err := os.ReadFile("../docs/reference/metrics.md")
 	if err != nil {

@@ -19,11 +19,11 @@ func TestNodeUpgradeUnderLoadLosesNoWrites(t *testing.T) {
 }
 
 // TestRollingUpgradeFromEarlierReleaseLosesNoWrites upgrades a cluster node by node under the same load. PERIGEE_OLD is the path of
-// the earlier release's binary.
+// the previous release's binary.
 func TestRollingUpgradeFromEarlierReleaseLosesNoWrites(t *testing.T) {
 	program, old := upgradable(t), os.Getenv("PERIGEE_OLD")
 	if old == "" {
-		t.Skip("needs the first release: run `make test-all` in a clone with the full history")
+		t.Skip("needs the previous release: run `make test-all` in a clone with the full history")
 	}
 	upgraded(t, survive.UpgradeConfig{Programs: []string{old, program}, Nodes: 3, Upgrades: 6})
 }

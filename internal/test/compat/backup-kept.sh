@@ -1,6 +1,6 @@
 #!/bin/bash
 # backup-kept.sh [CHECKOUT] gives three nodes of release 4c325e3c a container, cells, an undo point, signed URLs and a
-# continuous backup. It upgrades them to CHECKOUT/bin/perigee one at a time, during writes, and then restores the backup
+# continuous backup. It upgrades them to CHECKOUT/bin/perigee during writes, and then restores the backup
 # that both versions have written. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
 old=$(release_program "${COMMIT[0.5]}" "$SRC") || exit 2
@@ -143,15 +143,11 @@ becomes "[]" backup
 await_replicas
 
 JUDGING=1
-step "ams, the primary, is upgraded with \`node upgrade\` during writes: each version continues the backup of the other"
-writing_everywhere ams upgrade_in_place ams
+step "all nodes are stopped during writes, and the new binary continues the backup"
+writing_everywhere upgrade upgrade_all
 check_on ams b; check_undo_point
-check_on fra c; verify "$old" s3:vault
-step "the new release deploys the unchanged projects to the old nodes"
-deploy_all ams
-step "fra, the primary, is killed during writes, and lon, which leads a cell, is stopped"
-await_replicas; writing_everywhere fra upgrade_after KILL fra
-await_replicas; writing_everywhere lon upgrade_after TERM lon
+step "the new release deploys the projects again"
+accept_defaults "${FUNCTIONS[@]}"; deploy_all ams
 if [ -n "$SANDBOX" ]; then
 	end sandbox; start_sandbox "$NEW" || fail "the new sandbox service does not start: $(tail -3 sandbox/log)"
 	expect '[]' query ams '["runtime", "limits", "users"] - keys' sandbox --check --socket "$WORK/sandbox/socket"

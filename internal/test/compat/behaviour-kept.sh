@@ -1,7 +1,7 @@
 #!/bin/bash
 # behaviour-kept.sh [CHECKOUT] deploys the projects in testdata/projects with a release, and records their answers. They must
-# answer the same after the node is upgraded to CHECKOUT/bin/perigee, and after each of two redeploys. RELEASE selects the
-# release, by default the last. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
+# answer the same after the node is upgraded to CHECKOUT/bin/perigee, and those of the last release also after a redeploy.
+# RELEASE selects the release, by default the last. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
 RELEASE=${RELEASE:-$LATEST} ORIGIN=${IP[ams]}:9000 SHARE_CODE=1
 old=$(release_program "$RELEASE" "$SRC") || exit 2
@@ -60,13 +60,10 @@ deploy_all() {
 	RELEASE_RUNS=$(grep -c /seed origin.log || true)
 }
 
-# add_site_module gives the project "rules" the release's own module for sites.
-add_site_module() { run_program "$old" new template --lang site > /dev/null; cp template/site.wasm projects/rules/; }
-
-# add_v8 copies the Worker to run it on V8. If the kernel cannot run V8, it removes the projects that need it instead.
+# add_v8 copies the Worker to run it on V8, if the kernel can.
 add_v8() {
 	start_v8 "$old"
-	[ -n "$SANDBOX" ] || { rm -rf projects/scratch; return; }
+	[ -n "$SANDBOX" ] || return 0
 	cp -r projects/worker projects/v8
 	sed -i 's/"worker"/"v8"/; s/"notes"/"v8-notes"/' projects/v8/*.toml
 	sed -i '1a runtime = "v8"' projects/v8/perigee.toml
@@ -82,11 +79,10 @@ compare() { record "$1"; diff -r -U 0 -F '^> ' released "$1" > differences || fa
 
 step "$RELEASE deploys the projects, and they answer"
 cp -r "$HERE/testdata/projects" .
-[ ! -d "$HERE/testdata/fn/$RELEASE/projects" ] || cp -r "$HERE/testdata/fn/$RELEASE/projects" . # these need that release
-if is_at_least "$RELEASE" 0.9; then cp -r "$HERE/testdata/fn/${COMMIT[0.8]}/projects/"{spin,pages} projects/; fi # its defaults left them alone
+for release in "${RELEASES[@]}"; do # these projects need that release
+	if [ -d "$HERE/testdata/fn/$release/projects" ] && is_at_least "$RELEASE" "${VERSION[$release]}"; then cp -r "$HERE/testdata/fn/$release/projects" .; fi
+done
 cp "$SRC/internal/cli/devcluster/testdata/spin.wasm" projects/rust/; cp "$SRC/runtime/abi/cgi/testdata/upper.wasm" projects/cgi/
-[ ! -e projects/.perigeeignore ] || git init -q projects # ignore files above a project count only inside a repository
-[ "$RELEASE" != "${COMMIT[0.7]}" ] || add_site_module
 if is_at_least "$RELEASE" 0.7; then add_v8; fi
 sed -i "s/ORIGIN/$ORIGIN/" projects/*/perigee.toml
 HOME=$REAL_HOME python3 "$HERE/testdata/origin.py" "${IP[ams]}" 9000 2>> origin.log & PIDS+=($!)
@@ -102,8 +98,8 @@ for project in worker server lambda wsgi go; do grep -q 'the origin got GET' rel
 JUDGING=1
 step "the answers of $RELEASE are kept after the node's upgrade"
 upgrade_after TERM ams; compare upgraded
-for label in first second; do # the second shows that a revision of the new version passes its defaults on
-	step "the answers of $RELEASE are kept after the $label redeploy"
-	deploy_all $label; compare $label
-done
+if [ "$RELEASE" = "$LATEST" ]; then
+	step "the answers of $RELEASE are kept after a redeploy"
+	deploy_all again; compare redeployed
+fi
 finish

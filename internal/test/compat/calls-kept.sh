@@ -1,6 +1,6 @@
 #!/bin/bash
 # calls-kept.sh [CHECKOUT] passes large RPC values between a function that release ddfab048 has built and one that
-# CHECKOUT/bin/perigee has built, on a node of each version. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
+# CHECKOUT/bin/perigee has built. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
 old=$(release_program "${COMMIT[0.4]}" "$SRC") || exit 2
 SHARE_CODE=1
@@ -13,6 +13,14 @@ deploy() {
 		name: $name, main: "index.js", compatibility_date: "2026-04-01", migrations: [{tag: "v1", new_sqlite_classes: ["Thing"]}],
 		durable_objects: {bindings: [{name: "OTHER", class_name: "Thing"} + if $other == "" then {} else {script_name: $other} end]}
 	}' > "$2/wrangler.json"
+	[ -z "$JUDGING" ] || accept_defaults "$2"
+	retry run_program "$1" --config ams/node.toml --key operator.key deploy "$2" --rollout all --timeout 9m
+}
+
+# deploy_service BINARY FUNCTION OTHER builds and deploys a function with a service binding to OTHER.
+deploy_service() {
+	mkdir -p "$2"; cp "$HERE/testdata/fn/${COMMIT[0.4]}/calls/service.js" "$2"
+	jq -n --arg name "$2" --arg other "$3" '{name: $name, main: "service.js", services: [{binding: "OTHER", service: $other}]}' > "$2/wrangler.json"
 	retry run_program "$1" --config ams/node.toml --key operator.key deploy "$2" --rollout all --timeout 9m
 }
 
@@ -23,29 +31,21 @@ check_calls() {
 	done; done; done
 }
 
-step "the old release creates a node and deploys a function"
+step "the old release creates a node and deploys the functions"
 "$old" cluster init --region ams --dir ams --domain fn.example.com $(flags ams) > /dev/null || fail "cluster init failed"
 cp ams/operator.key .
 run_node ams "$old"
-deploy "$old" earlier
+deploy "$old" later; deploy "$old" earlier later
+deploy_service "$old" first second; deploy_service "$old" second first
 
 JUDGING=1
-step "a function that the new release has built runs on the old node, and the two call each other"
-deploy "$NEW" later earlier; deploy "$old" earlier later
-check_calls
-step "they call each other on the upgraded node"
+step "on the upgraded node, an old bundle and a new one call each other's objects"
 upgrade_after TERM ams
+deploy "$NEW" later earlier
 check_calls
 
-# deploy_service BINARY FUNCTION OTHER builds and deploys a function with a service binding to OTHER.
-deploy_service() {
-	mkdir -p "$2"; cp "$HERE/testdata/fn/${COMMIT[0.4]}/calls/service.js" "$2"
-	jq -n --arg name "$2" --arg other "$3" '{name: $name, main: "service.js", services: [{binding: "OTHER", service: $other}]}' > "$2/wrangler.json"
-	retry run_program "$1" --config ams/node.toml --key operator.key deploy "$2" --rollout all --timeout 9m
-}
-
-step "an old bundle and one with the newest defaults call each other through service bindings"
-deploy_service "$old" first second; deploy_service "$NEW" second first
+step "they call each other through service bindings"
+accept_defaults second; deploy_service "$NEW" second first
 for function in first second; do
 	expect "5 tea RangeError https://shop.example/a" curl -sSf -m 60 -H "Host: $function.fn.example.com" "http://${IP[ams]}:8080/call"
 done

@@ -24,15 +24,13 @@ retry is_primary_or_moves chat ams
 expect a add lon room a
 
 JUDGING=1
-step "there is no further cell while a node runs the old release"
-upgrade_after TERM ams; upgrade_after TERM fra
-refused "jurisdiction" add ams eu a
+step "the upgrade moves no object into another cell"
+upgrade_all
 expect ab add lon room b
 expect null query ams .cells state ls chat
 
-step "after the last upgrade, an old object moves to a new cell"
-upgrade_after TERM lon
-echo 'object_placement = "users"' > chat/perigee.toml
+step "after a redeploy, an old object moves to a new cell"
+echo 'object_placement = "users"' > chat/perigee.toml; accept_defaults chat
 retry deploy
 becomes ams-1 query ams .homes.chat.node state ls chat
 retry query ams .cell objects move chat Room room fra-1

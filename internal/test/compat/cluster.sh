@@ -1,4 +1,4 @@
-# Shared helpers for the checks that upgrade the nodes fra, ams and lon step by step and stop at the first fault.
+# Shared helpers for the checks that upgrade the nodes fra, ams and lon, and stop at the first fault.
 # The script's first argument is the checkout. Sourcing this file changes to a scratch directory.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 SRC=$(cd "${1:-$PWD}" && pwd); NEW=${BIN:-$SRC/bin/perigee}; [ -x "$NEW" ] || die "$NEW does not exist: run make build"
@@ -72,6 +72,24 @@ upgrade_in_place() { # NODE [BINARY]
 has_exited() { ! kill -0 "$1"; }
 upgrade_after() { end "$WORK/$2" "$1" 2> /dev/null; run_node "$2" "${3:-$NEW}"; } # SIGNAL NODE [BINARY]
 
+# upgrade_all is the only upgrade from a release before the last. It kills ams, so that its log is not closed cleanly.
+upgrade_all() {
+	local node
+	end "$WORK/ams" KILL 2> /dev/null
+	for node in fra lon; do end "$WORK/$node"; done
+	for node in "${NODES[@]}"; do run_node "$node" "$NEW"; done
+}
+
+# accept_defaults DIRECTORY… lets the new release deploy projects over the revisions of a release before 0.10.
+accept_defaults() {
+	local project
+	for project in "$@"; do
+		grep -qs '^compatibility' "$project/perigee.toml" && continue
+		{ echo 'compatibility = "0.10"'; cat "$project/perigee.toml" 2> /dev/null || true; } > accepted.toml
+		mv accepted.toml "$project/perigee.toml"
+	done
+}
+
 is_primary_or_moves() { prints "$2-1" query "$2" ".homes.$1.replication.primary" state ls "$1" || { cli "$2" state move "$1" "$2-1"; false; }; }
 has_lines() { [ "$(wc -l < "$1")" -ge "$2" ]; }
 
@@ -80,12 +98,14 @@ await_replicas() {
 }
 
 # writing_everywhere LABEL COMMAND… runs a command while the check's function `write NODE KEY` runs on every node.
-# That function appends each acknowledged key to the file "expected".
+# That function appends each acknowledged key to the file "expected". The file "failed" gets the output of the other writes.
 writing_everywhere() {
 	local writer node n=0
-	rm -f stop
+	rm -f stop; : > failed
 	until [ -e stop ]; do
-		for node in "${NODES[@]}"; do write "$node" "during-$1-$((n += 1))" > /dev/null 2>&1 || true; done
+		for node in "${NODES[@]}"; do
+			write "$node" "during-$1-$((n += 1))" > written 2>&1 || echo "$node: $(cat written)" >> failed
+		done
 		sleep 0.5
 	done & writer=$!; PIDS+=("$writer")
 	retry has_lines expected $(($(wc -l < expected) + 1))

@@ -1,6 +1,6 @@
 #!/bin/bash
 # forks-kept.sh [CHECKOUT] gives release 0.6 a retired cell, and a continuous backup with secrets and two histories. It
-# upgrades the nodes to CHECKOUT/bin/perigee one at a time, and restores each of those. Exit status: 0 compatible,
+# upgrades the nodes to CHECKOUT/bin/perigee, and restores each of those. Exit status: 0 compatible,
 # 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
 old=$(release_program "${COMMIT[0.6]}" "$SRC") || exit 2
@@ -71,16 +71,13 @@ place_objects primary; deploy chat
 becomes "[$CELL]" query ams .homes.chat.retired_cells state ls chat
 
 JUDGING=1 KEYS="a c" WORDS=ab
-step "the nodes are upgraded one at a time, and each version is the primary of the other"
-upgrade_in_place ams
-retry is_primary_or_moves shop ams; check_writes d
-retry is_primary_or_moves shop fra; check_writes e
-upgrade_after KILL fra; check_writes f
-upgrade_after TERM lon; check_writes g
+step "all nodes are stopped, and start with the new binary"
+upgrade_all
+retry is_primary_or_moves shop fra; check_writes d
 
 step "the cell is still retired, and can be used again"
 expect "[$CELL]" query ams .homes.chat.retired_cells state ls chat
-place_objects users; deploy chat
+place_objects users; accept_defaults chat; deploy chat
 retry is_primary_or_moves chat ams
 expect "$CELL" query ams .cell objects move chat Room room lon-1
 check_writes h

@@ -3,11 +3,12 @@
 # REPO (a clone that has that commit), WORK (a scratch directory), CACHE (where old binaries are cached).
 set -euo pipefail
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-declare -A COMMIT # by version
-VERSIONS=()       # oldest first
-RELEASES=()       # their commits
+declare -A COMMIT  # by version
+declare -A VERSION # by commit
+VERSIONS=()        # oldest first
+RELEASES=()        # their commits
 while read -r version commit _; do
-	COMMIT[$version]=$commit VERSIONS+=("$version") RELEASES+=("$commit")
+	COMMIT[$version]=$commit VERSION[$commit]=$version VERSIONS+=("$version") RELEASES+=("$commit")
 done < <(grep -v '^#' "$HERE/releases.txt")
 NET=${NET:-127.0.33} OLD=${OLD:-${RELEASES[0]}} LATEST=${RELEASES[-1]}
 CACHE=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/perigee-compat}
@@ -22,8 +23,6 @@ export CGO_ENABLED=0 GOFLAGS CACHE NET OLD
 PIDS=()
 WORK=${WORK:-}
 FAILED=0
-# Two signatures in these packages already differ between the releases, so only 259d872's form is required there.
-INNER='^runtime/(overload|abi/wasip1):'
 
 fault() { FAILED=$((FAILED + 1)); printf 'FAULT: %s\n' "$*"; }
 fine() { printf 'ok: %s\n' "$*"; }

@@ -1,9 +1,9 @@
 #!/bin/bash
-# mixed.sh [CHECKOUT] runs release OLD and CHECKOUT/bin/perigee in one cluster, once with each as the first node.
+# mixed.sh [CHECKOUT] runs the last release and CHECKOUT/bin/perigee in one cluster, once with each as the first node.
 # It checks joining, deploys, replication, request forwarding, and each version's CLI against the other's node.
 . "$(dirname "$0")/lib.sh"
 SRC=$(cd "${1:-$PWD}" && pwd); NEW=${BIN:-$SRC/bin/perigee}; [ -x "$NEW" ] || die "$NEW does not exist: run make build"
-old=$(old_program "$SRC")/perigee
+old=$(release_program "$LATEST" "$SRC") || exit 2
 scratch; trap end_all EXIT
 flags() { echo --http $NET.$1:8080 --https $NET.$1:8443 --admin-http $NET.$1:9443 --listen $NET.$1:7443 --advertise $NET.$1:7443; }
 fn() { mkdir -p "$WORK/$1"; cp "$HERE/testdata/fn/env.wasm" "$WORK/$1/f.wasm"; printf 'name = "%s"\nwasm = "f.wasm"\nsecrets = ["API_KEY"]\n[placement]\npin = ["%s"]\n[env]\nGREETING = "%s"\n' "$1" "$2" "$3" > "$WORK/$1/perigee.toml"; }

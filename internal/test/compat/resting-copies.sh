@@ -1,12 +1,12 @@
 #!/bin/bash
-# resting-copies.sh [CHECKOUT] takes a resting read replica through an upgrade from release 0.8, kills, a pause, a restore and a
+# resting-copies.sh [CHECKOUT] takes a resting read replica through an upgrade from the last release, kills, a pause, a restore and a
 # narrowed residency. It must never serve old data. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
-old=$(release_program "${COMMIT[0.8]}" "$SRC") || exit 2
+old=$(release_program "$LATEST" "$SRC") || exit 2
 IP[wdc]=$NET.24 SHARE_CODE=1 VALUE= serial=0
 
 deploy() { # PLACEMENT
-	printf 'name = "shop"\nsource = "keeper.ts"\ncompatibility = "0.8"\nreads = "local"\nsteer = "force"\n[state.kv]\n[placement]\n%s\n' "$1" > shop/perigee.toml
+	printf 'name = "shop"\nsource = "keeper.ts"\nreads = "local"\nsteer = "force"\n[state.kv]\n[placement]\n%s\n' "$1" > shop/perigee.toml
 	retry cli ams deploy shop --rollout all --placement manifest --timeout 9m
 }
 write() { VALUE=checked-value-$((serial += 1))-end; retry cli lon state put shop kv key "$VALUE"; }

@@ -43,15 +43,14 @@ else
 	check cluster-kept
 	check stores-kept
 	check resting-copies
-	check advance-replicas
-	check way-back 0.7 # no other check has the stored formats of 0.7
+	for version in 0.7 0.8 0.9; do check formats-kept $version; done
 	check backup-kept
 	check state-kept
 	check forks-kept
 	for version in "${VERSIONS[@]}"; do
 		if is_at_least "${COMMIT[$version]}" 0.3; then check behaviour-kept "$version"; fi
 	done
-	for name in api-kept old-data-opens calls-kept order-kept deletion-waits mixed cells-kept usage-upgrade; do check $name; done
+	for name in api-kept old-data-opens calls-kept order-kept mixed cells-kept usage-upgrade; do check $name; done
 fi
 wait
 

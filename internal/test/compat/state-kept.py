@@ -1,6 +1,6 @@
 """state-kept.py OLD NEW DIR is run by state-kept.sh with the released binary, the current one and a scratch directory.
 
-It populates two nodes of OLD, upgrades fra-1 with `node upgrade` and wdc-1 after kill -9, and restores OLD's backup with NEW.
+It populates two nodes of OLD, starts them with NEW after stopping fra-1 and killing wdc-1, and restores OLD's backup with NEW.
 Each node is the primary of one function with a standby and one without, so that replication cannot hide data loss.
 
 The checks use only HTTPS and the command line, so any storage engine that follows docs/data/state.md and docs/write/triggers.md passes.
@@ -8,7 +8,6 @@ Transient failures (no connection, 5xx, a failed command) are retried for RETRY_
 """
 import base64
 import copy
-import ctypes
 import hashlib
 import hmac
 import http.client
@@ -146,11 +145,6 @@ class Node:
             return self.ready()
         becomes(f"/readyz of {self.id}", status, 200)
 
-    def upgrade(self):
-        self.pid = json.loads(run(OLD, "--config", self.dir / "node.toml", "--json", "node", "upgrade", NEW))["pid"]
-        self.program = NEW
-        becomes("whether the old process has ended", lambda: self.process.poll() is not None, True)  # until then, it may still serve requests
-
     def stop(self):
         os.kill(self.pid, signal.SIGTERM)
         becomes(f"whether {self.id} has stopped", lambda: self.process.poll() is not None, True)
@@ -158,12 +152,9 @@ class Node:
 
     def kill(self):
         if self.process:
-            for pid in self.pid, -self.process.pid:
-                with suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait()
-            with suppress(ChildProcessError):
-                os.waitpid(self.pid, 0)
             self.process = None
 
     def cli(self, *args, stdin=b""):
@@ -176,7 +167,8 @@ class Node:
         folder = WORK / "fn" / name
         folder.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(HERE / "testdata/fn" / file, folder / file)
-        (folder / "perigee.toml").write_text(f'name = "{name}"\n{manifest}')
+        consent = 'compatibility = "0.10"\n' if self.program == NEW else ""
+        (folder / "perigee.toml").write_text(f'name = "{name}"\n{consent}{manifest}')
         if "HOOK" in manifest and self.program == OLD:
             self.cli("secret", "set", name, "HOOK", "--dir", folder, stdin=HOOK_SECRET)
         self.cli("deploy", folder, "--rollout", "all", "--timeout", "5m")
@@ -399,36 +391,6 @@ class Keeper:
         if self.standby:
             becomes(f"{self.name}: the copy on {self.standby.id}", exported, self.exported)
 
-    def check_outdated_copy(self, upgraded):
-        """A standby does not follow a primary of another release. Check that status says so, and that reads are not misled."""
-        if not self.standby:
-            return
-        old = self.standby if self.home is upgraded else self.home
-
-        def warned():
-            return any(f"state of {self.name} " in w and w.endswith(f"upgrade {old.id}") for w in upgraded.json("status").get("worries", []))
-        becomes(f"{self.name}: whether `perigee status` warns about the copy on {self.standby.id}", warned, True)
-        time.sleep(2)  # the last change is now older than max-stale=1 allows
-        self.via = self.standby
-        self.check_values()
-        self.check_values({"cache-control": "max-stale=1"})
-        a, = self.ask(request("GET", "plain", "swapped", headers={"cache-control": "max-stale"}))
-        if a["etag"] != self.values["plain", "swapped"]["etag"]:
-            same(f"{self.name}: whether an outdated value has an Age of 2 s or more", int(a["age"] or 0) >= 2, True)
-
-    def check_without_primary(self):
-        """Check that an outdated copy does not replace a primary that is down."""
-        self.via = self.standby
-        asked = [request("GET", "plain", "swapped", headers=h) for h in ({}, {"cache-control": "max-stale=1"})]
-        answers = json.loads(patiently(lambda: self.via.https(self.name, "/ask", json.dumps(asked).encode()))[1])
-        same(f"{self.name}: reads while only an outdated copy is up", answers, [{"status": 503}] * 2)
-        try:
-            run(NEW, "--config", self.via.dir / "node.toml", "--key", WORK / "fra/operator.key", "state", "promote", self.name)
-        except TransientFailure as e:
-            same(f"{self.name}: whether the refusal to promote mentions --force ({e})", "--force" in str(e), True)
-        else:
-            raise CheckFailed(f"{self.name}: `state promote` accepted an outdated copy without --force")
-
     def start_clocks(self):
         self.brief_from = time.time()
         self.ask(request("PUT", "brief", "code", body=b"123456"))
@@ -588,33 +550,24 @@ class Story:
             becomes("items missing from the backup", backup, [])
 
         self.judging = True
-        with self.step("fra-1 is upgraded with `node upgrade`, during writes"), writing(keepers):
-            fra.upgrade()
-        with self.step("versions are mixed: all data is readable through the new node, and can be changed"):
-            self.check(keepers, fra)
-            each(keepers, lambda k: k.change("mixed-new"))
-        with self.step("versions are mixed: the same through the old node"):
-            self.check(keepers, wdc)
-            each(keepers, lambda k: k.change("mixed-old"))
-        with self.step("versions are mixed: status reports the outdated copies, and they are not served as current"):
-            each(keepers, lambda k: k.check_outdated_copy(fra))
-        with self.step("wdc-1 is killed during writes, and starts with the new binary"):
+        with self.step("fra-1 is stopped and wdc-1 is killed during writes, and both start with the new binary"):
             with writing(keepers):
+                fra.stop()
                 wdc.kill()
-            keepers[3].check_without_primary()
             if os.environ.get("DAMAGE"):
                 subprocess.run(os.environ["DAMAGE"], shell=True, cwd=wdc.dir, check=True)
-            wdc.start(NEW)
+            for node in fra, wdc:
+                node.start(NEW)
         with self.step("both are upgraded: all data is readable, and can be changed"):
             self.check(keepers, wdc)
             each(keepers, lambda k: k.change("new"))
-        with self.step("both are upgraded: the copies are current again, and replication is still asynchronous"):
+        with self.step("both are upgraded: the copies are current again, and replication is synchronous"):
             each(keepers, Keeper.check_copy)
             for k in keepers:
-                want = {"guarantee": "async" if k.standby else "single", "primary": k.home.id}
+                want = {"guarantee": "standby" if k.standby else "single", "primary": k.home.id}
                 becomes(f"the replication of {k.name}", lambda k=k: fra.json("state", "ls", k.name)["homes"][k.name].get("replication"), want)
-            becomes("the warnings about state", lambda: [w for w in fra.json("status").get("worries", []) if "state of" in w], [])
-        with self.step("a delayed message arrives after `node upgrade`, without another start"):
+            becomes("the warnings about state", lambda: [p for p in fra.json("status").get("problems") or [] if "state of" in p["message"]], [])
+        with self.step("a delayed message arrives after the upgrade, without another start"):
             each(keepers, lambda k: k.sent_again("prompt", "soon"))
         with self.step("both start a second time, and the standbys become primaries: all data is readable"):
             for node in fra, wdc:
@@ -641,7 +594,6 @@ class Story:
 def main():
     for s in signal.SIGTERM, signal.SIGINT, signal.SIGHUP:
         signal.signal(s, lambda *_: sys.exit(2))
-    ctypes.CDLL(None).prctl(36, 1, 0, 0, 0)  # PR_SET_CHILD_SUBREAPER: an upgraded node becomes our child, so that we can wait for it
     story = Story()
     try:
         story.tell()

@@ -1,6 +1,6 @@
 #!/bin/bash
 # stores-kept.sh [CHECKOUT] fills three nodes of release ddfab048 with databases, blobs, Durable Objects and alarms, through
-# JavaScript and Python bundles that it built. It upgrades them to CHECKOUT/bin/perigee one at a time, during writes, and then
+# JavaScript and Python bundles that it built. It upgrades them to CHECKOUT/bin/perigee during writes, and then
 # restores the old release's backup. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
 old=$(release_program "${COMMIT[0.4]}" "$SRC") || exit 2
@@ -58,9 +58,8 @@ check_on() {
 	expect '["0001_items.sql"]' query "$1" '[.rows[].name]' sql exec shop main 'SELECT name FROM d1_migrations'
 }
 
-# check_commands BINARY NODE runs commands on a node, which may be of another version than the binary.
-check_commands() {
-	local run=(run_program "$1" --config "$2/node.toml" --key operator.key run --node "$2-1")
+check_commands() { # NODE
+	local run=(cli "$1" run --node "$1-1")
 	expect done "${run[@]}" shop node task.js 0
 	expect done "${run[@]}" ledger python migrate.py
 }
@@ -99,31 +98,20 @@ backup() { rm -f old.backup; query ams '(.missing // []) + (.stateless // [])' b
 becomes "[]" backup; cp -r expected backed-up
 
 JUDGING=1
-step "fra, the primary, is upgraded with \`node upgrade\` during writes: everything works with a new and with an old primary"
-during_writes fra upgrade_in_place fra
-check_on fra one-new-primary; check_undo fra "$BOOKMARK"
-check_on ams one-old-primary
-check_commands "$old" fra; check_commands "$NEW" lon
-step "ams, the primary, is killed during writes and starts with the new binary"
-during_writes ams upgrade_after KILL ams
-check_on ams two-new-primary
-step "while lon is old, only a Worker that has both objects and D1 transactions cannot be deployed"
-if cli ams deploy shop --rollout all --timeout 9m > out 2>&1; then fail "shop was deployed, but lon cannot keep its transactions apart"; fi
-grep -q 'lon-1.*upgrade there first' out || fail "the refusal does not name lon-1: $(tail -3 out)"
-cp -r shop plain-shop; grep -Ev "exec\('(BEGIN|COMMIT)'\)" shop/index.js > plain-shop/index.js
-deploy ams plain-shop; deploy ams ledger; check_on lon two-old-primary
-step "lon, the primary, is stopped during writes and starts with the new binary"
-during_writes lon upgrade_after TERM lon
-check_on lon new; check_undo lon "$BOOKMARK"
-step "the refused project can now be deployed unchanged"
-deploy ams shop; everywhere must_write upgraded; everywhere expect "" lost
+step "all nodes are stopped during writes, and start with the new binary: each has everything"
+during_writes upgrade upgrade_all
+for node in "${NODES[@]}"; do check_on "$node" "primary-$node"; done
+check_undo lon "$BOOKMARK"; check_commands fra
+step "a redeploy needs consent, and keeps the data"
+refused 'compatibility = "0.10"' cli ams deploy shop --yes --timeout 9m
+accept_defaults "${FUNCTIONS[@]}"; deploy_all ams; check_on ams upgraded
 
 step "the new binary restores the old backup on three nodes, with its bundles, history and alarms"
 end_all; PIDS=()
 mkdir upgraded; mv "${NODES[@]}" expected upgraded/; mv backed-up expected
 "$NEW" restore old.backup --region ams --key operator.key --dir ams $(flags ams) > out 2>&1 || fail "restore: $(tail -1 out)"
 run_node ams "$NEW"; join_others "$NEW"
-check_on fra restored; check_undo fra "$EARLIER"; check_commands "$NEW" ams
+check_on fra restored; check_undo fra "$EARLIER"; check_commands ams
 step "a redeploy keeps the restored data"
 deploy_all ams; check_on fra redeployed
 finish

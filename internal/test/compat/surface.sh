@@ -1,6 +1,6 @@
 #!/bin/bash
 # surface.sh PROGRAM DIR lists the public interface in sorted files in DIR (uses.go covers the Go API): cli.txt (commands
-# and flags), metrics.txt, http.txt (routes of admin_http), json.txt (keys that --json prints),
+# and flags), http.txt (routes of admin_http), json.txt (keys that --json prints),
 # routes.txt (routes of the admin socket).
 . "$(dirname "$0")/lib.sh"
 P=$1; mkdir -p "$2"; T=$(cd "$2" && pwd)
@@ -24,8 +24,6 @@ walk | sed 's/^ //' | sort -u > "$T/cli.txt"
 
 N=$WORK/n; mkdir -p "$N" "$WORK/f"
 cp "$HERE/testdata/fn/env.wasm" "$WORK/f/f.wasm"
-# A unique custom section makes the node compile the module despite its cache, so that the compiler's metrics have samples.
-printf '\0\x15\x14%020d' "$(date +%s%N)" >> "$WORK/f/f.wasm"
 printf 'name = "f"\nwasm = "f.wasm"\nsecrets = ["API_KEY"]\n[placement]\nprefer = ["fra"]\nwarm = { fra = 1 }\n[[route]]\nhost = "www.example.org"\n[env]\nA = "1"\n' > "$WORK/f/perigee.toml"
 keys() { # NAME: prints every key path of the JSON on standard input, with [] for list indexes
 	jq -r --arg n "$1" '[paths | map(if type == "number" then "[]" else . end) | join(".")] | unique[] | $n + ": " + .' 2>/dev/null || echo "$1: no JSON"
@@ -140,13 +138,11 @@ start "$P" "$N" # not in the pipe below: its process id would be lost
 	with_administration
 } | sed -E 's/\.[0-9a-f]{12}(\.|$)/.REVISION\1/g; s/\.k[0-9a-f]{16}(\.|$)/.KEY\1/g' | grep -vE "$INTERMITTENT" | sort -u > "$T/json.txt"
 for r in /livez /readyz /metrics; do echo "$r $(curl -s -m 5 -o /dev/null -w '%{http_code} %{content_type}' "http://$NET.5:9443$r" | cut -d';' -f1)"; done > "$T/http.txt"
-curl -s "http://$NET.5:9443/metrics" | grep -oE '^# TYPE perigee_[a-z_]+ [a-z]+' | cut -c8- | sort -u > "$T/metrics.txt"
-curl -s "http://$NET.5:9443/metrics" | awk -F'[{,]' '/^perigee_.*[{]/ && !/_bucket[{]/ { for (i = 2; i <= NF; i++) if (sub(/=.*/, "", $i)) print $1, "label", $i }' | sort -u >> "$T/metrics.txt"
 # A route exists if its response differs from that of an unknown path. These requests have no body, and the last one drains the node.
 admin() { curl -s -m 60 --unix-socket "$SOCKET" -X "$1" -w '%{http_code}' "http://perigee$2" | tr -d '\0' | tail -c 200 || true; }
 bucket=$(q --json state ls s | jq -r '.buckets[] | select(.bucket == "carts") | .id | @uri' || true)
 while read -r method path; do
 	says=$(admin "$method" "${path/BUCKET-ID/$bucket}")
 	[[ $says = *405 || $says = *000 || $says = "$(admin "$method" /v1/never-was)" ]] || echo "$method $path"
-done < "$HERE/testdata/surface/$LATEST/routes.txt" > "$T/routes.txt"
+done < "$HERE/testdata/surface/routes.txt" > "$T/routes.txt"
 wc -l "$T"/*.txt >&2

@@ -1,179 +1,58 @@
 #!/bin/bash
-# way-back.sh [CHECKOUT] gives three nodes of a release every kind of store, a cell, a continuous backup, an open incident,
-# and a function on V8 with a password, a wildcard and a redirect. From 0.8, they also get a Spin application, a static site,
-# a deleted group and a trimmed history. It takes them to CHECKOUT/bin/perigee and back, one at a time and during writes.
-# RELEASE selects the release, by default the last. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
-. "$(dirname "$0")/cluster.sh"
-RELEASE=${RELEASE:-$LATEST}
-old=$(release_program "$RELEASE" "$SRC") || exit 2
-WEED=${WEED:-$SRC/bin/seaweedfs/bin/weed} FUNCTIONS=(shop club pager) SHARE_CODE=1 PASSWORD=correct-horse-battery LETTERS=
-VERSION=$(awk -v commit="$RELEASE" '$2 == commit { print $1 }' "$HERE/releases.txt")
-[ -x "$WEED" ] || die "$WEED is not installed"
+# way-back.sh [CHECKOUT] takes the cluster of filled-cluster.sh from the last release to CHECKOUT/bin/perigee and back, one
+# node at a time and during writes. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
+RELEASE=
+. "$(dirname "$0")/filled-cluster.sh"
 
-call() { curl -sSf -m 60 -H "Host: $2.fn.example.com" "http://${IP[$1]}:8080$3"; } # NODE FUNCTION PATH
-visit() { curl -sSk -m 60 --resolve "$2:8443:${IP[$1]}" "${@:4}" "https://$2:8443$3"; } # NODE HOST PATH [CURL_FLAG…]
-status_of() { visit "$@" / -o /dev/null -w '%{http_code}'; }
-as_member() { visit "$1" www.club.example.org "$2" -f -u "member:$PASSWORD"; }
-write() { prints ok call "$1" shop "/write?key=$2" && echo "$2" >> expected; } # NODE KEY
-lost() { call "$1" shop /read | sort > stored && sort -u expected | comm -23 - stored; }
-deploy() { retry cli ams deploy "$1" --rollout all --timeout 9m; }
-deploy_all() { local function; for function in "${FUNCTIONS[@]}"; do deploy "$function"; done; }
-await_backup() { retry cli ams backup status --wait 2m; }
-incidents() { call ams pager / | sed -n "s/^secret_missing $1 //p" | grep .; } # STATE
-has_level_11() { is_at_least "$RELEASE" 0.8; }
-is_deleted() { query "$1" '.deleted == true' state ls "$2"; } # NODE FUNCTION
-is_trimmed() { query "$1" '[.objects[].history_bytes // 0] | max | . > 0 and . <= 1048576' state ls diary; }
-
-configure() { # NODE
-	cat >> "$1/node.toml" <<- END
-		trial_time = "100ms"
-		s3_services = [{ name = "vault", region = "fra", endpoint = "$ENDPOINT", bucket = "media", prefix = "perigee", credentials = "$WORK/s3/credentials" }]
-		${SANDBOX:+containers.socket = '$WORK/sandbox/socket'}
-	END
+# change_in_place LABEL NODE [BINARY] requires that every request succeeds while a node changes its binary.
+change_in_place() {
+	await_replicas
+	writing_everywhere "$1" upgrade_in_place "${@:2}"
+	[ ! -s failed ] || fail "requests have failed: $(head -5 failed)"
 }
 
-# check_on NODE LETTER makes the node the primary, writes through every node, and compares everything. The letters must ascend.
-check_on() {
-	local node
-	await_replicas; retry is_primary_or_moves shop "$1"; retry is_primary_or_moves club "$1"
-	LETTERS+=$2; retry as_member "$1" "/send?key=$2"
-	for node in "${NODES[@]}"; do
-		retry write "$node" "$2-$node"
-		expect "" lost "$node"
-		becomes "$LETTERS" as_member "$node" /done
-		expect 401 status_of "$node" www.club.example.org
-		expect 308 status_of "$node" old.example.org
-	done
-	expect "$DUE" call "$1" shop '/due?key=lobby'
-	if has_level_11; then check_level_11 "$@"; fi
-}
+step "a function with older defaults stops the upgrade, until it is deployed with those of 0.10"
+mkdir elder; cp broken/env.wasm elder/
+printf 'name = "elder"\nwasm = "env.wasm"\ncompatibility = "0.9"\n' > elder/perigee.toml; deploy elder
+refused elder cli ams node upgrade "$NEW"
+sed -i 's/"0.9"/"0.10"/' elder/perigee.toml; deploy elder
 
-# check_level_11 NODE LETTER is the part of check_on for the formats of release 0.8. The primary must trim the history.
-check_level_11() {
-	local node
-	retry is_primary_or_moves spin "$1"; retry is_primary_or_moves diary "$1"
-	retry visit "$1" spin.fn.example.com /state -f -d "$2"
-	expect "$LETTERS" call "$1" diary "/?write=$2"
-	becomes true is_trimmed "$1"
-	for node in "${NODES[@]}"; do
-		expect "$LETTERS" call "$node" spin /list
-		expect "<h1>About</h1>" call "$node" pages /closed
-		becomes true is_deleted "$node" gone
-	done
-}
-
-# deploy_with_bucket FUNCTION KEY deploys a function with the old release's defaults, and stores a key.
-deploy_with_bucket() {
-	mkdir -p "$1"; cp "$HERE/testdata/fn/env.wasm" "$1/"
-	printf 'name = "%s"\nwasm = "env.wasm"\ncompatibility = "%s"\n[state.kv]\n' "$1" "$VERSION" > "$1/perigee.toml"
-	deploy "$1"; retry cli ams state put "$1" kv "$2" value
-}
-
-# delete_group FUNCTION removes a function with its data, and waits until the nodes have deleted its group.
-delete_group() { retry cli ams rm "$1" --data --yes; becomes true is_deleted ams "$1"; }
-
-# check_reuse FUNCTION requires that a function has only the data that was stored after its group was deleted.
-check_reuse() {
-	expect value cli lon state get "$1" kv new
-	refused "has no value" cli lon state get "$1" kv old
-}
-
-# check_refusal BINARY FUNCTION requires that ams refuses to change to a binary, and names the function as the reason.
-check_refusal() {
-	if cli ams node upgrade "$1" > out 2>&1; then fail "the node has changed to a binary that is too old for $2"; fi
-	grep -qw "$2" out || fail "the refusal does not name $2: $(cat out)"
-}
-
-step "the old release creates three nodes and deploys the functions"
-mkdir s3; compile s3/server s3.go
-s3/server "$WEED" "$WORK/s3" > s3/endpoint & PIDS+=($!)
-cp -r "$HERE/testdata/fn/${COMMIT[0.4]}/shop" "$HERE/testdata/fn/${COMMIT[0.7]}/"{club,pager} .
-if has_level_11; then
-	FUNCTIONS+=(spin pages diary)
-	cp -r "$HERE/testdata/fn/${COMMIT[0.8]}/"{projects/spin,projects/pages,diary} .
-	: > spin/perigee.toml; sed -i '/^\[env\]/,$d' pages/perigee.toml # these settings are for behaviour-kept.sh
-fi
-start_v8 "$old"
-[ -n "$SANDBOX" ] || sed -i '/^runtime/d' club/perigee.toml
-"$old" cluster init --region ams --dir ams --domain fn.example.com $(flags ams) > /dev/null || fail "cluster init failed"
-cp ams/operator.key .
-retry grep http s3/endpoint; ENDPOINT=$OUT
-configure ams; run_node ams "$old"
-for node in fra lon; do
-	retry query ams .token token create --region $node
-	retry "$old" cluster join "$OUT" --dir $node $(flags $node)
-	configure $node; run_node $node "$old"
-done
-becomes 3 query ams length node ls
-retry cli ams backup enable vault --secrets
-cli ams secret set club PASSWORD --dir club <<< "$PASSWORD" > out 2>&1 || fail "secret set: $(cat out)"
-deploy_all
-
-step "the old release fills the stores, and reports an incident"
-mkdir broken; cp "$HERE/testdata/fn/env.wasm" broken/
-printf 'name = "broken"\nwasm = "env.wasm"\nsecrets = ["KEY"]\n' > broken/perigee.toml
-cli ams secret set broken KEY --dir broken <<< value > out 2>&1 || fail "secret set: $(cat out)"
-deploy broken; retry cli ams secret rm broken KEY --yes
-retry is_primary_or_moves shop ams; retry write ams earlier
-retry cli ams objects move shop Room lobby lon-1
-retry call ams shop '/remind?key=lobby&ms=86400000'
-retry call ams shop '/due?key=lobby'; DUE=$OUT; [ -n "$DUE" ] || fail "the alarm was not set"
-if has_level_11; then
-	for function in gone reused; do deploy_with_bucket $function old; done
-	for function in gone reused; do delete_group $function; done
-fi
-check_on ams a
-retry incidents started; INCIDENT=$OUT
-
-JUDGING=1
 step "the nodes are upgraded one at a time, and each version is the primary of the other"
-writing_everywhere up-ams upgrade_in_place ams
+change_in_place up-ams ams
 check_on ams b; check_on fra c
 writing_everywhere up-fra upgrade_after KILL fra
-await_replicas; writing_everywhere up-lon upgrade_in_place lon
+change_in_place up-lon lon
 check_on lon d
 
-step "the new release deploys each project again"
+step "the new release deploys each project again, and a new one"
 for function in "${FUNCTIONS[@]}"; do printf '[env]\nDEPLOY = "second"\n' >> "$function/perigee.toml"; done
 deploy_all; check_on ams e; await_backup
+mkdir newcomer; cp broken/env.wasm newcomer/
+printf 'name = "newcomer"\nwasm = "env.wasm"\n' > newcomer/perigee.toml; deploy newcomer
 cli ams secret set broken KEY --dir broken <<< value > out 2>&1 || fail "secret set: $(cat out)"
 expect "$INCIDENT" incidents ended
 
-if has_level_11; then
-	step "the new release reuses the name of a deleted group, and deletes a group without waiting for a week"
-	deploy_with_bucket reused new; check_reuse reused
-	deploy_with_bucket later old; delete_group later
-else
-	step "the new release refuses release 0.6" # deletion-waits.sh checks the refusal of 0.7
-	too_old=$(release_program "${COMMIT[0.6]}" "$SRC") || exit 2
-	check_refusal "$too_old" club
-fi
-
-step "a function with the new defaults closes the way back, until it is deployed with the earlier ones"
-mkdir newcomer; cp broken/env.wasm newcomer/
-printf 'name = "newcomer"\nwasm = "env.wasm"\n' > newcomer/perigee.toml
-deploy newcomer; check_refusal "$old" newcomer
-echo "compatibility = '$VERSION'" >> newcomer/perigee.toml; deploy newcomer
+step "the new release reuses the name of a deleted group, and deletes a group"
+deploy_with_bucket reused new; check_reuse reused
+deploy_with_bucket later old; delete_group later
 retry query ams 'map([.name, .head])' ls; REVISIONS=$OUT
 
 step "the nodes go back one at a time"
-writing_everywhere back-ams upgrade_in_place ams "$old"
+change_in_place back-ams ams "$old"
 check_on ams f; check_on fra g
 writing_everywhere back-fra upgrade_after KILL fra "$old"
-await_replicas; writing_everywhere back-lon upgrade_in_place lon "$old"
+change_in_place back-lon lon "$old"
 check_on fra h; check_on lon i
 expect "$REVISIONS" query ams 'map([.name, .head])' ls
+expect 0.10 query ams '[.. | .compatibility? | strings] | unique[]' show newcomer
 expect "$INCIDENT" incidents started
 retry call ams newcomer /
-if has_level_11; then
-	check_reuse reused
-	deploy_with_bucket later new; check_reuse later
-fi
+check_reuse reused
+deploy_with_bucket later new; check_reuse later
 
 step "the old release rolls back, and restores the backup that both versions have written"
 retry cli ams rollback club
 await_backup
-retry cli ams restore s3:vault --function shop --yes
-if has_level_11; then retry cli ams restore s3:vault --function diary --yes; fi
+for function in shop diary; do retry cli ams restore s3:vault --function $function --yes; done
 check_on ams j
 finish
