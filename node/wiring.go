@@ -340,7 +340,6 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		AllowKey:           n.checkPeerKey,
 		Addr:               n.peerAddr,
 		NodeAt:             n.peerAt,
-		Level:              n.peerLevel,
 		Members:            n.relayCapablePeers,
 		Down:               n.peerIsDown,
 		Faultless:          n.cfg.Faultless,
@@ -551,12 +550,4 @@ func (n *Node) peerAt(addr netip.AddrPort) perigee.NodeID {
 		}
 	}
 	return ""
-}
-
-// peerLevel returns a member's feature level, or 0 if it is not known.
-func (n *Node) peerLevel(id perigee.NodeID) uint32 {
-	if p := n.View().Observed.Nodes[id]; p != nil {
-		return p.Manifests
-	}
-	return 0
 }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 )
 
@@ -49,11 +48,7 @@ type Config struct {
 	// NodeAt returns the node whose mesh address this is, or "". It is called before each handshake. Nil knows no node.
 	NodeAt func(netip.AddrPort) perigee.NodeID
 
-	// Level returns a node's level as package feature defines it, or 0 if it is not known. Nil means that all nodes run
-	// this release.
-	Level func(perigee.NodeID) uint32
-
-	// Members returns the other members that support feature.Relays, and whether each is believed to be running. Only they
+	// Members returns the other members, and whether each is believed to be running. Only they
 	// relay packets, and only for each other. It is called a few times per second. Nil disables detours.
 	Members func() map[perigee.NodeID]bool
 
@@ -142,9 +137,6 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Down == nil {
 		c.Down = func(perigee.NodeID) bool { return false }
-	}
-	if c.Level == nil {
-		c.Level = func(perigee.NodeID) uint32 { return feature.Level }
 	}
 	if c.Logger == nil {
 		c.Logger = slog.Default()

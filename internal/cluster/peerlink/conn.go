@@ -61,19 +61,16 @@ type conn struct {
 	markBypassed context.CancelFunc
 
 	handshakeDuration time.Duration   // handshake duration; 0 for inbound connections
-	fixedWindows      bool            // the stream windows do not grow, because the peer is expected to use lanes
 	lanes             *laneSet        // nil unless bodies can move to lanes
 	stripes           *receiveStripes // nil unless the connection is shared
-	outdated          atomic.Bool     // the dialer should replace this inbound connection
 	starts            startGate       // used only on inbound peer connections
 
-	streams              atomic.Int64 // number of open streams
-	lastUse              atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds
-	primed               atomic.Bool  // may be unused for standbyTimeout; see prime.go
-	retired              atomic.Bool  // no new streams; closed when the last one ends
-	inDoubt              atomic.Bool  // the peer has missed an accept timeout, and has met none on this connection since
-	peerHasStreams       atomic.Bool  // the last pong had flagOpenStreams
-	supportsConfirmFrame atomic.Bool  // the peer supports flagRequireConfirm
+	streams        atomic.Int64 // number of open streams
+	lastUse        atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds
+	primed         atomic.Bool  // may be unused for standbyTimeout; see prime.go
+	retired        atomic.Bool  // no new streams; closed when the last one ends
+	inDoubt        atomic.Bool  // the peer has missed an accept timeout, and has met none on this connection since
+	peerHasStreams atomic.Bool  // the last pong had flagOpenStreams
 
 	gauge          windowGauge
 	responseWindow atomic.Uint64            // the congestion window in the last window frame

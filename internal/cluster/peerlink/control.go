@@ -83,7 +83,7 @@ func closeBody(r *http.Request) {
 	}
 }
 
-// withControlConn calls open with a control connection, retrying on a new connection if the pooled one is dead or blocked.
+// withControlConn calls open with a control connection, retrying on a new connection if the pooled one is dead.
 func (l *Link) withControlConn(ctx context.Context, key poolKey, open func(*conn) error) error {
 	if err := l.waitUntilListening(ctx); err != nil {
 		return err
@@ -98,8 +98,7 @@ func (l *Link) withControlConn(ctx context.Context, key poolKey, open func(*conn
 		}
 
 		err = open(c)
-		connUnusable := err != nil && (isConnErr(err) || errors.Is(err, errConnBlocked))
-		if !connUnusable || ctx.Err() != nil {
+		if err == nil || !isConnErr(err) || ctx.Err() != nil {
 			break
 		}
 	}

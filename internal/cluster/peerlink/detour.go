@@ -107,8 +107,8 @@ func (l *Link) dial(key poolKey, rtt time.Duration) (*conn, error) {
 	}
 	rtt, _ = l.routes.detourTo(peer)
 	key.node = peer // otherwise the relay could answer in the peer's place
-	quicConf, fixedWindows := l.outboundQUICConfig(key)
-	return l.dialWith(key, rtt, fixedWindows, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
+	quicConf := l.outboundQUICConfig(key)
+	return l.dialWith(key, rtt, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
 		return l.relayTransport.Dial(ctx, relayAddr{peer, addr}, conf, relayedQUICConfig(quicConf))
 	})
 }
@@ -116,8 +116,8 @@ func (l *Link) dial(key poolKey, rtt time.Duration) (*conn, error) {
 // dialDirect dials over UDP or TCP. If that stalls, it looks for a detour meanwhile, and fails as soon as one starts. It
 // outlasts the dial timeout only for a peer that has answered through a relay, so a dead peer costs no extra time.
 func (l *Link) dialDirect(key poolKey, peer perigee.NodeID, rtt time.Duration) (*conn, error) {
-	quicConf, fixedWindows := l.outboundQUICConfig(key)
-	return l.dialWith(key, rtt, fixedWindows, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
+	quicConf := l.outboundQUICConfig(key)
+	return l.dialWith(key, rtt, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
 		if peer == "" || !l.relays.members(pathTick).running[peer] {
 			return l.connect(ctx, addr, conf, quicConf, rtt)
 		}

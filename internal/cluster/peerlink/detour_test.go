@@ -251,7 +251,7 @@ func TestRevokedRelayIsNoLongerUsed(t *testing.T) {
 	})
 }
 
-func TestNodeWithoutRelaySupportTakesNoPartInRelaying(t *testing.T) {
+func TestNodeThatIsNotAMemberTakesNoPartInRelaying(t *testing.T) {
 	simulate(t, func(t *testing.T, w *wan) {
 		w.setRTT("a", "old", 2*ms)
 		old, _ := w.start("old", func(c *Config) { c.Members = nil })

@@ -53,7 +53,7 @@
 // Lanes close with their shared connection.
 //
 // The dialer of a lane opens one bidirectional stream and sends a lane frame. It ends that stream to ask for the lane to
-// be closed once it is idle. Older releases skip backlog frames and so never open a lane.
+// be closed once it is idle.
 //
 // # Congestion
 //
@@ -64,10 +64,8 @@
 //   - Open streams move between several common lanes. A congested frame asks the receiver for another.
 //   - The sender on a leg dials lanes for its envelopes, and sends a spare frame on each. The neighbor agrees with FIN.
 //
-// Older releases skip the first two frames and refuse the third.
-//
 // On a direct UDP path that loses packets, a stream also spreads a burst of up to 1 MiB over stripes. These are lanes that all
-// streams between two processes share. A burst frame, which older releases skip, asks the receiver to dial them. A piece is
+// streams between two processes share. A burst frame asks the receiver to dial them. A piece is
 // a unidirectional stream of a stripe that holds whole frames, and the receiver stops it once it has read them.
 // The bursts of a control request of unknown length, such as a replication stream, may have any size.
 //
@@ -115,7 +113,7 @@
 // are ignored, so that a later release may append fields.
 //
 //	0x01 request   flags(varint) timeout(varint) size method authority target fields
-//	0x02 accepted  load holds(1)? confirms(1)?
+//	0x02 accepted  load holds(1) confirms(1)        flag 4 as 0 or 1, and 1; only release 0.10 reads these two
 //	0x03 refused   code(varint) load limit?(string)
 //	0x04 response  status(varint) size fields
 //	0x05 data      1 or more bytes of a body
@@ -139,8 +137,8 @@
 //
 //	flags    1 = the worker must send accepted or refused first
 //	         2 = the request has no body
-//	         4 = the requester withholds the body until status 100; the worker signals support with holds = 1
-//	         8 = the worker starts only after another frame arrives; it signals support with confirms = 1
+//	         4 = the requester withholds the body until status 100
+//	         8 = the worker starts only after another frame arrives
 //	         16 = the response may contain compressed frames
 //	timeout  microseconds that the requester will still wait; 0 = no limit
 //	size     length of the body plus one; 0 = not known

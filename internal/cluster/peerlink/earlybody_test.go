@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // echoing counts the requests that it starts, and responds with their body. The path /busy accepts after five seconds,
@@ -211,15 +210,5 @@ func TestPostSentWhileConnectionClosesGetsExplicitRefusal(t *testing.T) {
 			time.AfterFunc(2*oneWay, func() { b.conns.connsToNode("a")[0].close(closeCodeRefused, "revoked") })
 			(&post{path: "/busy", body: "{}"}).expect(t, a, perigee.RefusedSilent, 3*oneWay)
 		})
-	})
-}
-
-func TestOlderWorkerGetsBodyOnlyAfterAcceptingRequest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.change = func(c *Config) { c.Level = func(perigee.NodeID) uint32 { return uint32(feature.EarlyBodies) - 1 } }
-		a, _ := w.pair(t, echoing(new(atomic.Int32)))
-		hopCode(t, a, "b")
-		(&post{body: "{}"}).expect(t, a, "", 4*oneWay)
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -47,12 +46,10 @@ var errBodyClosed = errors.New("read of a closed response body")
 
 // acceptDecision is the worker's decision to accept or reject a request.
 type acceptDecision struct {
-	refused                bool
-	refusalCode            ResetCode
-	workerLoad             perigee.Load
-	exhaustedLimit         string // the exhausted resource, if reported
-	supportsExpectContinue bool   // the worker supports flagExpectContinue
-	supportsConfirmFrame   bool   // the worker supports flagRequireConfirm
+	refused        bool
+	refusalCode    ResetCode
+	workerLoad     perigee.Load
+	exhaustedLimit string // the exhausted resource, if reported
 }
 
 // startRequest sends the request head on a new stream, and closes the send side if there is no body. A nonzero
@@ -92,11 +89,7 @@ func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline ti
 	return x, nil
 }
 
-var errConnBlocked = errors.New("unread data has used up the connection's flow control window")
-
-// headWriter writes the first bytes of a stream. Nodes of older releases limit the unread data per connection. A head
-// that waited for that limit would get no acknowledgement, and the peer would look dead. headWriter therefore retires
-// such a connection, whose other streams continue, and returns errConnBlocked.
+// headWriter writes the first bytes of a stream. A head that fits into the stream's window is queued without blocking.
 type headWriter struct{ *stream }
 
 func (w headWriter) Write(p []byte) (int, error) {
@@ -106,11 +99,7 @@ func (w headWriter) Write(p []byte) (int, error) {
 	if w.conn.lanes != nil {
 		w.conn.countWrite(len(p), time.Now())
 	}
-	switch err := w.TryWriteAll(p); {
-	case errors.Is(err, quic.ErrWouldBlock):
-		w.conn.retired.Store(true)
-		return 0, errConnBlocked
-	case err != nil:
+	if err := w.TryWriteAll(p); err != nil {
 		return 0, err
 	}
 	return len(p), nil
@@ -194,10 +183,7 @@ func (x *clientStream) decodeDecision(t frameType, payload string) (acceptDecisi
 		a.refusalCode = ResetCode(c.readVarint())
 	}
 	a.workerLoad = c.readLoad()
-	switch {
-	case !a.refused:
-		a.supportsExpectContinue, a.supportsConfirmFrame = strings.HasPrefix(c.remaining, "\x01"), len(c.remaining) > 1 && c.remaining[1] == 1
-	case c.remaining != "": // older releases omit this field
+	if a.refused && c.remaining != "" {
 		a.exhaustedLimit = c.readString()
 	}
 	x.setLoad(a.workerLoad)

@@ -319,8 +319,8 @@ func (l *Link) retryUDP() {
 	for _, addr := range l.tcpFallbacks.dueForUDPRetry(time.Now()) {
 		l.spawn(func() {
 			p := l.poolFor(controlPoolKey(addr))
-			quicConf, fixedWindows := l.outboundQUICConfig(p.key)
-			c, err := l.dialWith(p.key, 0, fixedWindows, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
+			quicConf := l.outboundQUICConfig(p.key)
+			c, err := l.dialWith(p.key, 0, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
 				return l.connectUDP(ctx, addr, conf, quicConf)
 			})
 			if err != nil {

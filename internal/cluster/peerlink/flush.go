@@ -15,7 +15,7 @@ const flushPollInterval = 5 * time.Millisecond
 // handler has returned. Closing a connection discards the data that is lost on the way, and also the data that a gateway has
 // buffered for a slow client.
 //
-// It does not wait for a gateway that is silent, is reached over a detour, or runs a release before 0.6.
+// It does not wait for a gateway that is silent, or is reached over a detour.
 func (l *Link) Flush(ctx context.Context) {
 	var all sync.WaitGroup
 	for _, c := range l.conns.snapshot() {

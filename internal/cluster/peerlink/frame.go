@@ -33,7 +33,7 @@ const (
 
 	firstSkippableFrameType frameType = 0x80
 
-	frameInterimResponse frameType = 0x80 // a 1xx response, which older releases skip
+	frameInterimResponse frameType = 0x80 // a 1xx response
 	frameConfirm         frameType = 0x81 // skipped by the reader; only its arrival matters
 	frameBacklog         frameType = 0x82 // the sender could use a new lane
 	frameQuiet           frameType = 0x83 // the sender would give up its lane for the common one

@@ -21,7 +21,6 @@ import (
 	"github.com/quic-go/quic-go/testutils/simnet"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
@@ -363,72 +362,6 @@ func TestLargeBodyThroughputRecoversAfterPacketLoss(t *testing.T) {
 			t.Errorf("a download with 40 round trips of loss took %d", rounds)
 		}
 	})
-}
-
-func TestConnectionsUsingNewerFlowControlAreReplacedAfterPeerDowngrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var level atomic.Uint32
-		level.Store(feature.Level)
-		w := newWorld(t)
-		w.change = func(c *Config) { c.Level = func(perigee.NodeID) uint32 { return level.Load() } }
-		a, _ := w.pair(t, transfers(new(atomic.Int64)))
-		usesFixedWindows := func() bool {
-			return slices.ContainsFunc(a.conns.connsToNode("b"), func(c *conn) bool { return c.alive() && c.fixedWindows })
-		}
-		download(t, a, 1)
-		if !usesFixedWindows() {
-			t.Fatal("no connection has fixed windows, although the peer can use lanes")
-		}
-		level.Store(uint32(feature.Lanes) - 1) // a rollback
-		time.Sleep(6 * time.Second)
-		download(t, a, 1)
-		if usesFixedWindows() {
-			t.Error("a connection with fixed windows still takes requests")
-		}
-	})
-}
-
-// Older releases limit the unread data of a whole connection.
-func TestFlowBlockedConnectionIsReplacedWithoutAbortingStreams(t *testing.T) {
-	m := newMesh(t)
-	socket := listenUDP(t)
-	defer socket.Close()
-	m.setAddr("b", addrPort(socket.LocalAddr()))
-	transport := &quic.Transport{Conn: socket}
-	defer transport.Close()
-	const window = 32 << 10
-	ln, err := transport.Listen(m.identity("b").PeerServerTLS([]string{ALPNPeer}, m.allow),
-		&quic.Config{InitialConnectionReceiveWindow: window, MaxConnectionReceiveWindow: window})
-	if err != nil {
-		t.Fatal(err)
-	}
-	go func() {
-		for {
-			q, err := ln.Accept(context.Background())
-			if err != nil {
-				return
-			}
-			if st, err := q.AcceptStream(q.Context()); err == nil {
-				_ = newResponder(&stream{Stream: st, conn: newConn(q, protoPeer, false)}, flagRequireAccept, false).FlushError()
-			}
-		}
-	}()
-	a, _ := m.node("a", func(c *Config) { c.DataConns = 1 })
-	stalled := startUpload(t, hopsTo(a), "/", 1<<30)
-	defer stalled.Body.Close()
-	first := a.conns.connsToNode("b")[0]
-	poll.Until(t, "the window is full", func() bool {
-		st, err := first.quicConn.OpenStream()
-		return err == nil && errors.Is(st.TryWriteAll([]byte{0}), quic.ErrWouldBlock)
-	})
-	resp, err := a.RoundTripHop("b", request(t, "GET", "http://f/", ""))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = resp.Body.Close()
-	if err := context.Cause(first.quicConn.Context()); err != nil {
-		t.Errorf("the blocked connection was closed: %v", err)
-	}
 }
 
 func TestNonMemberWithTooManyUnfinishedStreamsIsDisconnected(t *testing.T) {

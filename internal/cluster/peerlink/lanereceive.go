@@ -191,7 +191,7 @@ func (l *Link) dialLane(parent *conn, conf *quic.Config) (*receiveLane, error) {
 		t = l.laneTunnel(t)
 	}
 	key := poolKey{proto: protoLane, node: parent.claims.ID}
-	c, err := l.dialWith(key, parent.rtt(), false, func(ctx context.Context, _ netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
+	c, err := l.dialWith(key, parent.rtt(), func(ctx context.Context, _ netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
 		if t != nil {
 			return l.tcpTransport.Dial(ctx, t, tlsConf, tunnelQUICConfig(conf))
 		}

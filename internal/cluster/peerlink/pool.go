@@ -281,7 +281,7 @@ func (l *Link) poolFor(key poolKey) *connPool {
 }
 
 // dialWith opens a connection with the given function, and registers it. rtt is 0 if unknown.
-func (l *Link) dialWith(key poolKey, rtt time.Duration, fixedWindows bool, connect func(context.Context, netip.AddrPort, *tls.Config) (*quic.Conn, error)) (*conn, error) {
+func (l *Link) dialWith(key poolKey, rtt time.Duration, connect func(context.Context, netip.AddrPort, *tls.Config) (*quic.Conn, error)) (*conn, error) {
 	addr := key.addr
 	if key.node != "" {
 		var ok bool
@@ -308,7 +308,7 @@ func (l *Link) dialWith(key poolKey, rtt time.Duration, fixedWindows bool, conne
 		c.close(closeCodeRefused, "no node certificate")
 		return nil, fmt.Errorf("connect to %s at %s: peer presented no node certificate", key, addr)
 	}
-	c.claims, c.fixedWindows = claims, fixedWindows
+	c.claims = claims
 	if key.proto.isShared() {
 		c.stripes = l.inStripes // also for bulk transfers, which the peer cannot tell from other control calls
 	}

@@ -27,7 +27,7 @@ const (
 	maxInboundPrimed = 16
 )
 
-// KeepPrimed keeps a connection to a node with feature.Priming open and past slow start, until ctx ends. That is the connection
+// KeepPrimed keeps a connection to a node open and past slow start, until ctx ends. That is the connection
 // of RoundTripHop if forHops is set, and otherwise that of Control. It pauses while the nodes have no connection of any kind.
 func (l *Link) KeepPrimed(ctx context.Context, id perigee.NodeID, forHops bool) {
 	key := poolKey{proto: protoControl, node: id}

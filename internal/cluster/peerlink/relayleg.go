@@ -126,7 +126,7 @@ func (r *relayNet) dial(n *neighbor, delay time.Duration) bool {
 	n.dialing = l.spawn(func() {
 		conf := clientQUICConfig(l.cfg.IdleTimeout, l.cfg.KeepAlive)
 		conf.EnableDatagrams = true
-		c, err := l.dialWith(poolKey{proto: protoRelay, node: n.id}, 0, false, func(ctx context.Context, addr netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
+		c, err := l.dialWith(poolKey{proto: protoRelay, node: n.id}, 0, func(ctx context.Context, addr netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
 			return l.connect(ctx, addr, tlsConf, conf, legRTTGuess)
 		})
 		var opened *leg

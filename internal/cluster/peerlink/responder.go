@@ -43,7 +43,7 @@ type Responder interface {
 	Compress()
 }
 
-// maxEarlyHints limits informational responses, because older clients skip at most 16 consecutive unknown frames.
+// maxEarlyHints limits informational responses for one request.
 const maxEarlyHints = 8
 
 var (

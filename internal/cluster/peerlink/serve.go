@@ -21,7 +21,7 @@ func (l *Link) serveStream(in *inboundConn, st *stream) {
 	if in.proto == protoPeer {
 		heap.GrowStack()
 	}
-	if l.processHandedOver.Load() || (in.proto == protoPeer && in.outdated.Load()) {
+	if l.processHandedOver.Load() {
 		resetStream(st, ResetMoved)
 		return
 	}

@@ -21,7 +21,7 @@ const (
 	// body, which would overflow the queue of a spare that is still in slow start.
 	wideLegWindow = 4 * initialWindow
 
-	// spareLegRetryDelay follows a refusal, such as that of an older release.
+	// spareLegRetryDelay follows a refusal.
 	spareLegRetryDelay = 10 * time.Second
 )
 
@@ -119,7 +119,7 @@ func (r *relayNet) runSpare(leg *leg) {
 	l, s := r.link, &leg.spares
 	conf := clientQUICConfig(l.cfg.IdleTimeout, l.cfg.KeepAlive)
 	conf.EnableDatagrams = true
-	c, err := l.dialWith(poolKey{proto: protoLane, node: leg.claims.ID}, leg.rtt(), false, func(ctx context.Context, _ netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
+	c, err := l.dialWith(poolKey{proto: protoLane, node: leg.claims.ID}, leg.rtt(), func(ctx context.Context, _ netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
 		return l.connectBeside(ctx, leg.conn, tlsConf, conf)
 	})
 	retryDelay := initialDialBackoff

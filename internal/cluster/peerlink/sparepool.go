@@ -103,8 +103,8 @@ func (l *Link) growPool(congested *conn) {
 // dialSpare keeps a new connection in the pool until it closes. It takes the same path as the congested connection.
 // Link.dial would take a lost handshake packet as a reason to move the peer to TCP.
 func (l *Link) dialSpare(p *connPool, congested *conn) {
-	conf, fixedWindows := l.outboundQUICConfig(p.key)
-	c, err := l.dialWith(p.key, congested.rtt(), fixedWindows, func(ctx context.Context, _ netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
+	conf := l.outboundQUICConfig(p.key)
+	c, err := l.dialWith(p.key, congested.rtt(), func(ctx context.Context, _ netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
 		return l.connectBeside(ctx, congested, tlsConf, conf)
 	})
 

@@ -12,7 +12,7 @@ import (
 // quic-go discovers the MTU only on real sockets, so the simulated network cannot show this.
 func TestNoConnectionDiscoversThePathMTU(t *testing.T) {
 	l, _ := newMesh(t).node("a", nil)
-	outbound, _ := l.outboundQUICConfig(poolKey{proto: protoPeer, node: "b"})
+	outbound := l.outboundQUICConfig(poolKey{proto: protoPeer, node: "b"})
 	if !outbound.DisablePathMTUDiscovery || !l.laneConfig(true, nil).DisablePathMTUDiscovery {
 		t.Error("a connection would hang when its path's MTU shrinks")
 	}
