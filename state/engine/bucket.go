@@ -44,7 +44,6 @@ type Bucket struct {
 	engine *Engine
 	id     string // name of the bucket's stream
 
-	mu   sync.RWMutex // guards info
 	info Info
 
 	dir                    blockDir
@@ -70,7 +69,7 @@ func (e *Engine) Create(info Info) (*Bucket, error) {
 		id += "0"
 	}
 	b := e.newBucket(id)
-	if err := b.saveInfo("STREAM.CREATE.", info); err != nil {
+	if err := b.createStream(info); err != nil {
 		return nil, fmt.Errorf("create bucket %s of %s: %w", info.Name, info.Function, err)
 	}
 	if err := syncDirs(filepath.Join(e.cfg.Dir, "jetstream", "$G"), filepath.Join(e.cfg.Dir, "jetstream"), e.cfg.Dir, filepath.Dir(e.cfg.Dir)); err != nil {
@@ -89,8 +88,8 @@ func (e *Engine) newBucket(id string) *Bucket {
 	return b
 }
 
-// saveInfo creates or updates the stream with the bucket's metadata and limits.
-func (b *Bucket) saveInfo(operation string, info Info) error {
+// createStream creates the stream with the bucket's metadata and limits.
+func (b *Bucket) createStream(info Info) error {
 	text, err := json.Marshal(info)
 	if err != nil {
 		return err
@@ -115,7 +114,7 @@ func (b *Bucket) saveInfo(operation string, info Info) error {
 		Duplicates:         100 * time.Millisecond, // the default would deduplicate messages over two minutes
 	}
 	var answer server.JSApiStreamCreateResponse
-	if err := b.engine.call(operation+c.Name, c, &answer); err != nil {
+	if err := b.engine.call("STREAM.CREATE."+c.Name, c, &answer); err != nil {
 		return err
 	}
 	b.info = info
@@ -129,24 +128,7 @@ func (b *Bucket) saveInfo(operation string, info Info) error {
 func (b *Bucket) ID() string { return b.id }
 
 // Info returns the bucket's metadata.
-func (b *Bucket) Info() Info {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.info
-}
-
-// SetInfo updates the bucket's metadata and limits.
-func (b *Bucket) SetInfo(info Info) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if info == b.info {
-		return nil
-	}
-	if err := b.saveInfo("STREAM.UPDATE.", info); err != nil {
-		return fmt.Errorf("update bucket %s of %s: %w", info.Name, info.Function, err)
-	}
-	return nil
-}
+func (b *Bucket) Info() Info { return b.info }
 
 // Delete deletes the bucket and all its entries.
 func (b *Bucket) Delete() error {

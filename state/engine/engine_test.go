@@ -68,29 +68,6 @@ func TestKeysWithArbitraryBytesAreReadableAfterReopen(t *testing.T) {
 	}
 }
 
-func TestPutAllMatchesSequentialPuts(t *testing.T) {
-	b, err := open(t, t.TempDir()).Create(Info{Function: "f", Name: "b"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var list []*Entry
-	for i := range maxBatchEntries + 500 {
-		list = append(list, &Entry{Key: fmt.Sprint(i % 700), Value: fmt.Append(nil, i), Version: Version{7, uint64(i + 1)}, Removed: i%700 == 3})
-	}
-	if err := b.PutAll(list); err != nil {
-		t.Fatal(err)
-	}
-	for i, want := range map[int]int{0: 1400, 99: 1499, 100: 800, 699: 1399, 3: 1403} {
-		e, err := b.Get(fmt.Sprint(i))
-		if err != nil || string(e.Value) != fmt.Sprint(want) || e.Version != (Version{7, uint64(want + 1)}) || e.Removed != (i == 3) {
-			t.Errorf("%d: %+v, %v", i, e, err)
-		}
-	}
-	if size, err := b.Size(); err != nil || size.Keys != 700 {
-		t.Errorf("%+v, %v", size, err)
-	}
-}
-
 func TestFullBucketRefusesWritesButAllowsDeletes(t *testing.T) {
 	b, err := open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{Size: 64 << 10}})
 	if err != nil {
@@ -123,22 +100,6 @@ func BenchmarkPut(b *testing.B) {
 	}
 }
 
-func BenchmarkPutAll(b *testing.B) {
-	bucket, err := open(b, b.TempDir()).Create(Info{Function: "f", Name: "b"})
-	if err != nil {
-		b.Fatal(err)
-	}
-	var list []*Entry
-	for i := range 1000 {
-		list = append(list, &Entry{Key: fmt.Sprint(i), Value: make([]byte, 1000)})
-	}
-	for b.Loop() {
-		if err := bucket.PutAll(list); err != nil {
-			b.Fatal(err)
-		}
-	}
-}
-
 func BenchmarkGet(b *testing.B) {
 	bucket, err := open(b, b.TempDir()).Create(Info{Function: "f", Name: "b"})
 	if err != nil {
@@ -157,12 +118,8 @@ func BenchmarkGet(b *testing.B) {
 // This must hold for any number of keys below a prefix.
 func TestListingByPrefixGivesSameEntriesWithAndWithoutIndex(t *testing.T) {
 	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{History: 1}}))
-	var list []*Entry
 	for i := range 1500 {
-		list = append(list, &Entry{Key: fmt.Sprintf("user/%d/%d", i%100, i%1200)})
-	}
-	if err := b.PutAll(list); err != nil {
-		t.Fatal(err)
+		must(b.publish(b.encodeMessage(&Entry{Key: fmt.Sprintf("user/%d/%d", i%100, i%1200)})))
 	}
 	all := func(read func(string, uint64, int) ([]*Entry, uint64, error), prefix string) (places []uint64) {
 		for from := uint64(1); from > 0; {

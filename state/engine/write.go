@@ -3,17 +3,16 @@ package engine
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 )
+
+// Nodes no longer write to the embedded server. Put remains so that tests can make the data of release 0.2.
 
 // Put writes an entry to disk and returns its sequence number. After an error other than ErrFull, the entry may or may
 // not have been written.
@@ -58,126 +57,16 @@ func (b *Bucket) encodeMessage(e *Entry) *nats.Msg {
 	return m
 }
 
-func (b *Bucket) encodeMessages(list []*Entry) (out []*nats.Msg) {
-	for _, e := range list {
-		out = append(out, b.encodeMessage(e))
-	}
-	return out
-}
-
 // purge deletes a subject's messages with sequence numbers below before, or all of them if before is 0.
 func (b *Bucket) purge(subject string, before uint64) error {
 	var answer server.JSApiStreamPurgeResponse
 	return b.engine.call("STREAM.PURGE."+b.id, server.JSApiStreamPurgeRequest{Subject: subject, Sequence: before}, &answer)
 }
 
-// The server writes up to maxBatchEntries entries atomically, with one sync. To do so it writes them twice, which costs
-// about ten syncs plus the extra bytes. Entries are therefore written individually if they are few or large.
-const (
-	minBatchEntries    = 10
-	maxBatchEntries    = 1000
-	maxBatchEntryBytes = 64 << 10 // maximum average size of the entries in a batch
-)
-
-// PutAll writes entries in order, safely replacing existing values, and returns when all are on disk.
-func (b *Bucket) PutAll(list []*Entry) error {
-	if len(list) < minBatchEntries {
-		return b.PutNew(list)
-	}
-	from := 0
-	for i, e := range list {
-		if e.Removed {
-			continue
-		}
-		if _, err := b.Get(e.Key); errors.Is(err, ErrNone) {
-			continue
-		}
-		if err := b.PutNew(list[from:i]); err != nil {
-			return err
-		}
-		if err := b.PutNew(list[i : i+1]); err != nil {
-			return err
-		}
-		from = i + 1
-	}
-	return b.PutNew(list[from:])
-}
-
-// PutNew is a faster PutAll for keys that have no value worth keeping. In a batch, the server deletes old values before
-// it syncs the new ones, so a power failure may lose both.
-func (b *Bucket) PutNew(list []*Entry) error {
-	if len(list) == 0 {
-		return nil
-	}
-	for part := range slices.Chunk(list, maxBatchEntries) {
-		size := 0
-		for _, e := range part {
-			size += len(e.Value)
-		}
-		write := b.writeBatch
-		if len(part) < minBatchEntries || size > len(part)*maxBatchEntryBytes {
-			write = b.writePipelined
-		}
-		if err := write(part); err == nil {
-			continue
-		} else if errors.Is(err, ErrFault) {
-			return err
-		}
-		for _, e := range part { // Put handles a full bucket
-			if _, err := b.Put(e); err != nil {
-				return err
-			}
-		}
-	}
-	return b.dir.syncIfChanged()
-}
-
-// writePipelined sends entries as individual writes and then waits for all acknowledgments.
-func (b *Bucket) writePipelined(list []*Entry) error {
-	messages := b.encodeMessages(list)
-	return b.runWrite(func(ctx context.Context, conn *nats.Conn) error {
-		acks, err := conn.SubscribeSync(nats.NewInbox())
-		if err != nil {
-			return err
-		}
-		defer func() { _ = acks.Unsubscribe() }()
-		for _, m := range messages {
-			m.Reply = acks.Subject
-			if err := conn.PublishMsg(m); err != nil {
-				return err
-			}
-		}
-		for range list {
-			if _, err := parseAck(acks.NextMsgWithContext(ctx)); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-// writeBatch writes entries atomically. The server buffers them until the last one arrives.
-func (b *Bucket) writeBatch(list []*Entry) error {
-	id, messages := rand.Text(), b.encodeMessages(list)
-	for i, m := range messages {
-		m.Header.Set("Nats-Batch-Id", id)
-		m.Header.Set("Nats-Batch-Sequence", strconv.Itoa(i+1))
-	}
-	messages[len(list)-1].Header.Set("Nats-Batch-Commit", "1")
-	_, err := b.publish(messages...)
-	return err
-}
-
-// publish sends messages to the server and returns the sequence number of the last one.
-func (b *Bucket) publish(messages ...*nats.Msg) (seq uint64, err error) {
-	last := len(messages) - 1
+// publish sends a message to the server and returns its sequence number.
+func (b *Bucket) publish(m *nats.Msg) (seq uint64, err error) {
 	err = b.runWrite(func(ctx context.Context, conn *nats.Conn) (err error) {
-		for _, m := range messages[:last] {
-			if err := conn.PublishMsg(m); err != nil {
-				return err
-			}
-		}
-		seq, err = parseAck(conn.RequestMsgWithContext(ctx, messages[last]))
+		seq, err = parseAck(conn.RequestMsgWithContext(ctx, m))
 		return err
 	})
 	return seq, err
