@@ -40,14 +40,11 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 			out.EmptyMessage = "no function has a queue within this key's scope"
 			unreadable := 0
 			for _, s := range list {
-				oldest, more := "-", ""
+				oldest := "-"
 				if s.Oldest != nil {
 					oldest = display.Age(*s.Oldest)
 				}
-				if s.More {
-					more = "+"
-				}
-				waiting, dead := strconv.Itoa(s.Waiting)+more, strconv.Itoa(s.Dead)+more
+				waiting, dead := strconv.Itoa(s.Waiting), strconv.Itoa(s.Dead)
 				if s.Trouble != "" {
 					fmt.Fprintf(cmd.ErrOrStderr(), "%s %s: %s\n", s.Function, s.Queue, s.Trouble)
 					waiting, oldest, dead = "?", "?", "?"
@@ -170,7 +167,7 @@ func purgeWarning(cmd *cobra.Command, p *admin.UserClient, function, name string
 		}
 		if name == s.Queue {
 			what = "all " + noun + "s"
-			if s.Trouble == "" && !s.More {
+			if s.Trouble == "" {
 				what = display.Plural(count, noun)
 			}
 		}

@@ -238,7 +238,7 @@ func TestMessagesSurviveQueueRename(t *testing.T) {
 type slowLog struct{ *state.Service }
 
 func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64) ([]*engine.Entry, uint64, bool, error) {
-	time.Sleep(messageCountTimeout)
+	time.Sleep(maxScanTimeForOldest)
 	return s.Service.Since(ctx, function, prefix, from)
 }
 
@@ -249,7 +249,7 @@ func TestMessageCountOfQueueIgnoresBacklogOfOtherQueues(t *testing.T) {
 	w.mustSend(r, "mail", make([]Message, 10)...)
 	w.mustSend(r, "sms", Message{})
 	r.cfg.State = slowLog{w.state}
-	if sms := r.List(t.Context(), w.View().Desired.Functions["digest"])[1]; sms.Waiting != 1 || sms.More {
+	if sms := r.List(t.Context(), w.View().Desired.Functions["digest"])[1]; sms.Waiting != 1 {
 		t.Errorf("got %+v, want exactly one message", sms)
 	}
 }
@@ -265,7 +265,7 @@ func TestMessageCountsStayExactForLargeBacklog(t *testing.T) {
 			t.Fatalf("got %+v, want %d waiting and %d dead in mail, and %d waiting in sms", list, mail, dead, sms)
 		}
 		for _, s := range list {
-			if s.More || s.Trouble != "" || (s.Oldest != nil) != (s.Waiting > 0) {
+			if s.Trouble != "" || (s.Oldest != nil) != (s.Waiting > 0) {
 				t.Errorf("got %+v, want an exact count and the oldest message", s)
 			}
 		}

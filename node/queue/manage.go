@@ -28,7 +28,6 @@ type Status struct {
 	Waiting  int        `json:"waiting"`
 	Dead     int        `json:"dead"`
 	Oldest   *time.Time `json:"oldest,omitempty"`  // when the oldest waiting message was sent, if known
-	More     bool       `json:"more,omitempty"`    // the counts are lower bounds
 	Trouble  string     `json:"trouble,omitempty"` // the error that interrupted counting, if any
 
 	Paused *perigee.Pause `json:"paused,omitempty"`
@@ -41,12 +40,10 @@ type Waiting struct {
 	Base64 []byte  `json:"base64,omitempty"` // the body, if it is binary
 }
 
+// List reads messages to find the oldest one of each queue, within these limits. The counts come from the storage.
 const (
-	// maxMessagesScannedForOldest is how many messages List reads to find the oldest one. The counts come from the
-	// storage.
 	maxMessagesScannedForOldest = 2000
-	// messageCountTimeout limits counting by a scan, for a primary that runs an earlier release.
-	messageCountTimeout = 2 * time.Second
+	maxScanTimeForOldest        = 2 * time.Second
 )
 
 // List returns the queues of a function, including those of removed triggers that still have messages.
@@ -89,14 +86,16 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 	}
 
 	// The scan of a large backlog ends early. The storage's own counts then replace those of the scan.
-	counts := r.messageCountsByQueue(ctx, fn.Name)
-	end, read, more := time.Now().Add(messageCountTimeout), 0, false
-	err := r.scanMessages(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
-		observe(e, m)
-		read++
-		more = (counts != nil && read == maxMessagesScannedForOldest) || time.Now().After(end)
-		return !more
-	})
+	counts, err := r.cfg.State.CountMessages(ctx, fn.Name)
+	end, read, more := time.Now().Add(maxScanTimeForOldest), 0, false
+	if err == nil {
+		err = r.scanMessages(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
+			observe(e, m)
+			read++
+			more = read == maxMessagesScannedForOldest || time.Now().After(end)
+			return !more
+		})
+	}
 
 	// A large backlog in one queue must not hide the others.
 	for name := range counts {
@@ -110,8 +109,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 
 	var out []Status
 	for name, s := range byName {
-		s.More = more && counts == nil
-		if more && counts != nil {
+		if more {
 			s.Waiting, s.Dead = counts[name], counts[queue.Dead(name)]
 		}
 		if err != nil {
@@ -121,18 +119,6 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 	}
 	slices.SortFunc(out, func(a, b Status) int { return strings.Compare(a.Queue, b.Queue) })
 	return out
-}
-
-// messageCountsByQueue returns the number of messages in each queue, or nil if the storage cannot tell.
-func (r *Runner) messageCountsByQueue(ctx context.Context, function string) map[string]int {
-	counter, ok := r.cfg.State.(interface {
-		CountMessages(ctx context.Context, function string) (map[string]int, error)
-	})
-	if !ok {
-		return nil
-	}
-	counts, _ := counter.CountMessages(ctx, function) // the scan reports the error
-	return counts
 }
 
 // checkQueueExists returns an error if a queue has neither a trigger nor any messages.

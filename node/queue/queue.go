@@ -33,6 +33,7 @@ type State interface {
 	Settle(ctx context.Context, function string, list []*engine.Entry) error
 	Since(ctx context.Context, function, prefix string, from uint64) (list []*engine.Entry, next uint64, more bool, err error)
 	Message(ctx context.Context, function, key string) (*engine.Entry, error)
+	CountMessages(ctx context.Context, function string) (map[string]int, error)
 	News(function string) <-chan struct{}
 }
 

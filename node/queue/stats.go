@@ -72,3 +72,9 @@ func (c *consumer) countAttempt(fate queue.Outcome) {
 	}
 	c.functionQueues.attempts[attemptOutcome{c.queueName, fate}]++
 }
+
+// messageCountsByQueue returns the number of messages in each queue, or nil if the storage cannot tell now.
+func (r *Runner) messageCountsByQueue(ctx context.Context, function string) map[string]int {
+	counts, _ := r.cfg.State.CountMessages(ctx, function) // the consumer reports a storage that fails
+	return counts
+}
