@@ -175,7 +175,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 
 func (b *Backup) openRecords(records [][]byte) (err error) {
 	b.Records = len(records)
-	b.metadataHistory, err = gossip.OpenPast(b.genesis, slices.Clip(records), func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) })
+	b.metadataHistory, err = gossip.OpenPast(b.genesis, slices.Clip(records), bundle.CheckStoredManifest)
 	return err
 }
 

@@ -118,7 +118,7 @@ func (r *Reader) readCluster(ctx context.Context) error {
 			c.Uploads.noteRecord(rec.HLC.Time(), c.Time)
 		}
 	}
-	c.Records, err = gossip.MergeRecords(c.Genesis, slices.Collect(maps.Values(records)), func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) })
+	c.Records, err = gossip.MergeRecords(c.Genesis, slices.Collect(maps.Values(records)), bundle.CheckStoredManifest)
 	return err
 }
 

@@ -57,7 +57,7 @@ func Export(dir join.Dir, to io.Writer) (omitted []string, err error) {
 }
 
 func exportRecords(w *backup.Writer, dir join.Dir, m *join.Membership) (*perigee.Desired, error) {
-	check := func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) }
+	check := bundle.CheckStoredManifest
 	records, err := gossip.StoredRecords(m.GenesisRecord, vfs.OS{}, dir.Path("state"), m.Identity.Key(), check)
 	if err != nil {
 		return nil, err
