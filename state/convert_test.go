@@ -10,8 +10,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/legacy"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/state/engine"
 )
@@ -60,7 +61,7 @@ func TestLegacyBucketsConvertWithETagsIntact(t *testing.T) {
 	if changes := (&follower{w, "7-4-5-" + label}).read("fra-1", ""); changes != "a -gone b" {
 		t.Errorf("changes after an old mark: %q", changes)
 	}
-	w.settled(GuaranteeAsync) // although three nodes are allowed
+	w.settled(GuaranteeMajority)
 	w.legacyGone("fra-1")
 	w.legacyGone("ams-1")
 	if aside, removed := w.export("fra-1", KeptAside), w.export("fra-1", KeptRemoved); !strings.Contains(aside, "lost a promotion") || !strings.Contains(removed, "undeclared") {
@@ -166,21 +167,43 @@ func TestReplacedPrimaryDoesNotConvertItsOutdatedLegacyBuckets(t *testing.T) {
 	w.until("the outdated bucket to be set aside", func() bool { return strings.Contains(w.export("fra-1", KeptAside), "outdated") })
 }
 
-// An upgraded standby stops following a primary of an earlier release, and reports that.
-func TestPromotingStandbyOfPrimaryOnEarlierReleaseRequiresForce(t *testing.T) {
+func TestPromotingUnconvertedStandbyRequiresForce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 1, Role: "copy"}, "a=outdated")
 	w.Claim(function, &perigee.Home{Node: "fra-1", Number: 1, Standby: "ams-1"})
-	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Version, p.Manifests = "0.2.0", uint32(feature.RaftGroups)-2 })
 	w.cutOff("fra-1", true)
 	w.runNode(w.node["ams-1"])
-	w.warns("ams-1", "upgrade fra-1")
 	w.want("ams-1", "GET", key, "", 503, "", "Cache-Control", "max-stale")
-	w.want("ams-1", "PUT", key+"?ttl=60", "x", 400, "upgrade that node")
 	if err := w.node["ams-1"].Promote(t.Context(), function, false); err == nil || !strings.Contains(err.Error(), "--force") {
 		t.Errorf("promote: %v", err)
 	}
 	w.must(w.node["ams-1"].Promote(t.Context(), function, true))
 	w.want("ams-1", "GET", key, "", 200, "outdated")
+}
+
+// Releases before 0.11 marked the buckets that they converted as asynchronous.
+func TestConvertedBucketsReplicateSynchronouslyWithoutTheKey(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "par-1")
+	groups := w.service("fra-1").groups
+	st := must(groups.Open())
+	db := must(st.Replicas.Stage())
+	w.must(db.Update(store.NoSync, func(tx *store.Tx) error {
+		tx.SetSettings(store.Settings{Async: true})
+		return nil
+	}))
+	w.must(groups.CreateGroup(st, group.Main(function), 2, db))
+	w.run()
+
+	w.until("a primary", func() bool { return len(w.View().Desired.Homes[function]) > 0 })
+	w.settled(GuaranteeMajority)
+	w.want("ams-1", "PUT", key, "acknowledged", 204, "")
+	if !groups.ReplicaOf(w.View(), function).Status().Settings.Async {
+		t.Fatal("the database does not have the mark")
+	}
+
+	w.cutOff("fra-1", true)
+	w.until("the write to survive the loss of its primary", func() bool { return w.primaryClaim().Node != "fra-1" })
+	w.want("ams-1", "GET", key, "", 200, "acknowledged")
 }

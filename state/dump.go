@@ -21,13 +21,13 @@ import (
 // A dump is a sequence of parts. Each part is a line of JSON (dumpHeader) followed by entries in the format of
 // engine.Entry.Write, bucket by bucket in write order. A key that is written during the dump appears again in a later
 // part, and the last part is read in one transaction, so the dump describes the state at that moment. Backups store the
-// parts unchanged, and nodes of earlier releases request and serve them too. State with more than buckets
-// has another format (snapshot.go).
+// parts unchanged. State with more than buckets has another format (snapshot.go).
 
 type dumpRequest struct {
-	Next map[string]uint64 `json:"next"`           // by bucket: the position at which to continue
-	Once bool              `json:"once,omitempty"` // false if the sender is a standby of an earlier release
-	// Snapshot is set if the sender can fetch a snapshot instead.
+	Next map[string]uint64 `json:"next"` // by bucket: the position at which to continue
+
+	// Every request sets these markers, because a primary of release 0.10 reads them. This release does not.
+	Once     bool `json:"once,omitempty"`
 	Snapshot bool `json:"snapshot,omitempty"`
 }
 
@@ -35,7 +35,7 @@ type dumpHeader struct {
 	Number  uint64       `json:"number"` // highest primary generation (store.Version.Number) of any entry in the dump
 	Whole   bool         `json:"whole"`  // this is the last part
 	Buckets []dumpBucket `json:"buckets"`
-	Sync    bool         `json:"sync,omitempty"`    // the function uses synchronous replication
+	Sync    bool         `json:"sync,omitempty"`    // always set, because release 0.10 would restore the state as asynchronous
 	Chooser string       `json:"chooser,omitempty"` // see store.Settings
 	// Snapshot is set, with nothing else, if the buckets are not all of the data. Such a header is never stored.
 	Snapshot bool `json:"snapshot,omitempty"`
@@ -135,7 +135,7 @@ func (s *Service) fetchDumpPart(ctx context.Context, function string, next map[s
 	text, _ := json.Marshal(dumpRequest{Next: next, Once: true, Snapshot: true}) // cannot fail, because the request holds only strings and numbers
 	ctx, cancel := context.WithTimeout(ctx, dumpPartTimeout)
 	defer cancel()
-	return s.groups.Fetch(ctx, function, "/state/log/"+function, text, func() ([]byte, error) { return s.dumpPart(ctx, function, next, true) })
+	return s.groups.Fetch(ctx, function, "/state/log/"+function, text, func() ([]byte, error) { return s.dumpPart(ctx, function, next) })
 }
 
 func (s *Service) serveDumpPart(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
@@ -143,14 +143,11 @@ func (s *Service) serveDumpPart(r *http.Request, _ perigee.NodeClaims) (*http.Re
 	if err := json.NewDecoder(io.LimitReader(r.Body, 1<<20)).Decode(&req); err != nil {
 		return nil, badRequest("invalid dump request: %v", err)
 	}
-	if !req.Once {
-		return nil, newHTTPError(http.StatusGone, "%s no longer replicates to nodes of earlier releases: upgrade this node", s.cfg.Self.ID)
-	}
-	body, err := s.dumpPart(r.Context(), r.PathValue("function"), req.Next, req.Snapshot)
+	body, err := s.dumpPart(r.Context(), r.PathValue("function"), req.Next)
 	return respond(r, http.StatusOK, http.Header{}, body), err
 }
 
-func (s *Service) dumpPart(ctx context.Context, function string, next map[string]uint64, acceptsSnapshot bool) ([]byte, error) {
+func (s *Service) dumpPart(ctx context.Context, function string, next map[string]uint64) ([]byte, error) {
 	if _, err := s.groups.AwaitStorage(ctx); err != nil {
 		return nil, err
 	}
@@ -173,9 +170,6 @@ func (s *Service) dumpPart(ctx context.Context, function string, next map[string
 	} else if err != nil {
 		return nil, err
 	}
-	if header.Snapshot && !acceptsSnapshot {
-		return nil, newHTTPError(http.StatusConflict, "the state of %s has SQL databases, blobs or objects, which this release cannot back up: upgrade this node", function)
-	}
 	return encodeDumpPart(header, &entries)
 }
 
@@ -190,7 +184,7 @@ func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (
 	}
 	header := dumpHeader{
 		Number:  tx.Settings().Number,
-		Sync:    !tx.Settings().Async,
+		Sync:    true,
 		Chooser: tx.Settings().Chooser,
 		Whole:   true,
 	}

@@ -86,7 +86,7 @@ func TestPrimaryFollowsItsClientsWithoutLosingAWrite(t *testing.T) {
 func TestChosenPrimaryStaysUntilItMayFollowItsTraffic(t *testing.T) {
 	for chooser, choose := range map[string]func(*world) error{
 		store.ChosenByOperator: func(w *world) error { return w.service("ams-1").Move(w.t.Context(), function, "fra-1") },
-		group.ChosenByEarlierRelease: func(w *world) error { // the command that those releases propose
+		group.ChosenByEarlierRelease: func(w *world) error { // the command that those releases logged
 			return group.Propose(w.t.Context(), w.service("fra-1").groups.ReplicaOf(w.View(), function), store.Op{Kind: store.OpSetPrimary, Key: "fra-1"})
 		},
 	} {
@@ -97,17 +97,7 @@ func TestChosenPrimaryStaysUntilItMayFollowItsTraffic(t *testing.T) {
 					w.t.Fatalf("moved %t: %#v", moved, r)
 				}
 
-				w.ChangePeer("syd-3", func(p *perigee.Peer) { p.Version, p.Manifests = "0.3.0", 6 })
-				if err := w.service("syd-1").MoveAutomatically(w.t.Context(), function); err == nil || !strings.Contains(err.Error(), "syd-3 runs an earlier release") {
-					w.t.Errorf("with an old node: %v", err)
-				}
-				w.ChangePeer("syd-3", func(p *perigee.Peer) { p.Manifests = 7 })
 				w.must(w.service("syd-1").MoveAutomatically(w.t.Context(), function))
-				w.ChangePeer("syd-3", func(p *perigee.Peer) { p.Manifests = 6 })
-				if w.sendFromSydney(30 * time.Second) {
-					w.t.Fatal("the primary has moved although a node does not report its traffic")
-				}
-				w.ChangePeer("syd-3", func(p *perigee.Peer) { p.Manifests = 7 })
 				if !w.sendFromSydney(time.Minute) {
 					w.t.Error("the primary has not moved")
 				}

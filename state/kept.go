@@ -175,11 +175,7 @@ func (s *Service) setAsideBuckets(stored replica.Stored) []Kept {
 }
 
 func (s *Service) serveBucketList(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	kept := s.Kept
-	if r.URL.Query().Has("kinds") { // an earlier release would take every entry for a bucket
-		kept = s.KeptOfAllKinds
-	}
-	list, err := kept(r.URL.Query().Get("function"))
+	list, err := s.KeptOfAllKinds(r.URL.Query().Get("function"))
 	if err != nil {
 		return nil, err
 	}

@@ -13,9 +13,7 @@ func (s *Service) newKind() *group.Kind {
 		PeerPath:    "/buckets",
 		ProcessPath: "", // both are fixed by released versions
 		Forward:     forwardHeaders,
-		FromPeer:    s.serveFromPeer,
-		FromProcess: s.serveFromProcess,
-		NewFeatures: newFeatures,
+		Decode:      s.decodeCall,
 		Serve:       s.servePrimary,
 		ServeStale:  s.serveRead,
 		Upkeep:      s.startUpkeep,
@@ -70,13 +68,6 @@ func (s *Service) newCall(function, bucket string, r *http.Request) *group.Call 
 	return c
 }
 
-func newFeatures(r *http.Request) string {
-	if isBatch(r) || r.URL.Query().Has("order") || mentionsExpiry(r.Header.Get("Content-Type")) {
-		return "batches, expiry times and order=key"
-	}
-	return ""
-}
-
 // forwardedHeaders are the request headers that have a meaning for a bucket.
 var forwardedHeaders = []string{"Content-Type", "If-Match", "If-None-Match", "Cache-Control", HeaderQuiet, group.HeaderRequestID}
 
@@ -89,28 +80,13 @@ func forwardHeaders(to, from *http.Request) {
 	}
 }
 
-// serveFromPeer serves a request from a guest on another node.
-func (s *Service) serveFromPeer(function, bucket string, r *http.Request) (*http.Response, error) {
+// decodeCall implements group.Kind.Decode.
+func (s *Service) decodeCall(function, bucket string, r *http.Request) (*group.Call, error) {
 	r = r.WithContext(contextWithBucketSettingsHeader(r))
 	if err := bufferBody(r); err != nil {
 		return nil, err
 	}
-	if !isRead(r) && r.Header.Get(group.HeaderRequestID) == "" { // a write without a request ID comes from an earlier release, and cannot be retried safely
-		return s.do(function, bucket, r)
-	}
-	return s.groups.ServeForwarded(s.newCall(function, bucket, r))
-}
-
-// serveFromProcess serves a request from a guest in the other process of an upgrade.
-func (s *Service) serveFromProcess(function, bucket string, r *http.Request) (*http.Response, error) {
-	r = r.WithContext(contextWithBucketSettingsHeader(r))
-	if err := bufferBody(r); err != nil {
-		return nil, err
-	}
-	if r.Header.Get(group.HeaderRequestID) == "" {
-		return s.do(function, bucket, r)
-	}
-	return s.route(function, bucket, r)
+	return s.newCall(function, bucket, r), nil
 }
 
 // expireCaches implements group.Kind.Expire.

@@ -98,7 +98,8 @@ func (c listCursor) String() string {
 	return fmt.Sprintf(listCursorFormat, c.listingID, c.skipToLastVersion, c.changeCursor)
 }
 
-// parseListCursor reads a cursor for use with the bucket that has the label. Older nodes issue plain log positions.
+// parseListCursor reads a cursor for use with the bucket that has the label. A program may have kept a plain log position from
+// an earlier release.
 func parseListCursor(s, label string) (c listCursor, err error) {
 	if position, err := strconv.ParseUint(cmp.Or(s, "1"), 10, 64); err == nil {
 		return listCursor{changeCursor: changeCursor{logPosition: max(position, 1), bucketLabel: label}, listingID: rand.Uint64()}, nil

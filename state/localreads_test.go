@@ -373,14 +373,3 @@ func TestReadReplicaIsNeverTheStandby(t *testing.T) {
 		}
 	})
 }
-
-func TestReadsGoToAPrimaryOfAnEarlierRelease(t *testing.T) {
-	simulateLocalReads(t, func(w *world) {
-		w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Version, p.Manifests = "0.3.0", 6 })
-		time.Sleep(group.MaxStaleness + time.Second)
-		w.read("mad-1").reads("one", false)
-		if r := w.service("mad-1").Report("").ReadReplicas[function]; !strings.Contains(r.Problem, "earlier release") {
-			w.t.Errorf("the report is %+v", r)
-		}
-	})
-}

@@ -160,8 +160,7 @@ func (s *Service) Message(ctx context.Context, function, key string) (*engine.En
 	return &engine.Entry{Key: key, Value: body}, nil
 }
 
-// CountMessages returns the exact number of messages in each of a function's queues that is not empty. It fails if the
-// primary runs an earlier release.
+// CountMessages returns the exact number of messages in each of a function's queues that is not empty.
 func (s *Service) CountMessages(ctx context.Context, function string) (counts map[string]int, err error) {
 	_, body, err := s.requestMessages(ctx, http.MethodGet, function, &url.URL{Path: "/", RawQuery: "counts"}, nil)
 	if err != nil {

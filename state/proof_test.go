@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
@@ -14,7 +13,6 @@ func TestOneProofServesARequestUntilItsNextInput(t *testing.T) {
 	simulateLocalReads(t, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Reads = "" })
 		primary, voter, other := w.primaryClaim().Node, w.primaryClaim().Standby, perigee.NodeID("mad-1")
-		w.ChangePeer(primary, func(p *perigee.Peer) { p.Manifests = feature.Level })
 		vote := w.service(voter).Groups().Vote(w.t.Context(), function)
 		for _, c := range []struct {
 			name   string

@@ -311,25 +311,6 @@ func TestLargeStateIsCopiedOnlyForReadsAndThenRests(t *testing.T) {
 	})
 }
 
-func TestRestingCopyFollowsAPrimaryOfAnEarlierRelease(t *testing.T) {
-	simulateRest(t, func(w *restingWorld) {
-		// Release 0.8 cannot tell the size alone, and ignores the lifetime that a feed asks for.
-		w.loseResponse.Store(new(func(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/state/size/") }))
-		w.onFeed.Store(new(func(r *http.Request) { r.URL.RawQuery = "" }))
-		w.put("the first value")
-		w.awaitRest("mad-1", "the first value")
-		for i := range 5 {
-			time.Sleep(97 * time.Second)
-			value := fmt.Sprint("the value number ", i)
-			w.put(value)
-			time.Sleep(time.Millisecond)
-			if w.filesWith("mad-1", value) == nil {
-				w.t.Fatalf("the copy lacks %q", value)
-			}
-		}
-	})
-}
-
 // A large entry arrives later than the response to its write.
 func TestDistantCopyWaitsARoundTripForTheRequestsWrite(t *testing.T) {
 	simulateLocalReads(t, func(w *world) {

@@ -167,7 +167,6 @@ func loadDumpPart(db *store.DB, part []byte, mode store.SyncMode) error {
 	return db.Update(mode, func(tx *store.Tx) error {
 		tx.SetSettings(store.Settings{
 			Number:  max(tx.Settings().Number, header.Number+1),
-			Async:   !header.Sync,
 			Chooser: header.Chooser,
 		})
 		for _, one := range header.Buckets {

@@ -18,8 +18,7 @@ import (
 
 // State that has more than buckets is dumped as a snapshot of its store, which is what a new replica receives. It is read
 // in one transaction and has the rows of all tables, so a new kind of data needs no code here. Each part is
-// backup.SnapshotPrefix and a piece of the snapshot, and a part without a piece is the last. Earlier releases reject these
-// parts, because they do not start with JSON.
+// backup.SnapshotPrefix and a piece of the snapshot, and a part without a piece is the last.
 
 const snapshotPartBytes = 1 << 20
 

@@ -102,11 +102,7 @@ func TestBackupLeavesOutNoKindOfData(t *testing.T) {
 	_, _, err := w.service("fra-1").DumpCopy(function, func(part []byte) error { stale = append(stale, part); return nil })
 	w.must(err)
 	if len(current) < 3 || json.Valid(bytes.SplitN(current[0], []byte("\n"), 2)[0]) {
-		t.Errorf("want several parts that an earlier release cannot parse, got %d", len(current))
-	}
-	old := must(http.NewRequest("POST", "http://perigee/state/log/"+function, strings.NewReader(`{"once":true}`)))
-	if resp := must(link{w, "ams-1", "fra-1"}.RoundTrip(old)); resp.Body.Close() != nil || resp.StatusCode != http.StatusConflict {
-		t.Errorf("an earlier release that asks for a dump gets %s", resp.Status)
+		t.Errorf("want several parts of a snapshot, got %d", len(current))
 	}
 	number := w.service("fra-1").groups.ReplicaOf(w.View(), function).Status().Settings.Number
 	w.service("fra-1").Close()

@@ -116,7 +116,7 @@ func (s *Service) dumpUnconverted(function string, next map[string]uint64) ([]by
 	if h == nil || h.Node != s.cfg.Self.ID || len(buckets) == 0 {
 		return nil, notYet
 	}
-	header := dumpHeader{Number: group.NextGeneration(h), Whole: true}
+	header := dumpHeader{Number: group.NextGeneration(h), Whole: true, Sync: true}
 	var entries bytes.Buffer
 	var err error
 	for _, b := range buckets {

@@ -43,7 +43,7 @@ type world struct {
 
 	rollout      atomic.Pointer[placement.Rollout]
 	loseResponse atomic.Pointer[func(*http.Request) bool]
-	onFeed       atomic.Pointer[func(*http.Request)] // may change the request
+	onFeed       atomic.Pointer[func(*http.Request)]
 	refuseClaims atomic.Bool
 	feedsStalled atomic.Bool
 	moves        sync.Map // the reasons of the automatic moves, by time

@@ -71,8 +71,8 @@ func (h *History) mergeUnused(now time.Time, unusedFor time.Duration, target fun
 	}
 	h.closeHoursOf(unused, now)
 
-	// The two files cannot be replaced together. Releases before 0.8 bill any growth of the row for removed functions, but
-	// skip a row that is below its saved total. So that total is saved first.
+	// The two files cannot be replaced together. After a crash between them, finishMerge needs a total for the row of removed
+	// functions, or it would bill the growth of that row. So that total is saved first.
 	totals := h.totalsAtHourStart()
 	for k, c := range mergeTotals(rowTotals(rows), into) {
 		if k.Function == removedFunctions {

@@ -109,7 +109,7 @@ func TestInterruptedReclaimChangesNoBill(t *testing.T) {
 			t.Fatalf("after %d saves: %v", saves, err)
 		}
 
-		// Earlier releases use the saved totals as they are.
+		// The saved totals are right even without finishMerge.
 		disk := l.disk.Crash(rand.New(rand.NewPCG(1, 2)))
 		l.hours = &History{fs: disk, dir: "/hours", node: "fra-1", table: l.table}
 		if err := l.hours.load(); err != nil {

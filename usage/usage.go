@@ -219,7 +219,6 @@ func (t *Table) Alone() {
 		return
 	}
 	t.ownsFileExclusively = true
-	t.writeHeader(rowChecksumsStale) // release 5b61081 marks the rows as sealed on exit, and would trust that after a rollback
 	t.dirty.Store(true)
 }
 

@@ -116,7 +116,6 @@ func New(c Config) *Service {
 		ProcessPath: "/objectlink",
 		FromPeer:    s.receiveLink,
 		FromProcess: s.receiveLink,
-		NewFeatures: group.NewFeature("Durable Objects"),
 		Serve:       s.serveLink,
 		Expire:      s.endStaleTerms,
 		InCells:     true,

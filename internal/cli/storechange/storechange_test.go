@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/queue"
@@ -63,7 +64,6 @@ func TestWarningsNameTheDataThatIsLost(t *testing.T) {
 		{func(m m) { m.Blobs = nil }, "blob store a .* 2030-01-31"},
 		{func(m m) { m.Objects["Room"] = perigee.ObjectClass{Namespace: "a", Deleted: true} }, "object namespace a .* 2030-01-31"},
 		{func(m m) { m.Objects["Room"] = perigee.ObjectClass{Namespace: "a", HistorySize: perigee.MiB} }, "object namespace a .* earlier versions .*"},
-		{func(m m) { m.Compatibility = "0.8" }, "object namespace a .* default history_size.*"},
 		{func(m m) { m.On = nil }, `queue jobs of shop \(3 messages\) .* 2030-01-31`},
 		{func(m m) { m.On[0].Queue = "tasks" }, "queue jobs .* keeps its messages .*"},
 	} {
@@ -72,6 +72,14 @@ func TestWarningsNameTheDataThatIsLost(t *testing.T) {
 		if got := strings.Join(Warnings(t.Context(), cluster{}, newManifest(), next, now), "\n"); !regexp.MustCompile("^" + c.want + "$").MatchString(got) {
 			t.Errorf("case %d: %q, want %s", i, got, c.want)
 		}
+	}
+}
+
+func TestFirstDeployOverAnEarlyRevisionWarnsOfItsHistoryLimit(t *testing.T) {
+	live := record.Migrate(*newManifest())
+	got := Warnings(t.Context(), cluster{}, &live, newManifest(), time.Now())
+	if len(got) != 1 || !strings.Contains(got[0], "default history_size") {
+		t.Errorf("got %q", got)
 	}
 }
 

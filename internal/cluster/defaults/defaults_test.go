@@ -47,19 +47,3 @@ func TestOnlyNoticeableChangesAreListed(t *testing.T) {
 		t.Errorf("got %v within one release", got)
 	}
 }
-
-func TestObjectsArePlacedByDefaultFromTheirRelease(t *testing.T) {
-	for _, r := range append([]release{{name: ""}, {name: "0.100"}}, releases...) {
-		m := &perigee.Manifest{Compatibility: r.name, Objects: map[string]perigee.ObjectClass{"Room": {}}}
-		for value, want := range map[string]bool{"": PlacedObjects.AppliesTo(m), perigee.ObjectsNearUsers: true, perigee.ObjectsAtPrimary: false} {
-			m.ObjectPlacement = value
-			if m.PlacesObjects() != want {
-				t.Errorf("release %q with object_placement = %q: got %t", r.name, value, !want)
-			}
-		}
-		m.ObjectPlacement, m.Replication = "", perigee.ReplicationAsync
-		if m.PlacesObjects() {
-			t.Errorf("release %q places objects with asynchronous replication", r.name)
-		}
-	}
-}

@@ -47,7 +47,7 @@ func TestOwnerThatPlacesObjectsNeedsNoResidency(t *testing.T) {
 }
 
 func TestJurisdictionNeedsTheCurrentResidency(t *testing.T) {
-	m := perigee.Manifest{Name: "chat", Objects: classes{"Room": {}}, Placement: perigee.Policy{Residency: []string{"eu27"}}}
+	m := perigee.Manifest{Name: "chat", Objects: classes{"Room": {}}, ObjectPlacement: perigee.ObjectsAtPrimary, Placement: perigee.Policy{Residency: []string{"eu27"}}}
 	for residency, want := range map[string]bool{"eu27": true, "fra ams": true, "": false, "eu": false, "fra lhr": false, "node:fra": false} {
 		v := viewWith(m, &perigee.Policy{Residency: strings.Fields(residency)})
 		if err := CheckNewJurisdiction(v, &m, targetIn(objectid.EU)); (err == nil) != want {

@@ -36,7 +36,6 @@ func RegisterObjectActivity(groups *group.Service, objects *object.Service) *Obj
 	oa.kind = &group.Kind{
 		PeerPath:    "/object-activity",
 		ProcessPath: "/object-activity",
-		NewFeatures: group.NewFeature("Durable Objects"),
 		Decode: func(function, name string, r *http.Request) (*group.Call, error) {
 			return oa.newCall(group.Main(function), name, r), nil
 		},

@@ -22,7 +22,7 @@ func (s *StateSurvey) readReplicas(function string) (list []group.ReadReplica) {
 // placementHints reports state that is correct and available, but may be slower than it could be.
 func (s *StateSurvey) placementHints() (out []admin.Problem) {
 	var fixed []string
-	canMove := len(s.View.Observed.Nodes) > 1 && group.FollowsTraffic(s.View)
+	canMove := len(s.View.Observed.Nodes) > 1
 	for _, fn := range s.View.Desired.ByName() {
 		if len(s.View.Desired.Homes[fn.Name]) == 0 || !fn.Live.Manifest.KeepsState() {
 			continue

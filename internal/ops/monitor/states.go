@@ -44,7 +44,7 @@ func (st *States) Survey(ctx context.Context, function string) *diagnosis.StateS
 	var mu sync.Mutex // guards s
 	// AskAll fails only for an unknown node name, and none is given.
 	_ = control.AskAll(ctx, st.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		if p.ID == st.Self || state.RunsEarlierRelease(s.View, p.ID) {
+		if p.ID == st.Self {
 			return nil
 		}
 		ctx, cancel := LimitIfSuspect(ctx, p)

@@ -89,7 +89,7 @@ func (s *Sealer) seal(h *header, content []byte) ([]byte, error) {
 	if len(content) > maxContentBytes {
 		return nil, fmt.Errorf("%s would hold %d bytes, but the limit is %d", h.Key, len(content), maxContentBytes)
 	}
-	//lint:ignore SA1019 S2 is part of the stored format, which earlier releases must be able to read.
+	//lint:ignore SA1019 S2 is part of the stored format, which release 0.10 must be able to read.
 	packed := s2.Encode(nil, content)
 	// The header depends on the body, so the buffer begins with room for it.
 	out := bytes.NewBuffer(make([]byte, maxHeaderBytes, 2*maxHeaderBytes+len(packed)))

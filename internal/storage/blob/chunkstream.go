@@ -19,8 +19,8 @@ const confirmTimeout = 5 * time.Second
 // chunkStream sends the chunks of one upload to a primary on another node. A call for each would take three round trips,
 // because a chunk exceeds the flow control window of a new stream. One long body moves to a lane, and fills the link.
 //
-// The body is a sequence of streamedChunk, and the response has a byte with the outcome of each. Any failure ends the stream,
-// and so does a primary of release 0.4. The upload then repeats the unconfirmed chunks as calls with the same IDs.
+// The body is a sequence of streamedChunk, and the response has a byte with the outcome of each. Any failure ends the stream.
+// The upload then repeats the unconfirmed chunks as calls with the same IDs.
 type chunkStream struct {
 	ctx     context.Context // ends with the stream
 	close   context.CancelFunc

@@ -54,7 +54,7 @@ func (s *Service) sweepShouldWait(ctx context.Context, g *replica.Group, name st
 	return err == nil && wait
 }
 
-// downloadsInCluster skips the nodes that do not answer, such as those of release 0.7.
+// downloadsInCluster skips the nodes that do not answer.
 func (s *Service) downloadsInCluster(ctx context.Context, id storeID) []objectVersion {
 	ctx, cancel := context.WithTimeout(ctx, downloadPollTimeout)
 	defer cancel()

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/need"
@@ -187,7 +186,7 @@ func TestStoreIsRetiredRestoredAndErased(t *testing.T) {
 	})
 }
 
-func TestSmallBlobTakesOneCallOnceAllNodesAcceptThat(t *testing.T) {
+func TestSmallBlobTakesOneCall(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, perigee.BlobStore{}, nil, "fra", "ams", "par")
 	w.AwaitMajority(w.function)
@@ -222,6 +221,4 @@ func TestSmallBlobTakesOneCallOnceAllNodesAcceptThat(t *testing.T) {
 	if c := w.counters(); c.Objects != 1 || c.Pending != 0 {
 		t.Errorf("after a refused upload: %+v", c)
 	}
-	w.ChangePeer("fra", func(p *perigee.Peer) { p.Manifests = uint32(feature.WholeBlobs) - 1 })
-	expectCalls(2*chunk+1, 2)
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/placement"
@@ -56,5 +58,26 @@ func TestLocalReadsNeedNoCallAndSeeTheRequestsWrites(t *testing.T) {
 	before := calls.Load()
 	if send("GET", "/small", "") != "9" || calls.Load() == before {
 		t.Error("a request with an unsafe method has read locally")
+	}
+}
+
+func TestUpgradeMakesNoBlobStale(t *testing.T) {
+	ctx := group.WithSession(t.Context(), "shop", placement.StateCaller{}, false)
+	group.SessionOf(ctx, "shop").MarkSafe()
+	get := httptest.NewRequestWithContext(ctx, "GET", "http://files.blob.internal/a", nil)
+
+	for release, want := range map[string]bool{"": false, "0.4": false, "0.5": true, "0.10": true} {
+		m := record.Migrate(perigee.Manifest{
+			Name:          "shop",
+			Compatibility: release,
+			Reads:         "local",
+			Blobs:         map[string]perigee.BlobStore{"files": {}, "chosen": {Reads: "local"}},
+		})
+		if got := blob.MayReadLocally(&m, m.Blobs["files"], get); got != want {
+			t.Errorf("release %q: a copy may answer: %t", release, got)
+		}
+		if !blob.MayReadLocally(&m, m.Blobs["chosen"], get) {
+			t.Errorf("release %q: the store's own key does not apply", release)
+		}
 	}
 }

@@ -22,7 +22,7 @@ import (
 type request struct {
 	id string // the ID of an earlier attempt at the write, if there was one
 
-	Op *store.Op `cbor:"1,keyasint,omitempty"` // with feature.WholeBlobs, an OpBlobPut may have up to maxWholeBytes
+	Op *store.Op `cbor:"1,keyasint,omitempty"` // an OpBlobPut may have up to maxWholeBytes
 
 	Read       readKind   `cbor:"2,keyasint,omitempty"`
 	Key        string     `cbor:"3,keyasint,omitempty"` // for readList, the prefix
@@ -33,7 +33,7 @@ type request struct {
 	Delimiter  string     `cbor:"8,keyasint,omitempty"`
 	Limit      int        `cbor:"9,keyasint,omitempty"`
 	// Stream asks for further replies to readData, each with the next maxReadBytes of Range. The response may end after any of
-	// them, and does after the first in release 0.4.
+	// them.
 	Stream bool `cbor:"20,keyasint,omitempty"`
 }
 

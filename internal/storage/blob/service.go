@@ -82,7 +82,6 @@ func New(c Config) *Service {
 		ProcessPath: "/blobs",
 		Forward:     func(to, from *http.Request) { to.Header[group.HeaderRequestID] = from.Header[group.HeaderRequestID] },
 		Decode:      s.receive,
-		NewFeatures: group.NewFeature("blob stores"),
 		Serve:       s.servePrimary,
 		ServeStale:  serveCopy,
 		Upkeep:      s.startUpkeep,

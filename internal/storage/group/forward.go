@@ -74,8 +74,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 	return checkRedirect(resp)
 }
 
-// cancelAtElectionOrTimeout watches a call that is forwarded to a node. It does not call cancel once stop has returned. It
-// ignores elections for the state of an earlier release (election is 0), which cannot tell a repeated write from a new one.
+// cancelAtElectionOrTimeout watches a call that is forwarded to a node. It does not call cancel once stop has returned.
 func (s *Service) cancelAtElectionOrTimeout(cancel context.CancelCauseFunc, node perigee.NodeID, c *Call, hasAlternative bool) (stop func()) {
 	v, key := s.cfg.View(), c.Key()
 	timeout, primary, election := forwardTimeout, s.primaryOf(v, key), s.latestElection(v, key)
@@ -93,7 +92,7 @@ func (s *Service) cancelAtElectionOrTimeout(cancel context.CancelCauseFunc, node
 			v := s.cfg.View()
 			current := s.primaryOf(v, key)
 			movedElsewhere := current != primary && current != node
-			if election != 0 && (movedElsewhere || s.latestElection(v, key) > election) {
+			if movedElsewhere || s.latestElection(v, key) > election {
 				// Such a call relies on this node's answer to learn whether it has had an effect. The node probably still
 				// answers, so it gets a little more time.
 				if c.RepeatIfRefused && (!c.Repeatable || !c.ReadOnly) {
@@ -166,11 +165,10 @@ func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
 	return out
 }
 
-// latestElection returns a number that rises whenever a function's state gets a new primary. It is 0 for the state of an
-// earlier release, which cannot tell a repeated write from a new one.
+// latestElection returns a number that rises whenever a function's state gets a new primary.
 func (s *Service) latestElection(v *perigee.View, key Key) uint64 {
 	h := key.LatestHome(v)
-	if h == nil || IsLegacyHome(h) {
+	if h == nil {
 		return 0
 	}
 	if g := s.CellReplica(v, key); g != nil {

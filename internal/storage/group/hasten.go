@@ -39,7 +39,7 @@ func (s *Service) hastenMembers(key Key) {
 		ctx, cancel := context.WithTimeout(ctx, hastenInterval)
 		defer cancel()
 
-		// An earlier release lacks the route, and takes no turns.
+		// After a failure, the next unanswered call sends another reminder.
 		_, _ = RequestFromPeer(ctx, s.cfg.Control(h.Standby), http.MethodPost, "/state/hasten/"+key.String(), http.NoBody)
 		<-ctx.Done()
 	})

@@ -29,8 +29,6 @@ type Kind struct {
 	// FromPeer decodes a call that another node has forwarded, and passes it to Service.ServeForwarded. FromProcess
 	// decodes one from the other process of an upgrade, and passes it to Service.Route. r has the original URL.
 	FromPeer, FromProcess func(function, name string, r *http.Request) (*http.Response, error)
-	// NewFeatures names the features of a request that a release without Raft groups lacks, or returns "".
-	NewFeatures func(*http.Request) string
 
 	// Serve makes one attempt at a call on the primary. It uses Call.Prove before a read, and Service.Write for a write.
 	// ctx bounds those waits and ends when Serve returns, so a streamed body must use the request's context instead. A
@@ -62,11 +60,6 @@ type Kind struct {
 }
 
 func (k *Kind) isIn(key Key) bool { return k.InCells || key.Cell == 0 }
-
-// NewFeature returns the Kind.NewFeatures of a kind whose requests all need the same feature.
-func NewFeature(name string) func(*http.Request) string {
-	return func(*http.Request) string { return name }
-}
 
 // decodeFor returns a FromPeer or FromProcess that passes the decoded call to serve.
 func (k *Kind) decodeFor(serve func(*Call) (*http.Response, error)) func(function, name string, r *http.Request) (*http.Response, error) {

@@ -204,7 +204,6 @@ func (s *Service) serveStandbyTakeover(r *http.Request, peer perigee.NodeClaims)
 	if applied, err := strconv.ParseUint(r.URL.Query().Get("applied"), 10, 64); err != nil || g.Status().Applied < applied {
 		return respondWithOutcome(r, errors.New("the standby lacks writes that the primary's damaged copy has"))
 	}
-	// Only a replica knows whether converted state is asynchronous.
 	if status := g.Status(); status.Abstains || (r.URL.Query().Get("applied") == "0" && s.replicatesAsync(v, key, status)) {
 		return respondWithOutcome(r, errors.New("the standby may lack acknowledged writes"))
 	}

@@ -208,7 +208,7 @@ func (s *Service) checkRoomForMove(key Key, status replica.Status, to perigee.No
 	return nil
 }
 
-// StoredBytes asks the primary of a group for the size of a copy. An earlier release cannot answer.
+// StoredBytes asks the primary of a group for the size of a copy.
 func (s *Service) StoredBytes(ctx context.Context, key Key) (int64, error) {
 	body, err := s.FetchCell(ctx, key, "/state/size/"+key.String(), nil, func() ([]byte, error) { return s.formatSize(key) })
 	if err != nil {

@@ -26,7 +26,7 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 		{name: "survive region", nodes: "fra-1:member mad-1 ams-1 fra-2", survive: "region", want: "fra-1 [ams-1 fra-1 mad-1] []"},
 		{name: "survive zone", nodes: "fra-1:member fra-2 fra-3:b ams-1", survive: "zone", want: "fra-1 [ams-1 fra-1 fra-3] []"},
 		{name: "async prefers another region", nodes: "fra-1:member fra-2 ams-1 mad-1", async: true, want: "fra-1 [fra-1] [ams-1]"},
-		{name: "unsuitable nodes", nodes: "fra-1:member fra-2:old fra-3:full fra-4:dead mad-1", want: "fra-1 [fra-1] [mad-1]"},
+		{name: "unsuitable nodes", nodes: "fra-1:member fra-3:full fra-4:dead mad-1", want: "fra-1 [fra-1] [mad-1]"},
 		{name: "a reboot changes nothing", nodes: "fra-1:member fra-2:member:silent fra-3:member mad-1", want: "fra-1 [fra-1 fra-2 fra-3] []"},
 		{name: "a lost member is replaced", nodes: "fra-1:member fra-2:member:gone fra-3:member mad-1", want: "fra-1 [fra-1 fra-3 mad-1] []"},
 		{name: "a lost standby is replaced", nodes: "fra-1:member ams-1:member:gone mad-1", async: true, want: "fra-1 [fra-1] [mad-1]"},
@@ -62,7 +62,7 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 		for i, node := range strings.Fields(tt.nodes) {
 			flags := strings.Split(node, ":")
 			has := func(flag string) bool { return slices.Contains(flags, flag) }
-			peer := &perigee.Peer{NodeClaims: claims(perigee.NodeID(flags[0])), State: perigee.NodeAlive, Row: perigee.Row{Full: has("full"), Version: "x", Manifests: uint32(feature.RaftGroups)}}
+			peer := &perigee.Peer{NodeClaims: claims(perigee.NodeID(flags[0])), State: perigee.NodeAlive, Row: perigee.Row{Full: has("full"), Version: "x", Manifests: uint32(feature.Base)}}
 			m := replica.Member{Node: peer.ID, Voter: true}
 			switch {
 			case has("b"):
@@ -71,8 +71,6 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 				peer.Revisions = map[perigee.RevisionID]perigee.Warmth{live.ID: perigee.Warm}
 			case has("workerd"):
 				peer.Containers.Workerd, live.Manifest.Runtime = "1", "v8"
-			case has("old"):
-				peer.Manifests--
 			case has("current"):
 				peer.Manifests, live.Manifest.FeatureLevel = feature.Level, feature.Level
 			case has("later"):
@@ -94,9 +92,6 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 		if tt.callee != "" {
 			live.Manifest.Outbound = []string{"fn:auth"}
 			p.view.Desired.Functions["auth"] = &perigee.Function{Name: "auth", Live: &perigee.Revision{}, Placement: &perigee.Policy{Residency: []string{tt.callee}}}
-			for _, peer := range p.view.Observed.Nodes {
-				peer.Manifests = feature.Level
-			}
 		}
 		target := p.targetMembership()
 		if got := fmt.Sprintf("%s %v %v", target.Leader, slices.Sorted(slices.Values(target.Voters)), target.Learners); got != tt.want {

@@ -146,7 +146,7 @@ func (s *Service) serveWithoutReplica(v *perigee.View, c *Call) (*http.Response,
 	return s.legacy.Serve(c)
 }
 
-// Write commits a client's command on the primary, provided that all members may store it and can apply it.
+// Write commits a client's command on the primary, provided that all members may store it.
 // If needsSpace is set, it refuses the command while the group is short of disk space.
 func (s *Service) Write(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error) {
 	term, err := FenceWrite(ctx, g)
@@ -158,9 +158,6 @@ func (s *Service) Write(ctx context.Context, g *replica.Group, c *store.Command,
 		if err := s.CheckSpace(g.Status()); err != nil {
 			return store.Result{}, err
 		}
-	}
-	if err := s.checkExtensions(KeyOf(g), g.Status(), c.Extensions()); err != nil {
-		return store.Result{}, err
 	}
 	for _, m := range g.Status().Members { // the group may not have seen a change of placement yet
 		if _, ok := mayStoreOn(s.cfg.View(), KeyOf(g), m.Node); !ok {

@@ -153,8 +153,6 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 
 		// The damaged copy matters only if it may have writes that the standby lacks.
 		r.Damaged = s.standbyMayBeBehind(v, key, h) && s.hasDamagedCopy(key)
-	case h.Standby == self && IsLegacyHome(h):
-		r.Warning = legacyReplication(v, key.Function, h).Warning
 	}
 	if g == nil {
 		return r

@@ -45,26 +45,9 @@ func (s *Service) checkRivals(ctx context.Context, g *replica.Group, h *perigee.
 			continue
 		}
 		err := g.Compare(ctx, node)
-		if errors.Is(err, replica.ErrCannotCompare) {
-			err = s.checkFollows(ctx, g, node)
-		}
 		if errors.Is(err, replica.ErrForked) || (err != nil && g.Status().Voters() == 1) {
 			return fmt.Errorf("compare with the copy on %s: %w", node, err)
 		}
-	}
-	return nil
-}
-
-// checkFollows stands in for a comparison with a node of an earlier release.
-func (s *Service) checkFollows(ctx context.Context, g *replica.Group, node perigee.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, failoverWait)
-	defer cancel()
-	report, err := s.reportOf(ctx, node, g.Name())
-	if err != nil {
-		return err
-	}
-	if other := report.Functions[g.Name()]; other.Group == g.Status().Group && other.Leader != s.cfg.Self.ID {
-		return errors.New("it does not follow this node")
 	}
 	return nil
 }
@@ -95,7 +78,7 @@ func (s *Service) resistsInvitation(name string, status replica.Status, group ui
 	return KeyNamed(name).Cell == 0 && outweighs(status, group, s.cfg.Self.ID) && !s.isSuperseded(s.cfg.View(), KeyNamed(name), status)
 }
 
-// supersedeLoneRival gives the group that g leads an ID above that of a lone node's group. All releases follow the highest
+// supersedeLoneRival gives the group that g leads an ID above that of a lone node's group. All nodes follow the highest
 // ID, so the two groups can never both give way.
 func (s *Service) supersedeLoneRival(ctx context.Context, g *replica.Group) error {
 	st, err := s.Open()

@@ -69,7 +69,7 @@ func (s *Service) RoomOn(ctx context.Context, id perigee.NodeID) (room int64, er
 	return s.makeRoomOn(ctx, id, 0)
 }
 
-// makeRoomOn is RoomOn after the node has made room for some bytes. An earlier release only reports its room.
+// makeRoomOn is RoomOn after the node has made room for some bytes.
 func (s *Service) makeRoomOn(ctx context.Context, id perigee.NodeID, need int64) (room int64, err error) {
 	if id == s.cfg.Self.ID {
 		return s.makeRoom(need), nil
@@ -122,7 +122,7 @@ func (s *Service) NeedsSpaceAtOnce(bytes int64) bool {
 }
 
 func (s *Service) serveRoom(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	need, _ := strconv.ParseInt(r.URL.Query().Get("need"), 10, 64) // earlier releases send none
+	need, _ := strconv.ParseInt(r.URL.Query().Get("need"), 10, 64) // without one, no copy gives way
 	return RespondJSON(r, s.makeRoom(need))
 }
 

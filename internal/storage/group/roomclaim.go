@@ -39,7 +39,7 @@ func (s *Service) ClaimRoom(size int64) (*RoomClaim, error) {
 	return &RoomClaim{claims: &s.claims, left: need}, nil
 }
 
-// ClaimRoomFor is ClaimRoom for the parameter size of a request, which earlier releases do not send.
+// ClaimRoomFor is ClaimRoom for the parameter size of a request.
 func (s *Service) ClaimRoomFor(r *http.Request) (*RoomClaim, error) {
 	const sizeBits = 60 // keeps the sums from overflowing
 	text := r.URL.Query().Get("size")

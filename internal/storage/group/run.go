@@ -300,7 +300,7 @@ func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) (err er
 	return err
 }
 
-// claim publishes a Home record. One without cells has the form that all releases read.
+// claim publishes a Home record.
 func (s *Service) claim(ctx context.Context, g *replica.Group, number uint64, standby perigee.NodeID) error {
 	key := KeyOf(g)
 	lock, _ := s.claiming.LoadOrStore(key, &sync.Mutex{})

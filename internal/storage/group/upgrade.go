@@ -17,9 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/unixsock"
 )
 
-// During an upgrade two processes serve requests, but only one owns the state directory. The other one forwards to it
-// over a Unix socket. This release gives the directory up before its successor starts. An earlier release keeps it until
-// it exits.
+// During an upgrade two processes serve requests, but only one owns the state directory. The previous process gives it up before
+// its successor starts, and forwards its calls to that one over a Unix socket.
 
 const (
 	// headerPeer carries the claims of the node whose request the previous process relays.
@@ -167,12 +166,12 @@ func (s *Service) otherProcess() http.RoundTripper {
 	}
 }
 
-// forwardToOtherProcess sends a call to the process that owns the directory.
+// forwardToOtherProcess sends a call to the successor that owns the directory. A new process has the call wait for its own
+// replicas instead.
 func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 	r := c.Request
-	h, toPredecessor := c.Key().LatestHome(s.cfg.View()), !s.dirReleased.Load()
-	needsThisRelease := func() bool { return c.Kind.NewFeatures(r) != "" || !IsLegacyHome(h) }
-	if h == nil || (toPredecessor && needsThisRelease()) {
+	h := c.Key().LatestHome(s.cfg.View())
+	if h == nil || !s.dirReleased.Load() {
 		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
 	}
 	if err := c.awaitLeases(); err != nil {
@@ -186,9 +185,9 @@ func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 		return checkRedirect(resp)
 	}
 
-	// A write that may have arrived cannot be retried if it has no request ID, or if an earlier release ignores that ID.
+	// A write that may have arrived cannot be retried if it has no request ID.
 	failure := RetryLater("%s is being upgraded, and the process that has the state did not answer: %v", s.cfg.Self.ID, err)
-	mayApplyTwice := toPredecessor || (c.RepeatIfRefused && !c.Repeatable)
+	mayApplyTwice := c.RepeatIfRefused && !c.Repeatable
 	if mayApplyTwice && !c.ReadOnly && !isDialError(err) {
 		return nil, UnavailableError(c, failure)
 	}

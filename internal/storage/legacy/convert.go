@@ -62,8 +62,7 @@ func (s *Reader) ConvertNow(ctx context.Context, function string) error {
 	return s.retireBuckets(ctx, st, function)
 }
 
-// convertToGroup converts buckets of an earlier release and starts a new Raft group with them. The function keeps
-// asynchronous replication by default.
+// convertToGroup converts buckets of an earlier release and starts a new Raft group with them.
 func (s *Reader) convertToGroup(ctx context.Context, st *group.Storage, function string, generation uint64, buckets []*engine.Bucket) error {
 	s.convertMu.Lock()
 	began := time.Now()
@@ -146,7 +145,7 @@ func (s *Reader) convertBuckets(ctx context.Context, st *group.Storage, buckets 
 	if err != nil {
 		return nil, err
 	}
-	settings := store.Settings{Async: true}
+	var settings store.Settings
 	for _, b := range buckets {
 		var written *entryDigest
 		if written, err = s.copyBucket(ctx, b, db); err == nil {

@@ -15,23 +15,23 @@ func (w *world) chooser() *Service { return New(Config{Self: viewtest.Claims("fr
 
 func TestNewObjectStartsWhereItsCallerWaitsLeast(t *testing.T) {
 	pinned := map[string]perigee.ObjectFlags{"chat": perigee.ObjectsPinned}
-	current := func(m *perigee.Manifest) { m.Compatibility = "0.6" }
 	withSQL := func(m *perigee.Manifest) { m.SQL = map[string]perigee.Database{"db": {}} }
 	for name, c := range map[string]struct {
 		manifest     func(*perigee.Manifest)
 		flags        map[string]perigee.ObjectFlags
 		from         perigee.Region
 		hint         string
+		uniqueID     bool // the object needs no claim, so it may start at a lone node
 		jurisdiction objectid.Jurisdiction
 		want         perigee.Region // "" for the birth cell
 	}{
 		"local nodes":          {from: "syd", want: "syd"},
-		"lone node":            {from: "wdc", want: "wdc"},
-		"distant voter":        {manifest: current, from: "tok"},
-		"nearby voter":         {manifest: current, from: "syd", want: "syd"},
-		"hint to a lone node":  {manifest: current, hint: "apac-ne", want: "tok"},
-		"first in the EU":      {manifest: current, from: "tok", jurisdiction: objectid.EU, want: "fra"},
-		"no local node":        {from: "osa", want: "tok"},
+		"lone node":            {uniqueID: true, from: "wdc", want: "wdc"},
+		"distant voter":        {from: "tok"},
+		"nearby voter":         {from: "syd", want: "syd"},
+		"hint to a lone node":  {hint: "apac-ne", want: "tok"},
+		"first in the EU":      {from: "tok", jurisdiction: objectid.EU, want: "fra"},
+		"no local node":        {uniqueID: true, from: "osa", want: "tok"},
 		"trigger":              {want: "fra"},
 		"hint":                 {from: "fra", hint: "oc", want: "syd"},
 		"jurisdiction":         {from: "lon", jurisdiction: objectid.EU, want: "fra"},
@@ -53,6 +53,9 @@ func TestNewObjectStartsWhereItsCallerWaitsLeast(t *testing.T) {
 		}
 		w.ChangePeer("fra-0", func(p *perigee.Peer) { p.Objects = c.flags })
 		got, ok := w.chooser().Choose(room("lobby", c.jurisdiction), c.from, c.hint)
+		if c.uniqueID {
+			got, ok = w.chooser().ChooseBirthplace(room("lobby", c.jurisdiction), c.from)
+		}
 		if viewtest.Claims(got.Anchor).Region != c.want || ok != (c.want != "") || (ok && got.Fixed != (c.hint != "")) {
 			t.Errorf("%s: got %+v, %t; want %q", name, got, ok, c.want)
 		}
@@ -97,19 +100,14 @@ func TestNodeInTroubleGetsNoNewObjects(t *testing.T) {
 }
 
 func TestObjectsStayAtThePrimaryWhileNoCellCanBeCreated(t *testing.T) {
-	mixed := newWorld(twoRegions...)
-	mixed.ChangePeer("fra-3", func(p *perigee.Peer) { p.Version, p.Manifests = "0.4.0", 7 })
-	for _, w := range []*world{mixed, newWorld("fra-1", "syd-1")} {
-		if counts := shares(w, "syd", 20); counts["fra-1"] != 20 {
-			t.Error(counts)
-		}
+	if counts := shares(newWorld("fra-1", "syd-1"), "syd", 20); counts["fra-1"] != 20 {
+		t.Error(counts)
 	}
 }
 
 func TestLoneNodeGetsNewObjectsWhileTheDirectoryHasNoRoom(t *testing.T) {
 	for flags, want := range map[perigee.ObjectFlags]perigee.NodeID{0: "", perigee.ObjectsCrowded: "syd-1", perigee.ObjectsOverloaded: "syd-1"} {
 		w := newWorld("fra-1", "wdc-1", "syd-1")
-		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
 		w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Objects = map[string]perigee.ObjectFlags{"chat": flags} })
 		if counts := shares(w, "syd", 1); counts[want] != 1 {
 			t.Errorf("flags %d: %v, want %q", flags, counts, want)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
@@ -33,6 +34,26 @@ func TestObjectFollowsItsUsersWithinFiveMinutes(t *testing.T) {
 			}
 			if reason := w.find(ref).Reason; !strings.Contains(reason, "of its traffic is with fra") {
 				t.Error(reason)
+			}
+		})
+	}
+}
+
+func TestUpgradeMovesNoObjectOfAnEarlyRevision(t *testing.T) {
+	for release, want := range map[string]perigee.Region{"": "fra", "0.4": "fra", "0.5": "syd", "0.10": "syd"} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.deploy(func(m *perigee.Manifest) {
+				m.Compatibility, m.ObjectPlacement = release, ""
+				*m = record.Migrate(*m)
+			})
+
+			ref := w.store("lobby", "fra-1", plain)
+			repeat(10*time.Minute, time.Second, func(int) { w.call(ref, "syd", 0) })
+			if got := w.regionOf(ref); got != want {
+				t.Errorf("release %q: the object is in %s, want %s", release, got, want)
+			}
+			if _, placed := w.chooser().Choose(room("new", objectid.Anywhere), "syd", ""); placed != (want == "syd") {
+				t.Errorf("release %q: a new object is placed: %t", release, placed)
 			}
 		})
 	}
@@ -254,7 +275,6 @@ func TestMetersOfUnusedObjectsAreBounded(t *testing.T) {
 func TestNewObjectGoesToALoneNodeOnlyIfItStaysInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("fra-1", "wdc-1", "syd-1")
-		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
 		for _, s := range w.nodes {
 			go s.Run(t.Context())
 		}

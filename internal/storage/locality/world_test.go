@@ -48,7 +48,7 @@ func newWorld(ids ...perigee.NodeID) *world {
 		objects: map[objectdb.Ref]*storedObject{},
 		flags:   map[perigee.NodeID]perigee.ObjectFlags{},
 	}
-	w.AddNodes(uint32(feature.Cells), ids...)
+	w.AddNodes(feature.Level, ids...)
 	w.Claim("chat", &perigee.Home{Node: ids[0], Number: 1 << 44})
 	for _, id := range ids {
 		w.ChangePeer(id, func(p *perigee.Peer) { p.Revisions = map[perigee.RevisionID]perigee.Warmth{"": perigee.Warm} })

@@ -91,7 +91,6 @@ func (s *Service) Register(groups *group.Service, view func() *perigee.View) {
 		InCells:     true,
 		Confined:    func(operation string) bool { return operation != "namespaces" && operation != "drop" },
 		Decode:      s.receive,
-		NewFeatures: group.NewFeature("Durable Objects"),
 		Serve:       s.serve,
 		Expire:      s.expire,
 	}

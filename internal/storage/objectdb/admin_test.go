@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
@@ -172,20 +171,6 @@ func TestOperatorInspectsAndReplacesObjectsThroughAnotherNode(t *testing.T) {
 	c.must(other.DropNamespace(ctx, "shop", "Cart"))
 	_, err = other.List(ctx, "shop", "Cart", "", 0)
 	c.expectError(err, "no objects")
-}
-
-func TestFirstObjectWaitsUntilAllReplicasAreUpgraded(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, foundEmpty, "fra", "ams")
-	poll.Until(t, "the other node has a replica", c.hasStandby)
-	v := c.View()
-	c.ChangePeer("ams", func(p *perigee.Peer) { p.Version, p.Manifests = "0.3.0", uint32(feature.Objects)-1 })
-	g := c.nodes["fra"].state.Groups().ReplicaOf(v, "shop")
-	st, err := c.nodes["fra"].Open(g, cart, objectdb.Options{})
-	c.must(err)
-	c.must(st.SetAlarm(1))
-	st.Commit()
-	c.expectError(st.Ticket().Wait(t.Context()), "Durable Objects need a newer release on ams")
 }
 
 func TestRestoredBackupRunsItsAlarmsWithoutACall(t *testing.T) {

@@ -123,9 +123,7 @@ func (s *Service) askForOwner(ctx context.Context, ref Ref) (Owner, error) {
 	var failure error
 	for range cells {
 		a := <-answers
-		// Release 0.4 owns all objects, and takes the question for an unknown command about a stored one.
-		isEarlierRelease := len(cells) == 1 && (hasStatus(a.err, http.StatusBadRequest) || hasStatus(a.err, http.StatusNotFound))
-		if a.err == nil || isEarlierRelease {
+		if a.err == nil {
 			return a.Owner, nil
 		}
 		if failure == nil || IsElsewhere(failure) { // an unreachable cell is the better explanation

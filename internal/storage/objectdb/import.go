@@ -96,7 +96,7 @@ func (s *Service) serveImport(g *replica.Group, r *http.Request) *http.Response 
 			return err
 		}
 		in := importer{Service: s, group: g, namespace: r.URL.Query().Get("namespace")}
-		in.hops, _ = strconv.Atoi(r.URL.Query().Get("hops")) // earlier releases omit it
+		in.hops, _ = strconv.Atoi(r.URL.Query().Get("hops")) // the first request has none
 		var result importResult
 		result.Objects, err = in.run(r.Context(), r.Body)
 		if err != nil {

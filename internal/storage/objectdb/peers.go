@@ -29,7 +29,6 @@ func (s *Service) registerMoves() {
 		PeerPath:    "/objectmove",
 		ProcessPath: "/objectmove",
 		InCells:     true,
-		NewFeatures: group.NewFeature("placed objects"),
 		Decode: func(function, verb string, r *http.Request) (*group.Call, error) {
 			return s.receiveMove(group.Main(function), verb, r)
 		},

@@ -48,7 +48,7 @@ func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) 
 
 	declared := s.declarationsOf(v, function)
 	ops := declared.changes(summary.Namespaces, now)
-	if declared.mayLimitHistory(v) {
+	if declared.mayLimitHistory() {
 		ops = append(ops, declared.limitChanges(summary.Namespaces)...)
 		if s.startTrimming(g, declared, summary.Namespaces) {
 			next = now

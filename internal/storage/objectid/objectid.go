@@ -71,7 +71,7 @@ func New(namespace string, j Jurisdiction) ID {
 	return id.complete(namespace, kindUnique, j, 0)
 }
 
-// InCell returns a unique ID with the same random bytes and another birth cell. Release 0.4 rejects it unless the cell is 0.
+// InCell returns a unique ID with the same random bytes and another birth cell.
 func (id ID) InCell(namespace string, cell uint16) ID {
 	return id.complete(namespace, kindUnique, id.Jurisdiction(), cell)
 }

@@ -64,7 +64,7 @@ func (c *Cell) startJobs(tx *store.Tx) error {
 	c.vacant.Store(c.number != 0 && c.cfg.Lifecycle != nil && tx.IsVacant())
 	if c.vacant.Load() {
 		r := &retirement{Cell: c, idleSince: time.Now()}
-		c.startJob("retire", "is empty, but cannot retire until the function's primary is up and runs this release", r.step)
+		c.startJob("retire", "is empty, but cannot retire until the function's primary is up", r.step)
 	}
 	if needsReconciliation(state) || c.doubt.Load() {
 		c.startJob("reconcile", "cannot reconcile its objects with the other cells; until then none can move, and a restored or promoted cell serves none", c.reconcileStep)

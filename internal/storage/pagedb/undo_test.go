@@ -133,30 +133,3 @@ func TestImportThatDoesNotFitIsRefusedAtItsStart(t *testing.T) {
 		w.must(err)
 	})
 }
-
-func TestUndoWaitsForAllNodes(t *testing.T) {
-	simulate(t, func(w *world) {
-		w.outdated = []string{"b"}
-		w.beforeProposals(func(c *store.Command) error {
-			if c.Extensions()&store.Undo != 0 {
-				t.Errorf("an earlier release cannot apply operation %d", c.Ops[0].Kind)
-			}
-			return nil
-		})
-		small := w.smallFileAndLargeDatabase(w.connect())
-		w.must(w.file().KeepUndoPoint(w.t.Context()))
-		for _, undo := range []pagedb.Undo{pagedb.UndoAssured, pagedb.UndoNever} {
-			_, err := w.importWith(undo, small)
-			w.must(err)
-		}
-		f := w.set.Open(w.group, name, pagedb.Options{Undo: pagedb.UndoAssured})
-		resize := func(pages uint32) error {
-			defer f.End()
-			return errors.Join(f.Begin(w.t.Context(), true), f.Truncate(pages), f.Commit(), f.Wait(w.t.Context()))
-		}
-		w.must(resize(100_000))
-		if err := resize(2); !errors.As(err, new(pagedb.NoUndoError)) {
-			t.Errorf("a change that the earlier release would forget: %v", err)
-		}
-	})
-}

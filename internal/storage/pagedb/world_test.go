@@ -26,10 +26,9 @@ type world struct {
 	set   *pagedb.Set
 
 	full      atomic.Bool
-	room      atomic.Int64 // 0 = no limit
-	roundTrip atomic.Int64 // the time.Duration by which each confirmation is delayed
-	lostReply atomic.Bool  // commands are applied, but fail as if the term had ended
-	outdated  []string
+	room      atomic.Int64                               // 0 = no limit
+	roundTrip atomic.Int64                               // the time.Duration by which each confirmation is delayed
+	lostReply atomic.Bool                                // commands are applied, but fail as if the term had ended
 	intercept atomic.Pointer[func(*store.Command) error] // runs before each proposal, which an error replaces
 }
 
@@ -70,7 +69,6 @@ func newWorld(t *testing.T, dir string) *world {
 			}
 			return result, err
 		},
-		WithoutUndo: func() []string { return w.outdated },
 		CheckRoom: func(_ replica.Status, size int64) error {
 			if room := w.room.Load(); room != 0 && size > room {
 				return errors.New("no room")

@@ -1,7 +1,6 @@
 package pagefile
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +32,7 @@ type link interface {
 	commit(context.Context) error
 	wait(context.Context) error
 	confirmation() replica.Confirmation // of the begin, commit or wait that has just succeeded
-	reached() bookmark.Position         // the log position after that operation; zero if the primary does not say
+	reached() bookmark.Position         // the log position after that operation
 	// equivalent returns the version of a copy that equals the transaction which has just begun, or zero if none does.
 	equivalent() position
 	beganOnPending() bool // the transaction has begun on a commit that was not durable yet
@@ -294,7 +293,7 @@ func (f *File) Commit() error {
 		if f.wrote {
 			at := bookmark.Unknown
 			if err == nil {
-				at = cmp.Or(f.link.reached(), at)
+				at = f.link.reached()
 				f.recordWrite(nil)
 			}
 			group.NoteWrite(f.session.ctx, f.target.function, at)

@@ -139,29 +139,6 @@ func TestPreviousProcessOfAnUpgradeReachesTheNextOne(t *testing.T) {
 	w.guestAt("a").expect("SELECT length(n) FROM t", "1 200000")
 }
 
-func TestNodeOfAnEarlierReleaseNeverGetsTheCommands(t *testing.T) {
-	w := newWorld(t, "a", "old")
-	w.awaitMembers(2)
-	g := w.guestAt("a")
-	if _, err := g.Run("CREATE TABLE t (n)"); !errors.Is(err, pagedb.ErrAborted) || !strings.Contains(err.Error(), "newer release on old") {
-		t.Fatalf("a write with an old member: %v", err)
-	}
-}
-
-func TestNodeOfAnEarlierReleaseDoesNotJoinAGroupWithDatabases(t *testing.T) {
-	w := newWorld(t, "a")
-	w.guestAt("a").expect("CREATE TABLE t (n)", "")
-	w.start("old")
-	w.start("b")
-	w.awaitMembers(2)
-	if w.primary().Status().Member("b") == nil {
-		t.Errorf("members: %v", w.primary().Status().Members)
-	}
-	if err := w.node("a").state.Move(t.Context(), function, "old"); err == nil || !strings.Contains(err.Error(), "earlier release") {
-		t.Errorf("moving to the old node: %v", err)
-	}
-}
-
 func TestDatabaseFollowsItsDeclaration(t *testing.T) {
 	w := newWorld(t, "a")
 	w.guestAt("a").expect("CREATE TABLE t (n)", "")

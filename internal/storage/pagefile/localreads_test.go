@@ -27,7 +27,7 @@ func (g *guest) nextRequestWith(since time.Time, related *bookmark.Set) *guest {
 	ctx = group.WithSession(scope.With(ctx, &scope.Scope{}), function, placement.StateCaller{}, false)
 	group.SessionOf(ctx, function).ShareProofs("")
 	m := *g.w.manifest
-	m.Compatibility, m.Reads = "0.5", "local"
+	m.Reads = "local"
 	g.session, g.cancel = g.at.files.NewSession(ctx, &m, pagedb.Options{LockTimeout: time.Minute}), cancel
 	g.session.ReadLocally(since)
 	f, err := g.session.Open("main")

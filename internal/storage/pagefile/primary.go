@@ -44,7 +44,7 @@ func (p *primaryFile) begin(ctx context.Context, b beginning) error {
 	if ok {
 		p.confirmed = accepted
 	}
-	p.unconfirmed = !ok && b.Confirmed != p.file.History()
+	p.unconfirmed = !ok
 	if b.Write {
 		return nil
 	}

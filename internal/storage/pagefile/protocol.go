@@ -40,10 +40,8 @@ type opening struct {
 // beginning is the argument of opBegin.
 type beginning struct {
 	Write bool `json:"write,omitempty" cbor:"1,keyasint,omitempty"`
-	// Proof spares the transaction a Barrier. Release 0.4 ignores it.
+	// Proof spares the transaction a Barrier.
 	Proof replica.Proof `json:"proof,omitzero" cbor:"20,keyasint"`
-	// Confirmed is what release 0.4 sends instead: the history in which the request is known to read the latest version.
-	Confirmed uint64 `json:"confirmed,omitempty" cbor:"2,keyasint,omitempty"`
 	// History and Version describe the client's cache.
 	History uint64 `json:"history,omitempty" cbor:"3,keyasint,omitempty"`
 	Version uint64 `json:"version,omitempty" cbor:"4,keyasint,omitempty"`
@@ -80,7 +78,7 @@ type reply struct {
 	Data    []byte   `cbor:"4,keyasint,omitempty"`
 
 	Confirmation *replica.Confirmation `cbor:"20,keyasint,omitempty"` // of opBegin, opCommit and opWait
-	// Position accompanies Confirmation, and includes all that the file has read or committed. Release 0.4 omits it.
+	// Position accompanies Confirmation, and includes all that the file has read or committed.
 	Position bookmark.Position `cbor:"21,keyasint,omitzero"`
 
 	// Only opBegin sets the remaining fields. See pagedb.Delta.
@@ -91,8 +89,8 @@ type reply struct {
 	Reset       bool     `cbor:"9,keyasint,omitempty"`
 	Unconfirmed []uint32 `cbor:"10,keyasint,omitempty"`
 	Uncacheable bool     `cbor:"11,keyasint,omitempty"` // Unconfirmed would be too long, and stands for all pages
-	CopyHistory uint64   `cbor:"12,keyasint,omitempty"` // release 0.4 omits it
-	Pending     bool     `cbor:"13,keyasint,omitempty"` // see link.beganOnPending; release 0.4 omits it
+	CopyHistory uint64   `cbor:"12,keyasint,omitempty"`
+	Pending     bool     `cbor:"13,keyasint,omitempty"` // see link.beganOnPending
 }
 
 // errOtherPrimary means that a transaction could not begin on this stream, but may on a new one.

@@ -163,9 +163,6 @@ func (s *Session) connect(f *File, b beginning) error {
 		s.attach(f, local.file)
 		return local.err
 	}
-	if resp.StatusCode == http.StatusNotFound {
-		return fmt.Errorf("the primary of the state of %s has no SQL databases: upgrade that node", f.target.function)
-	}
 	return errors.New(cmp.Or(group.ResponseError(resp).Error(), resp.Status)) // the body may be empty
 }
 

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -57,9 +56,6 @@ func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	live := &perigee.Revision{Manifest: perigee.Manifest{Name: function, SQL: map[string]perigee.Database{"main": {}}}}
 	w := &world{t: t, manifest: new(live.Manifest)}
-	if slices.Contains(ids, "old") { // a deploy would refuse the key
-		live.Manifest.SQL = nil
-	}
 	w.Cluster = storagetest.New(t, live.Manifest)
 	w.Dir, w.Upgrades, w.Serve, w.Send = dir, true, w.serve, w.send
 	for _, id := range ids {
@@ -69,12 +65,9 @@ func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 	return w
 }
 
-// newPeer describes a node of this release, or of the previous one if it is called old.
 func newPeer(id perigee.NodeID) *perigee.Peer {
 	p := &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: "fra"}, State: perigee.NodeAlive}
-	if p.Version, p.Manifests = "test", feature.Level; id == "old" {
-		p.Manifests = uint32(feature.Databases) - 1
-	}
+	p.Version, p.Manifests = "test", feature.Level
 	return p
 }
 

@@ -3,7 +3,6 @@ package replica
 import (
 	"bytes"
 	"context"
-	"errors"
 	"sync/atomic"
 	"time"
 
@@ -60,23 +59,20 @@ func (g *Group) ignores(from perigee.NodeID, e envelope, m *pb.Message) bool {
 	if awaitsLeader && m.GetType() == pb.MsgHeartbeat && time.Since(a.askedAt) > heartbeatTicks*tickInterval {
 		a.askedAt = time.Now()
 		own := g.history().encode()
-		g.host.spawn(func() { g.checkLeader(from, own, e.applied) })
+		g.host.spawn(func() { g.checkLeader(from, own) })
 	}
 
 	return g.withholds(m) || (!a.pointless.Load() && !g.host.witness.hasChecked(from))
 }
 
-// checkLeader ends the first step if a node leads without this replica. An earlier release has to be taken at its word.
-func (g *Group) checkLeader(node perigee.NodeID, own []byte, applied uint64) {
+// checkLeader ends the first step if a node leads without this replica.
+func (g *Group) checkLeader(node perigee.NodeID, own []byte) {
 	ctx, cancel := context.WithTimeout(g.host.ctx, compareTimeout)
 	defer cancel()
 	response, err := g.host.cfg.Call(ctx, node, CallCompare, g.name, bytes.NewReader(own))
 	if leader := g.decodeHistory(response); err == nil && leader != nil && leader.Leads {
-		applied = leader.Applied
-	} else if !errors.Is(err, ErrCannotCompare) {
-		return
+		g.enqueue(func() { g.abstention.until = max(g.abstention.until, leader.Applied) })
 	}
-	g.enqueue(func() { g.abstention.until = max(g.abstention.until, applied) })
 }
 
 // endAbstentionIfCurrent is called after each message from the leader.

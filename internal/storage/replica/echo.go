@@ -6,7 +6,7 @@ import "time"
 // stall of the network, old messages arrive as if they were new.
 //
 // In a ping, term is the sender's clock in nanoseconds. applied is the receiver's: the last term that the sender got from
-// it, plus the time since. That is never later than the moment of sending. Earlier releases leave both at zero.
+// it, plus the time since. That is never later than the moment of sending.
 type echo struct {
 	start time.Time // this node's clock is start plus the elapsed time, so that setting the wall clock has no effect
 

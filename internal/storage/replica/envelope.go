@@ -53,7 +53,7 @@ const (
 	flagAnswer  = 2 // in a ping: it is an answer, and needs none
 	flagDamaged = 4 // the sender is damaged, and leaves as soon as the group can do without it
 
-	// The bits of flags above these complete the sender's position. Earlier releases ignore them.
+	// The bits of flags above these complete the sender's position.
 	flagBits = 8
 )
 

@@ -24,12 +24,8 @@ const (
 	concedeAttempts = 30
 )
 
-var (
-	// ErrCannotCompare is returned by Config.Call for a node whose release lacks CallCompare.
-	ErrCannotCompare = errors.New("the node runs a release that cannot compare copies")
-	// ErrForked means that two copies have different histories, and that neither has given way.
-	ErrForked = errors.New("the copies have different histories")
-)
+// ErrForked means that two copies have different histories, and that neither has given way.
+var ErrForked = errors.New("the copies have different histories")
 
 // history describes a replica to another one.
 type history struct {
@@ -181,18 +177,14 @@ func (g *Group) giveWay(winner *history, node perigee.NodeID) {
 	}
 }
 
-// suspectFork starts a comparison with a node, unless there has just been one. If that node cannot compare copies,
-// followsMe decides: a follower with entries that its leader lacks proves the leader outdated.
-func (g *Group) suspectFork(node perigee.NodeID, followsMe bool) {
+// suspectFork starts a comparison with a node, unless there has just been one.
+func (g *Group) suspectFork(node perigee.NodeID) {
 	if time.Since(g.comparedAt[node]) < compareInterval {
 		return
 	}
 	g.comparedAt[node] = time.Now()
 	g.host.spawn(func() {
-		err := g.Compare(g.host.ctx, node)
-		if errors.Is(err, ErrCannotCompare) && followsMe {
-			g.enqueue(func() { g.giveWay(&history{}, node) })
-		} else if err != nil {
+		if err := g.Compare(g.host.ctx, node); err != nil {
 			g.log.Debug("cannot settle which copy is current", "peer", node, "err", err)
 		}
 	})

@@ -208,7 +208,7 @@ type joinRequest struct {
 	Group   uint64          `json:"group"`
 	Applied uint64          `json:"applied"`           // the leader's
 	Members []uint64        `json:"members"`           // as of Applied
-	History json.RawMessage `json:"history,omitempty"` // the leader's; earlier releases send none
+	History json.RawMessage `json:"history,omitempty"` // the leader's
 }
 
 // serveJoin answers a leader's invitation with the member ID of this node's replica. It creates an empty replica unless

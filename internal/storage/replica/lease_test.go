@@ -219,14 +219,6 @@ func TestOnlyAnAcknowledgedEpochEndsAPromiseEarly(t *testing.T) {
 	})
 }
 
-func TestEarlierReleaseNeitherGrantsNorHoldsLeases(t *testing.T) {
-	l := driftingLink(1)
-	l.notePing(make([]byte, 2*markBytes))
-	if epoch, generation := l.peerState(); epoch != 0 || l.isRenewed(generation) || l.isBound() {
-		t.Errorf("epoch %d, renewed: %t, bound: %t", epoch, l.isRenewed(generation), l.isBound())
-	}
-}
-
 func TestLeaseToleratesFivePercentOfDriftOnEachSide(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader, voter := driftingLink(0.95), driftingLink(1.05)

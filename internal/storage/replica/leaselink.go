@@ -21,7 +21,7 @@ type leaseLink struct {
 	boundUntil  time.Duration // when the grants of earlier epochs and processes have expired
 
 	// This Host as a leader.
-	peerEpoch uint32 // 0 until the peer has sent one, which earlier releases never do
+	peerEpoch uint32 // 0 until the peer has sent one
 	// generation counts the changes of peerEpoch. A grant ends with its generation, so a late ping cannot revive it.
 	generation uint64
 	echoed     time.Duration // the timestamp in the peer's last ping, from leaseClock.atMost
@@ -55,9 +55,6 @@ func (l *leaseLink) notePing(payload []byte) (changed bool) {
 	defer l.mu.Unlock()
 	var ping leasePing
 	if _, err := binary.Decode(payload[min(len(payload), 2*markBytes):], binary.BigEndian, &ping); err != nil {
-		if l.peerEpoch == 0 { // an earlier release has no leases
-			l.boundUntil = 0
-		}
 		return false
 	}
 	l.peerStamp, l.peerStampAt = ping.Stamp, l.clock.atLeast()

@@ -281,7 +281,7 @@ func (g *Group) invite(node perigee.NodeID) {
 			switch g.invitations[node] = time.Now().Add(joinRetryDelay); {
 			case err != nil || id == raft.None:
 				g.log.Debug("cannot add a replica", "peer", node, "err", err)
-				g.suspectFork(node, false)
+				g.suspectFork(node)
 			case config.Nodes[id] != "":
 				delete(g.lost, id) // it was only restarting
 			case g.changing || config.isJoint() || g.memberOn(node) != raft.None:

@@ -136,7 +136,7 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	if e.kind != kindOutdated && e.kind != kindLost && g.isForeign(e.position(), e.term) {
 		// The flag says that the sender follows this leader. If the copies cannot be compared, a follower with entries that
 		// its leader lacks proves the leader outdated.
-		g.suspectFork(from, g.isLeader() && member && e.term == g.leaderTerm)
+		g.suspectFork(from)
 		return
 	}
 	if g.isLeader() && member {
@@ -167,7 +167,7 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 		}
 	case kindRemoved: // member IDs are never reused, so a later configuration without this one is final
 		if g.isForkOf(g.decodeHistory(e.payload)) {
-			g.suspectFork(from, false)
+			g.suspectFork(from)
 		} else if e.applied >= g.state.Applied {
 			g.endWith(deleteFiles)
 		}

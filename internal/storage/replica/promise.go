@@ -106,8 +106,7 @@ func (g *Group) outlastPromise() {
 }
 
 // EndLeases makes this Host give up its leases and withdraw its grants for good, and waits until no leader relies on those. That
-// usually takes a round trip. It should precede Close, because the next process may be an earlier release, which votes as soon as
-// it starts.
+// usually takes a round trip. It should precede Close, so that no leader waits for a lease that nobody renews.
 func (h *Host) EndLeases(ctx context.Context) {
 	h.leasesEnded.Store(true)
 	ctx, cancel := context.WithTimeout(ctx, promiseTime+pingInterval) // a replica's disk may have stalled

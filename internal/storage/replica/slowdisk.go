@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
 )
 
-// diskPing follows leasePing in the payload of a ping, in big-endian order. Earlier releases neither send nor read it.
+// diskPing follows leasePing in the payload of a ping, in big-endian order.
 type diskPing = diskspeed.Speed
 
 func (h *Host) appendDiskPing(payload []byte) []byte {

@@ -116,9 +116,6 @@ func (h *Host) saveMarks() error {
 	}
 	w.Runs[len(w.Runs)-1].Count++
 	own, saved := w.Runs[len(w.Runs)-1], w.marks
-	if len(w.Exposed) > 0 { // earlier releases ignore that field, so they must be able to detect the loss again
-		own, saved.Forgotten = mark{}, nil
-	}
 	data, _ := json.Marshal(saved) // only numbers and names
 	w.mu.Unlock()
 	if err := atomicfile.WriteSync(filepath.Join(h.cfg.Dir, marksFile), data); err != nil {
@@ -146,7 +143,7 @@ func (w *witness) marksFor(node perigee.NodeID) (payload []byte) {
 	return payload
 }
 
-// noteMarks handles the payload of a ping, before any later message from that node. Earlier releases send none.
+// noteMarks handles the payload of a ping, before any later message from that node.
 func (h *Host) noteMarks(from perigee.NodeID, payload []byte) {
 	var theirs, own mark
 	if len(payload) >= 2*markBytes {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
@@ -290,5 +291,18 @@ func TestClassStaysWithinItsTotalLimit(t *testing.T) {
 		if losses := w.nodes["fra"].Losses(time.Now()); len(losses) > 0 {
 			t.Errorf("a limit is reported as a disk problem: %q", losses)
 		}
+	})
+}
+
+func TestUnlimitedHistoryOfAnEarlyRevisionStillGivesWayOnAShortDisk(t *testing.T) {
+	inWorld(t, []perigee.NodeID{"fra"}, func(t *testing.T, w *world) {
+		w.create(cart(1), 6)
+		migrated := record.Migrate(perigee.Manifest{Compatibility: "0.7", Objects: map[string]perigee.ObjectClass{"Cart": {}}})
+		w.deploy(perigee.Database{}, migrated.Objects["Cart"])
+		time.Sleep(time.Minute)
+		w.expectMiB("after the upgrade", cart(1), 6)
+
+		w.free("fra", mib, 20*mib)
+		w.expectMiB("after a shortage", cart(1), 1)
 	})
 }

@@ -61,7 +61,6 @@ func New(c Config) *Service {
 	s.kind = &group.Kind{
 		PeerPath:    "/sqladmin",
 		ProcessPath: "/sqladmin",
-		NewFeatures: group.NewFeature("SQL databases"),
 		Decode: func(function, name string, r *http.Request) (*group.Call, error) {
 			return s.findPrimary(function, name, r), nil
 		},

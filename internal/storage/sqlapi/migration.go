@@ -18,7 +18,7 @@ import (
 const DefaultMigrationsTable = "d1_migrations"
 
 // A project's migrations may build on a file that creates the first tables. Among the migrations in a bundle, that file
-// is hidden, so ReadMigrations and nodes of earlier releases skip it.
+// is hidden, so ReadMigrations skips it.
 const (
 	SchemaFile    = "schema.sql"
 	BundledSchema = "." + SchemaFile

@@ -62,7 +62,7 @@ func (c *Conn) sendHeartbeat(h *heartbeats) {
 // watch makes a new session of another node or process expect heartbeats.
 func (s *Service) watch(c *call, ses *session) {
 	token := c.Token
-	if !c.Watched || !c.forwarded || token == "" {
+	if !c.forwarded || token == "" {
 		return
 	}
 	ses.file.KeepAlive()

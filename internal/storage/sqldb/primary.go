@@ -199,7 +199,7 @@ func (s *session) isResumedBy(c *call, g *replica.Group) bool {
 func (s *Service) openSession(g *replica.Group, key sqlrun.Key, c *call) (*session, error) {
 	file := s.cfg.Files.Open(g, key.Database, fileOptions(c))
 	ses := &session{Session: s.pool.NewSession(key, file), key: key, file: file}
-	if c.Snapshots && c.Write && c.request.Traits().Defers {
+	if c.Write && c.request.Traits().Defers {
 		if err := ses.delayHandover(); err != nil {
 			return nil, err
 		}
@@ -224,8 +224,6 @@ func (s *Service) runInSession(ctx context.Context, g *replica.Group, ses *sessi
 	err := ses.confirm(ctx, c, out, &head)
 	if err != nil || head.Confirmation.Leader != leading || g.Leadership() != leading {
 		head.Confirmation.Leader = replica.Leadership{}
-	} else if head.Confirmation.Proved && !head.Confirmation.Leased {
-		head.Confirmed = leading // release 0.4 reads only this field
 	}
 	c.confirmation = head.Confirmation
 
@@ -393,11 +391,7 @@ func fileOptions(c *call) pagedb.Options {
 			Timeout:     -1,
 		}
 	}
-	o := pagedb.Options{MaxSize: c.MaxSize, Timeout: guestTimeout}
-	if c.Patient {
-		o.MaxLockWait = patientLockWait
-	}
-	return o
+	return pagedb.Options{MaxSize: c.MaxSize, Timeout: guestTimeout, MaxLockWait: patientLockWait}
 }
 
 func (c *callHead) timeLimit() time.Duration {
@@ -411,12 +405,11 @@ func runWithTimeout(ctx context.Context, ses *sqlrun.Session, c *call) *sqlrun.O
 	ctx, cancel := context.WithTimeout(ctx, min(cmp.Or(c.Timeout, c.timeLimit()), c.timeLimit()))
 	defer cancel()
 	return ses.Run(ctx, &sqlrun.Call{
-		Request:   c.request,
-		State:     c.State,
-		Write:     c.Write,
-		Admin:     c.Admin,
-		Fuel:      c.Fuel,
-		Snapshots: c.Snapshots,
+		Request: c.request,
+		State:   c.State,
+		Write:   c.Write,
+		Admin:   c.Admin,
+		Fuel:    c.Fuel,
 	})
 }
 

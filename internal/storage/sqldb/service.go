@@ -58,7 +58,6 @@ func New(c Config) *Service {
 		PeerPath:      "/sql",
 		ProcessPath:   "/sql",
 		Decode:        s.receive,
-		NewFeatures:   group.NewFeature("SQL databases"),
 		Serve:         s.servePrimary,
 		ServeStale:    s.serveReplica,
 		Expire:        s.expire,

@@ -195,28 +195,12 @@ func TestWriterOutwaitsTransactionsThatRunOverTheNetwork(t *testing.T) {
 	remote := w.request("ams")
 	remote.expect("BEGIN", "[]")
 	var patient sync.WaitGroup
-	patient.Go(func() { w.requestOf(withSnapshots(), "fra").expect("INSERT INTO t VALUES (1)", "[]") })
-	refused := make(chan struct{})
-	time.AfterFunc(time.Second, func() { // it has the defaults of 0.4, and begins to wait later
-		defer close(refused)
-		w.request("fra").expect("INSERT INTO t VALUES (2)", "SQLITE_BUSY")
-	})
-	for waiting := true; waiting; {
-		select {
-		case <-refused:
-			waiting = false
-		case <-time.After(250 * time.Millisecond):
-			remote.expect("SELECT n FROM t", "[]")
-		}
+	patient.Go(func() { w.request("fra").expect("INSERT INTO t VALUES (1)", "[]") })
+	for began := time.Now(); time.Since(began) < pagedb.DefaultLockTimeout+time.Second; time.Sleep(250 * time.Millisecond) {
+		remote.expect("SELECT n FROM t", "[]")
 	}
 	remote.expect("COMMIT", "[]")
 	patient.Wait()
-}
-
-func withSnapshots() *perigee.Manifest {
-	m := shop
-	m.Compatibility = "0.5"
-	return &m
 }
 
 // Each line is a connection and its statement. None of them has to wait for a lock.
@@ -286,7 +270,7 @@ func TestDeferredTransactionsBehaveAsOnAFileInWALMode(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	requests := map[string]*request{"a": w.requestOf(withSnapshots(), "ams"), "b": w.requestOf(withSnapshots(), "fra")}
+	requests := map[string]*request{"a": w.request("ams"), "b": w.request("fra")}
 	for line := range strings.SplitSeq(deferredScript, "\n") {
 		name, sql, _ := strings.Cut(line, " ")
 		want, open := runOnFile(files[name], sql)
@@ -300,16 +284,15 @@ func TestDeferredTransactionsBehaveAsOnAFileInWALMode(t *testing.T) {
 	}
 }
 
-func TestOnlyAnExplicitDeferredTransactionOfANewFunctionIsASnapshot(t *testing.T) {
+func TestOnlyAnExplicitDeferredTransactionIsASnapshot(t *testing.T) {
 	w := newWorld(t, "fra")
 	for _, tt := range []struct {
-		m        *perigee.Manifest
 		sql      string
 		snapshot bool
-	}{{withSnapshots(), "BEGIN DEFERRED", true}, {withSnapshots(), "BEGIN", false}, {withSnapshots(), "SAVEPOINT s", false}, {&shop, "BEGIN DEFERRED", false}} {
-		r := w.requestOf(tt.m, "fra")
+	}{{"BEGIN DEFERRED", true}, {"BEGIN", false}, {"SAVEPOINT s", false}} {
+		r := w.request("fra")
 		if resp := r.expect(tt.sql+"; SELECT count(*) FROM t", "[[0]]"); resp.Snapshot != tt.snapshot {
-			t.Errorf("%s with compatibility %q: %+v", tt.sql, tt.m.Compatibility, resp)
+			t.Errorf("%s: %+v", tt.sql, resp)
 		}
 		r.post(`{"atomic": true, "statements": [{"sql": "INSERT INTO t VALUES (1)"}, {"sql": "INSERT INTO t VALUES (1)"}]}`)
 		r.expect("SELECT count(*) FROM t", "[[0]]")
@@ -319,7 +302,7 @@ func TestOnlyAnExplicitDeferredTransactionOfANewFunctionIsASnapshot(t *testing.T
 
 func TestRepeatedDeferredScriptCommitsOnce(t *testing.T) {
 	w := newWorld(t, "fra", "ams")
-	r := w.requestOf(withSnapshots(), "ams")
+	r := w.request("ams")
 	r.expect("BEGIN DEFERRED; SELECT count(*) FROM t", "[[0]]")
 	r.expect("INSERT INTO t VALUES (random())", "[]")
 	w.loseResponse.Store(true)

@@ -49,15 +49,15 @@ type callHead struct {
 	Fuel    int64         `json:"fuel,omitempty"`    // 0 = no limit
 	Timeout time.Duration `json:"timeout,omitempty"` // in nanoseconds
 	MaxSize int64         `json:"max_size,omitempty"`
-	// Proof spares reads a Barrier. A primary of release 0.4 ignores its Vote.
+	// Proof spares reads a Barrier.
 	replica.Proof
 
-	// A primary of release 0.4 ignores the remaining fields, and takes Verify and Heartbeat for empty reads.
+	Gated bool `json:"gated,omitempty"` // the caller accepts an Unconfirmed reply; see unconfirmed.go
 
-	Snapshots bool `json:"snapshots,omitempty"` // see sqlrun.Call
-	Gated     bool `json:"gated,omitempty"`     // the caller accepts an Unconfirmed reply; see unconfirmed.go
-	Watched   bool `json:"watched,omitempty"`   // the caller sends heartbeats for Token; see heartbeat.go
-	Patient   bool `json:"patient,omitempty"`   // the call may wait for the write lock for patientLockWait
+	// Every call sets these markers, because a primary of release 0.10 reads them. This release does not.
+	Snapshots bool `json:"snapshots,omitempty"`
+	Watched   bool `json:"watched,omitempty"`
+	Patient   bool `json:"patient,omitempty"`
 
 	Verify    *pagedb.Reading `json:"verify,omitempty"`    // instead of statements: confirm it
 	Heartbeat string          `json:"heartbeat,omitempty"` // instead of statements: the caller with this token is alive
@@ -80,7 +80,6 @@ type replyHead struct {
 	Computed time.Duration `json:"computed,omitempty"`
 
 	Confirmation replica.Confirmation `json:"confirmation,omitzero"`
-	Confirmed    replica.Leadership   `json:"confirmed,omitzero"` // for release 0.4: Confirmation.Leader, if it is Proved
 
 	Reading     pagedb.Reading `json:"reading,omitzero"`      // of a transaction that has the write lock
 	Unconfirmed bool           `json:"unconfirmed,omitempty"` // the reply depends on Reading, which the caller must Verify

@@ -306,7 +306,7 @@ func (r *run) lock() bool {
 	case r.locked:
 	case !r.call.Write:
 		r.out.NeedsWrite = true
-	case r.call.Snapshots && !r.conn.sqlite.GetAutocommit():
+	case !r.call.Object && !r.conn.sqlite.GetAutocommit():
 		r.upgrade()
 	default: // an earlier statement of this call has committed
 		r.restart(true)

@@ -65,8 +65,6 @@ type Call struct {
 	Write bool  // the call may take the write lock
 	Admin bool  // VACUUM is allowed, and scratch files may be as large as a database
 	Fuel  int64 // 0 = no limit
-	// Snapshots makes BEGIN DEFERRED take no lock.
-	Snapshots bool
 
 	// Object applies the rules of Durable Objects to the statements: no transactions, no temporary tables, and no tables
 	// whose names start with ReservedPrefix.

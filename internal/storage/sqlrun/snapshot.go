@@ -10,22 +10,19 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
 
-// With Call.Snapshots, BEGIN DEFERRED behaves as on a file in WAL mode. Its first read takes a snapshot. Its first write waits
+// BEGIN DEFERRED behaves as on a file in WAL mode. Its first read takes a snapshot. Its first write waits
 // for the lock only if nothing has been read. Otherwise that write fails at once with SQLITE_BUSY if another transaction has
 // the lock or has committed since, and the transaction stays open.
 
 // opensSnapshot reports whether the call begins a deferred transaction and writes nothing. A script that also writes takes the
 // lock first, which spares it the SQLITE_BUSY.
 func (c *Call) opensSnapshot() bool {
-	if !c.Snapshots {
-		return false
-	}
 	traits := c.Traits()
-	return traits.Defers && !traits.Locks
+	return !c.Object && traits.Defers && !traits.Locks
 }
 
 func (r *run) needsLock(p *prepared) bool {
-	if !p.needsLock || !r.call.Snapshots {
+	if !p.needsLock || r.call.Object {
 		return p.needsLock
 	}
 

@@ -382,7 +382,7 @@ func TestSnapshotsLeaveConnectionsToWriters(t *testing.T) {
 	run := func(ctx context.Context, sql string) (*Session, *sqlapi.Error) {
 		s := pool.NewSession(Key{"shop", "main"}, &memoryFile{})
 		t.Cleanup(s.Close)
-		return s, s.Run(ctx, &Call{Request: &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: sql}}}, Write: true, Snapshots: true}).Error
+		return s, s.Run(ctx, &Call{Request: &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: sql}}}, Write: true}).Error
 	}
 	first, err := run(t.Context(), "BEGIN DEFERRED")
 	if err != nil {

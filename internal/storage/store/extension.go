@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Extension is a set of the kinds of data that earlier releases do not know. The tables of an extension are created by
-// its first operation, which also raises the format of the file. Until then, an earlier release can open the database.
+// Extension is a set of the kinds of data besides buckets. The tables of an extension are created by its first operation, which
+// also raises the format of the file.
 type Extension uint8
 
 // The extensions. Their values are stored.
@@ -57,22 +57,6 @@ func extensionOf(kind OpKind) extension {
 		}
 	}
 	return nil
-}
-
-// Extensions returns the extensions that a replica must know to apply the command.
-func (c *Command) Extensions() (set Extension) {
-	for i := range c.Ops {
-		if e := extensionOf(c.Ops[i].Kind); e != nil {
-			set |= e.layout().bit
-			if IsObject(c.Ops[i].Bucket) {
-				set |= Objects
-			}
-			if pages := c.Ops[i].Pages; pages != nil && pages.NoHistory {
-				set |= Undo
-			}
-		}
-	}
-	return set
 }
 
 // uses reports whether the tables of an extension exist.

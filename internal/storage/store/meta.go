@@ -13,8 +13,7 @@ type Settings struct {
 	// Number is the first half of the version of every new write. It rises whenever the history may have forked, so
 	// that an ETag never names two different values.
 	Number uint64 `json:"number"`
-	// Async is set in data converted from a release that replicated asynchronously. It applies if the manifest does not
-	// choose a replication mode.
+	// Async is no longer read. It is set in data that releases before 0.11 converted from 0.2, where 0.10 still obeys it.
 	Async bool `json:"async,omitempty"`
 	// Primary is the node that should lead whenever it can.
 	Primary string `json:"primary,omitempty"`
@@ -52,7 +51,7 @@ type Move struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// PrimaryDetails is the Value of OpSetPrimary. Earlier releases read only the Move.
+// PrimaryDetails is the Value of OpSetPrimary.
 type PrimaryDetails struct {
 	Move
 	Region perigee.Region `json:"region,omitempty"`

@@ -26,7 +26,6 @@ func resetOp(number int, pages uint32) Op {
 func applyObjectOps(t *testing.T, db *DB, ops ...Op) (failure Failure) {
 	c, err := DecodeCommand(newCommand(time.Now(), ops...).Encode())
 	must(t, err)
-	expectEqual(t, "extensions", c.Extensions(), Databases|Objects)
 	update(t, db, func(tx *Tx) {
 		failure = tx.Apply(1, c).Failure
 		expectEqual(t, "erasure", tx.DeletedData(), false)

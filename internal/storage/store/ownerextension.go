@@ -33,8 +33,8 @@ const (
 	OpClose OpKind = 97 // take no objects any more, provided that the cell is vacant
 )
 
-// UnlessClosed as the Key of OpFreeze makes it fail in a closed cell. A leader of release 0.5 omits it, and so opens the cell
-// again on the replicas of all releases.
+// UnlessClosed as the Key of OpFreeze makes it fail in a closed cell. The entries that release 0.5 logged omit it, and so
+// open the cell again.
 const UnlessClosed = "unless closed"
 
 // The failures of these operations, and of commits.

@@ -8,12 +8,12 @@ import (
 )
 
 // The limits of one database apply with each commit. A limit on many, such as the size of a disk, is known only to the primary,
-// which enforces it with OpTrimHistory. That operation adds no table, so only the log keeps release 0.7 from reading the file.
+// which enforces it with OpTrimHistory.
 //
 // In this file, a store is a SQL database or a class of objects. ClassStore names the latter.
 
 // OpTrimHistory takes a step towards a history of Limits.Size bytes, oldest versions first. Delta is a TrimReason. The Number
-// of its result is 1 if more steps are needed. It belongs to the extension Undo, but needs feature.TrimmedHistory.
+// of its result is 1 if more steps are needed. It belongs to the extension Undo.
 const OpTrimHistory OpKind = 52
 
 // TrimReason says why a history is shortened. Its values are stored.
@@ -179,7 +179,7 @@ func (tx *Tx) limitClassHistory(namespace string, l Limits, now time.Time) {
 	if n == nil { // the transaction has failed
 		return
 	}
-	if l == (Limits{}) { // release 0.7 would not delete the row with its namespace
+	if l == (Limits{}) {
 		tx.exec("DELETE FROM history_limits WHERE db = ?", -n.id)
 	} else {
 		tx.exec("INSERT OR REPLACE INTO history_limits VALUES (?, ?, ?)", -n.id, int64(l.Age), l.Size)

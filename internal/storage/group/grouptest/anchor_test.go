@@ -17,15 +17,10 @@ func TestPrimaryStaysNearItsRegionAndReturnsDespiteSockets(t *testing.T) {
 		drain("wdc-1", true)
 		drain("fra-1", true)
 		w.awaitLeader(cell0, "syd-1")
-		drain("wdc-1", false)
-		drain("fra-1", false)
-		time.Sleep(20 * time.Second)
-		if !w.node("syd-1").Leads(chat) {
-			t.Fatal("a function with earlier defaults has lost its sockets")
-		}
 
 		w.kill("fra-1")
-		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
+		drain("wdc-1", false)
+		drain("fra-1", false)
 		w.awaitLeader(cell0, "wdc-1")
 		w.start("fra-1")
 		w.awaitLeader(cell0, "fra-1")
@@ -48,7 +43,6 @@ func TestResigningPrimaryChoosesTheNearestVoter(t *testing.T) {
 
 func TestPromotedPrimaryReturnsToTheRegionOfARemovedOne(t *testing.T) {
 	inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
-		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
 		w.awaitMembers(cell0, "fra-1", "syd-1", "wdc-1")
 		w.kill("fra-1", "wdc-1")
 		time.Sleep(time.Minute)

@@ -40,15 +40,14 @@ type leaseWorld struct {
 	blobs    *blob.Service
 }
 
-func simulateLeases(t *testing.T, compatibility, reads string, test func(*leaseWorld)) {
+func simulateLeases(t *testing.T, reads string, test func(*leaseWorld)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &leaseWorld{t: t, manifest: perigee.Manifest{
-			Name:          "shop",
-			Compatibility: compatibility,
-			Reads:         reads,
-			State:         map[string]perigee.Bucket{"cart": {}},
-			SQL:           map[string]perigee.Database{"main": {}},
-			Blobs:         map[string]perigee.BlobStore{"files": {}},
+			Name:  "shop",
+			Reads: reads,
+			State: map[string]perigee.Bucket{"cart": {}},
+			SQL:   map[string]perigee.Database{"main": {}},
+			Blobs: map[string]perigee.BlobStore{"files": {}},
 		}}
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // lets delayed messages drain
 		nodes := []perigee.NodeID{"ams", "par", "fra"}
@@ -170,7 +169,7 @@ func TestLeaseSparesOnlyReadsTheirRoundTrip(t *testing.T) {
 		rounds[read], rounds[read+", post"], rounds[read+", "+fencedWrites[i]] = 0, 1, 1
 		rounds[read+", sql "+noChange] = 1
 	}
-	simulateLeases(t, "0.6", "", func(w *leaseWorld) {
+	simulateLeases(t, "", func(w *leaseWorld) {
 		for steps, want := range rounds {
 			g := w.guest()
 			w.expectRounds(steps, want, func() error { return g.run(steps) })
@@ -193,18 +192,16 @@ func TestLeaseSparesOnlyReadsTheirRoundTrip(t *testing.T) {
 	})
 }
 
-func TestStrictAndEarlierFunctionsHaveNoLease(t *testing.T) {
-	for compatibility, reads := range map[string]string{"0.5": "", "0.6": "strict"} {
-		simulateLeases(t, compatibility, reads, func(w *leaseWorld) {
-			for _, read := range leasedReads {
-				w.expectRounds(read, 1, func() error { return w.guest().run(read) })
-			}
-		})
-	}
+func TestStrictFunctionHasNoLease(t *testing.T) {
+	simulateLeases(t, "strict", func(w *leaseWorld) {
+		for _, read := range leasedReads {
+			w.expectRounds(read, 1, func() error { return w.guest().run(read) })
+		}
+	})
 }
 
 func TestWriteAtAnotherPrimaryDependsOnTheProofOfEarlierReads(t *testing.T) {
-	simulateLeases(t, "0.6", "", func(w *leaseWorld) {
+	simulateLeases(t, "", func(w *leaseWorld) {
 		for _, primary := range []perigee.NodeID{"ams", "fra"} {
 			beforeMove := w.guest()
 			w.must(beforeMove.run("bucket GET"))
@@ -223,7 +220,7 @@ func TestWriteAtAnotherPrimaryDependsOnTheProofOfEarlierReads(t *testing.T) {
 }
 
 func TestObjectAcceptsSocketsUnderTheLeaseButProvesOtherAnswers(t *testing.T) {
-	simulateLeases(t, "0.6", "", func(w *leaseWorld) {
+	simulateLeases(t, "", func(w *leaseWorld) {
 		groups := w.state.Groups()
 		objects := objectdb.New(objectdb.Config{Pages: w.files.Set(), Write: groups.Write, Logger: w.Logger})
 		defer objects.Close()

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/store"
@@ -173,13 +172,8 @@ func TestCellsNeedAllNodesAndDurableCommits(t *testing.T) {
 		w.deploy(func(m *perigee.Manifest) { m.Replication = perigee.ReplicationAsync })
 		w.refuses(create(objectid.EU), "asynchronously")
 		w.deploy(func(*perigee.Manifest) {})
-		w.Change(func(_ *perigee.Desired, o *perigee.Observed) {
-			o.Nodes["old-1"] = &perigee.Peer{State: perigee.NodeDead, Row: perigee.Row{Manifests: uint32(feature.Cells) - 1}}
-		})
-		w.refuses(create(objectid.EU), "upgrade old-1")
-		w.refuses(w.node("fra-1").Cells().EnsureBirthCell(t.Context(), group.Key{Function: chat, Cell: 1}), "upgrade old-1")
-		if w.ensure("lon-1", objectid.Anywhere) != cell0 || len(feature.FunctionsWithCells(w.View())) > 0 {
-			t.Error("the function has records that an earlier release rejects")
+		if w.ensure("lon-1", objectid.Anywhere) != cell0 {
+			t.Error("the primary's own node has got a further cell")
 		}
 	})
 }

@@ -38,7 +38,6 @@ func TestPrimaryWithSocketsReturnsOnceClientsKnowTheGatewayOfItsRegion(t *testin
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
-				w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
 				w.awaitMembers(cell0, "fra-1", "syd-1", "wdc-1")
 				key := cell0
 				if tt.movedCell {
@@ -94,7 +93,6 @@ func (w *world) withGeoDNS(origin perigee.Region, traffic func() (_, _ int64)) {
 
 func TestNodeThatHasJustStartedDoesNotWaitForDNSCaches(t *testing.T) {
 	inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
-		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
 		w.awaitMembers(cell0, "fra-1", "syd-1", "wdc-1")
 		w.kill("syd-1", "wdc-1")
 		w.start("syd-1", "wdc-1")
@@ -116,7 +114,6 @@ func TestNodeThatHasJustStartedDoesNotWaitForDNSCaches(t *testing.T) {
 
 func TestPrimaryThatWaitsToReturnDoesNotFollowItsTraffic(t *testing.T) {
 	inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
-		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
 		w.awaitMembers(cell0, "fra-1", "syd-1", "wdc-1")
 		// During the outage, the users of fra enter through another region.
 		start := time.Now()

@@ -154,7 +154,7 @@ func (w *world) start(ids ...perigee.NodeID) {
 	for _, id := range ids {
 		w.Start(id, func(s *group.Service) func() {
 			n := &node{Service: s}
-			n.kind = &group.Kind{PeerPath: "/counter", ProcessPath: "/counter", InCells: true, NewFeatures: group.NewFeature("counters"), Serve: n.serve}
+			n.kind = &group.Kind{PeerPath: "/counter", ProcessPath: "/counter", InCells: true, Serve: n.serve}
 			n.kind.Decode = func(function, name string, r *http.Request) (*group.Call, error) {
 				return &group.Call{Kind: n.kind, Function: function, Name: name, Request: r, Repeatable: true}, nil
 			}

@@ -1,0 +1,58 @@
+package record
+
+import (
+	"cmp"
+	"maps"
+	"strconv"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Migrate returns a stored manifest with the keys that its release implied for its data. Without them, an upgrade would delete
+// history, move objects and make reads stale. It changes only the copy that it returns, so the signed record keeps its ID.
+//
+// Nodes act on the result. Whether a record is valid depends on the signed manifest alone, because nodes of release 0.10 must
+// reach the same verdict.
+func Migrate(m perigee.Manifest) perigee.Manifest {
+	if isFromBefore(&m, 8) {
+		m.Objects = maps.Clone(m.Objects)
+		for name, class := range m.Objects {
+			if class.Function == "" && !class.Deleted {
+				class.HistorySize = cmp.Or(class.HistorySize, perigee.UnlimitedHistory)
+				m.Objects[name] = class
+			}
+		}
+	}
+
+	if isFromBefore(&m, 5) && m.HasObjects() {
+		m.ObjectPlacement = cmp.Or(m.ObjectPlacement, perigee.ObjectsAtPrimary)
+	}
+
+	// At first, reads = "local" applied only to buckets. Release 0.5 added blobs and the SQL of compiled modules, and 0.6 the
+	// queries of source programs.
+	if m.Reads != "local" {
+		return m
+	}
+	if isFromBefore(&m, 5) {
+		m.Blobs = maps.Clone(m.Blobs)
+		for name, store := range m.Blobs {
+			store.Reads = cmp.Or(store.Reads, "primary")
+			m.Blobs[name] = store
+		}
+	}
+	if isFromBefore(&m, 5) || (isFromBefore(&m, 6) && m.Source != "") {
+		m.SQL = maps.Clone(m.SQL)
+		for name, database := range m.SQL {
+			database.Reads = cmp.Or(database.Reads, "primary")
+			m.SQL[name] = database
+		}
+	}
+	return m
+}
+
+// isFromBefore reports whether a manifest records a release before 0.minor. Release 0.4 was the last to record none.
+func isFromBefore(m *perigee.Manifest, minor int) bool {
+	recorded, err := strconv.Atoi(strings.TrimPrefix(cmp.Or(m.Compatibility, "0.4"), "0."))
+	return err == nil && recorded < minor
+}
