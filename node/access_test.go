@@ -170,6 +170,7 @@ var adminRoutes = []struct {
 	{route: "POST /v1/backup/check/{service}", request: "POST /v1/backup/check/vault", needs: operatorKey, status: 409},
 	{route: "POST /v1/records", body: recordBody(&record.Backup{Service: "vault"}), needs: operatorKey},
 	{route: "GET /v1/restore", needs: operatorKey},
+	{route: "POST /v1/restore/check", needs: operatorKey, status: 409},
 	{route: "PUT /v1/restore/{function}/{item}", request: "PUT /v1/restore/shop/state", needs: operatorKey, status: 409, resident: true},
 	{route: "POST /v1/certs/renew", needs: operatorKey, status: 409},
 	{route: "POST /v1/certs/import", needs: operatorKey, status: 409},

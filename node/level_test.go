@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node"
@@ -33,6 +34,7 @@ func TestNodeRefusesOnlyTheFunctionThatNeedsALaterRelease(t *testing.T) {
 	deploy(t, f, tenants)
 
 	later := *shop.Manifest
+	later.Compatibility = defaults.Current
 	later.FeatureLevel, later.Isolation = feature.Level+1, "a later mode"
 	later.Routes = []perigee.Route{{}, {Host: "one.shops.localhost"}}
 	later.Placement.Survive = "a later failure domain"

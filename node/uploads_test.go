@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -200,6 +201,7 @@ func TestUploadCannotUseBundleOutsideTheKeysScope(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
 	shop, staging := packPhotoSite(t, "shop", "secret", "fra"), packPhotoSite(t, "shop-staging", "secret", "fra")
+	staging.Compatibility = defaults.Current // the test signs its record itself
 	deploy(t, f, shop)
 	u := newUplink(t, f, record.Scope{Functions: []string{"shop-*"}})
 

@@ -34,7 +34,7 @@ func TestFirstDeployOverOlderDefaultsNeedsTheManifestKey(t *testing.T) {
 	s.expect(0, "secret set shop KEY", "value")
 	s.expect(0, "show shop --json", "", `"compatibility": "0.6"`)
 
-	s.expect(0, "deploy --rollout all "+s.project("shop", "compatibility = '0.10'"), "")
+	s.expect(0, "deploy --rollout all --placement keep "+s.project("shop", "compatibility = '0.10'"), "")
 	s.expect(0, "deploy "+s.project("shop"), "", "nothing to do")
 	s.expect(0, "rollback shop --rollout all", "")
 	s.expect(1, "deploy "+s.project("shop"), "", advice)

@@ -126,3 +126,21 @@ func (p *UserClient) Via(ctx context.Context, id perigee.NodeID) (via *UserClien
 	}
 	return via, close, nil
 }
+
+// CheckRestore returns an error if the cluster would refuse to make a revision from a backup live. m has the placement that will
+// apply. A node of 0.10 cannot tell in advance, and refuses only the deploy or the promotion itself.
+func (c *Client) CheckRestore(ctx context.Context, m *perigee.Manifest) error {
+	body, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	resp, err := c.do(ctx, http.MethodPost, "/v1/restore/check", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return nil
+	}
+	return c.decode(resp, new(struct{}))
+}

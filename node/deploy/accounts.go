@@ -10,18 +10,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// CheckAccounts rejects a batch of records if it makes a revision live in an account or on a host outside its author's
-// scope, or on another function's domain. It ignores malformed records, which gossip rejects.
+// checkAccounts rejects a batch of records if it makes a revision live in an account or on a host outside its author's
+// scope. It ignores malformed records, which gossip rejects.
 //
 // Unlike the other scope rules, this one is checked when records enter the cluster and not when gossip merges them. It
 // depends on which other functions are live, so nodes would disagree about it, and it must not invalidate old records.
-func (d *Deployer) CheckAccounts(records ...[]byte) error {
-	manifests := map[perigee.Digest]*perigee.Manifest{}
-	for _, raw := range records {
-		if _, rev, err := decodeRecord[*record.Revision](raw); err == nil {
-			manifests[record.ID(raw)] = &rev.Manifest
-		}
-	}
+func (d *Deployer) checkAccounts(records ...[]byte) error {
 	desired := d.gossip.View().Desired
 	for _, raw := range records {
 		rec, ptr, err := decodeRecord[*record.Pointer](raw)
@@ -29,29 +23,19 @@ func (d *Deployer) CheckAccounts(records ...[]byte) error {
 			continue
 		}
 		author, _ := d.gossip.Person(rec.Key)
-		isScoped := len(author.Scope.Functions)+len(author.Scope.Accounts) > 0
-		if !isScoped && desired.Domains == nil {
+		if len(author.Scope.Functions)+len(author.Scope.Accounts) == 0 {
 			continue
 		}
 		if fn := desired.Functions[ptr.Function]; fn != nil && fn.Live.ID == record.RevisionID(ptr.Revision) {
 			continue // only the placement or the rollout changes
 		}
-		m := manifests[ptr.Revision]
-		if m == nil {
-			rev, ok := d.gossip.Revision(ptr.Revision)
-			if !ok {
-				return fmt.Errorf("revision %s of %s is not known on this node: try again in a moment", record.RevisionID(ptr.Revision), ptr.Function)
-			}
-			m = &rev.Manifest
+		rev, err := d.findRevision(ptr.Function, ptr.Revision, records)
+		if err != nil {
+			return err
 		}
 
-		reason := ""
-		if isScoped {
-			reason = cmp.Or(accountScopeViolation(rec.Key, author.Scope, m, desired), hostScopeViolation(rec.Key, author.Scope, m, desired))
-		}
-		if !ptr.TakesDomains || author.Role != record.TokenOperator {
-			reason = cmp.Or(reason, domainViolation(m, desired))
-		}
+		m := &rev.Manifest
+		reason := cmp.Or(accountScopeViolation(rec.Key, author.Scope, m, desired), hostScopeViolation(rec.Key, author.Scope, m, desired))
 		if reason != "" {
 			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: reason}
 		}

@@ -6,8 +6,28 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 )
+
+// takesDomains reports whether a record may let its routes take the domains of other functions.
+func (d *Deployer) takesDomains(key perigee.KeyID, ptr *record.Pointer) bool {
+	author, _ := d.gossip.Person(key)
+	return ptr.TakesDomains && author.Role == record.TokenOperator
+}
+
+// checkKeepsDomains returns an error if next has new routes, and they would take the domains of another function.
+func checkKeepsDomains(d *perigee.Desired, next *perigee.Function) error {
+	m := &next.Live.Manifest
+	if live := d.Functions[next.Name]; live != nil && !live.Live.Manifest.Private && slices.Equal(live.Live.Manifest.Routes, m.Routes) {
+		return nil
+	}
+	if reason := domainViolation(m, d); reason != "" {
+		return &gossip.RefusedError{Rule: gossip.RuleScope, Text: reason}
+	}
+	return nil
+}
 
 // domainViolation explains which domains of other functions the routes of m would take, or returns "". A route always wins
 // over a domain, so this is their only protection.

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
@@ -70,19 +71,32 @@ func TestScopedKeyCannotTakeHostFromWildcardRoute(t *testing.T) {
 	}
 }
 
-func TestResidencyCannotLeaveWildcardWithoutGateway(t *testing.T) {
+func TestResidencyCannotLeaveAnotherHostWithoutGateway(t *testing.T) {
 	v := &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}}
 	for _, region := range []perigee.Region{"fra", "wdc"} {
-		v.Observed.Nodes[perigee.NodeID(region)] = &perigee.Peer{NodeClaims: perigee.NodeClaims{Region: region}, Row: perigee.Row{HTTPS: ":443"}}
+		v.Observed.Nodes[perigee.NodeID(region)] = &perigee.Peer{NodeClaims: perigee.NodeClaims{Region: region}, Row: perigee.Row{HTTPS: ":443", Manifests: feature.Level}}
 	}
 	v.Desired = perigee.NewDesired(perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{
 		"tenants": routedAt("tenants", "*.tenants.test", "fra"),
 		"shop":    routedAt("shop", "a.shop.test", "fra"),
 	}})
 
-	for host, allowed := range map[string]bool{"us.tenants.test": false, "us.shop.test": true} {
-		if err := checkWildcardKeys(v, routedAt("us", host, "wdc")); (err == nil) != allowed {
-			t.Errorf("%s: %v", host, err)
+	for _, tt := range []struct {
+		host, path, residency string
+		allowed               bool
+	}{
+		{"us.tenants.test", "", "wdc", false},
+		{"eu.tenants.test", "", "fra", true},
+		{"us.shop.test", "", "wdc", true},
+		{"a.shop.test", "/us", "wdc", false},
+		{"a.shop.test", "/eu", "fra", true},
+		{"a.shop.test", "", "wdc", true},  // the route stays with shop
+		{"au.shop.test", "", "syd", true}, // it harms only itself
+	} {
+		next := routedAt("next", tt.host, tt.residency)
+		next.Live.Manifest.Routes[0].Path = tt.path
+		if err := checkKeepsGateways(v, next); (err == nil) != tt.allowed {
+			t.Errorf("%+v: %v", tt, err)
 		}
 	}
 }

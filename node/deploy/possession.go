@@ -12,7 +12,7 @@ import (
 )
 
 // Functions share stored bundles, and every key can read their digests. A digest must therefore not let a key run or
-// read the code of a function outside its scope. Like CheckAccounts, these checks apply when records enter the cluster.
+// read the code of a function outside its scope. Like checkAccounts, these checks apply when records enter the cluster.
 
 // checkAuthorHasBundle reads the upload of a bundle that a replica already stores, unless the author's scope gives
 // access to that bundle anyway.
@@ -33,9 +33,9 @@ func (d *Deployer) checkAuthorHasBundle(rev *perigee.Revision, archive io.Reader
 	return nil
 }
 
-// CheckBundleScope rejects a batch of records without an upload if one of its revisions names a bundle that only
+// checkBundleScope rejects a batch of records without an upload if one of its revisions names a bundle that only
 // functions outside its author's scope have. It ignores malformed records.
-func (d *Deployer) CheckBundleScope(records ...[]byte) error {
+func (d *Deployer) checkBundleScope(records ...[]byte) error {
 	for _, raw := range records {
 		rec, rev, err := decodeRecord[*record.Revision](raw)
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 )
 
@@ -50,5 +51,38 @@ func TestCanaryRunsWhereObjectsAreInUse(t *testing.T) {
 		if got := primaryForCanary(view.View(), next); got != id {
 			t.Errorf("the canary is %s, want %s", got, id)
 		}
+	}
+}
+
+func TestOnlyRecordsThatGiveARevisionClientsAreChecked(t *testing.T) {
+	live, candidate, other := perigee.Digest{1}, perigee.Digest{2}, perigee.Digest{3}
+	split := func(revision perigee.Digest, percent float64, regions ...string) *record.Split {
+		return &record.Split{Revision: revision, Settings: perigee.SplitSettings{Percent: percent, Regions: regions}}
+	}
+	fn := &perigee.Function{
+		Live:  &perigee.Revision{ID: record.RevisionID(live)},
+		Split: &perigee.Split{Record: candidate, SplitSettings: split(candidate, 10, "fra", "ams").Settings},
+	}
+
+	type digests = []perigee.Digest
+	for name, tt := range map[string]struct {
+		ptr  record.Pointer
+		want digests
+	}{
+		"the split ends":    {record.Pointer{Revision: live}, nil},
+		"a smaller split":   {record.Pointer{Revision: live, Split: split(candidate, 5, "fra")}, nil},
+		"a larger share":    {record.Pointer{Revision: live, Split: split(candidate, 20, "fra")}, digests{candidate}},
+		"another region":    {record.Pointer{Revision: live, Split: split(candidate, 10, "wdc")}, digests{candidate}},
+		"all regions":       {record.Pointer{Revision: live, Split: split(candidate, 10)}, digests{candidate}},
+		"another candidate": {record.Pointer{Revision: live, Split: split(other, 5, "fra")}, digests{other}},
+		"a promotion":       {record.Pointer{Revision: candidate}, digests{candidate}},
+		"another placement": {record.Pointer{Revision: live, Placement: &perigee.Policy{Residency: []string{"fra"}}}, digests{live}},
+	} {
+		if got := gainingClients(fn, &tt.ptr); !slices.Equal(got, tt.want) {
+			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+		}
+	}
+	if got := gainingClients(nil, &record.Pointer{Revision: live}); !slices.Equal(got, digests{live}) {
+		t.Errorf("a removed function: got %v", got)
 	}
 }

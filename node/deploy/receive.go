@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -165,10 +164,8 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 // checkFrontPage checks a new revision's front page. It leaves out a revision that returns, as in a rollback or a restore, and
 // the reloads of `perigee dev`, whose user has the page open.
 func (d *Deployer) checkFrontPage(ctx context.Context, fn *perigee.Function) (warning string, err error) {
-	_, _, recorded := d.gossip.RevisionByID(fn.Name, fn.Live.ID)
-	isRestored := group.OriginalID(fn.Live) != fn.Live.ID
 	isReload := d.disposable && fn.Rollout == placement.RolloutAll
-	if recorded || isRestored || isReload {
+	if d.returns(fn.Live) || isReload {
 		return "", nil
 	}
 

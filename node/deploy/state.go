@@ -10,19 +10,10 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/sharing"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
 )
-
-// checkStores returns an error if a new revision could not use its stores.
-func (d *Deployer) checkStores(v *perigee.View, fn *perigee.Function, plan placement.Plan) error {
-	if _, _, recorded := d.gossip.RevisionByID(fn.Name, fn.Live.ID); recorded {
-		return nil
-	}
-	return sharing.CheckDeploy(v, &fn.Live.Manifest, plan.Holders)
-}
 
 // assignStatePrimary makes a node the primary of a function's state, unless it has one. State that is still in a
 // backup gets no primary, because empty buckets would take its place.

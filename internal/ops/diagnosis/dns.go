@@ -32,6 +32,7 @@ func ingressProblems(v *perigee.View) []admin.Problem {
 		unreachableGatewayProblems(v),
 		probeProblems(v),
 		gatewayAddressProblems(v),
+		unservedHostProblems(v),
 		hostsWithoutGatewayProblems(v),
 		clusterProblems(admin.ProblemDNS, admin.SeverityWarning, "perigee node ls", differingRecordWarnings(v)),
 		clusterProblems(admin.ProblemDNS, admin.SeverityInfo, "perigee node ls", postponed),

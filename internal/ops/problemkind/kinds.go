@@ -99,6 +99,13 @@ var All = []Kind{
 		Alerts:      []string{"PerigeeBudgetSpent", "PerigeeBudgetAlmostSpent"},
 	},
 	{
+		Name:        "host_without_gateway",
+		Severity:    "critical",
+		Description: "No gateway is within the residencies of all functions that share a host or its wildcard certificate, so HTTPS fails. It is a warning for the default host of a function with triggers.",
+		Headline:    Headline{"no gateway may serve function %s", "no gateway may serve %d functions"},
+		Badge:       "No gateway",
+	},
+	{
 		Name:        "certificate_missing",
 		Severity:    "critical",
 		Description: "A gateway has no valid public certificate for a host, or the first order failed.",
