@@ -7,7 +7,7 @@ import (
 )
 
 // clientFD is a descriptor that reaches its end when the client disconnects. Before that, reads fail with EAGAIN. It does
-// not exist during startup, or on gateways of earlier releases, which stop the module instead.
+// not exist during startup.
 const clientFD = 0xffff
 
 // watchesClient tells the gateway, by being exported, to let handlers run on after a disconnect.

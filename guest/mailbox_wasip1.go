@@ -9,8 +9,7 @@ import (
 )
 
 // A resident instance takes events from a mailbox in the host (internal/host/mailbox in the main module). It makes host
-// calls by writing a request to one descriptor and reading the reply, and polls another for events. Unlike imports,
-// descriptors do not keep the module from running on earlier releases.
+// calls by writing a request to one descriptor and reading the reply, and polls another for events.
 const (
 	callFD    = 0xfffe
 	mailboxFD = 0xfffd

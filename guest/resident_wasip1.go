@@ -31,10 +31,10 @@ func serveResident() {
 	dropHeadroom()
 	host.Invocations++
 	host.Places = func() int {
-		places, _ := callHostForNumber("mailbox.places") // earlier releases have a fixed limit
+		places, _ := callHostForNumber("mailbox.places")
 		return places
 	}
-	host.SparePlaces, _ = callHostForNumber("mailbox.sparePlaces") // earlier releases have none
+	host.SparePlaces, _ = callHostForNumber("mailbox.sparePlaces")
 	residentWork, streams, requestRand = &sync.WaitGroup{}, map[int]*stream{}, nil
 	stopped := make(chan struct{})
 	go takeEvents(func(kind, handle int, data []byte) {

@@ -9,7 +9,6 @@
 // A function can reach only the origins listed under outbound in its manifest. The entry "fn:<name>" allows
 // http://<name>.internal/. Other requests fail with an error that names the missing entry. Bodies stream in both
 // directions. Up to 16 requests run at once, and further ones wait for their turn. Canceling a request's context ends it.
-// On gateways before release 0.4, a request blocks all goroutines, and Request.Host is ignored.
 //
 // This is a separate package because net/http's client adds 2.9 MB to a module, and because it needs the perigee_http
 // imports, which other hosts lack.

@@ -5,7 +5,6 @@ import (
 	"runtime"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -39,11 +38,8 @@ func (c *conn) mayWaitForLock(query string) bool {
 	if c.inTransaction {
 		return c.inSnapshot && !is("SELECT") && !is("COMMIT") && !is("ROLLBACK")
 	}
-	return !is("SELECT") && !(hasSnapshots.Load() && is(beginDeferred))
+	return !is("SELECT") && !is(beginDeferred)
 }
-
-// hasSnapshots is set once the node has begun a snapshot. For a function with the defaults of 0.4, it takes the lock instead.
-var hasSnapshots atomic.Bool
 
 // After db.Exec("BEGIN"), database/sql returns the connection to its pool, where another request of a resident instance would
 // join the transaction. The driver therefore parks it, until the goroutine that began it sends its next statement.

@@ -233,9 +233,6 @@ func (c *conn) run(ctx context.Context, query string, args []driver.NamedValue, 
 	if reached {
 		c.inTransaction, c.inSnapshot, c.pragmas = answer.Transaction, answer.Snapshot, answer.Pragmas
 	}
-	if answer.Snapshot {
-		hasSnapshots.Store(true)
-	}
 	if e := answer.Error; e != nil {
 		c.discard = c.discard || e.Reason == "transaction_lost" || e.Reason == "unknown_outcome"
 		if e.ExtendedCode == 0 {

@@ -34,7 +34,7 @@ func (c *Call) requestHeaderList() [][2]string {
 }
 
 // requestHeaderFields implements http.headerFields(), which returns the headers as an object. If the request has a client,
-// it leaves out the location headers that gateways of earlier releases pass on from there. The program sets its own.
+// it leaves out the location headers that a calling function may have passed on. The program sets its own.
 func requestHeaderFields(c *Call, _ *hostcall.Call) (any, error) {
 	fields := map[string]string{}
 	for _, field := range c.requestHeaderList() {

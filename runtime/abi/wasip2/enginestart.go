@@ -93,8 +93,7 @@ func (c *Call) recordRandomUse() {
 	c.usedRandom = true
 }
 
-// startSettings implements start.settings(). Earlier releases lack this operation, so a program that gets a result
-// also knows that the node has start.prime, start.clockReads, start.immortalize, http.head and http.send.
+// startSettings implements start.settings(). Deployed programs look at the constant fields before they use these operations.
 func startSettings(c *Call, _ *hostcall.Call) (any, error) {
 	c.startup.Resumable = true
 	return struct {

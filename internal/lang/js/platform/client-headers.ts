@@ -66,7 +66,7 @@ export function clientHeaders(fields: Iterable<Entry> | Bytes): Headers {
 function replaceClientHeaders(values: Map<string, string>, mayHaveLocation: boolean): string | undefined {
   const address = values.get('x-forwarded-for');
   if (!address) return undefined;
-  // Gateways of earlier releases pass these on.
+  // A calling function may have passed these on.
   if (mayHaveLocation) values.forEach((_, name) => name.startsWith('x-vercel-ip-') && values.delete(name));
   describeClient(values, address);
   return address;

@@ -57,7 +57,7 @@ if (settings?.routes) adapters.router = (program) => serveRoutes(program, settin
 
 /** A Lambda handler runs to its end, and does not learn that its client has left. */
 function outliveClients(): void {
-  if (nodeSettings?.watch) host('start.outlives');
+  if (nodeSettings) host('start.outlives');
 }
 
 function serveOne(handler: LambdaHandler): Handler {
@@ -114,7 +114,7 @@ function badGateway(error: unknown): Response {
   try {
     host('http.failed');
   } catch {
-    // Nodes of earlier releases lack this operation.
+    // Other hosts lack this operation.
   }
   return Response.json({ message: 'Internal server error' }, { status: 502 });
 }

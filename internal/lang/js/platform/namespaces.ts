@@ -47,7 +47,7 @@ export class DurableObjectNamespace {
     try {
       hex = host<string>('channel.localizeId', this.#key, hex);
     } catch {
-      // The program is starting, or the node runs release 0.4. The ID works without a nearby cell.
+      // The program is starting. The ID works without a nearby cell.
     }
     return new DurableObjectId(namespace, hex, undefined);
   }

@@ -34,7 +34,7 @@ async function purge(options: PurgeOptions): Promise<PurgeResult> {
     const result = await transport.callService('http://purge.cache.internal/', JSON.stringify(all ? {} : { tags }));
     return result === 'ok' ? { success: true, errors: [] } : failure(502, result.trim());
   } catch (error) {
-    return failure(502, `${error}: cache.purge() needs release 0.9 or later on every node`);
+    return failure(502, `${error}`);
   }
 }
 

@@ -25,7 +25,7 @@ function untilRequest(): Promise<void> {
   try {
     host('start.deferred');
   } catch {
-    // Other hosts and earlier releases accept any top-level code that has not finished.
+    // Other hosts accept any top-level code that has not finished.
   }
   return (instance.deferred ??= Promise.withResolvers()).promise;
 }

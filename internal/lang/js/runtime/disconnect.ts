@@ -10,7 +10,7 @@ import { instance, nodeSettings } from './engine.ts';
 import { Exchange } from './exchange.ts';
 import { whenIdle } from './idle.ts';
 
-const canWatch = config.requestSignal !== undefined && nodeSettings?.stop === true;
+const canWatch = config.requestSignal !== undefined && nodeSettings !== undefined;
 if (canWatch) host('start.watches');
 
 /** The client that waits for its response, and the body that is being sent to it. */

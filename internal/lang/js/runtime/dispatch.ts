@@ -111,7 +111,7 @@ function serveShared(event: FetchEvent): void {
 function begin(event: FetchEvent, method: string): void {
   instance.event = event;
   instance.method = method;
-  instance.warming = false; // Other hosts and earlier releases keep a warm-up that has not finished.
+  instance.warming = false; // Other hosts keep a warm-up that has not finished.
   if (instance.seeded) renewSeeds();
   resumeTimers();
   instance.deferred?.resolve();
@@ -128,7 +128,7 @@ const headerFields = prepare<Record<string, string>>('http.headerFields');
 
 /** Reports whether a request is the client's, and the host can be asked for its headers because they are not loaded yet. */
 function canPeek(request: Request): boolean {
-  return (request as unknown as WebRequest)[state]?.headers === requestHeaders && nodeSettings?.peek === true && instance.event !== undefined;
+  return (request as unknown as WebRequest)[state]?.headers === requestHeaders && nodeSettings !== undefined && instance.event !== undefined;
 }
 
 /** Is like request.headers.get, for a header that clients' requests rarely have. It does not load the others then. */

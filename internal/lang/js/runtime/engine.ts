@@ -42,7 +42,7 @@ export const instance: {
   started: boolean;
 } = { event: undefined, method: '', requests: 0, started: false };
 
-function readSettings(): { shared: boolean; watch?: boolean; stop?: boolean; peek?: boolean; text?: boolean; single?: boolean; command?: string[]; modified?: number } | undefined {
+function readSettings(): { shared: boolean; single?: boolean; command?: string[]; modified?: number } | undefined {
   try {
     return host('start.settings');
   } catch {
@@ -50,5 +50,5 @@ function readSettings(): { shared: boolean; watch?: boolean; stop?: boolean; pee
   }
 }
 
-/** Undefined on other hosts and on nodes of earlier releases (runtime/abi/wasip2/enginestart.go). */
+/** Undefined on other hosts (runtime/abi/wasip2/enginestart.go). */
 export const nodeSettings = readSettings();

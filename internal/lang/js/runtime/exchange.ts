@@ -57,11 +57,7 @@ type Head = Incoming & { length: number };
 
 /** The limit of a resident instance grows with its clients. */
 function hasPlace(): boolean {
-  try {
-    if (open.length + sessions.size >= maxOpen && instance.resident) maxOpen = host<number>('mailbox.places');
-  } catch {
-    // Earlier releases have a fixed limit.
-  }
+  if (open.length + sessions.size >= maxOpen && instance.resident) maxOpen = host<number>('mailbox.places');
   return open.length < maxOpen + extraPlaces;
 }
 
@@ -69,7 +65,7 @@ function sparePlaces(): number {
   try {
     return host<number>('mailbox.sparePlaces');
   } catch {
-    return 0; // Earlier releases have none.
+    return 0; // A program that is starting has no mailbox.
   }
 }
 

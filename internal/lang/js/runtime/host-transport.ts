@@ -17,9 +17,9 @@ const client = 0;
 /** An engine that is not primed must be given a response too. The host ignores it. */
 export const placeholder = new EngineResponse(null);
 
-if (config.utf8Headers && nodeSettings?.text) host('start.utf8Headers');
+if (config.utf8Headers && nodeSettings) host('start.utf8Headers');
 
-const requestHeaders = prepare<Bytes | Entry[]>(nodeSettings?.text ? 'http.headerText' : 'http.headers');
+const requestHeaders = prepare<Bytes | Entry[]>('http.headerText');
 const requestText = prepare<string | null>('http.text');
 const respondText = prepare('http.respondText', false);
 const textHeaders = `content-type:${textType}\n`;
@@ -80,7 +80,7 @@ export const hostTransport: Transport = {
 
   send: (request) => newExchange(request.signal).send(request),
   callService: (url, body) => newExchange(undefined).callService(url, body),
-  getValue: nodeSettings?.text ? (url) => newExchange(undefined).getValue(url) : undefined,
+  getValue: (url) => newExchange(undefined).getValue(url),
 };
 
 async function respondInChunks(status: number, given: HeaderList | undefined, source: Source): Promise<Response> {

@@ -51,7 +51,7 @@ optional.preload = async (warn) => {
   try {
     ({ discarded } = readCounters());
   } catch {
-    return true; // Other hosts and earlier releases cannot discard the work.
+    return true; // Other hosts cannot discard the work.
   }
   for (const [index, step] of preloadSteps.entries()) {
     if (discarded.startsWith(`${index} `)) {

@@ -21,7 +21,7 @@ import { abnormalClose, forget, Kind, listen, listenToRest, readNext, Written } 
 try {
   host('start.resident');
 } catch {
-  // Other hosts and earlier releases have no resident instances.
+  // Other hosts have no resident instances.
 }
 
 residency.serve = (event) => {
@@ -58,11 +58,7 @@ const compressions = ['gzip', 'deflate', 'br', 'zstd'];
 
 function lacksCoding(coding: string, start: Bytes, length: number | undefined): boolean {
   if (coding === 'gzip') return start[0] !== 0x1f || (start.length > 1 && start[1] !== 0x8b);
-  try {
-    return host<boolean>('codec.lacksCoding', coding, start, start.length === length);
-  } catch {
-    return false; // nodes before 0.6 lack the operation
-  }
+  return host<boolean>('codec.lacksCoding', coding, start, start.length === length);
 }
 
 /** The handshakes whose clients have left while their handlers are still running. */

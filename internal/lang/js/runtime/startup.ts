@@ -21,21 +21,17 @@ endPhase('runtime');
 // bundler makes them ask here first (internal/builder/source/libraries.go).
 define(globalThis, { perigeeIsWarmUp: (): boolean => instance.warming === true });
 
-let announceModule = hasHost ? prepare('start.module', false) : undefined;
+const announceModule = hasHost ? prepare('start.module', false) : undefined;
 
 /** The bundler calls this before the top-level code of each file (internal/builder/source/loading.go). "" follows the last. */
 export function noteLoading(file: string): void {
   instance.loading = file;
-  try {
-    announceModule?.(file);
-  } catch {
-    announceModule = undefined; // Earlier releases lack the operation.
-  }
+  announceModule?.(file);
 }
 
 define(globalThis, { perigeeLoading: noteLoading });
 
-/** Reports a problem of the startup to the person who deploys. Other hosts and earlier releases only log it. */
+/** Reports a problem of the startup to the person who deploys. Other hosts only log it. */
 export function warn(message: string): void {
   try {
     host('start.warn', message);
@@ -52,7 +48,7 @@ function measuredPaths(): string[] {
   try {
     return host<string[]>('start.warmPaths');
   } catch {
-    return []; // Other hosts and earlier releases measure nothing.
+    return []; // Other hosts measure nothing.
   }
 }
 
@@ -61,7 +57,7 @@ function announceWarmUp(path: string): void {
   try {
     host('start.warmUp', path);
   } catch {
-    // Other hosts and earlier releases do neither.
+    // Other hosts do neither.
   }
 }
 

@@ -75,7 +75,7 @@ export class Channel {
 
   /** Asks for the messages of a WebSocket, which the node keeps while it may still join the socket to a client. */
   accept(): void {
-    this.post('', { kind: Kind.Ack }).catch(ignore); // release 0.7 keeps none, and refuses the frame
+    this.post('', { kind: Kind.Ack }).catch(ignore);
   }
 
   close(code = normalClose, reason = ''): void {

@@ -136,7 +136,7 @@ class Connection:
         return {'type': 'http.disconnect'}
 
     async def wait_until_closed(self) -> None:
-        if self.closed.is_set() or not (self.exchange.has_client and host.can_watch_client):
+        if self.closed.is_set() or not self.exchange.has_client:
             await self.closed.wait()
             return
         loop: Any = asyncio.get_running_loop()

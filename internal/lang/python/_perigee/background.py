@@ -35,8 +35,9 @@ class Runner:
         try:
             self.run(coroutine)
         except scheduler.Deadlock:
-            if not exchange.status or exchange.finished or not exchange.has_client or not wait_for_disconnect():
+            if not exchange.status or exchange.finished or not exchange.has_client:
                 raise
+            wasi.wait([host.subscribe('http.watch')], None)  # An event stream stays open, although its events never come.
             for task in asyncio.all_tasks(self.loop) - earlier:
                 task.cancel()
         finally:
@@ -56,15 +57,6 @@ class Runner:
             for task in tasks:
                 task.cancel()
             self.run(asyncio.wait(tasks, timeout=1))
-
-
-def wait_for_disconnect() -> bool:
-    """Keeps an event stream open that waits for events which never come. Nodes of earlier releases cannot."""
-    try:
-        wasi.wait([host.subscribe('http.watch')], None)
-    except (host.HostError, NotImplementedError):
-        return False
-    return True
 
 
 async def catch_up() -> None:

@@ -9,8 +9,6 @@ from typing import Any, cast
 
 from . import hooks, host, scheduler, wasi
 
-SOCKET_POLL_SECONDS = 0.005  # for engines without the host call
-
 
 def install(module: Any) -> None:
     module.SelectorEventLoop = module.EventLoop = module.unix_events._UnixDefaultEventLoopPolicy._loop_factory = EventLoop
@@ -30,10 +28,8 @@ class Selector(selectors.SelectSelector):
         pollables, sockets = list(self.waiters), bool(self.get_map())
         if timeout == math.inf and not pollables and not sockets:
             scheduler.deadlock()
-        if sockets and host.available:
+        if sockets:
             pollables.append(host.subscribe('sockets.changed'))
-        elif sockets:
-            timeout = min(timeout, SOCKET_POLL_SECONDS)
         events = super().select(0) if sockets else []
         if pollables or timeout:
             for pollable in wasi.wait(pollables, 0 if events else timeout):

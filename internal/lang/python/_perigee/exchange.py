@@ -90,7 +90,7 @@ class Exchange:
             self.transport.send(data, 0)
 
     def client_gone(self) -> bool:
-        return self.has_client and host.can_watch_client and bool(host.call('http.gone'))
+        return self.has_client and bool(host.call('http.gone'))
 
     def finish(self, release: bool = False) -> None:
         """Completes the response. With release, it also does the work of release_client."""
@@ -107,7 +107,7 @@ class Exchange:
             host.call('http.linger', True)
 
     def prepare_release(self) -> bool:
-        if not self.finished or not self.has_client or not host.available or self.released:
+        if not self.finished or not self.has_client or self.released:
             return False
         self.released = scheduler.responded = True
         flush_logs()

@@ -24,7 +24,7 @@ fillers: list[object] = []
 def prepare_snapshot() -> None:
     gc.collect()
     is_reset = not host.shared and not host.single
-    if host.node_settings and is_reset and sys.version_info[:2] == (3, 14):
+    if is_reset and sys.version_info[:2] == (3, 14):
         immortalize()
     gc.freeze()  # Collections during a request skip the objects in the snapshot.
     if is_reset:

@@ -4,7 +4,6 @@ Package internal/host/hostcall describes the operations and the frame format.
 """
 import json
 import struct
-import sys
 from typing import Any
 
 from wit_world import imports
@@ -13,9 +12,6 @@ NULL, BOOL, NUMBER, STRING, BYTES, JSON, ERROR = range(7)
 TAG_BITS = 3
 HEADER = struct.Struct('<I')
 DOUBLE = struct.Struct('<d')
-
-# PERIGEE_PYTHON may select the engine of an earlier release, which has no host call.
-available = hasattr(imports, 'host')
 
 
 class HostError(Exception):
@@ -28,8 +24,6 @@ class HostError(Exception):
 
 def call(op: str, *args: object) -> Any:
     """Runs a host operation and returns its result. Dictionaries and lists are passed as JSON."""
-    if not available:
-        raise NotImplementedError(f'{op} needs a newer Python engine: unset PERIGEE_PYTHON and deploy again')
     parts: list[bytes] = []
     for value in op, *args:
         tag, payload = encode(value)
@@ -77,23 +71,11 @@ def decode(tag: int, payload: bytes) -> Any:
 
 
 def warn(message: str) -> None:
-    """Reports a problem of the startup to the person who deploys. Nodes of earlier releases only log it."""
-    try:
-        call('start.warn', message)
-    except (HostError, NotImplementedError):
-        print(message, file=sys.stderr)
+    """Reports a problem of the startup to the person who deploys."""
+    call('start.warn', message)
 
 
-def read_settings() -> dict[str, Any] | None:
-    try:
-        return dict(call('start.settings'))
-    except (HostError, NotImplementedError):
-        return None
-
-
-# None with the engine or on a node of an earlier release (runtime/abi/wasip2/enginestart.go).
-node_settings = read_settings()
-can_watch_client = bool(node_settings and node_settings.get('watch'))
-command: list[str] | None = node_settings.get('command') if node_settings else None
-shared = bool(node_settings and node_settings['shared'])
-single = bool(node_settings and node_settings.get('single'))
+node_settings: dict[str, Any] = call('start.settings')  # runtime/abi/wasip2/enginestart.go
+command: list[str] | None = node_settings.get('command')
+shared = bool(node_settings['shared'])
+single = bool(node_settings.get('single'))

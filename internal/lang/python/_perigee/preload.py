@@ -43,10 +43,7 @@ def record_library(package: ModuleType) -> None:
 def run() -> None:
     if not settings.get('startup_hooks', True):
         return
-    try:
-        before = host.call('start.preload')
-    except (host.HostError, NotImplementedError):  # An earlier release could not discard the work.
-        return
+    before = host.call('start.preload')
     if before['discarded']:
         if not settings.get('warm') and not host.shared:
             host.warn(f'every request imports the Django URLconf or other late modules, which is slow, because they use {before["discarded"]}: '

@@ -20,17 +20,14 @@ NORMAL, ABNORMAL = 1000, 1006  # close codes
 
 def declare() -> None:
     """Tells the host that the program can be resident."""
-    try:
-        host.call('start.resident')
-    except (host.HostError, NotImplementedError):
-        pass  # Earlier releases have no resident instances.
+    host.call('start.resident')
 
 
 def is_start(exchange: Exchange) -> bool:
     """Reports whether a request is the one with which the host starts a resident instance."""
     try:
         return exchange.method == 'OPTIONS' and exchange.has_client and bool(host.call('mailbox.resident'))
-    except (host.HostError, NotImplementedError):
+    except host.HostError:
         return False
 
 

@@ -1,5 +1,4 @@
 """Starts the program and serves its requests."""
-import contextlib
 import json
 import os
 import sys
@@ -64,10 +63,8 @@ def load() -> Handler:
     for path in warm_paths():
         warm_up_program(handler, path)
         scheduler.finish_startup()
-    if host.available:
-        host.call('start.lingers')
-    if host.can_watch_client:
-        host.call('start.outlives')
+    host.call('start.lingers')
+    host.call('start.outlives')
     stdlib.before_snapshot()
     flush_logs()  # Buffered output would be repeated by every request.
     heap.prepare_snapshot()
@@ -85,12 +82,7 @@ def install_patches() -> None:
 
 def warm_paths() -> list[str]:
     """Returns the paths of the manifest, or those with which the host measures the effect of "warm" on a private copy."""
-    paths: list[str] = settings.get('warm') or []
-    if not host.node_settings:
-        return paths
-    if not paths:
-        with contextlib.suppress(host.HostError):  # Earlier releases measure nothing.
-            paths = host.call('start.warmPaths')
+    paths: list[str] = settings.get('warm') or host.call('start.warmPaths')
     return paths if paths and host.call('start.phase', 'preload') else []  # The host refuses a warm-up that it has discarded.
 
 

@@ -3,15 +3,12 @@ import json
 from collections.abc import Iterable
 from typing import Any
 
-from componentize_py_types import Ok
 from wit_world import imports
-from wit_world.imports import types
 
 from . import host, wasi
 
 Head = tuple[str, str, str, str, wasi.Headers]  # method, scheme, host, target, headers, all decoded as Latin-1
 
-MAX_BLOCKING_WRITE = 4096  # The limit of blocking-write-and-flush in wasi:io.
 FINISH, RELEASE = 1, 2  # The flags of http.send.
 
 
@@ -24,7 +21,7 @@ HEAD_CALL, SEND_CALL = frame('http.head'), frame('http.send')
 FLAGS = [frame(flags) for flags in range(4)]
 
 
-class HostTransport:
+class Transport:
     """Uses two host operations (runtime/abi/wasip2/enginepython.go), which cost a fraction of the calls of wasi:http."""
     head = b''  # the status and the headers, until they are sent
 
@@ -56,41 +53,3 @@ class HostTransport:
             SEND_CALL, pack(len(head) << host.TAG_BITS | host.STRING), head, pack(len(data) << host.TAG_BITS | host.BYTES), data, FLAGS[flags])))
         if reply[0] != host.NULL:  # A header is invalid.
             raise ValueError(json.loads(reply[host.HEADER.size:])['message'])
-
-
-class WasiTransport:
-    """Uses wasi:http, for the engines and nodes of earlier releases."""
-
-    def __init__(self, request: Any, outparam: Any) -> None:
-        self.request, self.outparam = request, outparam
-
-    def read_head(self) -> Head:
-        request = self.request
-        method = request.method()
-        return (method.value if isinstance(method, types.Method_Other) else type(method).__name__.removeprefix('Method_').upper(),
-                'http' if isinstance(request.scheme(), types.Scheme_Http) else 'https', request.authority(),
-                (request.path_with_query() or '/').encode().decode('latin-1'),
-                [(name.lower(), value.decode('latin-1')) for name, value in request.headers().entries()])
-
-    def begin(self, status: int, headers: Iterable[tuple[str, str]]) -> None:
-        response = types.OutgoingResponse(wasi.to_fields(headers))
-        if status != 200:
-            response.set_status_code(int(status))
-        self.body = response.body()
-        self.stream = self.body.write()
-        if self.outparam:
-            types.ResponseOutparam.set(self.outparam, Ok(response))
-
-    def send(self, data: bytes, flags: int) -> None:
-        if self.outparam and len(data) > MAX_BLOCKING_WRITE:
-            wasi.block(wasi.write(self.stream, data))
-        elif self.outparam and data:
-            self.stream.blocking_write_and_flush(data)
-        if flags & FINISH:
-            self.stream = None
-            types.OutgoingBody.finish(self.body, None)
-        if flags & RELEASE:
-            host.call('http.linger', True)
-
-
-Transport: type[HostTransport | WasiTransport] = HostTransport if host.node_settings else WasiTransport

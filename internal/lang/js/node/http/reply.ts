@@ -44,7 +44,7 @@ export class Reply implements MessageObserver, SocketObserver {
 
   /** Closes the socket when the client disconnects. A response that has already ended does not need that. */
   watchClient(ctx: Context): void {
-    if (this.res.finished || !nodeSettings?.watch || !instance.event) return;
+    if (this.res.finished || !nodeSettings || !instance.event) return;
     const disconnect = (): void => {
       this.clientGone = true;
       this.socket.destroy();

@@ -31,7 +31,7 @@ def route_of(connection: Any) -> Route:
 
 def patch_connections(module: Any) -> None:
     plain = module.HTTPConnection
-    secure = module.HTTPSConnection = module.VerifiedHTTPSConnection = module.HTTPSConnection if module.ssl else without_ssl(plain)
+    secure = module.HTTPSConnection
     open_socket, connect_socket, read_response = plain._new_conn, secure.connect, plain.getresponse
 
     def new_conn(self: Any) -> Any:
@@ -41,7 +41,7 @@ def patch_connections(module: Any) -> None:
 
     def connect(self: Any) -> None:
         if route := route_of(self):
-            with socket_attempt(route, self.host, self.port, module.NewConnectionError if module.ssl else OSError):
+            with socket_attempt(route, self.host, self.port, module.NewConnectionError):
                 connect_socket(self)
                 return
         self.sock, self.is_verified = HostSocket(self.host, self.port, self.timeout, tls=True), True
@@ -57,21 +57,3 @@ def patch_connections(module: Any) -> None:
 
     hooks.replace(plain, _new_conn=new_conn, getresponse=getresponse)
     secure.connect = connect
-
-
-def without_ssl(plain: Any) -> Any:
-    """Returns an HTTPS connection class for earlier engines, which have no ssl module."""
-    class HTTPSConnection(plain):  # type: ignore[misc]
-        default_port = 443
-
-        def __init__(self, host: str, port: int | None = None, **options: object) -> None:
-            self.set_cert(**{name: options.pop(name, None) for name in (*CUSTOM_TLS_OPTIONS, 'ca_certs', 'cert_reqs', 'ssl_context')})
-            super().__init__(host, port, **options)
-
-        def set_cert(self, **options: object) -> None:
-            hooks.replace(self, **options)
-
-        def connect(self) -> None:
-            raise OSError('custom TLS settings need a newer Python engine: unset PERIGEE_PYTHON and deploy again')
-
-    return HTTPSConnection

@@ -1,5 +1,4 @@
 """AWS Lambda handlers. The host converts between HTTP and Lambda's events (internal/host/lambda)."""
-import contextlib
 import decimal
 import inspect
 import io
@@ -140,8 +139,7 @@ def invoke(handler: Callable[..., Any], exchange: Exchange, **route: object) -> 
             raise
         log_exception()  # REST APIs and load balancers respond with 502.
         flush_logs()
-        with contextlib.suppress(host.HostError):  # Nodes of earlier releases lack this operation.
-            host.call('http.failed')
+        host.call('http.failed')
         return reject(exchange, 502, 'Internal server error')
     head = json.loads(line)
     exchange.respond(head['status'], [(name, value.encode().decode('latin-1')) for name, value in head['headers']], body)

@@ -1,5 +1,4 @@
 """Makes the standard library, and the native modules of a few packages, behave as they do on Linux."""
-import contextlib
 import importlib
 import importlib.machinery
 import importlib.metadata
@@ -57,14 +56,13 @@ def install() -> None:
     posix.install()
     sys.meta_path.append(unix.Placeholders())
     hooks.on_import('sqlite3.dbapi2', '_perigee.stdlib.sqlite:patch')
-    if host.available:
-        kdf.install()
-        sys.meta_path.insert(0, Replacements())
-        hooks.on_import('pydantic_core', match_pydantic_core)
-        hooks.around_import('psycopg.pq.misc', '_perigee.stdlib.psycopg:placeholder_ctypes')
-        hooks.on_import('psycopg_pool.pool', '_perigee.stdlib.psycopg:patch_pool')
-        # argon2-cffi restricts its parameters under WebAssembly, but here the host computes the hash.
-        hooks.on_import('argon2._utils', lambda module: setattr(module, '_is_wasm', lambda: False))
+    kdf.install()
+    sys.meta_path.insert(0, Replacements())
+    hooks.on_import('pydantic_core', match_pydantic_core)
+    hooks.around_import('psycopg.pq.misc', '_perigee.stdlib.psycopg:placeholder_ctypes')
+    hooks.on_import('psycopg_pool.pool', '_perigee.stdlib.psycopg:patch_pool')
+    # argon2-cffi restricts its parameters under WebAssembly, but here the host computes the hash.
+    hooks.on_import('argon2._utils', lambda module: setattr(module, '_is_wasm', lambda: False))
 
 
 def after_import() -> None:
@@ -74,8 +72,7 @@ def after_import() -> None:
 
 def before_warm_up() -> None:
     """Runs before the program's handler gets a warm-up request."""
-    with contextlib.suppress(host.HostError, NotImplementedError):  # Earlier releases have no replicated databases.
-        host.call('sql.warmUp')
+    host.call('sql.warmUp')
 
 
 def before_snapshot() -> None:

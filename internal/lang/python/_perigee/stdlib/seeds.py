@@ -105,14 +105,13 @@ def report_kept_values(path: str, unrepeated: set[Draw]) -> None:
         return
     place = min(draw.callers[0] for draw in kept)
     print(f'the warm-up request GET {path} keeps a random value from {place}, which all requests would share', file=sys.stderr)
-    if host.node_settings:
-        original_urandom(1)
-        host.call('start.phase', 'warm-up')
+    original_urandom(1)
+    host.call('start.phase', 'warm-up')
 
 
 def report_shared_values() -> None:
     """Tells the host if top-level code has drawn random values."""
-    if take_draws() and host.node_settings:
+    if take_draws():
         # The host warns about any draw between these two calls, unless the manifest accepts shared values.
         host.call('start.phase', 'runtime')
         original_urandom(1)

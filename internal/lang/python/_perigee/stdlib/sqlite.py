@@ -1,6 +1,5 @@
 """Completes the engine's SQLite, which is compiled without randomness and local time and cannot lock read-only files."""
 import _sqlite3
-import contextlib
 import functools
 import os
 import urllib.parse
@@ -79,10 +78,7 @@ def date_function(name: str, *args: object) -> object:
 def patch(dbapi2: ModuleType) -> None:
     global default_factory
     vars(dbapi2).update(Connection=Connection, connect=connect)
-    files = None
-    with contextlib.suppress(host.HostError, NotImplementedError):  # Earlier releases have no replicated databases.
-        files = host.call('sql.files')
-    if files:
+    if files := host.call('sql.files'):
         from . import database
         database.patch(dbapi2, files)
         default_factory = database.Connection
