@@ -126,7 +126,6 @@ func Default() Node {
 		AdminHTTP:       "127.0.0.1:9443",
 		Receipt:         "region",
 		Steer:           "force",
-		MaxResponse:     64 * perigee.MiB,
 		DrainTimeout:    perigee.Duration(30 * time.Second),
 		TrialTime:       perigee.Duration(2 * time.Second),
 		DiskReserve:     64 * perigee.MiB,
@@ -218,7 +217,7 @@ func (n Node) Check() error {
 		ps.Add("memory", `%s is too small to run a function: use at least %s, or "0B" for half of the machine's memory`, n.Memory, minMemory)
 	}
 	if n.MaxResponse < 0 {
-		ps.Add("max_response", `a limit of %s would reject every response: use a size like %q, or "0B" for no limit`, n.MaxResponse, Default().MaxResponse)
+		ps.Add("max_response", `a limit of %s would reject every response: use a size like "64MiB", or "0B" for no limit`, n.MaxResponse)
 	}
 	n.checkACME(&ps)
 	checkPrefixes(&ps, "proxy_protocol", n.ProxyProtocol)

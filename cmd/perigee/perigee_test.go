@@ -254,8 +254,8 @@ func TestGeneratedSystemWideConfigPutsDataDirInVarLib(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
-		systemConfigFile: "data_dir = \"/var/lib/perigee\"\nmax_response = \"1000000GiB\" # no limit\nlisten = \":7000\"\nhttp = \"\"\n",
-		"x/node.toml":    "data_dir = \"data\"\nmax_response = \"1000000GiB\" # no limit\nlisten = \":7000\"\nhttp = \"\"\n",
+		systemConfigFile: "data_dir = \"/var/lib/perigee\"\nlisten = \":7000\"\nhttp = \"\"\n",
+		"x/node.toml":    "data_dir = \"data\"\nlisten = \":7000\"\nhttp = \"\"\n",
 	} {
 		if _, got, _ := strings.Cut(string(s.renderTOML(path)), "\n"); got != want {
 			t.Errorf("%s: %q, want %q", path, got, want)

@@ -71,10 +71,6 @@ func newDataDir(config string) string {
 	return "data"
 }
 
-// noResponseLimit is part of each new node.toml, because the default stays for existing nodes. Earlier releases, whose commands
-// may read the file, refuse "0B".
-const noResponseLimit = "max_response = \"1000000GiB\" # no limit\n"
-
 // outlastDNSCaches is part of a new node.toml only with GeoDNS, because earlier releases refuse the key. Existing nodes do not
 // wait by default, since their service manager would kill them first.
 const outlastDNSCaches = "dns_drain_timeout = \"90s\" # a stop can take this much longer than drain_timeout\n"
@@ -83,7 +79,6 @@ const outlastDNSCaches = "dns_drain_timeout = \"90s\" # a stop can take this muc
 func (s *nodeConfigFlags) renderTOML(path string) []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Settings of this node. Run `perigee help settings` for all settings and their defaults.\ndata_dir = %q\n", newDataDir(path))
-	b.WriteString(noResponseLimit)
 	if len(s.dnsServers) > 0 || s.inherited.GeoDNS {
 		b.WriteString(outlastDNSCaches)
 	}
