@@ -133,7 +133,7 @@ func (v *requestState) noteHopWrites(ctx context.Context, h http.Header) {
 	}
 	if text := h.Get(headerHopBookmarks); text != "" {
 		related.AddText(bookmark.Written, text)
-	} else if !isSafeMethod(v.clientRequest.Method) { // the worker was lost, or runs an earlier release
+	} else if !isSafeMethod(v.clientRequest.Method) { // the worker was lost
 		related.Add(bookmark.Written, bookmark.KeyOf(v.fn.Name), bookmark.Unknown)
 	}
 }

@@ -41,18 +41,9 @@ func recoverAbort(ctx context.Context, err *error) {
 	}
 }
 
-// detailHeader returns the field for the detail of a fault. A gateway before 0.9 shows headerHopDetail to its client, and
-// drops headerHopPrivateDetail.
-func (m *hopMeta) detailHeader() string {
-	if m.authorized {
-		return headerHopDetail
-	}
-	return headerHopPrivateDetail
-}
-
 // setFaultTrailer ends a response that has begun with the fault that broke it off. It does nothing if err is no fault of
 // the function.
-func (a *hopResponseWriter) setFaultTrailer(m *hopMeta, err error) {
+func (a *hopResponseWriter) setFaultTrailer(err error) {
 	guest, ok := errors.AsType[*GuestError](err)
 	if !ok && errors.Is(err, context.DeadlineExceeded) {
 		guest, ok = &GuestError{Kind: FaultDeadline}, true
@@ -63,7 +54,7 @@ func (a *hopResponseWriter) setFaultTrailer(m *hopMeta, err error) {
 
 	h := a.Header()
 	h[http.TrailerPrefix+headerHopFault] = []string{string(guest.Kind)}
-	h[http.TrailerPrefix+m.detailHeader()] = []string{strings.TrimSpace(sanitizeHeaderValue(guest.Detail))}
+	h[http.TrailerPrefix+headerHopDetail] = []string{strings.TrimSpace(sanitizeHeaderValue(guest.Detail))}
 	h[http.TrailerPrefix+headerHopLimit] = []string{guest.Limit}
 	h[http.TrailerPrefix+headerHopException] = []string{url.PathEscape(truncate.Bytes(a.result.Exception, maxExceptionBytes))}
 }

@@ -93,10 +93,9 @@ func fetched(p *Proxy, method, target string, fields ...string) *httptest.Respon
 }
 
 func TestServiceBindingCannotFillTheCacheOfClients(t *testing.T) {
-	for _, release := range []string{"0.5", "0.6"} {
+	for _, headers := range [][]string{nil, {"*"}} {
 		synctest.Test(t, func(t *testing.T) {
-			p, _, w := cachedProxy(t, perigee.Cache{Headers: []string{"*"}}, "Cache-Control", "max-age=60")
-			w.change(func(m *perigee.Manifest) { m.Compatibility = release })
+			p, _, _ := cachedProxy(t, perigee.Cache{Headers: headers}, "Cache-Control", "max-age=60")
 			r := request("GET", "/x", nil)
 			r.Header.Set(HeaderService, "{}")
 			send(p, r.WithContext(perigee.WithCall(r.Context(), 1, "router")))
@@ -108,10 +107,9 @@ func TestServiceBindingCannotFillTheCacheOfClients(t *testing.T) {
 }
 
 func TestCallsOfMethodsAndNamedEntrypointsLeaveTheCacheAlone(t *testing.T) {
-	for release, headers := range map[string][]string{"0.5": nil, "0.6": {"*"}} {
+	for _, headers := range [][]string{nil, {"*"}} {
 		synctest.Test(t, func(t *testing.T) {
-			p, _, w := cachedProxy(t, perigee.Cache{Headers: headers}, "Cache-Control", "max-age=60")
-			w.change(func(m *perigee.Manifest) { m.Compatibility = release })
+			p, _, _ := cachedProxy(t, perigee.Cache{Headers: headers}, "Cache-Control", "max-age=60")
 			for _, step := range []struct{ method, call, want string }{
 				{"GET", `{"entrypoint":"Admin"}`, "answer 2"},
 				{"POST", `%7B%22session%22%3Atrue%7D`, "answer 2"},
@@ -122,7 +120,7 @@ func TestCallsOfMethodsAndNamedEntrypointsLeaveTheCacheAlone(t *testing.T) {
 				r.Header.Set(HeaderService, step.call)
 				send(p, r.WithContext(perigee.WithCall(r.Context(), 1, "router")))
 				time.Sleep(time.Second)
-				equal(t, release+": a client's response after "+step.call, fetched(p, "GET", "/").Body.String(), step.want)
+				equal(t, "a client's response after "+step.call, fetched(p, "GET", "/").Body.String(), step.want)
 			}
 		})
 	}

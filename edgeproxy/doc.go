@@ -61,7 +61,7 @@
 //	Perigee-Hop-Replayed   the region in which the function asked for a replay; absent if it has not
 //	Perigee-Hop-Vote       the term of the entry node's replica of the function's state; absent unless it is a voter
 //	Perigee-Hop-Bookmarks  the writes that local reads must see, or "none"; absent unless the entry node keeps track of writes
-//	Perigee-Hop-Late       "1" if the entry node reads a fault in the trailer
+//	Perigee-Hop-Late       always "1"; without it, a worker of 0.10 reports no fault in the trailer
 //
 // The Host header is unchanged. The worker's response carries these headers for the entry node only:
 //
@@ -72,8 +72,8 @@
 //	Perigee-Hop-File       "1" if the response is a public file that pin_exempt lets the entry node keep
 //	Perigee-Hop-Refused    a perigee.RefuseCode, if rejected after acceptance but before the guest started
 //	Perigee-Hop-Fault      a Fault if the guest failed before responding, or "internal" if the node failed
-//	Perigee-Hop-Detail     the fault's description, which may quote the guest; sent with Fault if the hop is Authorized
-//	Perigee-Hop-Private    that description for any other hop, because a gateway before 0.9 shows Detail to its client
+//	Perigee-Hop-Detail     the fault's description, which may quote the guest; sent with Fault
+//	Perigee-Hop-Private    takes the place of Detail if a worker of 0.10 answers a hop that is not Authorized
 //	Perigee-Hop-Exception  the uncaught exception behind a 500 response, percent-encoded
 //	Perigee-Hop-Upgrade    "websocket" if accepted (status 200); the body then carries the origin's frames
 //	Perigee-Hop-Limit      the exceeded limit, unless Fault implies it; sent with Refused or Fault
@@ -85,7 +85,7 @@
 // final value.
 //
 // If the function fails after its header, the trailer has Fault, its description, Limit and Exception, and the entry node
-// aborts the response. Without Perigee-Hop-Late, the worker resets the stream instead.
+// aborts the response.
 //
 // # TLS passthrough
 //

@@ -25,12 +25,6 @@ func acceptHop(r *http.Request) {
 	r.Context().Value(acceptCallbackKey{}).(func(perigee.Load))(perigee.Load{})
 }
 
-func nearWithRelease(compatibility string) *world {
-	w := near()
-	w.change(func(m *perigee.Manifest) { m.Compatibility = compatibility })
-	return w
-}
-
 // readEarly reads up to n bytes as the mesh does before a peer accepts, and returns them and the copy of the body.
 func readEarly(r *http.Request, n int64) ([]byte, io.ReadCloser) {
 	body, _ := r.GetBody()
@@ -55,7 +49,7 @@ func TestUploadThatWasSentEarlySurvivesRefusalButNeverRunsTwice(t *testing.T) {
 				r.Body = body
 				return answers(string(start))(r)
 			})
-			p := newProxy(t, nearWithRelease("0.5"), "wdc-1", failing(errors.New("never here")), hops, withAcceptCallback)
+			p := newProxy(t, near(), "wdc-1", failing(errors.New("never here")), hops, withAcceptCallback)
 			r := request("POST", "/", bytes.NewReader(upload))
 			r.ContentLength = length
 			rec, _ := send(p, r)
@@ -72,7 +66,7 @@ func TestEarlyUploadsBorrowMemoryOnlyUntilAcceptance(t *testing.T) {
 	const size = 500_000
 	var p *Proxy
 	var early, usedAfterAcceptance int64
-	p = newProxy(t, nearWithRelease("0.5"), "wdc-1", failing(errors.New("never here")), newHops().on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
+	p = newProxy(t, near(), "wdc-1", failing(errors.New("never here")), newHops().on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
 		start, body := readEarly(r, size-1) // the client is slow to send the last byte
 		acceptHop(r)
 		early, usedAfterAcceptance, r.Body = int64(len(start)), p.replayBufferMemory.Used(), body
@@ -88,19 +82,4 @@ func TestEarlyUploadsBorrowMemoryOnlyUntilAcceptance(t *testing.T) {
 	p.replayBufferMemory.Open().Take(earlyUploadBudget - size + 1)
 	upload()
 	equal(t, "bytes that may be sent early when the budget is used up", early, maxReplayBufferBytes)
-}
-
-func TestUploadToAFunctionWithEarlierDefaultsWaitsForAcceptance(t *testing.T) {
-	t.Parallel()
-	const size = maxReplayBufferBytes + 1
-	hops := newHops().on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) { // it has crashed
-		if r.ContentLength <= r.Body.(*attemptBodyReader).RepeatableBytes() {
-			return refuses("lhr-1", perigee.RefusedSilent)(r)
-		}
-		return refuses("lhr-1", perigee.RefusedUnreachable)(r)
-	}).on("fra-1", answers(""))
-	p := newProxy(t, nearWithRelease("0.4"), "wdc-1", failing(errors.New("never here")), hops, withAcceptCallback)
-	rec, _ := send(p, request("POST", "/", strings.NewReader(strings.Repeat("x", size))))
-	equal(t, "status", rec.Code, http.StatusOK)
-	equal(t, "bytes received", rec.Body.Len(), size)
 }

@@ -2,11 +2,11 @@ package edgeproxy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"testing"
 
@@ -90,22 +90,15 @@ func TestDevelopmentGatewayShowsTheDetailOfAFailure(t *testing.T) {
 	}
 }
 
-// A gateway before 0.9 puts headerHopDetail into its error page, from the header or from the trailer.
-func TestWorkerKeepsTheDetailFromTheVisitorsOfEarlierGateways(t *testing.T) {
-	p := newProxy(t, newWorld("fra-1", "wdc-1"), "fra-1", leakingLocal(), newHops())
-	for path, field := range map[string]string{"/trap": headerHopDetail, "/late": http.TrailerPrefix + headerHopDetail} {
-		for _, authorized := range []bool{false, true} {
-			r := hopRequest()
-			r.URL.Path = path
-			r.Header.Set(headerHopLateFaults, "1")
-			if authorized {
-				r.Header.Set(headerHopAuthorized, "1")
-			}
-
-			rec, _ := sendHop(p, r)
-			if slices.Contains(rec.Header()[field], guestSecret) != authorized {
-				t.Errorf("%s, authorized %v: got %v", path, authorized, rec.Header())
-			}
-		}
+func TestGatewayReadsTheDetailFromAWorkerOfThePreviousRelease(t *testing.T) {
+	err := new(requestState).readFault(http.Header{headerHopFault: {string(FaultDeadline)}, headerHopPrivateDetail: {guestSecret}})
+	if guest, ok := errors.AsType[*GuestError](err); !ok || guest.Detail != guestSecret {
+		t.Errorf("got %v", err)
 	}
+}
+
+func TestGatewayAsksAWorkerOfThePreviousReleaseForLateFaults(t *testing.T) {
+	h := http.Header{}
+	new(hopMeta).writeHeaders(h)
+	equal(t, "the marker", h.Get(headerHopLateFaults), "1")
 }

@@ -251,9 +251,7 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 	// One invalid trailer of the function would make the link drop all, and the response would look complete.
 	clear(w.Header())
 	if w.wroteHeader {
-		if m.readsLateFaults {
-			w.setFaultTrailer(m, err)
-		}
+		w.setFaultTrailer(err)
 		return outcomeAborted
 	}
 
@@ -283,7 +281,7 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 		return string(hop.Code)
 	case errors.As(err, &guest):
 		if guest.Detail != "" {
-			w.extraHeaders[m.detailHeader()] = []string{sanitizeHeaderValue(guest.Detail)}
+			w.extraHeaders[headerHopDetail] = []string{sanitizeHeaderValue(guest.Detail)}
 		}
 		reportLimit(guest.Limit)
 		respondWith(http.StatusBadGateway, headerHopFault, string(guest.Kind))

@@ -206,7 +206,7 @@ func TestWorkerReportsGuestFailuresToForwardingGateway(t *testing.T) {
 			t.Errorf("%v: aborted %v, %v", c.err, aborted, rec.Header())
 		}
 		if c.want == "trap" {
-			equal(t, "detail", rec.Header().Get(headerHopPrivateDetail), "at 0x1  ")
+			equal(t, "detail", rec.Header().Get(headerHopDetail), "at 0x1  ")
 		}
 	}
 	full := &perigee.HopError{Code: perigee.RefusedOverloaded, Limit: LimitNodeProcessor}
@@ -234,8 +234,8 @@ func TestWorkerReportsGuestFailuresToForwardingGateway(t *testing.T) {
 			return Result{}, handler(w)
 		}
 		p := newProxy(t, newWorld("fra-1", "wdc-1"), "fra-1", local, newHops())
-		if _, aborted := sendHop(p, hopRequest()); !aborted {
-			t.Errorf("%s: not cut off", name)
+		if rec, _ := sendHop(p, hopRequest()); !hasFaultTrailer(rec.Header()) {
+			t.Errorf("%s: no fault in the trailer", name)
 		}
 		equal(t, name+": counted", counter(t, p, "perigee_edgeproxy_served_hops_total", "cut-off"), 1)
 	}
@@ -244,7 +244,7 @@ func TestWorkerReportsGuestFailuresToForwardingGateway(t *testing.T) {
 	equal(t, "bad status", rec.Header().Get(headerHopFault), "bad-response")
 	long := failing(&GuestError{Kind: FaultTrap, Detail: strings.Repeat("x", 10_000)})
 	rec, _ = sendHop(newProxy(t, newWorld("fra-1", "wdc-1"), "fra-1", long, newHops()), hopRequest())
-	equal(t, "long detail", len(rec.Header().Get(headerHopPrivateDetail)), maxFaultDetailBytes)
+	equal(t, "long detail", len(rec.Header().Get(headerHopDetail)), maxFaultDetailBytes)
 }
 
 func TestForwardingHandlerRejectsRequestsNotFromPeers(t *testing.T) {

@@ -39,14 +39,13 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 		visitedNodes:        []perigee.NodeID{cfg.Self},
 		allowColdStart:      v.isLastCandidate || !c.Warm,
 		isLastCandidateNode: v.mustQueue(),
-		readsLateFaults:     true,
 		callDepth:           perigee.DepthFrom(ctx),
 		callingFunction:     perigee.CallerFrom(ctx),
 	}
 
 	// The vote helps the peer to confirm that it is still the primary. The bookmarks name the writes that its reads
 	// must see.
-	meta.vote = v.voteFor(ctx, c.Node)
+	meta.vote = v.takeVote(ctx)
 	if related := bookmark.From(ctx); related != nil {
 		meta.bookmarks = related.Format(bookmark.Received, bookmark.Written)
 	}

@@ -92,7 +92,6 @@ type hopMeta struct {
 	upgradeProtocol     string // protocolWebSocket, or "" = none
 	vote                string // see Config.Vote; "" = none
 	bookmarks           string // see bookmark.Set.Format; "" if the entry node has no use for them
-	readsLateFaults     bool   // the entry node looks for a fault in the trailer; one before 0.8 would take the response for complete
 }
 
 // writeHeaders adds the metadata to the headers of a forwarded request, replacing those of an earlier attempt.
@@ -165,9 +164,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.loggedIn {
 		set(headerHopLoggedIn, "1")
 	}
-	if m.readsLateFaults {
-		set(headerHopLateFaults, "1")
-	}
+	set(headerHopLateFaults, "1")
 	if m.replayedFrom != "" {
 		set(headerHopReplayedFrom, string(m.replayedFrom))
 	}
@@ -248,7 +245,6 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 
 	m.vote = p.singleValue(headerHopVote, false)
 	m.bookmarks = p.singleValue(headerHopBookmarks, false)
-	m.readsLateFaults = p.boolValue(headerHopLateFaults)
 	m.visitedNodes = p.nodeList(headerHopPath)
 	return m, p.err
 }

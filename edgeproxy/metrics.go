@@ -15,7 +15,6 @@ type Metrics struct {
 	requestsServedForPeers   *prometheus.CounterVec
 	gatewayErrorResponses    *prometheus.CounterVec
 	retries                  prometheus.Counter
-	hedgedRequests           prometheus.Counter
 
 	ejections    prometheus.Counter
 	countEjected atomic.Pointer[func() int] // set by New
@@ -87,10 +86,6 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "perigee_edgeproxy_retries_total",
 			Help: "Attempts to run a request after the first attempt.",
 		}),
-		hedgedRequests: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "perigee_edgeproxy_hedges_total",
-			Help: "Always 0. Releases before 0.8 sent second copies of slow requests.",
-		}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_edgeproxy_inflight_requests",
 			Help: "Client requests in progress, including open WebSockets.",
@@ -158,7 +153,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 
 	reg.MustRegister(
 		m.requests, m.requestDuration, m.requestsForwardedToPeers, m.requestsServedForPeers, m.gatewayErrorResponses,
-		m.retries, m.hedgedRequests, m.retryBudgetExhausted, m.certRequests, m.inFlight,
+		m.retries, m.retryBudgetExhausted, m.certRequests, m.inFlight,
 		m.passthroughOut, m.passthroughIn, m.openPassthroughs, m.openWebSockets, m.compressedResponses,
 		m.refusedConns, m.connsClosedForFrameFlood, m.droppedLogLines, m.cacheResults, m.cachedBytes,
 	)

@@ -20,7 +20,7 @@ func TestFirstSocketToPlacedObjectsStaysInItsRegion(t *testing.T) {
 		"no more copies": {perigee.ObjectsNearUsers, perigee.Policy{Max: 1}, workerID},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, ca := newWorld(entryID+":absent", workerID), newCA(t)
+			w, ca := newWorld(entryID+":absent", "tor-1:absent", workerID), newCA(t)
 			w.change(func(m *perigee.Manifest) {
 				m.Objects, m.ObjectPlacement, m.Placement = map[string]perigee.ObjectClass{"Room": {}}, c.objects, c.policy
 			})
@@ -51,7 +51,7 @@ func TestSocketToAnObjectAtThePrimaryWaitsForNoDownload(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w, ca := newWorld(append(c.nodes, workerID)...), newCA(t)
 			w.change(func(m *perigee.Manifest) {
-				m.Objects, m.ObjectPlacement, m.Compatibility = map[string]perigee.ObjectClass{"Room": {}}, perigee.ObjectsNearUsers, "0.6"
+				m.Objects, m.ObjectPlacement = map[string]perigee.ObjectClass{"Room": {}}, perigee.ObjectsNearUsers
 			})
 			w.setPrimary(workerID)
 			w.view.Load().Desired.Homes["hello"][0].Cells = c.cells
@@ -70,19 +70,17 @@ func TestSocketToAnObjectAtThePrimaryWaitsForNoDownload(t *testing.T) {
 
 func TestHandshakeGoesToThePrimaryOnlyIfItsObjectMustBeThere(t *testing.T) {
 	for name, c := range map[string]struct {
-		third, compatibility, destination string
-		cells                             *perigee.CellRegistry
-		want                              bool
+		third, destination string
+		cells              *perigee.CellRegistry
+		want               bool
 	}{
-		"lone nodes":          {"wdc-1", "0.6", placement.OwnObjects, nil, true},
-		"pair at the primary": {"fra-2", "0.6", placement.OwnObjects, nil, true},
-		"pair at the gateway": {"syd-2", "0.6", placement.OwnObjects, nil, false},
-		"earlier defaults":    {"wdc-1", "0.5", placement.OwnObjects, nil, false},
-		"no object":           {"wdc-1", "0.6", placement.OwnState, nil, false},
-		"further cell":        {"wdc-1", "0.6", placement.OwnObjects, &perigee.CellRegistry{Cells: []perigee.Cell{{Number: 1}}}, false},
+		"lone nodes":          {"wdc-1", placement.OwnObjects, nil, true},
+		"pair at the primary": {"fra-2", placement.OwnObjects, nil, true},
+		"pair at the gateway": {"syd-2", placement.OwnObjects, nil, false},
+		"no object":           {"wdc-1", placement.OwnState, nil, false},
+		"further cell":        {"wdc-1", placement.OwnObjects, &perigee.CellRegistry{Cells: []perigee.Cell{{Number: 1}}}, false},
 	} {
 		w := newWorld("syd-1", "fra-1", c.third)
-		w.change(func(m *perigee.Manifest) { m.Compatibility = c.compatibility })
 		w.setPrimary("fra-1")
 		view := w.view.Load()
 		view.Desired.Homes["hello"][0].Cells = c.cells

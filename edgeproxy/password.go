@@ -16,7 +16,7 @@ import (
 )
 
 // The gateway checks password_secret before the first routing step, so no step has to know about it. The node that runs the
-// request checks again that this has happened, because the gateway's View or its release may be older.
+// request checks again that this has happened, because the gateway's View may be older.
 
 // checkPassword reports whether the request may go on to the routing steps. Otherwise it has responded.
 // See serveClient for why it is not inlined.

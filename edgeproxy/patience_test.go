@@ -19,7 +19,7 @@ import (
 
 func patientWorld(nodes ...string) *world {
 	w := newWorld(nodes...)
-	w.change(func(m *perigee.Manifest) { m.Compatibility, m.Limits.Timeout = "0.5", perigee.DefaultTimeout })
+	w.change(func(m *perigee.Manifest) { m.Limits.Timeout = perigee.DefaultTimeout })
 	return w
 }
 
@@ -71,7 +71,6 @@ func TestOnlyClientsOfTheNewDefaultGetNoDeadline(t *testing.T) {
 		"a cached function":    {edit: func(m *perigee.Manifest) { m.Cache.Enabled = true }},
 		"a trigger":            {edit: func(*perigee.Manifest) {}, trigger: true, deadline: true},
 		"an explicit timeout":  {edit: func(m *perigee.Manifest) { m.Limits.ExplicitTimeout = true }, deadline: true},
-		"the defaults of 0.4":  {edit: func(m *perigee.Manifest) { m.Compatibility = "0.4" }, deadline: true},
 		"a different duration": {edit: func(m *perigee.Manifest) { m.Limits.Timeout *= 2 }, deadline: true},
 	} {
 		for _, how := range []way{here, fakeHop} {

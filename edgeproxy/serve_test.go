@@ -378,7 +378,7 @@ func counter(t *testing.T, p *Proxy, name, label string) (sum float64) {
 func metricsText(p *Proxy) string {
 	reg := prometheus.NewPedanticRegistry()
 	m := p.metrics
-	reg.MustRegister(m.requests, m.requestDuration, m.requestsForwardedToPeers, m.requestsServedForPeers, m.gatewayErrorResponses, m.retries, m.hedgedRequests, m.certRequests, m.inFlight, m.refusedConns, m.droppedLogLines, m.compressedResponses, m.openWebSockets)
+	reg.MustRegister(m.requests, m.requestDuration, m.requestsForwardedToPeers, m.requestsServedForPeers, m.gatewayErrorResponses, m.retries, m.certRequests, m.inFlight, m.refusedConns, m.droppedLogLines, m.compressedResponses, m.openWebSockets)
 	rec := httptest.NewRecorder()
 	promhttp.HandlerFor(reg, promhttp.HandlerOpts{}).ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
 	return rec.Body.String()

@@ -24,7 +24,7 @@ const candidateRev perigee.RevisionID = "cccccccccccc"
 func (w *world) setSplit(settings perigee.SplitSettings) {
 	for id := range w.view.Load().Observed.Nodes {
 		w.changeNode(id, func(p *perigee.Peer) {
-			p.Manifests, p.Revisions = perigee.SplitLevel, map[perigee.RevisionID]perigee.Warmth{testRev: perigee.Warm, candidateRev: perigee.Warm}
+			p.Revisions = map[perigee.RevisionID]perigee.Warmth{testRev: perigee.Warm, candidateRev: perigee.Warm}
 		})
 	}
 	v := w.view.Load()

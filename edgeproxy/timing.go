@@ -27,7 +27,7 @@ type serverTiming struct {
 	workerTime   time.Duration // time on the worker until the response header; 0 if unknown
 
 	local      *timeline.Timeline // set if the function ran on this node
-	remote     string             // the encoded parts of a peer; "" if it runs an earlier release
+	remote     string             // the encoded parts of a peer
 	relayed    bool               // the peer's response was complete
 	unanswered time.Duration      // time on a peer that sent no response
 }

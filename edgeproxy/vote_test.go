@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
 )
 
@@ -22,22 +21,12 @@ func (votingLocal) Invoke(ctx context.Context, _ *perigee.Function, _ perigee.Re
 }
 
 func TestOnlyTheGatewaySuppliesAVote(t *testing.T) {
-	for _, c := range []struct {
-		name, release, region string
-		level                 uint32
-		want                  string
-	}{
-		{"forwarded", "0.5", "fra", feature.Level, "term"},
-		{"local", "0.5", "syd", feature.Level, ""},
-		{"earlier defaults", "0.4", "fra", feature.Level, ""},
-		{"earlier worker", "0.5", "fra", uint32(feature.Votes) - 1, ""},
-	} {
+	for _, c := range []struct{ name, region, want string }{{"forwarded", "fra", "term"}, {"local", "syd", ""}} {
 		w := newWorld("syd-1", "fra-1")
 		v := w.view.Load()
 		fn, live := *v.Desired.Functions["hello"], *v.Desired.Functions["hello"].Live
-		live.Manifest.Compatibility, live.Manifest.State = c.release, map[string]perigee.Bucket{"carts": {}}
+		live.Manifest.State = map[string]perigee.Bucket{"carts": {}}
 		live.Manifest.Placement.Pin, fn.Live = []string{c.region}, &live
-		v.Observed.Nodes["fra-1"].Manifests = c.level
 		w.set(v.Observed.Nodes, &fn)
 		mesh := newMesh()
 		mesh.add("fra-1", newProxy(t, w, "fra-1", votingLocal{}, mesh))

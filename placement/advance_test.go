@@ -66,7 +66,7 @@ func TestAdvanceReplicasCoverTheAllowedRegions(t *testing.T) {
 
 func TestAdvanceReplicasAvoidNodesThatCannotServe(t *testing.T) {
 	v, live := smallFunctionIn(t, "ams-1", "fra-1", "lon-1 dead", "lon-2", "sao-1 draining", "sin-1 revoked", "sjc-1", "syd-1", "tok-1", "wdc-1")
-	live.Manifest.Runtime, live.Manifest.Compatibility = "v8", "0.9"
+	live.Manifest.Runtime = "v8"
 	v.Observed.Nodes["sjc-1"].Containers.Workerd = ""
 	v.Observed.Nodes["syd-1"].Full = true
 	if got, _ := regionsWithCode(t, v); got != "ams fra lon tok wdc" {
@@ -97,7 +97,6 @@ func TestSomeFunctionsHaveNoAdvanceReplicas(t *testing.T) {
 		"preview":     func(r *perigee.Revision) { r.Manifest.Environment.Name = perigee.PreviewEnvironment },
 		"environment": func(r *perigee.Revision) { r.Manifest.Environment = perigee.Environment{Of: "shop", Name: "staging"} },
 		"private":     func(r *perigee.Revision) { r.Manifest.Private = true },
-		"V8":          func(r *perigee.Revision) { r.Manifest.Runtime, r.Manifest.Compatibility = "v8", "0.8" },
 	} {
 		v, live := smallFunctionIn(t, fiveRegions...)
 		change(live)

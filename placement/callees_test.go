@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // withCallees returns a copy of v in which fn calls one function for each policy.
@@ -45,7 +44,6 @@ func TestRouteAvoidsNodesThatCalleesRefuse(t *testing.T) {
 		own       perigee.Policy
 		callees   []perigee.Policy
 		demand    Demand
-		old       []perigee.NodeID
 		want      string
 	}{
 		{name: "a resident callee", fra: "warm", callees: residingIn("eu"), want: "fra-1"},
@@ -59,14 +57,10 @@ func TestRouteAvoidsNodesThatCalleesRefuse(t *testing.T) {
 		{name: "a forced region wins", fra: "warm", callees: residingIn("eu"), demand: Demand{Steer: Steer{SteerForce, "syd"}}, want: "syd-1"},
 		{name: "a preference does not", fra: "warm", callees: residingIn("eu"), demand: Demand{Steer: Steer{SteerPrefer, "syd"}}, want: "fra-1"},
 		{name: "a dispatcher stays with the client's callee", fra: "warm", callees: residingIn("eu", "eu", "na"), want: "wdc-1"},
-		{name: "an earlier release would lose a rule", fra: "warm", callees: []perigee.Policy{local}, old: []perigee.NodeID{"wdc-1", "fra-1"}, want: "wdc-1 syd-1"},
 	} {
 		d := tt.demand
 		d.Function, d.Entry = function(tt.own), "wdc-1"
 		v := withCallees(cluster(t, "fra-1 "+tt.fra, "wdc-1 warm", "syd-1 warm"), d.Function, tt.callees...)
-		for _, id := range tt.old {
-			v.Observed.Nodes[id].Manifests = uint32(feature.RulesThroughCalls) - 1
-		}
 		if got := names(Route(d, v, nil, noon, 0)); got != tt.want {
 			t.Errorf("%s: candidates %q, want %q", tt.name, got, tt.want)
 		}
@@ -82,7 +76,7 @@ func TestExplanationNamesTheRuleOfTheCallee(t *testing.T) {
 	}
 }
 
-func TestPlanFollowsCalleesOnceAllNodesAreUpgraded(t *testing.T) {
+func TestPlanFollowsTheResidencyOfACallee(t *testing.T) {
 	fn := function(perigee.Policy{Prefer: []string{"syd"}})
 	v := withCallees(cluster(t, "fra-1", "ams-1", "syd-1", "syd-2"), fn, perigee.Policy{})
 	fleet := NewFleet(v)
@@ -95,10 +89,6 @@ func TestPlanFollowsCalleesOnceAllNodesAreUpgraded(t *testing.T) {
 	}
 	resident := withCallees(v, fn, residingIn("eu")...)
 	check("the callee gets a residency", resident, "ams-1", "fra-1")
-	nodes, old := maps.Clone(v.Observed.Nodes), *v.Observed.Nodes["syd-1"]
-	old.Manifests, nodes["syd-1"] = uint32(feature.RulesThroughCalls)-1, &old
-	check("a node runs an earlier release", &perigee.View{Desired: resident.Desired, Observed: &perigee.Observed{Nodes: nodes}}, "syd-1", "syd-2")
-	check("it is upgraded", resident, "ams-1", "fra-1")
 	check("the residency is removed", v, "syd-1", "syd-2")
 }
 

@@ -19,7 +19,6 @@ type RouteReport struct {
 	Candidates []Ranked       `json:"candidates"`
 	Others     []Verdict      `json:"others"`            // nodes that are not candidates, with reasons
 	Refusal    *Refusal       `json:"refusal,omitempty"` // set if no node can serve the request
-	Hedge      *Hedge         `json:"hedge,omitempty"`   // set only by releases before 0.8
 	Changes    []string       `json:"changes"`           // suggested changes that would alter the result
 	Split      *Split         `json:"split,omitempty"`   // the function's traffic split, if any; the entry node fills it in
 
@@ -43,14 +42,6 @@ type Ranked struct {
 	Warm   bool           `json:"warm"`
 	Reason Reason         `json:"reason"` // the reason that the receipt would show if this node served the request
 	Score  Score          `json:"score"`
-}
-
-// Hedge describes where and when an entry node of a release before 0.8 sends a second copy of a slow request. Later
-// releases send none.
-type Hedge struct {
-	Node   perigee.NodeID   `json:"node"`
-	Region perigee.Region   `json:"region"`
-	After  perigee.Duration `json:"after"`
 }
 
 // ExplainRoute reports how Route would handle a request, and why. The first candidate is the best, but others may be

@@ -57,8 +57,7 @@ func (c *Calls) allFlows() []flow {
 	return flows
 }
 
-// divideByRoute divides each region's traffic among the routes of c.profile. The rates still come from the gateways,
-// which also count the requests that run on nodes of earlier releases.
+// divideByRoute divides each region's traffic among the routes of c.profile. The rates still come from the gateways.
 func (c *Calls) divideByRoute(fn *perigee.Function, v *perigee.View) {
 	c.flows = nil
 	defer c.separateCallFree(fn, v)

@@ -9,10 +9,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// instanceView has a container with the defaults of 0.6, and two nodes each in fra, wdc and syd.
+// instanceView has a container, and two nodes each in fra, wdc and syd.
 func instanceView(name string, p perigee.Policy) (*perigee.Function, *perigee.View) {
 	fn := containerFunction(p)
-	fn.Name, fn.Live.Manifest.Compatibility = name, "0.6"
+	fn.Name = name
 	v := containerView(fn, slices.Repeat([]perigee.ContainerSupport{{Arch: "amd64"}}, 6)...)
 	for i, node := range v.Observed.ByID() {
 		node.Region = []perigee.Region{"fra", "wdc", "syd"}[i/2]
@@ -52,7 +52,6 @@ func TestManifestAsksForSeveralInstances(t *testing.T) {
 		"warm":   func(m *perigee.Manifest) { m.Placement.Warm = map[string]int{"fra": 1, "wdc": 1} },
 		"pin":    func(m *perigee.Manifest) { m.Placement.Pin = []string{"fra", "wdc"} },
 		"lambda": func(m *perigee.Manifest) { m.Container.Protocol = perigee.ProtocolLambda },
-		"0.5":    func(m *perigee.Manifest) { m.Compatibility = "0.5" },
 	} {
 		fn, v := instanceView("shop", perigee.Policy{})
 		change(&fn.Live.Manifest)

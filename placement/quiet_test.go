@@ -140,20 +140,18 @@ func TestNearestNodeGetsAReplicaAlthoughEveryRouteFollowsItsData(t *testing.T) {
 	}
 }
 
-func TestQuietFunctionOnV8GrowsOnlyWithNewDefaults(t *testing.T) {
-	for release, grows := range map[string]bool{"0.8": false, "0.9": true} {
-		s, far := quietStage(t, maxSelfContainedBundle)
-		m := &s.view.Desired.Functions["hello"].Live.Manifest
-		m.Runtime, m.Compatibility = "v8", release
-		for id := range s.view.Observed.Nodes {
-			s.set(id, func(p *perigee.Peer) { p.Containers.Workerd = "1" })
-		}
-		for _, region := range far {
-			s.trickle(region, 4, 20)
-		}
-		if got := s.holders(); (len(got) > BaseHolders) != grows {
-			t.Errorf("with the defaults of %s: %v", release, got)
-		}
+func TestQuietFunctionOnV8Grows(t *testing.T) {
+	s, far := quietStage(t, maxSelfContainedBundle)
+	m := &s.view.Desired.Functions["hello"].Live.Manifest
+	m.Runtime = "v8"
+	for id := range s.view.Observed.Nodes {
+		s.set(id, func(p *perigee.Peer) { p.Containers.Workerd = "1" })
+	}
+	for _, region := range far {
+		s.trickle(region, 4, 20)
+	}
+	if got := s.holders(); len(got) <= BaseHolders {
+		t.Errorf("the replicas are %v", got)
 	}
 }
 
@@ -169,7 +167,7 @@ func TestQuietFunctionThatCallsOutGrowsOnlyAsASmallModule(t *testing.T) {
 	} {
 		s, far := quietStage(t, c.size)
 		m := &s.view.Desired.Functions["hello"].Live.Manifest
-		m.Runtime, m.Compatibility, m.Outbound = c.runtime, "0.9", []string{"https://db.example.com"}
+		m.Runtime, m.Outbound = c.runtime, []string{"https://db.example.com"}
 		for id := range s.view.Observed.Nodes {
 			s.set(id, func(p *perigee.Peer) { p.Containers.Workerd = "1" })
 		}

@@ -20,7 +20,6 @@ const (
 	ReasonThrough       Reason = "shortest-in-all"
 	ReasonNearData      Reason = "near-data"
 	ReasonNext          Reason = "next-candidate"
-	ReasonHedge         Reason = "hedge"
 	ReasonLastResort    Reason = "last-resort"
 	ReasonHealthier     Reason = "healthier"
 	ReasonProbe         Reason = "probe"
@@ -86,8 +85,6 @@ func (r Reason) Text() string {
 		return "the route makes several round trips to its data, and takes the least time in total on this node"
 	case ReasonNext:
 		return "higher-ranked nodes rejected the request or did not respond"
-	case ReasonHedge:
-		return "the gateway runs a release before 0.8, and this node answered its second copy of a slow request first"
 	case ReasonLastResort:
 		return "all nodes that have the bundle failed recently, including this one"
 	case ReasonHealthier:

@@ -130,7 +130,7 @@ func TestRoutePicksColdLocalNodeOnlyIfStartIsFasterThanHop(t *testing.T) {
 func TestRouteCountsTheStartTimeOfAStoppedContainer(t *testing.T) {
 	v := cluster(t, "syd-1 warm", "wdc-1 warm")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "syd-1"}
-	d.Function.Live.Manifest.Container = &perigee.Container{Images: []perigee.Image{{Arch: "amd64"}}}
+	d.Function.Live.Manifest.Container = &perigee.Container{Spread: true, Images: []perigee.Image{{Arch: "amd64"}}}
 	for _, p := range v.Observed.Nodes {
 		p.Containers.Arch = "amd64"
 	}

@@ -11,9 +11,6 @@ import (
 // splitWorld is rolloutWorld with "old" as the live revision and "new" as the candidate of a split.
 func splitWorld(text string) (map[perigee.NodeID]*perigee.Peer, *perigee.Function) {
 	nodes, fn := rolloutWorld(text)
-	for _, p := range nodes {
-		p.Manifests = perigee.SplitLevel
-	}
 	fn.Split = &perigee.Split{SplitSettings: perigee.SplitSettings{Percent: 10, MaxErrors: 5}, Candidate: fn.Live}
 	fn.Live, fn.Kept = fn.Kept[0], nil
 	return nodes, fn
@@ -24,25 +21,20 @@ func splitOf(fn *perigee.Function, nodes map[perigee.NodeID]*perigee.Peer) *Spli
 	return NewRollouts(v).SplitOf(fn, Plan{Holders: []perigee.NodeID{"fra-1", "ams-1"}})
 }
 
-func TestTrafficSplitRunsOnlyAfterCanaryPassesOnUpgradedNodes(t *testing.T) {
+func TestTrafficSplitRunsOnlyAfterCanaryPasses(t *testing.T) {
 	for _, c := range []struct {
 		nodes   string
-		tooOld  perigee.NodeID
 		want    SplitState
 		mention string
 	}{
-		{"fra-1:trying ams-1:held", "", SplitStarting, "canary trial on fra-1"},
-		{"fra-1:passed ams-1:held", "", SplitRunning, "new gets 10% of clients"},
-		{"fra-1:passed* ams-1", "", SplitPaused, "no running node has the code"},
-		{"fra-1:passed ams-1:passed wdc-1", "wdc-1", SplitPaused, "runs on wdc-1"},
-		{"fra-1:passed ams-1:passed wdc-1:absent*", "wdc-1", SplitRunning, ""},
-		{"fra-1:passed ams-1:passed wdc-1:failed", "", SplitRolledBack, "on wdc-1"}, // a gateway outside the placement may decide
-		{"fra-1:passed ams-1:failed* wdc-1", "wdc-1", SplitRolledBack, "on ams-1"},
+		{"fra-1:trying ams-1:held", SplitStarting, "canary trial on fra-1"},
+		{"fra-1:passed ams-1:held", SplitRunning, "new gets 10% of clients"},
+		{"fra-1:passed* ams-1", SplitPaused, "no running node has the code"},
+		{"fra-1:passed ams-1:passed wdc-1:absent*", SplitRunning, ""},
+		{"fra-1:passed ams-1:passed wdc-1:failed", SplitRolledBack, "on wdc-1"}, // a gateway outside the placement may decide
+		{"fra-1:passed ams-1:failed* wdc-1", SplitRolledBack, "on ams-1"},
 	} {
 		nodes, fn := splitWorld(c.nodes)
-		if c.tooOld != "" {
-			nodes[c.tooOld].Manifests--
-		}
 		if s := splitOf(fn, nodes); s.State != c.want || !strings.Contains(s.Text(), c.mention) {
 			t.Errorf("%s: got %s (%s), want %s with %q", c.nodes, s.State, s.Text(), c.want, c.mention)
 		}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
@@ -48,31 +47,26 @@ func TestRefusedBundleAffectsOnlyThePlacementOfLargeBundles(t *testing.T) {
 	}
 }
 
-func TestRefusedBundleIsAdvertisedAsAFullDiskToEarlierReleases(t *testing.T) {
+func TestRefusedBundleIsNotAdvertisedAsAFullDisk(t *testing.T) {
 	s := newSingle(t)
-	expect := func(when string, level uint32, wantFull bool, wantRoom perigee.Bytes) {
+	expect := func(when string, wantFull bool, wantRoom perigee.Bytes) {
 		t.Helper()
-		peer := &perigee.Peer{}
-		peer.Manifests = level
-		v := &perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"ams-1": peer}}}
-		if full, room := s.rep.disk.Advertised(v); full != wantFull || room != wantRoom {
-			t.Errorf("%s, with a peer of level %d: full is %t, and the room is %s", when, level, full, room)
+		if full, room := s.rep.disk.Advertised(); full != wantFull || room != wantRoom {
+			t.Errorf("%s: full is %t, and the room is %s", when, full, room)
 		}
 	}
-	const earlier = uint32(feature.BundleRooms) - 1
 
 	s.withRoom(50 * perigee.MiB)
-	expect("before a refusal", earlier, false, 0)
+	expect("before a refusal", false, 0)
 
 	member.WantErr(t, "a large bundle", s.rep.Room(largeRevision("www", 100*perigee.MiB)), "needs 100MiB")
 	s.rep.disk.Look()
-	expect("after a refusal", earlier, true, 50*perigee.MiB)
-	expect("after a refusal", feature.Level, false, 50*perigee.MiB)
+	expect("after a refusal", false, 50*perigee.MiB)
 
 	s.withRoom(-perigee.MiB)
-	expect("within the reserve", feature.Level, true, 50*perigee.MiB)
+	expect("within the reserve", true, 50*perigee.MiB)
 	s.withRoom(100 * perigee.MiB)
-	expect("with room", earlier, false, 0)
+	expect("with room", false, 0)
 }
 
 func TestBundleThatFitsOnlyOnceIsCarriedByItsDeploy(t *testing.T) {

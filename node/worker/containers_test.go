@@ -8,7 +8,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 func TestFunctionsVariablesOverrideThoseOfItsImage(t *testing.T) {
@@ -54,7 +53,7 @@ func TestFailedLoadOnAnAdvanceReplicaIsReportedOnlyIfThatIsPlanned(t *testing.T)
 	// The names decide which nodes a function is planned on.
 	functions := map[string]*perigee.Function{}
 	for i := range 50 {
-		m := perigee.Manifest{Name: fmt.Sprint("app-", i), Source: "app.js", Runtime: "v8", Compatibility: defaults.Current}
+		m := perigee.Manifest{Name: fmt.Sprint("app-", i), Source: "app.js", Runtime: "v8"}
 		if i == 0 { // this node is its second replica, which only stores it
 			m.Placement = perigee.Policy{Pin: []string{"syd", string(self.Region)}, Warm: map[string]int{"syd": 1}}
 		}

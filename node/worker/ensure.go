@@ -286,6 +286,9 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		if h.transports, err = r.bindings.addEnvAndTransports(ctx, rev, b, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
+		if err := h.transports.staticFiles.skippedRules(); err != nil {
+			r.log.Warn("skipped invalid rules of a site", "function", name, "revision", rev.ID, "err", err)
+		}
 
 		// A container that was idle before a restart is loaded without an instance, so that not all start at once.
 		// TrialNone means that the canary run has passed. Such a proven revision on V8 is also loaded without an instance if

@@ -13,7 +13,7 @@ import (
 
 func TestHangingRevisionFailsItsCanary(t *testing.T) {
 	for _, tt := range []struct {
-		name, release   string
+		name            string
 		good, slow      int
 		leave, respond  time.Duration // when the slow requests lose their client or get a response; 0 = never
 		explicitTimeout bool
@@ -29,11 +29,10 @@ func TestHangingRevisionFailsItsCanary(t *testing.T) {
 		{name: "slow responses", slow: 3, respond: hangTime - time.Second},
 		{name: "the timeout allows it", slow: 3, explicitTimeout: true},
 		{name: "uploads", slow: 3, body: -1},
-		{name: "earlier defaults", slow: 3, release: "0.5"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				rev := &perigee.Revision{ID: "r", Manifest: perigee.Manifest{Compatibility: cmp.Or(tt.release, "0.6")}}
+				rev := &perigee.Revision{ID: "r"}
 				rev.Manifest.Limits.Timeout, rev.Manifest.Limits.ExplicitTimeout = perigee.DefaultTimeout, tt.explicitTimeout
 				tr := canariesIn(t, t.TempDir())
 				tr.mustBegin(t, rev.ID)

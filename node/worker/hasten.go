@@ -49,7 +49,7 @@ func (r *Replicator) peersMayBeLoading(view *perigee.View) bool {
 	return len(view.Desired.Functions) >= manyFunctions && time.Since(r.startedAt) < peerLoadTime
 }
 
-// ServeHasten is a peer's part of Hasten. Earlier releases lack the route.
+// ServeHasten is a peer's part of Hasten.
 //
 //	POST /hasten-load/{function}
 func (r *Replicator) ServeHasten(_ http.ResponseWriter, req *http.Request) {

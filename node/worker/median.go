@@ -7,7 +7,7 @@ import (
 
 // medianDuration estimates a revision's median request duration in microseconds. Each request moves the estimate by a
 // fixed fraction toward its own duration, so it settles where half of the requests are slower. Unlike a mean, it is
-// barely affected by outliers. Gateways estimate queueing time from it, and those of earlier releases also rank by it.
+// barely affected by outliers. Gateways estimate queueing time from it.
 type medianDuration struct {
 	micros      atomic.Uint32
 	updatedUnix atomic.Int64

@@ -68,7 +68,7 @@ func TestOnlyRequestsThatMayWriteElsewhereWaitForLeasedReads(t *testing.T) {
 
 func TestRequestWhoseResponseCausesWritesGetsNoLease(t *testing.T) {
 	t.Parallel()
-	m := &perigee.Manifest{Compatibility: "0.6", State: map[string]perigee.Bucket{"cart": {}}}
+	m := &perigee.Manifest{State: map[string]perigee.Bucket{"cart": {}}}
 	ctx := t.Context()
 	client, trigger, callee := mayLease(ctx, m, false), mayLease(ctx, m, true), mayLease(perigee.WithCall(ctx, 1, "front"), m, false)
 	if !client || trigger || callee {

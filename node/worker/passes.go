@@ -60,7 +60,7 @@ func (p earlierPasses) forget(view *perigee.View, advertised map[perigee.Revisio
 	})
 }
 
-// addTo returns the canary states with an entry for each pass. Releases before 0.6 ignore such entries.
+// addTo returns the canary states with an entry for each pass.
 func (p earlierPasses) addTo(states map[perigee.RevisionID]perigee.Trial) map[perigee.RevisionID]perigee.Trial {
 	if len(p) == 0 {
 		return states

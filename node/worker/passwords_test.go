@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 func TestOnlyGatewaysInTheResidencyGetDigestsAndOnlyOfPasswords(t *testing.T) {
@@ -29,31 +28,6 @@ func TestOnlyGatewaysInTheResidencyGetDigestsAndOnlyOfPasswords(t *testing.T) {
 		node := perigee.NodeClaims{ID: perigee.NodeID(c.node), Region: perigee.Region(c.node[:3])}
 		if got := passwordForGateway(d, secretVersionID{"shop", c.secret, c.version}, node) != nil; got != c.want {
 			t.Errorf("%+v: got %v", c, got)
-		}
-	}
-}
-
-func TestEarlierReleaseGetsNoRevisionFromBeforeThePassword(t *testing.T) {
-	public := &perigee.Revision{Manifest: perigee.Manifest{Name: "shop"}}
-	protected := &perigee.Revision{Manifest: perigee.Manifest{Name: "shop", PasswordSecret: "PASSWORD"}}
-	for i, c := range []struct {
-		live, requested *perigee.Revision
-		level           uint32
-		allowed         bool
-	}{
-		{public, public, uint32(feature.Passwords) - 1, true},
-		{public, protected, uint32(feature.Passwords) - 1, false},
-		{protected, public, uint32(feature.Passwords) - 1, false},
-		{protected, public, uint32(feature.Passwords), true},
-	} {
-		peer := &perigee.Peer{}
-		peer.Manifests = c.level
-		v := &perigee.View{
-			Desired:  &perigee.Desired{Functions: map[string]*perigee.Function{"shop": {Live: c.live}}},
-			Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"ams-1": peer}},
-		}
-		if err := checkKeepsClosed(v, "ams-1", c.requested); (err == nil) != c.allowed {
-			t.Errorf("case %d: got %v", i, err)
 		}
 	}
 }

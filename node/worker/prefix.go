@@ -29,13 +29,6 @@ func stripRoutePrefix(m *perigee.Manifest, d *perigee.Desired, r *http.Request) 
 	return &out
 }
 
-// PathSeen is like FunctionPath, but knows only the hosts of routes.
-//
-// Deprecated: Use FunctionPath.
-func PathSeen(m *perigee.Manifest, domain string, r *http.Request) string {
-	return FunctionPath(m, &perigee.Desired{Domain: domain}, r)
-}
-
 // FunctionPath returns the path of a request as the function sees it.
 func FunctionPath(m *perigee.Manifest, d *perigee.Desired, r *http.Request) string {
 	return ensureLeadingSlash(r.URL.Path[len(routePrefixToStrip(m, d, r)):])

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
-func TestSiteAppliesItsRuleFilesFromCompatibility07(t *testing.T) {
+func TestSiteAppliesItsRuleFiles(t *testing.T) {
 	files := packedSite(t, perigee.Manifest{}, map[string]string{
 		"admin/index.html": "admin",
 		"_redirects":       "/old/* /new/:splat 301\n/staff /admin/ 200\n/raw/* /:splat 200",
@@ -19,22 +19,19 @@ func TestSiteAppliesItsRuleFilesFromCompatibility07(t *testing.T) {
 	}).files
 
 	for _, c := range []struct {
-		release, path, want string
-		beforeProgram       bool
+		path, want    string
+		beforeProgram bool
 	}{
-		{"0.7", "/old/a%2Fb?c", "301 /docs/new/a%2Fb?c ", true},
-		{"0.7", "/staff", "200  admin", true},
-		{"0.7", "/admin/", "200 DENY admin", true},
-		{"0.7", "//%61dmin/", "200 DENY admin", true},
-		{"0.7", "/_redirects", "404 ", false},
-		{"0.7", "/_REDIRECTS", "404 ", false},
-		{"0.7", "/a/../%5Fheaders", "404 ", false},
-		{"0.7", "/raw/_headers", "404 ", true},
-		{"0.6", "/old/a", "404 ", false},
-		{"0.6", "/admin/", "200  admin", true},
-		{"0.6", "/_redirects", "200  /old", true},
+		{"/old/a%2Fb?c", "301 /docs/new/a%2Fb?c ", true},
+		{"/staff", "200  admin", true},
+		{"/admin/", "200 DENY admin", true},
+		{"//%61dmin/", "200 DENY admin", true},
+		{"/_redirects", "404 ", false},
+		{"/_REDIRECTS", "404 ", false},
+		{"/a/../%5Fheaders", "404 ", false},
+		{"/raw/_headers", "404 ", true},
 	} {
-		rev := &perigee.Revision{Manifest: perigee.Manifest{Files: "public", Compatibility: c.release}}
+		rev := &perigee.Revision{Manifest: perigee.Manifest{Files: "public"}}
 		transports, err := new(bindings).newGuestTransports(rev, &bundle.Bundle{Files: files})
 		if err != nil {
 			t.Fatal(err)
@@ -45,6 +42,38 @@ func TestSiteAppliesItsRuleFilesFromCompatibility07(t *testing.T) {
 		beforeProgram := transports.staticFiles.hasFile(httptest.NewRequest("GET", c.path, nil))
 		if !strings.HasPrefix(got, c.want) || beforeProgram != c.beforeProgram {
 			t.Errorf("%+v: got %q, %v", c, got, beforeProgram)
+		}
+	}
+}
+
+func TestStoredRevisionLoadsWithoutItsInvalidRules(t *testing.T) {
+	headers := "X-Early: 1\n/*\n  X-Frame-Options: DENY\n  no colon\n  X-Next: kept\n*.js\n  X-Frame-Options: ALLOW\n"
+	files := packedSite(t, perigee.Manifest{}, map[string]string{
+		"a.txt":      "a",
+		"_headers":   headers,
+		"_redirects": strings.Repeat("/a /b 418\n", 50) + "/old /new 301",
+	}).files
+
+	for _, m := range []perigee.Manifest{
+		{Files: "public"},
+		{Files: "public", Compatibility: "0.6"},
+		{Files: "public", Assets: perigee.Assets{NotFoundHandling: "404-page"}},
+	} {
+		transports, err := new(bindings).newGuestTransports(&perigee.Revision{Manifest: m}, &bundle.Bundle{Files: files})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		site := transports.staticFiles
+		if err := site.skippedRules(); err == nil || !strings.Contains(err.Error(), "_headers:4") {
+			t.Errorf("the skipped rules are %v", err)
+		}
+		resp := askSite(site, "GET", "/a.txt")
+		if got := fmt.Sprint(resp.StatusCode, resp.Header["X-Frame-Options"], resp.Header["X-Next"]); got != "200 [DENY] [kept]" {
+			t.Errorf("a file has %s", got)
+		}
+		if got := askSite(site, "GET", "/old").Header.Get("Location"); got != "/new" {
+			t.Errorf("the redirect leads to %q", got)
 		}
 	}
 }
@@ -74,18 +103,17 @@ func siteResponse(t *testing.T, m perigee.Manifest, redirects, path string) stri
 
 func TestRewritesSkipFilesUnlessForcedOnEveryKindOfSite(t *testing.T) {
 	kinds := []perigee.Assets{{}, {NotFoundHandling: "404-page"}, {NotFoundHandling: "single-page-application", Pages: true}}
-	for _, c := range []struct{ release, redirects, path, want string }{
-		{"0.8", "/admin/* /admin/index.html 200", "/admin/app.js", "200 script"},
-		{"0.8", "/admin/* /admin/index.html 200", "/admin/users/7", "200 admin"},
-		{"0.8", "/admin/* /admin/ 200\n/admin/app.js /new.js", "/admin/app.js", "302 /new.js"},
-		{"0.8", "/admin/app.js /down.html 200", "/admin/app.js", "200 down"},
-		{"0.7", "/admin/* /admin/ 200", "/admin/app.js", "200 admin"},
-		{"0.8", "/* /down.html 200!", "/admin/app.js", "200 down"},
-		{"0.7", "/* /down.html 200!", "/", "200 down"},
-		{"0.8", "/* /index.html 200!", "/admin/", "200 home"},
+	for _, c := range []struct{ redirects, path, want string }{
+		{"/admin/* /admin/index.html 200", "/admin/app.js", "200 script"},
+		{"/admin/* /admin/index.html 200", "/admin/users/7", "200 admin"},
+		{"/admin/* /admin/ 200\n/admin/app.js /new.js", "/admin/app.js", "302 /new.js"},
+		{"/admin/app.js /down.html 200", "/admin/app.js", "200 down"},
+		{"/* /down.html 200!", "/admin/app.js", "200 down"},
+		{"/* /down.html 200!", "/", "200 down"},
+		{"/* /index.html 200!", "/admin/", "200 home"},
 	} {
 		for _, kind := range kinds {
-			if got := siteResponse(t, perigee.Manifest{Compatibility: c.release, Assets: kind}, c.redirects, c.path); got != c.want {
+			if got := siteResponse(t, perigee.Manifest{Assets: kind}, c.redirects, c.path); got != c.want {
 				t.Errorf("%+v with %+v: got %q", c, kind, got)
 			}
 		}

@@ -50,9 +50,14 @@ func TestOnlyWranglerProjectsLimitTheirTimers(t *testing.T) {
 			t.Errorf("%+v: got %t", tt, got)
 		}
 
-		program[engine.V8SettingsFile].Data = []byte("{}")
+		program[engine.V8SettingsFile].Data = []byte(`{"joins_sockets": true}`)
 		if got := engine.LimitsTimers(program); got != tt.isWorker {
-			t.Errorf("%+v: got %t without the setting, as in the bundles of earlier releases", tt, got)
+			t.Errorf("%+v: got %t without the setting, as in the bundles of 0.8 and 0.9", tt, got)
+		}
+
+		program[engine.V8SettingsFile].Data = []byte("{}")
+		if !engine.LimitsTimers(program) {
+			t.Errorf("%+v: a bundle of 0.7 does not limit its timers", tt)
 		}
 	}
 }

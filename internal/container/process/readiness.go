@@ -48,7 +48,10 @@ func (s *server) awaitApp(ctx context.Context, began time.Time) error {
 		}
 	}
 	failure = fmt.Errorf("GET %s: %w, with the host %s", p.spec.Probe.URL.Path, failure, p.spec.Probe.Host)
-	if p.manifest.Health != "" || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+
+	// A stored revision may have passed its canary run when any status below 500 was healthy. It must keep starting.
+	mayServe := p.manifest.Health == "" || (p.spec.Proven && errors.As(failure, new(missedHandlerError)))
+	if !mayServe || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return failure
 	}
 	// This may be the app's own response, as in a maintenance mode, and its other pages may work. A deploy's probe judges it.
@@ -58,11 +61,19 @@ func (s *server) awaitApp(ctx context.Context, began time.Time) error {
 
 func (s *server) checkHealth(ctx context.Context) error {
 	status, err := s.sendProbe(ctx)
-	if err == nil && !IsHealthy(s.instance.pool.manifest, status) {
-		return fmt.Errorf("status %d", status)
+	switch {
+	case err != nil || IsHealthy(s.instance.pool.manifest, status):
+		return err
+	case status < http.StatusInternalServerError:
+		return missedHandlerError(status)
 	}
-	return err
+	return fmt.Errorf("status %d", status)
 }
+
+// missedHandlerError is the status of a health check that has not reached its handler.
+type missedHandlerError int
+
+func (e missedHandlerError) Error() string { return fmt.Sprintf("status %d", int(e)) }
 
 func (s *server) checkRoute(ctx context.Context) error {
 	wait, cancel := context.WithTimeout(ctx, slowRouteTime)

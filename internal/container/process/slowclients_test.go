@@ -36,12 +36,11 @@ func TestStreamsAreNotBuffered(t *testing.T) {
 
 func TestManifestCanKeepBodiesUnbuffered(t *testing.T) {
 	for _, m := range []*perigee.Manifest{
-		{Compatibility: "0.5", Container: &perigee.Container{}},
-		{Compatibility: "0.6", Container: &perigee.Container{Unbuffered: true}},
-		{Compatibility: "0.6", Container: &perigee.Container{Protocol: perigee.ProtocolH2C}},
+		{Container: &perigee.Container{Unbuffered: true}},
+		{Container: &perigee.Container{Protocol: perigee.ProtocolH2C}},
 	} {
 		if buffersBodies(m) {
-			t.Errorf("%s with %+v is buffered", m.Compatibility, m.Container)
+			t.Errorf("%+v is buffered", m.Container)
 		}
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 func TestUploadsWaitForRoomButNotForSlowClients(t *testing.T) {
@@ -19,7 +18,7 @@ func TestUploadsWaitForRoomButNotForSlowClients(t *testing.T) {
 		n.busyContainer("container", 948) // the lanes then hold one and two of the files
 		in, file := n.busyProcess("shop", 10), make([]byte, 4<<20)
 		m := in.pool.manifest
-		m.Compatibility, m.Limits.Timeout = defaults.Current, perigee.DefaultTimeout
+		m.Limits.Timeout = perigee.DefaultTimeout
 
 		var admitted, refused atomic.Int32
 		upload := func(body io.Reader, size int) *exchange {

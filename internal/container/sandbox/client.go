@@ -46,6 +46,7 @@ func (c *Client) Retain(ctx context.Context, keep []perigee.Digest) error {
 // Create prepares an instance, whose program runs after Start. The context covers only this call. The caller must close
 // the instance.
 func (c *Client) Create(ctx context.Context, spec Spec) (*Instance, error) {
+	spec.LikeDocker = true
 	req := request{Op: opCreate, Spec: spec, Group: spec.Group.encode()}
 	for _, entry := range spec.Env {
 		req.Env = append(req.Env, []byte(entry))
@@ -58,13 +59,16 @@ func (c *Client) Create(ctx context.Context, spec Spec) (*Instance, error) {
 	if err != nil {
 		return nil, err
 	}
-	in.client, in.id, in.fallback, in.remoteClients = c, resp.ID, resp.Fallback, spec.RemoteClients
-	in.destinations = destinations(spec.OwnAddress && resp.OwnAddress)
-	if in.id == "" && spec.Disk > 0 {
-		in.fallback = ErrOutdated.Error()
+	if !resp.OwnAddress {
+		in.Close()
+		return nil, errOutdated
 	}
+	in.client, in.id, in.fallback = c, resp.ID, resp.Fallback
 	return in, nil
 }
+
+// errOutdated refuses a service that a package upgrade has left running since release 0.8 or before.
+var errOutdated = fmt.Errorf("%w, because it runs an unsupported release: run `systemctl restart perigee-sandbox`", ErrUnavailable)
 
 // initPath is the path of process 1 inside a container.
 const initPath = "/dev/init"

@@ -55,7 +55,7 @@ func (c *container) create(group groupLimit) (pipes []int, err error) {
 	if err := c.mountBundle(hostname); err != nil {
 		return nil, err
 	}
-	c.ownInit = c.spec.LikeDocker && bringsInit(c.spec.Args)
+	c.ownInit = bringsInit(c.spec.Args)
 	if !c.ownInit {
 		c.spec.Args = append([]string{initPath, "--"}, c.spec.Args...)
 	}
@@ -187,7 +187,7 @@ func (c *container) signal(signal syscall.Signal) error {
 		return errors.New("the container has not been started")
 	}
 	c.usage() // without a cgroup, the CPU time of killed processes is lost
-	if c.spec.LikeDocker && !c.ownInit && signal != unix.SIGKILL && !c.server.Runtime.hasOwnKernel() {
+	if !c.ownInit && signal != unix.SIGKILL && !c.server.Runtime.hasOwnKernel() {
 		if family := c.process.family(); len(family) > 1 {
 			for _, p := range family[1].recipients(signal) { // the program is the first child of process 1
 				_ = unix.Kill(int(p), signal) // it may have ended

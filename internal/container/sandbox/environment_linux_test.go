@@ -19,19 +19,15 @@ import (
 
 func TestClientsAreNotLocalOnAnyListener(t *testing.T) {
 	c, _ := newClient(t)
-	for _, tt := range []struct {
-		listen, peer string
-		remote       bool
-	}{
-		{":80", "127.0.0.1", false},
-		{":80", sandbox.GatewayIPv4, true},
-		{"127.0.0.1:80", sandbox.GatewayIPv4, true},
-		{"[::1]:80", sandbox.GatewayIPv6, true},
+	for _, tt := range []struct{ listen, peer string }{
+		{":80", sandbox.GatewayIPv4},
+		{"127.0.0.1:80", sandbox.GatewayIPv4},
+		{"[::1]:80", sandbox.GatewayIPv6},
 	} {
 		if _, err := os.Stat("/proc/net/tcp6"); err != nil && tt.peer == sandbox.GatewayIPv6 {
 			continue
 		}
-		p := sandboxtest.NewProbe(t, c, sandbox.Spec{RemoteClients: tt.remote}, "serve-peer "+tt.listen)
+		p := sandboxtest.NewProbe(t, c, sandbox.Spec{}, "serve-peer "+tt.listen)
 		outbound, err := p.Listen(sandbox.OutboundPort) // it must not get the server's replies
 		must(t, err)
 		defer outbound.Close()
@@ -53,20 +49,16 @@ func TestClientsAreNotLocalOnAnyListener(t *testing.T) {
 
 func TestServerOnAllAddressesIsNotReachedAtTheLoopback(t *testing.T) {
 	c, _ := newClient(t)
-	for _, tt := range []struct {
-		command, local string
-		own            bool
-	}{
-		{"serve-local :80", "127.0.0.1", false},
-		{"serve-local :80", sandbox.ContainerIPv4, true},
-		{"serve-local 127.0.0.1:80", "127.0.0.1", true},
-		{"serve-local6 [::]:80", sandbox.ContainerIPv6, true},
-		{"serve-local6 [::1]:80", "::1", true},
+	for _, tt := range []struct{ command, local string }{
+		{"serve-local :80", sandbox.ContainerIPv4},
+		{"serve-local 127.0.0.1:80", "127.0.0.1"},
+		{"serve-local6 [::]:80", sandbox.ContainerIPv6},
+		{"serve-local6 [::1]:80", "::1"},
 	} {
 		if _, err := os.Stat("/proc/net/tcp6"); err != nil && strings.Contains(tt.local, ":") {
 			continue
 		}
-		p := sandboxtest.NewProbe(t, c, sandbox.Spec{RemoteClients: true, OwnAddress: tt.own}, tt.command)
+		p := sandboxtest.NewProbe(t, c, sandbox.Spec{}, tt.command)
 		outbound, err := p.Listen(sandbox.OutboundPort) // it must not get the connections
 		must(t, err)
 		defer outbound.Close()
@@ -89,7 +81,7 @@ func TestServerOnAllAddressesIsNotReachedAtTheLoopback(t *testing.T) {
 // A server may call itself at the local address of a request.
 func TestConnectionToOwnAddressStaysInTheContainer(t *testing.T) {
 	c, _ := newClient(t)
-	p := sandboxtest.NewProbe(t, c, sandbox.Spec{RemoteClients: true, OwnAddress: true}, "spawn serve :81", "tunnel :80")
+	p := sandboxtest.NewProbe(t, c, sandbox.Spec{}, "spawn serve :81", "tunnel :80")
 	outbound, err := p.Listen(sandbox.OutboundPort)
 	must(t, err)
 	defer outbound.Close()
@@ -121,10 +113,9 @@ func TestImagesOwnInitIsProcess1(t *testing.T) {
 		spec sandbox.Spec
 		want string
 	}{
-		{sandbox.Spec{LikeDocker: true, Layers: probeAs(t, "init"), Args: []string{"/init", "first", "chroot /bin"}}, "true"},
-		{sandbox.Spec{LikeDocker: true, Layers: s6, Args: []string{"probe", "first"}}, "true"},
-		{sandbox.Spec{LikeDocker: true, Args: []string{"probe", "first", "echo init"}}, "false\ninit"},
-		{sandbox.Spec{Layers: probeAs(t, "init"), Args: []string{"/init", "first", "chroot /bin"}}, "false\noperation not permitted"},
+		{sandbox.Spec{Layers: probeAs(t, "init"), Args: []string{"/init", "first", "chroot /bin"}}, "true"},
+		{sandbox.Spec{Layers: s6, Args: []string{"probe", "first"}}, "true"},
+		{sandbox.Spec{Args: []string{"probe", "first", "echo init"}}, "false\ninit"},
 	} {
 		wantLines(t, sandboxtest.NewProbe(t, c, tt.spec).Run(), tt.want)
 	}
@@ -135,7 +126,7 @@ func TestStopSignalPassesAShellWithoutATrap(t *testing.T) {
 	if info.Runtime == "runsc" {
 		t.Skip("needs kernel support: the service cannot see the processes of gVisor")
 	}
-	spec := sandbox.Spec{LikeDocker: true, Layers: probeAs(t, "bin/sh"), Args: []string{"sh", "untrap", "call trap", "echo done"}}
+	spec := sandbox.Spec{Layers: probeAs(t, "bin/sh"), Args: []string{"sh", "untrap", "call trap", "echo done"}}
 	p := sandboxtest.NewProbe(t, c, spec).Ready()
 	programs, err := p.Programs(t.Context())
 	must(t, err)

@@ -6,7 +6,7 @@ import (
 )
 
 // Group is a memory limit that several instances share, in addition to their own. When they reach it, the largest of them
-// is killed. A service without limits ignores it, and so does one from before release 0.8.
+// is killed. A service without limits ignores it.
 type Group struct {
 	name  string
 	limit atomic.Int64

@@ -2,13 +2,9 @@ package sandbox
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 )
-
-// ErrOutdated reports a service of release 0.5, which a package upgrade leaves running.
-var ErrOutdated = errors.New("the sandbox service runs an earlier release: run `systemctl restart perigee-sandbox`, which restarts all containers")
 
 // ScanPause is the least ratio of the time between two scans of a writable layer to the time that one takes.
 const ScanPause = 200
@@ -57,9 +53,6 @@ func (in *Instance) DiskFallback() string { return in.fallback }
 
 // inspect uses a connection of its own, so that requests do not wait for their sockets meanwhile.
 func (in *Instance) inspect(ctx context.Context, req request) (response, error) {
-	if in.id == "" {
-		return response{}, ErrOutdated
-	}
 	req.ID = in.id
 	return in.client.call(ctx, req)
 }

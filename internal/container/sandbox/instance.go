@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/netip"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -36,8 +35,6 @@ type Instance struct {
 	fallback string
 
 	sockets, sockets6 socketStock
-	remoteClients     bool
-	destinations      []netip.Addr // the addresses that Dial tries, best first
 	destination       atomic.Int32 // the index of the one that the latest connection used
 	nodePorts         sync.Map     // the keys are the ports of Listen
 

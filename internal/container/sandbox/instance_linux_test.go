@@ -180,7 +180,7 @@ func TestContainerSeesNeitherTheHostNorItsNeighbor(t *testing.T) {
 		return
 	}
 	status := sandboxtest.NewProbe(t, c, sandbox.Spec{}, "cat /proc/self/status", "ls /proc/1/fd/*").Run()
-	for _, want := range []string{"PPid:\t1\n", "NoNewPrivs:\t1", "Seccomp:\t2", "CapBnd:\t00000000000001fb", "[/proc/1/fd/0 /proc/1/fd/1 /proc/1/fd/2]"} {
+	for _, want := range []string{"PPid:\t1\n", "NoNewPrivs:\t1", "Seccomp:\t2", "CapBnd:\t00000000000401fb", "[/proc/1/fd/0 /proc/1/fd/1 /proc/1/fd/2]"} {
 		if !strings.Contains(status, want) {
 			t.Errorf("the status lacks %q:\n%s", want, status)
 		}

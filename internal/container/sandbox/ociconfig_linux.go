@@ -22,18 +22,15 @@ const (
 	oomScore     = 1000 // a machine without memory kills containers before the node
 )
 
-// rootCapabilities let an entry script prepare files and switch users. They apply only in the container's user namespace,
-// which does not own its network.
+// rootCapabilities let an entry script prepare files and switch users, also with `chroot --userspec`. They apply only in the
+// container's user namespace, which does not own its network.
 var rootCapabilities = []string{
-	"CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID",
+	"CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT",
 }
-
-// dockerCapabilities are those of Spec.LikeDocker. Entry scripts also switch users with `chroot --userspec`.
-var dockerCapabilities = append(slices.Clone(rootCapabilities), "CAP_SYS_CHROOT")
 
 // seccompProfile returns Docker's default filter, for the native architecture only.
 func seccompProfile() (*specs.LinuxSeccomp, error) {
-	process := &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: dockerCapabilities}}
+	process := &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: rootCapabilities}}
 	profile, err := seccomp.GetDefaultProfile(&specs.Spec{Process: process})
 	if err != nil {
 		return nil, fmt.Errorf("build the seccomp filter: %w", err)
@@ -82,17 +79,13 @@ func ociProcess(spec Spec, ids idMapping) (*specs.Process, error) {
 		return nil, err
 	}
 	files.Max = min(files.Max, maxOpenFiles)
-	capabilities := rootCapabilities
-	if spec.LikeDocker {
-		capabilities = dockerCapabilities
-	}
 	p := &specs.Process{
 		Args:            spec.Args,
 		Env:             lastValues(append([]string{"PATH=" + defaultPath, "HOME=" + account.Home}, spec.Env...)),
 		Cwd:             path.Join("/", spec.Dir),
 		NoNewPrivileges: true,
 		OOMScoreAdj:     new(oomScore),
-		Capabilities:    &specs.LinuxCapabilities{Bounding: capabilities},
+		Capabilities:    &specs.LinuxCapabilities{Bounding: rootCapabilities},
 		Rlimits:         []specs.POSIXRlimit{{Type: "RLIMIT_NOFILE", Soft: files.Max, Hard: files.Max}, {Type: "RLIMIT_CORE"}},
 	}
 	if ids.hasUsers() {
@@ -102,7 +95,7 @@ func ociProcess(spec Spec, ids idMapping) (*specs.Process, error) {
 		}
 	}
 	if p.User.UID == 0 {
-		p.Capabilities.Effective, p.Capabilities.Permitted = capabilities, capabilities
+		p.Capabilities.Effective, p.Capabilities.Permitted = rootCapabilities, rootCapabilities
 	}
 	return p, nil
 }

@@ -30,14 +30,14 @@ const (
 	DNSPort      = 53
 )
 
-// With Spec.RemoteClients, the node connects from these addresses. The first is that of Docker's default bridge. Both are
+// The node connects from these addresses. The first is that of Docker's default bridge. Both are
 // private, because frameworks trust the forwarded headers of such proxies.
 const (
 	GatewayIPv4 = "172.17.0.1"
 	GatewayIPv6 = "fd00:17::1"
 )
 
-// With Spec.OwnAddress, the node connects to these addresses of the container. RFC 7600 reserves the first as a dummy, so
+// The node connects to these addresses of the container. RFC 7600 reserves the first as a dummy, so
 // it hides no destination of an outbound connection.
 const (
 	ContainerIPv4 = "192.0.0.8"
@@ -73,11 +73,11 @@ type Spec struct {
 	CPU       float64  `json:"cpu"`       // the limit in cores; 0 means none
 	Processes int      `json:"processes"` // the limit on processes and threads; default 1024
 
-	Disk          int64 `json:"disk"`        // the limit in bytes for written files, which are then on disk; 0 keeps them in memory
-	RemoteClients bool  `json:"-"`           // Dial connects from a gateway address instead of the loopback
-	OwnAddress    bool  `json:"-"`           // Dial prefers the container's own address to the loopback
-	LikeDocker    bool  `json:"like_docker"` // an image's init is process 1, root may chroot, and signals pass through shells
-	SelfTest      bool  `json:"self_test"`   // Create fails unless a directory of the image can be replaced
+	Disk     int64 `json:"disk"`      // the limit in bytes for written files, which are then on disk; 0 keeps them in memory
+	SelfTest bool  `json:"self_test"` // Create fails unless a directory of the image can be replaced
+
+	// LikeDocker is set by Create. Without it, a service of 0.10 treats init processes and signals unlike Docker.
+	LikeDocker bool `json:"like_docker"`
 
 	// The streams may be nil. Writes to Stdout and Stderr are never concurrent.
 	Stdin  io.Reader `json:"-"`

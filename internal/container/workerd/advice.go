@@ -4,7 +4,7 @@ import "strings"
 
 // adviceByError explains the errors of programs that work in WebAssembly, if their text does not lead to the cause.
 var adviceByError = []struct{ text, advice string }{
-	{"invalid peer certificate: UnknownIssuer", `To trust a private CA on V8, put its certificate in a variable or secret with the word CA in its name, such as DATABASE_CA. That needs compatibility = "0.8" or later`},
+	{"invalid peer certificate: UnknownIssuer", `To trust a private CA on V8, put its certificate in a variable or secret with the word CA in its name, such as DATABASE_CA`},
 	{"perigeeDeno is not defined", `V8 lacks the APIs of Deno: export a fetch handler and use process.env, or remove runtime = "v8"`},
 }
 

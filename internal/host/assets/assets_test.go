@@ -16,6 +16,9 @@ import (
 func newRouter(t *testing.T, files fstest.MapFS, config perigee.Assets) *Router {
 	t.Helper()
 	rt, err := New(files, &perigee.Manifest{Assets: config})
+	if err == nil {
+		err = rt.Skipped()
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +95,7 @@ func TestRedirectsAndHeadersFilesAreApplied(t *testing.T) {
 		t.Errorf("headers: %s", got)
 	}
 	for text, file := range map[string]string{"/a": redirectsFile, "/a /b 418": redirectsFile, "/a https://b 200": redirectsFile, "X-A: 1": headersFile} {
-		if _, err := New(fstest.MapFS{file: {Data: []byte("\n" + text)}}, &perigee.Manifest{}); err == nil || !strings.HasPrefix(err.Error(), file+":2: ") {
+		if _, err := Check(fstest.MapFS{file: {Data: []byte("\n" + text)}}, &perigee.Manifest{}); err == nil || !strings.HasPrefix(err.Error(), file+":2: ") {
 			t.Errorf("%q: error %v", text, err)
 		}
 	}
@@ -103,13 +106,13 @@ func FuzzRules(f *testing.F) {
 	f.Add("/* /:splat", "", "//")
 	f.Fuzz(func(t *testing.T, redirects, headers, path string) {
 		files := fstest.MapFS{"404.html": {}, redirectsFile: {Data: []byte(redirects)}, headersFile: {Data: []byte(headers)}}
-		m := &perigee.Manifest{Compatibility: "0.8", Assets: perigee.Assets{NotFoundHandling: "404-page"}}
+		m := &perigee.Manifest{Assets: perigee.Assets{NotFoundHandling: "404-page"}}
 		rt, err := New(files, m)
-		if _, refusal := Check(files, m); (refusal == nil) != (err == nil) {
-			t.Fatalf("the deploy says %v, and a node says %v", refusal, err)
-		}
 		if err != nil {
-			return
+			t.Fatal(err)
+		}
+		if _, refusal := Check(files, m); refusal == nil && rt.Skipped() != nil {
+			t.Fatalf("the deploy accepts a rule that a node skips: %v", rt.Skipped())
 		}
 		r := &http.Request{Method: "GET", URL: &url.URL{Path: path}}
 		rt.SetHeaders(http.Header{}, r)

@@ -145,21 +145,6 @@ func TestProxyDoesNotPassOnTheGatewaysConnectingIP(t *testing.T) {
 	}
 }
 
-func TestFunctionWithEarlierDefaultsSendsTheHostOfTheURL(t *testing.T) {
-	e, o := loopback(t, serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("X-Got", r.Host) })), Limits{})
-	r, _ := http.NewRequestWithContext(t.Context(), "GET", o, nil)
-	transport := newTransport(t, e, o)
-	r.Host, transport.SendsURLHost = "tenant.test", true
-	resp, err := transport.RoundTrip(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp.Body.Close()
-	if got := resp.Header.Get("X-Got"); got != r.URL.Host {
-		t.Errorf("the origin got the host %q", got)
-	}
-}
-
 // gRPC needs HTTP/2 with any origin scheme, and its servers require "TE: trailers".
 func TestGRPCUsesHTTP2WithTrailers(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -37,8 +37,7 @@ type Databases struct {
 	Connect func(ctx context.Context, command bool) Session
 	Code    func(error) Code // classifies the errors of a Session and its files
 
-	Snapshots bool // see Snapshot
-	ReadOnly  bool // refuses all writes, as after FS.BeginWarmUp
+	ReadOnly bool // refuses all writes, as after FS.BeginWarmUp
 }
 
 // Session is the access of one request, command or startup to the databases.
@@ -88,7 +87,7 @@ const (
 	Read     Intent = iota
 	Deferred        // may write later; takes the write lock unless another connection of the guest holds it
 	Write
-	Snapshot // within BEGIN DEFERRED; Read with Databases.Snapshots, and otherwise Deferred
+	Snapshot // within BEGIN DEFERRED; takes no lock, like Read
 )
 
 // Guest is the request that uses an FS.
@@ -124,7 +123,7 @@ func New(d *Databases, g Guest) *FS { return &FS{databases: d, guest: g, warming
 
 // SetIntent applies to the transactions that begin from now on. They wait for the write lock for at least timeout.
 func (f *FS) SetIntent(intent Intent, timeout time.Duration) {
-	if intent == Snapshot && f.databases.Snapshots {
+	if intent == Snapshot {
 		intent = Read
 	}
 	f.intent, f.lockTimeout = intent, timeout

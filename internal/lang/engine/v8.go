@@ -51,6 +51,11 @@ func LimitsTimers(program fs.FS) bool {
 		return *settings.LimitsTimers
 	}
 
+	// Release 0.7 canceled the timers of every program with their request.
+	if !settings.JoinsSockets {
+		return true
+	}
+
 	sourceMap, _ := fs.ReadFile(program, sourceMapFileName) // without one, nothing is known
 	return bytes.Contains(sourceMap, []byte(wranglerModule))
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -258,7 +257,7 @@ func TestBlockOutlastsAnOutageAndARestart(t *testing.T) {
 
 func TestNodesOfOneRegionAreCompared(t *testing.T) {
 	simulate(t, perigee.Policy{}, func(w *world) {
-		w.changeNode(wdc, func(n *perigee.Peer) { n.Manifests = uint32(feature.RouteProfiles) - 1 }) // it cannot probe
+		w.changeNode(wdc, func(n *perigee.Peer) { n.Draining = true }) // it cannot probe
 		w.changeNode(fra, func(n *perigee.Peer) { n.Region = "syd" })
 		w.closeFirewall(syd)
 		if failed := w.failedVisits(5, 30*time.Second, "/orders", syd, fra); failed > 1 {

@@ -12,28 +12,26 @@ const noProfile = ""
 
 func TestNewWritesAndSomeNewPagesStartAtThePrimary(t *testing.T) {
 	for _, c := range []struct {
-		release, reads, knownGoesTo, request string
-		signedIn, want                       bool
+		reads, knownGoesTo, request string
+		signedIn, want              bool
 	}{
-		{"0.6", "", placement.OwnState, "POST /notes", false, true},
-		{"0.6", "", placement.OwnState, "GET /home", true, true},
-		{"0.6", "", placement.OwnState, "GET /home", false, false},
-		{"0.6", "", placement.OwnState, "GET /site.css", true, false},
-		{"0.6", "", placement.OwnState, "GET /about", true, false},
-		{"0.6", "", placement.OwnState, "GET /new/home", true, true},
-		{"0.6", "", placement.OwnState, "GET /old/home", true, false},
-		{"0.6", "", database, "GET /home", true, false},
-		{"0.6", "", database, "POST /notes", false, true},
-		{"0.6", "", database, "POST /login", false, false},
-		{"0.6", "local", placement.OwnState, "DELETE /notes", false, true},
-		{"0.6", "local", noProfile, "PUT /notes", false, true},
-		{"0.6", "", noProfile, "GET /home", true, false},
-		{"0.6", "", noProfile, "OPTIONS /notes", false, false},
-		{"0.5", "", noProfile, "POST /notes", false, false},
-		{"0.6", "local", placement.OwnState, "GET /home", true, false},
-		{"0.5", "", placement.OwnState, "POST /notes", false, false},
+		{"", placement.OwnState, "POST /notes", false, true},
+		{"", placement.OwnState, "GET /home", true, true},
+		{"", placement.OwnState, "GET /home", false, false},
+		{"", placement.OwnState, "GET /site.css", true, false},
+		{"", placement.OwnState, "GET /about", true, false},
+		{"", placement.OwnState, "GET /new/home", true, true},
+		{"", placement.OwnState, "GET /old/home", true, false},
+		{"", database, "GET /home", true, false},
+		{"", database, "POST /notes", false, true},
+		{"", database, "POST /login", false, false},
+		{"local", placement.OwnState, "DELETE /notes", false, true},
+		{"local", noProfile, "PUT /notes", false, true},
+		{"", noProfile, "GET /home", true, false},
+		{"", noProfile, "OPTIONS /notes", false, false},
+		{"local", placement.OwnState, "GET /home", true, false},
 	} {
-		if got := runsAtPrimary(shopWith(c.release, c.reads), c.knownGoesTo, c.request, c.signedIn, ""); got != c.want {
+		if got := runsAtPrimary(shopWith(c.reads), c.knownGoesTo, c.request, c.signedIn, ""); got != c.want {
 			t.Errorf("%+v: runs at the primary = %v", c, got)
 		}
 	}
@@ -57,7 +55,7 @@ func TestAdvanceReplicaLeavesNewPagesToThePrimary(t *testing.T) {
 		{"", database, "GET /about", "syd", false},
 		{"local", noProfile, "GET /home", "syd", false},
 	} {
-		if got := runsAtPrimary(shopWith("0.8", c.reads), c.knownGoesTo, c.request, false, c.advanceIn); got != c.want {
+		if got := runsAtPrimary(shopWith(c.reads), c.knownGoesTo, c.request, false, c.advanceIn); got != c.want {
 			t.Errorf("%+v: runs at the primary = %v", c, got)
 		}
 	}
@@ -78,7 +76,7 @@ func TestFunctionThatCallsOutStartsAtThePrimaryOnlyWithEvidence(t *testing.T) {
 		{overTCP, "local", noProfile, "POST /checkout", false},
 		{overTCP, "local", placement.OwnState, "POST /checkout", false},
 	} {
-		m := shopWith("0.8", c.reads)
+		m := shopWith(c.reads)
 		m.Outbound = []string{c.outbound}
 		if got := runsAtPrimary(m, c.knownGoesTo, c.request, true, ""); got != c.want {
 			t.Errorf("%+v: runs at the primary = %v", c, got)
@@ -95,8 +93,8 @@ func advanceReplicaIn(region perigee.Region) func(*perigee.View, *perigee.Functi
 	}
 }
 
-func shopWith(release, reads string) perigee.Manifest {
-	return perigee.Manifest{Compatibility: release, Reads: reads, State: map[string]perigee.Bucket{"orders": {}}}
+func shopWith(reads string) perigee.Manifest {
+	return perigee.Manifest{Reads: reads, State: map[string]perigee.Bucket{"orders": {}}}
 }
 
 // runsAtPrimary routes a request from Sydney to a function whose primary is in Frankfurt.

@@ -137,7 +137,7 @@ type link struct {
 }
 
 func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
-	if n := l.currentView().Observed.Nodes[l.to]; !n.Routable() || !feature.Supports(n, feature.RouteProfiles) {
+	if n := l.currentView().Observed.Nodes[l.to]; !n.Routable() {
 		l.t.Errorf("%s was asked although it cannot answer", l.to)
 	}
 	body, _ := io.ReadAll(r.Body)
@@ -336,19 +336,12 @@ func TestRouteStaysThroughDeployAndChangeOfCollector(t *testing.T) {
 		w.traffic(time.Minute, 5, fra)
 		w.deploy("two", perigee.Policy{})
 		elsewhere := w.traffic(20*time.Second, 5, fra)
-		w.changeNode(collectorOf(w.currentView(), "shop"), func(n *perigee.Peer) { n.Manifests = uint32(feature.RouteProfiles) - 1 }) // a downgrade
+		w.changeNode(collectorOf(w.currentView(), "shop"), func(n *perigee.Peer) { n.Draining = true })
 		if elsewhere += w.traffic(learningPeriod, 5, fra); elsewhere > 0 {
 			w.t.Errorf("%d requests left the database", elsewhere)
 		}
 		w.deploy("three", perigee.Policy{})
 		w.traffic(30*time.Second, 0, syd)
-	})
-}
-
-func TestRouteDoesNotMoveToNodeOfEarlierRelease(t *testing.T) {
-	simulate(t, perigee.Policy{}, func(w *world) {
-		w.changeNode(fra, func(n *perigee.Peer) { n.Manifests = uint32(feature.RouteProfiles) - 1 })
-		w.traffic(time.Minute, 5, wdc)
 	})
 }
 

@@ -399,16 +399,6 @@ var All = []Kind{
 		QuotesGuest: true,
 	},
 	{
-		Name:        "shared_tmp",
-		Severity:    "info",
-		Description: "A function on V8 has the defaults of 0.8, with which its requests share `/tmp`, and its code may use that directory. Raise `compatibility`.",
-	},
-	{
-		Name:        "late_writes",
-		Severity:    "info",
-		Description: "A Wrangler project on V8 has the defaults of 0.9, and a timer that a request had left behind has made a call that may change data. Raise `compatibility` to refuse such calls, or set `wrangler.late_calls` if they are intended.",
-	},
-	{
 		Name:        "sandbox_down",
 		Severity:    "warning",
 		Description: "The node cannot reach the service at `containers.socket`, so its containers and functions on V8 do not run. Requests go to other replicas. Check `systemctl status perigee-sandbox`. If the message names workerd, only functions on V8 are affected, and the severity is info while there are none.",

@@ -21,7 +21,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
@@ -63,7 +62,7 @@ type Program struct {
 }
 
 // Start bundles and loads a script. calls receives its outbound requests, whose contexts have their scope.Scope. The
-// function has the current defaults, unless an option changes its manifest.
+// options change its manifest.
 func Start(t *testing.T, script string, calls http.HandlerFunc, options ...func(*perigee.Manifest)) *Program {
 	t.Helper()
 	return start(t, script, source.Compatibility{}, calls, options)
@@ -98,7 +97,6 @@ func start(t *testing.T, script string, compatibility source.Compatibility, call
 
 	m := perigee.Manifest{Name: "app", Runtime: "v8", Container: &perigee.Container{Protocol: perigee.ProtocolHTTP}}
 	m.Limits.Memory = 128 * perigee.MiB
-	m.Compatibility = defaults.Current
 	for _, option := range options {
 		option(&m)
 	}

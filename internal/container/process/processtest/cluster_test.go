@@ -22,7 +22,7 @@ const inWDC = `placement.pin = ["wdc"]`
 
 func TestContainersServeThroughEveryGateway(t *testing.T) {
 	c := startCluster(t, 64*perigee.GiB, "fra", "wdc", "syd")
-	c.deploy("web", inWDC, `env.GREETING = "hello"`, `compatibility = "0.6"`)
+	c.deploy("web", inWDC, `env.GREETING = "hello"`)
 	c.run("one instance serves all gateways", testOneInstance)
 	c.run("bodies stream in both directions", testStreams)
 	c.run("slow clients occupy no worker", testSlowClients)

@@ -1,7 +1,6 @@
 package processtest
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/internal/test/imagetest"
 	"github.com/perigee-edge/perigee/internal/test/poll"
@@ -33,7 +31,6 @@ type cluster struct {
 	image string
 
 	project string // the folder that deployWorker deploys; "" = testdata/worker
-	release string // the defaults of a Worker; "" = the current ones
 }
 
 // startCluster starts one node for each region, with the given memory for containers.
@@ -57,7 +54,6 @@ func (c cluster) run(name string, test func(*testing.T, cluster)) {
 // tryDeploy deploys the image. Each setting is a line of the manifest.
 func (c cluster) tryDeploy(opt admin.DeployOptions, name string, settings ...string) (perigee.RevisionID, error) {
 	m, archive := imagetest.Pack(c.t, fmt.Sprintf("name = %q\ncontainer.image = %q\n%s\n", name, c.image, strings.Join(settings, "\n")))
-	defaults.Select(m, cmp.Or(m.Compatibility, defaults.Current))
 	body := archive.Open()
 	defer body.Close()
 	opt.Layer = archive.OpenLayer

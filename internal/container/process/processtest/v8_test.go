@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
@@ -54,7 +53,7 @@ func (c cluster) tryDeployWorker(opt admin.DeployOptions, name string, settings 
 	if err := os.CopyFS(dir, os.DirFS(cmp.Or(c.project, "testdata/worker"))); err != nil {
 		return "", err
 	}
-	manifest := fmt.Sprintf("name = %q\nsource = 'index.ts'\ncompatibility = %q\n%s\n", name, cmp.Or(c.release, defaults.Current), strings.Join(settings, "\n"))
+	manifest := fmt.Sprintf("name = %q\nsource = 'index.ts'\n%s\n", name, strings.Join(settings, "\n"))
 	if err := os.WriteFile(filepath.Join(dir, "perigee.toml"), []byte(manifest), 0o600); err != nil {
 		return "", err
 	}

@@ -26,10 +26,6 @@ import (
 //go:embed testdata/lifetimes.js
 var lifetimesScript string
 
-func withDefaultsOf(release string) func(*perigee.Manifest) {
-	return func(m *perigee.Manifest) { m.Compatibility = release }
-}
-
 func withShortTimeout(m *perigee.Manifest) { m.Limits.Timeout = perigee.Duration(2 * time.Second) }
 
 func echoPath(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.URL.Path) }
@@ -45,24 +41,22 @@ func awaitV8(t *testing.T, what string, holds func() bool) {
 
 func TestAbandonedRequestOnV8ReleasesItsLock(t *testing.T) {
 	t.Parallel()
-	for _, release := range []string{"0.7", "0.8"} {
-		leaves := make(chan context.CancelFunc, 1)
-		program := v8test.Start(t, lifetimesScript, func(_ http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/leave" {
-				(<-leaves)()
-			}
-			if scope.From(r.Context()).OneCall {
-				t.Errorf("%s: the call has lost its request, and thus its transaction", release)
-			}
-		}, withDefaultsOf(release))
+	leaves := make(chan context.CancelFunc, 1)
+	program := v8test.Start(t, lifetimesScript, func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/leave" {
+			(<-leaves)()
+		}
+		if scope.From(r.Context()).OneCall {
+			t.Error("the call has lost its request, and thus its transaction")
+		}
+	})
 
-		for _, path := range []string{"/handler", "/body"} {
-			ctx, leave := context.WithCancel(t.Context())
-			leaves <- leave
-			program.Get(ctx, path)
-			if got := program.Get(t.Context(), "/lock"); got != "free" {
-				t.Errorf("%s, after %s: %s", release, path, got)
-			}
+	for _, path := range []string{"/handler", "/body"} {
+		ctx, leave := context.WithCancel(t.Context())
+		leaves <- leave
+		program.Get(ctx, path)
+		if got := program.Get(t.Context(), "/lock"); got != "free" {
+			t.Errorf("after %s: %s", path, got)
 		}
 	}
 }
@@ -78,14 +72,12 @@ func TestPromiseOnV8OutlivesItsRequest(t *testing.T) {
 
 func TestEndlessWorkOnV8Stops(t *testing.T) {
 	t.Parallel()
-	for release, paths := range map[string][]string{"0.7": {"/interval", "/detached", "/loop"}, "0.8": {"/loop", "/endlessWork"}} {
-		program := v8test.Start(t, lifetimesScript, echoPath, withDefaultsOf(release), withShortTimeout)
-		for _, path := range paths {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			program.Get(ctx, path)
-			cancel()
-			awaitV8(t, "the end of "+path, func() bool { return program.Get(t.Context(), "/stopped") == "true" })
-		}
+	program := v8test.Start(t, lifetimesScript, echoPath, withShortTimeout)
+	for _, path := range []string{"/loop", "/endlessWork"} {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		program.Get(ctx, path)
+		cancel()
+		awaitV8(t, "the end of "+path, func() bool { return program.Get(t.Context(), "/stopped") == "true" })
 	}
 }
 
@@ -143,54 +135,44 @@ func startEchoServer(t *testing.T) (string, *atomic.Int32) {
 
 func TestOnlyForgottenSocketsOnV8AreClosed(t *testing.T) {
 	t.Parallel()
-	for _, tc := range []struct {
-		release  string
-		poolUses int
-		open     int32
-		pool     string
-	}{
-		{"0.7", 1, 1, "to share it between requests"},
-		{"0.8", 2, 2, "7"}, // the pool's and the running request's
-	} {
-		address, open := startEchoServer(t)
-		holding, resume := make(chan struct{}), make(chan struct{})
-		program := v8test.Start(t, lifetimesScript, func(http.ResponseWriter, *http.Request) {
-			close(holding)
-			select {
-			case <-resume:
-			case <-t.Context().Done():
-			}
-		}, withDefaultsOf(tc.release), func(m *perigee.Manifest) { m.Outbound = []string{"tcp://" + address} })
-		get := func(path string) string { return program.Get(t.Context(), path+"?"+address) }
-
-		held := make(chan string, 1)
-		go func() { held <- get("/hold") }()
+	address, open := startEchoServer(t)
+	holding, resume := make(chan struct{}), make(chan struct{})
+	program := v8test.Start(t, lifetimesScript, func(http.ResponseWriter, *http.Request) {
+		close(holding)
 		select {
-		case <-holding:
-		case got := <-held:
-			t.Fatalf("%s: %s", tc.release, got)
+		case <-resume:
+		case <-t.Context().Done():
 		}
+	}, func(m *perigee.Manifest) { m.Outbound = []string{"tcp://" + address} })
+	get := func(path string) string { return program.Get(t.Context(), path+"?"+address) }
 
-		for range tc.poolUses {
-			get("/pool")
-		}
-		for range 15 {
-			get("/leak")
-		}
-		// The sockets look like those of a pool until another opens after the process has heard that their requests have ended.
-		for extra := 0; extra < 8 && !strings.Contains(program.Log(), "closed an idle socket"); extra++ {
-			time.Sleep(noticeTime << extra)
-			get("/leak")
-		}
-		awaitV8(t, "the surplus sockets to close", func() bool { return open.Load() == tc.open })
+	held := make(chan string, 1)
+	go func() { held <- get("/hold") }()
+	select {
+	case <-holding:
+	case got := <-held:
+		t.Fatal(got)
+	}
 
-		close(resume)
-		if got := <-held; got != "7" {
-			t.Errorf("%s: the running request got %q", tc.release, got)
-		}
-		if got := get("/pool"); !strings.HasSuffix(got, tc.pool) {
-			t.Errorf("%s: the pool got %q, want %q", tc.release, got, tc.pool)
-		}
+	for range 2 {
+		get("/pool")
+	}
+	for range 15 {
+		get("/leak")
+	}
+	// The sockets look like those of a pool until another opens after the process has heard that their requests have ended.
+	for extra := 0; extra < 8 && !strings.Contains(program.Log(), "closed an idle socket"); extra++ {
+		time.Sleep(noticeTime << extra)
+		get("/leak")
+	}
+	awaitV8(t, "the surplus sockets to close", func() bool { return open.Load() == 2 }) // the pool's and the running request's
+
+	close(resume)
+	if got := <-held; got != "7" {
+		t.Errorf("the running request got %q", got)
+	}
+	if got := get("/pool"); !strings.HasSuffix(got, "7") {
+		t.Errorf("the pool got %q", got)
 	}
 }
 
@@ -246,23 +228,21 @@ func TestSocketOnV8StaysOpenWhileARequestMayHoldIt(t *testing.T) {
 
 func TestRequestOnV8WaitsOnlyForItsOwnReads(t *testing.T) {
 	t.Parallel()
-	for release, other := range map[string]string{"0.7": "2 waits", "0.8": "2"} {
-		program := v8test.Start(t, callingScript, func(w http.ResponseWriter, r *http.Request) {
-			reads := scope.From(r.Context()).Leases
-			if r.URL.Path == "/read" {
-				reads.Add("primary")
-			}
-			if reads.Unproved() {
-				_, _ = io.WriteString(w, "waits")
-			}
-		}, withDefaultsOf(release))
+	program := v8test.Start(t, callingScript, func(w http.ResponseWriter, r *http.Request) {
+		reads := scope.From(r.Context()).Leases
+		if r.URL.Path == "/read" {
+			reads.Add("primary")
+		}
+		if reads.Unproved() {
+			_, _ = io.WriteString(w, "waits")
+		}
+	})
 
-		if got := program.Get(t.Context(), "/read/write"); got != "1 waits waits" {
-			t.Errorf("%s: the reader got %q", release, got)
-		}
-		if got := program.Get(t.Context(), "/write"); got != other {
-			t.Errorf("%s: another request got %q, want %q", release, got, other)
-		}
+	if got := program.Get(t.Context(), "/read/write"); got != "1 waits waits" {
+		t.Errorf("the reader got %q", got)
+	}
+	if got := program.Get(t.Context(), "/write"); got != "2" {
+		t.Errorf("another request got %q", got)
 	}
 }
 

@@ -49,7 +49,7 @@ func startLockingServer(t *testing.T) string {
 func TestForgottenSocketOnV8ReleasesItsLock(t *testing.T) {
 	t.Parallel()
 	address := startLockingServer(t)
-	program := v8test.Start(t, socketsScript, echoPath, withTCPRule(address), withDefaultsOf("0.8"))
+	program := v8test.Start(t, socketsScript, echoPath, withTCPRule(address))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for range 3 {

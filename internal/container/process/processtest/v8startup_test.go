@@ -25,7 +25,7 @@ export default {
 
 func TestTopLevelCodeOnV8MaySetIntervals(t *testing.T) {
 	t.Parallel()
-	program := v8test.Start(t, startupTimersScript, echoPath, withDefaultsOf("0.8"))
+	program := v8test.Start(t, startupTimersScript, echoPath)
 	if got, want := program.Get(t.Context(), "/ticks"), "refused 0 3"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -32,7 +32,7 @@ func abandonStreams(t *testing.T, program *v8test.Program, path string, count in
 
 func TestTimeoutsAndCallsOnV8OutliveTheTimeLimit(t *testing.T) {
 	t.Parallel()
-	program := v8test.Start(t, timersScript, echoPath, withDefaultsOf("0.8"), withShortTimeout)
+	program := v8test.Start(t, timersScript, echoPath, withShortTimeout)
 	program.Get(t.Context(), "/limited")
 	program.Get(t.Context(), "/later?4000")
 	awaitV8(t, "the late call", func() bool { return countOf(t, program, "fired") == 1 })

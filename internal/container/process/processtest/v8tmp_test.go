@@ -5,25 +5,55 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 
-	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
-	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/v8test"
-	"github.com/perigee-edge/perigee/node/admin"
 )
 
 //go:embed testdata/tmp.js
 var tmpScript string
 
-// With the defaults of 0.7, this script gets workerd's own /tmp for each request, which is the reference.
+// inPlainWorkerd returns the response of tmpScript without the node's modules around it, and thus with workerd's own /tmp.
+func inPlainWorkerd(t *testing.T, path string) string {
+	const config = `using Workerd = import "/workerd/workerd.capnp";
+const config :Workerd.Config = (services = [(name = "app", worker = (
+  modules = [(name = "main.js", esModule = embed "main.js"), (name = "tmp.js", esModule = embed "tmp.js")],
+  compatibilityDate = "2026-12-01",
+))]);`
+	main := fmt.Sprintf(`import program from './tmp.js';
+globalThis.require = (name) => process.getBuiltinModule(name);
+globalThis.fetch = async () => new Response();
+export default { async test() {
+  const response = await program.fetch(new Request('http://app.test%s'));
+  console.log('response:' + await response.text());
+} };`, path)
+
+	cmd := exec.CommandContext(t.Context(), need.Tool(t, "workerd"), "test", "config.capnp")
+	cmd.Dir = t.TempDir()
+	for name, content := range map[string]string{"config.capnp": config, "main.js": main, "tmp.js": tmpScript} {
+		if err := os.WriteFile(filepath.Join(cmd.Dir, name), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	var log strings.Builder
+	cmd.Stderr = &log
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%v: %s", err, &log)
+	}
+	_, response, _ := strings.Cut(string(out), "response:")
+	return strings.TrimSuffix(response, "\n")
+}
+
 func TestEachRequestOnV8HasItsOwnTmp(t *testing.T) {
 	t.Parallel()
-	want := v8test.Start(t, tmpScript, echoPath, withDefaultsOf("0.7")).Get(t.Context(), "/all?NAME")
+	want := inPlainWorkerd(t, "/all?NAME")
 	if !strings.Contains(want, "stream=NAME") {
 		t.Fatalf("the reference is %s", want)
 	}
@@ -100,38 +130,4 @@ func TestTmpOnV8LastsUntilTheBackgroundWorkEnds(t *testing.T) {
 	if got := program.Get(t.Context(), "/lateRead"); !strings.Contains(got, "pass the work to ctx.waitUntil") {
 		t.Errorf("after the request, a read got %q", got)
 	}
-}
-
-func TestOnlyTheDefaultsOfOneReleaseShareTmpOnV8(t *testing.T) {
-	t.Parallel()
-	const script = `import { appendFileSync, readFileSync } from 'node:fs';
-export default { fetch(request) {
-	appendFileSync('/tmp/upload', new URL(request.url).pathname);
-	return new Response(readFileSync('/tmp/upload'));
-} };`
-
-	for release, want := range map[string]string{"0.7": "/b", "0.8": "/a/b", "0.9": "/b"} {
-		program := v8test.Start(t, script, echoPath, withDefaultsOf(release))
-		program.Get(t.Context(), "/a")
-		if got := program.Get(t.Context(), "/b"); got != want {
-			t.Errorf("%s: got %q, want %q", release, got, want)
-		}
-	}
-}
-
-func TestStatusNamesFunctionsThatMayShareTmp(t *testing.T) {
-	needWorkerd(t)
-	c := cluster{Cluster: clustertest.Start(t, devcluster.Config{Regions: []perigee.Region{"fra"}}), t: t, project: t.TempDir(), release: "0.8"}
-	if err := os.WriteFile(filepath.Join(c.project, "index.ts"), []byte(tmpScript), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c.deployWorker("invoices", onV8)
-	c.awaitProblem("fra-1", admin.ProblemSharedTmp, "invoices may use /tmp")
-
-	c.release = "0.9"
-	c.deployWorker("invoices", onV8)
-	c.await("the end of the hint", func() bool {
-		health, err := c.Member("fra-1").Client().Health(t.Context())
-		return err == nil && !strings.Contains(fmt.Sprint(health.Problems), "/tmp")
-	})
 }

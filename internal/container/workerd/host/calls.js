@@ -1,10 +1,9 @@
 // Records each outbound HTTP request, and each call of a binding, with the request that has made it.
 import { env } from 'cloudflare:workers';
 import { node, workURL } from './bindings.js';
-import { isLateWork, refusesLateCall, rejectLateCall } from './late.js';
-import { activity, current, expiredError, ignore } from './lifetime.js';
+import { isLateWork, rejectLateCall } from './late.js';
+import { activity, current } from './lifetime.js';
 import { noteCall } from './pollers.js';
-import { canceledCall } from './warnings.js';
 import { trackOnAccept } from './websockets.js';
 
 /** @type {Service['fetch']} */
@@ -12,20 +11,15 @@ async function fetch(input, init) {
   // The script's notices about background work must arrive even after the time limit.
   if (input === workURL) return node.fetch(input, init);
 
-  // A rejection lets the program release its locks, but a loop that ignores errors would then never pause.
   const lifetime = current();
-  if (!lifetime.admit()) {
-    lifetime.warn(canceledCall);
-    return lifetime.isRunaway ? new Promise(ignore) : Promise.reject(expiredError());
-  }
-  activity.runaway ||= lifetime.isRunaway;
+  lifetime.noteOperation();
 
   const signal = signalOf(input, lifetime);
   lifetime.calls++;
   if (lifetime.hasEnded) activity.lateCalls++;
   noteCall();
   try {
-    if (isLateWork(lifetime) && refusesLateCall(mayWrite(input, init))) return await rejectLateCall(lifetime);
+    if (isLateWork(lifetime)) return await rejectLateCall(lifetime);
 
     const response = await node.fetch(input, { ...init, signal });
     const { body, webSocket } = response;
@@ -39,9 +33,6 @@ async function fetch(input, init) {
     lifetime.touch();
   }
 }
-
-/** @type {(...call: Parameters<Service['fetch']>) => boolean} */
-const mayWrite = (input, init) => !['GET', 'HEAD'].includes(typeof input === 'string' ? (init?.method ?? 'GET') : input.method);
 
 /**
  * @param {Request | string} input

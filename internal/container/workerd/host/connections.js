@@ -9,9 +9,7 @@ import { isGoodbye } from './queries.js';
 
 /** @import { Lifetime } from './lifetime.js' */
 
-const advice = settings.keepsSockets
-  ? 'close each client, or share a pool between requests'
-  : 'close each client, or set compatibility = "0.8" in perigee.toml to share it between requests';
+const advice = 'close each client, or share a pool between requests';
 
 /** The open sockets, least recently used first. @type {Set<Connection>} */
 export const connections = new Set();
@@ -48,7 +46,7 @@ export class Connection {
   hasSessionLock = false;
   /** The ID of the latest request that may have taken it without writing. */
   lastPossibleHolder = Infinity;
-  /** Set if the program must not learn of the close, because no code may run after its request, or its driver keeps reconnecting. */
+  /** Set if the program must not learn of the close, because its driver keeps reconnecting. */
   isMuted = false;
   /** Resolves if a later request tries to use a muted socket, so that its driver fails instead of waiting. */
   reuse = Promise.withResolvers();
@@ -56,7 +54,7 @@ export class Connection {
   /** @param {() => void} close */
   constructor(close) {
     this.close = close;
-    this.opener.tolerate();
+    this.opener.noteOperation();
     this.opener.sockets++;
     connections.add(this);
   }
@@ -69,7 +67,7 @@ export class Connection {
     }
 
     const writer = current();
-    writer.tolerate();
+    writer.noteOperation();
     noteCall();
     if (!this.isShared && writer !== unattributed && !this.users.includes(writer)) this.addUser(writer);
     if (!this.isShared) this.hasSessionLock ||= takesSessionLock(data);
@@ -115,8 +113,6 @@ export class Connection {
     this.opener.sockets--;
 
     const { opener } = this;
-    opener.expiresAt = Math.max(opener.expiresAt, Date.now() + settings.limitMs);
-
     const isWithOpener = !opener.hasEnded || Date.now() - opener.endedAt < closingMs;
     const mayBeOfPool = !this.isRefused && !this.isSingleUse && (!isWithOpener || this.isShared);
     if (mayBeOfPool) opener.noteDisconnect();
@@ -147,10 +143,9 @@ export class Connection {
   evict() {
     connections.delete(this);
     this.opener.sockets--;
-    if (this.opener !== unattributed && !settings.keepsSockets) this.opener.expiresAt = 0;
 
     // A pool must learn of the close. A forgotten client may connect again, but only once.
-    this.isMuted = !settings.keepsSockets || (this.isLate && this.opener.hasLostSocket);
+    this.isMuted = this.isLate && this.opener.hasLostSocket;
     this.opener.hasLostSocket = this.opener !== unattributed;
     this.opener.noteDisconnect();
 

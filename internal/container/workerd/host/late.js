@@ -4,7 +4,7 @@
 // A timer is late if it is an interval of a request that has ended, if it fires after that request's time limit, or if a late
 // timer has set it. Only the request's own async context is affected, so a job in AsyncLocalStorage.bind is not.
 import { settings } from './bindings.js';
-import { activity, current, ticks, unattributed } from './lifetime.js';
+import { current, ticks, unattributed } from './lifetime.js';
 import { warnRarely } from './warnings.js';
 
 /** @import { Lifetime, Timer } from './lifetime.js' */
@@ -26,14 +26,12 @@ export const refusedCall = `a timer's call was refused, because its request has 
 
 const refusalWarning = `${refusedCall}. If a limiter runs the jobs of several requests, you can instead wrap each job in AsyncLocalStorage.bind`;
 
-const writeWarning = `a timer's call may change data, although its request has ended: ${remedy}`;
-
 /**
  * Must be called just before a timer's callback runs.
  * @param {Timer} timer
  */
 export function noteFiring({ lifetime, kind, setAt, isLate }) {
-  if (!lifetime.hasEnded || lifetime === unattributed || settings.lateCalls === 'allow') return;
+  if (!lifetime.hasEnded || lifetime === unattributed || !settings.limitsTimers) return;
 
   const mayReconnect = setAt >= lifetime.endedAt && setAt - lifetime.disconnectedAt <= reconnectMs;
   if (mayReconnect) {
@@ -67,27 +65,15 @@ export function isLateWork(lifetime) {
   return ticks.getStore()?.timer.lifetime === lifetime || Date.now() >= lifetime.timersCallUntil;
 }
 
-/**
- * Logs a call of a late timer, and reports whether it must fail.
- * @param {boolean} mayWrite
- */
-export function refusesLateCall(mayWrite) {
-  if (settings.lateCalls === 'refuse') {
-    warnRarely(refusalWarning);
-    return true;
-  }
-
-  if (mayWrite) {
-    activity.wroteLate = true;
-    warnRarely(writeWarning);
-  }
-  return false;
-}
+/** Must be called for each call of a late timer that fails. */
+export const warnOfRefusal = () => warnRarely(refusalWarning);
 
 /** Reports whether the running code must not open a socket. A pool may add one to those that its request has opened. */
 export function refusesConnection() {
   const lifetime = current();
-  return isLateWork(lifetime) && lifetime.sockets === 0 && refusesLateCall(true);
+  const isRefused = isLateWork(lifetime) && lifetime.sockets === 0;
+  if (isRefused) warnOfRefusal();
+  return isRefused;
 }
 
 /**
@@ -96,6 +82,7 @@ export function refusesConnection() {
  * @returns {Promise<never>}
  */
 export function rejectLateCall(lifetime) {
+  warnOfRefusal();
   const error = new Error(refusedCall);
   return new Promise((_, reject) => {
     setTimeout(() => {

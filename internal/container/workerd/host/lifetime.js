@@ -1,8 +1,7 @@
 // All requests share one context of workerd, which therefore cleans up after none of them. Timers and calls belong to the process, as
-// in Node.js, because other requests may depend on them. Only the defaults of 0.7 end them with their request.
+// in Node.js, because other requests may depend on them.
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { settings } from './bindings.js';
-import { canceledCall, canceledInterval, canceledTimeout, warnRarely } from './warnings.js';
+import { canceledCall } from './warnings.js';
 
 const { clearTimeout } = globalThis;
 
@@ -14,14 +13,8 @@ const maxBodies = 64;
 /** Background work that has ended this shortly before the end of an overdue request was cut off by the script. */
 const cutOffMs = 1000;
 
-/** Scripts from before 0.9 leave timeouts up to this length behind when they limit the work of waitUntil (js/v8/run.ts). */
-const maxWorkTimerMs = Math.max(1000, settings.limitMs);
-
 /** The requests that have not ended, by token, oldest first. @type {Map<string, Lifetime>} */
 export const running = new Map();
-
-/** The requests that have ended and have yet to expire, oldest first. @type {Set<Lifetime>} */
-export const lingering = new Set();
 
 /** The pending timers by their handles, oldest first. @type {Map<unknown, Timer>} */
 export const timers = new Map();
@@ -35,7 +28,7 @@ export const lifetimes = new AsyncLocalStorage();
 /** The poller whose interval has started the running code. @type {AsyncLocalStorage<import('./pollers.js').Poller>} */
 export const ticks = new AsyncLocalStorage();
 
-export const activity = { contexts: 0, lastId: 0, lateCalls: 0, ranLate: false, runaway: false, usesTmp: false, wroteLate: false };
+export const activity = { contexts: 0, lastId: 0, lateCalls: 0, ranLate: false, runaway: false, usesTmp: false };
 
 export const ignore = () => {};
 
@@ -59,7 +52,6 @@ export class Lifetime {
   endedAt = 0;
   /** The end of its time limit, once it has ended. */
   limitAt = 0;
-  expiresAt = Infinity;
   hasEnded = false;
   hasClient = true;
   /** Set for an event stream and a WebSocket. */
@@ -99,11 +91,6 @@ export class Lifetime {
   /** Cancels its calls. @type {AbortController | undefined} */
   controller;
 
-  /** A driver handles a socket's data in the async context that opened the socket, also for later requests. */
-  get isExpired() {
-    return this.hasEnded && this.sockets === 0 && Date.now() >= this.expiresAt;
-  }
-
   /** Reports whether its handler or its background work is still running. */
   get isHandling() {
     return this.handler !== undefined || this.work > 0;
@@ -124,21 +111,12 @@ export class Lifetime {
     activity.ranLate ||= this.hasEnded;
   }
 
-  /** Records that its code begins an operation, and reports whether it still may. */
-  admit() {
+  /** Records that its code begins an operation. None is refused, because other requests may depend on it. */
+  noteOperation() {
     this.touch();
-    if (!this.hasEnded) return true;
 
     // An interval is not the overdue handler. It may serve other requests, and pollers.js stops it if it is forgotten.
-    const { isExpired } = this;
-    if (isExpired || (this.isOverdue && !ticks.getStore())) this.overruns++;
-    if (!isExpired && !settings.keepsSockets) lingering.add(this);
-    return !isExpired;
-  }
-
-  /** Is admit for an operation that cannot be refused, because other requests may depend on it. */
-  tolerate() {
-    this.admit();
+    if (this.isOverdue && !ticks.getStore()) this.overruns++;
     activity.runaway ||= this.isRunaway;
   }
 
@@ -151,48 +129,15 @@ export class Lifetime {
     activity.lateCalls += this.calls;
     this.discardBodies();
 
-    if (this.isOverdue && settings.keepsSockets) this.abortCalls();
-    if (settings.keepsSockets) return;
-    this.expiresAt = this.endedAt;
-    this.cancel();
+    if (!this.isOverdue) return;
+    this.controller?.abort(new Error(canceledCall));
+    this.controller = undefined;
   }
 
   /** Records the loss of a socket that may be a pool's. Its driver connects again in this request's async context. */
   noteDisconnect() {
     this.disconnectedAt = Date.now();
     this.timersCallUntil = Infinity;
-  }
-
-  cancel() {
-    lingering.delete(this);
-    this.timers?.forEach((timer) => this.dropTimer(timer));
-    this.abortCalls();
-  }
-
-  abortCalls() {
-    if (this.calls > 0) this.warn(canceledCall);
-    this.controller?.abort(expiredError());
-    this.controller = undefined;
-  }
-
-  /**
-   * Clears a timer that the program still expects to fire.
-   * @param {Timer} timer
-   */
-  dropTimer({ handle, kind, ms }) {
-    clearTimer(handle);
-
-    const mayBeWorkTimer = this.workEndedAt > 0 && ms <= maxWorkTimerMs;
-    if (kind === 'timeout' && !mayBeWorkTimer) this.warn(canceledTimeout);
-    if (kind === 'interval' && this.hasClient) this.warn(canceledInterval);
-  }
-
-  /**
-   * An overdue request has already been reported.
-   * @param {string} message
-   */
-  warn(message) {
-    if (!this.isOverdue) warnRarely(message);
   }
 
   /** @param {ReadableStream} body */
@@ -215,8 +160,6 @@ export class Lifetime {
 export const unattributed = Object.assign(new Lifetime(), { hasEnded: true });
 
 export const current = () => lifetimes.getStore() ?? unattributed;
-
-export const expiredError = () => new Error(canceledCall);
 
 /** @param {unknown} handle */
 export function forgetTimer(handle) {

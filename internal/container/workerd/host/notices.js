@@ -2,7 +2,7 @@
 import { Response, settings } from './bindings.js';
 import { connections } from './connections.js';
 import { collectGarbage } from './garbage.js';
-import { activity, forgetTimer, lingering, running, timers, unattributed } from './lifetime.js';
+import { activity, forgetTimer, running, timers } from './lifetime.js';
 import { stopForgottenTimers } from './pollers.js';
 import { closeSurplusConnections } from './surplus.js';
 import { deleteFiles } from './tmp.js';
@@ -29,7 +29,6 @@ const ending = new Map();
 /** The handlers that hang. One that returns after all no longer counts. @type {Set<Lifetime>} */
 const hanging = new Set();
 
-let lastEndAt = 0;
 let reviewedAt = 0;
 
 /** @param {Notice} notice */
@@ -60,14 +59,13 @@ export function applyNotice({ calling = [], left = [], timedOut = [], ended = {}
   for (const [token, remainingMs] of Object.entries(ended)) ending.set(token, remainingMs);
   endRequests();
   closeSurplusConnections();
-  if (!settings.keepsSockets) cancelExpired();
   if (collect) collectGarbage();
 
-  const { ranLate, usesTmp, wroteLate } = activity;
+  const { ranLate, usesTmp } = activity;
   const runaway = activity.runaway || [...connections].some(isStranded);
   activity.ranLate = false;
-  const mayRun = timers.size + activity.lateCalls + lingering.size + connections.size > 0;
-  return { finished, hanging: hanging.size, runaway, usesTmp, wroteLate, ranLate: ranLate || ending.size > 0, mayRun };
+  const mayRun = timers.size + activity.lateCalls + connections.size > 0;
+  return { finished, hanging: hanging.size, runaway, usesTmp, ranLate: ranLate || ending.size > 0, mayRun };
 }
 
 /** @param {Lifetime} lifetime */
@@ -89,14 +87,13 @@ function endRequests() {
 
     ending.delete(token);
     running.delete(token);
-    lastEndAt = Date.now();
     if (!lifetime) continue;
 
     lifetime.end(remainingMs);
     deleteFiles(lifetime);
 
     // No timer has woken it in all of its time, so the one that findHanging has seen was not a limiter's.
-    const hasHung = lifetime.isOverdue && lifetime.handler && lastEndAt - lifetime.activeAt >= hangMs;
+    const hasHung = lifetime.isOverdue && lifetime.handler && Date.now() - lifetime.activeAt >= hangMs;
     if (hasHung && hanging.size < maxHanging) hanging.add(lifetime);
   }
 }
@@ -105,18 +102,6 @@ function forgetClearedTimers() {
   const now = Date.now();
   for (const { handle, dueAt } of timers.values()) {
     if (now - dueAt > maxLatenessMs) forgetTimer(handle);
-  }
-}
-
-/** Applies the defaults of 0.7. The operations without a request end once the process is idle. */
-function cancelExpired() {
-  const isIdle = running.size === 0;
-  if (isIdle) unattributed.timers?.forEach((timer) => timer.kind === 'interval' && unattributed.dropTimer(timer));
-  if (isIdle && connections.size === 0 && Date.now() - lastEndAt > settings.limitMs) unattributed.cancel();
-  if (!unattributed.timers?.size && !unattributed.isWaiting) lingering.delete(unattributed);
-
-  for (const lifetime of lingering) {
-    if (lifetime.isExpired) lifetime.cancel();
   }
 }
 

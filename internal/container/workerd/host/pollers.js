@@ -258,28 +258,26 @@ function observeFailure(stream, write) {
   }
 }
 
-if (settings.keepsSockets) {
-  for (const { prototype } of [ReadableStreamDefaultController, ReadableByteStreamController]) wrapMethod(prototype, 'enqueue', observeFailure);
-  wrapMethod(WebSocket.prototype, 'send', observeFailure);
+for (const { prototype } of [ReadableStreamDefaultController, ReadableByteStreamController]) wrapMethod(prototype, 'enqueue', observeFailure);
+wrapMethod(WebSocket.prototype, 'send', observeFailure);
 
-  wrapMethod(WritableStream.prototype, 'getWriter', (_, getWriter) => {
-    const writer = getWriter();
-    writerOwners.set(writer, current());
-    return writer;
-  });
+wrapMethod(WritableStream.prototype, 'getWriter', (_, getWriter) => {
+  const writer = getWriter();
+  writerOwners.set(writer, current());
+  return writer;
+});
 
-  // A write to a TransformStream whose reader is gone may stay pending, so a write has failed until it succeeds.
-  wrapMethod(WritableStreamDefaultWriter.prototype, 'write', (writer, write) => {
-    const poller = currentPoller();
-    const owner = poller && writerOwners.get(writer);
-    if (!owner) return write();
-    if (!owner.hasEnded && owner.isEndless) poller.servedAt = Date.now();
-    if (!owner.hasEnded || !isStream(owner)) return write();
+// A write to a TransformStream whose reader is gone may stay pending, so a write has failed until it succeeds.
+wrapMethod(WritableStreamDefaultWriter.prototype, 'write', (writer, write) => {
+  const poller = currentPoller();
+  const owner = poller && writerOwners.get(writer);
+  if (!owner) return write();
+  if (!owner.hasEnded && owner.isEndless) poller.servedAt = Date.now();
+  if (!owner.hasEnded || !isStream(owner)) return write();
 
-    // As in Node.js, a timer that serves several streams gets an error, on which it can remove this one.
-    const isStuck = Date.now() - (poller.failures.get(writer)?.since ?? Infinity) >= poller.graceMs / 2;
-    noteFailedWrite(writer);
-    if (isStuck) return Promise.reject(new TypeError('the response of this stream has ended'));
-    return write().then(() => void poller.failures.delete(writer));
-  });
-}
+  // As in Node.js, a timer that serves several streams gets an error, on which it can remove this one.
+  const isStuck = Date.now() - (poller.failures.get(writer)?.since ?? Infinity) >= poller.graceMs / 2;
+  noteFailedWrite(writer);
+  if (isStuck) return Promise.reject(new TypeError('the response of this stream has ended'));
+  return write().then(() => void poller.failures.delete(writer));
+});

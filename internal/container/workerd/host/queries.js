@@ -1,15 +1,13 @@
 // Tells the queries of a late timer (late.js) from what a pool writes to keep a socket alive or to close it. It knows the protocols
 // of PostgreSQL, MySQL, MongoDB and Redis. Anything else passes.
 import { Buffer } from 'node:buffer';
-import { refusedCall, refusesLateCall } from './late.js';
+import { refusedCall, warnOfRefusal } from './late.js';
 
 /** Query and Parse of PostgreSQL; COM_QUERY and COM_STMT_PREPARE of MySQL. */
 const statementStarts = [/^[QP]\0/, /^[^]{2}\0\0[\x03\x16]/];
 
 /** A statement that is empty or a comment, or that selects only a constant. */
 const sqlPing = /[\0-\x1f]\s*(;|--[^\n\0]*|(\/\* ping \*\/\s*)?select\s+(\d+|now\(\)|version\(\))(\s+as\s+\w+)?\s*;?)\s*(\0|$)|^Q\0\0\0\x05/i;
-
-const sqlRead = /[\0-\x1f]\s*(select|show)\b/i;
 
 /** PostgreSQL's Bind with parameters; MySQL's COM_STMT_EXECUTE; a write in MongoDB's OP_MSG. */
 const otherQueries = [/^B\0[^]{3}[^\0]*\0[^\0]*\0(?!\0{4})/, /^[^]{2}\0\0\x17/, /^[^]{12}\xdd\x07\0\0[^]{9}\x02(insert|update|delete|findAndModify)\0/];
@@ -40,8 +38,10 @@ export function screenLateWrite(data) {
 
   const isStatement = statementStarts.some((start) => start.test(text));
   const isQuery = isStatement ? !sqlPing.test(text) : otherQueries.some((query) => query.test(text));
-  if (isQuery && refusesLateCall(!isStatement || !sqlRead.test(text))) throw new Error(refusedCall);
-  return data;
+  if (!isQuery) return data;
+
+  warnOfRefusal();
+  throw new Error(refusedCall);
 }
 
 /**
@@ -53,7 +53,9 @@ export function screenLateWrite(data) {
 function screenRedis(text) {
   const commands = splitRedis(text);
   const isUpkeep = commands?.every(({ name }) => redisUpkeep.test(name));
-  if (isUpkeep || !refusesLateCall(true)) return undefined;
+  if (isUpkeep) return undefined;
+
+  warnOfRefusal();
   if (!commands) throw new Error(refusedCall);
 
   const unknown = `*1\r\n$${refusedCall.length}\r\n${refusedCall}\r\n`;

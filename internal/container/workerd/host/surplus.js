@@ -64,7 +64,7 @@ export function closeSurplusConnections() {
   countClosed();
   for (const [address, group] of Map.groupBy(connections, (connection) => connection.address)) {
     const idle = group.filter((connection) => !connection.mayBeInUse);
-    for (const connection of settings.keepsSockets ? surplusOf(idle, group, serverAt(address)) : idle) connection.evict();
+    for (const connection of surplusOf(idle, group, serverAt(address))) connection.evict();
   }
 }
 

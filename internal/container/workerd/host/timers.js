@@ -35,7 +35,7 @@ let parkingInterval;
 function setTimer(set, kind, [callback, ...rest]) {
   if (typeof callback !== 'function') return set(callback, ...rest);
 
-  const isStarting = activity.contexts === 0 && settings.keepsSockets;
+  const isStarting = activity.contexts === 0;
   if (isStarting && kind === 'interval') return new StartupInterval(() => setTimer(set, kind, [callback, ...rest]));
 
   const lifetime = current();
@@ -43,7 +43,6 @@ function setTimer(set, kind, [callback, ...rest]) {
 
   /** @this {unknown} @param {unknown[]} args */
   function run(...args) {
-    if (lifetime.isExpired) return lifetime.dropTimer(timer);
     if (kind === 'interval') timer.dueAt = Date.now() + ms;
     else forgetTimer(handle);
 
@@ -61,8 +60,8 @@ function setTimer(set, kind, [callback, ...rest]) {
   (lifetime.timers ??= new Set()).add(timer);
 
   const mayPark = kind !== 'interval' && ms >= minParkedMs && timers.size - parked.size > crowdedTimers;
-  if (!lifetime.admit()) lifetime.dropTimer(timer);
-  else if (mayPark) park(timer, () => run.apply(handle, rest.slice(1)));
+  lifetime.noteOperation();
+  if (mayPark) park(timer, () => run.apply(handle, rest.slice(1)));
   return handle;
 }
 
@@ -117,7 +116,7 @@ const setInterval = new Proxy(globalThis.setInterval, { apply: (set, _, args) =>
 const setImmediate = new Proxy(globalThis.setImmediate, {
   apply(set, self, args) {
     const lifetime = current();
-    lifetime.tolerate();
+    lifetime.noteOperation();
     activity.runaway ||= isSpinning(lifetime);
     if (lifetime.lateTurns > 0 && typeof args[0] === 'function') return setLateImmediate(lifetime, args[0], args.slice(1));
     return Reflect.apply(set, self, args);

@@ -146,7 +146,7 @@ function separateWorkingDirectories() {
 
 /** Must be called at the end of the top-level code. As in WebAssembly, each request then gets a copy of its files. */
 export function keepStartupFiles() {
-  if (settings.hasPrivateTmp) recordDirectory('/tmp');
+  recordDirectory('/tmp');
 }
 
 /** @param {string} directory */
@@ -180,10 +180,8 @@ export function deleteFiles(lifetime) {
   native.rm(urlOf(directoryOf(lifetime)), { recursive: true, force: true, dironly: false });
 }
 
-if (settings.hasPrivateTmp) {
-  for (const method of Object.keys(native)) {
-    if (method !== 'constructor') prototype[method] = (/** @type {unknown[]} */ ...args) => callAsRequest(method, args);
-  }
-  separateWorkingDirectories();
-  if (settings.mayUseTmp) bindStreamSources(); // it slows every stream down
+for (const method of Object.keys(native)) {
+  if (method !== 'constructor') prototype[method] = (/** @type {unknown[]} */ ...args) => callAsRequest(method, args);
 }
+separateWorkingDirectories();
+if (settings.mayUseTmp) bindStreamSources(); // it slows every stream down

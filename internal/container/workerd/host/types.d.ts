@@ -31,12 +31,9 @@ declare module '*source.js' {
 
 interface Settings {
   limitMs: number;
-  keepsSockets: boolean;
-  holdsMessages: boolean;
   usesTCP: boolean;
-  hasPrivateTmp: boolean;
   mayUseTmp: boolean;
-  lateCalls: 'allow' | 'report' | 'refuse';
+  limitsTimers: boolean;
 }
 
 interface Service {

@@ -1,5 +1,4 @@
 // Observes outbound WebSockets.
-import { settings } from './bindings.js';
 import { Connection } from './connections.js';
 import { refusedCall, refusesConnection } from './late.js';
 import { holdMessages } from './outbox.js';
@@ -22,7 +21,7 @@ function track(socket, url) {
     });
   }
 
-  if (settings.holdsMessages) holdMessages(socket, connection.opener);
+  holdMessages(socket, connection.opener);
   const send = socket.send.bind(socket);
   socket.send = (message) => {
     connection.noteWrite();

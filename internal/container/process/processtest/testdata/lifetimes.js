@@ -37,11 +37,9 @@ const routes = {
   preload: () => void (loaded = sleep(700).then(() => call('loaded'))),
   loaded: () => loaded,
 
-  interval: () => void setInterval(() => ticks++, 5),
   async loop() {
     for (;;) await call('tick').catch(() => {}).then(() => sleep(5)).then(() => ticks++);
   },
-  detached: () => void routes.loop(),
   endlessWork: (_, context) => context.waitUntil(routes.loop()),
   async stopped() {
     const before = ticks;
