@@ -45,6 +45,7 @@ func (v *requestState) repeatedBody(status int, h http.Header) (storedBody, bool
 		Function: v.fn.Name,
 		Scheme:   fileCopyScheme,
 		Host:     v.host,
+		Claim:    domainClaim(v.view.Desired, v.host),
 		Target:   h["Etag"][0] + strconv.FormatInt(length, 10),
 	}
 	return storedBody{key, c.store.Lookup(key)}, true

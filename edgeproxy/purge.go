@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -25,9 +26,9 @@ func MayCache(fn *perigee.Function, node perigee.NodeClaims, regions *perigee.Re
 	return allowed && (caches(fn.Live) || candidateCaches || slices.ContainsFunc(fn.Kept, caches))
 }
 
-// ObeyPurges drops cached responses that were purged, or whose function was deleted or may no longer run here. Every
-// request calls it before using the cache. Also call it when the View changes, so that entries are dropped even without
-// traffic.
+// ObeyPurges drops cached responses that were purged, whose function or domain was removed, or whose function may no longer
+// run here. Every request calls it before using the cache. Also call it when the View changes, so that entries are dropped
+// even without traffic.
 func (p *Proxy) ObeyPurges() {
 	if p.responseCache != nil && p.responseCache.lastPurgedState.Load() != p.cfg.View().Desired {
 		p.responseCache.applyPurges(p)
@@ -45,6 +46,10 @@ func (c *responseCache) applyPurges(p *Proxy) {
 			c.store.Purge(perigee.PurgeMatch{Function: function}, now)
 		}
 	}
+	if before := c.lastPurgedState.Load(); before != nil && before.Domains != d.Domains {
+		c.store.DropKeys(func(k cache.Key) bool { return k.Claim != 0 && k.Claim != domainClaim(d, k.Host) })
+	}
+
 	obeyed := map[perigee.Digest]bool{}
 	for function, list := range d.Purges {
 		missed := len(list) >= perigee.MaxPurges && !c.appliedPurges[list[0].ID]
@@ -60,6 +65,14 @@ func (c *responseCache) applyPurges(p *Proxy) {
 	}
 	c.appliedPurges = obeyed
 	c.lastPurgedState.Store(d)
+}
+
+// domainClaim returns the value of cache.Key.Claim for a host.
+func domainClaim(d *perigee.Desired, host string) uint64 {
+	if domain := d.ServedDomain(host); domain != nil {
+		return domain.Claimed
+	}
+	return 0
 }
 
 // lostPermission reports whether the node may have something of a function that it must no longer keep. A node that may run
