@@ -144,5 +144,12 @@ func parseRules(list []string) ([]origin.Rule, error) {
 	return rules, nil
 }
 
-// CheckAddress applies the guard to a connection that the node makes to an address of a stranger's choice.
-func (e *Egress) CheckAddress(a netip.AddrPort) error { return e.guard.Check(a) }
+// CheckAddress applies the guard to a connection that the node makes to check a customer's domain. That may lead to any
+// address of a gateway, so the cluster's own ports 80 and 443 count as anybody's.
+func (e *Egress) CheckAddress(a netip.AddrPort) error {
+	guard := e.guard
+	if a.Port() == 80 || a.Port() == 443 {
+		guard.IsClusterEndpoint = nil
+	}
+	return guard.Check(a)
+}
