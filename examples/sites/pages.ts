@@ -2,7 +2,13 @@ export interface Site {
   id: string;
   host: string;
   title: string;
+  token: string;
+  verified: number;
 }
+
+type DNSRecord = Record<'name' | 'type' | 'value', string>;
+
+export const proofRecord = (site: Site): DNSRecord => ({ name: `_sites.${site.host}`, type: 'TXT', value: site.token });
 
 const stateNames = { waiting: 'Waiting for DNS', ordering: 'Ordering a certificate', active: 'Active', failing: 'Failing' };
 
@@ -35,7 +41,8 @@ export function formPage(): Response {
 
 export function settingsPage(site: Site, domain: Perigee.Domain | null): Response {
   return page(site.title, `<p>Keep the address of this page secret: it manages ${escape(site.host)}.</p>
-${domain ? describe(domain) : '<h2>Not registered</h2>'}
+${domain ? describe(domain) : '<h2>Waiting for proof</h2>'}
+<p>This record proves that the domain is yours:</p>${records([proofRecord(site)])}
 <form method="post">
   <button name="action" value="check">Check now</button>
   <button name="action" value="remove">Remove the site</button>
@@ -50,6 +57,6 @@ function describe({ host, state, reason = '', expected, found }: Perigee.Domain)
 <p>Found instead:</p>${records(found)}`;
 }
 
-function records(list: Perigee.DNSRecord[] = []): string {
+function records(list: DNSRecord[] = []): string {
   return `<pre>${escape(list.map(({ name, type, value }) => `${name} ${type} ${value}`).join('\n') || 'nothing')}</pre>`;
 }
