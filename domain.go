@@ -45,25 +45,40 @@ type DomainProgress struct {
 	AwaySince int64       `json:"away_since,omitempty"` // since when they no longer do
 	Unchecked bool        `json:"unchecked,omitempty"`  // the issuer could look up neither the host nor the cluster's own domain
 
+	Selected  string `json:"selected,omitempty"`  // another function, whose default host the domain's CNAME records name
+	Limit     int    `json:"limit,omitempty"`     // the max_domains that admitted the domain; 0 = none
+	Suspended int64  `json:"suspended,omitempty"` // since when it is not served, because it was admitted beyond that limit
+
 	Failures    int      `json:"failures,omitempty"`    // consecutive failed orders
 	FailedAt    int64    `json:"failed_at,omitempty"`   // the latest of them; 0 if the CA has set RetryAt
 	RetryAt     int64    `json:"retry_at,omitempty"`    // when to order again after a failure
 	Unreachable []NodeID `json:"unreachable,omitempty"` // the issuers that could not reach the CA
 
-	Issued           int64 `json:"issued,omitempty"` // when the latest certificate was obtained
+	Issued           int64 `json:"issued,omitempty"`  // when the latest certificate was obtained
+	Renewed          bool  `json:"renewed,omitempty"` // it replaced one from the same CA
 	RenewAt          int64 `json:"renew_at,omitempty"`
 	Expires          int64 `json:"expires,omitempty"`
 	NeedsReplacement bool  `json:"needs_replacement,omitempty"` // an excluded node knows the key, or the CA has changed
 }
 
-// IsOwner reports whether the claim has won its host. A route still takes precedence.
-func (d *Domain) IsOwner() bool { return d.Verified != 0 && !d.Lost }
+// IsOwner reports whether the claim has won its host, and is not suspended. A route still takes precedence.
+func (d *Domain) IsOwner() bool { return d.Verified != 0 && !d.Lost && d.Suspended == 0 }
+
+// YieldsTo reports whether a function's claim may take the host from this one. An operator may add a domain against its
+// CNAME record, so only an operator can move such a domain.
+func (d *Domain) YieldsTo(function string, byOperator bool) bool {
+	return d.Selected == function && (byOperator || !d.ByOperator)
+}
 
 // Deadline returns when a domain is removed unless it comes to be served again, or the zero time. A domain that has worked
 // gets longer, because the cluster may have been restored on other addresses.
 func (d *Domain) Deadline() time.Time {
 	const day = 24 * time.Hour
 	switch {
+	case d.Unchecked:
+		return time.Time{}
+	case d.Suspended != 0:
+		return time.UnixMicro(d.Suspended).UTC().Truncate(time.Second).Add(7 * day)
 	case !d.IsOwner():
 		return d.Added.Add(7 * day)
 	case d.AwaySince == 0:
@@ -90,9 +105,9 @@ type domainShard struct{ claims map[string][]*Domain } // by host
 
 // DomainCounts has the number of a function's domains in each state.
 type DomainCounts struct {
-	Total, Verified  int
-	Waiting, Failing int
-	Unchecked        int // these also count as waiting or failing
+	Total, Verified      int
+	Waiting, Failing     int
+	Unchecked, Suspended int
 }
 
 func shardOf(host string) uint64 { return maphash.String(domainSeed, host) % domainShards }
@@ -223,6 +238,9 @@ func (s *Domains) count(claims []*Domain, step int) {
 		}
 		if d.Unchecked {
 			c.Unchecked += step
+		}
+		if d.Suspended != 0 {
+			c.Suspended += step
 		}
 
 		switch {

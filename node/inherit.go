@@ -9,10 +9,9 @@ import (
 
 // settingsForNewNodes returns the settings that a node inherits when it joins through this one.
 func (n *Node) settingsForNewNodes() inherit.Settings {
-	wildcard, _ := ingress.WildcardRequested(n.View())
 	return inherit.Settings{
 		RedirectHTTP: n.cfg.RedirectHTTP && strings.HasSuffix(n.cfg.HTTP, ":80"), // another port is specific to this machine
-		DNSWildcard:  wildcard,
+		DNSWildcard:  ingress.WildcardRequested(n.View()),
 		GeoDNS:       ingress.HasNameServer(n.View()),
 	}
 }

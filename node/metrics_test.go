@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/monitor"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
@@ -100,6 +101,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	deploy.NewMetrics(&reg)
 	newUsageMetrics(&reg, testTable(t))
 	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil), new(monitor.Feed).Collector(nil))
+	reg.MustRegister(customdomain.NewCollector(nil))
 	newBucketRequestMetrics(&reg)
 	newSQLMetrics(&reg, nil)
 	newBlobRequestMetrics(&reg)

@@ -195,6 +195,7 @@ func (n *Node) initComponents() error {
 		Gossip:   n.gossip,
 		CheckDNS: func(ctx context.Context, host string) error { return n.certIssuer.CheckDomain(ctx, host) },
 	})
+	n.metricsRegistry.MustRegister(customdomain.NewCollector(n.gossip.View))
 	n.initReplicator()
 	n.initCommands()
 	n.initDeployer()

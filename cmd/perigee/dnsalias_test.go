@@ -27,9 +27,4 @@ func TestCustomHostTakesOneRecordWithGeoDNS(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", host, got, want)
 		}
 	}
-
-	nodes[0].Manifests = uint32(feature.AliasTargets) - 1
-	if got := adviseOnRecords("www.example.com", target, nil, nodes); strings.Contains(got, target) {
-		t.Errorf("with a name server that lacks the target: %s", got)
-	}
 }

@@ -286,7 +286,7 @@ func newDomainRm(t *clusterTarget) *cobra.Command {
 
 // fateOfDomains continues the warning of `perigee rm`.
 func fateOfDomains(ctx context.Context, p *admin.UserClient, function string) string {
-	list, _ := p.Domains(ctx, function) // earlier releases have none
+	list, _ := p.Domains(ctx, function) // the warning is useful without them
 	switch len(list) {
 	case 0:
 		return ""

@@ -25,7 +25,7 @@ type Config struct {
 	Logger   *slog.Logger
 
 	// These are for the checks of customers' domains.
-	AllowDial func(netip.AddrPort) error // the outbound guard; nil refuses every address
+	AllowDial func(netip.AddrPort) error // the outbound guard, which must admit the gateways' ports; nil refuses every address
 	Resolvers []string                   // "HOST:PORT" of the only resolvers to ask; nil = the domain's name servers, or the machine's resolver
 	Drill     bool                       // the cluster is a recovery drill, which checks nothing
 }

@@ -54,7 +54,7 @@ func replacedLeaf(self *identity.Node, d *perigee.Domain, client *acme.Client) *
 }
 
 // publishCertificate shares a new certificate, and makes the domain active.
-func (s *domainIssuer) publishCertificate(ctx context.Context, d *perigee.Domain, cert *acme.Certificate) error {
+func (s *domainIssuer) publishCertificate(ctx context.Context, d *perigee.Domain, cert *acme.Certificate, isRenewal bool) error {
 	parsed, err := cert.Parse(d.Host)
 	if err != nil {
 		return err
@@ -66,13 +66,17 @@ func (s *domainIssuer) publishCertificate(ctx context.Context, d *perigee.Domain
 
 	// The residency decides who gets the key, and a domain that was removed meanwhile has none.
 	view, now := s.gossip.View(), time.Now()
-	if owner := view.Desired.ServedDomain(d.Host); owner == nil || owner.Function != d.Function {
+	owner := view.Desired.ServedDomain(d.Host)
+	if owner == nil || owner.Function != d.Function {
 		return nil
 	}
 
 	p := perigee.DomainProgress{
 		State:    perigee.DomainActive,
-		Verified: d.Verified,
+		Verified: owner.Verified,
+		Selected: owner.Selected,
+		Limit:    owner.Limit,
+		Renewed:  isRenewal,
 		Issued:   max(now.UnixMicro(), d.Issued+1),
 		RenewAt:  latestRenewal(now, parsed.Leaf).UnixMicro(),
 		Expires:  parsed.Leaf.NotAfter.UnixMicro(),

@@ -18,7 +18,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/domainname"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 )
 
@@ -32,10 +31,11 @@ const (
 // dnsCheck says where a host leads.
 type dnsCheck struct {
 	leadsHere  bool
-	isDirect   bool     // all its addresses are those of gateways, so there is no CDN
+	isProxied  bool     // it may be behind a CDN: port 80 responds at an address that no gateway advertises
 	hasFailed  bool     // its name servers gave no answer
 	isOwnFault bool     // the cluster's domain gave none either
-	alias      string   // the target of its CNAME record
+	alias      string   // the target of its own CNAME record
+	selected   string   // the first function whose default host is among its aliases
 	found      []string // see perigee.DomainProgress; empty if it leads here
 }
 
@@ -69,20 +69,27 @@ func (s *domainIssuer) checkAndRecord(ctx context.Context, host string, t *domai
 	}
 	s.update(func() { t.checkedAt, t.lastCheck = time.Now(), check })
 
+	for _, claim := range displacedClaims(s.gossip.View().Desired, host, check) {
+		s.log.Info("a domain's CNAME record has moved it to another function", "host", host, "from", claim.Function, "to", check.selected)
+		if err := s.removeClaim(ctx, claim); err != nil {
+			return check, err
+		}
+	}
+
 	// Only the address is known to lead here. A CNAME record also says which function the host's owner means.
 	d := s.gossip.View().Desired
 	claims := slices.Clone(d.Domains.Claims(host))
-	isMeant := func(c *perigee.Domain) bool { return !c.Lost && check.alias == routehost.Target(c.Function, d.Domain) }
+	isMeant := func(c *perigee.Domain) bool { return !c.Lost && c.Function == check.selected }
 	if i := slices.IndexFunc(claims, isMeant); i > 0 {
 		claims[0], claims[i] = claims[i], claims[0]
 	}
 
-	hasOwner := d.Domains.Owner(host) != nil
+	hasWinner := false
 	for _, claim := range claims {
 		next := *claim
-		if claim.IsOwner() || !hasOwner {
+		if !claim.Lost && !hasWinner {
 			next.DomainProgress = progressAfterCheck(d, claim, check, time.Now())
-			hasOwner = next.Verified != 0
+			hasWinner = next.Verified != 0
 		}
 		next.Unchecked = check.isOwnFault
 
@@ -92,7 +99,7 @@ func (s *domainIssuer) checkAndRecord(ctx context.Context, host string, t *domai
 
 		var err error
 		if mayExpire && time.Now().After(deadline) {
-			err = s.submit(ctx, &record.Domain{Function: claim.Function, Host: host, Removed: true, Chain: s.identity.Chain()})
+			err = s.removeClaim(ctx, claim)
 		} else {
 			err = s.publishProgress(ctx, claim, next.DomainProgress)
 		}
@@ -103,13 +110,46 @@ func (s *domainIssuer) checkAndRecord(ctx context.Context, host string, t *domai
 	return check, nil
 }
 
-// progressAfterCheck returns the progress of a claim that no other one has beaten.
-func progressAfterCheck(d *perigee.Desired, claim *perigee.Domain, check dnsCheck, now time.Time) perigee.DomainProgress {
-	if claim.Verified == 0 && !claim.ByOperator && namesAnotherFunction(d, claim, check.alias) {
-		check = dnsCheck{found: []string{"CNAME " + check.alias}}
+// displacedClaims returns the verified claims that must give way to the one that a host's CNAME records select. The winner
+// comes last, so that none of the others takes its place for a moment.
+func displacedClaims(d *perigee.Desired, host string, check dnsCheck) (displaced []*perigee.Domain) {
+	heir := d.Domains.Find(check.selected, host)
+	if heir == nil || !heir.Lost || !check.leadsHere || whyNotAdmitted(d, heir) != "" {
+		return nil
 	}
 
+	claims := d.Domains.Claims(host)
+	winner := *claims[0]
+	winner.Selected = check.selected
+	if !winner.YieldsTo(heir.Function, heir.ByOperator) {
+		return nil
+	}
+
+	for _, claim := range slices.Backward(claims) {
+		if claim != heir && claim.Verified != 0 {
+			displaced = append(displaced, claim)
+		}
+	}
+	return displaced
+}
+
+// progressAfterCheck returns the progress of a claim that no other one has beaten.
+func progressAfterCheck(d *perigee.Desired, claim *perigee.Domain, check dnsCheck, now time.Time) perigee.DomainProgress {
 	p := claim.DomainProgress
+	hasCertificate := claim.Certificate != nil && now.Before(claim.Certificate.Expires)
+	isWorking := hasCertificate || (p.State == perigee.DomainActive && claim.Certificate == nil)
+	if check.hasFailed && claim.IsOwner() && (isWorking || check.isOwnFault) {
+		return p // nothing says that it has moved, so it is also still renewed
+	}
+
+	p.Selected = ""
+	if check.selected != claim.Function {
+		p.Selected = check.selected
+	}
+	if p.Selected != "" && !claim.IsOwner() && !claim.ByOperator {
+		check = dnsCheck{found: []string{"CNAME " + record.OneLine(check.alias)}}
+	}
+
 	if !check.leadsHere {
 		p.State, p.Found = perigee.DomainWaiting, check.found
 		switch {
@@ -129,27 +169,23 @@ func progressAfterCheck(d *perigee.Desired, claim *perigee.Domain, check dnsChec
 	}
 
 	p.Found, p.AwaySince = nil, 0
-	if p.Verified == 0 {
+	if !claim.IsOwner() {
 		if reason := whyNotAdmitted(d, claim); reason != "" {
 			p.State, p.Reason = perigee.DomainFailing, reason
 			return p
 		}
 		p.Verified = now.UnixMicro()
+		p.Limit = d.Functions[claim.Function].Live.Manifest.MaxDomains
+		p.Suspended = 0
 	} else if p.State != perigee.DomainWaiting {
 		return p
 	}
 
 	p.State, p.Reason = perigee.DomainOrdering, ""
-	if claim.Certificate != nil && now.Before(claim.Certificate.Expires) {
+	if hasCertificate {
 		p.State = perigee.DomainActive
 	}
 	return p
-}
-
-// namesAnotherFunction reports whether the target of a CNAME record is that of a function other than the claim's.
-func namesAnotherFunction(d *perigee.Desired, claim *perigee.Domain, alias string) bool {
-	function, domain, _ := strings.Cut(alias, ".")
-	return domain == d.Domain && function != claim.Function && d.Functions[function] != nil
 }
 
 // whyNotAdmitted repeats the checks of the node that took a claim, which may have had a stale View.
@@ -165,7 +201,7 @@ func whyNotAdmitted(d *perigee.Desired, claim *perigee.Domain) string {
 	case !isPublic:
 		return "The site is not public."
 	case claim.ByFunction && d.Domains.Counts()[claim.Function].Verified >= m.MaxDomains:
-		return "This service has reached its limit of domains."
+		return limitReason
 	}
 	return ""
 }
@@ -176,10 +212,16 @@ func (s *domainIssuer) checkDNS(ctx context.Context, host string) dnsCheck {
 		return dnsCheck{hasFailed: true, isOwnFault: s.cannotResolve(ctx)}
 	}
 
-	gateways := ingress.DomainAddrs(s.gossip.View(), func(*perigee.Peer) bool { return true })
+	view := s.gossip.View()
+	gateways := ingress.DomainAddrs(view, func(*perigee.Peer) bool { return true })
 	others := slices.DeleteFunc(slices.Clone(answer.Addrs), func(a netip.Addr) bool { return slices.Contains(gateways, a) })
-	check := dnsCheck{alias: answer.Alias(), isDirect: len(answer.Addrs) > 0 && len(others) == 0}
-	check.leadsHere = check.isDirect || s.probe(ctx, host, others)
+	check := dnsCheck{leadsHere: len(answer.Addrs) > 0}
+	if len(others) > 0 {
+		check.leadsHere, check.isProxied = s.probe(ctx, host, others)
+	}
+	if aliases := answer.Aliases(); len(aliases) > 0 {
+		check.alias, check.selected = aliases[0], selectedFunction(view.Desired, aliases)
+	}
 	if check.leadsHere {
 		return check
 	}
@@ -204,6 +246,17 @@ func (s *domainIssuer) checkDNS(ctx context.Context, host string) dnsCheck {
 	return check
 }
 
+// selectedFunction returns the first function whose default host is among the aliases, or "".
+func selectedFunction(d *perigee.Desired, aliases []string) string {
+	for _, alias := range aliases {
+		function, domain, _ := strings.Cut(alias, ".")
+		if domain == d.Domain && d.Functions[function] != nil {
+			return function
+		}
+	}
+	return ""
+}
+
 func (s *domainIssuer) lookUpInTime(ctx context.Context, host string) (freshdns.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, dnsLookupTimeout)
 	defer cancel()
@@ -220,27 +273,24 @@ func (s *domainIssuer) cannotResolve(ctx context.Context) bool {
 	return err != nil
 }
 
-// probe reports whether a proxy at the addresses passes requests for a host on to this cluster. It asks for a challenge of
-// its own making, as the CA would.
-func (s *domainIssuer) probe(ctx context.Context, host string, addrs []netip.Addr) bool {
-	if len(addrs) == 0 {
-		return false
-	}
+// probe reports whether requests for a host reach this cluster at the addresses, which are a proxy's or further ones of a
+// gateway. It asks for a challenge of its own making, as the CA would.
+func (s *domainIssuer) probe(ctx context.Context, host string, addrs []netip.Addr) (leadsHere, hasPort80 bool) {
 	challenge := acme.Challenge{Type: acme.TypeHTTP, Host: host, Token: rand.Text(), KeyProof: rand.Text()}
 	s.probes.Store(host, challenge)
 	defer s.probes.Delete(host)
 
 	// It follows no redirect, but tries HTTPS, to which a CDN may send visitors.
-	for _, scheme := range []string{"http", "https"} {
-		if s.fetchProof(ctx, scheme+"://"+host+"/.well-known/acme-challenge/"+challenge.Token, addrs) == challenge.KeyProof {
-			return true
-		}
+	url := host + "/.well-known/acme-challenge/" + challenge.Token
+	proof, hasPort80 := s.fetchProof(ctx, "http://"+url, addrs)
+	if proof != challenge.KeyProof {
+		proof, _ = s.fetchProof(ctx, "https://"+url, addrs)
 	}
-	return false
+	return proof == challenge.KeyProof, hasPort80
 }
 
-// fetchProof returns the start of a response's body, or "". It connects only to those of addrs that the guard allows.
-func (s *domainIssuer) fetchProof(ctx context.Context, url string, addrs []netip.Addr) string {
+// fetchProof returns the start of a response's body. It connects only to those of addrs that the guard allows.
+func (s *domainIssuer) fetchProof(ctx context.Context, url string, addrs []netip.Addr) (proof string, hasResponded bool) {
 	ctx, cancel := context.WithTimeout(ctx, domainProbeTimeout)
 	defer cancel()
 
@@ -261,17 +311,17 @@ func (s *domainIssuer) fetchProof(ctx context.Context, url string, addrs []netip
 
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
-		return ""
+		return "", false
 	}
 	r.Header.Set("User-Agent", "perigee-probe")
 	resp, err := transport.RoundTrip(r)
 	if err != nil {
-		return ""
+		return "", false
 	}
 	defer resp.Body.Close()
 
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, 256)) // a partial body does not match
-	return string(body)
+	return string(body), true
 }
 
 // dialChecked returns a connection that the guard allows, and that is closed when ctx is done.
@@ -289,6 +339,10 @@ func (s *domainIssuer) dialChecked(ctx context.Context, address string) (net.Con
 		context.AfterFunc(ctx, func() { conn.Close() })
 	}
 	return conn, err
+}
+
+func (s *domainIssuer) removeClaim(ctx context.Context, claim *perigee.Domain) error {
+	return s.submit(ctx, &record.Domain{Function: claim.Function, Host: claim.Host, Removed: true, Chain: s.identity.Chain()})
 }
 
 // publishProgress records a claim's progress if that has changed, and keeps its certificate.

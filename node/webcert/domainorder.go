@@ -23,18 +23,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// orderPriority is the part of the domains' orders, in quarters, that a kind of order may use up. What is left goes to the
-// more urgent kinds.
-type orderPriority int
-
 const (
-	lowPriority        orderPriority = 2 // for retries, and for the keys that the removal of a node replaces
-	firstOrderPriority orderPriority = 3
-	renewalPriority    orderPriority = 4
-)
-
-const (
-	// Of the account's orders, routes keep spareRouteOrders and one for each of their names. Domains always get
+	// Domains leave spareRouteOrders of the account's orders, beyond those that routes have placed. They always get
 	// minDomainOrders.
 	spareRouteOrders = 50
 	minDomainOrders  = 30
@@ -44,16 +34,6 @@ const (
 	lostCertificateDelay  = time.Hour        // after a certificate could not be stored
 	freshCheckAge         = 10 * time.Second // an order needs no new check after one this recent
 )
-
-func priorityOf(d *perigee.Domain) orderPriority {
-	switch {
-	case d.Certificate == nil && d.Failures == 0:
-		return firstOrderPriority
-	case validEnvelope(d) == nil && d.Failures > 0, time.Now().UnixMicro() < d.RenewAt:
-		return lowPriority
-	}
-	return renewalPriority
-}
 
 // orderTime returns when a served domain needs a certificate. ok is false if it never will.
 func (s *domainIssuer) orderTime(d *perigee.Domain) (at time.Time, ok bool) {
@@ -80,6 +60,7 @@ func (s *domainIssuer) reviewCertificate(ctx context.Context, d *perigee.Domain)
 		} else if leaf, err := x509.ParseCertificate(d.Chain[0]); err == nil {
 			at, _ := client.RenewAt(ctx, leaf)
 			at = maxTime(at, earliestRenewal(time.UnixMicro(d.Issued), leaf))
+			at = maxTime(at, time.Now()) // an earlier time would make the renewal look overdue
 			if time.Until(at) < activeDomainCheckInterval {
 				p.RenewAt = min(p.RenewAt, at.UnixMicro())
 			}
@@ -93,7 +74,7 @@ func retryDelay(failures int) time.Duration {
 	return min(firstValidationRetry<<(2*min(failures-1, 6)), maxDomainOrderBackoff)
 }
 
-// orderIfAllowed orders a domain's certificate if its DNS records still lead here, and the CA's limits have room.
+// orderIfAllowed orders a domain's certificate unless its DNS records now lead elsewhere, if the CA's limits have room.
 func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t *domainTask) error {
 	if at, ok := s.orderTime(d); !ok || time.Now().Before(at) {
 		return nil // the domain has changed while it was queued
@@ -110,12 +91,17 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 		return nil
 	}
 
-	if until := s.nextOrderSlot(d, false); time.Now().Before(until) {
-		s.postpone(t, until)
-		if p.State == perigee.DomainOrdering {
-			p.Reason = "Many certificates were ordered recently, so this one waits for the certificate authority's limit."
+	// Let's Encrypt exempts renewals from its limits on orders.
+	replaces := replacedLeaf(s.identity, d, s.acmeClient.Load())
+	isLimited := replaces == nil && s.followsLimits()
+	if isLimited {
+		if until := s.nextOrderSlot(d); time.Now().Before(until) {
+			s.postpone(t, until)
+			if p.State == perigee.DomainOrdering {
+				p.Reason = "Many certificates were ordered recently, so this one waits for the certificate authority's limit."
+			}
+			return s.publishProgress(ctx, d, p)
 		}
-		return s.publishProgress(ctx, d, p)
 	}
 
 	var check dnsCheck
@@ -123,24 +109,30 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 	s.update(func() { check, checkedAt, t.isOrdering = t.lastCheck, t.checkedAt, true })
 	defer s.update(func() { t.isOrdering = false })
 	if !check.leadsHere || time.Since(checkedAt) > freshCheckAge {
-		if check, err = s.checkAndRecord(ctx, d.Host, t); err != nil || !check.leadsHere {
+		if check, err = s.checkAndRecord(ctx, d.Host, t); err != nil {
 			return err
 		}
+	}
+	if now := s.gossip.View().Desired.ServedDomain(d.Host); now == nil || now.Function != d.Function || now.State == perigee.DomainWaiting {
+		return nil
 	}
 
 	if err := s.checkCA(ctx); err != nil {
 		return s.recordFailure(ctx, d, err)
 	}
-	if s.isOrderedElsewhere(ctx, d) || time.Now().Before(s.nextOrderSlot(d, true)) {
+	if s.isOrderedElsewhere(ctx, d) || (isLimited && !s.takeOrderSlot(ctx, d)) {
 		s.postpone(t, time.Now().Add(busyRetryDelay+rand.N(busyRetryDelay)))
 		return nil
 	}
 
-	cert, err := s.order(ctx, account, d, check)
+	cert, err := s.order(ctx, account, d, replaces, check)
 	if err != nil {
+		if isLimited && s.isReserved(d) && !errors.Is(err, acme.ErrNotDelivered) {
+			s.shareFirstOrder(ctx, d.Host, time.Time{})
+		}
 		return s.recordFailure(ctx, d, s.handleOrderError(err, account, shared))
 	}
-	if err := s.publishCertificate(ctx, d, cert); err != nil {
+	if err := s.publishCertificate(ctx, d, cert, replaces != nil); err != nil {
 		s.postpone(t, time.Now().Add(lostCertificateDelay))
 		return err
 	}
@@ -167,31 +159,70 @@ func newDomainOrder(d *perigee.Domain, at time.Time) domainOrder {
 	return domainOrder{at: at, function: d.Function, registered: domainname.Registered(d.Host)}
 }
 
-// nextOrderSlot returns when Let's Encrypt's limit on orders has room for a domain. If take is set and there is room now,
-// it counts an order. Other CAs are left to enforce their own limits.
-func (s *domainIssuer) nextOrderSlot(d *perigee.Domain, take bool) time.Time {
-	if s.acmeDirectoryURL() != letsEncryptDirectory {
-		return time.Time{}
+// nextOrderSlot returns when Let's Encrypt's limits have room for a domain's first certificate.
+func (s *domainIssuer) nextOrderSlot(d *perigee.Domain) time.Time {
+	view, now := s.gossip.View(), time.Now()
+	issuers := max(1, len(availableIssuers(view)))
+
+	s.mu.Lock()
+	s.accountOrders = timesWithin(s.accountOrders, accountOrderWindow, now)
+	share := max((maxAccountOrders-spareRouteOrders)/issuers-len(s.accountOrders), minDomainOrders/issuers, 1)
+	s.mu.Unlock()
+	if d.Failures > 0 {
+		share -= share / 3 // for domains that are likely to succeed
 	}
-	view, priority := s.gossip.View(), priorityOf(d)
-	share := domainOrderShare(len(s.namesNeedingCerts(view)), len(availableIssuers(view)), priority)
 
-	s.tasksMu.Lock()
-	defer s.tasksMu.Unlock()
-	next := newDomainOrder(d, time.Now())
-	s.orders = slices.DeleteFunc(s.orders, func(o domainOrder) bool { return next.at.Sub(o.at) > accountOrderWindow })
-
-	until := earliestOrder(s.orders, next, share, priority)
-	if take && !next.at.Before(until) {
-		s.orders = append(s.orders, next)
+	var until time.Time
+	s.update(func() {
+		s.orders = slices.DeleteFunc(s.orders, func(o domainOrder) bool { return now.Sub(o.at) > accountOrderWindow })
+		until = earliestOrder(s.orders, newDomainOrder(d, now), share)
+	})
+	if s.isReserved(d) {
+		until = maxTime(until, minTime(s.nextSpareName(view, d.Host, now), now.Add(spareNameRecheckInterval)))
 	}
 	return until
 }
 
+// takeOrderSlot counts the order of a domain's first certificate, and reports false if there is no room for it.
+func (s *domainIssuer) takeOrderSlot(ctx context.Context, d *perigee.Domain) bool {
+	s.counting.Lock()
+	defer s.counting.Unlock()
+	now := time.Now()
+	if now.Before(s.nextOrderSlot(d)) {
+		return false
+	}
+
+	s.update(func() { s.orders = append(s.orders, newDomainOrder(d, now)) })
+	if s.isReserved(d) {
+		s.shareFirstOrder(ctx, d.Host, now)
+	}
+	return true
+}
+
+// isReserved reports whether a domain shares its registered domain, and so the CA's weekly limit, with routes.
+func (s *domainIssuer) isReserved(d *perigee.Domain) bool {
+	_, isReserved := domainname.Reserved(s.gossip.View().Desired, d.Host)
+	return isReserved
+}
+
+// shareFirstOrder gives a host a history like a route's, which nextSpareName counts. The zero time withdraws the order.
+func (s *domainIssuer) shareFirstOrder(ctx context.Context, host string, at time.Time) {
+	history := orderHistory{FirstOrder: at}
+	if !at.IsZero() {
+		history.OrderTimes = []time.Time{at}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, domainErrorDelay)
+	defer cancel()
+	if err := s.publishAndWait(ctx, perigee.WebName{Item: perigee.WebOrders, Name: host}, time.Now().Add(week), &history); err != nil {
+		s.log.Warn("failed to share the order of a domain's certificate", "host", host, "err", err)
+	}
+}
+
 // earliestOrder returns when next may follow the sorted orders. One wildcard record leads any number of names here, and a
-// name can be removed and added again. So apart from renewals, a registered domain gets only a tenth of the share, and a
-// function leaves a tenth to the others.
-func earliestOrder(orders []domainOrder, next domainOrder, share int, priority orderPriority) time.Time {
+// name can be removed and added again. So a registered domain gets only a tenth of the share, and a function leaves a tenth
+// to the others.
+func earliestOrder(orders []domainOrder, next domainOrder, share int) time.Time {
 	var all, ofFunction, ofRegistered []time.Time
 	for _, o := range orders {
 		all = append(all, o.at)
@@ -204,24 +235,15 @@ func earliestOrder(orders []domainOrder, next domainOrder, share int, priority o
 	}
 
 	until := belowLimitAt(all, share, accountOrderWindow)
-	if priority == renewalPriority {
-		return until
-	}
 	until = maxTime(until, belowLimitAt(ofFunction, share-share/10, accountOrderWindow))
 	return maxTime(until, belowLimitAt(ofRegistered, max(1, share/10), accountOrderWindow))
 }
 
-// domainOrderShare returns how many orders of an issuer within accountOrderWindow make one of the given priority wait.
-func domainOrderShare(routeNames, issuers int, priority orderPriority) int {
-	forDomains := max(maxAccountOrders-spareRouteOrders-routeNames, minDomainOrders)
-	return max(1, forDomains*int(priority)/int(renewalPriority)/max(1, issuers))
-}
-
-// recallOrdersLocked counts the certificates that this node obtained before it restarted.
+// recallOrdersLocked counts the first certificates that this node obtained before it restarted.
 func (s *domainIssuer) recallOrdersLocked(view *perigee.View) {
 	for d := range view.Desired.Domains.All() {
 		isRecent := time.Since(time.UnixMicro(d.Issued)) <= accountOrderWindow
-		if isRecent && d.Certificate != nil && d.Certificate.By == s.self() {
+		if isRecent && !d.Renewed && d.Certificate != nil && d.Certificate.By == s.self() {
 			s.orders = append(s.orders, newDomainOrder(d, time.UnixMicro(d.Issued)))
 		}
 	}
@@ -242,18 +264,17 @@ func (s *domainIssuer) isOrderedElsewhere(ctx context.Context, d *perigee.Domain
 }
 
 // order places one order, which causes at most one failed validation.
-func (s *domainIssuer) order(ctx context.Context, account *acme.Account, d *perigee.Domain, check dnsCheck) (*acme.Certificate, error) {
+func (s *domainIssuer) order(ctx context.Context, account *acme.Account, d *perigee.Domain, replaces *x509.Certificate, check dnsCheck) (*acme.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
 
 	// A CDN passes on only HTTP. After a failure, the other port may work.
 	types := []string{acme.TypeTLS, acme.TypeHTTP}
-	if !check.isDirect {
+	if check.isProxied {
 		slices.Reverse(types)
 	}
 
-	client := s.acmeClient.Load()
-	return client.OrderWithChallenge(ctx, account, d.Host, replacedLeaf(s.identity, d, client), types[d.Failures%len(types)])
+	return s.acmeClient.Load().OrderWithChallenge(ctx, account, d.Host, replaces, types[d.Failures%len(types)])
 }
 
 // recordFailure records why a domain got no certificate, and when to try again.

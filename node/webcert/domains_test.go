@@ -35,6 +35,11 @@ func (z *customerZone) point(host, addr string) {
 	z.answers.Store(host, freshdns.Answer{Addrs: []netip.Addr{netip.MustParseAddr(addr)}})
 }
 
+// alias leads a host to the gateway through a chain of CNAME records.
+func (z *customerZone) alias(host string, targets ...string) {
+	z.answers.Store(host, freshdns.Answer{Addrs: []netip.Addr{netip.MustParseAddr(gatewayAddr)}, Via: strings.Join(targets, " ")})
+}
+
 func (z *customerZone) lookUp(_ context.Context, host string) (freshdns.Answer, error) {
 	answer, _ := z.answers.Load(host)
 	if err, ok := answer.(error); ok {
@@ -48,6 +53,12 @@ const gatewayAddr = "127.0.0.1"
 
 // startIssuer runs a member as a gateway and an issuer. ca may be nil.
 func (z *customerZone) startIssuer(t *testing.T, c *member.Cluster, m *member.Member, ca *acmetest.CA) *site {
+	s := z.newIssuer(t, c, m, ca)
+	s.Start(s.issuer.Run)
+	return s
+}
+
+func (z *customerZone) newIssuer(t *testing.T, c *member.Cluster, m *member.Member, ca *acmetest.CA) *site {
 	var client *acme.Client
 	if ca != nil {
 		var err error
@@ -59,7 +70,6 @@ func (z *customerZone) startIssuer(t *testing.T, c *member.Cluster, m *member.Me
 	s := newSite(t, c, m, client)
 	s.issuer.domains.lookUpHost = z.lookUp
 	s.SetRow(func(r *perigee.Row) { r.HTTPS = gatewayAddr + ":443" })
-	s.Start(s.issuer.Run)
 	return s
 }
 
@@ -220,7 +230,7 @@ func TestCheckPicksTheClaimThatTheRecordNamesAndExpiresOldOnes(t *testing.T) {
 	member.Wait(t, time.Minute, "the old claim expires", func() bool { return s.View().Desired.Domains.Find("shops", forgotten) == nil })
 
 	s.awaitDomain("shops", host, "is checked", func(d *perigee.Domain) bool { return d.Reason != "" })
-	zone.answers.Store(host, freshdns.Answer{Addrs: []netip.Addr{netip.MustParseAddr(gatewayAddr)}, Via: " shops.fn.example."})
+	zone.alias(host, "customers.brand.example.", "shops.fn.example.")
 	s.recheck(host)
 	s.awaitDomain("shops", host, "is active without a public CA", func(d *perigee.Domain) bool { return d.State == perigee.DomainActive })
 	if !s.View().Desired.Domains.Find("squatter", host).Lost {
@@ -269,13 +279,15 @@ func TestFunctionCannotTakeAHostWhoseRecordNamesAnother(t *testing.T) {
 		want  perigee.DomainState
 	}{
 		{perigee.Domain{Function: "squatter"}, "shops.fn.example.com", perigee.DomainWaiting},
+		{perigee.Domain{Function: "squatter"}, "customers.brand.example shops.fn.example.com", perigee.DomainWaiting},
+		{perigee.Domain{Function: "squatter"}, "customers.fn.example.com shops.fn.example.com", perigee.DomainWaiting},
 		{perigee.Domain{Function: "squatter", ByOperator: true}, "shops.fn.example.com", perigee.DomainOrdering},
 		{perigee.Domain{Function: "squatter"}, "shops.cdn.example", perigee.DomainOrdering},
 		{perigee.Domain{Function: "shops"}, "shops.fn.example.com", perigee.DomainOrdering},
 		{perigee.Domain{Function: "shops"}, "customers.fn.example.com", perigee.DomainOrdering},
 	} {
 		c.claim.Host = "www.customer.example"
-		if p := progressAfterCheck(d, &c.claim, dnsCheck{leadsHere: true, alias: c.alias}, time.Now()); p.State != c.want {
+		if p := progressAfterCheck(d, &c.claim, dnsCheck{leadsHere: true, selected: selectedFunction(d, strings.Fields(c.alias))}, time.Now()); p.State != c.want {
 			t.Errorf("%+v with the alias %s: %+v", c.claim, c.alias, p)
 		}
 	}
@@ -309,12 +321,12 @@ func TestProbeFindsTheClusterBehindACDNAndObeysTheGuard(t *testing.T) {
 	}
 
 	domains.allowDial = func(netip.AddrPort) error { return nil }
-	if check := domains.checkDNS(t.Context(), host); !check.leadsHere || check.isDirect {
+	if check := domains.checkDNS(t.Context(), host); !check.leadsHere || !check.isProxied {
 		t.Errorf("behind a CDN: %+v", check)
 	}
 
 	forwards.Store(false)
-	if check := domains.checkDNS(t.Context(), host); !reflect.DeepEqual(check, dnsCheck{found: []string{"A 198.51.100.7"}}) {
+	if check := domains.checkDNS(t.Context(), host); !reflect.DeepEqual(check, dnsCheck{isProxied: true, found: []string{"A 198.51.100.7"}}) {
 		t.Errorf("at another server: %+v", check)
 	}
 }
@@ -334,20 +346,23 @@ func TestCheckRevealsNoPrivateAddressesOrInternalNames(t *testing.T) {
 	}
 }
 
-func TestDomainsLeaveOrdersForRenewalsAndRoutes(t *testing.T) {
-	const routes = 20
-	s := alone(t)
-	client, err := acme.New(acme.Config{Directory: letsEncryptDirectory}) // it is never contacted
+// withLetsEncrypt returns a member whose issuer follows that CA's limits. The issuer does not run, so it sends nothing.
+func withLetsEncrypt(t *testing.T) *site {
+	client, err := acme.New(acme.Config{Directory: letsEncryptDirectory})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.issuer.acmeClient.Store(client)
-	for i := range routes {
-		revision := s.Write(&record.Revision{
-			Manifest: perigee.Manifest{Name: fmt.Sprint("f", i), Routes: []perigee.Route{{Host: fmt.Sprint("f", i, ".example")}}},
-			Bundle:   perigee.Digest{1},
-		})
-		s.Write(&record.Pointer{Function: fmt.Sprint("f", i), Revision: revision})
+	c := member.New(t, "fn.shop.example")
+	s := newSite(t, c, c.First, client)
+	s.Start()
+	return s
+}
+
+func TestDomainsLeaveOrdersForRoutes(t *testing.T) {
+	t.Parallel()
+	s := withLetsEncrypt(t)
+	for i := range 10 {
+		s.issuer.countAccountOrder(time.Now().Add(time.Duration(i)))
 	}
 
 	retry := perigee.DomainProgress{Failures: 1}
@@ -357,21 +372,100 @@ func TestDomainsLeaveOrdersForRenewalsAndRoutes(t *testing.T) {
 		domain perigee.Domain
 		want   int // orders in total
 	}{
-		{"names below one wildcard record", "n%d.stranger.example", perigee.Domain{Function: "f0"}, 17},
-		{"retries", "retry%d.example", perigee.Domain{Function: "f1", DomainProgress: retry}, 115},
-		{"new domains", "new%d.example", perigee.Domain{Function: "f2"}, 172},
-		{"renewals", "n%d.stranger.example", perigee.Domain{Function: "f0", Certificate: &perigee.WebEntry{}}, 230},
+		{"names below one wildcard record", "n%d.stranger.example", perigee.Domain{Function: "f0"}, 24},
+		{"retries", "retry%d.example", perigee.Domain{Function: "f1", DomainProgress: retry}, 160},
+		{"new domains", "new%d.example", perigee.Domain{Function: "f2"}, 240},
 	} {
 		for i := range maxAccountOrders {
 			c.domain.Host = fmt.Sprintf(c.hosts, i)
-			s.issuer.domains.nextOrderSlot(&c.domain, true)
+			s.issuer.domains.takeOrderSlot(t.Context(), &c.domain)
 		}
 		if got := len(s.issuer.domains.orders); got != c.want {
 			t.Errorf("%d orders after %s, want %d", got, c.what, c.want)
 		}
 	}
-	if err := s.issuer.checkLimitsLocked(&certOrder{}, true, time.Now()); err != nil {
+	if err := s.issuer.checkLimitsLocked(&certOrder{}, false, time.Now()); err != nil {
 		t.Errorf("a route waits: %v", err)
+	}
+}
+
+func TestTenantsLeaveWeeklyCertificatesForRoutes(t *testing.T) {
+	t.Parallel()
+	s := withLetsEncrypt(t)
+	s.declare("live", perigee.Policy{})
+	domains := s.issuer.domains
+	for i := range 35 {
+		if _, err := s.issuer.countOrderWithinLimits(t.Context(), fmt.Sprint("site", i, ".shop.example"), &certOrder{operatorWaits: true}, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	member.Wait(t, time.Minute, "the histories are shared", func() bool { return len(s.View().Desired.Web) >= 35 })
+
+	var ordered sync.Map
+	var wg sync.WaitGroup
+	for i := range 20 {
+		wg.Go(func() {
+			if host := fmt.Sprint("tenant", i, ".shop.example"); domains.takeOrderSlot(t.Context(), &perigee.Domain{Host: host}) {
+				ordered.Store(host, true)
+			}
+		})
+	}
+	wg.Wait()
+	if len(domains.orders) != 5 {
+		t.Errorf("%d tenants were ordered, want 5", len(domains.orders))
+	}
+
+	if _, err := s.issuer.countOrderWithinLimits(t.Context(), "preview.shop.example", &certOrder{}, false); err == nil {
+		t.Error("a preview ignores the tenants' certificates")
+	}
+	for host := range ordered.Range {
+		domains.shareFirstOrder(t.Context(), host.(string), time.Time{})
+	}
+	if !domains.takeOrderSlot(t.Context(), &perigee.Domain{Host: "next.shop.example"}) {
+		t.Error("failed orders still count")
+	}
+}
+
+func TestRenewalsAreNeitherCountedNorDelayed(t *testing.T) {
+	t.Parallel()
+	const host, route = "www.customer.example", "shops.fn.shop.example"
+	ca, zone, c := acmetest.NewCA(t), new(customerZone), member.New(t, "fn.shop.example")
+	s := zone.newIssuer(t, c, c.First, ca)
+	s.issuer.limitedDirectory = ca.Directory()
+	s.Start(s.issuer.Run)
+
+	s.declare("shops", perigee.Policy{})
+	zone.point(host, gatewayAddr)
+	s.Write(&record.Domain{Function: "shops", Host: host})
+	first := s.awaitDomain("shops", host, "has a certificate", hasCertificate)
+	member.Wait(t, time.Minute, "the route has a certificate", func() bool { return !s.issuer.knownExpiry(route).IsZero() })
+
+	domains := s.issuer.domains
+	domains.update(func() { domains.orders = slices.Repeat(domains.orders, maxAccountOrders) })
+	for i := range maxAccountOrders - 1 {
+		s.issuer.countAccountOrder(time.Now().Add(time.Duration(i)))
+	}
+
+	due := first.DomainProgress
+	due.RenewAt = 1
+	if err := errors.Join(domains.publishProgress(t.Context(), first, due), s.issuer.renewNow(route)); err != nil {
+		t.Fatal(err)
+	}
+	s.awaitDomain("shops", host, "is renewed", func(d *perigee.Domain) bool { return d.Renewed })
+	member.Wait(t, time.Minute, "the route is renewed", func() bool { return ca.Orders(route) == 2 })
+
+	var counted int
+	domains.update(func() { counted = len(domains.orders) })
+	s.issuer.mu.Lock()
+	defer s.issuer.mu.Unlock()
+	if counted != maxAccountOrders || len(s.issuer.accountOrders) > maxAccountOrders {
+		t.Errorf("%d orders of domains and %d of routes are counted", counted, len(s.issuer.accountOrders))
+	}
+
+	restarted := &domainIssuer{Issuer: s.issuer}
+	restarted.recallOrdersLocked(s.View())
+	if len(restarted.orders) != 0 {
+		t.Error("a restart counts the renewal")
 	}
 }
 
@@ -380,7 +474,7 @@ func TestFunctionLeavesOrdersForOtherFunctions(t *testing.T) {
 	now := time.Now()
 	orders := slices.Repeat([]domainOrder{{at: now, function: "busy"}}, 90)
 	for function, waits := range map[string]bool{"busy": true, "other": false} {
-		until := earliestOrder(orders, domainOrder{function: function, registered: "new.example"}, share, firstOrderPriority)
+		until := earliestOrder(orders, domainOrder{function: function, registered: "new.example"}, share)
 		if until.After(now) != waits {
 			t.Errorf("%s may order at %v", function, until)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
@@ -50,6 +51,8 @@ type Issuer struct {
 	directoryDeclared          atomic.Bool                 // this process has seen its own CA as the cluster's
 	resolve                    func(ctx context.Context, host string) (freshdns.Answer, error)
 	rejectedACMEAccountVersion atomic.Uint64 // account version that the CA no longer recognizes; 0 = none
+
+	limitedDirectory string // that of Let's Encrypt, except in tests
 
 	domains *domainIssuer
 	isDrill bool
@@ -102,6 +105,7 @@ func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 			return control.Fetch(ctx, cfg.Control(from), path)
 		},
 		resolve:               resolvePublicHost,
+		limitedDirectory:      letsEncryptDirectory,
 		orders:                map[string]*certOrder{},
 		lastTicketKeyRotation: map[string]time.Time{},
 		orderSemaphore:        make(chan struct{}, maxConcurrentOrders),
@@ -249,7 +253,7 @@ func availableIssuers(view *perigee.View) (ids []perigee.NodeID) {
 	for id, p := range view.Observed.Nodes {
 		up := p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
 		clockIsRight := time.Duration(p.ClockOff).Abs() <= gossip.MaxClockOff
-		isAvailable := up && clockIsRight && !p.Draining
+		isAvailable := up && clockIsRight && !p.Draining && !feature.Predates(p, feature.Base)
 		if isAvailable && p.HasRole(perigee.RoleIssuer) && !view.Desired.Revoked[id] {
 			ids = append(ids, id)
 		}

@@ -24,10 +24,10 @@ const (
 
 // orderHistory is a name's recent history. It is shared, so that the limits apply across issuers and restarts.
 type orderHistory struct {
-	OrderTimes        []time.Time `json:"made"`             // in the last week; earlier releases keep only a day
+	OrderTimes        []time.Time `json:"made"`             // in the last week
 	FailedValidations []time.Time `json:"failed,omitempty"` // in the last hour
 
-	// FirstOrder is the latest order that was placed while the name had no certificate. It has failed, or is older than
+	// FirstOrder is the latest order that was placed while the name had no certificate from this CA. It has failed, or is older than
 	// a week, unless OrderTimes has it too.
 	FirstOrder time.Time `json:"first,omitzero"`
 }
@@ -41,6 +41,9 @@ type postponedError struct {
 func (e *postponedError) Error() string {
 	return fmt.Sprintf("waiting until %s to stay within the CA's limits, because %s", e.until.UTC().Format(time.DateTime+" MST"), e.reason)
 }
+
+// followsLimits reports whether the cluster's CA is the one whose limits are known. Others are left to enforce their own.
+func (s *Issuer) followsLimits() bool { return s.acmeDirectoryURL() == s.limitedDirectory }
 
 func (s *Issuer) sharedHistory(view *perigee.View, name string) (history orderHistory, err error) {
 	if e := view.Desired.Web[perigee.WebName{Item: perigee.WebOrders, Name: name}]; e != nil {
@@ -82,15 +85,15 @@ func nextEarlyReplacement(orders []time.Time, leaf *x509.Certificate) time.Time 
 }
 
 // countOrderWithinLimits records an order before it is placed, unless a limit postpones it.
-func (s *Issuer) countOrderWithinLimits(ctx context.Context, name string, o *certOrder, hasCertificate bool) (at time.Time, err error) {
+func (s *Issuer) countOrderWithinLimits(ctx context.Context, name string, o *certOrder, isRenewal bool) (at time.Time, err error) {
 	now := time.Now()
 	var previewErr error
-	if !hasCertificate {
+	if !isRenewal {
 		previewErr = s.checkPreviewShare(s.gossip.View(), name, now)
 	}
 
 	s.mu.Lock()
-	err = s.checkLimitsLocked(o, hasCertificate, now)
+	err = s.checkLimitsLocked(o, isRenewal, now)
 	if err == nil && !o.operatorWaits {
 		err = previewErr
 	}
@@ -99,7 +102,7 @@ func (s *Issuer) countOrderWithinLimits(ctx context.Context, name string, o *cer
 		return at, err
 	}
 	o.recentOrders, o.renewalRequested = append(o.recentOrders, now), false
-	if !hasCertificate {
+	if !isRenewal {
 		o.firstOrder = now
 	}
 	s.mu.Unlock()
@@ -107,7 +110,7 @@ func (s *Issuer) countOrderWithinLimits(ctx context.Context, name string, o *cer
 	return now, s.publishHistory(ctx, name, o)
 }
 
-func (s *Issuer) checkLimitsLocked(o *certOrder, hasCertificate bool, now time.Time) error {
+func (s *Issuer) checkLimitsLocked(o *certOrder, isRenewal bool, now time.Time) error {
 	if now.Before(belowLimitAt(o.recentOrders, maxOrdersPerDay, orderLimitWindow)) {
 		return errWaitingForIssuer // claimIfDueLocked reports it
 	}
@@ -118,10 +121,13 @@ func (s *Issuer) checkLimitsLocked(o *certOrder, hasCertificate bool, now time.T
 		return &postponedError{until, "the CA could not validate the name: check its DNS records and port 443"}
 	}
 
-	// The issuers divide the account's orders. Removing a node replaces all certificates, so a third is kept for
-	// hosts that have none and are likely to get one.
+	if isRenewal {
+		return nil // it is exempt from the account's limit
+	}
+
+	// The issuers divide the account's orders. A third is kept for hosts that are likely to get a certificate.
 	share := maxAccountOrders / max(1, len(availableIssuers(s.gossip.View())))
-	if hasCertificate || (o.failures > 0 && !o.validation.changed) {
+	if o.failures > 0 && !o.validation.changed {
 		share -= share / 3
 	}
 	if until := belowLimitAt(s.accountOrders, max(1, share), accountOrderWindow); now.Before(until) {
@@ -135,11 +141,11 @@ func (o *certOrder) nextValidation() time.Time {
 	return belowLimitAt(o.failedValidations, o.validation.allowance(), failedValidationWindow)
 }
 
-// countAccountOrder counts an order against the account's limit. Other CAs are left to enforce their own.
+// countAccountOrder counts an order against the account's limit.
 func (s *Issuer) countAccountOrder(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.acmeDirectoryURL() == letsEncryptDirectory {
+	if s.followsLimits() {
 		s.accountOrders = timesWithin(append(s.accountOrders, now), accountOrderWindow, now)
 	}
 }
@@ -152,7 +158,7 @@ func (s *Issuer) uncountFailedOrder(ctx context.Context, name string, o *certOrd
 
 	// Let's Encrypt counts a certificate that never arrived. At a CA that is merely slow, counting those would keep the
 	// name waiting for days after the CA has recovered.
-	staysCounted := errors.Is(cause, acme.ErrNotDelivered) && s.acmeDirectoryURL() == letsEncryptDirectory
+	staysCounted := errors.Is(cause, acme.ErrNotDelivered) && s.followsLimits()
 
 	s.mu.Lock()
 	if !staysCounted {

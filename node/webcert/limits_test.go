@@ -51,22 +51,22 @@ func TestWeeklyLimitPostponesKeyRotationButNewNodesGetCertificate(t *testing.T) 
 	}
 }
 
-func TestReplacementsLeaveAccountOrdersForNewHosts(t *testing.T) {
+func TestRetriesLeaveAccountOrdersForNewHosts(t *testing.T) {
 	client, err := acme.New(acme.Config{Directory: letsEncryptDirectory}) // never contacted
 	if err != nil {
 		t.Fatal(err)
 	}
 	s, now := NewIssuer(alone(t).config, client), time.Now()
-	orders := func(hasCertificate bool) (n int) {
-		for ; n < 1000 && s.checkLimitsLocked(&certOrder{}, hasCertificate, now) == nil; n++ {
+	orders := func(failures int) (n int) {
+		for ; n < 1000 && s.checkLimitsLocked(&certOrder{failures: failures}, false, now) == nil; n++ {
 			now = now.Add(time.Second)
 			s.countAccountOrder(now)
 		}
 		return n
 	}
 
-	if replaced, added := orders(true), orders(false); replaced != 200 || added != 100 {
-		t.Errorf("%d replacements and then %d first orders", replaced, added)
+	if retried, added := orders(1), orders(0); retried != 200 || added != 100 {
+		t.Errorf("%d retries and then %d first orders", retried, added)
 	}
 }
 

@@ -90,8 +90,7 @@ func wildcardChallenge(client *acme.Client, view *perigee.View, wildcard string)
 		return ""
 	}
 
-	requested, waitingFor := ingress.WildcardRequested(view)
-	mayUseBuiltin := isRoute || (requested && len(waitingFor) == 0)
+	mayUseBuiltin := isRoute || ingress.WildcardRequested(view)
 	switch {
 	case mayUseBuiltin && len(ingress.NameServers(view, domain)) > 0:
 		return challengeBuiltinDNS

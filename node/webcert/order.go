@@ -206,15 +206,15 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	}
 	s.mu.Unlock()
 
-	// The limits reserve a share of the orders for names without a certificate. Counting clears renewalRequested, and
-	// uncountFailedOrder undoes both.
-	counted, err := s.countOrderWithinLimits(ctx, name, o, old != nil)
-	if err != nil {
-		return err
-	}
 	began, replaces := time.Now(), old
 	if c.From != s.acmeDirectoryURL() { // only the CA that issued the old certificate knows it
 		replaces = nil
+	}
+
+	// Counting clears renewalRequested, and uncountFailedOrder undoes both.
+	counted, err := s.countOrderWithinLimits(ctx, name, o, replaces != nil)
+	if err != nil {
+		return err
 	}
 	cert, err := s.placeOrder(ctx, account, name, replaces, o)
 	if err != nil {

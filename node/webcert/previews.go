@@ -5,9 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/net/publicsuffix"
-
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/domainname"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 )
@@ -15,23 +14,34 @@ import (
 // Let's Encrypt issues certificates for 50 new names below a registered domain in a week. Renewals do not count.
 const (
 	maxNewNamesPerWeek = 50
-	namesForProduction = 10 // the last ones, which previews do not get
+	namesForProduction = 10 // the last ones, which neither previews nor customers' domains get
 
-	previewRecheckInterval = time.Hour // an order that was counted may have failed since
+	spareNameRecheckInterval = time.Hour // an order that was counted may have failed since
 )
 
 // checkPreviewShare returns a *postponedError if a name serves only previews, and its first certificate would be one of
-// those that are kept for production. Other CAs are left to enforce their own limits.
+// those that are kept for production.
 func (s *Issuer) checkPreviewShare(view *perigee.View, name string, now time.Time) error {
-	if s.acmeDirectoryURL() != letsEncryptDirectory || !servesOnlyPreviews(view.Desired, name) {
+	if !s.followsLimits() || !servesOnlyPreviews(view.Desired, name) {
 		return nil
 	}
-	domain, err := publicsuffix.EffectiveTLDPlusOne(name)
-	if err != nil {
-		return nil // the CA will refuse the name
-	}
 
-	// A history outlasts its host, so previews that have ended count too.
+	until := s.nextSpareName(view, name, now)
+	if !now.Before(until) {
+		return nil
+	}
+	return &postponedError{
+		minTime(until, now.Add(spareNameRecheckInterval)),
+		fmt.Sprintf("the remaining certificates for %s are kept for production until %s: give previews a wildcard certificate, or run `perigee cert renew %s`",
+			domainname.Registered(name), until.UTC().Format(time.DateTime+" MST"), name),
+	}
+}
+
+// nextSpareName returns when a name can get its first certificate without using one of the namesForProduction.
+func (s *Issuer) nextSpareName(view *perigee.View, name string, now time.Time) time.Time {
+	domain := domainname.Registered(name)
+
+	// A history outlasts its host, so previews and domains that have ended count too.
 	var firstOrders []time.Time
 	for entry, e := range view.Desired.Web {
 		isRecentHistory := entry.Item == perigee.WebOrders && now.Before(e.Expires)
@@ -45,15 +55,7 @@ func (s *Issuer) checkPreviewShare(view *perigee.View, name string, now time.Tim
 	}
 
 	slices.SortFunc(firstOrders, time.Time.Compare)
-	until := belowLimitAt(firstOrders, maxNewNamesPerWeek-namesForProduction, week)
-	if !now.Before(until) {
-		return nil
-	}
-	return &postponedError{
-		minTime(until, now.Add(previewRecheckInterval)),
-		fmt.Sprintf("the remaining certificates for %s are kept for production until %s: give previews a wildcard certificate, or run `perigee cert renew %s`",
-			domain, until.UTC().Format(time.DateTime+" MST"), name),
-	}
+	return belowLimitAt(firstOrders, maxNewNamesPerWeek-namesForProduction, week)
 }
 
 // servesOnlyPreviews reports false for a wildcard, which spares previews their own certificates.

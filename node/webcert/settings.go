@@ -13,7 +13,7 @@ import (
 )
 
 // sharedAccount is the content of an account entry. Account.CA holds the cluster's ACME settings, so only one node needs
-// to be configured. Issuers of earlier releases drop the other fields when they rewrite the entry.
+// to be configured.
 type sharedAccount struct {
 	acme.Account
 

@@ -176,7 +176,9 @@ func (s *Issuer) placeOrder(ctx context.Context, account *acme.Account, name str
 }
 
 func (s *Issuer) orderWith(ctx context.Context, account *acme.Account, name string, replaces *x509.Certificate, challengeType string) (*acme.Certificate, error) {
-	s.countAccountOrder(time.Now())
+	if replaces == nil {
+		s.countAccountOrder(time.Now())
+	}
 	if challengeType == challengeBuiltinDNS {
 		return s.orderWithBuiltinDNS(ctx, account, name, replaces)
 	}

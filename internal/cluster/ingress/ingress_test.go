@@ -145,14 +145,14 @@ func TestProbeSucceedsOnlyIfServerRespondsWithTLS(t *testing.T) {
 	}
 }
 
-func TestWildcardCertificateWaitsUntilAllNodesAreUpgraded(t *testing.T) {
+func TestWildcardCertificateNeedsANameServerThatAsksForIt(t *testing.T) {
 	v := viewOf("fra-1", "wdc-1")
-	if requested, _ := WildcardRequested(v); requested {
+	if WildcardRequested(v) {
 		t.Error("no name server asks for a wildcard, but one is requested")
 	}
-	v.Observed.Nodes["fra-1"].Wildcard, v.Observed.Nodes["wdc-1"].Manifests = true, 6
-	if requested, old := WildcardRequested(v); !requested || fmt.Sprint(old) != "[wdc-1]" {
-		t.Errorf("requested: %v, waiting for %v", requested, old)
+	v.Observed.Nodes["fra-1"].Wildcard = true
+	if !WildcardRequested(v) {
+		t.Error("a name server asks for a wildcard, but none is requested")
 	}
 }
 

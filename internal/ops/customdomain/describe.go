@@ -58,12 +58,11 @@ func describe(v *perigee.View, d *perigee.Domain, gateways []netip.Addr, now tim
 	out := admin.Domain{
 		Host:     d.Host,
 		Function: d.Function,
-		State:    d.State,
-		Reason:   d.Reason,
 		Expected: expectedRecords(v, d, gateways),
 		Added:    d.Added,
 		Expires:  d.Deadline(),
 	}
+	out.State, out.Reason = shownState(v.Desired, d, now)
 	if d.Certificate != nil {
 		out.CertificateExpires = d.Certificate.Expires.Truncate(time.Second)
 	}
@@ -71,21 +70,27 @@ func describe(v *perigee.View, d *perigee.Domain, gateways []netip.Addr, now tim
 		kind, value, _ := strings.Cut(found, " ")
 		out.Found = append(out.Found, admin.DNSRecord{Type: kind, Name: d.Host, Value: value})
 	}
-
-	_, mayHaveDomains := v.Desired.Functions[d.Function].Live.Manifest.DomainRoute()
-	switch {
-	case d.Lost || v.Desired.HasRoute(d.Host):
-		out.State, out.Reason = perigee.DomainFailing, "The domain is already in use elsewhere on this service."
-	case !mayHaveDomains:
-		out.State, out.Reason = perigee.DomainFailing, "The site is not public."
-	case d.State == perigee.DomainActive && d.Certificate != nil && now.After(d.Certificate.Expires):
-		out.State, out.Reason = perigee.DomainFailing, cmp.Or(d.Reason, "The certificate has expired.")
-	case d.State == perigee.DomainWaiting:
-		out.Reason = cmp.Or(d.Reason, "The DNS records have not been checked yet.")
-	case d.State == perigee.DomainOrdering:
-		out.Reason = cmp.Or(d.Reason, "The certificate is being ordered.")
-	}
 	return out
+}
+
+// shownState returns a domain's state and its reason. The issuer's record does not reflect routes, rivals or the time.
+func shownState(desired *perigee.Desired, d *perigee.Domain, now time.Time) (perigee.DomainState, string) {
+	_, mayHaveDomains := desired.Functions[d.Function].Live.Manifest.DomainRoute()
+	switch {
+	case d.Lost && desired.Domains.Claims(d.Host)[0].YieldsTo(d.Function, d.ByOperator):
+		return perigee.DomainWaiting, "The domain stays in use elsewhere on this service until its DNS records are checked again."
+	case d.Lost || desired.HasRoute(d.Host):
+		return perigee.DomainFailing, "The domain is already in use elsewhere on this service."
+	case !mayHaveDomains:
+		return perigee.DomainFailing, "The site is not public."
+	case d.State == perigee.DomainActive && d.Certificate != nil && now.After(d.Certificate.Expires):
+		return perigee.DomainFailing, cmp.Or(d.Reason, "The certificate has expired.")
+	case d.State == perigee.DomainWaiting:
+		return d.State, cmp.Or(d.Reason, "The DNS records have not been checked yet.")
+	case d.State == perigee.DomainOrdering:
+		return d.State, cmp.Or(d.Reason, "The certificate is being ordered.")
+	}
+	return d.State, d.Reason
 }
 
 // expectedRecords prefers a CNAME record, which follows GeoDNS. A registered domain cannot have one.

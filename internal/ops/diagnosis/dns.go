@@ -21,13 +21,8 @@ type DNSSettings struct {
 	LocatesCities bool
 }
 
-// ingressProblems reports gateways that clients cannot reach, name servers that disagree, and a postponed wildcard
-// certificate.
+// ingressProblems reports gateways that clients cannot reach, and name servers that disagree.
 func ingressProblems(v *perigee.View) []admin.Problem {
-	var postponed []string
-	if _, old := ingress.WildcardRequested(v); len(old) > 0 {
-		postponed = []string{fmt.Sprintf(`acme_dns = "builtin" takes effect when all nodes support it, and each host gets its own certificate until then: upgrade %v`, old)}
-	}
 	return slices.Concat(
 		unreachableGatewayProblems(v),
 		probeProblems(v),
@@ -35,7 +30,6 @@ func ingressProblems(v *perigee.View) []admin.Problem {
 		unservedHostProblems(v),
 		hostsWithoutGatewayProblems(v),
 		clusterProblems(admin.ProblemDNS, admin.SeverityWarning, "perigee node ls", differingRecordWarnings(v)),
-		clusterProblems(admin.ProblemDNS, admin.SeverityInfo, "perigee node ls", postponed),
 	)
 }
 

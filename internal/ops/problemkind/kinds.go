@@ -150,8 +150,14 @@ var All = []Kind{
 	{
 		Name:        "domains_stalled",
 		Severity:    "warning",
-		Description: "A function has customers' domains, but no issuer runs within its residency, or an issuer's DNS lookups fail.",
+		Description: "A function has customers' domains, but no issuer runs within its residency, an issuer's DNS lookups fail, or many renewals are overdue.",
 		Headline:    Headline{"the domains of %s get no certificates", "the domains of %d functions get no certificates"},
+	},
+	{
+		Name:        "domains_suspended",
+		Severity:    "warning",
+		Description: "Concurrent calls or a partition took a function beyond `max_domains`, so its newest domains are not served.",
+		Headline:    Headline{"some domains of %s are not served", "some domains of %d functions are not served"},
 	},
 	{
 		Name:        "domains_pending",

@@ -25,25 +25,26 @@ type Resolver struct {
 	// Recursive, if set, lists the resolvers that Lookup asks instead, each as "HOST:PORT".
 	Recursive []string
 
-	system *net.Resolver // finds the name servers; nil = the default
-	port   string        // of the name servers; "" = 53
+	system    *net.Resolver // finds the name servers; nil = the default
+	resolvers []string      // the machine's; nil = those of package net
+	port      string        // of the name servers; "" = 53
 }
 
 // Answer describes where a host points.
 type Answer struct {
 	Addrs []netip.Addr  // sorted; empty if the host does not exist
-	Via   string        // the aliases and delegations that led there; "" if there are none, or they are unknown
+	Via   string        // the aliases and delegations that led there; "" if there are none
 	TTL   time.Duration // the longest among the aliases and addresses; 0 if there are none, or it is unknown
 }
 
-// Alias returns the target of the host's own CNAME record, or "" if it has none or that is unknown.
-func (a Answer) Alias() string {
+// Aliases returns the targets of the CNAME records that lead from the host to its addresses, in that order.
+func (a Answer) Aliases() (names []string) {
 	for step := range strings.FieldsSeq(a.Via) {
 		if " "+step != viaDelegation {
-			return strings.TrimSuffix(step, ".")
+			names = append(names, strings.TrimSuffix(step, "."))
 		}
 	}
-	return ""
+	return names
 }
 
 const (
@@ -59,27 +60,35 @@ var (
 	errTooManySteps = errors.New("too many aliases and delegations")
 )
 
-// Lookup returns the addresses of a host. It uses the machine's resolver if the name servers cannot be reached.
-func (r Resolver) Lookup(ctx context.Context, host string) (Answer, error) {
+// Lookup returns the addresses of a host, and all its aliases. It asks the machine's resolvers if the name servers cannot be
+// reached.
+func (r Resolver) Lookup(ctx context.Context, host string) (answer Answer, err error) {
 	name := dns.Fqdn(host)
-	find := r.follow
 	if len(r.Recursive) > 0 {
-		find = r.askResolvers
+		answer, err = askResolvers(ctx, r.Recursive, name)
+	} else if answer, err = r.follow(ctx, name); err != nil {
+		answer, err = askResolvers(ctx, r.machineResolvers(), name)
 	}
 
-	answer, err := find(ctx, name)
-	if err != nil && len(r.Recursive) == 0 {
-		answer.Addrs, err = r.system.LookupNetIP(ctx, "ip", name)
-	}
-	if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsNotFound {
-		err = nil
-	}
-
-	for i, a := range answer.Addrs {
-		answer.Addrs[i] = a.Unmap()
-	}
 	slices.SortFunc(answer.Addrs, netip.Addr.Compare)
 	return answer, err
+}
+
+// machineResolvers returns the addresses of the machine's resolvers. Package net knows them on every system, but its lookups
+// hide aliases. It reveals the addresses only by dialing them, so this makes a lookup in which every dial fails.
+func (r Resolver) machineResolvers() (servers []string) {
+	if r.resolvers != nil {
+		return r.resolvers
+	}
+
+	note := func(_ context.Context, _, server string) (net.Conn, error) {
+		if !slices.Contains(servers, server) {
+			servers = append(servers, server)
+		}
+		return nil, errNoAnswer
+	}
+	_, _ = (&net.Resolver{PreferGo: true, Dial: note}).LookupNS(context.Background(), "invalid.")
+	return servers
 }
 
 // Outage says why no resolver can find a host.
@@ -148,7 +157,7 @@ func (r Resolver) follow(ctx context.Context, name string) (answer Answer, err e
 		for _, rr := range reply.Answer {
 			answer.TTL = max(answer.TTL, time.Duration(rr.Header().Ttl)*time.Second)
 		}
-		if alias := aliasIn(reply); alias != "" {
+		if alias := aliasOf(name, reply.Answer); alias != "" {
 			answer.Via += " " + alias
 			name, servers = alias, r.serversOfDomain(ctx, alias)
 			continue
@@ -173,25 +182,28 @@ func (r Resolver) follow(ctx context.Context, name string) (answer Answer, err e
 	return answer, errTooManySteps
 }
 
-// askResolvers returns the answer of the first of r.Recursive that has one.
-func (r Resolver) askResolvers(ctx context.Context, name string) (Answer, error) {
+// askResolvers returns the answer of the first resolver that has one.
+func askResolvers(ctx context.Context, resolvers []string, name string) (Answer, error) {
 	client := dns.Client{Timeout: queryTimeout}
 servers:
-	for _, server := range r.Recursive {
+	for _, server := range resolvers {
 		var records []dns.RR
 		for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA} {
 			reply, _, err := client.ExchangeContext(ctx, new(dns.Msg).SetQuestion(name, kind).SetEdns0(dns.DefaultMsgSize, false), server)
-			if err != nil || (reply.Rcode != dns.RcodeSuccess && reply.Rcode != dns.RcodeNameError) {
+			if err != nil || !isUsable(reply) {
 				continue servers
 			}
 			records = append(records, reply.Answer...)
 		}
 
 		answer := Answer{Addrs: addrsIn(records)}
-		if alias := aliasIn(&dns.Msg{Answer: records}); alias != "" {
-			answer.Via = " " + alias
+		for range maxSteps {
+			if name = aliasOf(name, records); name == "" {
+				return answer, nil
+			}
+			answer.Via += " " + name
 		}
-		return answer, nil
+		return Answer{}, errTooManySteps
 	}
 	return Answer{}, errNoAnswer
 }
@@ -226,22 +238,25 @@ func (r Resolver) ask(ctx context.Context, servers []string, name string, kind u
 
 	for _, server := range servers[:min(len(servers), maxServers)] {
 		reply, _, err := client.ExchangeContext(ctx, query, net.JoinHostPort(server, cmp.Or(r.port, "53")))
-		if err != nil || reply.Truncated {
+		if err != nil || !isUsable(reply) {
 			continue
 		}
 		if reply.RecursionAvailable && !reply.Authoritative {
 			continue // some networks redirect all queries to their own resolver
 		}
-		if reply.Rcode == dns.RcodeSuccess || reply.Rcode == dns.RcodeNameError {
-			return reply, nil
-		}
+		return reply, nil
 	}
 	return nil, errNoAnswer
 }
 
-func aliasIn(reply *dns.Msg) string {
-	for _, rr := range reply.Answer {
-		if alias, ok := rr.(*dns.CNAME); ok {
+func isUsable(reply *dns.Msg) bool {
+	return !reply.Truncated && (reply.Rcode == dns.RcodeSuccess || reply.Rcode == dns.RcodeNameError)
+}
+
+// aliasOf returns the target of a name's CNAME record, or "".
+func aliasOf(name string, records []dns.RR) string {
+	for _, rr := range records {
+		if alias, ok := rr.(*dns.CNAME); ok && strings.EqualFold(alias.Hdr.Name, name) {
 			return strings.ToLower(alias.Target)
 		}
 	}

@@ -22,12 +22,18 @@ func serve(w dns.ResponseWriter, query *dns.Msg) {
 		}
 	}
 
+	records = append(records, "chain.shop.example. CNAME Brand.Shop.example.", "brand.shop.example. CNAME blog.fn.example.", "blog.fn.example. A 192.0.2.4")
+
 	reply, q := new(dns.Msg).SetReply(query), query.Question[0]
 	reply.Authoritative = true
+	name := q.Name
 	for _, text := range records {
 		rr, _ := dns.NewRR(text)
-		if h := rr.Header(); h.Name == q.Name && (h.Rrtype == q.Qtype || h.Rrtype == dns.TypeCNAME) {
+		if h := rr.Header(); strings.EqualFold(h.Name, name) && (h.Rrtype == q.Qtype || h.Rrtype == dns.TypeCNAME) {
 			reply.Answer = append(reply.Answer, rr)
+			if alias, ok := rr.(*dns.CNAME); ok && query.RecursionDesired {
+				name = alias.Target
+			}
 		}
 	}
 
@@ -51,7 +57,7 @@ func startResolver(t *testing.T) Resolver {
 
 	addr := socket.LocalAddr().String()
 	dial := func(context.Context, string, string) (net.Conn, error) { return net.Dial("udp", addr) }
-	return Resolver{system: &net.Resolver{PreferGo: true, Dial: dial}, port: strings.TrimPrefix(addr, "127.0.0.1:")}
+	return Resolver{system: &net.Resolver{PreferGo: true, Dial: dial}, resolvers: []string{addr}, port: strings.TrimPrefix(addr, "127.0.0.1:")}
 }
 
 func TestLookupBypassesResolverCache(t *testing.T) {
@@ -74,6 +80,33 @@ func TestLookupAsksOnlyTheServersThatItMay(t *testing.T) {
 		if got, err := r.Lookup(t.Context(), "www.shop.example"); err != nil || fmt.Sprint(got.Addrs) != "[192.0.2.1]" {
 			t.Errorf("%s: got %v, %v, want the resolver's answer", name, got, err)
 		}
+	}
+}
+
+func TestLookupReturnsAllAliasesOrFails(t *testing.T) {
+	direct := startResolver(t)
+	firewalled := direct
+	firewalled.Allow = func(netip.AddrPort) error { return errors.ErrUnsupported }
+	for name, r := range map[string]Resolver{"direct": direct, "firewalled": firewalled, "recursive": {Recursive: direct.resolvers}} {
+		got, err := r.Lookup(t.Context(), "chain.shop.example")
+		if err != nil || fmt.Sprint(got.Aliases(), got.Addrs) != "[brand.shop.example blog.fn.example] [192.0.2.4]" {
+			t.Errorf("%s: got %v, %v", name, got, err)
+		}
+	}
+
+	firewalled.resolvers = []string{}
+	if got, err := firewalled.Lookup(t.Context(), "chain.shop.example"); err == nil {
+		t.Errorf("got %v, although no server could name the aliases", got)
+	}
+}
+
+func TestMachineResolversAreKnown(t *testing.T) {
+	servers := Resolver{}.machineResolvers()
+	if len(servers) == 0 {
+		t.Fatal("found none")
+	}
+	if _, err := netip.ParseAddrPort(servers[0]); err != nil {
+		t.Error(err)
 	}
 }
 

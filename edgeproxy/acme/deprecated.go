@@ -1,6 +1,0 @@
-package acme
-
-// Later is the former name of RetryAfterError.
-//
-// Deprecated: Use [RetryAfterError].
-type Later = RetryAfterError
