@@ -48,7 +48,7 @@
 //
 // Corrupt bytes are skipped and saved in state.log.bad, and the lost records are fetched from peers. Records that this
 // release cannot read stay on disk, including those that crash it (see quarantine.go, which uses reading.json). The
-// file peers.json holds the members' last known addresses and feature levels. Its loss only delays Gossip.Settled.
+// file peers.json holds the members' last known addresses, which are only a hint.
 //
 // # Wire protocol
 //
@@ -73,6 +73,8 @@
 // which replaces a row at most every three seconds, or less often in a large cluster. Unchanged rows are not pushed.
 // Anti-entropy uses six peers that rotate hourly, so an idle node has few connections. memberlist is used only for
 // membership: its own messages starve user broadcasts, and its full state exchange takes minutes at 1,000 nodes.
+//
+// A node whose release is no longer supported exchanges only rows, and appears in the View as dead (unsupported.go).
 //
 // # Core and driver
 //

@@ -9,53 +9,14 @@ import (
 )
 
 // The rules in this file collect orphaned records: secrets and purges of removed functions, and certificates of hosts
-// that are no longer served. Older releases keep such records and would resend them forever, so the rules apply only
-// while every known node advertises support in its status. The resulting state is the same either way. If a function is
-// still live on another node, its secrets are replicated back along with it.
+// that are no longer served. The resulting state is the same with or without them. If a function is still live on
+// another node, its secrets are replicated back along with it.
 
-// orphanGCVersion is the value of Row.Collects with which a node advertises that it collects orphaned records.
+// orphanGCVersion is the value of Row.Collects. Nodes of 0.10 collect orphaned records only while all peers advertise it.
 const orphanGCVersion = 1
 
-const (
-	orphanGCSupportCheckDelay    = time.Minute         // delay after startup, to let every node's status arrive
-	orphanGCSupportCheckInterval = 10 * time.Second    // interval between checks of the peers' advertised support
-	expiredCertGrace             = 30 * 24 * time.Hour // how long an expired certificate is kept
-)
-
-// checkOrphanGCSupport enables collection of orphaned records if all nodes support it, and disables it otherwise.
-func (c *Core) checkOrphanGCSupport(now time.Time) {
-	if now.Before(c.nextOrphanGCSupportCheck) {
-		return
-	}
-	c.nextOrphanGCSupportCheck = now.Add(orphanGCSupportCheckInterval)
-	ends := true
-	for _, s := range c.statuses.byNode {
-		ends = ends && s.status.Collects >= orphanGCVersion
-	}
-	if ends == c.records.collectOrphans {
-		return
-	}
-	c.lastRequestID++ // store an empty batch so that the log learns how many bytes became garbage
-	b := &writeBatch{source: recordSource{alreadyInLog: true}}
-	c.pendingWriteBatches[c.lastRequestID] = b
-	c.effects.Store = append(c.effects.Store, Batch{Number: c.lastRequestID})
-	(&writeWaiter{onDone: func(_ time.Time, err error) {
-		if err == nil {
-			c.records.collectOrphans = ends
-			clear(c.obsoleteIDs)
-			c.recomputeAllFunctions(c.state.auth)
-		}
-	}}).waitFor(b)
-}
-
-// hastenOrphanGCSupportCheck is called when a peer lacks records of this node, after the two have exchanged statuses. A
-// node that has restarted reads orphaned records from its log again. It would otherwise differ from its peers, and
-// resend those records, until orphanGCSupportCheckDelay has passed.
-func (c *Core) hastenOrphanGCSupportCheck(now time.Time) {
-	if !c.records.collectOrphans {
-		c.nextOrphanGCSupportCheck = now
-	}
-}
+// expiredCertGrace is how long an expired certificate is kept.
+const expiredCertGrace = 30 * 24 * time.Hour
 
 // removedAt returns when the function was last removed. ok is false if it is deployed, even by a deploy concurrent with
 // the removal.

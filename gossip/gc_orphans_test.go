@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,7 +24,6 @@ func (w *world) preview(t *testing.T, n *testNode, name string) {
 func TestRecordsOfRemovedFunctionsAndHostsAreGarbageCollected(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
-	n.core.records.collectOrphans = true
 	issuer := []perigee.Role{perigee.RoleIssuer}
 	rev, ptr := w.deploy("operator", manifest("shop", "shop.example.com"))
 	n.submit(t, rev, ptr, w.secret("operator", "shop", "DB", "value"), w.secret("operator", "not-yet", "DB", "value"))
@@ -53,7 +51,6 @@ func TestRecordsOfRemovedFunctionsAndHostsAreGarbageCollected(t *testing.T) {
 func TestRedeployAcrossPartitionKeepsSecrets(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("fra-2", "fra")
-	a.core.records.collectOrphans, b.core.records.collectOrphans = true, true
 	rev, ptr := w.deploy("operator", manifest("shop"))
 	both := [][]byte{w.secret("operator", "shop", "DB", "value"), rev, ptr}
 	a.submit(t, both...)
@@ -78,55 +75,11 @@ func TestRedeployAcrossPartitionKeepsSecrets(t *testing.T) {
 	}
 }
 
-// While a node of an earlier release is present, all nodes keep the records that it keeps, so that they are not resent
-// forever. They have no effect, and are collected once it is upgraded.
-func TestRecordsOfRemovedFunctionsAreKeptUntilAllNodesAreUpgraded(t *testing.T) {
+func TestRestartedNodeAgreesWithPeersThatCollectedOrphans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(3)
 		within(t, 10*time.Second, "they know each other", func() bool { return allAlive(nodes...) })
-		rules := func(n *testNode, by uint8) {
-			n.SetRow(func(r *perigee.Row) { r.Collects, r.Full = by, !r.Full })
-		}
-		rules(nodes[2], 0)
-		for i := range 5 {
-			w.preview(t, nodes[0], fmt.Sprint("pr-", i))
-		}
-		hold := func(secrets int) func() bool {
-			return func() bool {
-				for _, n := range nodes {
-					n.mu.Lock()
-					stored := len(n.core.records.secrets)
-					n.mu.Unlock()
-					if len(n.View().Desired.Secrets) != 0 || stored != secrets || n.core.Root() != nodes[0].core.Root() {
-						return false
-					}
-				}
-				return true
-			}
-		}
-		time.Sleep(5 * orphanGCSupportCheckDelay)
-		if !hold(5)() {
-			t.Error("the nodes do not hold what the old one holds")
-		}
-		rules(nodes[2], orphanGCVersion)
-		within(t, time.Minute, "all let go of it", hold(0))
-		rules(nodes[2], 0)
-		time.Sleep(orphanGCSupportCheckDelay)
-		rules(nodes[2], orphanGCVersion)
-		time.Sleep(orphanGCSupportCheckDelay)
-		if !hold(0)() {
-			t.Error("it is back")
-		}
-		stopAll(t, nodes...)
-	})
-}
-
-func TestRestartedNodeSoonAgreesWithPeersThatCollectedOrphans(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		nodes := w.fleet(3)
-		time.Sleep(orphanGCSupportCheckDelay + orphanGCSupportCheckInterval)
 		agree := func() bool {
 			digest := nodes[0].View().Desired.Digest
 			return allAlive(nodes...) && nodes[1].View().Desired.Digest == digest && nodes[2].View().Desired.Digest == digest
@@ -136,11 +89,11 @@ func TestRestartedNodeSoonAgreesWithPeersThatCollectedOrphans(t *testing.T) {
 		within(t, 10*time.Second, "all have the removal", agree)
 		nodes[2].stop(t)
 		nodes[2] = nodes[2].again(w)
-		if agree() {
-			t.Fatal("the node found no orphaned records in its log")
+		if nodes[2].View().Desired.Digest != nodes[0].View().Desired.Digest {
+			t.Error("the orphaned records in the node's log are back")
 		}
 		nodes[2].start()
-		within(t, orphanGCSupportCheckDelay/3, "the restarted node agrees", agree)
+		within(t, 20*time.Second, "the restarted node agrees", agree)
 		stopAll(t, nodes...)
 	})
 }

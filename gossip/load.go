@@ -125,10 +125,10 @@ func (c *Core) recomputeAllFunctions(auth *authState) {
 // replayIncrementally replays a log incrementally after tryReplay panicked, and quarantines the records that cause the
 // panic.
 func (c *Core) replayIncrementally(entries []*recordEntry) (rest []*recordEntry) {
-	history, logins := c.records.maxRevisions, c.records.archivedLogins
+	before := c.records
 	c.records, c.state = newRecordSet(), nil
-	c.records.maxRevisions = history
-	c.records.attachArchive(logins)
+	c.records.maxRevisions, c.records.collectOrphans = before.maxRevisions, before.collectOrphans
+	c.records.attachArchive(before.archivedLogins)
 	c.records.add(c.genesisRecords...)
 	c.updateDesiredState(nil)
 	slices.SortFunc(entries, compareEntries)

@@ -198,13 +198,15 @@ func (g *Gossip) RevisionByID(function string, id perigee.RevisionID) (*perigee.
 	return l.revisions[d].revision, d, true
 }
 
-// Rows returns the signed status of every member, including this node.
+// Rows returns the signed status of every member, including this node. Clients encrypt secrets for these nodes, so it
+// omits those below Config.MinLevel.
 func (g *Gossip) Rows() [][]byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var ids []perigee.NodeID
 	for _, m := range g.core.statuses.versions() {
-		if key, _ := g.core.statuses.signingKey(m.Node); m.Node == g.self || g.core.state.auth.isMember(m.Node, key) {
+		key, _ := g.core.statuses.signingKey(m.Node)
+		if m.Node == g.self || (g.core.state.auth.isMember(m.Node, key) && g.core.sharesRecordsWith(m.Node)) {
 			ids = append(ids, m.Node)
 		}
 	}

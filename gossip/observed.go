@@ -59,7 +59,10 @@ func (g *Gossip) refreshObserved(now time.Time) {
 	counts := map[perigee.NodeState]int{}
 	for id, s := range rows {
 		nodes[id] = &perigee.Peer{NodeClaims: s.claims, Row: s.status, State: states[id], Expires: s.expires}
-		counts[states[id]]++
+		if s.status.Manifests < g.conf.MinLevel {
+			nodes[id] = asUnsupported(nodes[id])
+		}
+		counts[nodes[id].State]++
 	}
 	for _, state := range []perigee.NodeState{perigee.NodeAlive, perigee.NodeSuspect, perigee.NodeLeft, perigee.NodeDead} {
 		g.metrics.Peers.WithLabelValues(string(state)).Set(float64(counts[state]))

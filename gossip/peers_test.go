@@ -20,7 +20,7 @@ import (
 
 func TestPeersFileRoundTripsAndReadsOldFormat(t *testing.T) {
 	sim := simdisk.New()
-	if got, _, err := loadPeers(sim, "/s"); err != nil || len(got) != 0 {
+	if got, err := loadPeers(sim, "/s"); err != nil || len(got) != 0 {
 		t.Errorf("no file: %v, %v", got, err)
 	}
 	at := time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC)
@@ -32,14 +32,14 @@ func TestPeersFileRoundTripsAndReadsOldFormat(t *testing.T) {
 	if err := sim.MkdirAll("/s"); err != nil {
 		t.Fatal(err)
 	}
-	if err := savePeers(sim, "/s", &want, savedLevels{}); err != nil {
+	if err := savePeers(sim, "/s", &want, 0); err != nil {
 		t.Fatal(err)
 	}
-	if got, _, err := loadPeers(sim, "/s"); err != nil || fmt.Sprint(got) != fmt.Sprint(want.byID) {
+	if got, err := loadPeers(sim, "/s"); err != nil || fmt.Sprint(got) != fmt.Sprint(want.byID) {
 		t.Errorf("loaded %v, %v, want %v", got, err, want.byID)
 	}
 	sim.Put("/s/"+peersFileName, []byte(`{"version":1,"peers":{"a-1":"192.0.2.1:7443"}}`)) // as the first release wrote it
-	if got, _, err := loadPeers(sim, "/s"); err != nil || got["a-1"].addr.String() != "192.0.2.1:7443" || got["a-1"].state != perigee.NodeAlive {
+	if got, err := loadPeers(sim, "/s"); err != nil || got["a-1"].addr.String() != "192.0.2.1:7443" || got["a-1"].state != perigee.NodeAlive {
 		t.Errorf("the first release's file: %v, %v", got, err)
 	}
 	many := knownPeers{byID: map[perigee.NodeID]knownPeer{}}
@@ -47,15 +47,15 @@ func TestPeersFileRoundTripsAndReadsOldFormat(t *testing.T) {
 		id := perigee.NodeID(fmt.Sprintf("node-with-a-name-of-average-length-%d", i))
 		many.byID[id] = knownPeer{netip.MustParseAddrPort("[2001:db8:1111:2222:3333:4444:5555:6666]:65535"), at, perigee.NodeDead}
 	}
-	if err := savePeers(sim, "/s", &many, savedLevels{}); err != nil {
+	if err := savePeers(sim, "/s", &many, 0); err != nil {
 		t.Fatal(err)
 	}
-	if got, _, err := loadPeers(sim, "/s"); err != nil || len(got) != maxSavedPeers {
+	if got, err := loadPeers(sim, "/s"); err != nil || len(got) != maxSavedPeers {
 		t.Errorf("of many peers %d are loaded, %v", len(got), err)
 	}
 	for _, bad := range []string{"", "{", `{"version":2}`, `{"version":1,"peers":{"a":"nowhere"}}`, strings.Repeat(" ", maxPeersFileBytes+1)} {
 		sim.Put("/s/"+peersFileName, []byte(bad))
-		if got, _, err := loadPeers(sim, "/s"); err == nil {
+		if got, err := loadPeers(sim, "/s"); err == nil {
 			t.Errorf("a file of %.20q loads as %v", bad, got)
 		}
 	}

@@ -205,6 +205,9 @@ func (c *Core) enqueuePush(now time.Time, to Peer, records []*recordEntry, rows 
 		}
 		c.outboxes[to.ID] = box
 	}
+	if !c.sharesRecordsWith(to.ID) {
+		records = nil
+	}
 	for _, e := range records {
 		if box.records[e.id] != nil {
 			continue
@@ -321,6 +324,11 @@ func (c *Core) handlePush(now time.Time, e Asked, ask *pushRequest) {
 		return
 	}
 	c.forwardUpdates(now, nil, c.receiveStatuses(now, ask.Statuses), recordSource{fromNode: e.From, forwardScope: ask.Reach})
+	if !c.sharesRecordsWith(e.From) {
+		c.reply(e.Number, &pushResponse{}, nil)
+		return
+	}
+
 	c.receiveRecords(now, ask.Records, recordSource{
 		fromNode:          e.From,
 		fromUntrustedPeer: c.state.auth.nodeKeys[e.From] == nil,

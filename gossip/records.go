@@ -111,7 +111,7 @@ type recordSet struct {
 	domains              map[string][]*recordEntry          // the records of customers' domains by host, oldest first
 	domainRecordCounts   map[string]int                     // the number of those records by function
 	maxCachePurges       int                                // number of purges to keep per function
-	collectOrphans       bool                               // enables the rules in gc_orphans.go
+	collectOrphans       bool                               // enables the rules in gc_orphans.go; a backup must load with all its records
 	merkle               merkleTree
 	bytes                int64 // the size of all encoded records
 }

@@ -70,8 +70,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 	functions := resolveRouteConflicts(f.functions, auth.genesis.Domain)
 	web, purges := s.tlsRecords, s.cachePurges
 
-	// Orphans are the purges of removed functions and the expired certificates of unserved hosts. Older releases would
-	// resend them forever, so they are collected only while all nodes support that.
+	// Orphans are the purges of removed functions and the expired certificates of unserved hosts.
 	if s.collectOrphans {
 		// The first argument is the part to search, which here is the whole set.
 		ended := orphanedSharedRecords(s, s, f.functions, functions, auth.genesis.Domain)

@@ -160,19 +160,16 @@ func TestSyncFindsDifferingRecordsWhenIDsDoNotFitInOneMessage(t *testing.T) {
 		return slices.DeleteFunc(slices.Clone(ids), func(id perigee.Digest) bool { return id == not })
 	}
 	a.records.merkle.ids[0], b.records.merkle.ids[0] = is(extra), is(missing)
-	old := func(after []byte) []byte { return nil } // an earlier release does not support the cursor
-	for name, from := range map[string]func([]byte) []byte{"this release": func(after []byte) []byte { return after }, "an earlier one": old} {
-		var lack, more []perigee.Digest
-		rounds := 0
-		for after := []byte(nil); rounds == 0 || after != nil; rounds++ {
-			theirs, _ := splitDigests(a.recordIDsInBuckets([]byte{0}, from(after))[0])
-			l, m, last := b.diffBucket(0, after, theirs)
-			lack, more, after = append(lack, l...), append(more, m...), last
-		}
-		found := slices.Equal(lack, []perigee.Digest{missing}) && slices.Equal(more, []perigee.Digest{extra})
-		if len(lack)+len(more) > 2 || rounds != 2 || (name == "this release" && !found) {
-			t.Errorf("%s: after %d rounds %d are missing, %d extra", name, rounds, len(lack), len(more))
-		}
+
+	var lack, more []perigee.Digest
+	rounds := 0
+	for after := []byte(nil); rounds == 0 || after != nil; rounds++ {
+		theirs, _ := splitDigests(a.recordIDsInBuckets([]byte{0}, after)[0])
+		l, m, last := b.diffBucket(0, after, theirs)
+		lack, more, after = append(lack, l...), append(more, m...), last
+	}
+	if rounds != 2 || !slices.Equal(lack, []perigee.Digest{missing}) || !slices.Equal(more, []perigee.Digest{extra}) {
+		t.Errorf("after %d rounds %d are missing, %d extra", rounds, len(lack), len(more))
 	}
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
@@ -73,3 +74,8 @@ func (d bundleDisk) Free(string) (int64, error) {
 
 // AdvanceBytes returns the size of the bundles that a node has only as an advance replica.
 func AdvanceBytes(n *Node) int64 { return n.replicator.AdvanceBytes() }
+
+// FetchFromPeer sends a GET request over the control connection.
+func FetchFromPeer(ctx context.Context, n *Node, id perigee.NodeID, path string) ([]byte, error) {
+	return n.fetchFromPeer(ctx, id, path)
+}

@@ -66,7 +66,7 @@ func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 		adminapi.WriteError(w, http.StatusServiceUnavailable, control.ErrRestarts)
 	})).ServeHTTP(answer, httptest.NewRequest("POST", "/", nil))
 	<-underway
-	s.releaseDataDir(nil, nil)
+	s.releaseDataDir(nil)
 	if err := <-ended; !errors.Is(err, control.ErrRestarts) {
 		t.Errorf("a request that was under way: %v", err)
 	}
@@ -173,7 +173,7 @@ func TestNodeCountsAsContainersMainProcessIfPID1OrChildOfInit(t *testing.T) {
 func TestOldProcessRelaysStorageCallsIfItsSuccessorIsSlow(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
-	s.releaseDataDir(nil, nil)
+	s.releaseDataDir(nil)
 	passes := func(path string) bool {
 		answer := httptest.NewRecorder()
 		s.rejectAfterHandover(http.NotFoundHandler()).ServeHTTP(answer, httptest.NewRequest("POST", path, nil))

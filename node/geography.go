@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"strings"
-	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/dns"
@@ -15,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/ops/probe"
-	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/webcert"
 )
@@ -94,10 +92,6 @@ func (n *Node) gatewayStatus() perigee.GatewayStatus {
 
 // probeAsVisitor probes other name servers and gateways until ctx is canceled.
 func (n *Node) probeAsVisitor(ctx context.Context) error {
-	// The previous process accepts connections until the takeover, and an old release would pass a probe on to a function.
-	for n.upgrade.checkPredecessorNotified() != nil && backoff.Sleep(ctx, time.Second) {
-	}
-
 	p := ingress.Prober{
 		View:    n.View,
 		Probe:   probe.Client{Cluster: n.View().Desired.Cluster}.Probe,

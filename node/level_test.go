@@ -25,7 +25,7 @@ func TestNodeRefusesOnlyTheFunctionThatNeedsALaterRelease(t *testing.T) {
 
 	shop := pack(t, "shop", nil, perigee.Policy{})
 	deploy(t, f, shop)
-	if got := m.View().Desired.Functions["shop"].Live.Manifest.FeatureLevel; got != feature.Level {
+	if got := m.View().Desired.Functions["shop"].Live.Manifest.FeatureLevel; got != uint32(feature.Base) {
 		t.Errorf("a new function states level %d", got)
 	}
 	stored := bundles(t, m)
@@ -72,6 +72,35 @@ func TestNodeRefusesOnlyTheFunctionThatNeedsALaterRelease(t *testing.T) {
 	})
 
 	deploy(t, f, shop)
+	served(t, f, "shop", "shop")
+}
+
+func TestNodeOfUnsupportedReleaseGetsNoCodeSecretsOrRequests(t *testing.T) {
+	t.Parallel()
+	f, ctx := cluster(t, "fra", "syd"), t.Context()
+	fra, syd := f.Members()[0], f.Members()[1]
+	deploy(t, f, pack(t, "shop", nil, perigee.Policy{Pin: []string{"fra"}}))
+	served(t, f, "shop", "shop")
+
+	setRelease := func(version string, level uint32) {
+		node.GossipOf(syd.Node()).SetRow(func(r *perigee.Row) { r.Version, r.Manifests = version, level })
+	}
+	setRelease("0.9.0", uint32(feature.Base)-1)
+	awaitReadyWithProblem(t, fra, "syd-1 has release 0.9.0")
+
+	if a, err := get(ctx, f, syd, "shop"); err == nil && a.status == http.StatusOK {
+		t.Errorf("its request was served: %+v", a)
+	}
+	bundle := fra.View().Desired.Functions["shop"].Live.Bundle
+	_, err := node.FetchFromPeer(ctx, syd.Node(), fra.ID(), "/bundles/"+bundle.String())
+	wantError(t, "fetching code", err, "cannot work with release")
+
+	_, readers, err := f.Operator().SetSecret(ctx, "blog", "KEY", []byte("value"), &perigee.Policy{})
+	if err != nil || !slices.Equal(readers, []perigee.NodeID{fra.ID()}) {
+		t.Errorf("the secret is encrypted for %v: %v", readers, err)
+	}
+
+	setRelease("0.10.0", uint32(feature.Base))
 	served(t, f, "shop", "shop")
 }
 

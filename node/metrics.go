@@ -33,7 +33,6 @@ func newMetrics(reg prometheus.Registerer, nodeCertExpiry func() time.Time, webC
 func newCAExpiryMetrics(reg prometheus.Registerer, end time.Time) {
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "perigee_node_ca_left_seconds",
-		Help: "Time until the first of the cluster's CA certificates expires. Only clients and nodes of version 0.1.0 enforce " +
-			"this date.",
+		Help: "Time until the first of the cluster's CA certificates expires. Only clients enforce this date.",
 	}, func() float64 { return time.Until(end).Seconds() }))
 }

@@ -54,10 +54,9 @@ func (c Config) CheckFiles() error {
 	return admin.CheckSocket(c.AdminSocket)
 }
 
-// checkDNSPortFree checks that the DNS port is free, unless the previous process holds it until the handover. An older version
-// that does not report its ports is assumed to hold it.
+// checkDNSPortFree checks that the DNS port is free, unless the previous process holds it until the handover.
 func (n *Node) checkDNSPortFree(predecessor *handover.Predecessor) error {
-	if n.cfg.DNS == "" || !predecessor.WaitsForProgress || slices.Contains(predecessor.HeldPorts, n.socketName(socketNameDNS, n.cfg.DNS)) {
+	if n.cfg.DNS == "" || slices.Contains(predecessor.HeldPorts, n.socketName(socketNameDNS, n.cfg.DNS)) {
 		return nil
 	}
 	c, err := listen.UDP(n.cfg.DNS)

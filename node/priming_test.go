@@ -52,7 +52,6 @@ func TestLongLinksToPrimariesAndWorkersAreChosenOnce(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			cluster, primer := viewtest.New(perigee.Manifest{Name: "shop"}), &recordingPrimer{calls: map[primedLink]int{}}
 			cluster.AddNodes(feature.Level, "fra-1", "lon-1", "wdc-1", "tok-1")
-			cluster.AddNodes(uint32(feature.Priming)-1, "syd-1")
 			cluster.ChangePeer("tok-1", holdRevision)
 			cluster.Claim("shop", &perigee.Home{Node: "fra-1", Number: 1 << 44})
 			go primeLinks(t.Context(), self, cluster.View, primer)

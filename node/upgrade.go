@@ -27,18 +27,14 @@ const (
 	upgradeProgramCheckTimeout = 30 * time.Second // timeout for running the new program with --check
 	successorPrepareTimeout    = 30 * time.Second // timeout for the new process to open its ports and files
 	// The new process has functionLoadTimeout to load each function, because a new engine must recompile it and the
-	// machine may be busy. An older version that does not report progress has oldReleaseSuccessorTimeout in total.
-	functionLoadTimeout        = 5 * time.Minute
-	oldReleaseSuccessorTimeout = 15 * time.Minute
-	// oldReleaseTakeoverDeadline is when this process takes over, even with functions still unloaded, if the previous
-	// process is an older version that kills its successor after one minute.
-	oldReleaseTakeoverDeadline = 45 * time.Second
-	successorExitTimeout       = 5 * time.Second  // time for a failed successor to exit gracefully
-	successorStopTimeout       = 2 * time.Minute  // time for a successor to stop, besides drain_timeout
-	predecessorExitTimeout     = 10 * time.Second // time for the previous process to finish its last requests
-	rollbackRetryDelay         = time.Second      // delay between attempts to restart the old program
-	pendingWriteTimeout        = 5 * time.Second  // time for pending writes to respond that the node is restarting
-	maxErrorOutputBytes        = 2 << 10          // bytes of a failed program's output to report
+	// machine may be busy.
+	functionLoadTimeout    = 5 * time.Minute
+	successorExitTimeout   = 5 * time.Second  // time for a failed successor to exit gracefully
+	successorStopTimeout   = 2 * time.Minute  // time for a successor to stop, besides drain_timeout
+	predecessorExitTimeout = 10 * time.Second // time for the previous process to finish its last requests
+	rollbackRetryDelay     = time.Second      // delay between attempts to restart the old program
+	pendingWriteTimeout    = 5 * time.Second  // time for pending writes to respond that the node is restarting
+	maxErrorOutputBytes    = 2 << 10          // bytes of a failed program's output to report
 )
 
 // Names of the sockets that are passed to the new process.
@@ -184,7 +180,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 	}
 
 	n.finishSteps(ctx)
-	n.releaseDataDir(inner, s)
+	n.releaseDataDir(inner)
 	firstFailure := ""
 	for {
 		if err = n.activateSuccessor(ctx, s); err == nil {
@@ -275,10 +271,7 @@ func (n *Node) startSuccessor(ctx context.Context, program, failureReason string
 		}
 	}
 
-	// The socket is closed after a failed handover to an older version, which does not inherit it.
-	if !n.adminSocket.Closed() {
-		sockets[n.socketName(socketNameAdmin, n.cfg.AdminSocket)] = n.adminSocket
-	}
+	sockets[n.socketName(socketNameAdmin, n.cfg.AdminSocket)] = n.adminSocket
 
 	// The successor gets its own socket on each UDP port, and packets are steered by the prefix of their connection ID.
 	udpSockets := map[string]net.PacketConn{
@@ -328,9 +321,9 @@ func closeAll(conns []net.PacketConn) {
 
 // releaseDataDir stops everything except request handling and releases the data directory. All later writes to the directory
 // fail, including those of operations that started earlier.
-func (n *Node) releaseDataDir(inner []runningComponent, successor *handover.Successor) {
+func (n *Node) releaseDataDir(inner []runningComponent) {
 	n.handedOver.Store(true)
-	n.adminSocket.GiveUp(successor.ReportsProgress()) // older versions do not inherit the admin socket
+	n.adminSocket.GiveUp()
 	ctx, cancel := context.WithTimeout(context.Background(), pendingWriteTimeout)
 	defer cancel()
 	n.pendingWrites.Stop(ctx)
@@ -354,7 +347,7 @@ func (n *Node) activateSuccessor(ctx context.Context, s *handover.Successor) err
 	}
 
 	ready := make(chan error, 1)
-	go func() { ready <- s.AwaitReady(functionLoadTimeout, oldReleaseSuccessorTimeout) }() // ends with the successor
+	go func() { ready <- s.AwaitReady(functionLoadTimeout) }() // ends with the successor
 	select {
 	case err := <-ready:
 		return err
@@ -455,11 +448,6 @@ func (n *Node) awaitReadyToTakeOver(ctx, failed context.Context) bool {
 			lastReport = time.Now()
 			done, of, _ := n.countLoadedFunctions(n.View())
 			_ = p.ReportProgress(done, of) // the previous process may have exited
-		}
-		if !p.WaitsForProgress && p.SinceRelease() > oldReleaseTakeoverDeadline {
-			n.log.Warn("taking over before all functions are loaded, because the previous process waits only one minute", "err", err)
-			n.readiness.finishStartup()
-			return true
 		}
 		select {
 		case <-tick.C:

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -10,10 +11,10 @@ import (
 )
 
 func TestOnlyRevisionsThatMayServeCloseTheWayBack(t *testing.T) {
-	old := &perigee.Revision{ID: "old", Manifest: perigee.Manifest{Compatibility: "0.7", PasswordSecret: "PASSWORD"}}
-	raised := &perigee.Revision{ID: "raised", Manifest: perigee.Manifest{Compatibility: "0.8"}}
+	old := &perigee.Revision{ID: "old", Manifest: perigee.Manifest{FeatureLevel: uint32(feature.Base)}}
+	raised := &perigee.Revision{ID: "raised", Manifest: perigee.Manifest{FeatureLevel: feature.Level}}
 	lowered := perigee.Function{Live: old, Kept: []*perigee.Revision{raised}}
-	level := refusingLevel([]byte("perigee: --min-level is 11, but this release has the feature level 10\n"))
+	key := fmt.Sprint("feature_level = ", feature.Level)
 
 	for _, c := range []struct {
 		fn      perigee.Function
@@ -22,41 +23,40 @@ func TestOnlyRevisionsThatMayServeCloseTheWayBack(t *testing.T) {
 	}{
 		{fn: perigee.Function{Live: old}},
 		{fn: lowered},
-		{fn: perigee.Function{Live: old, Pauses: []perigee.Pause{{Kind: perigee.TriggerCron, Resumed: true}}}},
-		{
-			fn:   perigee.Function{Live: old, Pauses: []perigee.Pause{{Kind: perigee.TriggerCron}}},
-			want: "function shop has a pause of all schedules",
-		},
-		{fn: perigee.Function{Live: raised}, want: `function shop uses compatibility = "0.8"`},
+		{fn: perigee.Function{Live: raised}, want: `function shop uses ` + key},
 		{
 			fn:   perigee.Function{Live: old, Split: &perigee.Split{Candidate: raised}},
-			want: `the candidate in the traffic split of shop uses compatibility = "0.8"`,
+			want: `the candidate in the traffic split of shop uses ` + key,
 		},
 		{
 			fn:      lowered,
 			rollout: &placement.Rollout{Before: raised.ID},
-			want:    `revision raised, the fallback in the unfinished rollout of shop, uses compatibility = "0.8"`,
+			want:    `revision raised, the fallback in the unfinished rollout of shop, uses ` + key,
 		},
 	} {
 		c.fn.Name = "shop"
 		needs := functionNeeds(&c.fn, c.rollout)
-		if got := describeUnmet(needs, level); got != c.want || (minimumLevel(needs) > level) != (c.want != "") {
+		level := uint32(feature.Base)
+		if c.want != "" {
+			level = feature.Level
+		}
+		if got := describeNeeds(needs); got != c.want || minimumLevel(needs) != level {
 			t.Errorf("level %d because of %q, want %q", minimumLevel(needs), got, c.want)
 		}
 	}
 }
 
 func TestRefusalAdvisesChangesOnlyIfTheyOpenTheWayBack(t *testing.T) {
-	needs := []levelNeed{
-		{level: 12, reason: "a new key"},
-		{level: 11, reason: "deleted replicas", permanent: true},
-	}
-	for level, want := range map[uint32]string{
-		10: "deleted replicas: this cannot be undone",
-		11: "a new key: change or remove these first",
+	needs := []levelNeed{{reason: "a new key"}, {reason: "deleted replicas", permanent: true}}
+	previous := refusingLevel(fmt.Appendf(nil, "perigee: --min-level is %d, but this release has the feature level %d\n", feature.Level, feature.Base))
+
+	for want, got := range map[string]string{
+		"deleted replicas: this cannot be undone": explainRefusal(needs, previous),
+		"a new key: change or remove these first": explainRefusal(needs[:1], previous),
+		"a node can go back only to release 0.10": explainRefusal(needs[:1], previous-1),
 	} {
-		if got := explainRefusal(needs, level); !strings.HasPrefix(got, want) {
-			t.Errorf("level %d: got %q, want the prefix %q", level, got, want)
+		if !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want the prefix %q", got, want)
 		}
 	}
 }

@@ -384,6 +384,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Seeds:         join.Contacts(n.cfg.Peers, n.seedFile.Seeds, n.View),
 		Hushed:        n.cfg.Predecessor != nil, // the previous process still publishes the node's status
 		Row:           status,
+		MinLevel:      uint32(feature.Base),
 		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) },
 		Read:          n.dryRunChangedFunctions, // a record that makes this panic is quarantined
 		Applied:       n.history.Record,
@@ -535,9 +536,10 @@ func bootID() string {
 	return strings.TrimSpace(string(b))
 }
 
+// peerAddr returns the address at which to call a peer. A node of an unsupported release has none, so that it gets no data.
 func (n *Node) peerAddr(id perigee.NodeID) (netip.AddrPort, bool) {
 	p := n.View().Observed.Nodes[id]
-	if p == nil {
+	if !feature.Supports(p, feature.Base) {
 		return netip.AddrPort{}, false
 	}
 	return p.Addr, true

@@ -108,9 +108,6 @@ func parseRetention(text string) (period perigee.Duration, err error) {
 func describeShorterRetention(s admin.BackupStatus, service string, period perigee.Duration) string {
 	before := s.Retentions[service]
 	text := fmt.Sprintf("the retention of %s drops from %s to %s, so older backups will be deleted", service, formatRetention(before), formatRetention(period))
-	if len(s.OlderNodes) > 0 || s.PruneFrom == nil {
-		return text + " immediately, because some nodes run a release before 0.6"
-	}
 	return fmt.Sprintf("%s in 24 hours: until then, `perigee backup enable %s --retention %s` keeps them", text, service, strings.NewReplacer(" days", "d", " day", "d").Replace(formatRetention(before)))
 }
 

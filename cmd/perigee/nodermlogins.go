@@ -117,7 +117,6 @@ func strandedKeys(tokens []admin.TokenStatus, nodes []admin.NodeStatus, removed 
 			continue
 		}
 
-		// A node of an earlier release reports no times, and then every key is named.
 		knowsNode := slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool {
 			return n.ID != removed && n.State != perigee.NodeDead && joined[n.ID].Before(k.UsedAt)
 		})

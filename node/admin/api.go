@@ -249,7 +249,7 @@ type TokenStatus struct {
 	Name string `json:"name,omitempty"`
 	// KeyRevoked reports that the key registered with this token was revoked.
 	KeyRevoked bool `json:"key_revoked,omitempty"`
-	// UsedAt is when the token was redeemed. Nodes before 0.10 omit it.
+	// UsedAt is when the token was redeemed.
 	UsedAt time.Time `json:"used_at,omitzero"`
 }
 
@@ -272,7 +272,7 @@ type DeployEvent struct {
 
 // CodeRestarting is the error code of a deploy that was aborted because a new process took over the node. The deploy
 // had no effect and can be retried. A deploy needs this code in place of status 503 because its response starts, with
-// status 200, before the outcome is known. Nodes of earlier releases send no code.
+// status 200, before the outcome is known.
 const CodeRestarting = "restarting"
 
 // The steps of a deploy.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -22,14 +21,12 @@ type BackupStatus struct {
 	Suspended    []string            `json:"suspended,omitempty"` // the services that were destinations until the cluster was restored
 	// Retentions has the latest period of each service that is or was a destination.
 	Retentions map[string]perigee.Duration `json:"retentions,omitempty"`
-	// Intervals has the latest interval of the same services. It is nil if the node runs a release before 0.6.
+	// Intervals has the latest interval of the same services.
 	Intervals map[string]perigee.Duration `json:"intervals,omitzero"`
 	// PruneFrom has, for the same services, the time before which nothing expires.
 	PruneFrom map[string]time.Time `json:"prune_from,omitempty"`
-	// WithSecrets lists those of the services that also get secret values and imported certificates. It is nil before release 0.6.
+	// WithSecrets lists those of the services that also get secret values and imported certificates.
 	WithSecrets []string `json:"with_secrets,omitzero"`
-	// OlderNodes lists the members whose release ignores PruneFrom and Intervals, and keeps no separate histories.
-	OlderNodes []string `json:"older_nodes,omitempty"`
 }
 
 // BackupDestination is an S3 service to which the cluster is backed up. Its progress is the worst of its parts.
@@ -119,13 +116,13 @@ type BackupService struct {
 
 // BackupStatus asks all running nodes for the progress of continuous backup.
 func (c *Client) BackupStatus(ctx context.Context) (s BackupStatus, err error) {
-	return s, c.getRecent(ctx, "/v1/backup/status", &s)
+	return s, c.get(ctx, "/v1/backup/status", &s)
 }
 
 // CheckedBackupStatus is BackupStatus for a caller that polls until the backup IsSaved, and has done so for some time. The nodes
 // upload their changes without regard to the interval, and list the bucket once.
 func (c *Client) CheckedBackupStatus(ctx context.Context, waited time.Duration) (s BackupStatus, err error) {
-	return s, c.getRecent(ctx, fmt.Sprintf("/v1/backup/status?waited=%dms", waited.Milliseconds()), &s)
+	return s, c.get(ctx, fmt.Sprintf("/v1/backup/status?waited=%dms", waited.Milliseconds()), &s)
 }
 
 // EnableBackup checks an S3 service of the node, and starts to back up the cluster to it with new full copies. After a change
@@ -160,9 +157,6 @@ func (p *UserClient) enableBackup(ctx context.Context, service string, o BackupO
 	if err != nil {
 		return Ack{}, err
 	}
-	if o.Interval > record.MinBackupInterval && (len(s.OlderNodes) > 0 || s.Intervals == nil) {
-		return Ack{}, fmt.Errorf("an interval needs release 0.6 on %s: upgrade all nodes first", cmp.Or(strings.Join(s.OlderNodes, ", "), "every node"))
-	}
 	b := &record.Backup{
 		Service:   service,
 		Region:    checked.Region,
@@ -170,9 +164,7 @@ func (p *UserClient) enableBackup(ctx context.Context, service string, o BackupO
 		Interval:  int64(cmp.Or(o.Interval, time.Duration(s.Intervals[service])) / time.Second),
 		Resolves:  resolves,
 		Genesis:   checked.Genesis,
-	}
-	if b.Secrets, err = s.includesSecrets(service, o.Secrets); err != nil {
-		return Ack{}, err
+		Secrets:   s.includesSecrets(service, o.Secrets),
 	}
 	if o.Retention >= time.Duration(s.Retentions[service]) { // a delay that is running continues, and no new one begins
 		b.PruneFrom = max(1, s.PruneFrom[service].Unix())
@@ -181,16 +173,12 @@ func (p *UserClient) enableBackup(ctx context.Context, service string, o BackupO
 }
 
 // includesSecrets applies BackupOptions.Secrets.
-func (s BackupStatus) includesSecrets(service string, choice *bool) (bool, error) {
-	_, existed := s.Retentions[service]
-	supported := s.WithSecrets != nil && len(s.OlderNodes) == 0
-	switch {
-	case choice == nil:
-		return slices.Contains(s.WithSecrets, service) || (supported && !existed), nil
-	case *choice && !supported:
-		return false, fmt.Errorf("secrets in a backup need release 0.6 on %s: upgrade all nodes first", cmp.Or(strings.Join(s.OlderNodes, ", "), "every node"))
+func (s BackupStatus) includesSecrets(service string, choice *bool) bool {
+	if choice != nil {
+		return *choice
 	}
-	return *choice, nil
+	_, existed := s.Retentions[service]
+	return !existed || slices.Contains(s.WithSecrets, service)
 }
 
 // DisableBackup stops the uploads to an S3 service, and the deletions there. It records the present retention period.

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"net/http"
 	"net/url"
-	"strings"
 )
 
 // BlobMove is a line of the response to POST /v1/blob-move. The last one has Done or Error.
@@ -45,10 +44,7 @@ func (c *Client) S3(ctx context.Context, function, store string, r *http.Request
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	switch {
-	case resp.StatusCode == http.StatusNotFound && !strings.Contains(mediaType, "json"): // the route is missing
-		return nil, fmt.Errorf("%s runs a release without the S3 API: upgrade that node", c.name)
-	case resp.StatusCode == http.StatusForbidden:
+	if resp.StatusCode == http.StatusForbidden {
 		return nil, fmt.Errorf("%w: %w", fs.ErrPermission, c.responseError(resp))
 	}
 	return nil, c.responseError(resp)

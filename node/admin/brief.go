@@ -3,7 +3,7 @@ package admin
 import "context"
 
 // BriefFunctions is like Functions, but omits Plan.Verdicts, whose size is the number of functions times the number of
-// nodes. Use it for polling. Nodes of earlier releases include the verdicts anyway.
+// nodes. Use it for polling.
 func (c *Client) BriefFunctions(ctx context.Context) (s []FunctionStatus, err error) {
 	return s, c.get(ctx, "/v1/functions?brief=1", &s)
 }

@@ -52,7 +52,7 @@ func (c *Client) Status(ctx context.Context) (s Status, err error) {
 // is unresponsive.
 func (c *Client) ClusterStatus(ctx context.Context) (s Status, err error) {
 	if err = c.get(ctx, "/v1/status?cluster=1", &s); err == nil && s.Verdict == "" {
-		s.Health = healthFromWarnings(s)
+		return s, errUnsupportedRelease(s)
 	}
 	return s, err
 }
@@ -231,7 +231,7 @@ var ErrDeployCutOff = errors.New("the response ended early")
 // uploadEngine uploads a language engine unless a node already has it. The deploy's records authorize the upload.
 func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func() ([]byte, error), progress func(DeployEvent), revision, pointer []byte) error {
 	var stored bool
-	if err := c.get(ctx, "/v1/engines/"+d.String(), &stored); err != nil || stored { // older nodes cannot accept engines
+	if err := c.get(ctx, "/v1/engines/"+d.String(), &stored); err != nil || stored { // the deploy reports a failure
 		return nil
 	}
 	b, err := engine()
@@ -359,8 +359,7 @@ func (c *Client) Backup(ctx context.Context) (io.ReadCloser, error) {
 	return c.backup(ctx, "/v1/backup")
 }
 
-// BackupAllowingStale is like Backup, but takes state whose primary is unreachable from the node's own replica. Nodes of
-// earlier releases omit such state.
+// BackupAllowingStale is like Backup, but takes state whose primary is unreachable from the node's own replica.
 func (c *Client) BackupAllowingStale(ctx context.Context) (io.ReadCloser, error) {
 	return c.backup(ctx, "/v1/backup?stale=1")
 }

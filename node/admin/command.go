@@ -31,10 +31,7 @@ func (c *Client) CallCommand(ctx context.Context, function string, call command.
 		return s, err
 	}
 	defer resp.Body.Close()
-	switch code := resp.StatusCode; {
-	case code == http.StatusNotFound || code == http.StatusMethodNotAllowed:
-		return s, command.Refusal("this node runs an earlier release, which has no commands: upgrade it, or connect to another node")
-	case code/100 == 4:
+	if resp.StatusCode/100 == 4 {
 		return s, command.Refusal(c.responseError(resp).Error())
 	}
 	return s, c.decode(resp, &s)

@@ -3,8 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
-	"net/http"
 	"net/url"
 	"strconv"
 	"time"
@@ -193,9 +191,6 @@ type History struct {
 	More    bool     `json:"more,omitempty"` // older changes were omitted because of the limit
 }
 
-// ErrNoHistory is returned by History if the queried node runs a release that records no history.
-var ErrNoHistory = errors.New("this node runs an earlier release, which records no history: upgrade it, or connect to another node")
-
 // History lists who changed what. An operator key sees all changes. A deploy key sees the changes to the functions in
 // its scope. The queried node answers from its own disk, so the call is cheap enough to poll.
 func (c *Client) History(ctx context.Context, q HistoryQuery) (h History, err error) {
@@ -205,13 +200,5 @@ func (c *Client) History(ctx context.Context, q HistoryQuery) (h History, err er
 			v.Set(name, t.Format(time.RFC3339Nano))
 		}
 	}
-	resp, err := c.do(ctx, http.MethodGet, "/v1/history?"+v.Encode(), nil)
-	if err != nil {
-		return h, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
-		return h, ErrNoHistory
-	}
-	return h, c.decode(resp, &h)
+	return h, c.get(ctx, "/v1/history?"+v.Encode(), &h)
 }

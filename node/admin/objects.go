@@ -3,11 +3,9 @@ package admin
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
-	"strings"
 )
 
 // Objects sends a request to the route below /v1/objects that has the given path segments, and returns the body of a
@@ -28,8 +26,5 @@ func (c *Client) Objects(ctx context.Context, method string, segments []string, 
 		return resp.Body, nil
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound && !strings.Contains(resp.Header.Get("Content-Type"), "json") { // the route is missing
-		return nil, fmt.Errorf("%s runs a release without Durable Objects: upgrade all nodes first", c.name)
-	}
 	return nil, c.responseError(resp)
 }

@@ -32,7 +32,7 @@ func (p *UserClient) SetPlacement(ctx context.Context, name string, policy *peri
 		return Placed{}, fmt.Errorf("change the placement of %s: %w", name, err)
 	}
 	ptr.Placement = policy
-	s, err := p.Status(ctx)
+	s, err := p.statusForSigning(ctx)
 	if err != nil {
 		return Placed{}, err
 	}
@@ -49,7 +49,7 @@ func (p *UserClient) SetPlacement(ctx context.Context, name string, policy *peri
 }
 
 // Leaving lists the running nodes that have not confirmed that a function's hard rules hold there. They have not received
-// the rules yet, or are finishing requests or handing over state. It omits nodes of releases before 0.6.
+// the rules yet, or are finishing requests or handing over state.
 func (c *Client) Leaving(ctx context.Context, name string) (ids []perigee.NodeID, err error) {
 	err = c.get(ctx, "/v1/functions/"+url.PathEscape(name)+"/leaving", &ids)
 	return ids, err

@@ -33,13 +33,13 @@ func TestRollbackDoesNotRestoreAnExemptionFromThePin(t *testing.T) {
 	}
 }
 
-func TestPlacementWithANewKeyIsNotSentThroughAnOldNode(t *testing.T) {
+func TestRecordIsNotSentThroughANodeOfAnUnsupportedRelease(t *testing.T) {
 	p := &UserClient{Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), Client: NewClient(answers{
 		"/v1/functions/f": FunctionStatus{Function: &perigee.Function{Name: "f", Live: &perigee.Revision{}}, Revisions: []RevisionStatus{{}}},
-		"/v1/status":      Status{Node: "fra-1", Manifests: 7},
+		"/v1/status":      Status{Node: "fra-1", Version: "0.9.0", Manifests: 12},
 	}, "test")}
 	_, err := p.SetPlacement(t.Context(), "f", &perigee.Policy{Pin: []string{"fra"}, PinExempt: []string{perigee.ExemptFiles}}, "")
-	if err == nil || !strings.Contains(err.Error(), "pin_exempt is not known to the earlier release that runs on fra-1") {
+	if err == nil || !strings.Contains(err.Error(), "fra-1 runs release 0.9.0, which is too old") {
 		t.Errorf("got %v", err)
 	}
 }

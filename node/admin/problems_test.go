@@ -19,13 +19,3 @@ func TestHealthVerdictReflectsMostSevereProblem(t *testing.T) {
 		}
 	}
 }
-
-func TestHealthOfNodeOnEarlierReleaseIsDerivedFromItsWarnings(t *testing.T) {
-	if h := healthFromWarnings(Status{Ready: true}); h.Verdict != VerdictHealthy || h.Problems == nil {
-		t.Errorf("without warnings: %+v", h)
-	}
-	h := healthFromWarnings(Status{Node: "fra-1", Why: "draining", Worries: []string{"ams-1 is dead"}})
-	if h.Verdict != VerdictDegraded || h.Summary != "node fra-1 is not ready; 1 other problem" || h.Problems[1].Kind != ProblemOther {
-		t.Errorf("with warnings: %+v", h)
-	}
-}

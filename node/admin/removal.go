@@ -24,8 +24,7 @@ type RemovalLock struct {
 	Silent []perigee.NodeID `json:"silent,omitempty"`
 }
 
-// LockRemoval makes one attempt to take the lock for the removal of a node. token is any unique text. A node of an
-// earlier release has no lock, and the attempt succeeds.
+// LockRemoval makes one attempt to take the lock for the removal of a node. token is any unique text.
 func (c *Client) LockRemoval(ctx context.Context, id perigee.NodeID, token string) (lock RemovalLock, err error) {
 	return c.lockRemoval(ctx, url.Values{"node": {string(id)}, "token": {token}})
 }
@@ -42,15 +41,7 @@ func (c *Client) LockRemovalUrgently(ctx context.Context, id perigee.NodeID, tok
 }
 
 func (c *Client) lockRemoval(ctx context.Context, query url.Values) (lock RemovalLock, err error) {
-	resp, err := c.do(ctx, http.MethodPost, "/v1/removal-lock?"+query.Encode(), nil)
-	if err != nil {
-		return lock, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusNotFound {
-		err = c.decode(resp, &lock)
-	}
-	return lock, err
+	return lock, c.post(ctx, "/v1/removal-lock?"+query.Encode(), nil, &lock)
 }
 
 // UnlockRemoval releases the lock of a removal that is not going to happen. The lock expires if that fails.

@@ -42,7 +42,7 @@ func (p *UserClient) TrySecrets(ctx context.Context, function string, values map
 }
 
 // MissingRules maps each secret of a manifest that is the URL of a database to the outbound rules which the manifest lacks for
-// it. The list is empty if the host cannot be shown. Nodes before release 0.10 return an error.
+// it. The list is empty if the host cannot be shown.
 func (c *Client) MissingRules(ctx context.Context, m *perigee.Manifest) (missing map[string][]string, err error) {
 	b, err := json.Marshal(m)
 	if err != nil {
@@ -60,7 +60,7 @@ type LateReplica struct {
 }
 
 // LateReplicas lists the nodes that do not yet use the values which some secrets got after a time. since is Status.Now from
-// before the change. Nodes before release 0.7 return an error.
+// before the change.
 func (c *Client) LateReplicas(ctx context.Context, function string, names []string, since record.HLC) (late []LateReplica, err error) {
 	query := url.Values{"name": names, "since": {strconv.FormatUint(uint64(since), 10)}}
 	err = c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets/late?"+query.Encode(), &late)
@@ -72,7 +72,7 @@ func (p *UserClient) sendSecrets(ctx context.Context, function string, values ma
 	if err != nil {
 		return Ack{}, nil, err
 	}
-	status, err := p.Status(ctx)
+	status, err := p.statusForSigning(ctx)
 	if err != nil {
 		return Ack{}, nil, err
 	}

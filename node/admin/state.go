@@ -65,7 +65,7 @@ type StateHome struct {
 	perigee.Home
 	Trouble  string   `json:"trouble,omitempty"`  // why the buckets are unavailable; "" if no problem is known
 	Warnings []string `json:"warnings,omitempty"` // problems that weaken the guarantee
-	// Replication is nil if no running node has a copy, or if the connected node runs an earlier release.
+	// Replication is nil if no running node has a copy.
 	Replication *state.Replication `json:"replication,omitempty"`
 	// ReadReplicas serve local reads. They are not among Replication.Replicas, and add nothing to the guarantee.
 	ReadReplicas []state.ReadReplica `json:"read_replicas,omitempty"`
@@ -73,7 +73,7 @@ type StateHome struct {
 	RetiredCells []uint16 `json:"retired_cells,omitempty"`
 }
 
-// Promotion is the result of a request to promote a copy. Nodes of earlier releases leave it empty.
+// Promotion is the result of a request to promote a copy.
 type Promotion struct {
 	Outcome string         `json:"outcome,omitempty"` // one of the constants below
 	Primary perigee.NodeID `json:"primary,omitempty"`
@@ -92,30 +92,13 @@ const (
 
 // State lists the buckets of a function on all nodes. If function is "", it covers all functions.
 func (c *Client) State(ctx context.Context, function string) (s State, err error) {
-	resp, err := c.do(ctx, http.MethodGet, "/v1/state?"+url.Values{"function": {function}}.Encode(), nil)
-	if err != nil {
-		return s, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
-		return s, nil // older versions have no buckets
-	}
-	return s, c.decode(resp, &s)
+	return s, c.get(ctx, "/v1/state?"+url.Values{"function": {function}}.Encode(), &s)
 }
 
-// StateReplication asks the primary of a function's state how it is replicated. It returns nil if the connected node runs
-// an earlier release.
+// StateReplication asks the primary of a function's state how it is replicated.
 func (c *Client) StateReplication(ctx context.Context, function string) (*state.Replication, error) {
-	resp, err := c.do(ctx, http.MethodGet, "/v1/state-replication/"+url.PathEscape(function), nil)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
-		return nil, nil
-	}
 	r := new(state.Replication)
-	if err := c.decode(resp, r); err != nil {
+	if err := c.get(ctx, "/v1/state-replication/"+url.PathEscape(function), r); err != nil {
 		return nil, err
 	}
 	return r, nil
@@ -228,15 +211,7 @@ func (c *Client) MoveState(ctx context.Context, function string, to perigee.Node
 
 // MoveStateAutomatically lets the primary of a function's state follow its traffic.
 func (c *Client) MoveStateAutomatically(ctx context.Context, function string) error {
-	resp, err := c.do(ctx, http.MethodPost, "/v1/state-auto/"+url.PathEscape(function), nil)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound && !strings.Contains(resp.Header.Get("Content-Type"), "json") { // the route is missing, not the function
-		return errors.New("this node runs an earlier release, whose primaries do not follow their traffic: upgrade all nodes first")
-	}
-	return c.decode(resp, new(struct{}))
+	return c.post(ctx, "/v1/state-auto/"+url.PathEscape(function), nil, new(struct{}))
 }
 
 // DropStore deletes a bucket, a database or a blob store that its function no longer declares. kind is as in state.Kept.
@@ -262,18 +237,9 @@ func (c *Client) FailOverState(ctx context.Context, function string, at perigee.
 	return p, c.post(ctx, promotionPath(function, at, force), nil, &p)
 }
 
-// PlanFailOver returns the result that FailOverState would have now, and changes nothing. The result is empty if the
-// connected node runs an earlier release.
+// PlanFailOver returns the result that FailOverState would have now, and changes nothing.
 func (c *Client) PlanFailOver(ctx context.Context, function string, at perigee.NodeID, force bool) (p Promotion, err error) {
-	resp, err := c.do(ctx, http.MethodGet, promotionPath(function, at, force), nil)
-	if err != nil {
-		return p, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed {
-		return p, nil
-	}
-	return p, c.decode(resp, &p)
+	return p, c.get(ctx, promotionPath(function, at, force), &p)
 }
 
 func promotionPath(function string, at perigee.NodeID, force bool) string {

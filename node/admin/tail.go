@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -29,7 +28,7 @@ type Request struct {
 	Millis   float64   `json:"ms"`             // until the end of the response, including forwarding to another node
 	Bytes    int64     `json:"sent_bytes"`
 
-	// Outcome is "served", "failed", "broken_off", "abandoned", "refused" or "canceled". Gateways before 0.8 leave it empty.
+	// Outcome is "served", "failed", "broken_off", "abandoned", "refused" or "canceled".
 	Outcome string `json:"outcome,omitempty"`
 
 	Trigger   string             `json:"trigger,omitempty"` // such as "cron" or "queue"; "" for other requests
@@ -50,7 +49,7 @@ type Request struct {
 	Rule      string `json:"rule,omitempty"`      // the responsible setting, as written in the manifest
 	Hint      string `json:"hint,omitempty"`      // what to do about it
 
-	// Parts divides Millis, with the largest part first. Gateways before 0.6 leave it empty.
+	// Parts divides Millis, with the largest part first.
 	Parts []RequestPart `json:"parts,omitempty"`
 }
 
@@ -81,8 +80,7 @@ type TailQuery struct {
 	Last   int  // begin with up to this many of the most recent buffered requests; at most 1,000
 	Follow bool // stream new requests until the context is canceled
 
-	// Slowest makes Last select the slowest requests instead, and at most this many of each route. Nodes before 0.6 send
-	// their most recent ones.
+	// Slowest makes Last select the slowest requests instead, and at most this many of each route.
 	Slowest int
 }
 
@@ -128,7 +126,7 @@ func (c *Client) Tail(ctx context.Context, q TailQuery, event func(TailEvent) er
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return c.recentRouteError(resp)
+		return c.responseError(resp)
 	}
 	caughtUp := false
 	in := bufio.NewScanner(resp.Body)
@@ -167,29 +165,5 @@ type RequestLookup struct {
 // LookupRequest finds a recent request by its ID. Each gateway keeps a bounded number of requests in memory, and keeps
 // failed and refused ones longer. The function's output for the request is available from Logs.
 func (c *Client) LookupRequest(ctx context.Context, id string) (l RequestLookup, err error) {
-	return l, c.getRecent(ctx, "/v1/requests?"+url.Values{"id": {id}}.Encode(), &l)
-}
-
-// ErrNodeTooOld is returned by Traffic, Tail and LookupRequest if the queried node runs a release without them.
-var ErrNodeTooOld = errors.New("the node's version does not record requests: upgrade it with `perigee node upgrade`")
-
-// getRecent is like get, for a route that earlier releases do not have.
-func (c *Client) getRecent(ctx context.Context, path string, out any) error {
-	resp, err := c.do(ctx, http.MethodGet, path, nil)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return c.recentRouteError(resp)
-	}
-	return c.decode(resp, out)
-}
-
-// recentRouteError is like responseError, but recognizes the plain 404 of a node that lacks the route.
-func (c *Client) recentRouteError(resp *http.Response) error {
-	if resp.StatusCode == http.StatusNotFound && resp.Header.Get("Content-Type") != "application/json" {
-		return fmt.Errorf("request to %s: %w", c.name, ErrNodeTooOld)
-	}
-	return c.responseError(resp)
+	return l, c.get(ctx, "/v1/requests?"+url.Values{"id": {id}}.Encode(), &l)
 }

@@ -126,7 +126,7 @@ func (c *Client) Traffic(ctx context.Context, q TrafficQuery) (*Traffic, error) 
 		v.Add("group", strconv.Itoa(int(g)))
 	}
 	t := &Traffic{}
-	if err := c.getRecent(ctx, "/v1/traffic?"+v.Encode(), t); err != nil {
+	if err := c.get(ctx, "/v1/traffic?"+v.Encode(), t); err != nil {
 		return nil, err
 	}
 	return t, nil

@@ -113,7 +113,7 @@ func (u *bundleUpload) run(ctx context.Context, retryTime time.Duration) (perige
 		err := u.post(ctx, "/v1/uploads", http.NoBody, &offer)
 		refusedForGood := isRefusedUpload(err) && (first || u.hasConflict(ctx))
 		if refusedForGood || errors.Is(err, peerlink.ErrIdentityRefused) {
-			return "", nil // the node runs an earlier release, or the deploy will report the same error
+			return "", nil // the deploy will report the same error
 		}
 		if err == nil && offer.Node != "" {
 			err = u.send(ctx, offer)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Current nodes ignore CA expiry dates (see package identity), but clients and nodes of version 0.1.0 enforce them.
+// Nodes ignore CA expiry dates (see package identity), but clients enforce them.
 
 // MeshEnd returns the earliest expiry of the CAs in this node's certificate chain.
 func (m *Membership) MeshEnd() time.Time {

@@ -355,6 +355,7 @@ func TestJoinIsRetriedIfProbeRepliesAreLateButFailsIfPortIsClosed(t *testing.T) 
 	cfg := joiner(t, s.token(node("wdc")))
 	line := &badLine{PacketConn: cfg.Socket}
 	cfg.Socket = line
+	cfg.Advertise = line.LocalAddr().String() // without it, the node would join through a relay
 	line.deaf.Store(true)
 	if _, err := Join(t.Context(), cfg); err == nil || errors.Is(err, errNodeTooSlow) || !strings.Contains(err.Error(), "is not reachable") {
 		t.Errorf("a closed port: %v", err)
@@ -557,5 +558,13 @@ func TestAdvertisedAddressDefaultsToSocketAndRejectsUnusableOnes(t *testing.T) {
 	for _, bad := range []string{"x", "host:1", "1.2.3.4", "1.2.3.4:0", ":99999", "[::]:7443", "224.0.0.1:1", "[fe80::1%eth0]:1"} {
 		_, err := (&SeedFile{}).Address(socket, bad)
 		member.WantErr(t, bad, err, "advertise", "IP:PORT")
+	}
+}
+
+func TestOnlySupportedReleasesMayJoin(t *testing.T) {
+	for header, mayJoin := range map[string]bool{"": false, "12": false, "13": true, "14": true} {
+		if err := checkLevel(header); (err == nil) != mayJoin {
+			t.Errorf("level %q: %v", header, err)
+		}
 	}
 }

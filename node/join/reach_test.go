@@ -6,11 +6,10 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-func TestUnreachableNodeJoinsOnlyIfAllMembersCanUseRelays(t *testing.T) {
+func TestUnreachableNodeJoinsOnlyIfItCanUseRelays(t *testing.T) {
 	addr := netip.MustParseAddrPort("203.0.113.7:7443")
 	for name, c := range map[string]struct {
 		change       func(*perigee.Peer)
@@ -18,15 +17,12 @@ func TestUnreachableNodeJoinsOnlyIfAllMembersCanUseRelays(t *testing.T) {
 		status       int
 		refusal      string
 	}{
-		"all current":          {func(*perigee.Peer) {}, true, http.StatusConflict, ""},
-		"an old node is down":  {func(p *perigee.Peer) { p.Manifests, p.State = 6, perigee.NodeDead }, true, http.StatusConflict, ""},
-		"an old node runs":     {func(p *perigee.Peer) { p.Manifests = 6 }, true, http.StatusConflict, "fra-1 runs an earlier release"},
+		"behind NAT":           {func(*perigee.Peer) {}, true, http.StatusConflict, ""},
 		"the address is taken": {func(p *perigee.Peer) { p.Addr = addr }, true, http.StatusConflict, "fra-1 has the same address"},
 		"an explicit address":  {func(*perigee.Peer) {}, false, http.StatusConflict, "without --advertise"},
 		"an invalid address":   {func(*perigee.Peer) {}, true, http.StatusBadRequest, "no good"},
 	} {
 		p := &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: "fra-1"}, State: perigee.NodeAlive}
-		p.Manifests = feature.Level
 		c.change(p)
 		view := &perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{p.ID: p}}}
 		r := reachabilityChecker{view: func() *perigee.View { return view }}

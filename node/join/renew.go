@@ -100,9 +100,6 @@ func (r *Renewer) installCertificate(chain [][]byte) error {
 	switch {
 	case fresh.Claims().ID != was.Claims().ID:
 		return fmt.Errorf("the renewed certificate is for node %s", fresh.Claims().ID)
-	case !newer && fresh.Expires().Equal(r.membership.MeshEnd()):
-		return fmt.Errorf("the renewed certificate expires on %s together with the cluster's CA, a limit that only "+
-			"signers of version 0.1.0 apply: upgrade that signer", fresh.Expires().Format(time.DateOnly))
 	case !newer:
 		return errors.New("the renewed certificate is not newer than the current one")
 	}

@@ -173,7 +173,7 @@ func TestMissingDataIsShownAsUnknown(t *testing.T) {
 type oldNode struct{ *fakeCluster }
 
 func (oldNode) Traffic(context.Context, admin.TrafficQuery) (*admin.Traffic, error) {
-	return nil, admin.ErrNodeTooOld
+	return nil, errors.New("the node does not record requests")
 }
 
 func TestUnreachableClusterShowsLastKnownState(t *testing.T) {

@@ -44,7 +44,7 @@ type Request struct {
 	Timeout  time.Duration      `json:"timeout,omitempty"`
 	Time     time.Time          `json:"time"` // when the command was signed, by the cluster's clock
 
-	// The fields below need feature.CommandInput and a container.
+	// The fields below need a container.
 	Entrypoint []string `json:"entrypoint,omitempty"` // replaces the entry point; one empty word removes it
 	Stdin      bool     `json:"stdin,omitempty"`      // further requests bring the command's standard input
 	Input      *Input   `json:"input,omitempty"`      // is part of the request so that it is signed: input to a shell is code

@@ -123,13 +123,13 @@ func TestCAsOfFirstReleaseKeepWorkingAfterTheyExpire(t *testing.T) {
 		}
 	}
 
-	// Certificates from a signer of that release expire with its CA, and the error says so.
+	// Certificates from a signer of that release expire with its CA. The node then renews its certificate, like any other.
 	end := signer.Cert().NotAfter
 	tmpl := (&lab{t: t, now: end.Add(-day)}).leafTemplate(encodeClaims(cluster, claimsFor("n1")))
 	tmpl.NotAfter = end
 	leaf := must(signCertificate(tmpl, signer.Cert(), key.Public(), signer.key))(t)
 	_, _, err := VerifyNode(root.Cert(), cluster, [][]byte{leaf.Raw, signer.Cert().Raw}, end.Add(day))
-	wantError(t, err, "mesh intermediate CA", "upgrade perigee on that machine")
+	wantError(t, err, ErrCertExpired.Error())
 }
 
 func TestCertificateNeverPredatesIssuer(t *testing.T) {

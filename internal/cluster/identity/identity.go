@@ -12,12 +12,10 @@
 // CA expiry is ignored for both issuance and verification. A CA is treated as a trust anchor, consisting of a name and
 // a key (RFC 5280, section 6.1), and lasts until the end of its epoch. The root key is not on any node, so an enforced
 // expiry would stop all nodes at the same moment. Manually renewed intermediates would cause an outage whenever an
-// operator forgot them, and distributing a second root would not help tokens or nodes of release 0.1.0, which know only
-// the first.
+// operator forgot them, and distributing a second root would not help tokens, which know only the first.
 //
-// Expiry dates still matter to nodes of release 0.1.0, whose intermediate and root lasted 5 and 10 years, and to
-// clients that install the web CA. For those clients, signers reissue the web CA certificate with the same name and
-// key.
+// Expiry dates still matter to clients that install the web CA, whose root lasts only 10 years in a cluster that release
+// 0.1.0 created. For those clients, signers reissue the web CA certificate with the same name and key.
 //
 // A CA's common name identifies its cluster: "Perigee <cluster> mesh CA", "Perigee <cluster> mesh intermediate CA" or,
 // for hosts without a public name, "Perigee <cluster> web CA". The web CA and its 7-day certificates use ECDSA P-256,
@@ -62,7 +60,7 @@ import (
 
 // Certificate lifetimes. A node renews after half of NodeLifetime, and can still renew after expiry.
 const (
-	RootLifetime         = 18263 * day // fifty years; only web clients and release 0.1.0 enforce CA expiry
+	RootLifetime         = 18263 * day // fifty years; only web clients enforce CA expiry
 	IntermediateLifetime = RootLifetime
 	NodeLifetime         = 30 * day
 	WebLifetime          = 7 * day

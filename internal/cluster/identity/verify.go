@@ -119,7 +119,7 @@ func checkSignatures(root *x509.Certificate, chain []*x509.Certificate, at time.
 		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
 	if err != nil {
-		return explainVerifyError(err, chain, at)
+		return explainVerifyError(err, at)
 	}
 	want := append(slices.Clone(chain), root)
 	for _, b := range built {
@@ -160,14 +160,11 @@ var ErrUnknownCA = errors.New("its certificate is not signed by this cluster's C
 var ErrCertExpired = errors.New("its certificate has expired")
 
 // explainVerifyError converts an x509 verification error into one with a cause and remedy.
-func explainVerifyError(err error, chain []*x509.Certificate, at time.Time) error {
+func explainVerifyError(err error, at time.Time) error {
 	var invalid x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError
 	expired := errors.As(err, &invalid) && invalid.Reason == x509.Expired
 	switch {
-	case expired && expiresWithIssuer(chain) && at.After(chain[0].NotAfter):
-		return fmt.Errorf("the node's certificate expired at %s together with its issuer, %s, because release 0.1.0 ends certificates when their CA expires: upgrade perigee on that machine and on the signers",
-			formatTime(chain[0].NotAfter), chain[1].Subject.CommonName)
 	case expired:
 		return fmt.Errorf("%w: %.80q is valid from %s to %s, but the current time is %s: check the clocks of both machines; a node whose certificate ran out renews it when it starts",
 			ErrCertExpired, invalid.Cert.Subject.CommonName, formatTime(invalid.Cert.NotBefore), formatTime(invalid.Cert.NotAfter), formatTime(at))
@@ -175,12 +172,6 @@ func explainVerifyError(err error, chain []*x509.Certificate, at time.Time) erro
 		return ErrUnknownCA
 	}
 	return err
-}
-
-// expiresWithIssuer reports whether a leaf expires at the same time as its issuer. Signers of release 0.1.0 capped leaf
-// lifetimes at the issuer's expiry.
-func expiresWithIssuer(chain []*x509.Certificate) bool {
-	return len(chain) > 1 && chain[0].NotAfter.Equal(chain[1].NotAfter)
 }
 
 func parseChain(chain [][]byte) ([]*x509.Certificate, error) {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 const (
@@ -21,9 +20,6 @@ const (
 	// double the traffic of an idle cluster.
 	roundsPerQuietProbe = 8
 )
-
-// anyDNSProbes probes gateways also in a cluster without a name server.
-const anyDNSProbes feature.Feature = 12
 
 // Every node is a gateway by default. Without a name server, the cluster does not know which ones get visitors, and which
 // are behind a firewall on purpose. A prober then appends its evidence for the former to a failure.
@@ -147,12 +143,9 @@ func assignedTargets(v *perigee.View) (out []Target) {
 		positions[n.ID] = i
 	}
 
-	self, needs := v.Observed.Self, anyDNSProbes
-	if HasNameServer(v) {
-		needs = feature.VisitorProbes
-	}
+	self := v.Observed.Self
 	for _, t := range all {
-		probers := checkersOf(ring, positions[t.Node.ID], t.Addrs[0], needs)
+		probers := checkersOf(ring, positions[t.Node.ID], t.Addrs[0])
 		if slices.Contains(probers, self) || (len(probers) == 0 && t.Node.ID == self) {
 			out = append(out, t)
 		}

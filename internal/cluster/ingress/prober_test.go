@@ -68,7 +68,6 @@ func TestFailedProbesAreReportedWithoutChangingDNS(t *testing.T) {
 		{"all on another port", "https 192.0.2.2:443", "", func(fra, wdc peer) { fra.HTTPS, wdc.HTTPS = "[::]:8443", "[::]:8443" }},
 		{"proxy", "https 192.0.2.2", "wdc-1 https?", func(_, wdc peer) { wdc.Gateway.Proxied = true }},
 		{"no hairpinning", "https 192.0.2.2", "wdc-1 https?", func(_, wdc peer) { wdc.Region, wdc.Gateway.Translated = "fra", true }},
-		{"earlier release", "https 192.0.2.2", "", func(_, wdc peer) { wdc.Manifests = 9 }},
 		{"single node", "https", "fra-1 https", func(_, wdc peer) { wdc.State = perigee.NodeLeft }},
 		{"port 80 on one node", "http 192.0.2.2:80", "wdc-1 http", func(fra, _ peer) { fra.Gateway.Port80 = true }},
 		{"port 80 on no node", "http ", "", func(_, _ peer) {}},
@@ -114,7 +113,6 @@ func TestGatewaysAreProbedWithAnyDNSProvider(t *testing.T) {
 		{"blocked", true, false, "warning", func(peer) {}},
 		{"blocked in a private network", true, false, "warning", func(wdc peer) { wdc.Addr = private }},
 		{"blocked behind NAT", true, false, "warning", func(wdc peer) { wdc.Region, wdc.Gateway.Translated = "fra", true }},
-		{"blocked on the previous release", true, false, "warning", func(wdc peer) { wdc.Manifests = 11 }},
 		{"never opened", false, true, "warning", func(peer) {}},
 		{"declared", false, false, "warning", func(wdc peer) { wdc.Public = GatewayAddrs(wdc) }},
 		{"firewalled worker", false, false, "hint", func(peer) {}},
@@ -126,13 +124,9 @@ func TestGatewaysAreProbedWithAnyDNSProvider(t *testing.T) {
 		{"listener in another network", true, false, "", func(wdc peer) { wdc.HTTPS = "192.168.1.2:443" }},
 		{"development", true, false, "", func(wdc peer) { wdc.HTTPS, wdc.Addr = "127.0.0.1:8443", netip.MustParseAddrPort("127.0.0.1:1") }},
 	} {
-		// The nodes of the previous release do not probe, and must not take the place of fra-1.
-		v := viewOf("fra-1", "wdc-1", "syd-1", "tok-1", "sao-1")
+		v := viewOf("fra-1", "wdc-1")
 		fra, wdc := v.Observed.Nodes["fra-1"], v.Observed.Nodes["wdc-1"]
 		fra.DNS, fra.Zones = "", nil
-		for _, id := range []perigee.NodeID{"syd-1", "tok-1", "sao-1"} {
-			v.Observed.Nodes[id].Manifests = 11
-		}
 		shop := &perigee.Function{Name: "shop", Live: &perigee.Revision{Manifest: perigee.Manifest{Name: "shop"}}}
 		v.Desired = perigee.NewDesired(perigee.Desired{Domain: "fn.example", Functions: map[string]*perigee.Function{"shop": shop}})
 		test.change(wdc)

@@ -56,7 +56,7 @@ func (api *State) promoteState(ctx context.Context, function string, at perigee.
 	}
 	asking, cancel := context.WithTimeout(ctx, control.AskTime)
 	defer cancel()
-	report, errReport := api.Reports.Report(asking, at, function) // fails on an earlier release, which always promotes
+	report, errReport := api.Reports.Report(asking, at, function)
 	switch after := report.Replica(function); {
 	case err != nil && (after.Group <= before.Group || after.Leader != at): // otherwise only the response was lost
 		return admin.Promotion{}, err

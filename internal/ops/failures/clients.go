@@ -13,7 +13,7 @@ import (
 // minWitnessSlots is the shortest period in which the successes of other clients are looked for.
 const minWitnessSlots = 4
 
-// slotClients summarizes the clients of one slot in a fixed size. Gateways before 0.9 send none, so all their failures count.
+// slotClients summarizes the clients of one slot in a fixed size.
 type slotClients struct {
 	Served  uint64   `json:"served,omitzero"` // a set, with one bit for each client
 	Failed  uint64   `json:"failed,omitzero"`

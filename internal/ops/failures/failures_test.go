@@ -1,7 +1,6 @@
 package failures
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"testing"
@@ -48,16 +47,6 @@ func TestOtherSymptomsDoNotReviveFailuresThatAChangeHasEnded(t *testing.T) {
 	counts := Merge(routes.Counts("shop", start))
 	if before, after := Findings(counts, start), Findings(counts, start.Add(time.Second)); len(before) != 1 || len(after) != 0 {
 		t.Errorf("got %v, and after a change %v", before, after)
-	}
-}
-
-func TestFailuresAtGatewayOfEarlierReleaseCount(t *testing.T) {
-	var old RouteCounts
-	if err := json.Unmarshal([]byte(`{"worked":true,"slots":[[20,10]],"last_symptom":"2001-09-09T01:46:40Z"}`), &old); err != nil {
-		t.Fatal(err)
-	}
-	if got := Findings(Merge([]RouteCounts{old}), time.Unix(1e9-1, 0)); len(got) != 1 || !got[0].IsOutage() {
-		t.Errorf("got %v", got)
 	}
 }
 

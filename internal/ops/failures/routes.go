@@ -53,7 +53,7 @@ type RouteCounts struct {
 	Slots       [numSlots][numSymptoms]uint32 `json:"slots"` // the slot in progress comes first
 	Clients     [numSlots]slotClients         `json:"clients,omitzero"`
 	LastSymptom time.Time                     `json:"last_symptom,omitzero"`
-	LastFailure time.Time                     `json:"last_failure,omitzero"` // the time of the last 5xx response; zero before 0.9
+	LastFailure time.Time                     `json:"last_failure,omitzero"` // the time of the last 5xx response
 }
 
 func slotOf(t time.Time) int64 { return t.Unix() / int64(slotTime/time.Second) }
@@ -238,9 +238,6 @@ func (t Routes) Counts(function string, now time.Time) (list []RouteCounts) {
 func Merge(list []RouteCounts) (merged []RouteCounts) {
 	index := map[string]int{}
 	for _, c := range list {
-		if c.LastFailure.IsZero() && c.failures().Errors > 0 { // from a gateway before 0.9
-			c.LastFailure = c.LastSymptom
-		}
 		if at, known := index[c.Name]; known && !c.Withheld {
 			merged[at].merge(&c)
 			continue

@@ -18,7 +18,7 @@ var All = []Kind{
 	{
 		Name:        "node_down",
 		Severity:    "warning",
-		Description: "A member is dead or stopped.",
+		Description: "A member is dead or stopped, or runs a release that is no longer supported.",
 		Headline:    Headline{"node %s is down", "%d nodes are down"},
 		Alerts:      []string{"PerigeeNodeDown", "PerigeePeerUnreachable"},
 	},
@@ -419,7 +419,7 @@ var All = []Kind{
 	{
 		Name:        "engine_outdated",
 		Severity:    "warning",
-		Description: "Functions run on the language engine of another release.",
+		Description: "Functions run on the language engine of another release, or were deployed with the defaults of a release before 0.10.",
 	},
 	{
 		Name:        "schedule_failed",
@@ -559,10 +559,5 @@ var All = []Kind{
 		Name:        "backup_stranded",
 		Severity:    "warning",
 		Description: "A destination has earlier backups of a function whose hard rules now forbid it.",
-	},
-	{
-		Name:        "other",
-		Severity:    "warning",
-		Description: "The connected node runs release 0.2 or earlier, which reports only text.",
 	},
 }

@@ -13,7 +13,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"net/http"
@@ -37,8 +36,6 @@ const (
 	sendTimeout = time.Second // the guest waits this long for a gateway that does not answer
 	retryDelay  = time.Second
 )
-
-var errOldRelease = errors.New("it runs a release without cache.purge, so upgrade it")
 
 // Config connects a Service to its node. All fields are required.
 type Config struct {
@@ -72,21 +69,20 @@ func New(cfg Config) *Service { return &Service{cfg: cfg, missed: map[delivery]b
 
 // ForGuest returns the service for the guests of a function.
 func (s *Service) ForGuest(function string) http.Handler {
-	return s.handler(func(r *http.Request, m message) error {
+	return s.handler(func(r *http.Request, m message) {
 		// The write that caused the purge stays, even if its client leaves.
-		return s.purge(context.WithoutCancel(r.Context()), function, m)
+		s.purge(context.WithoutCancel(r.Context()), function, m)
 	})
 }
 
 // ForPeers returns the handler of POST /purges/{function}.
 func (s *Service) ForPeers() http.HandlerFunc {
-	return s.handler(func(r *http.Request, m message) error {
+	return s.handler(func(r *http.Request, m message) {
 		s.drop(r.PathValue("function"), m)
-		return nil
 	})
 }
 
-func (s *Service) handler(apply func(*http.Request, message) error) http.HandlerFunc {
+func (s *Service) handler(apply func(*http.Request, message)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var m message
 		if err := json.NewDecoder(io.LimitReader(r.Body, maxMessageBytes)).Decode(&m); err != nil {
@@ -97,10 +93,7 @@ func (s *Service) handler(apply func(*http.Request, message) error) http.Handler
 			m.Tags = nil
 		}
 
-		if err := apply(r, m); err != nil {
-			http.Error(w, err.Error(), http.StatusBadGateway)
-			return
-		}
+		apply(r, m)
 		_, _ = io.WriteString(w, "ok") // the caller may have left
 	}
 }
@@ -115,11 +108,11 @@ func (s *Service) drop(function string, m message) {
 }
 
 // purge returns once each gateway has applied the purge or is due to get it later.
-func (s *Service) purge(ctx context.Context, function string, m message) error {
+func (s *Service) purge(ctx context.Context, function string, m message) {
 	v := s.cfg.View()
 	fn := v.Desired.Functions[function]
 	if fn == nil { // the first deploy has not finished
-		return nil
+		return
 	}
 
 	var gateways []delivery
@@ -132,22 +125,18 @@ func (s *Service) purge(ctx context.Context, function string, m message) error {
 			gateways = append(gateways, delivery{id, function})
 		}
 	}
-	return s.deliver(ctx, gateways, m)
+	s.deliver(ctx, gateways, m)
 }
 
-// deliver sends a message concurrently, and notes the deliveries that are worth repeating. It returns the other failures.
-func (s *Service) deliver(ctx context.Context, list []delivery, m message) error {
+// deliver sends a message concurrently, and notes the deliveries that have failed.
+func (s *Service) deliver(ctx context.Context, list []delivery, m message) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 
-	failures := make([]error, len(list))
 	var all sync.WaitGroup
-	for i, d := range list {
+	for _, d := range list {
 		all.Go(func() {
-			err := s.send(ctx, d, m)
-			if errors.Is(err, errOldRelease) {
-				failures[i] = fmt.Errorf("node %s keeps its cached responses: %w", d.node, err)
-			} else if err != nil {
+			if s.send(ctx, d, m) != nil {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.missed[d] = true
@@ -155,7 +144,6 @@ func (s *Service) deliver(ctx context.Context, list []delivery, m message) error
 		})
 	}
 	all.Wait()
-	return errors.Join(failures...)
 }
 
 func (s *Service) send(ctx context.Context, d delivery, m message) error {
@@ -180,13 +168,10 @@ func (s *Service) send(ctx context.Context, d delivery, m message) error {
 	}
 	defer resp.Body.Close()
 
-	switch resp.StatusCode {
-	case http.StatusOK:
-		return nil
-	case http.StatusNotFound:
-		return errOldRelease
+	if resp.StatusCode != http.StatusOK {
+		return errors.New(resp.Status)
 	}
-	return errors.New(resp.Status)
+	return nil
 }
 
 // Run repeats missed purges until ctx is done. It purges whole functions, so that a long outage leaves no list of tags.
@@ -199,8 +184,8 @@ func (s *Service) Run(ctx context.Context) error {
 		clear(s.missed)
 		s.mu.Unlock()
 
-		// A node that stops makes a last attempt. An old release would refuse every further one.
-		_ = s.deliver(context.WithoutCancel(ctx), list, message{})
+		// A node that stops makes a last attempt.
+		s.deliver(context.WithoutCancel(ctx), list, message{})
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ type cluster struct {
 
 	mu      sync.Mutex
 	dropped []string
-	fault   string // of node c: "", "down", "silent", "old" or "forbidden"
+	fault   string // of node c: "", "down", "silent" or "forbidden"
 }
 
 type transport func(*http.Request) (*http.Response, error)
@@ -75,9 +75,7 @@ func (c *cluster) control(to perigee.NodeID) http.RoundTripper {
 			return nil, errors.New("timeout")
 		}
 		mux, w := http.NewServeMux(), httptest.NewRecorder()
-		if !c.has(to, "old") {
-			mux.Handle("POST /purges/{function}", c.service(to).ForPeers())
-		}
+		mux.Handle("POST /purges/{function}", c.service(to).ForPeers())
 		mux.ServeHTTP(w, r)
 		return w.Result(), r.Context().Err()
 	})
@@ -110,7 +108,6 @@ func TestPurgeReachesEachGatewayNowOrWhenItReturns(t *testing.T) {
 		"invalid":          {"", `{"tags": 1}`, "read the purge", "", ""},
 		"a node is down":   {"down", tag, "ok", "a shop/tea, b shop/tea", "c shop/"},
 		"a node is silent": {"silent", tag, "ok", "a shop/tea, b shop/tea", "c shop/"},
-		"an old release":   {"old", tag, "node c keeps its cached responses", "a shop/tea, b shop/tea", ""},
 		"residency":        {"forbidden", tag, "ok", "a shop/tea, b shop/tea", ""},
 	} {
 		t.Run(name, func(t *testing.T) {

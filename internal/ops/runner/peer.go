@@ -31,8 +31,6 @@ func CallPeer(ctx context.Context, peer http.RoundTripper, path string, body []b
 		return s, json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&s)
 	case http.StatusConflict:
 		return s, command.Refusal(control.ErrorText(resp.Body))
-	case http.StatusNotFound:
-		return s, command.Refusal("the node runs an earlier release, which has no commands: upgrade it")
 	}
 	return s, errors.New(control.ErrorText(resp.Body))
 }

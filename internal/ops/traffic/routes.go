@@ -83,8 +83,8 @@ func (r *Recorder) pruneRoutes() {
 	r.routes.Prune(time.Now())
 }
 
-// askForSymptoms passes each member's report to add, one at a time. It leaves out the nodes before 0.8, and those that do
-// not respond, which the status reports anyway.
+// askForSymptoms passes each member's report to add, one at a time. It leaves out the nodes that do not respond,
+// which the status reports anyway.
 func (s *Service) askForSymptoms(ctx context.Context, members []gossip.Member, query url.Values, timeout time.Duration, add func(*symptomReport)) (responded []gossip.Member) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

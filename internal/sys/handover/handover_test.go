@@ -36,12 +36,7 @@ func succeed(p *Predecessor, how string) error {
 	if how == "unprepared" {
 		return nil
 	}
-	if how == "silent" { // like early releases, which report no progress
-		p.WaitsForProgress = false
-		if err := errors.Join(p.channel.send(message{Type: msgPrepared}), second(p.channel.receive(0, msgResourcesReleased))); err != nil {
-			return err
-		}
-	} else if err := p.AwaitRelease(); err != nil {
+	if err := p.AwaitRelease(); err != nil {
 		return err
 	}
 	switch how {
@@ -57,15 +52,13 @@ func succeed(p *Predecessor, how string) error {
 			}
 			time.Sleep(stallTimeout / 40)
 		}
-	case "stuck", "silent":
+	case "stuck":
 		for i := range 4 {
 			if err := p.ReportProgress(i, 9); err != nil {
 				return err
 			}
 		}
-		if how == "stuck" {
-			time.Sleep(time.Minute) // it is killed earlier
-		}
+		time.Sleep(time.Minute) // it is killed earlier
 	}
 	l := p.Listener("web")
 	if l == nil || p.Listener("web") != nil || p.PacketConn("none") != nil {
@@ -110,7 +103,7 @@ func TestListenerIsHandedOverWithoutInterruption(t *testing.T) {
 	if err := s.SignalRelease(); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.AwaitReady(10*time.Second, 10*time.Second); err != nil {
+	if err := s.AwaitReady(10 * time.Second); err != nil {
 		t.Fatal(err)
 	}
 	l.Close()
@@ -146,7 +139,7 @@ func TestEarlyExitOfSuccessorIsReported(t *testing.T) {
 	if err := s.SignalRelease(); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.AwaitReady(10*time.Second, 10*time.Second); err == nil || !strings.Contains(err.Error(), "the new process exited") {
+	if err := s.AwaitReady(10 * time.Second); err == nil || !strings.Contains(err.Error(), "the new process exited") {
 		t.Errorf("unready: %v", err)
 	}
 	go func() {
@@ -163,7 +156,7 @@ func TestEarlyExitOfSuccessorIsReported(t *testing.T) {
 	if err := s.AwaitPrepared(10 * time.Second); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.AwaitReady(time.Millisecond, time.Millisecond); err == nil || !strings.Contains(err.Error(), "within 1ms") {
+	if err := s.AwaitReady(time.Millisecond); err == nil || !strings.Contains(err.Error(), "within 1ms") {
 		t.Errorf("slow: %v", err)
 	}
 	if _, err := Start("/does/not/exist", nil, Offer{}, nil); err == nil {
@@ -174,16 +167,14 @@ func TestEarlyExitOfSuccessorIsReported(t *testing.T) {
 	}
 }
 
-// A successor that does not report progress gets a separate, fixed timeout.
 func TestAwaitReadyWaitsWhileSuccessorMakesProgress(t *testing.T) {
 	for how, c := range map[string]struct {
-		stall, silent time.Duration
-		want          string // "" = it becomes ready
+		stall time.Duration
+		want  string // "" = it becomes ready
 	}{
-		"loads":    {stallTimeout, time.Nanosecond, ""},
-		"stuck":    {stallTimeout, time.Minute, "no progress within 4s: 3 of 9"},
-		"silent":   {time.Nanosecond, time.Minute, ""},
-		"gives up": {time.Minute, time.Minute, "my disk is full"},
+		"loads":    {stallTimeout, ""},
+		"stuck":    {stallTimeout, "no progress within 4s: 3 of 9"},
+		"gives up": {time.Minute, "my disk is full"},
 	} {
 		t.Run(how, func(t *testing.T) {
 			s, _, _ := start(t, how)
@@ -193,7 +184,7 @@ func TestAwaitReadyWaitsWhileSuccessorMakesProgress(t *testing.T) {
 				err = s.SignalRelease()
 			}
 			if err == nil {
-				err = s.AwaitReady(c.stall, c.silent)
+				err = s.AwaitReady(c.stall)
 			}
 			if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("%v, want %q", err, c.want)
