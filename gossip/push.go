@@ -324,7 +324,7 @@ func (c *Core) handlePush(now time.Time, e Asked, ask *pushRequest) {
 		return
 	}
 	c.forwardUpdates(now, nil, c.receiveStatuses(now, ask.Statuses), recordSource{fromNode: e.From, forwardScope: ask.Reach})
-	if !c.sharesRecordsWith(e.From) {
+	if e.From != "" && !c.sharesRecordsWith(e.From) { // Learn names no peer
 		c.reply(e.Number, &pushResponse{}, nil)
 		return
 	}

@@ -6,9 +6,9 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -158,19 +158,8 @@ func TestStatusWarnsBeforeCAForHTTPSCertificatesExpires(t *testing.T) {
 			t.Errorf("in %d months: %q", c.months, got)
 		}
 	}
-	if w := strings.Join(s.monitor.Status("").Worries, "\n"); !strings.Contains(w, "perigee cert ca") {
+	if w := fmt.Sprint(s.monitor.Status("").Problems); !strings.Contains(w, "perigee cert ca") {
 		t.Errorf("status: %q", w)
-	}
-	old := *v
-	observed := *v.Observed
-	observed.Nodes = map[perigee.NodeID]*perigee.Peer{
-		"fra-1": v.Observed.Nodes["fra-1"],
-		"old-1": {NodeClaims: perigee.NodeClaims{ID: "old-1"}, Row: perigee.Row{Version: perigee.Version}},
-		"new-1": {NodeClaims: perigee.NodeClaims{ID: "new-1"}, Row: v.Observed.Nodes["fra-1"].Row},
-	}
-	old.Observed = &observed
-	if got := said(time.Now(), &old); !strings.Contains(got, "old-1") || strings.Contains(got, "new-1") {
-		t.Errorf("a node of the first release: %q", got)
 	}
 
 	fresh := newSingle(t)
@@ -183,6 +172,11 @@ func TestStatusWarnsBeforeCAForHTTPSCertificatesExpires(t *testing.T) {
 // caWarnings returns what a node's status would say about the cluster's CAs at another time.
 func caWarnings(n *Node, v *perigee.View, now time.Time) []string {
 	s := diagnosis.Snapshot{Now: now, Self: n.Claims(), View: v, State: &diagnosis.StateSurvey{View: v}, Local: n.localFacts(v, now)}
-	_, worries := s.Problems()
-	return slices.DeleteFunc(worries, func(w string) bool { return !strings.Contains(w, "the cluster's CA") })
+	var warnings []string
+	for _, p := range s.Problems() {
+		if strings.Contains(p.Message, "the cluster's CA") {
+			warnings = append(warnings, p.Message)
+		}
+	}
+	return warnings
 }

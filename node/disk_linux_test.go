@@ -97,7 +97,7 @@ func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 
 	fillTo(4 << 20)
 	member.Wait(t, time.Minute, "the status warns, and names what takes the space", func() bool {
-		text := strings.Join(s.monitor.Status("").Worries, "\n")
+		text := fmt.Sprint(s.monitor.Status("").Problems)
 		return strings.Contains(text, "little space is left") && strings.Contains(text, "other files") && !full()
 	})
 

@@ -65,8 +65,8 @@ func TestJavaScriptFunctionRunsOnEngineVersionNamedInItsRevision(t *testing.T) {
 		return nil
 	})
 	status, err := f.Operator().Status(t.Context())
-	if err != nil || strings.Contains(fmt.Sprint(status.Worries), "engine") {
-		t.Errorf("%q, %v", status.Worries, err)
+	if err != nil || strings.Contains(fmt.Sprint(status.Problems), "engine") {
+		t.Errorf("%+v, %v", status.Problems, err)
 	}
 }
 

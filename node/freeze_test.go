@@ -97,6 +97,7 @@ func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 	if now := files(t, s.dir); !maps.Equal(was, now) {
 		t.Errorf("the process before went on writing: %d files, then %d", len(was), len(now))
 	}
+	s.adminSocket.Close() // a real successor inherits it
 	next, err := New(singleConfig(t, s.dir))
 	if err != nil {
 		t.Fatal(err)

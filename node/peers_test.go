@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/member"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 )
 
@@ -103,9 +104,11 @@ func TestNodeRejoinsAfterLongAbsence(t *testing.T) {
 				t.Error(err)
 			}
 			s := a.monitor.Status("")
-			s.Worries = slices.DeleteFunc(s.Worries, func(w string) bool { return strings.Contains(w, "TCP fallback") }) // the random port may be taken
-			if s.Nodes != 2 || s.Alive != 1 || len(s.Worries) != 1 || !strings.Contains(s.Worries[0], "peers = ") {
-				t.Errorf("when it is off, %d of %d nodes are alive, and status says %q", s.Alive, s.Nodes, s.Worries)
+			isIsolated := func(p admin.Problem) bool {
+				return p.Kind == admin.ProblemNodeIsolated && strings.Contains(p.Message, "peers = ")
+			}
+			if s.Nodes != 2 || s.Alive != 1 || !slices.ContainsFunc(s.Problems, isIsolated) {
+				t.Errorf("when it is off, %d of %d nodes are alive, and status says %+v", s.Alive, s.Nodes, s.Problems)
 			}
 		})
 	}

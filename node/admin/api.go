@@ -92,8 +92,7 @@ type Status struct {
 	Record    []byte            `json:"genesis_record"`
 	Now       record.HLC        `json:"now"` // timestamp to use for a new record
 	Addrs     []string          `json:"addrs"`
-	Worries   []string          `json:"worries,omitempty"` // the messages of the kinds of problem that earlier releases reported
-	Operators []perigee.KeyID   `json:"operators"`         // keys with the operator role
+	Operators []perigee.KeyID   `json:"operators"` // keys with the operator role
 	PID       int               `json:"pid"`
 	Upgrade   string            `json:"upgrade,omitempty"` // why the last upgrade failed
 	// FounderNames has the names of the keys that created or restored the cluster. TokenStatus names all other keys.

@@ -26,13 +26,13 @@ func TestMissingRouteSuggestsUpgradingTheNode(t *testing.T) {
 }
 
 func TestRefusedPlanNamesTheNodeThatIsTooOld(t *testing.T) {
-	node := NewClient(answers{"/v1/status": Status{Node: "fra-1", Manifests: 12}}, "test")
-	_, err := node.Plan(t.Context(), &perigee.Manifest{Name: "f", Compatibility: "0.10"})
-	if err == nil || !strings.Contains(err.Error(), `compatibility = "0.10" is not known to the earlier release that runs on fra-1`) {
+	node := NewClient(answers{"/v1/status": Status{Node: "fra-1", Manifests: 13}}, "test")
+	_, err := node.Plan(t.Context(), &perigee.Manifest{Name: "f", FeatureLevel: 14})
+	if err == nil || !strings.Contains(err.Error(), "the earlier release on fra-1") {
 		t.Errorf("got %v", err)
 	}
 
-	_, err = node.Plan(t.Context(), &perigee.Manifest{Name: "f", Compatibility: "0.9"})
+	_, err = node.Plan(t.Context(), &perigee.Manifest{Name: "f"})
 	if err == nil || strings.Contains(err.Error(), "earlier release") {
 		t.Errorf("a plan that failed for another reason got %v", err)
 	}

@@ -175,7 +175,7 @@ func (b *Budgets) mergeLedger(q ledgerRequest) budget.Ledger {
 type ledgerRequest struct {
 	BudgetID         budgetID      `json:"pool"`
 	KnownEntries     budget.Ledger `json:"tells"`
-	ReleaseAllowance bool          `json:"release,omitempty"` // give up unused allowance first; older releases ignore it
+	ReleaseAllowance bool          `json:"release,omitempty"` // give up unused allowance first
 }
 
 // localLedger returns this node's copy of a budget's per-node spending entries, after updating the entry for this node.

@@ -111,8 +111,7 @@ type accountBudget struct {
 
 // accountBudgets returns the distinct budgets of each account, lowest amount first.
 //
-// Older releases enforce only the lowest budget, under the name "account NAME". It keeps that name so that a cluster of
-// mixed releases shares one ledger for it. The other names end in a digest of the terms.
+// The lowest budget has the name "account NAME", under which nodes keep its ledger. The other names end in a digest of the terms.
 func accountBudgets(revisions map[string]*perigee.Revision) map[string][]*accountBudget {
 	var declaring []*perigee.Revision
 	for _, rev := range revisions {

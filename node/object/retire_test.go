@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
@@ -127,10 +126,7 @@ func TestRetiredCellAllowsAsyncAndItsIDsKeepWorking(t *testing.T) {
 func TestCellStaysWhileAnythingNeedsIt(t *testing.T) {
 	withSecondCell(t, func(w *retiringWorld) {
 		ctx, store := w.t.Context(), w.node("fra-1").cfg.Store
-		w.ChangePeer("fra-3", func(p *perigee.Peer) { p.Manifests = uint32(feature.Cells) })
 		w.deploy("primary", "")
-		w.expectCellStays("a node of an earlier release")
-		w.ChangePeer("fra-3", func(p *perigee.Peer) { p.Manifests = feature.Level })
 
 		awake := roomBornIn(1)
 		w.send("fra-3", 0, awake, "hang")

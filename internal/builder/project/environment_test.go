@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
@@ -106,9 +105,6 @@ func TestEnvironmentSectionOverridesBaseManifest(t *testing.T) {
 				production, err := Load(dir, Options{})
 				if err != nil {
 					t.Fatal(err)
-				}
-				if p.Manifest.Name != "shop" && bundle.UnsupportedManifestKey(p.Manifest, 5) == "" {
-					t.Error("nodes of the previous release would accept the environment")
 				}
 				manifest, _ := json.Marshal(p.Manifest)
 				got = fmt.Sprintln(string(manifest), NotInherited(production.Manifest, p.Manifest), p.warnings)

@@ -26,7 +26,7 @@ type Limits struct {
 const (
 	MaxWasm    = 64 * perigee.MiB
 	MaxFiles   = 256 * perigee.MiB
-	MaxEntries = 10_000 // nodes without feature.LargeSites apply it to static files too
+	MaxEntries = 10_000
 
 	MaxStaticFiles = 50_000
 	// maxStaticEntries leaves room for a site that puts each page into a directory of its own.

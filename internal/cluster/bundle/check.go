@@ -92,15 +92,9 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	return c.problems.Err()
 }
 
-// CheckStoredManifest validates a manifest from a signed record. It ignores keys that earlier releases do not know, so that
-// every node in a mixed-version cluster reaches the same verdict.
+// CheckStoredManifest validates a manifest from a signed record. It ignores most keys that were added after 0.1. Every
+// release must reach the same verdict, so it must never become stricter.
 func CheckStoredManifest(m *perigee.Manifest) error {
-	old := withoutLaterKeys(m)
-	old.ReadsCookie = false // its check needs the stores
-	return CheckManifest(old, nil)
-}
-
-func withoutLaterKeys(m *perigee.Manifest) *perigee.Manifest {
 	old := *m
 	old.Fallback, old.NotFound, old.Source, old.Warm, old.State, old.On = "", "", "", "", nil, nil
 	old.Account, old.Budget = "", perigee.Budget{}
@@ -112,12 +106,12 @@ func withoutLaterKeys(m *perigee.Manifest) *perigee.Manifest {
 	old.WarmMore, old.Compatibility = nil, ""
 	old.Release, old.Args, old.SQL = "", nil, nil
 	old.Blobs, old.Objects, old.ObjectPlacement = nil, nil, ""
-	old.Workflows = nil
+	old.Workflows, old.ReadsCookie = nil, false
 	old.Container, old.Limits.CPU, old.Runtime = nil, 0, ""
-	if m.Container != nil && m.Limits.Memory <= maxContainerMemory { // manifestKeyLevels keeps more from earlier releases
+	if m.Container != nil && m.Limits.Memory <= maxContainerMemory {
 		old.Limits.Memory = min(m.Limits.Memory, maxMemory)
 	}
-	return &old
+	return CheckManifest(&old, nil)
 }
 
 type manifestChecker struct {

@@ -41,9 +41,8 @@ func TestContainerRefusesKeysThatItWouldIgnore(t *testing.T) {
 
 func TestBackgroundWorkerRefusesKeysThatNeedRequests(t *testing.T) {
 	const worker = containerManifest + "container.protocol = 'none'\n"
-	m, err := ParseManifest("f.toml", []byte(worker+"private = true"))
-	if err != nil || UnsupportedManifestKey(m, 8) == "" {
-		t.Fatalf("it is invalid, or an earlier release would accept it: %v", err)
+	if _, err := ParseManifest("f.toml", []byte(worker+"private = true")); err != nil {
+		t.Fatal(err)
 	}
 	for _, lines := range []string{"", "private = true\nhealth = '/up'", "private = true\ncontainer.idle = '1m'", "private = true\non = [{cron = '@daily'}]"} {
 		if _, err := ParseManifest("f.toml", []byte(worker+lines)); err == nil || !strings.Contains(err.Error(), "takes no requests") {
@@ -64,8 +63,8 @@ func TestEnvironmentChangesSingleContainerKeys(t *testing.T) {
 	if top.Container.Port != 0 || top.Limits.CPU != 2 {
 		t.Errorf("production became %+v, %+v", top.Container, top.Limits)
 	}
-	if key, err := UnsupportedManifestKey(m, 7), CheckStoredManifest(m); key != "container" || err != nil {
-		t.Errorf("an earlier release lacks %q, and says of the record: %v", key, err)
+	if err := CheckStoredManifest(m); err != nil {
+		t.Errorf("its record is refused: %v", err)
 	}
 }
 
@@ -75,8 +74,8 @@ func TestLargeMemoryAndFileKeysWaitForAllNodes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := CheckStoredManifest(m); err != nil || UnsupportedManifestKey(m, 8) == "" {
-			t.Errorf("%s: release 0.5 would get it, or its record is refused: %v", line, err)
+		if err := CheckStoredManifest(m); err != nil {
+			t.Errorf("%s: its record is refused: %v", line, err)
 		}
 	}
 }

@@ -13,12 +13,12 @@
 //	app/<path>                    the source program, instead of a module, sorted by path
 //	perigee/container.json        the processes of a container, instead of a module
 //	files/<path>                  the static files, sorted by the bytes of their path
-//	migrations/<database>/<file>  the SQL migrations, sorted likewise; only with [sql], which earlier releases refuse
+//	migrations/<database>/<file>  the SQL migrations, sorted likewise; only with [sql]
 //	two blocks of 512 zero bytes
 //
 // Headers have mode 0644, owner and group 0 without names, and time 0. There are no link or directory entries. A name
 // longer than 100 bytes is split at the last '/' that leaves a prefix of at most 155 bytes. A name that cannot be split
-// is stored in a pax path record. That is the only extension, and the first release rejects it. Contents are
+// is stored in a pax path record. That is the only extension. Contents are
 // zero-padded to a multiple of 512 bytes.
 //
 // Names are printable UTF-8 of at most 1024 bytes, which Pack normalizes to NFC. They contain no '.', '..', empty

@@ -14,11 +14,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-func TestOnlyRevisionsThatNeedThisMechanismStateALevel(t *testing.T) {
-	for release, want := range map[string]uint32{"": 0, "0.7": 0, "0.8": 11, "9.9": feature.Level + 1} {
-		m := perigee.Manifest{Compatibility: release, PasswordSecret: "PASSWORD"}
-		if got := WithStatedLevel(m).FeatureLevel; got != want {
-			t.Errorf("compatibility %q: level %d, want %d", release, got, want)
+func TestRevisionStatesAtLeastTheLevelOfThePreviousRelease(t *testing.T) {
+	for stated, want := range map[uint32]uint32{0: 13, 7: 13, feature.Level: feature.Level} {
+		if got := WithStatedLevel(perigee.Manifest{FeatureLevel: stated}).FeatureLevel; got != want {
+			t.Errorf("code that needs level %d: got %d, want %d", stated, got, want)
 		}
 	}
 }

@@ -120,7 +120,7 @@ func (p *packer) pack(m *perigee.Manifest) error {
 	for _, name := range slices.Sorted(maps.Keys(p.Program)) {
 		sources = append(sources, inMemory(sourcePrefix+name, p.Program[name]))
 	}
-	if err := checkProgram(m, sources); err != nil {
+	if err := checkProgram(sources); err != nil {
 		return err
 	}
 	if len(sources) == 0 {

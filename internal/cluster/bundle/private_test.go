@@ -15,12 +15,9 @@ func TestInconsistentPrivateFunctionSettingsAreRejected(t *testing.T) {
 		"private = true\n[[on]]\nwebhook = 'github'\nsecret = 'S'\npath = '/h'": "to receive webhooks",
 		"private = true\n[[on]]\nqueue = 'q'\nkey = 'x'":                        "for external senders",
 	} {
-		m, err := ParseManifest("f.toml", []byte("name = 'a'\nwasm = 'a.wasm'\n"+text))
+		_, err := ParseManifest("f.toml", []byte("name = 'a'\nwasm = 'a.wasm'\n"+text))
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got the error %v, want %q", text, err, want)
-		}
-		if err == nil && UnsupportedManifestKey(m, 5) != "private" {
-			t.Errorf("%q is accepted for a node of the previous release", text)
 		}
 	}
 }
@@ -32,12 +29,9 @@ func TestAllowedSendersWithUnknownQueueOrBadNameAreRejected(t *testing.T) {
 		"other = ['shop']":       `there is no queue "other"`,
 		"q = ['fn:shop']":        "not a function name",
 	} {
-		m, err := ParseManifest("f.toml", []byte("name = 'a'\nwasm = 'a.wasm'\non = [{ queue = 'q' }]\n[allowed_senders]\n"+text))
+		_, err := ParseManifest("f.toml", []byte("name = 'a'\nwasm = 'a.wasm'\non = [{ queue = 'q' }]\n[allowed_senders]\n"+text))
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got the error %v, want %q", text, err, want)
-		}
-		if err == nil && UnsupportedManifestKey(m, 6) != "allowed_senders" {
-			t.Errorf("%q is accepted for a node of the previous release", text)
 		}
 	}
 }

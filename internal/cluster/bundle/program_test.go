@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
 
 func TestPackingSourceRejectsTooManyFilesOrConflictingNames(t *testing.T) {
@@ -15,15 +14,17 @@ func TestPackingSourceRejectsTooManyFilesOrConflictingNames(t *testing.T) {
 		program[fmt.Sprintf("source/lib/big/%d", i)] = nil
 	}
 	m := &perigee.Manifest{Source: "app.js"}
-	if _, err := PackSource(t.TempDir(), m, program); err == nil || !strings.Contains(err.Error(), "lib/big (10000 files)") {
-		t.Errorf("with a manifest that earlier releases accept: got %v", err)
-	}
-
-	m.Engine = digest.Sum([]byte("an engine that needs this release"))
 	archive, err := PackSource(t.TempDir(), m, program)
 	must(t, err)
 	_, err = Read(archive.Open(), Limits{})
 	must(t, err)
+
+	for i := range MaxProgramEntries {
+		program[fmt.Sprintf("source/lib/big/%d", i)] = nil
+	}
+	if _, err := PackSource(t.TempDir(), m, program); err == nil || !strings.Contains(err.Error(), "lib/big (50000 files)") {
+		t.Errorf("with too many files: got %v", err)
+	}
 
 	if _, err := PackSource(t.TempDir(), m, map[string][]byte{"a.py": nil, "A.py": nil}); err == nil || !strings.Contains(err.Error(), "differ only in case") {
 		t.Errorf("with conflicting names: got %v", err)

@@ -3,22 +3,13 @@ package bundle
 import "testing"
 
 func TestStoredManifestMayHaveReadsCookieForOneStore(t *testing.T) {
-	for text, needsUpgrade := range map[string]bool{
-		"state.a.reads = 'local'":    true,
-		"blob.a.reads = 'local'":     true,
-		"[sql.a]":                    true,
-		"reads = 'local'\n[state.a]": false,
-	} {
+	for _, text := range []string{"state.a.reads = 'local'", "blob.a.reads = 'local'", "[sql.a]", "reads = 'local'\n[state.a]"} {
 		m, err := ParseManifest(ManifestName, []byte("name = 'f'\nsource = 'a.js'\nreads_cookie = true\n"+text))
 		if err == nil {
 			err = CheckStoredManifest(m)
 		}
 		if err != nil {
 			t.Fatalf("%q: %v", text, err)
-		}
-
-		if key := UnsupportedManifestKey(m, 10); (key != "") != needsUpgrade {
-			t.Errorf("%q: release 0.7 lacks %q", text, key)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// uploadPrefix marks the files in tmpDir that outlast a restart. Earlier releases delete them when they start.
+	// uploadPrefix marks the files in tmpDir that outlast a restart.
 	uploadPrefix = "upload."
 
 	uploadLifetime = time.Hour // after the last write

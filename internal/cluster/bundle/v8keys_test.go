@@ -37,8 +37,8 @@ func TestV8RefusesTheKeysThatItWouldIgnore(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%q: %v", text, err)
 		}
-		if err := CheckStoredManifest(m); err != nil || UnsupportedManifestKey(m, 9) != "runtime" {
-			t.Errorf("%q: stored with %v, and level 9 lacks %q", text, err, UnsupportedManifestKey(m, 9))
+		if err := CheckStoredManifest(m); err != nil {
+			t.Errorf("%q: its record is refused: %v", text, err)
 		}
 	}
 }

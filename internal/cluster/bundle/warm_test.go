@@ -8,15 +8,14 @@ import (
 
 func TestManifestWarmKeyAcceptsOnePathOrList(t *testing.T) {
 	for _, tt := range []struct {
-		value      string
-		want       []string
-		needsLevel bool
-		err        string
+		value string
+		want  []string
+		err   string
 	}{
 		{value: `"/"`, want: []string{"/"}},
 		{value: `["/"]`, want: []string{"/"}},
 		{value: `[]`},
-		{value: `["/", "/items"]`, want: []string{"/", "/items"}, needsLevel: true},
+		{value: `["/", "/items"]`, want: []string{"/", "/items"}},
 		{value: `["/", "items"]`, err: "f.toml:3:1: warm[1]"},
 		{value: `[""]`, err: "the path is empty"},
 		{value: `["/", "/"]`, err: "listed twice"},
@@ -33,20 +32,13 @@ func TestManifestWarmKeyAcceptsOnePathOrList(t *testing.T) {
 		if got := m.WarmPaths(); !slices.Equal(got, tt.want) || m.Placement.Warm["fra"] != 1 {
 			t.Errorf("warm = %s: got %q and placement %v, want %q", tt.value, got, m.Placement.Warm, tt.want)
 		}
-		if key := UnsupportedManifestKey(m, 5); (key != "") != tt.needsLevel {
-			t.Errorf("warm = %s: unsupported key at level 5 is %q", tt.value, key)
-		}
 	}
 }
 
-func TestWarmForModuleNeedsSnapshotAndUpgradedNodes(t *testing.T) {
+func TestWarmForModuleNeedsSnapshot(t *testing.T) {
 	const manifest = "name = 'a'\nwarm = '/'\n"
-	m, err := ParseManifest("f.toml", []byte(manifest+"wasm = 'a.wasm'"))
-	if err != nil {
+	if _, err := ParseManifest("f.toml", []byte(manifest+"wasm = 'a.wasm'")); err != nil {
 		t.Fatal(err)
-	}
-	if old, current := UnsupportedManifestKey(m, 10), UnsupportedManifestKey(m, 11); !strings.HasPrefix(old, "warm") || current != "" {
-		t.Errorf("the unsupported key is %q at level 10 and %q at level 11", old, current)
 	}
 
 	for _, keys := range []string{"files = 'public'", "wasm = 'a.wasm'\nisolation = 'fresh'"} {

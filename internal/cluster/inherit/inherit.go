@@ -2,7 +2,7 @@
 // node.toml, but clients expect the same from every gateway.
 package inherit
 
-// Settings is part of the reply to a join. Earlier releases send none.
+// Settings is part of the reply to a join.
 type Settings struct {
 	RedirectHTTP bool `json:"redirect_http,omitempty"` // port 80 redirects to HTTPS
 	DNSWildcard  bool `json:"dns_wildcard,omitempty"`  // the name servers ask for a wildcard certificate

@@ -363,12 +363,10 @@ type Home struct {
 	Standby  perigee.NodeID `json:"standby,omitempty"` // the node that keeps a replica, if any
 	Chain    [][]byte       `json:"chain"`             // DER certificates of the node, leaf first, without the root
 
-	// Releases without feature.Cells reject a record with one of these fields.
 	Cell  uint16                `json:"cell,omitempty"`  // the further cell that the claim is for
 	Cells *perigee.CellRegistry `json:"cells,omitempty"` // the further cells that cell 0 has committed
 
-	// ClosedAt turns the claim into the marker of a deleted group, which has closed at this index of its log. Releases without
-	// feature.DeletedGroups reject such a record.
+	// ClosedAt turns the claim into the marker of a deleted group, which has closed at this index of its log.
 	ClosedAt uint64 `json:"closed_at,omitempty"`
 }
 

@@ -31,7 +31,7 @@ func countsOf(s *Sample) counts {
 		c.steps[to] = float64(max(0, n))
 		c.squares += c.steps[to] * c.steps[to] / c.requests
 	}
-	c.squares = max(c.squares, float64(s.Squares)) // release 0.4 reports none
+	c.squares = max(c.squares, float64(s.Squares))
 	return c
 }
 

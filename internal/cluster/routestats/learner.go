@@ -119,7 +119,7 @@ func (l *Learner) compact(now time.Time) {
 }
 
 // Routes returns the current routes, sorted by name. The entries of a route's classes precede the one for its other
-// requests, because a gateway of release 0.4 uses the last entry of a name for all requests.
+// requests.
 func (l *Learner) Routes(now time.Time) []placement.RouteProfile {
 	l.regroup(now)
 	l.limitClasses(now)

@@ -27,14 +27,6 @@ func TestBlockedHostIsNamedWithinResidencyAndScope(t *testing.T) {
 		}
 	}
 
-	// Release 0.9 would pass the message on in problem events, without regard to the residency.
-	for level, want := range map[uint32]bool{12: false, 13: true} {
-		s.View.Observed.Nodes["fra-1"] = &perigee.Peer{Row: perigee.Row{Manifests: level}}
-		if p := ForNode(s.View, s.blockedHostProblems(), perigee.NodeClaims{ID: "fra-1", Region: "fra"})[0]; strings.Contains(p.Message, host) != want {
-			t.Errorf("a node with level %d gets %q", level, p.Message)
-		}
-	}
-
 	status := admin.Status{Health: admin.Health{Problems: s.blockedHostProblems()}}
 	RestrictToScope(&status, func(name string) bool { return name != "shop" })
 	if len(status.Problems) > 0 {

@@ -46,17 +46,15 @@ func TestShortDiskNamesOnlyFunctionsInScope(t *testing.T) {
 		{Function: "other", Store: "secret, in other words"},
 		{Function: "shop", Store: "the class Room of shop@2"},
 	}
-	fromOlderNode := admin.Problem{Kind: admin.ProblemDiskSpace, Subject: admin.Subject{Node: "ams-1"}, Message: "the data of secret"}
 
-	status := admin.Status{Health: admin.Health{Problems: append(s.diskSpaceWarnings(), fromOlderNode)}}
+	status := admin.Status{Health: admin.Health{Problems: s.diskSpaceWarnings()}}
 	RestrictToScope(&status, func(function string) bool { return function == "shop" })
-	if got := fmt.Sprint(status.Problems); strings.Contains(got, "secret") || strings.Count(got, "of shop") != 2 || len(status.Problems) != 3 {
+	if got := fmt.Sprint(status.Problems); strings.Contains(got, "secret") || strings.Count(got, "of shop") != 2 || len(status.Problems) != 2 {
 		t.Errorf("a key for shop sees %q", got)
 	}
 }
 
-// A node of release 0.9 that relays these problems hides names by their wording.
-func TestShortDiskKeepsTheWordingThatOlderNodesMatch(t *testing.T) {
+func TestShortDiskNamesItsLargestUses(t *testing.T) {
 	var s Snapshot
 	s.Self.ID, s.DiskSpace = "fra-1", "little is free"
 	s.DiskUsage = []DiskUse{{"", "compiled code", 2 << 20}, {"shop", "the data", 7 << 20}, {"shop", "the history", 100}}

@@ -34,7 +34,6 @@ func TestDistantReplicaHintOffersOnlyUsableRemedies(t *testing.T) {
 		"survives region": {func() { m.Placement.Pin, m.Placement.Survive = pin, perigee.SurviveRegion }, `survive = "node"`, "--zone"},
 		"container":       {func() { m.Container = &perigee.Container{} }, "async", "reads ="},
 		"reads chosen":    {func() { m.Reads = "primary" }, "async", "reads ="},
-		"earlier SQL":     {func() { m.SQL = map[string]perigee.Database{"main": {}} }, "`, `reads =", "Durable"},
 		"slow link":       {func() { s.View.Observed.Nodes["b"].Region = "ams" }, "although b is near", "token create"},
 		"short wait":      {change: func() { s.ReplicaOn("a", "shop").Replication.WriteLatency = perigee.Duration(9 * time.Millisecond) }},
 		"replica down":    {change: func() { s.kill("b") }},
@@ -58,29 +57,24 @@ func TestDistantReplicaHintSaysWhichReadsWait(t *testing.T) {
 		m.Source, m.Reads, m.SQL = source, reads, map[string]perigee.Database{"main": {}}
 	}
 	for name, c := range map[string]struct {
-		release    string
 		change     func()
 		has, lacks string
 	}{
-		"lease":        {"0.6", func() {}, "async", "as long"},
-		"no lease":     {"0.5", func() {}, "to get one, set `compatibility = \"0.6\"`:", "upgrade"},
-		"strict":       {"0.6", func() { m.Reads = "strict" }, "to get one, remove `reads", "compatibility"},
-		"early strict": {"0.5", func() { m.Reads = "strict" }, "\"0.6\"` and remove `reads", "local"},
-		"container":    {"0.5", func() { m.Container = &perigee.Container{} }, "as long", "compatibility"},
-		"single":       {"0.6", func() { m.Isolation = "single" }, "as long", "to get one"},
-		"standby":      {"0.5", func() { s.ReplicaOn("a", "shop").Replication.Guarantee = state.GuaranteeStandby }, "async", "as long"},
-		"earlier node": {"0.5", func() { s.View.Observed.Nodes["c"].Manifests = 8 }, "one, upgrade all nodes", "clients, upgrade"},
-		"objects":      {"0.6", func() { m.Objects = map[string]perigee.ObjectClass{"Room": {}} }, "even if it only reads", "lease"},
-		"Python":       {"0.5", func() { withSQL("app.py", "") }, "clients, set `reads", "upgrade"},
-		"early Python": {"0.4", func() { withSQL("app.py", "") }, "clients, set `compatibility = \"0.5\"`,", "upgrade"},
-		"D1":           {"0.5", func() { withSQL("app.js", "") }, "clients, set `compatibility = \"0.6\"`,", "upgrade"},
-		"local Python": {"0.5", func() { withSQL("app.py", "local") }, "async", "as long"},
-		"local D1":     {"0.5", func() { withSQL("app.js", "local") }, "can be 5 s old", "clients"},
+		"lease":     {func() {}, "async", "as long"},
+		"strict":    {func() { m.Reads = "strict" }, "to get one, remove `reads", "local"},
+		"container": {func() { m.Container = &perigee.Container{} }, "as long", "to get one"},
+		"single":    {func() { m.Isolation = "single" }, "as long", "to get one"},
+		"standby": {func() {
+			m.Reads = "strict"
+			s.ReplicaOn("a", "shop").Replication.Guarantee = state.GuaranteeStandby
+		}, "async", "as long"},
+		"objects":   {func() { m.Objects = map[string]perigee.ObjectClass{"Room": {}} }, "even if it only reads", "lease"},
+		"SQL":       {func() { withSQL("app.js", "") }, "clients, set `reads", "as long"},
+		"local SQL": {func() { withSQL("app.js", "local") }, "async", "clients"},
 	} {
 		s = acrossOceans("shop")
 		fn := s.View.Desired.Functions["shop"]
 		m = &fn.Live.Manifest
-		m.Compatibility = c.release
 		c.change()
 		got := strings.Join(messages(s.DistantReplicaHints(fn)), "")
 		if !strings.Contains(got, c.has) || strings.Contains(got, c.lacks) {

@@ -21,10 +21,9 @@ func TestSaturatedNodeNamesResourceAndHoldersButNoVictim(t *testing.T) {
 		{Function: "victim", Bytes: 4 * perigee.MiB, BytesAtShortage: 4 * perigee.MiB, LastRefusal: s.Now},
 	}
 	status := admin.Status{Health: admin.NewHealth(s.localWarnings())}
-	status.Worries = messages(status.Problems)
 	expect := func(absent string, present ...string) {
 		t.Helper()
-		text := fmt.Sprint(status.Health, status.Worries)
+		text := fmt.Sprint(status.Health)
 		for _, want := range present {
 			if !strings.Contains(text, want) || strings.Contains(text, absent) {
 				t.Errorf("want %q and no %q in %s", want, absent, text)

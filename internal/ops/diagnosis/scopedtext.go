@@ -12,15 +12,6 @@ import (
 // key sees does not depend on their wording.
 type scopedText []admin.MessagePart
 
-// kindsWithParts lists the kinds whose messages name functions although their subject is a node.
-var kindsWithParts = []admin.ProblemKind{
-	admin.ProblemCPUSaturated,
-	admin.ProblemMemorySaturated,
-	admin.ProblemOutboundSaturated,
-	admin.ProblemDiskSpace,
-	admin.ProblemHistoryShortened,
-}
-
 // publicText returns text that every key may see.
 func publicText(format string, args ...any) scopedText {
 	return scopedText{{Text: fmt.Sprintf(format, args...)}}
@@ -48,7 +39,7 @@ func (m scopedText) format(inScope func(function string) bool) string {
 	return b.String()
 }
 
-// ownProblemWithParts returns a warning about this node. Its kind must be in kindsWithParts.
+// ownProblemWithParts returns a warning about this node.
 func (s *Snapshot) ownProblemWithParts(kind admin.ProblemKind, command string, m scopedText) admin.Problem {
 	p := s.ownProblems(kind, admin.SeverityWarning, command, []string{m.format(func(string) bool { return true })})[0]
 	p.Parts = m
@@ -57,10 +48,7 @@ func (s *Snapshot) ownProblemWithParts(kind admin.ProblemKind, command string, m
 
 // restrictParts formats a problem's message again for a scoped key.
 func restrictParts(p *admin.Problem, inScope func(function string) bool) {
-	switch {
-	case p.Parts != nil:
+	if p.Parts != nil {
 		p.Message, p.Parts = scopedText(p.Parts).format(inScope), nil
-	case slices.Contains(kindsWithParts, p.Kind): // it is from a node of an earlier release
-		p.Message = fmt.Sprintf("%s has the problem %s, whose details need an operator key until that node is upgraded", p.Subject.Node, p.Kind)
 	}
 }

@@ -19,10 +19,9 @@ func TestScopedKeySeesNoOtherFunctionInProblems(t *testing.T) {
 		functionProblem(admin.ProblemSecretMissing, admin.SeverityCritical, "ledger", "perigee secret ls", "ledger lacks KEY"),
 		admin.Problem{Kind: admin.ProblemNodeDown, Subject: admin.Subject{Node: "a"}, Message: "a is dead", Functions: []string{"billing"}},
 	))}
-	status.Worries = messages(status.Problems)
 	RestrictToScope(&status, func(function string) bool { return function == "shop" })
-	text := fmt.Sprint(status.Problems, status.Worries)
-	if len(status.Problems) != 2 || len(status.Worries) != 2 || !strings.Contains(text, "the state of shop is") || strings.Contains(text, "billing") || strings.Contains(text, "ledger") {
+	text := fmt.Sprint(status.Problems)
+	if len(status.Problems) != 2 || !strings.Contains(text, "the state of shop is") || strings.Contains(text, "billing") || strings.Contains(text, "ledger") {
 		t.Errorf("got %s", text)
 	}
 }

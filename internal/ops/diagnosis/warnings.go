@@ -71,14 +71,6 @@ func (s *Snapshot) ownProblems(kind admin.ProblemKind, severity admin.Severity, 
 	return out
 }
 
-// messages returns the message of each problem.
-func messages(problems []admin.Problem) (out []string) {
-	for _, p := range problems {
-		out = append(out, p.Message)
-	}
-	return out
-}
-
 // noOperatorKeyWarning reports that all operator keys have been revoked.
 func noOperatorKeyWarning(operators []perigee.KeyID) []string {
 	if len(operators) > 0 {

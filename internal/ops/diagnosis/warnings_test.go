@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func TestStatusWarnsWhenNoOperatorKeyRemains(t *testing.T) {
@@ -14,4 +15,12 @@ func TestStatusWarnsWhenNoOperatorKeyRemains(t *testing.T) {
 	if got := noOperatorKeyWarning(nil); len(got) != 1 || !strings.Contains(got[0], "perigee restore") {
 		t.Errorf("without: %q", got)
 	}
+}
+
+// messages returns the message of each problem.
+func messages(problems []admin.Problem) (out []string) {
+	for _, p := range problems {
+		out = append(out, p.Message)
+	}
+	return out
 }

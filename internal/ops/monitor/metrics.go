@@ -102,9 +102,8 @@ func (m *problemMetrics) seriesOf(d *perigee.Desired, problems []admin.Problem) 
 			all[problemSeries{m.nodeProblem, p.Subject.String(), p.Kind, p.Severity}] = true
 		}
 
-		// These two lie with a node, but existing queries expect them among the problems of functions.
-		isUnsupported := p.Kind == admin.ProblemManifestUnsupported || p.Kind == admin.ProblemPrivateUnsupported
-		if diagnosis.IsAboutFunctions(&p) || isUnsupported {
+		// An old release lies with a node, but existing queries expect it among the problems of functions.
+		if diagnosis.IsAboutFunctions(&p) || p.Kind == admin.ProblemManifestUnsupported {
 			for _, name := range p.Functions {
 				all[problemSeries{m.problem, name, p.Kind, diagnosis.SeverityFor(d, p, name)}] = true
 			}

@@ -111,7 +111,7 @@ func (mon *Monitor) statusWith(survey *diagnosis.StateSurvey) admin.Status {
 	s.Ready, s.Records = s.Why == "", mon.Gossip.Usage()
 	s.PID, s.Upgrade = os.Getpid(), snapshot.UpgradeFailure
 	s.Operators = snapshot.Operators
-	s.Problems, s.Worries = snapshot.Problems()
+	s.Problems = snapshot.Problems()
 	s.FounderNames = mon.founderNames()
 	for _, p := range members {
 		s.Nodes++

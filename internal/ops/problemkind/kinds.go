@@ -203,7 +203,6 @@ var All = []Kind{
 		Severity:    "warning or info",
 		Description: "Some nodes cannot connect to a host under `outbound` while others can, as behind a database's firewall. Routes that call the host avoid those nodes. It is a warning if one of them has a replica.",
 		QuotesGuest: true,
-		Level:       13,
 		Headline:    Headline{"some nodes cannot reach a host of %s", "some nodes cannot reach the hosts of %d functions"},
 		Badge:       "Host unreachable",
 	},
@@ -376,15 +375,9 @@ var All = []Kind{
 		Alerts:      []string{"PerigeeSplitPaused"},
 	},
 	{
-		Name:        "private_unsupported",
-		Severity:    "critical",
-		Description: "A node runs a release that does not support private functions or `password_secret`.",
-		Headline:    Headline{"function %s may be open to anyone", "%d functions may be open to anyone"},
-	},
-	{
 		Name:        "manifest_unsupported",
-		Severity:    "critical or warning",
-		Description: "A node's release is too old for a deployed function. From 0.8, the node refuses that function, which is critical. Requests through an earlier release may fail.",
+		Severity:    "critical",
+		Description: "A node's release is too old for a deployed function, so the node refuses that function.",
 	},
 	{
 		Name:        "instance_failing",
@@ -437,7 +430,7 @@ var All = []Kind{
 	},
 	{
 		Name:        "paused",
-		Severity:    "info, or warning if a node of an earlier release would ignore the pause",
+		Severity:    "info",
 		Description: "A schedule or a queue is paused.",
 		Badge:       "Paused",
 	},
@@ -488,7 +481,6 @@ var All = []Kind{
 		Severity:    "warning",
 		Description: "In the last hour, an instance of a Workflow has ended with an error. A failed attempt that is retried does not count.",
 		QuotesGuest: true,
-		Level:       13,
 		Headline:    Headline{"function %s has failed Workflow instances", "%d functions have failed Workflow instances"},
 	},
 	{
@@ -496,7 +488,6 @@ var All = []Kind{
 		Severity:    "warning",
 		Description: "In the last 5 minutes, an instance of a Workflow was at least 10 seconds late to start or to continue after a wait, for lack of CPU time, memory or budget.",
 		QuotesGuest: true,
-		Level:       13,
 		Headline:    Headline{"function %s has overdue Workflow instances", "%d functions have overdue Workflow instances"},
 	},
 	{

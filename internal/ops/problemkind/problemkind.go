@@ -16,7 +16,7 @@ type Kind struct {
 	// QuotesGuest is set if the message can contain text from a function, such as an exception, a file name or the name of
 	// an object. Such a message stays within the function's residency.
 	QuotesGuest bool
-	// Level is the feature level from which nodes know that the kind quotes a guest. It is 0 for the kinds up to level 12.
+	// Level is the feature level from which nodes know that the kind quotes a guest. It is 0 if all supported releases know that.
 	Level uint32
 
 	// AboutMachines is set for advice on the number or the locations of the machines. The simulated cluster of `perigee dev`

@@ -182,9 +182,6 @@ func TestLargestHistoryGivesWayOnlyIfThatEndsTheShortage(t *testing.T) {
 		if losses := s.Losses(time.Now()); len(losses) != 1 || losses[0].Function != "shop" || !strings.Contains(losses[0].Store, "the class Cart of shop") || len(s.Losses(later)) > 0 {
 			t.Errorf("losses = %q, and later %q", losses, s.Losses(later))
 		}
-		if len(s.RecentlyTrimmed(time.Now())) != 1 || len(s.RecentlyTrimmed(later)) > 0 {
-			t.Error("the way back to the previous release must close for a day")
-		}
 	})
 }
 
