@@ -49,7 +49,7 @@ type Row struct {
 	Addr        netip.AddrPort        `json:"addr"`        // advertised mesh address
 	HTTPS       string                `json:"https,omitempty"`
 	Version     string                `json:"version"`
-	Manifests   uint32                `json:"manifests,omitempty"` // highest level of manifest features that the node supports; 0 = the first release
+	Manifests   uint32                `json:"manifests,omitempty"` // feature level of the node's release
 	Draining    bool                  `json:"draining,omitempty"`
 	Full        bool                  `json:"full,omitempty"` // disk is full: serves its existing bundles but accepts no new ones
 	Revisions   map[RevisionID]Warmth `json:"revisions,omitempty"`
@@ -63,7 +63,7 @@ type Row struct {
 	Sealing     []byte                `json:"sealing,omitempty"`   // X25519 public key for encrypting data to this node
 	Twin        string                `json:"twin,omitempty"`      // address of another machine using this node's key, from a copied data directory
 	Digest      Digest                `json:"digest"`              // digest of its desired-state records; equal digests mean equal state
-	Collects    uint8                 `json:"collects,omitempty"`  // version of its record garbage collection rules; 0 = the first release
+	Collects    uint8                 `json:"collects,omitempty"`  // version of its record garbage collection rules; only release 0.10 reads it
 
 	Splits map[RevisionID]SplitReport `json:"splits,omitempty"` // traffic splits, by candidate revision
 
@@ -90,7 +90,7 @@ type Row struct {
 	Objects map[string]ObjectFlags `json:"objects,omitempty"`
 }
 
-// GatewayStatus describes how clients reach a node. Releases before 0.7 report the zero value.
+// GatewayStatus describes how clients reach a node.
 type GatewayStatus struct {
 	Leaving    bool `json:"leaving,omitempty"`    // it is about to drain, and waits for its address to expire from DNS caches
 	Unlisted   bool `json:"unlisted,omitempty"`   // it joined behind NAT and has no public address, so DNS never names it

@@ -6,7 +6,7 @@
 // modified; the View's writer builds new ones instead.
 //
 // This package is meant for other programs too, as are the packages node, node/admin, configs and placement, and the Go SDK in
-// guest. The other public packages are parts of a node. The exported names of all of them stay compatible.
+// guest. The other public packages are parts of a node. Only the names that the manual shows stay compatible.
 package perigee
 
 import (
