@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 const (
@@ -148,7 +148,7 @@ func servePerigee(ctx context.Context, cacheDir string) error {
 	}
 	body := archive.Open()
 	defer body.Close()
-	if _, err := f.Operator().Deploy(ctx, m, archive.Digest, perigee.Bytes(archive.Size), body, func(node.DeployEvent) {}); err != nil {
+	if _, err := f.Operator().Deploy(ctx, m, archive.Digest, perigee.Bytes(archive.Size), body, func(admin.DeployEvent) {}); err != nil {
 		return err
 	}
 	for {

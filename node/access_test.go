@@ -25,8 +25,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // privilege ranks callers by their access to the function "shop". Each level includes the ones before it.
@@ -335,7 +335,7 @@ func dialAdmin(t *testing.T, f *devcluster.Cluster, id perigee.NodeID, key []byt
 func loginWith(t *testing.T, f *devcluster.Cluster, scope record.Scope) adminCaller {
 	token, err := f.Operator().CreateToken(t.Context(), admin.TokenSpec{Kind: record.TokenDeploy, Scope: scope})
 	noError(t, err)
-	in, err := node.Login(t.Context(), token)
+	in, err := join.Login(t.Context(), token)
 	noError(t, err)
 	return dialAdmin(t, f, "fra-1", in.Key)
 }

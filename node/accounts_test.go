@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -18,12 +18,12 @@ func TestScopedKeyCannotControlOtherAccounts(t *testing.T) {
 	salesKey := loginWith(t, f, record.Scope{Functions: []string{"blog"}, Accounts: []string{"sales"}}).UserClient
 	var none perigee.Budget
 	spent := perigee.Budget{Amount: "1", For: perigee.BudgetAccount, Price: perigee.Prices{Requests: "2"}}
-	deployIn := func(p *node.Person, name, account string, budget perigee.Budget) error {
+	deployIn := func(p *admin.UserClient, name, account string, budget perigee.Budget) error {
 		fn := pack(t, name, nil, perigee.Policy{})
 		fn.Account, fn.Budget = account, budget
 		body := fn.Open()
 		defer body.Close()
-		_, err := p.DeployWith(ctx, node.DeployOptions{Rollout: placement.RolloutAll}, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, nil)
+		_, err := p.DeployWith(ctx, admin.DeployOptions{Rollout: placement.RolloutAll}, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, nil)
 		return err
 	}
 	awaitStatus := func(name string, want int) {
@@ -35,7 +35,7 @@ func TestScopedKeyCannotControlOtherAccounts(t *testing.T) {
 			return nil
 		})
 	}
-	awaitBudgets := func(p *node.Person, want int) {
+	awaitBudgets := func(p *admin.UserClient, want int) {
 		t.Helper()
 		eventually(t, time.Minute, fmt.Sprint(want, " budgets are visible"), func() error {
 			if list, err := p.Budgets(ctx); err != nil || len(list) != want {
@@ -59,7 +59,7 @@ func TestScopedKeyCannotControlOtherAccounts(t *testing.T) {
 	// The key can keep its function in the shared account, but cannot set a budget or rejoin.
 	noError(t, deployIn(blogKey, "blog", "sales", none))
 	wantError(t, "declare a budget", deployIn(blogKey, "blog", "sales", spent), "may not declare a budget", "--accounts sales")
-	_, err := blogKey.Rollback(ctx, "blog", node.DeployOptions{})
+	_, err := blogKey.Rollback(ctx, "blog", admin.DeployOptions{})
 	wantError(t, "roll back to a budget", err, "may not declare a budget")
 	noError(t, deployIn(blogKey, "blog", "", none))
 	wantError(t, "join the account", deployIn(blogKey, "blog", "sales", none), "may not add a function")

@@ -16,28 +16,29 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // operator returns the cluster's operator, acting through a member.
-func operator(f *devcluster.Cluster, m *devcluster.Member) *node.Person {
+func operator(f *devcluster.Cluster, m *devcluster.Member) *admin.UserClient {
 	p := *f.Operator()
 	p.Client = m.Client()
 	return &p
 }
 
 // login returns a user with a token of the given kind and scope, acting through a member.
-func login(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, kind record.TokenKind, scope record.Scope) *node.Person {
+func login(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, kind record.TokenKind, scope record.Scope) *admin.UserClient {
 	t.Helper()
-	token, err := f.Operator().CreateToken(t.Context(), node.TokenSpec{Kind: kind, Scope: scope})
+	token, err := f.Operator().CreateToken(t.Context(), admin.TokenSpec{Kind: kind, Scope: scope})
 	if err != nil {
 		t.Fatal(err)
 	}
-	in, err := node.Login(t.Context(), token)
+	in, err := join.Login(t.Context(), token)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := node.NewPerson(m.Client(), in.Key, in.Genesis)
+	p, err := admin.NewUserClient(m.Client(), in.Key, in.Genesis)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +88,7 @@ func TestRefusedDeployChangesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	send := func(p *node.Person, fn function, body io.Reader) error {
+	send := func(p *admin.UserClient, fn function, body io.Reader) error {
 		_, err := p.Deploy(ctx, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, nil)
 		return err
 	}
@@ -152,7 +153,7 @@ func TestRefusedDeployChangesNothing(t *testing.T) {
 }
 
 // signDeploy signs the records of a deploy.
-func signDeploy(t *testing.T, p *node.Person, fn function, parents []perigee.Digest) (revision, pointer []byte) {
+func signDeploy(t *testing.T, p *admin.UserClient, fn function, parents []perigee.Digest) (revision, pointer []byte) {
 	t.Helper()
 	s, err := p.Status(t.Context())
 	if err != nil {
@@ -237,7 +238,7 @@ func TestConcurrentDeploysConvergeOnOneRevision(t *testing.T) {
 			fn.Manifest.Env = map[string]string{"ROUND": fmt.Sprint(round, i)}
 			by := f.Members()[i*(round%2)] // alternately through the same node and through two nodes
 			wg.Go(func() {
-				var d node.Deployed
+				var d admin.Deployed
 				d, _, errs[i] = deployAs(t.Context(), operator(f, by), fn)
 				revs[i] = d.Revision
 			})

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -89,19 +89,19 @@ func TestDeployUploadsLanguageEngineThatNoNodeHasAndNodesShareIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	deploy := func(opt node.DeployOptions) (node.Deployed, error) {
+	deploy := func(opt admin.DeployOptions) (admin.Deployed, error) {
 		body := archive.Open()
 		defer body.Close()
 		return f.Operator().DeployWith(t.Context(), opt, &m, archive.Digest, perigee.Bytes(archive.Size), body, nil)
 	}
-	if _, err := deploy(node.DeployOptions{}); err == nil || !strings.Contains(err.Error(), "no running node has") {
+	if _, err := deploy(admin.DeployOptions{}); err == nil || !strings.Contains(err.Error(), "no running node has") {
 		t.Fatalf("without the engine: %v", err)
 	}
 	wrong := func() ([]byte, error) { return other[:len(other)-1], nil }
-	if _, err := deploy(node.DeployOptions{Engine: wrong}); err == nil || !strings.Contains(err.Error(), "upload the language engine") {
+	if _, err := deploy(admin.DeployOptions{Engine: wrong}); err == nil || !strings.Contains(err.Error(), "upload the language engine") {
 		t.Fatalf("with another: %v", err)
 	}
-	d, err := deploy(node.DeployOptions{Engine: func() ([]byte, error) { return other, nil }})
+	d, err := deploy(admin.DeployOptions{Engine: func() ([]byte, error) { return other, nil }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,8 +143,8 @@ func TestDeployReportsStartupWarningWhicheverNodeLoadsFunction(t *testing.T) {
 			t.Fatal(err)
 		}
 		body, details := archive.Open(), ""
-		_, err = f.Operator().DeployWith(t.Context(), node.DeployOptions{Rollout: tt.rollout}, &m, archive.Digest, perigee.Bytes(archive.Size), body, func(e node.DeployEvent) {
-			if e.Step == node.StepAnswered {
+		_, err = f.Operator().DeployWith(t.Context(), admin.DeployOptions{Rollout: tt.rollout}, &m, archive.Digest, perigee.Bytes(archive.Size), body, func(e admin.DeployEvent) {
+			if e.Step == admin.StepAnswered {
 				details += e.Detail
 			}
 		})

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -59,7 +60,7 @@ func TestRestoreAndRollbackSkipFailedRevision(t *testing.T) {
 	file, err := io.ReadAll(stream)
 	must(err)
 	dir := node.Dir(t.TempDir())
-	restored, err := node.Restore(ctx, node.RestoreConfig{
+	restored, err := join.Restore(ctx, join.RestoreConfig{
 		FoundConfig: node.FoundConfig{Dir: dir, Region: "fra"}, Operator: op.Key, Backup: bytes.NewReader(file),
 	})
 	must(err)
@@ -75,15 +76,15 @@ func TestRestoreAndRollbackSkipFailedRevision(t *testing.T) {
 
 	_, _, err = deployAs(ctx, op, pack(t, "shop", wasmtest.Answer("next"), perigee.Policy{}))
 	must(err)
-	back, err := op.Rollback(ctx, "shop", node.DeployOptions{})
+	back, err := op.Rollback(ctx, "shop", admin.DeployOptions{})
 	must(err)
 	if back.Revision != good.Revision {
 		t.Errorf("rolled back to %s, want %s", back.Revision, good.Revision)
 	}
 	served(t, f, "shop", "good")
-	_, err = op.Promote(ctx, "shop", bad.Revision, node.DeployOptions{})
+	_, err = op.Promote(ctx, "shop", bad.Revision, admin.DeployOptions{})
 	member.WantErr(t, "promoting the failed revision", err, "--rollout all")
-	_, err = op.Promote(ctx, "shop", bad.Revision, node.DeployOptions{Rollout: placement.RolloutAll})
+	_, err = op.Promote(ctx, "shop", bad.Revision, admin.DeployOptions{Rollout: placement.RolloutAll})
 	must(err)
 }
 
@@ -122,7 +123,7 @@ func TestFailedDeploysNeverDisplaceLastGoodRevision(t *testing.T) {
 		})
 		served(t, f, "shop", "good")
 	}
-	if back, err := op.Rollback(ctx, "shop", node.DeployOptions{}); err != nil || back.Revision != good.Revision {
+	if back, err := op.Rollback(ctx, "shop", admin.DeployOptions{}); err != nil || back.Revision != good.Revision {
 		t.Errorf("rolled back to %s with error %v, want %s", back.Revision, err, good.Revision)
 	}
 }
@@ -152,18 +153,18 @@ func TestRestoreRollsBackUndecidedRevisionUnlessThatOpensAccess(t *testing.T) {
 		})
 	}
 	stream, err := op.Backup(ctx)
-	must(node.Deployed{}, err)
+	must(admin.Deployed{}, err)
 	defer stream.Close()
 	file, err := io.ReadAll(stream)
-	must(node.Deployed{}, err)
+	must(admin.Deployed{}, err)
 	dir := node.Dir(t.TempDir())
-	restored, err := node.Restore(ctx, node.RestoreConfig{FoundConfig: node.FoundConfig{Dir: dir, Region: "fra"}, Operator: op.Key, Backup: bytes.NewReader(file)})
-	must(node.Deployed{}, err)
+	restored, err := join.Restore(ctx, join.RestoreConfig{FoundConfig: node.FoundConfig{Dir: dir, Region: "fra"}, Operator: op.Key, Backup: bytes.NewReader(file)})
+	must(admin.Deployed{}, err)
 	if got := restored.NotRolledBack; len(got) != 1 || got[0].Function != "ledger" {
 		t.Errorf("not rolled back: %v, want ledger", got)
 	}
 	n, err := node.New(node.SingleConfig(t, dir))
-	must(node.Deployed{}, err)
+	must(admin.Deployed{}, err)
 	defer n.Close()
 	for name, id := range want {
 		if got := n.View().Desired.Functions[name].Live.ID; got != id {

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -98,8 +98,8 @@ func TestDeployChecksFrontPage(t *testing.T) {
 		fn := packSite(t, c.function, c.script, c.keys, c.redirects)
 		body := fn.Open()
 		var warning string
-		d, err := f.Operator().DeployWith(t.Context(), node.DeployOptions{Rollout: c.rollout}, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, func(e node.DeployEvent) {
-			if e.Step == node.StepAnswered {
+		d, err := f.Operator().DeployWith(t.Context(), admin.DeployOptions{Rollout: c.rollout}, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, func(e admin.DeployEvent) {
+			if e.Step == admin.StepAnswered {
 				_, warning, _ = strings.Cut(e.Detail, "warning: ")
 			}
 		})

@@ -20,6 +20,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // load calls a function through the given members until it is stopped. It fails the test if any request fails.
@@ -197,11 +199,11 @@ func TestKilledNodeKeepsAcknowledgedWrites(t *testing.T) {
 	ctx := t.Context()
 	wdc := f.Member("wdc-1")
 	op := operator(f, wdc)
-	token, err := op.CreateToken(ctx, node.TokenSpec{Kind: record.TokenDeploy})
+	token, err := op.CreateToken(ctx, admin.TokenSpec{Kind: record.TokenDeploy})
 	if err != nil {
 		t.Fatal(err)
 	}
-	in, err := node.Login(ctx, token)
+	in, err := join.Login(ctx, token)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -240,7 +242,7 @@ func TestKilledNodeKeepsAcknowledgedWrites(t *testing.T) {
 	if _, ok := v.Desired.Regions.Lookup("moon"); !ok {
 		t.Error("the region is lost")
 	}
-	if tokens, err := wdc.Client().Tokens(ctx); err != nil || !slices.ContainsFunc(tokens, func(s node.TokenStatus) bool { return s.Redeemed == string(in.ID) }) {
+	if tokens, err := wdc.Client().Tokens(ctx); err != nil || !slices.ContainsFunc(tokens, func(s admin.TokenStatus) bool { return s.Redeemed == string(in.ID) }) {
 		t.Errorf("tokens %+v, %v", tokens, err)
 	}
 	eventually(t, time.Minute, "it serves alone", func() error {

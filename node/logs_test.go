@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // talker is a guest that logs a text and responds with it.
@@ -65,7 +65,7 @@ func TestLogsFollowSurvivesNodeRestart(t *testing.T) {
 	first := askIn(t, f, fra, "talks", "wdc")
 	eventually(t, time.Minute, "the line is kept, which may be after the answer", func() error {
 		kept := false
-		err := fra.Client().Logs(t.Context(), "talks", node.LogsQuery{}, func(e node.LogEvent) error {
+		err := fra.Client().Logs(t.Context(), "talks", admin.LogsQuery{}, func(e admin.LogEvent) error {
 			kept = kept || (e.Line != nil && e.Line.Request == first)
 			return nil
 		})
@@ -76,14 +76,14 @@ func TestLogsFollowSurvivesNodeRestart(t *testing.T) {
 	})
 
 	ctx, cancel := context.WithCancel(t.Context())
-	events, ended := make(chan node.LogEvent, 100), make(chan error, 1)
+	events, ended := make(chan admin.LogEvent, 100), make(chan error, 1)
 	go func() {
-		ended <- fra.Client().Logs(ctx, "talks", node.LogsQuery{Follow: true}, func(e node.LogEvent) error {
+		ended <- fra.Client().Logs(ctx, "talks", admin.LogsQuery{Follow: true}, func(e admin.LogEvent) error {
 			events <- e
 			return nil
 		})
 	}()
-	next := func(what string, pass func(e node.LogEvent) bool) {
+	next := func(what string, pass func(e admin.LogEvent) bool) {
 		t.Helper()
 		limit := time.After(time.Minute)
 		for {
@@ -99,19 +99,19 @@ func TestLogsFollowSurvivesNodeRestart(t *testing.T) {
 			}
 		}
 	}
-	lineOf := func(m *devcluster.Member, id string) func(node.LogEvent) bool {
-		return func(e node.LogEvent) bool {
+	lineOf := func(m *devcluster.Member, id string) func(admin.LogEvent) bool {
+		return func(e admin.LogEvent) bool {
 			return e.Line != nil && e.Line.Request == id && e.Line.Node == m.ID() && e.Line.Region == m.Region() && e.Line.Text == "hi" && e.Line.Level == "INFO"
 		}
 	}
 	next("the line that was kept", lineOf(wdc, first))
-	next("all were kept", func(e node.LogEvent) bool { return e.CaughtUp })
+	next("all were kept", func(e admin.LogEvent) bool { return e.CaughtUp })
 	next("a line here", lineOf(fra, askIn(t, f, fra, "talks", "fra")))
 	next("a line there", lineOf(wdc, askIn(t, f, fra, "talks", "wdc")))
 	if err := wdc.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	next("the node that died is named", func(e node.LogEvent) bool { return e.Error != "" && e.Node == wdc.ID() })
+	next("the node that died is named", func(e admin.LogEvent) bool { return e.Error != "" && e.Node == wdc.ID() })
 	next("a line of the other", lineOf(fra, askIn(t, f, fra, "talks", "fra")))
 	if err := f.Restart(t.Context(), wdc); err != nil {
 		t.Fatal(err)
@@ -140,7 +140,7 @@ func TestFollowingLogsReturnsEarlierLinesEvenIfOneNodeIsDead(t *testing.T) {
 		return nil
 	})
 	found, caughtUp := false, errors.New("caught up")
-	err := wdc.Client().Logs(t.Context(), "talks", node.LogsQuery{Follow: true}, func(e node.LogEvent) error {
+	err := wdc.Client().Logs(t.Context(), "talks", admin.LogsQuery{Follow: true}, func(e admin.LogEvent) error {
 		if found = found || (e.Line != nil && e.Line.Request == id); e.CaughtUp {
 			return caughtUp
 		}

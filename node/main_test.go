@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
@@ -61,16 +61,16 @@ func pack(t *testing.T, name string, wasm []byte, policy perigee.Policy) functio
 }
 
 // deployAs deploys a function as the given user.
-func deployAs(ctx context.Context, p *node.Person, fn function) (node.Deployed, []node.DeployEvent, error) {
+func deployAs(ctx context.Context, p *admin.UserClient, fn function) (admin.Deployed, []admin.DeployEvent, error) {
 	body := fn.Open()
 	defer body.Close()
-	var events []node.DeployEvent
-	d, err := p.Deploy(ctx, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, func(e node.DeployEvent) { events = append(events, e) })
+	var events []admin.DeployEvent
+	d, err := p.Deploy(ctx, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, func(e admin.DeployEvent) { events = append(events, e) })
 	return d, events, err
 }
 
 // deploy deploys a function and waits until every running node sees all planned replicas as warm.
-func deploy(t *testing.T, f *devcluster.Cluster, fn function) node.Deployed {
+func deploy(t *testing.T, f *devcluster.Cluster, fn function) admin.Deployed {
 	t.Helper()
 	d, _, err := deployAs(t.Context(), f.Operator(), fn)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // TestEveryGatewayChecksThePassword protects a function that runs only in wdc, so that fra cannot read the secret.
@@ -77,7 +77,7 @@ func TestEveryGatewayChecksThePassword(t *testing.T) {
 		}
 	}
 
-	_, err = op.Rollback(ctx, "shop", node.DeployOptions{})
+	_, err = op.Rollback(ctx, "shop", admin.DeployOptions{})
 	wantError(t, "rolling back to the public revision", err, "the previous revision has none")
 
 	setPassword("second")

@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // A function with a secret moves between continents while a client on a third one calls it. The revision stays the
@@ -94,7 +94,7 @@ func TestPlacementMoveFailsNoRequest(t *testing.T) {
 			t.Errorf("revision %s with %+v, want %s in eu", s.Live.ID, s.Policy(), want)
 		}
 		if want == second.Revision {
-			if _, err := op.Rollback(t.Context(), "shop", node.DeployOptions{}); err != nil {
+			if _, err := op.Rollback(t.Context(), "shop", admin.DeployOptions{}); err != nil {
 				t.Fatal(err)
 			}
 		}

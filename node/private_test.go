@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // TestPrivateFunctionRefusesClients makes a public function private. It runs only in wdc, so every caller in fra takes
@@ -64,9 +64,9 @@ func TestPrivateFunctionRefusesClients(t *testing.T) {
 		}
 	}
 
-	_, err := f.Operator().Rollback(ctx, "billing", node.DeployOptions{})
+	_, err := f.Operator().Rollback(ctx, "billing", admin.DeployOptions{})
 	wantError(t, "rolling back to the public revision", err, "perigee promote billing "+string(public.Revision))
-	if _, err := f.Operator().Promote(ctx, "billing", public.Revision, node.DeployOptions{}); err != nil {
+	if _, err := f.Operator().Promote(ctx, "billing", public.Revision, admin.DeployOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, time.Minute, "the function is public again", func() error {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -28,11 +28,11 @@ func TestOtherTeamsNeedConsentToSendToQueue(t *testing.T) {
 		fn.Outbound = []string{"fn:billing"}
 		return fn
 	}
-	deployNow := func(p *node.Person, fn function) node.Deployed {
+	deployNow := func(p *admin.UserClient, fn function) admin.Deployed {
 		t.Helper()
 		body := fn.Open()
 		defer body.Close()
-		d, err := p.DeployWith(ctx, node.DeployOptions{Rollout: placement.RolloutAll}, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, nil)
+		d, err := p.DeployWith(ctx, admin.DeployOptions{Rollout: placement.RolloutAll}, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, nil)
 		noError(t, err)
 		warm(t, f, fn.Name, d.Revision)
 		return d

@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // TestRollbackRespectsHardPlacementRules returns to an earlier revision, first with the current hard rules and then
@@ -18,12 +18,12 @@ func TestRollbackRespectsHardPlacementRules(t *testing.T) {
 	f := cluster(t, "fra", "wdc")
 	op := f.Operator()
 	first := deploy(t, f, pack(t, "shop", wasmtest.Answer("one"), perigee.Policy{Prefer: []string{"fra"}}))
-	if _, err := op.Rollback(t.Context(), "shop", node.DeployOptions{}); err == nil {
+	if _, err := op.Rollback(t.Context(), "shop", admin.DeployOptions{}); err == nil {
 		t.Error("rolled back from the first revision")
 	}
 	deploy(t, f, pack(t, "shop", wasmtest.Answer("two"), perigee.Policy{Residency: []string{"wdc"}}))
 
-	back, err := op.Rollback(t.Context(), "shop", node.DeployOptions{})
+	back, err := op.Rollback(t.Context(), "shop", admin.DeployOptions{})
 	if err != nil || back.Revision != first.Revision || !back.Changed || len(back.Stored) == 0 {
 		t.Fatalf("rollback: %+v, %v", back, err)
 	}
@@ -41,7 +41,7 @@ func TestRollbackRespectsHardPlacementRules(t *testing.T) {
 		return nil
 	})
 	served(t, f, "shop", "one")
-	if s.Revisions[0].State != node.RevisionKept || s.Revisions[1].State != node.RevisionLive {
+	if s.Revisions[0].State != admin.RevisionKept || s.Revisions[1].State != admin.RevisionLive {
 		t.Errorf("revisions %+v", s.Revisions)
 	}
 
@@ -51,7 +51,7 @@ func TestRollbackRespectsHardPlacementRules(t *testing.T) {
 	wantError(t, "deploy over rules set apart", err, "--placement keep")
 	body := third.Open()
 	defer body.Close()
-	d, err := op.DeployWith(t.Context(), node.DeployOptions{Placement: node.PlacementKeep}, third.Manifest, third.Digest, perigee.Bytes(third.Size), body, nil)
+	d, err := op.DeployWith(t.Context(), admin.DeployOptions{Placement: admin.PlacementKeep}, third.Manifest, third.Digest, perigee.Bytes(third.Size), body, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,21 +61,21 @@ func TestRollbackRespectsHardPlacementRules(t *testing.T) {
 	}
 
 	// Return to the first revision, with the rules that it was deployed with.
-	if _, err := op.Promote(t.Context(), "shop", first.Revision, node.DeployOptions{Placement: node.PlacementManifest}); err != nil {
+	if _, err := op.Promote(t.Context(), "shop", first.Revision, admin.DeployOptions{Placement: admin.PlacementManifest}); err != nil {
 		t.Fatal(err)
 	}
 	warm(t, f, "shop", first.Revision)
 	if p := status(t, op, "shop").Policy(); len(p.Residency) != 0 {
 		t.Errorf("policy %+v, want the revision's own", p)
 	}
-	if again, err := op.Promote(t.Context(), "shop", first.Revision, node.DeployOptions{Placement: node.PlacementManifest}); err != nil || again.Changed {
+	if again, err := op.Promote(t.Context(), "shop", first.Revision, admin.DeployOptions{Placement: admin.PlacementManifest}); err != nil || again.Changed {
 		t.Errorf("promote what is live: %+v, %v", again, err)
 	}
-	_, err = op.Promote(t.Context(), "shop", "000000000000", node.DeployOptions{})
+	_, err = op.Promote(t.Context(), "shop", "000000000000", admin.DeployOptions{})
 	wantError(t, "promote an unknown revision", err, "perigee show shop")
 }
 
-func status(t *testing.T, p *node.Person, name string) *node.FunctionStatus {
+func status(t *testing.T, p *admin.UserClient, name string) *admin.FunctionStatus {
 	t.Helper()
 	s, _, err := p.Function(t.Context(), name)
 	if err != nil {
@@ -88,19 +88,19 @@ func TestDeployIsRefusedIfExpectedRevisionIsNotLive(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra")
 	op := f.Operator()
-	try := func(answer string, expect perigee.RevisionID) (node.Deployed, error) {
+	try := func(answer string, expect perigee.RevisionID) (admin.Deployed, error) {
 		fn := pack(t, "shop", wasmtest.Answer(answer), perigee.Policy{})
 		body := fn.Open()
 		defer body.Close()
-		return op.DeployWith(t.Context(), node.DeployOptions{If: expect}, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, nil)
+		return op.DeployWith(t.Context(), admin.DeployOptions{If: expect}, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, nil)
 	}
 	_, err := try("one", "0123456789ab")
 	wantError(t, "in the place of one that is not there", err, "revision none is live")
-	first, err := try("one", node.NoRevision)
+	first, err := try("one", admin.NoRevision)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = try("two", node.NoRevision)
+	_, err = try("two", admin.NoRevision)
 	wantError(t, "again as the first", err, string(first.Revision), "is live, not none")
 	if _, err = try("two", first.Revision); err != nil {
 		t.Error(err)

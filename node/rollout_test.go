@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -35,7 +35,7 @@ func TestRolloutOfCrashingRevisionStopsAtCanaryNode(t *testing.T) {
 	first := pack(t, "shop", wasmtest.Answer("good"), perigee.Policy{Pin: []string{"fra", "wdc"}, Warm: map[string]int{"fra": 2, "wdc": 1}})
 	body := first.Open()
 	defer body.Close()
-	if _, err := op.DeployWith(t.Context(), node.DeployOptions{Rollout: placement.RolloutAll}, first.Manifest, first.Digest, perigee.Bytes(first.Size), body, nil); err != nil {
+	if _, err := op.DeployWith(t.Context(), admin.DeployOptions{Rollout: placement.RolloutAll}, first.Manifest, first.Digest, perigee.Bytes(first.Size), body, nil); err != nil {
 		t.Fatal(err)
 	}
 	served(t, f, "shop", "good")
@@ -68,7 +68,7 @@ func TestRolloutOfCrashingRevisionStopsAtCanaryNode(t *testing.T) {
 	}
 
 	// A failed revision continues only if it is forced.
-	if _, err := op.Promote(t.Context(), "shop", d.Revision, node.DeployOptions{}); err != nil {
+	if _, err := op.Promote(t.Context(), "shop", d.Revision, admin.DeployOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	served(t, f, "shop", "good")
@@ -161,8 +161,8 @@ func TestDeployProbesFirstRouteOfRevisionWithoutHealthPath(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !slices.ContainsFunc(events, func(e node.DeployEvent) bool {
-			return e.Step == node.StepAnswered && strings.Contains(e.Detail, c.answer) && e.Failed == (c.function == "hook")
+		if !slices.ContainsFunc(events, func(e admin.DeployEvent) bool {
+			return e.Step == admin.StepAnswered && strings.Contains(e.Detail, c.answer) && e.Failed == (c.function == "hook")
 		}) {
 			t.Errorf("%s: %+v, want %s", c.name, events, c.answer)
 		}
@@ -192,8 +192,8 @@ func TestFirstDeployWithoutStagesWarnsIfModuleDoesNotStart(t *testing.T) {
 		defer body.Close()
 
 		problem := errors.New("no warning")
-		options := node.DeployOptions{Rollout: placement.RolloutAll}
-		_, err := f.Operator().DeployWith(t.Context(), options, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, func(e node.DeployEvent) {
+		options := admin.DeployOptions{Rollout: placement.RolloutAll}
+		_, err := f.Operator().DeployWith(t.Context(), options, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, func(e admin.DeployEvent) {
 			if e.Failed && strings.Contains(e.Detail, "during startup") {
 				problem = nil
 			}

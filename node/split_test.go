@@ -19,6 +19,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -42,18 +44,18 @@ type splitFixture struct {
 	t *testing.T
 }
 
-func (f splitFixture) must(_ node.Deployed, err error) {
+func (f splitFixture) must(_ admin.Deployed, err error) {
 	f.t.Helper()
 	if err != nil {
 		f.t.Fatal(err)
 	}
 }
 
-func (f splitFixture) deploySplit(fn function, percent float64, regions ...string) (node.Deployed, error) {
+func (f splitFixture) deploySplit(fn function, percent float64, regions ...string) (admin.Deployed, error) {
 	body := fn.Open()
 	defer body.Close()
 	split := &perigee.SplitSettings{Percent: percent, Regions: regions, MaxErrors: perigee.DefaultSplitMaxErrors, Key: "header:User"}
-	return f.Operator().DeployWith(f.t.Context(), node.DeployOptions{Split: split}, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, nil)
+	return f.Operator().DeployWith(f.t.Context(), admin.DeployOptions{Split: split}, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, nil)
 }
 
 // await waits until every running node has a split for which ok returns true.
@@ -162,7 +164,7 @@ func TestTrafficSplitCanBeRolledBackOrPromoted(t *testing.T) {
 	rolledBack := func(s *placement.Split) bool { return s.State == placement.SplitRolledBack && !s.RolledBackAt.IsZero() }
 	f.await("all nodes know", rolledBack)
 	f.expect(nil)
-	_, err = op.FinishSplit(ctx, "shop", node.DeployOptions{})
+	_, err = op.FinishSplit(ctx, "shop", admin.DeployOptions{})
 	wantError(t, "promoting the rolled back candidate", err, "requests failed", "--rollout all")
 
 	// A restore must not revive the candidate, although the backup lacks the verdict.
@@ -173,7 +175,7 @@ func TestTrafficSplitCanBeRolledBackOrPromoted(t *testing.T) {
 	defer stream.Close()
 	file, _ := io.ReadAll(stream)
 	dir := node.Dir(t.TempDir())
-	restored, err := node.Restore(ctx, node.RestoreConfig{FoundConfig: node.FoundConfig{Dir: dir, Region: "fra"}, Operator: op.Key, Backup: bytes.NewReader(file)})
+	restored, err := join.Restore(ctx, join.RestoreConfig{FoundConfig: node.FoundConfig{Dir: dir, Region: "fra"}, Operator: op.Key, Backup: bytes.NewReader(file)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,14 +188,14 @@ func TestTrafficSplitCanBeRolledBackOrPromoted(t *testing.T) {
 		t.Errorf("restored revision %s with split %+v, want %s without one", fn.Live.ID, fn.Split, old.Revision)
 	}
 
-	if back, err := op.Rollback(ctx, "shop", node.DeployOptions{}); err != nil || back.Revision != old.Revision || !back.Changed {
+	if back, err := op.Rollback(ctx, "shop", admin.DeployOptions{}); err != nil || back.Revision != old.Revision || !back.Changed {
 		t.Fatalf("ending the split returned %+v, %v, want revision %s", back, err, old.Revision)
 	}
 	good, err := f.deploySplit(pack(t, "shop", trapOnLongPath("new", 100), policy), 50)
 	f.must(good, err)
 	f.await("the second split runs", func(s *placement.Split) bool { return s.Candidate == good.Revision && s.Running() })
 	oncall := login(t, f.Cluster, f.Members()[0], record.TokenDeploy, record.Scope{Functions: []string{"shop"}, PlacementOnly: true})
-	_, err = oncall.Rollback(ctx, "shop", node.DeployOptions{})
+	_, err = oncall.Rollback(ctx, "shop", admin.DeployOptions{})
 	wantError(t, "aborting with a placement-only key", err, "not its traffic split")
 	if _, err := oncall.SetPlacement(ctx, "shop", &perigee.Policy{Pin: []string{"fra"}}, ""); err != nil {
 		t.Fatal(err)
@@ -202,9 +204,9 @@ func TestTrafficSplitCanBeRolledBackOrPromoted(t *testing.T) {
 		t.Fatalf("after a change of placement, the split is %+v", s)
 	}
 	f.expect(f.split())
-	f.must(op.FinishSplit(ctx, "shop", node.DeployOptions{}))
+	f.must(op.FinishSplit(ctx, "shop", admin.DeployOptions{}))
 	served(t, f.Cluster, "shop", "new")
-	f.must(op.Rollback(ctx, "shop", node.DeployOptions{}))
+	f.must(op.Rollback(ctx, "shop", admin.DeployOptions{}))
 	served(t, f.Cluster, "shop", "old")
 }
 
@@ -238,7 +240,7 @@ func TestSplitRollbackSurvivesRestart(t *testing.T) {
 	served(t, f.Cluster, "shop", "old")
 	f.expect(nil)
 	eventually(t, time.Minute, "the forced promotion is accepted", func() error {
-		_, err := f.Operator().Promote(t.Context(), "shop", bad.Revision, node.DeployOptions{Rollout: placement.RolloutAll})
+		_, err := f.Operator().Promote(t.Context(), "shop", bad.Revision, admin.DeployOptions{Rollout: placement.RolloutAll})
 		return err
 	})
 	served(t, f.Cluster, "shop", "new")
@@ -270,7 +272,7 @@ func TestNewRevisionInTrafficSplitRunsOnColdReplicaWithSecrets(t *testing.T) {
 	f.must(f.deploySplit(candidate, 100))
 	f.await("the split runs", (*placement.Split).Running)
 	before := status(t, op, "shop")
-	if !slices.ContainsFunc(before.Holders, func(h node.Holder) bool { return h.Node == "wdc-1" && h.Wanted == perigee.Held }) {
+	if !slices.ContainsFunc(before.Holders, func(h admin.Holder) bool { return h.Node == "wdc-1" && h.Wanted == perigee.Held }) {
 		t.Fatalf("wdc-1 is not a cold replica: %+v", before.Holders)
 	}
 	for _, value := range []string{"one", "two"} {
@@ -291,7 +293,7 @@ func TestNewRevisionInTrafficSplitRunsOnColdReplicaWithSecrets(t *testing.T) {
 
 	// Records that bypass the checks of the commands must not change the split in forbidden ways.
 	recordOf := func(id perigee.RevisionID) perigee.Digest {
-		return before.Revisions[slices.IndexFunc(before.Revisions, func(r node.RevisionStatus) bool { return r.ID == id })].Record
+		return before.Revisions[slices.IndexFunc(before.Revisions, func(r admin.RevisionStatus) bool { return r.ID == id })].Record
 	}
 	oncall := login(t, f.Cluster, f.Members()[0], record.TokenDeploy, record.Scope{Functions: []string{"shop"}, PlacementOnly: true})
 	ptr := &record.Pointer{Function: "shop", Revision: recordOf(before.Live.ID), Placement: &perigee.Policy{}}
@@ -337,13 +339,13 @@ func TestSplitServesFileOfOtherRevisionThroughItsGuest(t *testing.T) {
 			err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 		}
 		m, errManifest := bundle.LoadManifest(dir)
-		f.must(node.Deployed{}, errors.Join(err, errManifest))
+		f.must(admin.Deployed{}, errors.Join(err, errManifest))
 		archive, err := bundle.Pack(dir, m)
-		f.must(node.Deployed{}, err)
+		f.must(admin.Deployed{}, err)
 		return function{Manifest: m, Archive: archive}
 	}
 	_, _, err := deployAs(t.Context(), f.Operator(), site(99, "old.js"))
-	f.must(node.Deployed{}, err)
+	f.must(admin.Deployed{}, err)
 	f.must(f.deploySplit(site(12, "new.js", "new.html", "for-staff-only.js"), 50))
 	f.await("the split runs", (*placement.Split).Running)
 	for _, m := range f.Members() {

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/pagesql"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -22,7 +23,7 @@ func TestDatabaseFileWorksOverTheMeshAndSurvivesItsPrimary(t *testing.T) {
 	shop.SQL = map[string]perigee.Database{"main": {}}
 	body := shop.Open()
 	defer body.Close()
-	if _, err := f.Operator().DeployWith(t.Context(), node.DeployOptions{Rollout: placement.RolloutAll}, shop.Manifest, shop.Digest, perigee.Bytes(shop.Size), body, nil); err != nil {
+	if _, err := f.Operator().DeployWith(t.Context(), admin.DeployOptions{Rollout: placement.RolloutAll}, shop.Manifest, shop.Digest, perigee.Bytes(shop.Size), body, nil); err != nil {
 		t.Fatal(err)
 	}
 	var primary, remote *devcluster.Member

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/queue"
 )
@@ -77,7 +77,7 @@ func TestTriggersFireForServingRevisionAfterRolloutAndRollback(t *testing.T) {
 	}
 	body := good.Open()
 	defer body.Close()
-	everywhere := node.DeployOptions{Rollout: placement.RolloutAll}
+	everywhere := admin.DeployOptions{Rollout: placement.RolloutAll}
 	first, err := op.DeployWith(t.Context(), everywhere, good.Manifest, good.Digest, perigee.Bytes(good.Size), body, nil)
 	if err != nil {
 		t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
@@ -61,7 +62,7 @@ func TestNewPrimaryDeliversPendingTriggerEventsAfterFailover(t *testing.T) {
 	}
 	body := shop.Open()
 	defer body.Close()
-	if _, err := f.Operator().DeployWith(t.Context(), node.DeployOptions{Rollout: placement.RolloutAll}, shop.Manifest, shop.Digest, perigee.Bytes(shop.Size), body, nil); err != nil {
+	if _, err := f.Operator().DeployWith(t.Context(), admin.DeployOptions{Rollout: placement.RolloutAll}, shop.Manifest, shop.Digest, perigee.Bytes(shop.Size), body, nil); err != nil {
 		t.Fatal(err)
 	}
 	served(t, f, "shop", "")

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/test/stats"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 const (
@@ -173,13 +173,13 @@ func measureDeploys(ctx context.Context, f *devcluster.Cluster, m *perigee.Manif
 	return f.WaitInSync(ctx)
 }
 
-func deploy(ctx context.Context, p *node.Person, m *perigee.Manifest, archive *bundle.Archive) (node.Deployed, error) {
+func deploy(ctx context.Context, p *admin.UserClient, m *perigee.Manifest, archive *bundle.Archive) (admin.Deployed, error) {
 	body := archive.Open()
 	defer body.Close()
-	return p.Deploy(ctx, m, archive.Digest, perigee.Bytes(archive.Size), body, func(node.DeployEvent) {})
+	return p.Deploy(ctx, m, archive.Digest, perigee.Bytes(archive.Size), body, func(admin.DeployEvent) {})
 }
 
-func waitWarm(ctx context.Context, p *node.Person, name string, rev perigee.RevisionID) error {
+func waitWarm(ctx context.Context, p *admin.UserClient, name string, rev perigee.RevisionID) error {
 	for {
 		s, _, err := p.Function(ctx, name)
 		if err != nil {

@@ -27,6 +27,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -156,8 +158,8 @@ func (p *supervisedNode) stop() {
 	<-p.done
 }
 
-func (p *supervisedNode) client() *node.Client {
-	return node.NewSocketClient(node.SocketPath(p.dir.Socket()))
+func (p *supervisedNode) client() *admin.Client {
+	return admin.NewSocketClient(admin.SocketPath(p.dir.Socket()))
 }
 
 // countCrashedNodes runs one cluster and returns the number of nodes that crashed.
@@ -187,16 +189,16 @@ func countCrashedNodes(ctx context.Context) (crashed int, err error) {
 			return 0, err
 		}
 	}
-	if err := c.deploy(ctx, good, node.DeployOptions{Rollout: placement.RolloutAll}); err != nil {
+	if err := c.deploy(ctx, good, admin.DeployOptions{Rollout: placement.RolloutAll}); err != nil {
 		return 0, err
 	}
-	if err := c.waitForStatus(ctx, "wait for the working revision on all nodes", func(f *node.FunctionStatus) bool { return f.Ready() && f.Rollout == nil && len(f.Holders) == 4 }); err != nil {
+	if err := c.waitForStatus(ctx, "wait for the working revision on all nodes", func(f *admin.FunctionStatus) bool { return f.Ready() && f.Rollout == nil && len(f.Holders) == 4 }); err != nil {
 		return 0, err
 	}
-	if err := c.deploy(ctx, bad, node.DeployOptions{}); err != nil {
+	if err := c.deploy(ctx, bad, admin.DeployOptions{}); err != nil {
 		return 0, err
 	}
-	if err := c.waitForStatus(ctx, "wait for the rollout to stop", func(f *node.FunctionStatus) bool {
+	if err := c.waitForStatus(ctx, "wait for the rollout to stop", func(f *admin.FunctionStatus) bool {
 		return f.Rollout != nil && f.Rollout.Stage == placement.StageStopped
 	}); err != nil {
 		return 0, err
@@ -218,7 +220,7 @@ type cluster struct {
 	tempDir  string
 	env      []string
 	nodes    []*supervisedNode
-	operator *node.Person
+	operator *admin.UserClient
 }
 
 func (c *cluster) stop() {
@@ -260,12 +262,12 @@ func (c *cluster) initCluster(ctx context.Context) error {
 	if err := c.startNode(ctx, dir, listen); err != nil {
 		return err
 	}
-	c.operator, err = node.NewPerson(c.nodes[0].client(), f.Operator, f.Genesis)
+	c.operator, err = admin.NewUserClient(c.nodes[0].client(), f.Operator, f.Genesis)
 	return err
 }
 
 func (c *cluster) join(ctx context.Context, region perigee.Region) error {
-	token, err := c.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenNode, Region: region})
+	token, err := c.operator.CreateToken(ctx, admin.TokenSpec{Kind: record.TokenNode, Region: region})
 	if err != nil {
 		return err
 	}
@@ -275,7 +277,7 @@ func (c *cluster) join(ctx context.Context, region perigee.Region) error {
 		return err
 	}
 	listen := socket.LocalAddr().String()
-	_, err = node.Join(ctx, node.JoinConfig{Dir: dir, Token: token, Socket: socket})
+	_, err = join.Join(ctx, join.JoinConfig{Dir: dir, Token: token, Socket: socket})
 	socket.Close()
 	if err != nil {
 		return err
@@ -304,7 +306,7 @@ func pack(dir string, wasm []byte) (f packedFunction, err error) {
 	return f, err
 }
 
-func (c *cluster) deploy(ctx context.Context, f packedFunction, opt node.DeployOptions) error {
+func (c *cluster) deploy(ctx context.Context, f packedFunction, opt admin.DeployOptions) error {
 	body := f.Open()
 	defer body.Close()
 	_, err := c.operator.DeployWith(ctx, opt, f.Manifest, f.Digest, perigee.Bytes(f.Size), body, nil)
@@ -313,7 +315,7 @@ func (c *cluster) deploy(ctx context.Context, f packedFunction, opt node.DeployO
 
 // waitForStatus polls the function's status until ok accepts it. It queries the last node, which did not receive the
 // deploy.
-func (c *cluster) waitForStatus(ctx context.Context, what string, ok func(*node.FunctionStatus) bool) error {
+func (c *cluster) waitForStatus(ctx context.Context, what string, ok func(*admin.FunctionStatus) bool) error {
 	return retry(ctx, what, func() error {
 		f, _, err := c.nodes[len(c.nodes)-1].client().Function(ctx, "shop")
 		if err == nil && !ok(f) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 const (
@@ -22,11 +23,11 @@ const (
 
 // client sends bucket requests to a node's admin socket over persistent connections. The node passes them to the same
 // code as a guest's requests.
-type client struct{ *node.Client }
+type client struct{ *admin.Client }
 
 func newClient(dir node.Dir) client {
-	socket := node.SocketPath(dir.Socket())
-	return client{node.NewClient(&http.Transport{
+	socket := admin.SocketPath(dir.Socket())
+	return client{admin.NewClient(&http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		},

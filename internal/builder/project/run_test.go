@@ -24,7 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/inputs"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -145,7 +145,7 @@ func (s *session) deploy(dir, wantOutput string) {
 	s.function = p.Manifest.Name
 	ctx, operator := s.t.Context(), s.cluster.Operator()
 	var output []byte
-	_, err = operator.DeployWith(ctx, node.DeployOptions{Rollout: placement.RolloutAll}, p.Manifest, archive.Digest, perigee.Bytes(archive.Size), archive.Open(), func(e node.DeployEvent) {
+	_, err = operator.DeployWith(ctx, admin.DeployOptions{Rollout: placement.RolloutAll}, p.Manifest, archive.Digest, perigee.Bytes(archive.Size), archive.Open(), func(e admin.DeployEvent) {
 		output = append(output, e.Data...)
 	})
 	if rejected {
@@ -154,7 +154,7 @@ func (s *session) deploy(dir, wantOutput string) {
 	} else if want, ok := strings.CutPrefix(wantOutput, "release: "); ok {
 		s.contains("deploy "+dir, string(output), want)
 	} else if wantOutput != "" {
-		if start, ok := errors.AsType[*node.StartError](err); !ok || !strings.Contains(start.Output, wantOutput) {
+		if start, ok := errors.AsType[*admin.StartError](err); !ok || !strings.Contains(start.Output, wantOutput) {
 			s.t.Errorf("deploy %s: got %v, want a start error with %q", dir, err, wantOutput)
 		}
 		return
@@ -175,7 +175,7 @@ func (s *session) setSecret(words []string) {
 }
 
 func (s *session) rollBack(want string) {
-	_, err := s.cluster.Operator().Rollback(s.t.Context(), s.function, node.DeployOptions{Rollout: placement.RolloutAll})
+	_, err := s.cluster.Operator().Rollback(s.t.Context(), s.function, admin.DeployOptions{Rollout: placement.RolloutAll})
 	s.contains("rollback", fmt.Sprint(err), want)
 }
 
@@ -299,7 +299,7 @@ func (s *session) printLog() { s.t.Log(s.log()) }
 
 func (s *session) log() string {
 	var text strings.Builder
-	s.check(s.cluster.Operator().Logs(s.t.Context(), s.function, node.LogsQuery{}, func(e node.LogEvent) error {
+	s.check(s.cluster.Operator().Logs(s.t.Context(), s.function, admin.LogsQuery{}, func(e admin.LogEvent) error {
 		if e.Line != nil {
 			fmt.Fprintln(&text, e.Line.Text)
 		}

@@ -29,7 +29,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/h2test"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -221,7 +221,7 @@ func (s *session) deployError(dir string, change func(*perigee.Manifest)) string
 	change(p.Manifest)
 	archive, err := p.Pack(nil)
 	s.check(err)
-	_, err = s.cluster.Operator().DeployWith(s.t.Context(), node.DeployOptions{}, p.Manifest, archive.Digest, perigee.Bytes(archive.Size), archive.Open(), func(node.DeployEvent) {})
+	_, err = s.cluster.Operator().DeployWith(s.t.Context(), admin.DeployOptions{}, p.Manifest, archive.Digest, perigee.Bytes(archive.Size), archive.Open(), func(admin.DeployEvent) {})
 	if err == nil {
 		return ""
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -83,7 +83,7 @@ func TestReceiptNamesNodeThatExplainRoutePredicts(t *testing.T) {
 // outcome. It returns which candidate served.
 func compare(t *testing.T, client *http.Client, entry *devcluster.Member, from string, right func(edgeproxy.Receipt) bool) (at int) {
 	const address = "https://hello.localhost/"
-	explain := func() (node.RouteExplanation, error) {
+	explain := func() (admin.RouteExplanation, error) {
 		return entry.Client().ExplainRoute(t.Context(), address, from, string(entry.ID()), "", "")
 	}
 	deadline := time.Now().Add(time.Minute)
@@ -140,7 +140,7 @@ func compare(t *testing.T, client *http.Client, entry *devcluster.Member, from s
 }
 
 // gist returns the parts of an explanation that a receipt is compared with.
-func gist(e node.RouteExplanation) []string {
+func gist(e admin.RouteExplanation) []string {
 	out := []string{string(e.Entry), string(e.Caller)}
 	if e.Passed != nil {
 		out = append(out, "via "+string(e.Passed.Region))
@@ -159,7 +159,7 @@ func gist(e node.RouteExplanation) []string {
 }
 
 // agrees reports where a receipt differs from an explanation, and which candidate served.
-func agrees(e node.RouteExplanation, status int, r edgeproxy.Receipt) (at int, err error) {
+func agrees(e admin.RouteExplanation, status int, r edgeproxy.Receipt) (at int, err error) {
 	via := perigee.Region("")
 	if e.Passed != nil {
 		via = e.Passed.Region

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // These texts must never be found outside the residency. Clients send the first in requests that no receipt or log
@@ -93,7 +94,7 @@ func TestChangingResidencyErasesFunctionDataFromExcludedNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 		body := archive.Open()
-		_, err := f.Operator().DeployWith(t.Context(), node.DeployOptions{Placement: node.PlacementManifest}, m, archive.Digest, perigee.Bytes(archive.Size), body, nil)
+		_, err := f.Operator().DeployWith(t.Context(), admin.DeployOptions{Placement: admin.PlacementManifest}, m, archive.Digest, perigee.Bytes(archive.Size), body, nil)
 		body.Close()
 		if err != nil {
 			t.Fatal(err)

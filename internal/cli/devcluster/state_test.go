@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -67,7 +68,7 @@ func TestBucketDataIsReplicatedOnlyWithinResidency(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b, err := node.ReadBackup(backup); err != nil || len(b.Stateless) > 0 {
+	if b, err := join.ReadBackup(backup); err != nil || len(b.Stateless) > 0 {
 		t.Errorf("backup: %+v, %v", b, err)
 	}
 	backup.Close()

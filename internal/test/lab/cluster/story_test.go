@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // shortStories are the tests that `make lab SHORT=1` runs.
@@ -188,17 +188,17 @@ func (s *story) answers(within time.Duration, from *cluster.Member, name, text s
 }
 
 // state returns how a node sees another one.
-func (s *story) state(from *cluster.Member, of perigee.NodeID) (node.NodeStatus, error) {
+func (s *story) state(from *cluster.Member, of perigee.NodeID) (admin.NodeStatus, error) {
 	nodes, err := from.Client.Nodes(s.Context())
 	if err != nil {
-		return node.NodeStatus{}, err
+		return admin.NodeStatus{}, err
 	}
 	for _, n := range nodes {
 		if n.ID == of {
 			return n, nil
 		}
 	}
-	return node.NodeStatus{}, fmt.Errorf("%s does not list %s", from.ID, of)
+	return admin.NodeStatus{}, fmt.Errorf("%s does not list %s", from.ID, of)
 }
 
 // Six nodes join with the real latencies of their regions. The test deploys a function, kills and restarts a replica,
