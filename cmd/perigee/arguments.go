@@ -79,7 +79,7 @@ var commandAliases = map[string][]string{
 // applyConventions makes the commands at or below c follow argumentsHelpText. A command sets Args only for rules that its
 // usage line cannot express.
 func applyConventions(c *cobra.Command) {
-	c.Aliases = commandAliases[c.Name()]
+	c.Aliases = append(c.Aliases, commandAliases[c.Name()]...)
 	c.Flags().VisitAll(acceptDays)
 	for _, sub := range c.Commands() {
 		applyConventions(sub)

@@ -80,7 +80,7 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 
 			next := "or save this node's replica with --allow-stale"
 			if allowStale {
-				next = "or use --node to select an upgraded node that has a replica (`perigee state ls`)"
+				next = "or use --node to select a node that has a replica (`perigee state ls`)"
 			}
 			return fmt.Errorf("%s is incomplete, because %s could not reach the state of %s: keep your older backups, and take another one when `perigee status` shows the state as available, %s",
 				args[0], b.Node, display.List(b.Unreached), next)

@@ -106,9 +106,9 @@ func parseRetention(text string) (period perigee.Duration, err error) {
 }
 
 func describeShorterRetention(s admin.BackupStatus, service string, period perigee.Duration) string {
-	before := s.Retentions[service]
-	text := fmt.Sprintf("the retention of %s drops from %s to %s, so older backups will be deleted", service, formatRetention(before), formatRetention(period))
-	return fmt.Sprintf("%s in 24 hours: until then, `perigee backup enable %s --retention %s` keeps them", text, service, strings.NewReplacer(" days", "d", " day", "d").Replace(formatRetention(before)))
+	before := formatRetention(s.Retentions[service])
+	return fmt.Sprintf("the retention of %s drops from %s to %s, so older backups will be deleted in 24 hours: until then, `perigee backup enable %[1]s --retention %[4]s` keeps them",
+		service, before, formatRetention(period), strings.NewReplacer(" days", "d", " day", "d").Replace(before))
 }
 
 func newBackupDisable(t *clusterTarget) *cobra.Command {
@@ -202,9 +202,7 @@ func backupTable(s admin.BackupStatus) *display.Table {
 	out := display.NewTable("fingerprint", s.Fingerprint)
 	for _, d := range s.Destinations {
 		out.AddRow("destination", describeDestination(d))
-		if d.Interval > 0 { // releases before 0.6 report neither
-			out.AddRow("  requests", describeBackupRequests(d))
-		}
+		out.AddRow("  requests", describeBackupRequests(d))
 		for _, id := range d.Unconfigured {
 			out.AddRow("  node "+string(id), "lacks this service in its node.toml, and cannot upload if it becomes a primary")
 		}

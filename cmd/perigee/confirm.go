@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
-// yesEnvVar is like --yes for all commands. Unlike the flag, it is harmless to releases that do not know it.
+// yesEnvVar is like --yes for all commands.
 const yesEnvVar = "PERIGEE_YES"
 
 // confirmOutage warns about a change that stops a function from serving, deletes data or lifts a restriction, and names the

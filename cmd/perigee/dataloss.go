@@ -37,7 +37,6 @@ var destructiveCommands = map[string]string{
 	"sql import":           "the present tables",
 	"sql migrations apply": "whatever the migrations delete",
 	"sql restore":          "writes after the chosen time",
-	"sql rm":               "a database",
 	"state discard":        "a set-aside copy",
 	"state drop":           "a bucket",
 	"state promote":        "writes that the promoted copy lacks",

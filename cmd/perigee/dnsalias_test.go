@@ -6,14 +6,13 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func TestCustomHostTakesOneRecordWithGeoDNS(t *testing.T) {
 	nodes := make([]admin.NodeStatus, 1)
 	nodes[0].Addr, nodes[0].HTTPS, nodes[0].State = netip.MustParseAddrPort("203.0.113.7:7443"), ":443", perigee.NodeAlive
-	nodes[0].Zones, nodes[0].Manifests = map[string]uint32{"fn.example.com": 0}, feature.Level
+	nodes[0].Zones = map[string]uint32{"fn.example.com": 0}
 
 	const target = "shop.fn.example.com"
 	for host, want := range map[string]string{

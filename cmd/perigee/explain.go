@@ -107,7 +107,7 @@ func explainState(w io.Writer, function string, h *admin.StateHome) {
 		fmt.Fprintf(w, "  %s\n", replicaChoices[r.Guarantee])
 		explainPrimaryChoice(w, function, *h)
 	case h.Trouble != "":
-	case h.Standby == "": // the connected node runs an earlier release
+	case h.Standby == "":
 		fmt.Fprintf(w, "state: only on %s\n", h.Node)
 	default:
 		fmt.Fprintf(w, "state: primary %s, standby %s\n", h.Node, h.Standby)

@@ -12,7 +12,7 @@ import (
 
 // shapeHints returns the ways in which the cluster's shape slows a function down.
 func shapeHints(ctx context.Context, p *admin.UserClient, function string) []admin.Problem {
-	hints, _ := p.Hints(ctx, function) // there are none from an earlier release, or for a key of another team
+	hints, _ := p.Hints(ctx, function) // there are none for a key of another team
 	return hints
 }
 

@@ -220,7 +220,7 @@ func foundingOperatorKeys(status admin.Status, tokens []admin.TokenStatus) (keys
 				Kind:       record.TokenOperator,
 				Redeemed:   string(key),
 				Name:       status.FounderNames[key],
-				KeyRevoked: status.Operators != nil && !slices.Contains(status.Operators, key), // the first release does not report operators
+				KeyRevoked: !slices.Contains(status.Operators, key),
 			})
 		}
 	}

@@ -37,7 +37,7 @@ func (t *clusterTarget) listingClient(ctx context.Context, p *admin.UserClient, 
 		}
 		return t.withinJurisdiction(ctx, p, function, j)
 	}
-	// Errors are left to the list, which names the cells that it omits. Release 0.4 has no cells.
+	// Errors are left to the list, which names the cells that it omits.
 	cells, _ := objectCells(ctx, p, function)
 	if i := slices.IndexFunc(cells, func(c objectapi.Cell) bool { return c.Jurisdiction != "" }); i >= 0 {
 		if via, err := t.listingClient(ctx, p, function, cells[i].Jurisdiction); err == nil {

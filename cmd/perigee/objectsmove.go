@@ -76,10 +76,7 @@ func newObjectsCells(t *clusterTarget) *cobra.Command {
 }
 
 func formatSite(s objectapi.Site) string {
-	switch {
-	case s.Node == "": // an earlier release has responded
-		return "the primary"
-	case s.Jurisdiction != "":
+	if s.Jurisdiction != "" {
 		return fmt.Sprintf("%s (%s, cell %d, jurisdiction %s)", s.Node, s.Region, s.Cell, s.Jurisdiction)
 	}
 	return fmt.Sprintf("%s (%s, cell %d)", s.Node, s.Region, s.Cell)

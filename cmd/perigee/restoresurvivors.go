@@ -41,7 +41,7 @@ func checkSurvivors(cmd *cobra.Command, source *restore.Source, settings configs
 	return confirmOutage(cmd, text+": this creates a second, separate cluster; to practice, add --drill; to replace one machine, join it instead")
 }
 
-// checkDrillAddress is checkSurvivors for a drill, which asks nobody. A node of release 0.5 would stop if it found the drill.
+// checkDrillAddress is checkSurvivors for a drill, which asks nobody.
 func checkDrillAddress(source *restore.Source, settings configs.Node) error {
 	for _, m := range newestBackup(source).Members() {
 		if receivesAt(settings.Advertise, m.Addr) || receivesAt(settings.Listen, m.Addr) {

@@ -220,7 +220,7 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rm FUNCTION NAME",
 		Short: "Delete a secret",
-		Long: "Rm deletes a secret's value. A container that needs it stops, unless its compatibility is before 0.6.\n" +
+		Long: "Rm deletes a secret's value. A container that needs it stops.\n" +
 			"Other running instances keep it until they are reloaded. Nodes and backups may still have the encrypted\n" +
 			"value, so also rotate the underlying credential.",
 		Example: "  perigee secret rm shop DB_URL",

@@ -204,11 +204,6 @@ func TestSecretCommandsSayWhereAChangeIsNotInUse(t *testing.T) {
 	s.expect(1, "secret set pay KEY --all-previews --dir "+dir, typo, "pay-preview-cart.*the probe failed")
 	s.expect(0, "secret set pay KEY --all-previews --dir "+dir, "new", "!warning")
 
-	earlier := s.project("earlier", "secrets = ['KEY']", "compatibility = '0.6'")
-	s.expect(0, "secret set earlier KEY --dir "+earlier, "old")
-	s.expect(0, "deploy "+earlier, "")
-	s.expect(0, "secret set earlier KEY", typo, "stored although its check failed")
-
 	s.expect(0, "secret set pay NEXT --dir "+s.project("pay", "secrets = ['NEXT']"), "1", "with its next deploy", "!warning")
 	s.expect(0, "secret rm pay OTHER", "")
 	s.expect(0, "secret set pay KEY --force", "rotated", "on ams-1: pay cannot be loaded without a value for OTHER")

@@ -19,9 +19,12 @@ import (
 )
 
 func newSQL(t *clusterTarget) *cobra.Command {
+	drop := newDrop(t, state.KindSQL, "DATABASE")
+	drop.Aliases = append([]string{"rm"}, commandAliases["rm"]...)
+
 	return newCommandGroup("sql", "Manage SQL databases",
 		newSQLLs(t), newSQLShell(t), newSQLExec(t), newSQLProxy(t), newSQLImport(t), newSQLExport(t), newSQLMigrations(t), newSQLHistory(t), newSQLRestore(t), newSQLEraseHistory(t),
-		newDrop(t, state.KindSQL, "DATABASE"), newSQLRm(t))
+		drop)
 }
 
 // database connects to a node through which a database's contents may pass.

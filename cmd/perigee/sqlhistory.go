@@ -60,8 +60,6 @@ func confirmChange(cmd *cobra.Command, db *sqltool.Database, warning string) err
 	db.NoUndo, _ = cmd.Flags().GetBool("no-undo")
 	if db.NoUndo {
 		warning += "; with --no-undo, this cannot be undone, and deletes its history"
-	} else if _, err := db.History(cmd.Context()); err != nil {
-		warning += fmt.Sprintf("; a node of an earlier release cannot undo a change of more than 256 MiB, so save an export first (%v)", err)
 	}
 	return confirmOutage(cmd, warning)
 }

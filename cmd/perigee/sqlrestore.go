@@ -83,26 +83,3 @@ func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
 		},
 	}
 }
-
-func newSQLRm(t *clusterTarget) *cobra.Command {
-	return &cobra.Command{
-		Use:   "rm FUNCTION DATABASE",
-		Short: "Like drop, but also works with nodes before 0.6",
-		Long: "A database is kept for 30 days after it has left the manifest or its function was removed. Rm deletes it now,\n" +
-			"with its history. This cannot be undone. On a terminal, rm asks for confirmation.",
-		Example: "  perigee sql rm shop old",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			db, err := t.database(cmd.Context(), args[0], args[1])
-			if err != nil {
-				return err
-			}
-			if err := confirmOutage(cmd, fmt.Sprintf("deleting %s cannot be undone", db)); err != nil {
-				return err
-			}
-			if err := db.Delete(cmd.Context()); err != nil {
-				return err
-			}
-			return t.printResult(cmd, struct{}{}, "deleted %s\n", db)
-		},
-	}
-}

@@ -50,8 +50,6 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			}
 			cells, errCells := promoteCells(cmd.Context(), lost, p.PlanFailOver)
 			switch {
-			case dryRun && plan.Outcome == "":
-				return errors.New("the connected node runs a release without --dry-run: upgrade it, or select another node with --context")
 			case dryRun:
 				return errors.Join(errCells, t.printResult(cmd, promotionReport{Promotion: plan, Cells: cells},
 					"%s\n", cells.format(args[0], plan, formatPlannedPromotion)))

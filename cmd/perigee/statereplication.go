@@ -25,7 +25,7 @@ const (
 )
 
 // awaitReplication returns the replication of a function's state once it reflects the live revision, or when the time
-// is up, in which case Changing is set. It returns nil if the node runs a release that does not report replication.
+// is up, in which case Changing is set.
 func awaitReplication(ctx context.Context, p *admin.UserClient, live *perigee.Revision, wait time.Duration, show *display.Progress) (r *state.Replication, err error) {
 	defer show.ClearPending()
 	ctx, cancel := context.WithTimeout(ctx, wait+2*time.Second) // the primary may be unreachable
@@ -287,7 +287,7 @@ func canHandOver(r *state.Replication, id perigee.NodeID) bool {
 // removalObstacle explains why a function's state needs a node, and what to do first. It returns "" if the node can go.
 func removalObstacle(function string, h admin.StateHome, id perigee.NodeID) string {
 	r := h.Replication
-	if r == nil { // no running node has a copy, or the connected node runs an earlier release
+	if r == nil { // no running node has a copy
 		switch {
 		case h.Trouble != "" && (id == h.Node || id == h.Standby):
 			return fmt.Sprintf("%s may have the last copy of the state of %s, and %s", id, function, h.Trouble)

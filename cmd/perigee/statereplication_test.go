@@ -35,7 +35,7 @@ func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
 		"standby is behind":   {group("a", voter("a", true), state.Replica{Node: "b"}), "a"},
 		"fixed primary":       {&state.Replication{Primary: "a", Chooser: "operator", Replicas: []state.Replica{voter("a", true), standby}}, "a"},
 		"only copy":           {group("a", voter("a", true)), "a"},
-		"earlier release":     {nil, "a"},
+		"no running copy":     {nil, "a"},
 	} {
 		h := admin.StateHome{Home: perigee.Home{Node: "a", Standby: "b"}, Replication: c.replication}
 		for _, id := range []perigee.NodeID{"a", "b", "c", "d"} {
