@@ -70,7 +70,7 @@ func main() {
 // and Sydney. The floor is one round trip to the client's node, or to Washington for a client in Frankfurt.
 func measureProofs(ctx context.Context, binary string) error {
 	const work = 5 * time.Millisecond
-	c, err := paths.StartState(ctx, binary, `compatibility = "0.5"`, "fra", "wdc", "syd")
+	c, err := paths.StartState(ctx, binary, `reads = "strict"`, "fra", "wdc", "syd")
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func measureProofs(ctx context.Context, binary string) error {
 		return err
 	}
 	for i, app := range proofApps {
-		if err := deployProofApp(ctx, c, app.file, app.code, `placement.prefer = ["fra"]`); err != nil {
+		if err := deployProofApp(ctx, c, app.file, app.code, "reads = \"strict\"\nplacement.prefer = [\"fra\"]"); err != nil {
 			return err
 		}
 		rows := []struct {
@@ -110,7 +110,7 @@ func measureProofs(ctx context.Context, binary string) error {
 
 // measureLocalSQL times five queries with local reads in Sydney, which has a read replica of a primary in Frankfurt.
 func measureLocalSQL(ctx context.Context, binary string) error {
-	c, err := paths.StartState(ctx, binary, `compatibility = "0.5"`, "fra", "ams", "par", "syd")
+	c, err := paths.StartState(ctx, binary, "", "fra", "ams", "par", "syd")
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func measureLocalSQL(ctx context.Context, binary string) error {
 func deployProofApp(ctx context.Context, c *paths.StateCluster, file, code, keys string) error {
 	fra := c.In["fra"]
 	dir := filepath.Join(fra.Dir, "proofs"+filepath.Ext(file))
-	manifest := fmt.Sprintf("name = %q\nsource = %q\ncompatibility = \"0.5\"\n%s\n[state.kv]\n[sql.main]\n", paths.StateFunction, file, keys)
+	manifest := fmt.Sprintf("name = %q\nsource = %q\n%s\n[state.kv]\n[sql.main]\n", paths.StateFunction, file, keys)
 	err := os.MkdirAll(dir, 0o755)
 	switch filepath.Ext(file) {
 	case ".js":
