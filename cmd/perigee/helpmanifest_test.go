@@ -32,7 +32,9 @@ func TestManifestHelpHasValidExampleOfEveryKey(t *testing.T) {
 		}
 	}
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[perigee.Manifest]()) {
-		if key := field.Tag.Get("toml"); key != "-" && printManifestHelp(io.Discard, key) != nil {
+		key := field.Tag.Get("toml")
+		isRetired := key == "compatibility"
+		if key != "-" && !isRetired && printManifestHelp(io.Discard, key) != nil {
 			t.Errorf("helpmanifest.txt has no example of %s", key)
 		}
 	}
