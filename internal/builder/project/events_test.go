@@ -55,7 +55,7 @@ func TestEventsOfAnInstanceShareNoTransaction(t *testing.T) {
 		{"shared", "js", "shared", map[string]checks{"/": append(checks{eventSession.leftOverWorkStaysApart}, always...)}},
 		{"single", "js", "single", map[string]checks{"/": sessions}},
 		{"objects", "js", "request", map[string]checks{"/object": sessions, "/rpc": attributed, "/": append(checks{eventSession.messagesStayApart, eventSession.loneRequestMayUseTheBinding}, always...)}},
-		// The text of these programs has no BEGIN, so their statements do not name their events.
+		// These send what the programs of release 0.4 do.
 		{"single-untracked", "js", "single", map[string]checks{"/": append(checks{eventSession.ambiguousBeginFails}, always...)}},
 		{"objects-untracked", "js", "request", map[string]checks{"/object": always, "/rpc": append(checks{eventSession.ambiguousBeginFails}, always...)}},
 		{"python", "python", "single", map[string]checks{"/": append(checks{eventSession.takenConnectionFails, eventSession.transactionEndsWithLastTask, eventSession.outboundLimitGrows}, always...)}},
