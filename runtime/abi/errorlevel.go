@@ -20,6 +20,10 @@ const (
 // exceptionStart matches the first line of an exception in JavaScript, Java and Python.
 var exceptionStart = regexp.MustCompile(`^(thrown: |Error while running |Uncaught |[\w.]*(Error|Exception)( \[\w+\])?(:|$))`)
 
+// consoleErrorMark begins the output of console.error, which shares its stream with console.warn. It is a color code without an
+// effect, so nodes that do not know it remove it too.
+const consoleErrorMark = "\x1b[31;0m"
+
 // level returns the level of the next line of standard error: ERROR within a report, and otherwise WARN.
 func (r *errorReport) level(line []byte) slog.Level {
 	starts := func(prefix string) bool { return bytes.HasPrefix(line, []byte(prefix)) }
@@ -35,7 +39,7 @@ func (r *errorReport) level(line []byte) slog.Level {
 	case starts("Traceback (most recent call last):"):
 		*r = inTraceback
 	case *r != noReport && continuesReport():
-	case *r == inTraceback, exceptionStart.Match(line):
+	case *r == inTraceback, starts(consoleErrorMark), exceptionStart.Match(line):
 		*r = inStack
 	default:
 		*r = noReport

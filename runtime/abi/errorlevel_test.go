@@ -8,6 +8,7 @@ import (
 func TestExceptionsOnStandardErrorAreLoggedAsErrors(t *testing.T) {
 	for output, want := range map[string]string{
 		"slow query\n  details\nno Error: here":                                          "WWW",
+		consoleErrorMark + "no stock\n  details\nretrying":                               "EEW",
 		"TypeError: no cart\n    at total (shop.js:3:9)\nretrying":                       "EEW",
 		"thrown: 42\nError while running request handler: broken\nStack:\n  f@a.js:1":    "EEEE",
 		"Traceback (most recent call last):\n  File \"app.py\"\nshop.NoCart: 7\nnext":    "EEEW",

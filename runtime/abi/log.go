@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"golang.org/x/time/rate"
@@ -192,7 +193,7 @@ type Stream struct {
 func (s *Stream) Write(p []byte) (int, error) {
 	n := len(p)
 	if s.log.Redirect != nil {
-		s.log.Redirect(s.level, p)
+		s.log.Redirect(s.level, bytes.ReplaceAll(p, []byte(consoleErrorMark), nil))
 		return n, nil
 	}
 	rest := s.log.partialLines[s.level]
@@ -241,7 +242,8 @@ func sanitizeLogLine(b []byte) string {
 	return strings.Map(func(r rune) rune {
 		lowControl := r < 0x20 && r != '\t'
 		highControl := r >= 0x7f && r < 0xa0 // DEL and the C1 controls
-		if lowControl || highControl || r == utf8.RuneError {
+		reordersText := unicode.Is(unicode.Bidi_Control, r)
+		if lowControl || highControl || reordersText || r == utf8.RuneError {
 			return '·'
 		}
 		return r

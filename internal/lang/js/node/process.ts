@@ -45,7 +45,7 @@ export = Object.assign(process, unsupported('process', ['abort', 'binding', 'chd
   features: {},
   config: { variables: {} },
   stdout: logStream(1, console.log.bind(console)),
-  stderr: logStream(2, console.error.bind(console)),
+  stderr: logStream(2, console.warn.bind(console)),
   hrtime,
   memoryUsage,
   uptime: () => (Date.now() - startTime) / 1000,

@@ -76,7 +76,7 @@ function debuglog(section: string, onFirstUse?: (log: AnyFunction) => void): Any
   function log(...args: unknown[]) {
     onFirstUse?.(log);
     onFirstUse = undefined;
-    if (log.enabled) console.error(`${section.toUpperCase()}: ${format(...args)}`);
+    if (log.enabled) console.warn(`${section.toUpperCase()}: ${format(...args)}`);
   }
   log.enabled = new RegExp(`^(${pattern})$`, 'i').test(section);
   return log;

@@ -1,4 +1,5 @@
 // Makes the console print errors with their stack traces. The host maps the positions to the author's files.
+import { errorMark } from './error-mark.ts';
 
 const maxCauses = 5;
 
@@ -48,10 +49,16 @@ function format(args: unknown[]): unknown[] {
 
 const printError = console.error.bind(console);
 
-for (const level of ['debug', 'error', 'info', 'log', 'trace', 'warn'] as const) {
+for (const level of ['debug', 'info', 'log', 'trace', 'warn'] as const) {
   const print = console[level].bind(console);
   console[level] = (...args: unknown[]) => print(...format(args));
 }
+
+console.error = (...args: unknown[]) => {
+  const [first, ...rest] = format(args);
+  if (typeof first === 'string') printError(errorMark + first, ...rest);
+  else printError(errorMark, ...args);
+};
 
 // These only have an effect while a debugger is attached.
 Object.assign(console, { profile() {}, profileEnd() {}, timeStamp() {} });

@@ -1,6 +1,7 @@
 // Stands for runtime/console.ts. All requests write to the same two streams, so each line begins with a tag that names its
 // request (internal/container/process/taggedlog.go).
 import { format, inspect } from 'node:util';
+import { errorMark } from '../runtime/error-mark.ts';
 import { currentRun } from './run.ts';
 
 const maxExceptionLength = 1000;
@@ -9,21 +10,22 @@ const reportsException = /error|exception|thrown: | {4}at /i;
 const toStdout = console.log.bind(console);
 const toStderr = console.error.bind(console);
 
-function print(write: (text: string) => void, text: string): void {
+function print(write: (text: string) => void, text: string, mark = ''): void {
   text = text.replaceAll('file:///bundle/source.js:', 'source.js:'); // the script's name at later compatibility dates
 
   const run = currentRun();
-  if (!run) return write(text);
+  if (!run) return write(mark + text);
 
   // Frameworks catch an exception, log it and respond with 500. As in WebAssembly, that counts as an exception.
   if (reportsException.test(text)) run.exception = text.trimStart().slice(0, maxExceptionLength).split('\n', 1)[0];
 
   const tag = `\x1e${run.logTag} `;
-  write(tag + text.replaceAll('\n', `\n${tag}`));
+  write(tag + mark + text.replaceAll('\n', `\n${tag}`));
 }
 
 for (const level of ['debug', 'info', 'log'] as const) console[level] = (...args: unknown[]) => print(toStdout, format(...args));
-for (const level of ['warn', 'error'] as const) console[level] = (...args: unknown[]) => print(toStderr, format(...args));
+console.warn = (...args: unknown[]) => print(toStderr, format(...args));
+console.error = (...args: unknown[]) => print(toStderr, format(...args), errorMark);
 
 // workerd shows the output of the other methods only in a debugger.
 const counts = new Map<string, number>();
