@@ -86,7 +86,7 @@ func newObjectsShow(t *clusterTarget) *cobra.Command {
 
 // printableText quotes text that would break a table or control the terminal.
 func printableText(text string) string {
-	if strings.ContainsFunc(text, unicode.IsControl) {
+	if strings.ContainsFunc(text, unicode.IsControl) || terminalControls.MatchString(text) {
 		return strconv.Quote(text)
 	}
 	return text

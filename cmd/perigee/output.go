@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"regexp"
 
 	"github.com/spf13/cobra"
 
@@ -40,8 +41,16 @@ func printJSON(w io.Writer, v any) error {
 	if err := json.Indent(&out, addNumbers(bytes.TrimSpace(compact.Bytes()), reflect.ValueOf(v)), "", "  "); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintln(w, &out)
+	_, err := fmt.Fprintln(w, escapeControls(out.String()))
 	return err
+}
+
+// terminalControls matches the characters that JSON allows in a string, but that can control a terminal or reorder its text.
+var terminalControls = regexp.MustCompile(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
+
+// escapeControls returns JSON with the same value.
+func escapeControls(text string) string {
+	return terminalControls.ReplaceAllStringFunc(text, func(c string) string { return fmt.Sprintf(`\u%04x`, []rune(c)[0]) })
 }
 
 // meteredOutput returns standard output for a download, and shows the progress until done is called. It shows none if the data
