@@ -16,12 +16,14 @@ const (
 
 // alarmScheduler starts the alarms of a term. It belongs to the goroutine that calls run.
 type alarmScheduler struct {
-	term     *term
-	began    time.Time
-	queue    []Alarm // due, and not attempted yet
-	attempts map[Ref]*alarmAttempt
-	starting int
-	freed    map[Ref]time.Time // when a handler ended that had held up its object's next alarm
+	term      *term
+	began     time.Time
+	queue     []Alarm // due, and not attempted yet
+	attempts  map[Ref]*alarmAttempt
+	starting  int
+	freed     map[Ref]time.Time    // when a handler ended that had held up its object's next alarm
+	classless map[string]bool      // the namespaces that the last scan has skipped
+	regained  map[string]time.Time // when such a namespace got its class back
 
 	handlers       sync.WaitGroup
 	started, ended chan *alarmAttempt
@@ -37,12 +39,14 @@ type alarmAttempt struct {
 // run starts alarms until the term ends. It does not read the database or wake the group before one is due.
 func (t *term) run() {
 	s := &alarmScheduler{
-		term:     t,
-		began:    time.Now(),
-		attempts: map[Ref]*alarmAttempt{},
-		freed:    map[Ref]time.Time{},
-		started:  make(chan *alarmAttempt, maxStartingAlarms),
-		ended:    make(chan *alarmAttempt, maxStartingAlarms),
+		term:      t,
+		began:     time.Now(),
+		attempts:  map[Ref]*alarmAttempt{},
+		freed:     map[Ref]time.Time{},
+		classless: map[string]bool{},
+		regained:  map[string]time.Time{},
+		started:   make(chan *alarmAttempt, maxStartingAlarms),
+		ended:     make(chan *alarmAttempt, maxStartingAlarms),
 	}
 	defer s.handlers.Wait()
 
@@ -99,8 +103,14 @@ func (s *alarmScheduler) scan(now time.Time) {
 		}
 		for _, n := range tx.Namespaces() {
 			if !t.service.runsAlarms(t.key.Function, n) {
+				s.classless[n.Name] = true
 				continue
 			}
+			if s.classless[n.Name] {
+				delete(s.classless, n.Name)
+				s.regained[n.Name] = time.Now()
+			}
+
 			limit := len(s.queue) + alarmsPerScan
 			for o := range tx.Alarms(n) {
 				if o.Due.After(now) || len(s.queue) == limit {
@@ -126,7 +136,7 @@ func (s *alarmScheduler) enqueue(ref Ref, o store.ObjectDetails, overdue time.Du
 		running.holdsUpNext = running.holdsUpNext || running.Token != o.Alarm.Token
 		return
 	}
-	overdue = min(overdue, time.Since(s.began))
+	overdue = min(overdue, time.Since(s.began), time.Since(s.regained[ref.Namespace]))
 	if freed, ok := s.freed[ref]; ok {
 		overdue = min(overdue, time.Since(freed))
 		delete(s.freed, ref)
