@@ -68,7 +68,7 @@ var groups = map[string][]string{
 	"internal/ops/access": {"internal/cluster", "internal/storage/group", "gossip", "placement", "node/control", "node/deploy"},
 	"internal/ops/diagnosis": {
 		"internal/cluster", "internal/lang/engine", "internal/ops/affinity", "internal/ops/certfault", "internal/ops/failures", "internal/ops/preupgrade", "internal/ops/problemkind", "internal/storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
-		"node/admin", "node/billing", "node/control", "node/cron", "node/object", "node/queue", "node/webcert", "node/worker",
+		"node/admin", "node/billing", "node/control", "node/cron", "node/object", "node/queue", "node/webcert", "node/worker", "node/workflow",
 	},
 	"internal/ops/monitor": {"internal/cluster", "internal/ops", "internal/storage/group", "gossip", "node", "placement", "state"},
 	"internal/ops/adminapi": {

@@ -67,6 +67,7 @@ import (
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/node/webcert"
 	"github.com/perigee-edge/perigee/node/worker"
+	"github.com/perigee-edge/perigee/node/workflow"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/usage"
@@ -144,6 +145,7 @@ type Node struct {
 	observeRequest func(edgeproxy.RequestSummary) // records a request in traffic
 	recorder       *traffic.Recorder              // also gets the events of Durable Objects, and uncaught exceptions
 	objects        *object.Service
+	workflows      *workflow.Monitor
 
 	access         *access.Checker
 	monitor        *monitor.Monitor

@@ -6,6 +6,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/node/object"
+	"github.com/perigee-edge/perigee/node/workflow"
 )
 
 // initObjects sets up the service that runs and calls Durable Objects.
@@ -26,6 +27,8 @@ func (n *Node) initObjects() {
 		},
 		Observe: func(s edgeproxy.RequestSummary) { n.recorder.ObserveEvent(s) },
 	})
+	n.objectStore.HandleReports(workflow.Answer)
+	n.workflows = &workflow.Monitor{View: n.View, Groups: n.state.Groups(), Store: n.objectStore}
 	if n.isDrill() {
 		n.objectStore.HandleAlarms(nil)
 	}

@@ -43,7 +43,8 @@ var destructiveCommands = map[string]string{
 	"state reinstate":      "writes that the reinstated copy lacks",
 	"state reset":          "state that a backup or a lost node could still supply",
 	"state rm":             "a key's value",
-	"workflow restart":     "the results of the steps that run again",
+	"workflow restart":     "the results of the steps that run again, and waiting events",
+	"workflow rm":          "an instance with its parameters and results",
 	"workflow terminate":   "an instance's remaining steps",
 }
 

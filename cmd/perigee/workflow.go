@@ -20,7 +20,7 @@ import (
 func newWorkflow(t *clusterTarget) *cobra.Command {
 	return newCommandGroup("workflow", "Inspect, start and control the instances of Workflows",
 		newWorkflowLs(t), newWorkflowShow(t), newWorkflowRun(t), newWorkflowEvent(t),
-		newWorkflowPause(t), newWorkflowResume(t), newWorkflowTerminate(t), newWorkflowRestart(t))
+		newWorkflowPause(t), newWorkflowResume(t), newWorkflowTerminate(t), newWorkflowRestart(t), newWorkflowRm(t))
 }
 
 // selectedWorkflow is a Workflow, with a node through which its data may pass.

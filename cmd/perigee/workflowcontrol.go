@@ -87,7 +87,7 @@ func readWorkflowData(cmd *cobra.Command, data string) (json.RawMessage, error) 
 
 // controlInstance sends a command to the instance in the arguments FUNCTION WORKFLOW ID. If the command has a warning, it
 // asks first.
-func (t *clusterTarget) controlInstance(cmd *cobra.Command, args []string, command admin.WorkflowCommand, warning string) (admin.WorkflowSummary, error) {
+func (t *clusterTarget) controlInstance(cmd *cobra.Command, args []string, name string, command admin.WorkflowCommand, warning string) (admin.WorkflowSummary, error) {
 	w, err := t.selectWorkflow(cmd.Context(), args[0], args[1])
 	if err == nil && warning != "" {
 		err = confirmOutage(cmd, warning)
@@ -95,7 +95,7 @@ func (t *clusterTarget) controlInstance(cmd *cobra.Command, args []string, comma
 	if err != nil {
 		return admin.WorkflowSummary{}, err
 	}
-	return w.client.ControlWorkflow(cmd.Context(), w.function, w.name, args[2], cmd.Name(), command)
+	return w.client.ControlWorkflow(cmd.Context(), w.function, w.name, args[2], name, command)
 }
 
 func newWorkflowEvent(t *clusterTarget) *cobra.Command {
@@ -110,7 +110,7 @@ func newWorkflowEvent(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			s, err := t.controlInstance(cmd, args, admin.WorkflowCommand{Type: args[3], Payload: payload}, "")
+			s, err := t.controlInstance(cmd, args, "event", admin.WorkflowCommand{Type: args[3], Payload: payload}, "")
 			if err != nil {
 				return err
 			}
@@ -128,7 +128,7 @@ func newWorkflowPause(t *clusterTarget) *cobra.Command {
 		Long:    "Steps that are running finish first. A paused instance keeps the events that it receives.",
 		Example: "  perigee workflow pause shop order 1001",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			switch s, err := t.controlInstance(cmd, args, admin.WorkflowCommand{}, ""); {
+			switch s, err := t.controlInstance(cmd, args, "pause", admin.WorkflowCommand{}, ""); {
 			case err != nil:
 				return err
 			case !s.Ended.IsZero():
@@ -163,7 +163,7 @@ func newWorkflowResume(t *clusterTarget) *cobra.Command {
 				return t.resumeRestored(cmd, args[0], args[1])
 			}
 
-			s, err := t.controlInstance(cmd, args, admin.WorkflowCommand{}, "")
+			s, err := t.controlInstance(cmd, args, "resume", admin.WorkflowCommand{}, "")
 			if err != nil {
 				return err
 			}
@@ -222,7 +222,7 @@ func newWorkflowTerminate(t *clusterTarget) *cobra.Command {
 			"undone. On a terminal, terminate asks for confirmation.",
 		Example: "  perigee workflow terminate shop order 1001",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := t.controlInstance(cmd, args, admin.WorkflowCommand{}, "the instance "+args[2]+" will not run its remaining steps")
+			s, err := t.controlInstance(cmd, args, "terminate", admin.WorkflowCommand{}, "the instance "+args[2]+" will not run its remaining steps")
 			if err != nil {
 				return err
 			}
@@ -236,8 +236,9 @@ func newWorkflowRestart(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "restart FUNCTION WORKFLOW ID",
 		Short: "Run an instance again, from its start or from a step",
-		Long: "Restart deletes the results of the steps that it repeats, and their effects happen again. It also works after\n" +
-			"the instance has finished. On a terminal, restart asks for confirmation.",
+		Long: "Restart deletes the results of the steps that it repeats, and their effects happen again. It also deletes the\n" +
+			"events that no step has taken yet. It works after the instance has finished too. On a terminal, restart asks\n" +
+			"for confirmation.",
 		Example: "  perigee workflow restart shop order 1001\n  perigee workflow restart shop order 1001 --from charge",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			err, repeated := rejectEmptyFlags(cmd, "from"), "all its steps"
@@ -254,7 +255,24 @@ func newWorkflowRestart(t *clusterTarget) *cobra.Command {
 				return usageErrorf("--count must be at least 1")
 			}
 
-			s, err := t.controlInstance(cmd, args, command, fmt.Sprintf("the instance %s will run %s again", args[2], repeated))
+			w, err := t.selectWorkflow(cmd.Context(), args[0], args[1])
+			if err != nil {
+				return err
+			}
+			instance, err := w.client.WorkflowInstance(cmd.Context(), w.function, w.name, args[2], -1)
+			if err != nil {
+				return err
+			}
+
+			warning := fmt.Sprintf("the instance %s will run %s again", args[2], repeated)
+			if instance.Events > 0 {
+				warning += fmt.Sprintf(", and lose %s that no step has taken yet", display.Plural(instance.Events, "waiting event"))
+			}
+			if err := confirmOutage(cmd, warning); err != nil {
+				return err
+			}
+
+			s, err := w.client.ControlWorkflow(cmd.Context(), w.function, w.name, args[2], "restart", command)
 			if err != nil {
 				return err
 			}
@@ -265,4 +283,21 @@ func newWorkflowRestart(t *clusterTarget) *cobra.Command {
 	c.Flags().IntVar(&from.Count, "count", 1, "with --from, select the `N`th step with that name")
 	c.Flags().StringVar(&from.Type, "type", "do", "with --from, the step's `TYPE`: do, sleep or waitForEvent")
 	return c
+}
+
+func newWorkflowRm(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use:   "rm FUNCTION WORKFLOW ID",
+		Short: "Delete an instance",
+		Long: "Rm deletes the instance's parameters, results and events, and frees its ID. An unfinished instance ends as with\n" +
+			"terminate. On a terminal, rm asks for confirmation.",
+		Example: "  perigee workflow rm shop order 1001",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := t.controlInstance(cmd, args, "delete", admin.WorkflowCommand{}, "deleting the instance "+args[2]+" cannot be undone")
+			if err != nil {
+				return err
+			}
+			return t.printResult(cmd, s, "deleted the instance %s\n", args[2])
+		},
+	}
 }

@@ -49,12 +49,18 @@ func (w selectedWorkflow) withAllSteps(ctx context.Context, id string) (admin.Wo
 }
 
 func printInstance(w io.Writer, instance admin.WorkflowInstance) {
+	events := ""
+	if instance.Events > 0 {
+		events = fmt.Sprint(instance.Events, " waiting")
+	}
+
 	for _, field := range [][2]string{
 		{"id", instance.ID},
 		{"status", instance.Status},
 		{"details", instanceDetails(instance.WorkflowSummary)},
 		{"created", instance.Created.UTC().Format(time.RFC3339)},
-		{"time", formatSpan(instance.Created, instance.Ended)},
+		{"time", formatSpan(instance.Began(), instance.Ended)},
+		{"events", events},
 		{"params", printableText(instance.Params)},
 		{"output", printableText(instance.Output)},
 	} {
@@ -75,11 +81,11 @@ func stepTable(instance admin.WorkflowInstance) *display.Table {
 		}
 		// A step that was running when its instance ended has no end of its own.
 		ended := cmp.Or(s.Ended, instance.Ended)
-		out.AddRow(printableText(s.Label()), s.Type, s.Status, attempts, "+"+formatSpan(instance.Created, s.Started), formatSpan(s.Started, ended), stepDetails(s))
+		out.AddRow(printableText(s.Label()), s.Type, s.Status, attempts, "+"+formatSpan(instance.Began(), s.Started), formatSpan(s.Started, ended), stepDetails(s))
 
 		for _, a := range s.Attempts {
 			if a.Error != nil && (s.AttemptCount > 1 || s.Error == nil) {
-				out.AddRow(fmt.Sprint("  attempt ", a.Number), "", "errored", "", "+"+formatSpan(instance.Created, a.Started), formatSpan(a.Started, a.Ended), formatException(a.Error))
+				out.AddRow(fmt.Sprint("  attempt ", a.Number), "", "errored", "", "+"+formatSpan(instance.Began(), a.Started), formatSpan(a.Started, a.Ended), formatException(a.Error))
 			}
 		}
 	}

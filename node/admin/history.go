@@ -92,8 +92,12 @@ func (c Change) Description() string {
 		ActionClusterInit:     "created the cluster",
 		ActionClusterRestore:  "restored the cluster from a backup",
 
-		ActionWorkflowTerminate: "terminated an instance of Workflow " + target + " of " + c.Function,
-		ActionWorkflowRestart:   "restarted an instance of Workflow " + target + " of " + c.Function,
+		ActionWorkflowTerminate:      "terminated an instance of Workflow " + target + " of " + c.Function,
+		ActionWorkflowPause:          "paused an instance of Workflow " + target + " of " + c.Function,
+		ActionWorkflowResume:         "resumed an instance of Workflow " + target + " of " + c.Function,
+		ActionWorkflowResumeRestored: "resumed the restored instances of Workflow " + target + " of " + c.Function,
+		ActionWorkflowDelete:         "deleted an instance of Workflow " + target + " of " + c.Function,
+		ActionWorkflowRestart:        "restarted an instance of Workflow " + target + " of " + c.Function,
 	}[c.Action]
 	if !known {
 		text = string(c.Action) + " " + cmp.Or(c.Function, target)
@@ -155,8 +159,13 @@ const (
 	ActionObjectsImport Action = "objects_import"
 	ActionObjectsDrop   Action = "objects_drop"
 
-	ActionWorkflowTerminate Action = "workflow_terminate"
-	ActionWorkflowRestart   Action = "workflow_restart"
+	// Target is the Workflow. The ID of an instance is not recorded.
+	ActionWorkflowPause          Action = "workflow_pause"
+	ActionWorkflowResume         Action = "workflow_resume"
+	ActionWorkflowResumeRestored Action = "workflow_resume_restored"
+	ActionWorkflowDelete         Action = "workflow_delete"
+	ActionWorkflowTerminate      Action = "workflow_terminate"
+	ActionWorkflowRestart        Action = "workflow_restart"
 )
 
 // The actions that concern the cluster.

@@ -2,9 +2,12 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"strconv"
 	"time"
@@ -51,11 +54,16 @@ func (e *WorkflowError) String() string { return e.Name + ": " + e.Message }
 // WorkflowInstance describes an instance with some of its steps. Parameters and results are JSON, unless they are cut off.
 type WorkflowInstance struct {
 	WorkflowSummary
-	Params string         `json:"params,omitempty"`
-	Output string         `json:"output,omitempty"`
-	Offset int            `json:"offset"` // the number of steps before Steps
-	Steps  []WorkflowStep `json:"steps"`
+	Params  string         `json:"params,omitempty"`
+	Output  string         `json:"output,omitempty"`
+	Started time.Time      `json:"started,omitzero"` // when its first step began, which a restart renews
+	Events  int            `json:"events,omitempty"` // those that no step has taken yet
+	Offset  int            `json:"offset"`           // the number of steps before Steps
+	Steps   []WorkflowStep `json:"steps"`
 }
+
+// Began returns when the instance's latest run began, as far as that is known.
+func (i WorkflowInstance) Began() time.Time { return cmp.Or(i.Started, i.Created) }
 
 // WorkflowStep describes a step that an instance has reached.
 type WorkflowStep struct {
@@ -122,10 +130,26 @@ func (c *Client) WorkflowInstances(ctx context.Context, function, workflow strin
 	return page, err
 }
 
+// ErrNoInstance matches the error of WorkflowInstance if there is no such instance or Workflow.
+var ErrNoInstance = errors.New("no such instance")
+
+type noInstanceError struct{ error }
+
+func (noInstanceError) Is(target error) bool { return target == ErrNoInstance }
+
 // WorkflowInstance describes an instance with up to 1,000 steps from an offset. A negative offset counts from the end.
 func (c *Client) WorkflowInstance(ctx context.Context, function, workflow, id string, offset int) (instance WorkflowInstance, err error) {
 	query := url.Values{"id": {id}, "offset": {strconv.Itoa(offset)}}
-	err = c.get(ctx, workflowPath(function, workflow)+"/instance?"+query.Encode(), &instance)
+	resp, err := c.do(ctx, http.MethodGet, workflowPath(function, workflow)+"/instance?"+query.Encode(), nil)
+	if err != nil {
+		return instance, err
+	}
+	defer resp.Body.Close()
+
+	err = c.decode(resp, &instance)
+	if resp.StatusCode == http.StatusNotFound {
+		err = noInstanceError{err}
+	}
 	return instance, err
 }
 
@@ -135,12 +159,14 @@ func (c *Client) ResumeUnlistedInstances(ctx context.Context, function, workflow
 	return c.post(ctx, workflowPath(function, workflow)+"/resume-restored", nil, &WorkflowCounts{})
 }
 
-// ControlWorkflow sends an instance one of the commands create, event, pause, resume, terminate and restart.
+// ControlWorkflow sends an instance one of the commands create, event, pause, resume, terminate, restart and delete.
 func (c *Client) ControlWorkflow(ctx context.Context, function, workflow, id, command string, args WorkflowCommand) (after WorkflowSummary, _ error) {
-	body, err := json.Marshal(args)
-	if err != nil {
+	var body bytes.Buffer
+	encoder := json.NewEncoder(&body)
+	encoder.SetEscapeHTML(false) // an escape has six bytes, which count towards the node's limit
+	if err := encoder.Encode(args); err != nil {
 		return after, err
 	}
-	err = c.post(ctx, workflowPath(function, workflow)+"/"+url.PathEscape(command)+"?id="+url.QueryEscape(id), bytes.NewReader(body), &after)
+	err := c.post(ctx, workflowPath(function, workflow)+"/"+url.PathEscape(command)+"?id="+url.QueryEscape(id), &body, &after)
 	return after, err
 }

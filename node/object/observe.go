@@ -158,7 +158,7 @@ func objectPath(class, name string, id objectdb.ID) string {
 const (
 	// failureMemory is how long Failures reports a failure.
 	failureMemory = 5 * time.Minute
-	// droppedAlarmMemory is longer, because no caller sees that failure and the alarm does not come back. The same holds for a Workflow.
+	// droppedAlarmMemory is longer, because no caller sees that failure and the alarm does not come back.
 	droppedAlarmMemory = time.Hour
 )
 
@@ -167,7 +167,7 @@ type Failure struct {
 	Function     string
 	DroppedAlarm bool   // dropped alarms are counted separately, so that other failures do not hide them
 	LateAlarm    bool   // so are late ones
-	Workflow     string // the name of a Workflow whose instances are late, or else have ended with an error
+	Workflow     string // the name of a Workflow whose instances are late
 	Object       string // the latest, as /CLASS/NAME
 	Reason       string // reason for the latest failure
 	Count        int
@@ -175,7 +175,7 @@ type Failure struct {
 }
 
 func (f Failure) expired() bool {
-	if f.DroppedAlarm || (f.Workflow != "" && !f.LateAlarm) {
+	if f.DroppedAlarm {
 		return time.Since(f.Last) >= droppedAlarmMemory
 	}
 	return time.Since(f.Last) >= failureMemory
@@ -223,7 +223,7 @@ func (s *Service) recordFailureOf(ref objectdb.Ref, path, cause, reason string) 
 		}
 	}
 	key := failureKey{function: ref.Function, droppedAlarm: cause == failureAlarm, lateAlarm: cause == failureLateAlarm}
-	if workflow, ok := perigee.WorkflowOfClass(ref.Namespace); ok && (key.lateAlarm || cause == failureWorkflow) {
+	if workflow, ok := perigee.WorkflowOfClass(ref.Namespace); ok && key.lateAlarm {
 		key.workflow = workflow
 	}
 	s.recordFailure(key, path, cause, reason)

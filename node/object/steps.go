@@ -25,7 +25,7 @@ func (o *object) newWorkflow(name string) *mailbox.Workflow {
 	if !ok {
 		return nil
 	}
-	return &mailbox.Workflow{Label: workflow + "/" + name, Failed: func(reason string) { o.recordFailure(failureWorkflow, reason) }}
+	return &mailbox.Workflow{Label: workflow + "/" + name, Failed: o.term.service.cfg.Metrics.failures.WithLabelValues(failureWorkflow).Inc}
 }
 
 func isWorkflow(ref objectdb.Ref) bool {

@@ -15,14 +15,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/workflow"
 )
 
 // The instances of a Workflow are objects, whose code is in internal/lang/js/workflows. Deployed programs contain their side of
 // the names and formats in this file.
 
 const (
-	// workflowIndex is the name of the object that lists a Workflow's instances. No instance can have it as its ID.
-	workflowIndex = ".index"
 	// plainJSON precedes a value that is encoded as JSON, and typedJSON any other (js/platform/clone.ts).
 	plainJSON = "1"
 	typedJSON = "2"
@@ -40,52 +39,65 @@ func (e *WorkflowError) Error() string { return e.Message }
 
 var errInterrupted = errors.New("the call was interrupted")
 
-// CallWorkflow sends a request to an instance of one of m's Workflows, or to their index if id is "". The request and the reply
-// are JSON, as js/workflows/protocol.ts describes them.
-func (s *Service) CallWorkflow(ctx context.Context, m *perigee.Manifest, workflow, id string, request any) (json.RawMessage, error) {
-	w, ok := m.Workflows[workflow]
-	if !ok || w.Function != "" {
-		return nil, fmt.Errorf("%s does not implement a Workflow %.80q", m.Name, workflow)
-	}
-	if id == workflowIndex {
-		return nil, &WorkflowError{"instance.invalid_id", "Instance has invalid id"}
-	}
-	jurisdiction, err := objectid.ParseJurisdiction(w.Jurisdiction)
-	if err != nil {
-		return nil, err
-	}
-	arguments, err := json.Marshal([]any{request, rand.Text()}) // the token lets the instance recognize a repetition
+// CallWorkflow sends a request to an instance of one of m's Workflows, or to their index. The request and the reply are JSON, as
+// js/workflows/protocol.ts describes them.
+func (s *Service) CallWorkflow(ctx context.Context, m *perigee.Manifest, workflow, name string, request any) (json.RawMessage, error) {
+	result, err := s.callWorkflowObject(ctx, m, workflow, name, "administer", request, rand.Text()) // the token lets the instance recognize a repetition
 	if err != nil {
 		return nil, err
 	}
 
-	stub := mailbox.Stub{Class: perigee.WorkflowClass(workflow), Name: cmp.Or(id, workflowIndex)}
+	var text string
+	var reply struct{ Refusal *WorkflowError }
+	err = json.Unmarshal(bytes.TrimPrefix(result, []byte(plainJSON)), &text)
+	if err := cmp.Or(err, json.Unmarshal([]byte(text), &reply)); err != nil {
+		return nil, fmt.Errorf("decode the reply of the Workflow %s: %w", workflow, err)
+	}
+	if reply.Refusal != nil {
+		return nil, reply.Refusal
+	}
+	return json.RawMessage(text), nil
+}
+
+// UnlistInstance removes an instance from the index of a Workflow, as the instance does when it is deleted.
+func (s *Service) UnlistInstance(ctx context.Context, m *perigee.Manifest, name, id string) error {
+	_, err := s.callWorkflowObject(ctx, m, name, workflow.IndexName, "report", id, 0)
+	return err
+}
+
+// callWorkflowObject repeats an interrupted call, and returns the encoded result.
+func (s *Service) callWorkflowObject(ctx context.Context, m *perigee.Manifest, workflow, name, method string, arguments ...any) ([]byte, error) {
+	jurisdiction, err := objectid.ParseJurisdiction(m.Workflows[workflow].Jurisdiction)
+	if err != nil {
+		return nil, err
+	}
+	stub := mailbox.Stub{Class: perigee.WorkflowClass(workflow), Name: name}
 	stub.ID = objectid.FromName(stub.Class, stub.Name, jurisdiction).String()
+
+	var encoded bytes.Buffer
+	encoder := json.NewEncoder(&encoded)
+	encoder.SetEscapeHTML(false) // an escape has six bytes
+	if err := encoder.Encode(arguments); err != nil {
+		return nil, err
+	}
+
 	for attempt := 1; ; attempt++ {
-		text, err := s.callMethod(ctx, m, stub, "administer", arguments)
+		result, err := s.callMethod(ctx, m, stub, method, bytes.TrimSpace(encoded.Bytes()))
 		if errors.Is(err, errInterrupted) && attempt < workflowCallAttempts && backoff.Sleep(ctx, workflowCallPause) {
 			continue
 		}
 		if err != nil {
 			return nil, fmt.Errorf("call the Workflow %s: %w", workflow, err)
 		}
-
-		var reply struct{ Refusal *WorkflowError }
-		if err := json.Unmarshal([]byte(text), &reply); err != nil {
-			return nil, fmt.Errorf("decode the reply of the Workflow %s: %w", workflow, err)
-		}
-		if reply.Refusal != nil {
-			return nil, reply.Refusal
-		}
-		return json.RawMessage(text), nil
+		return result, nil
 	}
 }
 
-// callMethod makes an RPC call whose arguments are a JSON array and whose result is a string (js/rpc/call.ts).
-func (s *Service) callMethod(ctx context.Context, m *perigee.Manifest, stub mailbox.Stub, method string, arguments []byte) (result string, _ error) {
+// callMethod makes an RPC call whose arguments are a JSON array, and returns the encoded result (js/rpc/call.ts).
+func (s *Service) callMethod(ctx context.Context, m *perigee.Manifest, stub mailbox.Stub, method string, arguments []byte) ([]byte, error) {
 	open, err := caller{s.budgetOf(m.Name), s, m}.Find(ctx, stub)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 
 	answers := make(firstAnswer, 1)
@@ -95,17 +107,16 @@ func (s *Service) callMethod(ctx context.Context, m *perigee.Manifest, stub mail
 
 	select {
 	case <-ctx.Done():
-		return "", context.Cause(ctx)
+		return nil, context.Cause(ctx)
 	case f := <-answers:
-		text, isResult := bytes.CutPrefix(f.Data, []byte("="+plainJSON))
+		result, isResult := bytes.CutPrefix(f.Data, []byte("="))
 		switch {
 		case f.Kind == mailbox.FrameLast && isResult:
-			err := json.Unmarshal(text, &result)
-			return result, err
+			return result, nil
 		case f.Kind == mailbox.FrameRefused || f.Code == socket.CloseRestart:
-			return "", fmt.Errorf("%w: %.300s", errInterrupted, f.Data)
+			return nil, fmt.Errorf("%w: %.300s", errInterrupted, f.Data)
 		}
-		return "", fmt.Errorf("%.300s", failureIn(f.Data))
+		return nil, fmt.Errorf("%.300s", failureIn(f.Data))
 	}
 }
 

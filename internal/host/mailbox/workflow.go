@@ -7,7 +7,6 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/socket"
-	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 
 // StepGrace is how long a deploy, a drain or a move waits for the running steps of a Workflow.
@@ -15,8 +14,8 @@ const StepGrace = 30 * time.Second
 
 // Workflow follows the steps of an object that belongs to a Workflow. The guest's side is js/workflows/pass.ts.
 type Workflow struct {
-	Label  string              // names the instance in its log lines
-	Failed func(reason string) // called when the instance has ended with an error
+	Label  string // names the instance in its log lines
+	Failed func() // called when the instance has ended with an error
 
 	hasRun       atomic.Bool
 	atCheckpoint atomic.Bool
@@ -121,9 +120,9 @@ func (m *Mailbox) renewOp(*hostcall.Call) (any, error) {
 	return nil, nil
 }
 
-// workflowFailedOp implements workflow.failed(reason).
-func (m *Mailbox) workflowFailedOp(c *hostcall.Call) (any, error) {
-	m.guest.Object.Workflow.Failed(truncate.UTF8(c.String(0), maxErrorBytes))
+// workflowFailedOp implements workflow.failed(reason). The status takes the reason from the index.
+func (m *Mailbox) workflowFailedOp(*hostcall.Call) (any, error) {
+	m.guest.Object.Workflow.Failed()
 	return nil, nil
 }
 

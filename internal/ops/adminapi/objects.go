@@ -213,6 +213,10 @@ func (api *Objects) exportObject(o objectRequest, ref objectdb.Ref) (any, error)
 }
 
 func (api *Objects) deleteObject(o objectRequest, ref objectdb.Ref) (any, error) {
+	if name, ok := perigee.WorkflowOfClass(o.namespace); ok {
+		return nil, group.Errorf(http.StatusConflict, "%s holds the instances of a Workflow, whose list would keep this one: use `perigee workflow rm %s %s ID`", o.namespace, o.function, name)
+	}
+
 	err := api.Store.Delete(o.Context(), ref)
 	if err == nil || isNotFound(err) { // an object that hibernates has only its sockets
 		reset, errReset := objectdb.AtOwner(o.Context(), api.Store, ref, func(owner objectdb.Owner) (bool, error) {

@@ -13,22 +13,25 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/objectapi"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/object"
+	"github.com/perigee-edge/perigee/node/workflow"
 )
 
 // maxWorkflowCommandBytes leaves room around the largest payload, which the instance enforces.
 const maxWorkflowCommandBytes = 2 << 20
 
-// workflowCommands has the action that the history records for each command. Like the writes of clients, most get none.
+// workflowCommands has the action that the history records for each command. Like the writes of clients, some get none.
 var workflowCommands = map[string]admin.Action{
 	"create":    "",
 	"event":     "",
-	"pause":     "",
-	"resume":    "",
+	"pause":     admin.ActionWorkflowPause,
+	"resume":    admin.ActionWorkflowResume,
 	"terminate": admin.ActionWorkflowTerminate,
 	"restart":   admin.ActionWorkflowRestart,
+	"delete":    admin.ActionWorkflowDelete,
 }
 
 // workflowRoute is objectRoute for the routes below /v1/workflows. It checks that the live revision implements the Workflow, and
@@ -53,11 +56,15 @@ func (api *Objects) workflowRoute(serve func(objectRequest) (any, error)) http.H
 }
 
 func (api *Objects) countWorkflowInstances(o objectRequest) (any, error) {
-	return api.callWorkflow(o, "", map[string]any{"op": "count"})
+	return api.readIndex(o, workflow.Request{Op: "count"}, admin.WorkflowCounts{Counts: map[string]int{}})
 }
 
 func (api *Objects) resumeUnlistedInstances(o objectRequest) (any, error) {
-	return api.callWorkflow(o, "", map[string]any{"op": "resumeRestored"})
+	result, err := api.callWorkflow(o, workflow.IndexName, workflow.Request{Op: "resumeRestored"})
+	if err == nil {
+		api.recordWorkflowCommand(o, admin.ActionWorkflowResumeRestored)
+	}
+	return result, err
 }
 
 func (api *Objects) listWorkflowInstances(o objectRequest) (any, error) {
@@ -65,18 +72,15 @@ func (api *Objects) listWorkflowInstances(o objectRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	request := map[string]any{"op": "list", "limit": limit}
-	if after := o.URL.Query().Get("after"); after != "" {
-		request["after"] = after
-	}
+	request := workflow.Request{Op: "list", Limit: limit, After: o.URL.Query().Get("after")}
 	if status := o.URL.Query().Get("status"); status != "" {
 		i := slices.IndexFunc(admin.WorkflowStatuses, func(known string) bool { return strings.EqualFold(known, status) })
 		if i < 0 {
 			return nil, group.Errorf(http.StatusBadRequest, "unknown status %.40q: use one of %s", status, strings.Join(admin.WorkflowStatuses, ", "))
 		}
-		request["status"] = admin.WorkflowStatuses[i]
+		request.Status = admin.WorkflowStatuses[i]
 	}
-	return api.callWorkflow(o, "", request)
+	return api.readIndex(o, request, admin.WorkflowPage{Instances: []admin.WorkflowSummary{}})
 }
 
 func (api *Objects) showWorkflowInstance(o objectRequest) (any, error) {
@@ -84,7 +88,16 @@ func (api *Objects) showWorkflowInstance(o objectRequest) (any, error) {
 	if err != nil {
 		return nil, group.Errorf(http.StatusBadRequest, "invalid parameter offset: expected a number of steps")
 	}
-	return api.callInstance(o, map[string]any{"op": "show", "offset": offset, "limit": objectapi.MaxPage})
+	id, err := o.instanceID()
+	if err != nil {
+		return nil, err
+	}
+
+	result, err := api.readWorkflow(o, id, workflow.Request{Op: "show", Offset: offset, Limit: objectapi.MaxPage})
+	if isNotFound(err) {
+		return nil, o.errNoInstance(id)
+	}
+	return result, err
 }
 
 func (api *Objects) controlWorkflowInstance(o objectRequest) (any, error) {
@@ -95,7 +108,7 @@ func (api *Objects) controlWorkflowInstance(o objectRequest) (any, error) {
 	request.Op = o.PathValue("command")
 	action, known := workflowCommands[request.Op]
 	if !known {
-		return nil, group.Errorf(http.StatusNotFound, "unknown command %.40q: use create, event, pause, resume, terminate or restart", request.Op)
+		return nil, group.Errorf(http.StatusNotFound, "unknown command %.40q: use create, event, pause, resume, terminate, restart or delete", request.Op)
 	}
 
 	body := json.NewDecoder(http.MaxBytesReader(nil, o.Body, maxWorkflowCommandBytes))
@@ -104,23 +117,93 @@ func (api *Objects) controlWorkflowInstance(o objectRequest) (any, error) {
 		return nil, group.Errorf(http.StatusBadRequest, "invalid arguments: %v: expected a JSON object with at most 1 MiB of data", err)
 	}
 
-	result, err := api.callInstance(o, request)
-	if err == nil && action != "" { // the history reaches all nodes, so it names no instance
-		api.Changes.RecordStateCommand(access.CallerKey(o.Request), admin.Change{Action: action, Function: o.function, Target: o.PathValue("workflow")})
+	id, err := o.instanceID()
+	if err != nil {
+		return nil, err
+	}
+
+	// The history has one entry for all the instances that a restore has paused, which may be thousands.
+	if request.Op == "resume" && api.storedInstance(o, id).IsRestored() {
+		action = ""
+	}
+
+	result, err := api.callWorkflow(o, id, request)
+	if request.Op == "delete" && isNotFound(err) {
+		// The index has no other way to forget an instance whose object was deleted directly, or is missing from a backup.
+		result, err = api.unlistInstance(o, id)
+	}
+	if err == nil && action != "" {
+		api.recordWorkflowCommand(o, action)
 	}
 	return result, err
 }
 
-// callInstance calls the instance in the parameter id.
-func (api *Objects) callInstance(o objectRequest, request any) (json.RawMessage, error) {
-	id := o.URL.Query().Get("id")
-	if id == "" {
-		return nil, group.Errorf(http.StatusBadRequest, "the parameter id is missing: give the ID of an instance")
-	}
-	return api.callWorkflow(o, id, request)
+// recordWorkflowCommand names no instance. An ID can name a person, and the history stays on all nodes after it is deleted.
+func (api *Objects) recordWorkflowCommand(o objectRequest, action admin.Action) {
+	api.Changes.RecordStateCommand(access.CallerKey(o.Request), admin.Change{Action: action, Function: o.function, Target: o.PathValue("workflow")})
 }
 
-// callWorkflow calls an instance, or the Workflow's index if the ID is "".
+// storedInstance returns the zero value after an error.
+func (api *Objects) storedInstance(o objectRequest, id string) (s admin.WorkflowSummary) {
+	if result, err := api.readWorkflow(o, id, workflow.Request{Op: "show", Limit: 1}); err == nil {
+		_ = json.Unmarshal(result, &s)
+	}
+	return s
+}
+
+// unlistInstance removes an instance that does not exist from the index, and fails if that does not list it either.
+func (api *Objects) unlistInstance(o objectRequest, id string) (json.RawMessage, error) {
+	name := o.PathValue("workflow")
+	summary, err := workflow.Ask(o.Context(), api.Store, o.live, name, workflow.IndexName, workflow.Request{Op: "find", ID: id})
+	if isNotFound(err) || errors.Is(err, objectdb.ErrNoReports) {
+		return nil, o.errNoInstance(id)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return summary, api.Service.UnlistInstance(o.Context(), o.live, name, id)
+}
+
+// instanceID returns the parameter id.
+func (o objectRequest) instanceID() (string, error) {
+	switch id := o.URL.Query().Get("id"); id {
+	case "":
+		return "", group.Errorf(http.StatusBadRequest, "the parameter id is missing: give the ID of an instance")
+	case workflow.IndexName:
+		return "", errInvalidInstanceID(id)
+	default:
+		return id, nil
+	}
+}
+
+func errInvalidInstanceID(id string) error {
+	return group.Errorf(http.StatusBadRequest, "invalid ID %.100q: use up to 100 letters, digits, hyphens and underscores, with no hyphen first, "+
+		"and none of the reserved IDs batch, terminate, terminateAll and cf_ with 64 hexadecimal digits", id)
+}
+
+func (o objectRequest) errNoInstance(id string) error {
+	return group.Errorf(http.StatusNotFound, "the Workflow %s has no instance %.100q: `perigee workflow ls %s %[1]s` lists them", o.PathValue("workflow"), id, o.function)
+}
+
+// readIndex returns empty until the first instance has created the index.
+func (api *Objects) readIndex(o objectRequest, request workflow.Request, empty any) (any, error) {
+	result, err := api.readWorkflow(o, workflow.IndexName, request)
+	if isNotFound(err) {
+		return empty, nil
+	}
+	return result, err
+}
+
+// readWorkflow describes an instance or the index, without running its code if the primary's release allows that.
+func (api *Objects) readWorkflow(o objectRequest, id string, request workflow.Request) (json.RawMessage, error) {
+	result, err := workflow.Ask(o.Context(), api.Store, o.live, o.PathValue("workflow"), id, request)
+	if errors.Is(err, objectdb.ErrNoReports) {
+		return api.callWorkflow(o, id, request)
+	}
+	return result, err
+}
+
+// callWorkflow calls an instance or the index.
 func (api *Objects) callWorkflow(o objectRequest, id string, request any) (json.RawMessage, error) {
 	name := o.PathValue("workflow")
 	result, err := api.Service.CallWorkflow(o.Context(), o.live, name, id, request)
@@ -135,9 +218,9 @@ func (api *Objects) callWorkflow(o objectRequest, id string, request any) (json.
 	// The messages are Cloudflare's, which programs match on. They name no next step.
 	switch instance := o.function + " " + name + " " + id; refusal.Code {
 	case "instance.not_found":
-		return nil, group.Errorf(http.StatusNotFound, "the Workflow %s has no instance %.100q: `perigee workflow ls %s %[1]s` lists them", name, id, o.function)
+		return nil, o.errNoInstance(id)
 	case "instance.invalid_id":
-		return nil, group.Errorf(http.StatusBadRequest, "invalid ID %.100q: use up to 100 letters, digits, hyphens and underscores", id)
+		return nil, errInvalidInstanceID(id)
 	case "instance.already_exists":
 		return nil, group.Errorf(http.StatusConflict, "the instance %s already exists: choose another ID, or run it again with `perigee workflow restart %s`", id, instance)
 	case "instance.cannot_terminate", "instance.not_running":

@@ -4,13 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
-	"github.com/perigee-edge/perigee/node/object"
 )
 
 // lockedDatabaseWarnings explains the SQLITE_BUSY errors of the databases whose primary is this node.
@@ -37,7 +35,7 @@ func (s *Snapshot) refusedWriteWarnings() (out []admin.Problem) {
 func (s *Snapshot) failingObjectWarnings() (out []admin.Problem) {
 	for _, f := range s.ObjectFailures {
 		if f.Workflow != "" {
-			out = append(out, workflowWarning(f))
+			out = append(out, overdueWorkflowWarning(f))
 			continue
 		}
 		what := "were reset or turned calls away"
@@ -51,20 +49,6 @@ func (s *Snapshot) failingObjectWarnings() (out []admin.Problem) {
 			f.Function, what, f.Count, f.Last.UTC().Format(time.RFC3339), f.Object, f.Reason)))
 	}
 	return out
-}
-
-// workflowWarning reports the instances of a Workflow that have failed or are overdue.
-func workflowWarning(f object.Failure) admin.Problem {
-	kind, what, filter := admin.ProblemWorkflowFailing, "have failed", " --status errored"
-	if f.LateAlarm {
-		kind, what, filter = admin.ProblemWorkflowOverdue, "were overdue, because the node lacks CPU time or memory, or the budget is spent", ""
-	}
-	latest := strings.TrimPrefix(f.Object, "/"+perigee.WorkflowClass(f.Workflow)+"/")
-	p := functionProblem(kind, admin.SeverityWarning, f.Function, "perigee workflow ls", fmt.Sprintf(
-		"instances of the Workflow %s of %s %s (%d so far, most recently %s at %s): %q",
-		f.Workflow, f.Function, what, f.Count, latest, f.Last.UTC().Format(time.RFC3339), f.Reason))
-	p.Command += " " + f.Workflow + filter
-	return p
 }
 
 // failingInstanceWarnings explains why the clients of a single instance on this node have recently lost their sockets.

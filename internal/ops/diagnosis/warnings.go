@@ -43,7 +43,7 @@ func (s *Snapshot) localWarnings() (out []admin.Problem) {
 			out = append(out, functionProblem(admin.ProblemQueue, admin.SeverityWarning, w.Function, "perigee queue ls", w.Text))
 		}
 	}
-	return slices.Concat(out, s.lockedDatabaseWarnings(), s.refusedWriteWarnings(), s.exhaustedBufferWarnings(), s.failingObjectWarnings(), s.failingInstanceWarnings(), s.containerWarnings(),
+	return slices.Concat(out, s.lockedDatabaseWarnings(), s.refusedWriteWarnings(), s.exhaustedBufferWarnings(), s.failingObjectWarnings(), s.workflowWarnings(), s.failingInstanceWarnings(), s.containerWarnings(),
 		s.ownProblems(admin.ProblemQuarantine, admin.SeverityWarning, "perigee node ls", s.quarantineWarnings()),
 		s.ownProblems(admin.ProblemNodeOverfull, admin.SeverityWarning, "perigee ls", s.OverfullWarnings),
 		s.diskSpaceWarnings(),

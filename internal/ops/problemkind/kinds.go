@@ -479,7 +479,7 @@ var All = []Kind{
 	{
 		Name:        "workflow_failing",
 		Severity:    "warning",
-		Description: "In the last hour, an instance of a Workflow has ended with an error. A failed attempt that is retried does not count.",
+		Description: "In the last hour, an instance of a Workflow has ended with an error, and has not been restarted or deleted since. A failed attempt that is retried does not count.",
 		QuotesGuest: true,
 		Headline:    Headline{"function %s has failed Workflow instances", "%d functions have failed Workflow instances"},
 	},
@@ -489,6 +489,12 @@ var All = []Kind{
 		Description: "In the last 5 minutes, an instance of a Workflow was at least 10 seconds late to start or to continue after a wait, for lack of CPU time, memory or budget.",
 		QuotesGuest: true,
 		Headline:    Headline{"function %s has overdue Workflow instances", "%d functions have overdue Workflow instances"},
+	},
+	{
+		Name:        "workflow_stalled",
+		Severity:    "warning",
+		Description: "A restore has paused instances of a Workflow, or the live revision lacks a Workflow whose instances are unfinished or past their retention.",
+		Headline:    Headline{"function %s has stalled Workflow instances", "%d functions have stalled Workflow instances"},
 	},
 	{
 		Name:          "state_few_nodes",

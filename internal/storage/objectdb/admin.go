@@ -77,6 +77,8 @@ type command struct {
 	Prefix    string  `json:"prefix,omitempty"`
 	Limit     int     `json:"limit,omitempty"`
 	SQL       string  `json:"sql,omitempty"`
+
+	Request json.RawMessage `json:"request,omitempty"` // of Report
 }
 
 const maxCommandBytes = 2 << 20

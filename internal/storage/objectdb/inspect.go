@@ -23,6 +23,9 @@ const (
 	maxShownBytes   = 4 << 10 // bytes of a value that an operator sees
 )
 
+// unknownOperation begins the refusal of a newer command, in every release.
+const unknownOperation = "the primary does not know the operation"
+
 // inspection is an operator's command on a cell's leader.
 type inspection struct {
 	*Service
@@ -107,8 +110,15 @@ func (in inspection) examine(ctx context.Context, operation string, object Objec
 		return in.read(ctx, &sqlrun.Call{Request: &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: in.SQL}}, Each: true}})
 	case "find":
 		return object, nil
+	case "report":
+		var result any
+		err := in.withReader(ctx, object, func(r Reader) (err error) {
+			result, err = in.report(r, in.Request)
+			return err
+		})
+		return result, err
 	}
-	return nil, group.Errorf(http.StatusBadRequest, "the primary does not know the operation %.40q: upgrade that node", operation)
+	return nil, group.Errorf(http.StatusBadRequest, "%s %.40q: upgrade that node", unknownOperation, operation)
 }
 
 func (in inspection) namespaces() ([]Namespace, error) {

@@ -12,6 +12,7 @@ import (
 const (
 	keyTable       = sqlrun.ReservedPrefix + "KV"
 	createKeyTable = "CREATE TABLE IF NOT EXISTS " + keyTable + " (key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID"
+	selectValue    = "SELECT value FROM " + keyTable + " WHERE key = ?"
 	findTable      = "SELECT 1 FROM sqlite_schema WHERE name = ?"
 
 	// afterAllKeys is not UTF-8, and sorts after all text that is.
@@ -70,7 +71,7 @@ func (st *Storage) Get(ctx context.Context, key string) (value string, err error
 		return value, context.Cause(st.ctx)
 	}
 	if err := st.readKeys(ctx, func(d sqlrun.Direct) {
-		d.Exec("SELECT value FROM "+keyTable+" WHERE key = ?", func(row sqlrun.Row) bool { value = string(row.Bytes(0)); return false }, key)
+		d.Exec(selectValue, func(row sqlrun.Row) bool { value = string(row.Bytes(0)); return false }, key)
 	}); err != nil {
 		return "", err
 	}

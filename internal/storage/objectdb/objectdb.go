@@ -94,7 +94,7 @@ type Config struct {
 }
 
 // Service is one node's part in the storage of all objects. Its methods are safe for concurrent use, except for Register,
-// HandleAlarms, HandleInUse, HandleAnyInUse and ObserveDroppedAlarms.
+// HandleAlarms, HandleReports, HandleInUse, HandleAnyInUse and ObserveDroppedAlarms.
 type Service struct {
 	cfg      Config
 	pool     *sqlrun.Pool
@@ -102,6 +102,7 @@ type Service struct {
 	work     sync.WaitGroup // the goroutines of the terms
 
 	runAlarm     func(context.Context, Alarm) error
+	report       func(Reader, []byte) (any, error)
 	alarmDropped func(Alarm, error)             // may be nil
 	inUse        func(*replica.Group, Ref) bool // may be nil
 	anyInUse     func(*replica.Group) bool      // may be nil

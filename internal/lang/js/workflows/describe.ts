@@ -1,4 +1,4 @@
-// Describes an instance for `perigee workflow` and the dashboard.
+// Summarizes an instance for its index and for commands. Only nodes of release 0.10 ask for more: later ones read the storage.
 import { decode } from '../platform/clone.ts';
 import { maxShortResult, readEncoded, records, type Run, type Step } from './history.ts';
 import { isFinal, type Status, type Summary } from './protocol.ts';

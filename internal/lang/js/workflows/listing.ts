@@ -1,5 +1,5 @@
 // The index of a Workflow: the object that lists its instances. They report to it in the background, so it may lag behind them,
-// and no instance depends on it.
+// and no instance depends on it. Nodes read its table (node/workflow/index.go), so the schema may only be added to.
 import { host } from '../host.ts';
 import type { DurableObjectStorage } from '../objects/storage.ts';
 import { DurableObject } from '../rpc/classes.ts';
@@ -55,7 +55,7 @@ export class Listing extends DurableObject {
     return resumed && resumed.restoredAt === host<number>('storage.restoredAt') ? resumed.time : undefined;
   }
 
-  /** Answers the node. */
+  /** Answers the node. Only those of release 0.10 ask for a list or for counts. */
   administer(request: ListRequest): string {
     const restoredAt = host<number>('storage.restoredAt');
     if (request.op === 'resumeRestored') write('resumed', { time: Math.max(Date.now(), restoredAt), restoredAt } satisfies Resumed);
