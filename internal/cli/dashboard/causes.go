@@ -1,7 +1,9 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 const (
 	sampledFailures = 500 // latest requests of each kind of failure in which causes are looked for
 	maxCauses       = 5
+	maxCauseRoutes  = 5
 )
 
 // causeList has the most frequent reasons why a function's requests failed or were refused.
@@ -97,6 +100,30 @@ func (t *traffic) errorOnset() (start, end time.Time) {
 		}
 	}
 	return start, end
+}
+
+// routeCount is the share of a route in a cause. The name "" stands for all that are not listed.
+type routeCount struct {
+	Name  string
+	Count int
+}
+
+// RouteCounts lists the routes of a cause, the most frequent first, or nothing if it has only one.
+func (r causeRow) RouteCounts() (counts []routeCount) {
+	if len(r.Routes) < 2 {
+		return nil
+	}
+
+	names := slices.SortedFunc(maps.Keys(r.Routes), func(a, b string) int { return cmp.Or(cmp.Compare(r.Routes[b], r.Routes[a]), cmp.Compare(a, b)) })
+	others := r.Count
+	for _, name := range names[:min(len(names), maxCauseRoutes)] {
+		counts = append(counts, routeCount{name, r.Routes[name]})
+		others -= r.Routes[name]
+	}
+	if others > 0 {
+		counts = append(counts, routeCount{"", others})
+	}
+	return counts
 }
 
 // Badge names the kind of failure.

@@ -93,3 +93,14 @@ func TestTabsOfFunctionOutsideScopeExplainTheRefusal(t *testing.T) {
 	}
 	s.expect("/functions/checkout/revisions", "Keep the cart")
 }
+
+func TestCauseCountsEachOfItsRoutes(t *testing.T) {
+	requests := []*admin.Request{{Method: "GET", Path: "/payouts", Status: 500, Time: time.Now()}}
+	for range 12 {
+		requests = append(requests, &admin.Request{Method: "POST", Path: "/pay/card", Status: 500})
+	}
+	rows := newCauseList(result[[]*admin.Request]{Value: requests}, time.Time{}, nil, nil).Rows
+	if got, want := rows[0].RouteCounts(), []routeCount{{"POST /pay/card", 12}, {"GET /payouts", 1}}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

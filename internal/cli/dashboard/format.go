@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
+	"github.com/perigee-edge/perigee/internal/sys/truncate"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -38,6 +39,7 @@ func templateFuncs() template.FuncMap {
 		"ago": formatAgo, "bytes": formatBytes, "count": formatCount, "ms": formatMillis, "percent": formatPercent, "plural": plural,
 		"rate": formatRate, "statusHealth": statusHealth, "errorHealth": errorHealth, "join": join, "sentence": sentence, "runBadge": runBadge, "splitBadge": splitBadge,
 		"splitFailing": splitFailing, "parts": partBars, "workflowBadge": workflowBadge, "elapsed": elapsed,
+		"shorten": truncate.WithEllipsis, "instancePath": instancePath,
 		"clock":     func(t time.Time) string { return t.Local().Format(time.TimeOnly) },
 		"timestamp": func(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") },
 		"duration":  func(d any) string { return formatMillis(toFloat(d) / 1e6) },

@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -118,6 +119,18 @@ func (v *visit) ProblemText(p admin.Problem) string {
 	return suggest.Complete(text, v.server.cfg.Flags)
 }
 
+// ProblemLink returns the tab of a function that shows most about one of its problems.
+func (*visit) ProblemLink(p admin.Problem) string {
+	path := "/functions/" + p.Subject.Function
+	switch p.Kind {
+	case admin.ProblemWorkflowFailing:
+		return path + "/workflows?status=errored"
+	case admin.ProblemWorkflowOverdue, admin.ProblemWorkflowStalled:
+		return path + "/workflows"
+	}
+	return path
+}
+
 // ProblemDetails returns the lines of a hint that the pages fold away.
 func (v *visit) ProblemDetails(p admin.Problem) []string {
 	p.Message = suggest.Complete(p.Message, v.server.cfg.Flags)
@@ -156,14 +169,11 @@ func changesPage(v *visit) page {
 // requestIDPattern matches a request ID, by itself or in a pasted Perigee-Receipt header.
 var requestIDPattern = regexp.MustCompile(`(?:^|\bid=)([0-9a-f]{12,64})(?:$|[;,\s])`)
 
-// serveSearch redirects to the function, node, region or request that the text names, or else to the matching functions.
+// serveSearch redirects to the function, node, region, request or Workflow instance that the text names, or else to the matching functions.
 func (s *Server) serveSearch(w http.ResponseWriter, r *http.Request) {
 	v := s.newVisit(r, navigationPatience)
 	text := strings.ToLower(strings.TrimSpace(v.Query.Get("q")))
-	target := localURL("/functions", url.Values{"q": {text}})
-	if id := requestIDPattern.FindStringSubmatch(text); id != nil {
-		target = "/requests/" + id[1]
-	}
+	var target string
 	if v.loadNodes() {
 		for _, n := range v.Nodes {
 			if string(n.ID) == text {
@@ -172,9 +182,16 @@ func (s *Server) serveSearch(w http.ResponseWriter, r *http.Request) {
 				target = localURL("/nodes", url.Values{"region": {string(n.Region)}})
 			}
 		}
-		if slices.ContainsFunc(v.functionsQuery().load(v).Value, func(f admin.FunctionStatus) bool { return f.Name == text }) {
+		functions := v.functionsQuery().load(v).Value
+		if slices.ContainsFunc(functions, func(f admin.FunctionStatus) bool { return f.Name == text }) {
 			target = "/functions/" + url.PathEscape(text)
 		}
+		if target == "" {
+			target = v.findInstance(functions, strings.TrimSpace(v.Query.Get("q")))
+		}
 	}
-	http.Redirect(w, r, target, http.StatusSeeOther)
+	if id := requestIDPattern.FindStringSubmatch(text); id != nil && target == "" {
+		target = "/requests/" + id[1]
+	}
+	http.Redirect(w, r, cmp.Or(target, localURL("/functions", url.Values{"q": {text}})), http.StatusSeeOther)
 }

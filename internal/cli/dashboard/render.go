@@ -98,7 +98,8 @@ func (s *Server) render(r *http.Request, load pageLoader, patience time.Duration
 	return v, nil
 }
 
-// streamPage sends the page's content whenever it changes. Each event is a JSON string.
+// streamPage sends the page's content whenever it changes. Each message is a JSON string. In between, the event "unchanged"
+// lets the browser tell a quiet cluster from a process that is suspended.
 func (s *Server) streamPage(w http.ResponseWriter, r *http.Request, load pageLoader) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	var sent template.HTML
@@ -114,6 +115,8 @@ func (s *Server) streamPage(w http.ResponseWriter, r *http.Request, load pageLoa
 			encoder.SetEscapeHTML(false)
 			_ = encoder.Encode(sent) // Flush reports a write error
 			fmt.Fprint(w, "\n")
+		} else {
+			fmt.Fprint(w, "event: unchanged\ndata:\n\n")
 		}
 		if http.NewResponseController(w).Flush() != nil || !backoff.Sleep(r.Context(), renderInterval) {
 			return

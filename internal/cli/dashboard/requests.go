@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -68,7 +69,25 @@ func logsTab(v *visit, f *admin.FunctionStatus) page {
 	text := strings.ToLower(strings.TrimSpace(v.Query.Get("q")))
 	lines := v.followLogs(f, text)
 	lines.Items = groupByRequest(lines.Items)
-	return page{Template: "function-logs", Title: "Logs", Commands: []string{logsCommand(f.Name, text)}, Data: lines}
+	return page{Template: "function-logs", Title: "Logs", Commands: []string{logsCommand(f.Name, text)}, Data: logList{lines, f.Function}}
+}
+
+// logList has log lines of a function.
+type logList struct {
+	feedView[*admin.LogLine]
+	function *perigee.Function
+}
+
+// instanceLabel begins the lines of a Workflow's instance.
+var instanceLabel = regexp.MustCompile(`^\[([^/\]]+)/(\w[\w-]*)\] `)
+
+// Link returns the page of the instance that has written a line, or else that of its request. No gateway has seen the IDs under
+// which an instance runs.
+func (l logList) Link(line *admin.LogLine) string {
+	if label := instanceLabel.FindStringSubmatch(line.Text); label != nil && slices.Contains(ownWorkflows(l.function), label[1]) {
+		return instancePath(l.function.Name, label[1], label[2])
+	}
+	return "/requests/" + line.Request
 }
 
 // groupByRequest takes lines newest first. It keeps the latest request first, but puts the lines of each request in the
@@ -113,7 +132,7 @@ func (v *visit) followLogs(fn *admin.FunctionStatus, text string) feedView[*admi
 type requestView struct {
 	*admin.Request
 	Events []*admin.Request
-	Logs   *feedView[*admin.LogLine] // nil if the function did not run or no longer exists
+	Logs   *logList // nil if the function did not run or no longer exists
 }
 
 func requestPage(v *visit) page {
@@ -138,7 +157,7 @@ func requestPage(v *visit) page {
 	r := requestView{Request: found.Value.Request, Events: found.Value.Events}
 	if r.Function != "" && !r.Refused {
 		if f := v.functionQuery(r.Function).load(v); f.Value != nil {
-			r.Logs = new(v.followLogs(f.Value, id))
+			r.Logs = &logList{v.followLogs(f.Value, id), f.Value.Function}
 			slices.Reverse(r.Logs.Items)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"strings"
 	"sync"
 )
@@ -51,6 +52,35 @@ func (s *sessions) signedIn(r *http.Request) bool {
 		}
 	}
 	return false
+}
+
+// wantedPageCookie holds the page that a browser has asked for before it signed in, because the link in the terminal may be older.
+func (s *sessions) wantedPageCookie(value string, maxAge int) *http.Cookie {
+	return &http.Cookie{Name: s.cookieName + "-page", Value: value, Path: "/", MaxAge: maxAge, HttpOnly: true, SameSite: http.SameSiteLaxMode}
+}
+
+func (s *sessions) rememberWantedPage(w http.ResponseWriter, r *http.Request) {
+	const lifetimeSeconds = 10 * 60
+	if !r.URL.Query().Has("token") {
+		http.SetCookie(w, s.wantedPageCookie(url.QueryEscape(r.URL.RequestURI()), lifetimeSeconds))
+	}
+}
+
+// takeWantedPage returns "/" if there is none. Any server on the same host can set the cookie, so it is not trusted.
+func (s *sessions) takeWantedPage(w http.ResponseWriter, r *http.Request) string {
+	deletion := s.wantedPageCookie("", -1)
+	c, err := r.Cookie(deletion.Name)
+	if err != nil {
+		return "/"
+	}
+	http.SetCookie(w, deletion)
+
+	text, _ := url.QueryUnescape(c.Value)
+	page, err := url.ParseRequestURI(text)
+	if err != nil {
+		return "/"
+	}
+	return localURL(page.EscapedPath(), page.Query())
 }
 
 // guard sets the security headers and rejects requests that another site made the browser send.
@@ -107,11 +137,16 @@ func (s *Server) requireSession(next http.Handler) http.Handler {
 				SameSite: http.SameSiteLaxMode,
 			})
 			query.Del("token")
-			http.Redirect(w, r, localURL(r.URL.EscapedPath(), query), http.StatusSeeOther)
+			target := localURL(r.URL.EscapedPath(), query)
+			if target == "/" {
+				target = s.sessions.takeWantedPage(w, r)
+			}
+			http.Redirect(w, r, target, http.StatusSeeOther)
 		case s.sessions.signedIn(r):
 			next.ServeHTTP(w, r)
 		default:
 			if strings.Contains(r.Header.Get("Accept"), "text/html") {
+				s.sessions.rememberWantedPage(w, r)
 				if token, isNew := s.sessions.issue(); isNew && s.cfg.OnNewLink != nil {
 					s.cfg.OnNewLink(s.linkWith(token))
 				}

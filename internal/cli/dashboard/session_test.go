@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"net/http"
+	"net/http/cookiejar"
 	"net/url"
 	"strings"
 	"testing"
@@ -26,6 +27,25 @@ func TestLoginTokenWorksOnce(t *testing.T) {
 	}
 	if resp, _ := s.do("GET", "/?token="+token); resp.StatusCode != http.StatusUnauthorized {
 		t.Errorf("second use: %s", resp.Status)
+	}
+}
+
+func TestSigningInLeadsToPageThatBrowserHasAskedFor(t *testing.T) {
+	s := serve(t, newFakeCluster(1, 1), Config{})
+	for asked, want := range map[string]string{"/nodes?region=fra": "/nodes?region=fra", "/?token=used": "/"} {
+		s.client.Jar, _ = cookiejar.New(nil)
+		link := strings.TrimPrefix(s.Link(), s.url)
+		s.do("GET", asked, "Accept", "text/html")
+		for _, want := range []string{want, "/"} {
+			if resp, _ := s.do("GET", link); resp.Header.Get("Location") != want {
+				t.Errorf("after %s, the link leads to %s, want %s", asked, resp.Header.Get("Location"), want)
+			}
+		}
+	}
+
+	resp, _ := s.do("GET", "/?token=", "Cookie", s.sessions.wantedPageCookie(url.QueryEscape("//example.com/a"), 0).String())
+	if got := resp.Header.Get("Location"); got != "/example.com/a" {
+		t.Errorf("a foreign cookie leads to %s", got)
 	}
 }
 

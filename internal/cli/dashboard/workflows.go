@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -20,11 +21,14 @@ import (
 const (
 	shownInstances = 50
 	shownSteps     = 200
+	// searchedWorkflows limits the queries of one search. The tab of a function searches all of its Workflows.
+	searchedWorkflows = 50
 )
 
-// workflowList is a Workflow with its newest instances.
+// workflowList is a Workflow with a page of its instances.
 type workflowList struct {
 	Name      string
+	After     string // where the page begins; "" = with the newest
 	Counts    result[admin.WorkflowCounts]
 	Instances result[admin.WorkflowPage]
 }
@@ -34,24 +38,89 @@ func (l workflowList) Statuses() []string {
 	return slices.DeleteFunc(slices.Clone(admin.WorkflowStatuses), func(status string) bool { return l.Counts.Value.Counts[status] == 0 })
 }
 
+// ownWorkflows returns the names of the Workflows that a function implements.
+func ownWorkflows(fn *perigee.Function) []string {
+	declared := fn.Live.Manifest.Workflows
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(declared)), func(name string) bool { return declared[name].Function != "" })
+}
+
+func instancePath(function, workflow, id string) string {
+	return "/functions/" + function + "/workflows/" + url.PathEscape(workflow) + "/" + url.PathEscape(id)
+}
+
+// workflowsTab takes the parameters status and id for all Workflows, and page, which is "WORKFLOW CURSOR", for one.
 func workflowsTab(v *visit, f *admin.FunctionStatus) page {
-	filter := url.Values{"status": {v.Query.Get("status")}, "limit": {fmt.Sprint(shownInstances)}}
+	paged, cursor, _ := strings.Cut(v.Query.Get("page"), " ")
+	id := strings.TrimSpace(v.Query.Get("id"))
 	commands := []string{"workflow ls " + f.Name}
 	var lists []workflowList
-	for _, name := range slices.Sorted(maps.Keys(f.Live.Manifest.Workflows)) {
-		if f.Live.Manifest.Workflows[name].Function != "" {
-			continue
-		}
+	for _, name := range ownWorkflows(f.Function) {
 		counts := workflowQuery(v, f, name, "counts", func(ctx context.Context, c Cluster) (admin.WorkflowCounts, error) {
 			return c.WorkflowCounts(ctx, f.Name, name)
 		}).start(v)
-		instances := workflowQuery(v, f, name, filter.Encode(), func(ctx context.Context, c Cluster) (admin.WorkflowPage, error) {
-			return c.WorkflowInstances(ctx, f.Name, name, filter)
-		}).load(v)
-		lists = append(lists, workflowList{name, counts(), instances})
+
+		l := workflowList{Name: name}
+		if name == paged {
+			l.After = cursor
+		}
+		if id == "" {
+			l.Instances = v.instancesQuery(f, name, l.After).load(v)
+		} else {
+			l.Instances = pageOfOne(v.instanceQuery(f, name, id).load(v))
+		}
+		l.Counts = counts()
+
+		lists = append(lists, l)
 		commands = append(commands, "workflow ls "+f.Name+" "+name)
 	}
 	return page{Template: "function-workflows", Title: "Workflows", Commands: commands, Data: lists}
+}
+
+func (v *visit) instancesQuery(f *admin.FunctionStatus, workflow, after string) query[admin.WorkflowPage] {
+	filter := url.Values{"status": {v.Query.Get("status")}, "limit": {fmt.Sprint(shownInstances)}, "after": {after}}
+	return workflowQuery(v, f, workflow, filter.Encode(), func(ctx context.Context, c Cluster) (admin.WorkflowPage, error) {
+		return c.WorkflowInstances(ctx, f.Name, workflow, filter)
+	})
+}
+
+// instanceQuery has the value nil if the instance does not exist.
+func (v *visit) instanceQuery(f *admin.FunctionStatus, workflow, id string) query[*admin.WorkflowInstance] {
+	return workflowQuery(v, f, workflow, "instance "+id, func(ctx context.Context, c Cluster) (*admin.WorkflowInstance, error) {
+		instance, err := c.WorkflowInstance(ctx, f.Name, workflow, id, -shownSteps)
+		if errors.Is(err, admin.ErrNoInstance) {
+			return nil, nil
+		}
+		return &instance, err
+	})
+}
+
+func pageOfOne(instance result[*admin.WorkflowInstance]) result[admin.WorkflowPage] {
+	r := result[admin.WorkflowPage]{OK: instance.OK, Err: instance.Err}
+	if instance.Value != nil {
+		r.Value.Instances = []admin.WorkflowSummary{instance.Value.WorkflowSummary}
+	}
+	return r
+}
+
+// findInstance returns the page of the first instance with an ID, or "".
+func (v *visit) findInstance(functions []admin.FunctionStatus, id string) string {
+	var paths []string
+	var results []func() result[*admin.WorkflowInstance]
+	for _, f := range functions {
+		for _, name := range ownWorkflows(f.Function) {
+			if !f.OutOfScope && len(results) < searchedWorkflows {
+				paths = append(paths, instancePath(f.Name, name, id))
+				results = append(results, v.instanceQuery(&f, name, id).start(v))
+			}
+		}
+	}
+
+	for i, await := range results {
+		if await().Value != nil {
+			return paths[i]
+		}
+	}
+	return ""
 }
 
 // workflowQuery returns a query that goes through a node which may handle a Workflow's data.
@@ -87,7 +156,7 @@ func (v *visit) nodeForWorkflow(fn *perigee.Function, workflow string) perigee.N
 // timeline is the data of an instance's page.
 type timeline struct {
 	Workflow string
-	Instance result[admin.WorkflowInstance]
+	Instance result[*admin.WorkflowInstance]
 	Rows     []timelineRow
 	Start    time.Time // the ends of the axis
 	End      time.Time
@@ -95,9 +164,13 @@ type timeline struct {
 
 type timelineRow struct {
 	admin.WorkflowStep
+	Offset  string // from the beginning of the run
 	Elapsed string
 	Bars    []timelineBar
 }
+
+// OmittedAttempts returns the number of early attempts that the instance no longer stores.
+func (r timelineRow) OmittedAttempts() int { return r.AttemptCount - len(r.Attempts) }
 
 // timelineBar is a period of a step. X and Width are fractions of the axis.
 type timelineBar struct {
@@ -108,9 +181,10 @@ type timelineBar struct {
 
 func instanceTab(v *visit, f *admin.FunctionStatus) page {
 	workflow, id := v.request.PathValue("workflow"), v.request.PathValue("id")
-	instance := workflowQuery(v, f, workflow, "instance "+id, func(ctx context.Context, c Cluster) (admin.WorkflowInstance, error) {
-		return c.WorkflowInstance(ctx, f.Name, workflow, id, -shownSteps)
-	}).load(v)
+	instance := v.instanceQuery(f, workflow, id).load(v)
+	if instance.OK && instance.Value == nil {
+		return notFound("The Workflow " + workflow + " has no instance " + id + ". It may have been deleted, or its retention has ended.")
+	}
 
 	p := page{Template: "function-instance", Title: id, Data: newTimeline(workflow, instance, v.Now)}
 	if instance.OK { // the names are otherwise arbitrary text from the URL
@@ -119,7 +193,11 @@ func instanceTab(v *visit, f *admin.FunctionStatus) page {
 	return p
 }
 
-func newTimeline(workflow string, instance result[admin.WorkflowInstance], now time.Time) timeline {
+func newTimeline(workflow string, instance result[*admin.WorkflowInstance], now time.Time) timeline {
+	if !instance.OK {
+		return timeline{Instance: instance}
+	}
+
 	t := timeline{Workflow: workflow, Instance: instance, End: cmp.Or(instance.Value.Ended, now)}
 	steps := instance.Value.Steps
 	if len(steps) == 0 {
@@ -129,7 +207,7 @@ func newTimeline(workflow string, instance result[admin.WorkflowInstance], now t
 	t.Start = steps[0].Started
 	for _, s := range steps {
 		ended := cmp.Or(s.Ended, t.End)
-		row := timelineRow{WorkflowStep: s, Elapsed: display.Elapsed(ended.Sub(s.Started))}
+		row := timelineRow{WorkflowStep: s, Offset: display.Elapsed(s.Started.Sub(instance.Value.Began())), Elapsed: display.Elapsed(ended.Sub(s.Started))}
 
 		// The attempts are drawn over this bar, which remains visible between them.
 		row.Bars = append(row.Bars, t.bar(s.Started, ended, "wait", "Waiting"))

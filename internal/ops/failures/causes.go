@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -18,6 +19,7 @@ type Cause struct {
 	First     time.Time
 	Count     int
 	Revisions []perigee.RevisionID // sorted; empty if the function did not run
+	Routes    map[string]int       // Count by routestats.RouteOf
 }
 
 // Text describes the cause in the words of its latest request.
@@ -47,10 +49,11 @@ func Causes(requests []*admin.Request) []Cause {
 		}
 		k := key{r.Status, variablePart.ReplaceAllString(reason(r), "0")}
 		if _, known := index[k]; !known {
-			index[k], causes = len(causes), append(causes, Cause{Latest: r, First: r.Time})
+			index[k], causes = len(causes), append(causes, Cause{Latest: r, First: r.Time, Routes: map[string]int{}})
 		}
 		c := &causes[index[k]]
 		c.Count++
+		c.Routes[routestats.RouteOf(r.Method, r.Path)]++
 		if r.Time.After(c.Latest.Time) {
 			c.Latest = r
 		} else if r.Time.Before(c.First) {

@@ -1,6 +1,9 @@
 // Keeps the page up to date and adds the controls that need a script. The server renders all content.
 import { drawCharts } from "./charts.js";
 
+/** The server sends an event every second or two. After this many milliseconds without one, the page is out of date. */
+const maxSilence = 8000;
+
 const root = document.documentElement;
 const pause = /** @type {HTMLButtonElement} */ (document.getElementById("pause"));
 
@@ -9,6 +12,8 @@ let events;
 /** @type {string | undefined} content that has been received but not shown yet */
 let pending;
 let pointerDown = false;
+/** @type {ReturnType<typeof setTimeout> | undefined} */
+let silence;
 
 /** @param {"live" | "paused" | "offline"} state */
 function showConnection(state) {
@@ -33,14 +38,26 @@ function update() {
   drawCharts();
 }
 
+function awaitEvent() {
+  clearTimeout(silence);
+  silence = setTimeout(() => showConnection("offline"), maxSilence);
+}
+
 /** Follows the page's event stream. Hidden tabs do not, so they cost the cluster nothing. */
 function connect() {
   events?.close();
+  clearTimeout(silence);
   pending = undefined;
   if (pause.ariaPressed === "true") return showConnection("paused");
   if (document.hidden) return;
   events = new EventSource(location.pathname + location.search);
+  awaitEvent();
+  events.addEventListener("unchanged", () => {
+    awaitEvent();
+    if (root.dataset.connection === "offline") showConnection("live");
+  });
   events.addEventListener("message", ({ data }) => {
+    awaitEvent();
     pending = JSON.parse(data);
     update();
   });
