@@ -55,13 +55,15 @@ func (c *Client) Create(ctx context.Context, spec Spec) (*Instance, error) {
 	if err != nil {
 		return nil, err
 	}
+	if !resp.OwnAddress {
+		conn.Close()
+		closeDescriptors(resp.fds)
+		return nil, errOutdated
+	}
+
 	in, err := newInstance(conn, spec, resp.fds)
 	if err != nil {
 		return nil, err
-	}
-	if !resp.OwnAddress {
-		in.Close()
-		return nil, errOutdated
 	}
 	in.client, in.id, in.fallback = c, resp.ID, resp.Fallback
 	return in, nil
