@@ -19,7 +19,6 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/internal/test/need"
@@ -104,7 +103,6 @@ func (f function) deploy(t *testing.T, cluster *devcluster.Cluster) {
 
 	p, err := project.Load(dir, project.Options{})
 	must(t, err)
-	defaults.Select(p.Manifest, defaults.Current)
 	archive, err := p.PackContext(t.Context(), t.Output(), nil)
 	must(t, err)
 	content := archive.Open()

@@ -20,7 +20,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
@@ -43,7 +42,6 @@ type server struct {
 	origin  *origin
 	url     string
 	client  *http.Client
-	release string // whose defaults the function has; "" = the current one
 	warning string // about the function's startup
 }
 
@@ -118,7 +116,6 @@ func (s *server) deploy(dir string, manifest ...string) {
 
 	p, err := project.Load(dir, project.Options{})
 	s.must(err)
-	defaults.Select(p.Manifest, cmp.Or(s.release, defaults.Current))
 	archive, err := p.PackContext(t.Context(), t.Output(), nil)
 	s.must(err)
 	body := archive.Open()

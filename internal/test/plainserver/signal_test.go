@@ -65,15 +65,14 @@ env.CALLEE = "` + callee + `"
 	)
 	inherited := []departure{{"chat", "token", true}, {"forwards", "canceledleft, ", true}}
 	for _, c := range []struct {
-		name, manifest, wrangler, release string
-		want                              []departure
+		name, manifest, wrangler string
+		want                     []departure
 	}{
 		{name: callee, manifest: worker, want: append(endedCalls, explicitSignal...)},
 		{name: "shared", manifest: worker + `isolation = "shared"`, want: append(endedCalls, explicitSignal...)},
 		{name: "single", manifest: worker + `isolation = "single"`, want: explicitSignal},
 		{name: "v8", manifest: worker + `runtime = "v8"`, want: explicitSignal},
 		{name: "small", manifest: `source = "small.mjs"`, want: []departure{{"waits", "AbortError", true}}},
-		{name: "earlier", manifest: worker, release: "0.8", want: []departure{{"waits", "", true}, {"listens", "", true}}},
 		{name: "events", manifest: worker, wrangler: events, want: []departure{{"listens", "AbortError", true}, {"forwards", "left, written", false}}},
 		{name: "passthrough", manifest: worker, wrangler: passthrough, want: inherited},
 		{name: "v8-passthrough", manifest: worker + `runtime = "v8"`, wrangler: passthrough, want: inherited},
@@ -82,7 +81,7 @@ env.CALLEE = "` + callee + `"
 			if strings.HasPrefix(c.name, "v8") {
 				need.Tool(t, "workerd")
 			}
-			s := &server{t: t, cluster: cluster, origin: &origin{Server: model.Server}, release: c.release}
+			s := &server{t: t, cluster: cluster, origin: &origin{Server: model.Server}}
 			dir := s.copyProject("signal")
 			if c.wrangler != "" {
 				s.must(os.WriteFile(filepath.Join(dir, "wrangler.json"), []byte(`{"main": "worker.mjs", `+c.wrangler+`}`), 0o600))
