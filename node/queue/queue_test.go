@@ -33,9 +33,10 @@ type world struct {
 	state  *state.Service
 	dir    string
 
-	full    atomic.Bool
-	resting atomic.Bool // another process has taken over
-	changed chan struct{}
+	full      atomic.Bool
+	upgrading atomic.Bool // the previous process is still running
+	resting   atomic.Bool // another process has taken over
+	changed   chan struct{}
 
 	mu    sync.Mutex // guards the fields below
 	view  *perigee.View
@@ -77,6 +78,7 @@ func (w *world) deploy(on ...perigee.Trigger) {
 func (w *world) open() {
 	w.state = state.New(state.Config{
 		Dir: filepath.Join(w.dir, "buckets"), Socket: w.socket, Self: perigee.NodeClaims{ID: "a"}, View: w.View,
+		Upgrading: w.upgrading.Load,
 		Full: func() error {
 			if w.full.Load() {
 				return errors.New("no room")
@@ -288,7 +290,7 @@ func TestExternalSendRequiresQueueKey(t *testing.T) {
 	}
 }
 
-// A new process takes over while the old one still has the state and deliveries in flight. It delivers new messages
+// A new process takes over while the old one still has deliveries in flight. It delivers new messages
 // immediately, and the rest after the old process has exited.
 func TestUpgradeDeliversEachMessageOnce(t *testing.T) {
 	var mu sync.Mutex // guards took
@@ -318,8 +320,10 @@ func TestUpgradeDeliversEachMessageOnce(t *testing.T) {
 		<-begun
 	}
 	old.resting.Store(true)
+	old.state.Release()
 
 	next := &world{t: t, dir: old.dir, socket: old.socket, view: old.View(), serve: old.serve}
+	next.upgrading.Store(true)
 	next.open()
 	r, _ = next.start()
 	fn := next.View().Desired.Functions["digest"]
@@ -336,7 +340,7 @@ func TestUpgradeDeliversEachMessageOnce(t *testing.T) {
 		return len(took) == defaultConcurrency+1 && r.List(t.Context(), fn)[0].Waiting == 100-defaultConcurrency
 	})
 	stop()
-	old.state.Close()
+	next.upgrading.Store(false)
 	until(t, "all is done", func() bool { return r.List(t.Context(), fn)[0].Waiting == 0 })
 	mu.Lock()
 	defer mu.Unlock()

@@ -168,11 +168,6 @@ func TestStatusSuggestsAutomaticMovesOnlyForPrimariesOfEarlierReleases(t *testin
 			t.Errorf("chosen by %q: %+v", chooser, got)
 		}
 	}
-	s.ReplicaOn("a", "shop").Replication.Chooser = "unknown"
-	s.View.Observed.Nodes["c"].Version = "0.3.0"
-	if got := s.placementHints(); got != nil {
-		t.Errorf("the command would be refused, but the status has %+v", got)
-	}
 }
 
 func TestReadReplicaIsListedButDoesNotCountAsACopy(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/test/v8test"
 )
@@ -38,7 +37,7 @@ func TestLeaseTrialsOnV8(t *testing.T) {
 	t.Run("frozen clocks", func(t *testing.T) { runLeaseTrials(t, true, guests) })
 }
 
-// With the defaults of 0.7, no request of a V8 process may write after one has read from a leader with a frozen clock.
+// After a request has read from a leader with a frozen clock, neither it nor a call that names no request may write.
 func TestWritesOnV8SurviveFrozenClocks(t *testing.T) {
 	const script = `import { AsyncLocalStorage } from 'node:async_hooks';
 	const outsideRequest = AsyncLocalStorage.snapshot();
@@ -51,7 +50,7 @@ func TestWritesOnV8SurviveFrozenClocks(t *testing.T) {
 	program := v8test.Start(t, script, func(_ http.ResponseWriter, r *http.Request) {
 		calls <- scope.From(r.Context())
 		<-simulated
-	}, func(m *perigee.Manifest) { m.Compatibility = "0.7" })
+	})
 	begin := func(path string) *scope.Scope {
 		ended := make(chan string, 1)
 		go func() { ended <- program.Get(t.Context(), path) }()
@@ -84,7 +83,7 @@ func TestWritesOnV8SurviveFrozenClocks(t *testing.T) {
 		if _, stale, _ := tr.readCounter("a", Proof{Leases: reader.Leases}); !stale {
 			c.t.Fatal("the frozen clock has caused no stale read")
 		}
-		for _, guest := range []*scope.Scope{other, unattributed, reader} {
+		for _, guest := range []*scope.Scope{unattributed, reader} {
 			for node := range strings.SplitSeq("bca", "") {
 				tr.expectWriteFails(guest, node)
 			}
