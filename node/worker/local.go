@@ -81,7 +81,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		return res, err
 	}
 
-	// If the revision has no RPC sessions, the caller falls back to a call that passes only data.
+	// A revision without RPC sessions would take the call for an ordinary request.
 	if !h.rev.Manifest.RPCSessions && rpcsession.Is(r.Header) {
 		signalAccepted(w)
 		rpcsession.Decline(w)

@@ -13,7 +13,8 @@ const (
 // Is reports whether the headers are those of a session.
 func Is(h http.Header) bool { return h[serviceHeader] != nil && h.Get("Content-Type") == mediaType }
 
-// Decline responds in place of a revision without Manifest.RPCSessions. The caller then sends a call that passes only data.
+// Decline responds in place of a revision without Manifest.RPCSessions. The call then fails, unless release 0.10 or an
+// earlier one has built the caller, which repeats it with only data.
 func Decline(w http.ResponseWriter) {
 	w.Header().Set(serviceHeader, "declined")
 	w.WriteHeader(http.StatusNoContent)
