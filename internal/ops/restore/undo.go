@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -31,9 +30,14 @@ func (c *Cluster) Reinstate(ctx context.Context, function string, aside admin.Re
 	if c.Admin.Key == nil {
 		return errors.New("nothing was changed: changing the revision must be signed: add --key")
 	}
-	if i := slices.IndexFunc(live.Kept, func(r *perigee.Revision) bool { return r.ID == id }); i >= 0 {
-		if err := c.checkSecrets(ctx, &live.Kept[i].Manifest); err != nil {
+	if stored := live.ManifestOf(id); stored != nil {
+		m := *stored
+		m.Placement = m.Placement.WithHard(live.Policy()) // as in the promotion below
+		if err := c.checkSecrets(ctx, &m); err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
+		}
+		if err := c.Admin.CheckRestore(ctx, &m); err != nil {
+			return fmt.Errorf("nothing was changed: revision %s cannot serve: %w", id, err)
 		}
 	}
 	if err := reinstate(); err != nil {
