@@ -9,12 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
-// The ends of a link agree on payloads (see bulk.go) when it opens, for the same reason as with headerReadsClient. Earlier
-// releases ignore these names.
 const (
-	// paramPayloads in the request that opens a session says that the caller can read payloads.
-	paramPayloads = "payloads"
-	// headerSession in the response says that the session can read them too, and identifies it.
+	// headerSession in the response that opens a session identifies it.
 	headerSession = "Perigee-Session"
 	// paramSession makes a request the bulk stream of that session. The response repeats headerSession.
 	paramSession = "session"

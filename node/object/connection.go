@@ -37,13 +37,10 @@ type connection struct {
 	fromSession *pipe // set if the session is in this process
 
 	// These are set unless the session is in this process.
-	in            *inbound
-	body          io.Closer
-	primary       perigee.NodeID
-	omitsClient   bool   // the primary runs an earlier release, which cannot read callHead.client
-	omitsTrace    bool   // likewise for callHead.trace
-	predatesCells bool   // the primary neither reads hints and offers, nor confirms abandoned calls
-	session       string // its ID; "" if the primary cannot read payloads
+	in      *inbound
+	body    io.Closer
+	primary perigee.NodeID
+	session string // its ID
 }
 
 // localDial is in the context of a request from this process. serveLink fills it if this node is the primary.
@@ -86,12 +83,8 @@ func (l *link) connect() (*connection, error) {
 	}
 	if !local.done {
 		conn.in, conn.body, conn.primary = newInbound(resp.Body, conn), resp.Body, perigee.NodeID(resp.Header.Get(headerNode))
-		conn.omitsClient, conn.session = resp.Header.Get(headerReadsClient) == "", resp.Header.Get(headerSession)
-		conn.omitsTrace = resp.Header.Get(headerReadsTrace) == ""
-		conn.predatesCells = resp.Header.Get(headerCells) == ""
-		if conn.session != "" {
-			conn.out.splitLargeFrames()
-		}
+		conn.session = resp.Header.Get(headerSession)
+		conn.out.splitLargeFrames()
 	}
 	return conn, nil
 }
@@ -99,20 +92,18 @@ func (l *link) connect() (*connection, error) {
 // headerNode in the response that opens a session names its node.
 const headerNode = "Perigee-Node"
 
-// headerReadsClient in that response says that the session can read callHead.client. The View cannot tell, because two
-// processes share a node's name during an upgrade.
-const headerReadsClient = "Perigee-Reads-Client"
-
-// headerReadsTrace says the same about callHead.trace.
-const headerReadsTrace = "Perigee-Reads-Trace"
-
-// Releases without cells neither send nor read these.
+// paramCaller in the request that opens a session identifies the calling process, and paramDial numbers its connections.
 const (
-	// paramCaller in the request that opens a session identifies the calling process, and paramDial numbers its connections.
 	paramCaller = "caller"
 	paramDial   = "dial"
-	// headerCells in the response says that the session knows about cells.
-	headerCells = "Perigee-Cells"
+)
+
+// Nodes of 0.10 use these parts of the protocol only if the request or the response that opens a session announces them.
+const (
+	paramPayloads     = "payloads"
+	headerReadsClient = "Perigee-Reads-Client"
+	headerReadsTrace  = "Perigee-Reads-Trace"
+	headerCells       = "Perigee-Cells"
 )
 
 // newCall returns the call that opens a session. That changes nothing, so it can be repeated.
@@ -166,7 +157,7 @@ func (s *Service) openSession(t *term, r *http.Request, query url.Values) (*http
 		calls:     map[uint64]*servedCall{},
 		redirects: map[objectKey]mailbox.Frame{},
 	}
-	session.dial, _ = strconv.ParseUint(query.Get(paramDial), 10, 64) // 0 for an earlier release
+	session.dial, _ = strconv.ParseUint(query.Get(paramDial), 10, 64) // every caller sends a number
 	t.endSessionsBefore(session)                                      // a call delayed in an abandoned session must not run after those of this one
 
 	header := http.Header{headerNode: {string(s.cfg.Self.ID)}, headerReadsClient: {"1"}, headerReadsTrace: {"1"}, headerCells: {"1"}}
@@ -174,8 +165,6 @@ func (s *Service) openSession(t *term, r *http.Request, query url.Values) (*http
 		session.out.to, session.out.running = local.conn, true // until connection.start
 	} else {
 		session.in = newInbound(r.Body, session)
-	}
-	if !isLocal && query.Has(paramPayloads) { // the caller can read large frames as separate payloads
 		session.id = rand.Text()
 		session.out.splitLargeFrames()
 		header.Set(headerSession, session.id)
@@ -220,29 +209,7 @@ func (c *connection) start() {
 	}
 	go c.in.deliver()
 	go c.watch()
-	if c.session != "" {
-		go c.runBulkStream()
-	}
-}
-
-// compatible returns a frame in the form that the primary can read.
-func (c *connection) compatible(f frame) frame {
-	if c.omitsTrace && f.head != nil && f.head.trace != nil {
-		head := *f.head
-		head.trace = nil
-		f.head = &head
-	}
-
-	if f.head == nil || (!c.omitsClient && !c.predatesCells) {
-		return f
-	}
-	head := *f.head
-	head.hint, head.offer, head.claimant = "", nil, nil
-	if c.omitsClient {
-		head.client = ""
-	}
-	f.head = &head
-	return f
+	go c.runBulkStream()
 }
 
 func (c *connection) receive(f frame) { c.link.receive(c, f) }

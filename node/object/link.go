@@ -50,13 +50,9 @@ func (l *link) sendLocked(rt *route) {
 		c.link, c.channel, c.refused = l, l.last, false
 		l.calls[c.channel] = c
 		rt.inFlight++
-		l.conn.out.push(l.conn.compatible(frame{c.frames[0], c.channel, c.head.withOffer(rt.lookup.offer, rt.lookup.claimant)}))
+		l.conn.out.push(frame{c.frames[0], c.channel, c.head.withOffer(rt.lookup.offer, rt.lookup.claimant)})
 		for _, f := range c.frames[1:] {
 			l.conn.out.push(frame{Frame: f, channel: c.channel})
-		}
-		if l.conn.predatesCells && c.isAbandonedLocked() {
-			c.leaveLinkLocked()
-			c.leaveRouteLocked()
 		}
 	}
 	rt.queue = nil

@@ -22,7 +22,7 @@ type pipe struct {
 	closed  bool
 	running bool // the goroutine exists, or has finished for good
 
-	splits   bool // the other end can read payloads
+	splits   bool // the other end is in another process
 	payloads payloads
 	bulk     *bulkStream // nil while Read carries the parts
 }

@@ -27,16 +27,13 @@ func FuzzFramesSurviveEncoding(f *testing.F) {
 	})
 }
 
-func TestClientRegionIsSentOnlyToPrimariesThatCanReadIt(t *testing.T) {
-	call := frame{mailbox.Frame{Kind: mailbox.FrameCall}, 1, &callHead{origin: "fra", client: "syd", hint: "oc", offer: &objectdb.Placement{}, claimant: new(uint16(3))}}
-	old := appendFrame(nil, (&connection{omitsClient: true, predatesCells: true}).compatible(call))
-	if want := "\x01\x01\x00\x00\x00\x20" + string(make([]byte, 32)) + "\x00\x00\x03fra"; string(old) != want {
-		t.Errorf("an earlier release gets %q, want %q", old, want)
-	}
-	r := bufio.NewReader(bytes.NewReader(appendFrame(old, (&connection{}).compatible(call))))
-	for _, want := range []string{"", "syd"} {
-		if got, err := readFrame(r); err != nil || string(got.head.client) != want {
-			t.Fatalf("read %+v, %v, want the client %q", got.head, err, want)
+func TestCallKeepsItsClientRegionAndTrace(t *testing.T) {
+	trace := &tracing.Parent{Trace: [16]byte{1, 15: 2}, Span: [8]byte{3, 7: 4}}
+	for _, head := range []*callHead{{id: objectdb.ID{7}}, {id: objectdb.ID{7}, client: "syd", hint: "oc", trace: trace}} {
+		encoded := appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall}, 1, head})
+		got, err := readFrame(bufio.NewReader(bytes.NewReader(encoded)))
+		if err != nil || !reflect.DeepEqual(got.head, head) {
+			t.Errorf("read %+v, %v, want %+v", got.head, err, head)
 		}
 	}
 }
@@ -77,20 +74,5 @@ func TestOneFunctionCannotUseUpTheMemoryForMessages(t *testing.T) {
 	}
 	if s.budgetOf("greedy").Release(75); s.messages.used.Load() != 25 {
 		t.Errorf("%d bytes are reserved", s.messages.used.Load())
-	}
-}
-
-func TestTraceIsSentOnlyToPrimariesThatCanReadIt(t *testing.T) {
-	plain := frame{mailbox.Frame{Kind: mailbox.FrameCall}, 1, &callHead{id: objectdb.ID{7}, client: "syd", hint: "oc"}}
-	traced := plain
-	traced.head = new(*plain.head)
-	traced.head.trace = &tracing.Parent{Trace: [16]byte{1, 15: 2}, Span: [8]byte{3, 7: 4}}
-
-	if got, want := appendFrame(nil, (&connection{omitsTrace: true}).compatible(traced)), appendFrame(nil, plain); !bytes.Equal(got, want) {
-		t.Errorf("an earlier release gets %q, want %q", got, want)
-	}
-	got, err := readFrame(bufio.NewReader(bytes.NewReader(appendFrame(nil, (&connection{}).compatible(traced)))))
-	if err != nil || got.head.trace == nil || !reflect.DeepEqual(got.head, traced.head) {
-		t.Errorf("read %+v, %v, want %+v", got.head, err, traced.head)
 	}
 }

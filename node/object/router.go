@@ -208,14 +208,8 @@ func (c *outgoingCall) Deliver(f mailbox.Frame) {
 		return
 	}
 	l.conn.out.push(frame{Frame: f, channel: c.channel})
-	switch {
-	case !f.Ends():
-	case rt == nil:
+	if f.Ends() && rt == nil {
 		c.leaveLinkLocked()
-	case l.conn.predatesCells:
-		c.leaveLinkLocked()
-		c.leaveRouteLocked()
-		rt.advanceLocked()
 	}
 }
 

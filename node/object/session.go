@@ -22,9 +22,9 @@ type session struct {
 	term *term
 	out  *pipe
 	in   *inbound // nil if the link is in this process
-	id   string   // "" unless the link can have a bulk stream
+	id   string   // names it in the request for its bulk stream; "" if the link is in this process
 
-	caller string // see paramCaller; "" for an earlier release, which cannot follow a redirect
+	caller string // see paramCaller
 	dial   uint64
 
 	receiveMu sync.Mutex      // guards the fields below, and is held while a frame is passed on
@@ -121,11 +121,7 @@ func (s *session) admit(f frame) bool {
 }
 
 func (s *session) reply(channel uint64, head *callHead, f mailbox.Frame) {
-	switch {
-	case !isRedirect(f):
-	case s.caller == "":
-		f = mailbox.CloseFrame(socket.CloseRestart, "the Durable Object is in a cell that this node's release cannot reach: upgrade the node")
-	default:
+	if isRedirect(f) {
 		s.mu.Lock()
 		s.redirects[head.object()] = f
 		s.mu.Unlock()
