@@ -75,7 +75,7 @@ func (rev *revision) searchesForTimers() bool {
 
 // findImageTimer calls findTimer in a throwaway instance.
 func (r *Runtime) findImageTimer(ctx context.Context, rev *revision) (idle time.Duration) {
-	i, err := rev.module.New()
+	i, err := rev.module.NewForStartup()
 	if err != nil {
 		return 0
 	}

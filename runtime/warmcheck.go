@@ -158,7 +158,7 @@ func parseMeasurement(word string) (int, error) {
 
 // repeatWarmUp sends a warm-up request to a throwaway instance, and reports whether it succeeded.
 func (r *Runtime) repeatWarmUp(ctx context.Context, rev *revision, path string) (_ warmUpResult, ok bool) {
-	i, err := rev.module.New()
+	i, err := rev.module.NewForStartup()
 	if err != nil {
 		return warmUpResult{}, false
 	}

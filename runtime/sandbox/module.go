@@ -132,6 +132,7 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 		return err
 	}
 	defer i.destroy()
+	i.turn.Share.Startup = true
 	ctx = i.Begin(ctx, 0) // no fuel limit
 	defer i.releaseTimeSlice()
 	if err := i.Start(ctx); err != nil { // only instantiates: start runs the guest's initialization
@@ -188,6 +189,15 @@ func (m *Module) Get() (*Instance, error) { return m.acquire(true, claim.acquire
 
 // New is like Get, but never returns a pooled instance.
 func (m *Module) New() (*Instance, error) { return m.acquire(false, claim.acquireNow) }
+
+// NewForStartup is like New, for an instance that examines a revision while it loads. It must end with End(false).
+func (m *Module) NewForStartup() (*Instance, error) {
+	i, err := m.New()
+	if err == nil {
+		i.turn.Share.Startup = true
+	}
+	return i, err
+}
 
 // Wait is like Get, or like New if pooled is false, but waits briefly for memory that running instances will release. A
 // module within its fair share also gets the memory of those above theirs; see Instance.OnPreempt.

@@ -34,13 +34,18 @@ type Scheduler struct {
 
 	mu          sync.Mutex // guards the fields below, and the accounts
 	freeCPUs    int
-	accounts    map[string]*account // by function; idle ones are dropped after each period
-	queued      []*account          // those with waiters
-	virtualTime time.Duration       // the highest at which an account was given a slice
+	accounts    map[accountKey]*account // idle ones are dropped after each period
+	queued      []*account              // those with waiters
+	virtualTime time.Duration           // the highest at which an account was given a slice
 	meter       meter
 }
 
-// account is the state of one function.
+type accountKey struct {
+	function string
+	startup  bool
+}
+
+// account is the state of one Share.
 type account struct {
 	virtualTime time.Duration // its CPU time, kept within maxCredit and maxDebt of the Scheduler's
 	used        time.Duration // in the current period
@@ -56,7 +61,7 @@ type waiter struct {
 
 // New returns a Scheduler that lets the given number of computations run at a time.
 func New(cpus int) *Scheduler {
-	return &Scheduler{freeCPUs: cpus, accounts: map[string]*account{}, meter: meter{began: time.Now()}}
+	return &Scheduler{freeCPUs: cpus, accounts: map[accountKey]*account{}, meter: meter{began: time.Now()}}
 }
 
 // PollNetwork makes computations look for network events between their slices, until Close. Call it before the first Turn.
@@ -74,18 +79,18 @@ func (s *Scheduler) Close() error {
 }
 
 // accountLocked returns the account of a function that is about to compete.
-func (s *Scheduler) accountLocked(function string) *account {
-	a := s.accounts[function]
+func (s *Scheduler) accountLocked(key accountKey) *account {
+	a := s.accounts[key]
 	if a == nil {
 		a = &account{virtualTime: -maxCredit}
-		s.accounts[function] = a
+		s.accounts[key] = a
 	}
 	a.virtualTime = max(a.virtualTime, s.virtualTime-maxCredit)
 	return a
 }
 
-func (s *Scheduler) chargeLocked(function string, used time.Duration, now time.Time) {
-	a := s.accountLocked(function)
+func (s *Scheduler) chargeLocked(key accountKey, used time.Duration, now time.Time) {
+	a := s.accountLocked(key)
 	a.virtualTime = min(a.virtualTime+used, s.virtualTime+maxDebt)
 	a.used += used
 	s.measureLocked(now)

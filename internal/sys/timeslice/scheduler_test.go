@@ -10,7 +10,9 @@ import (
 	"time"
 )
 
-func newTurn(s *Scheduler, function string) *Turn { return &Turn{Share: Share{s, function}} }
+func newTurn(s *Scheduler, function string) *Turn {
+	return &Turn{Share: Share{Scheduler: s, Function: function}}
+}
 
 // A waiter that gives up must not consume a time slice.
 func TestWaitingGuestsGetCPUTimeInArrivalOrder(t *testing.T) {
@@ -127,6 +129,31 @@ func TestFunctionsShareCPUTimeEqually(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStartupGetsItsTimeBesideShortWorkOfItsFunction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const slices = 1000
+		s := New(1)
+		defer workload{count: 40, slice: Length, waits: true}.start(t, s, "f")()
+		time.Sleep(period)
+
+		began := time.Now()
+		startup := &Turn{Share: Share{Scheduler: s, Function: "f", Startup: true}}
+		for n := range slices {
+			startup.Next(t.Context(), n)
+			time.Sleep(Length)
+		}
+		startup.End()
+		if took := time.Since(began); took > 2*slices*Length {
+			t.Errorf("%v of computing took %v", slices*Length, took)
+		}
+
+		time.Sleep(period - time.Since(began))
+		if used := s.Usage().ByFunction["f"]; used < period*99/100 {
+			t.Errorf("the function has used %v of %v", used, period)
+		}
+	})
 }
 
 func TestDelayBesideBusyFunctionDependsOnOwnUse(t *testing.T) {

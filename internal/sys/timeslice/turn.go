@@ -26,7 +26,7 @@ func (t *Turn) Next(ctx context.Context, priorSlices int) bool {
 		t.yieldToGoroutines()
 	}
 	s.mu.Lock()
-	a, next := s.accountLocked(t.Share.Function), s.nextLocked()
+	a, next := s.accountLocked(t.Share.key()), s.nextLocked()
 	switch {
 	case t.Held() && (next == nil || a.virtualTime < next.virtualTime): // it keeps its CPU
 	case t.Held():
@@ -48,7 +48,7 @@ func (t *Turn) Next(ctx context.Context, priorSlices int) bool {
 func (t *Turn) yieldToGoroutines() {
 	s, now := t.Share.Scheduler, time.Now()
 	s.mu.Lock()
-	s.chargeLocked(t.Share.Function, now.Sub(t.began), now)
+	s.chargeLocked(t.Share.key(), now.Sub(t.began), now)
 	idleCPU := s.freeCPUs > 0
 	s.mu.Unlock()
 	if idleCPU { // yielding would only move the computation to a CPU with cold caches
@@ -91,7 +91,7 @@ func (t *Turn) End() {
 	s, now := t.Share.Scheduler, time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.chargeLocked(t.Share.Function, now.Sub(t.began), now)
+	s.chargeLocked(t.Share.key(), now.Sub(t.began), now)
 	s.releaseLocked(t.account)
 	s.measureLocked(now)
 	t.account = nil

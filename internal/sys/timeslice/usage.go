@@ -43,11 +43,12 @@ func (s *Scheduler) measureLocked(now time.Time) {
 	}
 	m.last = Usage{Contention: m.contended.Seconds() / elapsed.Seconds(), ByFunction: map[string]time.Duration{}}
 	m.began, m.contended = now, 0
-	for function, a := range s.accounts {
+	for key, a := range s.accounts {
 		if a.used > 0 {
-			m.last.ByFunction[function], a.used = a.used, 0
+			m.last.ByFunction[key.function] += a.used
+			a.used = 0
 		} else if a.running == 0 && len(a.waiting) == 0 {
-			delete(s.accounts, function)
+			delete(s.accounts, key)
 		}
 	}
 }
