@@ -147,10 +147,10 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 			"that it can serve, or deploy it anyway with --rollout all", d.self, err)
 	case !asked:
 		return nil, nil
+	case (bad || answer == "") && probeLackedState(d.gossip.View(), fn, answer):
+		answer, bad = "skipped, because a new function gets its buckets and queues only when it goes live; set `health` to check it earlier", false
 	case answer == "":
 		answer, bad = fmt.Sprintf("no response within %v", timeout), true
-	case bad && probeLackedState(d.gossip.View(), fn, answer):
-		answer, bad = "skipped, because a new function gets its buckets and queues only when it goes live; set `health` to check it earlier", false
 	}
 	return &admin.DeployEvent{
 		Step:     admin.StepAnswered,

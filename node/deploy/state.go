@@ -69,13 +69,17 @@ func startsWithDatabase(m *perigee.Manifest) bool {
 }
 
 // probeLackedState reports whether the probe of a new function failed because prepareStateForProbe did not create its
-// state. The guest's exception then quotes the error of state.Home.
+// state. The guest's exception then quotes the error of state.Home. The binding of a Workflow keeps trying instead, so that the
+// probe has no response and an empty summary.
 func probeLackedState(v *perigee.View, fn *perigee.Function, probeSummary string) bool {
 	if v.Desired.Functions[fn.Name] != nil || fn.Live.Manifest.Health != "" {
 		return false
 	}
 	h, err := state.Home(v, fn.Name)
-	return h == nil && err != nil && strings.Contains(probeSummary, err.Error())
+	if h != nil || err == nil {
+		return false
+	}
+	return strings.Contains(probeSummary, err.Error()) || (probeSummary == "" && len(fn.Live.Manifest.Workflows) > 0)
 }
 
 // uploadOrder returns the nodes to which a new revision is offered: this node if it is suitable, and then the nearest.

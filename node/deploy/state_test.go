@@ -19,6 +19,13 @@ func TestFirstDeployHealthCheckIgnoresErrorsFromBucketsNotYetCreated(t *testing.
 	if probeLackedState(v, fn, "GET /: uncaught exception: TypeError: not a function") {
 		t.Error("another exception is hidden")
 	}
+	if probeLackedState(v, fn, "") {
+		t.Error("a function that hangs is excused")
+	}
+	fn.Live.Manifest.Workflows = map[string]perigee.Workflow{"order": {Class: "Order"}}
+	if !probeLackedState(v, fn, "") {
+		t.Error("a new function is blamed for waiting for its Workflow")
+	}
 	v.Desired.Functions = map[string]*perigee.Function{fn.Name: fn}
 	if probeLackedState(v, fn, summary) {
 		t.Error("the failure of a deployed function is hidden")
