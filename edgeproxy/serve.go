@@ -436,6 +436,9 @@ func (v *requestState) reportFailure() {
 	problem := errorResponseFor(v.err, v.fn)
 	v.rewordRefusal(&problem)
 	v.receipt.Limit = exceededLimit(v.err, v.lastOverload)
+	if v.isTrigger() && v.receipt.Limit == LimitNodeMemory { // see serveTrigger
+		problem.status = http.StatusServiceUnavailable
+	}
 	problem.addLimitRemedy(v.receipt.Limit, v.fn)
 	if problem.causeLabel == faultInternal {
 		v.proxy.log.Warn("cannot run function", "function", v.fn.Name, "id", v.meta.id, "err", v.err)

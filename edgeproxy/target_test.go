@@ -43,6 +43,15 @@ func TestTriggerBypassesRoutesAndClientRateLimit(t *testing.T) {
 	equal(t, "not a trigger", serve("", Target{Function: "hello"}), http.StatusPermanentRedirect)
 }
 
+func TestTriggerThatLackedNodeMemoryLosesNoAttempt(t *testing.T) {
+	for limit, want := range map[string]int{LimitNodeMemory: http.StatusServiceUnavailable, "": http.StatusBadGateway} {
+		p := newProxy(t, newWorld("fra-1"), "fra-1", failing(&GuestError{Kind: FaultMemory, Limit: limit}), newHops())
+		rec, r := httptest.NewRecorder(), request("POST", "/", nil)
+		p.ServeFunction(rec, r.WithContext(perigee.WithTrigger(r.Context(), "queue")), Target{Function: "hello"})
+		equal(t, "status with the limit "+limit, rec.Code, want)
+	}
+}
+
 // recorderWithDeadline accepts write deadlines, as the writer of a call between functions does.
 type recorderWithDeadline struct{ *httptest.ResponseRecorder }
 

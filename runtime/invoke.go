@@ -171,6 +171,9 @@ func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage,
 	r, rev := q.runtime, q.rev
 	defer r.releaseRevision(rev)
 	q.instance.OnPreempt(q.preempt)
+	if isTrigger(q.exchange.Request) {
+		q.instance.OnShortage(q.preempt)
+	}
 	defer func() {
 		usage = q.finishAndRelease()
 		r.config.Metrics.inFlight.Dec()

@@ -3,16 +3,18 @@ package runtime
 import (
 	"context"
 	"errors"
+	"net/http"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// errPreempted ends a request whose memory another function needs.
-var errPreempted error = &GuestError{
+// errPreempted ends a request whose memory another function needs, and a trigger's request that the node has denied memory.
+var errPreempted = &GuestError{
 	Kind:   GuestMemory,
 	Limit:  LimitNodeMemory,
-	Detail: "ended to free memory for other functions, because this function holds more than its share of the node's memory budget",
+	Detail: "ended because the node's memory budget, or this function's share of it, is exhausted",
 }
 
 // allowPooled is the argument with which getInstance and Module.Wait may reuse an instance.
@@ -63,12 +65,31 @@ func (q *invocation) lackedNodeMemory() bool {
 	return strings.HasSuffix(q.instance.Denied(), sandbox.ErrMemory.Error())
 }
 
+// isTrigger reports whether a queue or a schedule has sent a request. A program takes a shortage of the node for an error of its
+// own, which would use up an attempt. So such a request ends with errPreempted instead, and is repeated.
+func isTrigger(req *http.Request) bool { return req.Header["Perigee-Trigger"] != nil }
+
 // preempt ends the request and its background work. Any goroutine may call it.
 func (q *invocation) preempt() {
 	if q.background != nil {
 		q.background.end(errPreempted)
 	}
 	q.abortRequest(errPreempted)
+}
+
+// noteShortage is called before the guest learns that the node has denied it memory. A Workflow would record that as its failure,
+// so it is ended first.
+func (s *resident) noteShortage() {
+	s.shortages.Add(1)
+	s.runtime.countMemoryRefusal(s.rev)
+	if s.object == nil {
+		return
+	}
+
+	s.object.ShortOfMemory()
+	if s.object.Workflow != nil {
+		s.kill(mailbox.ErrShortage)
+	}
 }
 
 // preempt ends the instance and closes its sockets.

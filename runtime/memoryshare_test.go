@@ -67,6 +67,21 @@ func TestDeniedGrowthCountsAsRefusalEvenIfGuestSurvives(t *testing.T) {
 	}
 }
 
+func TestDeniedGrowthEndsTriggerAsShortageOfNode(t *testing.T) {
+	r := open(t, runtime.Config{MemoryBudget: 16 * perigee.MiB})
+	var m Module
+	m.Memory(1, 0)
+	handler(&m, Const(14*16), 0x40, 0, 0x1a, Const64(1)) // asks for 14 MiB, and ignores the result
+	load(t, r, "grows", m.Bytes(), perigee.Limits{})
+
+	req := get("/")
+	req.Header.Set("Perigee-Trigger", "queue")
+	_, err := r.Invoke(t.Context(), "grows", httptest.NewRecorder(), req, nil)
+	if guest, ok := errors.AsType[*runtime.GuestError](err); !ok || guest.Limit != runtime.LimitNodeMemory {
+		t.Errorf("the request ended with %v", err)
+	}
+}
+
 func TestLastNodeQueuesRequestsBehindComputingOnesThatHoldTheMemory(t *testing.T) {
 	r := open(t, runtime.Config{MemoryBudget: 16 * perigee.MiB, DisableLimit: true})
 	var m Module

@@ -56,6 +56,7 @@ type resident struct {
 
 	runningSince atomic.Int64 // Unix nanoseconds at which the guest woke or took its event; 0 while it waits
 	lastEvent    atomic.Int64 // Unix nanoseconds
+	shortages    atomic.Int64 // times that the node has denied it memory
 
 	awaitsOnlyEvents atomic.Bool // the guest is waiting, and has no timers or I/O
 	droppedWithWork  atomic.Bool
@@ -145,6 +146,7 @@ func (s *resident) start() {
 	s.q.outbound.OnOpen = s.watchHandles("outbound requests", stuckAfter)
 	s.q.outbound.Limits.Open += mailbox.SparePlaces // an object's constructor runs before the first event
 	s.q.instance.OnPreempt(s.preempt)
+	s.q.instance.OnShortage(s.noteShortage)
 	go s.run()
 	go s.supervise()
 }
@@ -206,6 +208,8 @@ func (s *resident) closeMailbox(err error) {
 		if s.lease.Failed != nil {
 			s.lease.Failed(failure)
 		}
+	} else if errors.Is(context.Cause(s.ctx), mailbox.ErrShortage) {
+		failure = errPreempted
 	} else {
 		failure = &GuestError{Kind: GuestDeadline, Detail: "the instance was stopped before it had responded"}
 	}

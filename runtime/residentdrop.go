@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	websocket "github.com/perigee-edge/perigee/internal/host/socket"
 )
 
 // When memory is short, instances without pending work end first. After that, new instances are refused, because their
@@ -16,8 +15,6 @@ import (
 
 // dropTimeout limits how long a request waits for the memory of a dropped instance.
 const dropTimeout = time.Second
-
-var errDropped = &mailbox.Reset{Code: websocket.CloseOverloaded, Reason: "the node is short of memory"}
 
 // dropIdleResident ends the least recently used instance without pending work, among the eligible ones. Failing that, it ends
 // a single instance that clients no longer use, because a periodic timer would keep that forever. It reports whether it has
@@ -71,8 +68,8 @@ func (s *resident) drop() bool {
 	if s.object != nil || !s.isIdle() {
 		s.droppedWithWork.Store(true)
 	}
-	s.stop(errDropped.Code, errDropped.Reason)
-	s.kill(errDropped)
+	s.stop(mailbox.ErrShortage.Code, mailbox.ErrShortage.Reason)
+	s.kill(mailbox.ErrShortage)
 	s.rev.logger.Info("resident instance dropped to free memory")
 	return s.awaitEnd()
 }

@@ -123,7 +123,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 		r.config.Metrics.invocations.WithLabelValues(outcomeLabel(usage, err)).Inc()
 	}()
 
-	if err = q.copyResponse(ctx); err == nil {
+	if err = q.copyResponse(ctx, isTrigger(req)); err == nil {
 		return usage, nil
 	}
 
@@ -175,7 +175,8 @@ func (q *residentRequest) usage() Usage {
 	return u
 }
 
-func (q *residentRequest) copyResponse(ctx context.Context) error {
+func (q *residentRequest) copyResponse(ctx context.Context, isTrigger bool) error {
+	shortages := q.resident.shortages.Load()
 	var stop <-chan struct{}
 	for {
 		out, err := q.posted.Next(ctx, stop)
@@ -185,6 +186,9 @@ func (q *residentRequest) copyResponse(ctx context.Context) error {
 		q.meter()
 		if out.Failure != "" {
 			return &GuestError{Kind: GuestTrap, Detail: "the response failed: " + out.Failure}
+		}
+		if isTrigger && out.Status >= http.StatusInternalServerError && q.resident.shortages.Load() != shortages {
+			return errPreempted
 		}
 		q.result.Final = out.Last
 		if out.Socket != nil {

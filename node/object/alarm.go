@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // lateAlarm is the lateness from which Failures reports an alarm. A burst of a few hundred alarms stays below it.
@@ -29,9 +30,14 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 	}
 
 	if isWorkflow(a.Ref) {
-		return t.runSteps(ctx, a)
+		err = t.runSteps(ctx, a)
+	} else {
+		err = t.deliverAlarm(ctx, a)
 	}
-	return t.deliverAlarm(ctx, a)
+	if errors.Is(err, mailbox.ErrShortage) {
+		backoff.Sleep(ctx, rand.N(maxShortagePause))
+	}
+	return err
 }
 
 func (t *term) deliverAlarm(ctx context.Context, a objectdb.Alarm) error {
@@ -56,6 +62,8 @@ func (t *term) deliverAlarm(ctx context.Context, a objectdb.Alarm) error {
 		return objectdb.ErrNotRun
 	}
 
+	shortages := c.object.shortages.Load()
+
 	// The mailbox calls Woken only for an instance that starts while the alarm is waiting.
 	if c.object.mailbox.HasInstance() {
 		c.Woken()
@@ -76,7 +84,12 @@ func (t *term) deliverAlarm(ctx context.Context, a objectdb.Alarm) error {
 			if len(c.taken) > 0 { // select may choose the answer although the start was signaled first
 				s.observeAlarmStart(a)
 			}
-			return s.alarmResult(a, f)
+			err := s.alarmResult(a, f)
+			if err != nil && c.object.shortages.Load() != shortages { // the handler takes that for an exception of its own
+				s.recordLateAlarm(a, "it could not run: "+mailbox.ErrShortage.Reason)
+				return fmt.Errorf("%w: %w", objectdb.ErrNotRun, mailbox.ErrShortage)
+			}
+			return err
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/runtime"
 )
 
 // journalRunner runs objects in Go, through the host operations that JavaScript uses. An object appends the first word of each
@@ -44,7 +45,7 @@ func (r journalRunner) RunObject(ctx context.Context, _ *perigee.Revision, o *ma
 	g := &guest{session: hostcall.NewSession(host, o.Ops, mailbox.Ops(func(context.Context) *mailbox.Mailbox { return o.Mailbox }))}
 	for ctx.Err() == nil && o.Lease.Context.Err() == nil && g.err == nil {
 		if event, _ := g.call("mailbox.next").(int); event != 0 {
-			r.handle(o.Lease.Context, g, event>>4, event&15)
+			r.handle(o, g, event>>4, event&15)
 			continue
 		}
 		o.EndTurn()
@@ -65,8 +66,9 @@ func (r journalRunner) RunObject(ctx context.Context, _ *perigee.Revision, o *ma
 	return restarting
 }
 
-func (r journalRunner) handle(ctx context.Context, g *guest, handle, kind int) {
+func (r journalRunner) handle(o *mailbox.Object, g *guest, handle, kind int) {
 	const kindCall, kindAlarm, kindIdle = 9, 11, 13
+	ctx := o.Lease.Context
 	data, _ := g.call("mailbox.data").(string)
 	switch kind {
 	case kindIdle:
@@ -91,6 +93,15 @@ func (r journalRunner) handle(ctx context.Context, g *guest, handle, kind int) {
 		}
 		g.call("channel.sendText", fmt.Sprintf("%d.%s%s", handle, r.node, g.appendToJournal(word)))
 	case kindAlarm:
+		if short := r.world.shortages.Add(-1); short >= 0 && short%2 == 0 {
+			g.err = &runtime.GuestError{Kind: runtime.GuestMemory, Limit: runtime.LimitNodeMemory}
+			return
+		} else if short >= 0 {
+			o.ShortOfMemory()
+			g.call("channel.sendText", fmt.Sprintf("%d.alarm() failed: out of memory", handle))
+			return
+		}
+
 		var alarm struct{ Token int }
 		g.err = json.Unmarshal([]byte(data), &alarm)
 		if g.call("storage.beginAlarm", alarm.Token) == true {

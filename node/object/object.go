@@ -38,6 +38,7 @@ type object struct {
 	clients   clientregion.Clients
 	memory    atomic.Int64 // bytes of its instance
 	lastEvent atomic.Int64 // Unix nanoseconds
+	shortages atomic.Int64 // times that the node has lacked memory for its instances
 	// outputWaits says whether the instance's latest output had to wait for a replica. That is exact enough to place the primary.
 	outputWaits atomic.Bool
 
@@ -257,31 +258,39 @@ func (o *object) runInstance() *mailbox.Reset {
 	if workflow != nil {
 		workflow.WatchWrites(ops)
 	}
+	o.watchBuffers(ops, workflow != nil)
 
 	// A failure closes the object's sockets, so it waits out a brief shortage of memory.
 	for began := time.Now(); ; {
 		err = s.runner.RunObject(ctx, c.revision, &mailbox.Object{
-			Mailbox:  o.mailbox,
-			Gate:     gate,
-			Class:    c.class,
-			ID:       hex.EncodeToString(o.ref.ID[:]),
-			Name:     name,
-			Within:   jurisdictionOf(o.ref).Group(),
-			Workflow: workflow,
-			Ops:      ops,
-			EndTurn:  storage.Commit,
-			Failed:   o.observeException,
-			Lease:    mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
+			Mailbox:       o.mailbox,
+			Gate:          gate,
+			Class:         c.class,
+			ID:            hex.EncodeToString(o.ref.ID[:]),
+			Name:          name,
+			Within:        jurisdictionOf(o.ref).Group(),
+			Workflow:      workflow,
+			Ops:           ops,
+			EndTurn:       storage.Commit,
+			Failed:        o.observeException,
+			ShortOfMemory: o.noteShortage,
+			Lease:         mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
 		})
 		if !errors.Is(err, runtime.ErrOverloaded) || time.Since(began) > startPatience || !backoff.Sleep(o.life, startRetry) {
 			break
 		}
 	}
 
-	// The result of a step is committed with the start of the next one. If the code between them has crashed, a rollback would
-	// blame the finished step, and run it again.
+	lackedMemory := isShortage(err)
+	if lackedMemory {
+		o.noteShortage()
+		err = mailbox.ErrShortage
+	}
+
+	// The result of a step is committed with the start of the next one. If the code between them has been ended, a rollback would
+	// run the finished step again.
 	crash, hasCrashed := errors.AsType[*runtime.GuestError](err)
-	if hasCrashed && workflow != nil && workflow.AtCheckpoint() {
+	if (hasCrashed || lackedMemory) && workflow != nil && workflow.AtCheckpoint() {
 		storage.Commit()
 	}
 
@@ -294,8 +303,13 @@ func (o *object) runInstance() *mailbox.Reset {
 
 	// A crash is a failed attempt of a step, which the status does not report.
 	if hasCrashed && workflow != nil && workflow.HasRun() {
-		o.noteCrash(name, crash)
-		return &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Workflow instance was reset: " + err.Error()}
+		o.leaveNote(name, noteCrash, crash.Error())
+		return workflowReset(err)
+	}
+	if lackedMemory && workflow != nil && workflow.HasRun() {
+		o.leaveNote(name, noteShortage, err.Error())
+		o.recordFailure(failureOverload, err.Error())
+		return workflowReset(err)
 	}
 
 	// Sleep is invisible to clients. If output or writes may have been lost, the clients must see a reset instead.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/runtime"
 )
 
 // The steps of a Workflow run during the alarms of its objects. So the node keeps steps from starting by refusing those alarms,
@@ -97,9 +97,19 @@ func (s *Service) FinishSteps(ctx context.Context) {
 	}
 }
 
-// noteCrash stores why a Workflow's object has exceeded a limit, so that its next instance can fail the step that was running.
-func (o *object) noteCrash(name string, crash *runtime.GuestError) {
-	const key = "crash" // see js/workflows/history.ts
+// workflowReset makes the callers of a Workflow's object try again.
+func workflowReset(cause error) *mailbox.Reset {
+	return &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Workflow instance was reset: " + cause.Error()}
+}
+
+// The keys of leaveNote; see js/workflows/history.ts.
+const (
+	noteCrash    = "crash"    // it has exceeded a limit, which fails the steps that were running
+	noteShortage = "shortage" // the node has lacked memory, which does not even count as an interruption
+)
+
+// leaveNote stores why an instance of a Workflow's object has ended, for the next one.
+func (o *object) leaveNote(name, key, reason string) {
 	t := o.term
 	ctx, cancel := context.WithTimeout(t.leading, commitWait)
 	defer cancel()
@@ -109,7 +119,7 @@ func (o *object) noteCrash(name string, crash *runtime.GuestError) {
 	}
 	defer storage.Close()
 
-	message, _ := json.Marshal(crash.Error()) // a string can be encoded
+	message, _ := json.Marshal(reason) // a string can be encoded
 	if storage.Put(ctx, objectdb.Pair{Key: key, Value: plainJSON + string(message)}) == nil {
 		storage.Commit()
 		_ = storage.WriteTicket().Wait(ctx)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,6 +31,8 @@ type world struct {
 
 	nodes sync.Map // by ID: the latest *testNode
 	ran   sync.Map // the words that an instance has seen
+
+	shortages atomic.Int64 // the number of alarms that are yet to crash or throw for lack of the node's memory
 }
 
 type testNode struct {

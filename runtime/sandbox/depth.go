@@ -74,7 +74,7 @@ func (i *Instance) reserveForHost(bytes int64) (granted bool) {
 		granted = i.reserveGrowth(bytes)
 	}
 	if !granted {
-		i.memory.denialReason = fmt.Sprintf("needed %d KiB of memory on the host, but %v", bytes>>10, ErrMemory)
+		i.memory.noteShortage(fmt.Sprintf("needed %d KiB of memory on the host", bytes>>10))
 	}
 	return granted
 }

@@ -144,6 +144,10 @@ func (i *Instance) MemoryLimit() int64 { return i.memory.limit }
 // Denied returns the reason that the guest was denied memory, or "" if it was not.
 func (i *Instance) Denied() string { return i.memory.denialReason }
 
+// OnShortage has f called, until End, when the node's budget denies the guest memory, and before the guest learns of that.
+// f must not block.
+func (i *Instance) OnShortage(f func()) { i.memory.onShortage = f }
+
 // Waited returns the time since Begin that the guest was blocked in host functions or waiting for a CPU.
 func (i *Instance) Waited() time.Duration { return i.blockedTime }
 
@@ -172,6 +176,7 @@ func (i *Instance) End(clean bool) {
 		spare += i.memory.suspend(i.privateBytes + idleInstanceOverheadBytes)
 	}
 	i.ctx, i.onTimeSlice, i.timeline = nil, nil, nil
+	i.memory.onShortage = nil
 	m.memoryAccount.leave(i, spare)
 	m.pool.put(i)
 }

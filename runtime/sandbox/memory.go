@@ -18,6 +18,7 @@ type linearMemory struct {
 	peakSize          int64                  // peak size in bytes
 	hostReservedBytes int64                  // bytes reserved by TakeBeside, which count against limit
 	reserve           func(bytes int64) bool // reserves memory for growth
+	onShortage        func()                 // see Instance.OnShortage; may be nil
 	denialReason      string                 // the reason that memory.grow failed, or "" if it has not failed
 }
 
@@ -39,7 +40,7 @@ func (m *linearMemory) Reallocate(size uint64) []byte {
 	}
 	if more := n - m.reservedBytes - m.suspendedBytes; more > 0 {
 		if !m.reserve(more) {
-			m.denialReason = fmt.Sprintf("requested %d KiB of memory, but %v", n>>10, ErrMemory)
+			m.noteShortage(fmt.Sprintf("requested %d KiB of memory", n>>10))
 			return nil
 		}
 		m.reservedBytes += more
@@ -51,6 +52,14 @@ func (m *linearMemory) Reallocate(size uint64) []byte {
 	}
 	m.size, m.peakSize = n, max(m.peakSize, n)
 	return b
+}
+
+// noteShortage records that the node's budget has refused a demand.
+func (m *linearMemory) noteShortage(demand string) {
+	m.denialReason = fmt.Sprintf("%s, but %v", demand, ErrMemory)
+	if m.onShortage != nil {
+		m.onShortage()
+	}
 }
 
 // trimReservation gives up reserved memory that exceeds both need and the peak size. The caller releases the result.

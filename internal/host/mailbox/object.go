@@ -26,6 +26,8 @@ type Object struct {
 	EndTurn func()       // called when the guest has no synchronous code or microtasks left
 	// Failed is called when a handler has thrown an exception.
 	Failed func(requestID, exception string)
+	// ShortOfMemory is called when the node has denied the instance memory. It must not block.
+	ShortOfMemory func()
 }
 
 // Reset is the cause with which an instance ends, and with which its calls and sockets are closed.
@@ -39,6 +41,15 @@ func (r *Reset) Error() string { return r.Reason }
 
 // ErrAsleep ends an instance that has accepted OfferSleep.
 var ErrAsleep = errors.New("the object was idle")
+
+// ErrShortage ends an instance for which the node has no memory.
+var ErrShortage = &Reset{Code: socket.CloseOverloaded, Reason: "the node is short of memory"}
+
+// Abort ends the instance from one of its host operations, and does not return.
+func (m *Mailbox) Abort(c *hostcall.Call, cause *Reset) {
+	m.guest.End(cause)
+	c.Charge(1)
+}
 
 // objectState is the part of a Mailbox that only objects have. The mailbox's mutex guards it.
 type objectState struct {

@@ -20,6 +20,8 @@ type Workflow struct {
 	hasRun       atomic.Bool
 	atCheckpoint atomic.Bool
 
+	hasRead, hasWritten bool // since the last call of IsReplaying; they belong to the guest's goroutine
+
 	mu       sync.Mutex // guards the fields below
 	running  int
 	stopping bool
@@ -40,11 +42,20 @@ func (w *Workflow) WatchWrites(storage hostcall.Ops) {
 	for name, op := range storage {
 		isRead := name == "storage.get" || name == "storage.list"
 		storage[name] = func(c *hostcall.Call) (any, error) {
+			w.hasRead = w.hasRead || isRead
+			w.hasWritten = w.hasWritten || !isRead
 			wasAtCheckpoint := w.atCheckpoint.Swap(false)
 			defer w.atCheckpoint.Store(wasAtCheckpoint && isRead)
 			return op(c)
 		}
 	}
+}
+
+// IsReplaying reports whether the object has read its storage since the last call, and has not written to it.
+func (w *Workflow) IsReplaying() bool {
+	onlyRead := w.hasRead && !w.hasWritten
+	w.hasRead, w.hasWritten = false, false
+	return onlyRead
 }
 
 // StopSteps lets no further step begin, and reports whether all have ended.
@@ -135,7 +146,6 @@ func (m *Mailbox) hibernateOp(*hostcall.Call) (any, error) {
 // resetOp implements workflow.reset(). It ends the instance, and does not return. Unlike after object.abort, callers try again.
 func (m *Mailbox) resetOp(c *hostcall.Call) (any, error) {
 	m.guest.Object.EndTurn()
-	m.guest.End(&Reset{Code: socket.CloseRestart, Reason: "the steps of the Workflow instance were stopped", Requested: true})
-	c.Charge(1)
+	m.Abort(c, &Reset{Code: socket.CloseRestart, Reason: "the steps of the Workflow instance were stopped", Requested: true})
 	return nil, nil
 }
