@@ -1,6 +1,6 @@
 // What the binding of a Workflow, its objects and the node (node/object/workflow.go) have in common. A caller may be of another
 // release than the instance, so these formats may be added to but never changed.
-import { encode } from '../platform/clone.ts';
+import { encode, plainMark } from '../platform/clone.ts';
 
 /** The name of the object that lists the instances. Each instance is the object whose name is its ID. */
 export const indexName = '.index';
@@ -85,16 +85,21 @@ const reservedIdPattern = /^(batch|terminate|terminateAll|cf_[0-9a-f]{64})$/;
 export const isValidId = (id: unknown): id is string => typeof id === 'string' && /^\w[\w-]{0,99}$/.test(id) && !reservedIdPattern.test(id);
 
 const maxValueBytes = 1 << 20;
+/** A record has room for this much. */
+const maxStoredBytes = 4_000_000;
 
-/** Returns the stored form of params, a payload or a result. It throws a DataCloneError, or a RangeError above 1 MiB. */
+/** Returns the stored form of params, a payload or a result. It throws a DataCloneError, or a RangeError if it is too large. */
 export function encodeValue(value: unknown): string {
   const text = encode(value, { instances: true });
-  const hasBinaryData = text[0] !== '1'; // it is in base64
-  const limit = (hasBinaryData ? (maxValueBytes * 4) / 3 : maxValueBytes) + 64;
-  const mayExceed = text.length * 3 > limit;
-  if (mayExceed && new TextEncoder().encode(text).length > limit) throw new RangeError('the value is larger than 1 MiB: store it in a blob store, and pass its key');
+
+  // One Date or undefined makes the encoding name the type of every object, which can triple its length. So only the record limits
+  // such a value. That of an event holds it as a string.
+  const isTooLarge = text[0] === plainMark ? exceeds(text, maxValueBytes + 64) : text.length > maxStoredBytes / 6 && exceeds(JSON.stringify(text), maxStoredBytes);
+  if (isTooLarge) throw new RangeError('the value is larger than 1 MiB: store it in a blob store, and pass its key');
   return text;
 }
+
+const exceeds = (text: string, bytes: number): boolean => text.length * 3 > bytes && new TextEncoder().encode(text).length > bytes;
 
 const units: Record<string, number | undefined> = { millisecond: 1, second: 1e3, minute: 6e4, hour: 36e5, day: 864e5, week: 6048e5, month: 2592e6, year: 315576e5 };
 
