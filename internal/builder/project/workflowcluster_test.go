@@ -154,13 +154,14 @@ func (s workflowSession) releaseLate(id string, after time.Duration) {
 }
 
 func (s workflowSession) limitsApplyToSteps() {
-	for _, id := range []string{"many", "spin", "spinOutside", "pages", "hoard"} {
+	for _, id := range []string{"many", "spin", "spinOutside", "pages", "hoard", "rows"} {
 		s.do("/create/" + id)
 	}
 	s.expectEnd("many", "complete done")
 	s.expectEnd("spin", "complete WorkflowInternalError", "fuel")
 	s.expectEnd("spinOutside", "errored", "fuel")
 	s.expectEnd("pages", "complete done")
+	s.expectEnd("rows", "complete 1000")
 	s.expectEnd("hoard", "complete attempt 2")
 	s.expectCalls("many", map[string]int{"many": 120})
 	s.expectCalls("spin", map[string]int{"spin": 2})
@@ -223,6 +224,8 @@ func (s workflowSession) deployWaits() {
 	s.do("/create/race")
 	s.do("/event/race/first")
 	s.awaitStep("decided", "race", 1)
+	s.do("/create/nested")
+	s.awaitListed("nested", "waiting")
 	s.holdStep("held-deploy")
 	s.awaitListed("held-deploy", "running")
 
@@ -238,6 +241,10 @@ func (s workflowSession) deployWaits() {
 	// Both sides of the race have ended by now, and the replay must not change its winner.
 	s.do("/event/race/second")
 	s.expectEnd("race", "complete event")
+
+	s.do("/event/nested/next")
+	s.expectEnd("nested", "complete a1,b1,a2,b2 last")
+	s.expectCalls("nested", map[string]int{"a1": 1, "b1": 1, "a2": 1, "b2": 1})
 }
 
 func (s workflowSession) moveWaits() {

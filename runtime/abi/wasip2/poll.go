@@ -78,13 +78,19 @@ func poll(c *Call, p []uint64) {
 	if n == 0 || n > maxHandles {
 		c.Trap("invalid number of pollables: %d", n)
 	}
-	if o := c.config.Object; o != nil { // Only the engine's event loop polls.
-		o.EndTurn()
-	}
 	list := make([]pollable, n)
 	for i := range list {
 		list[i] = c.getPollable(c.getUint32(p[0] + 4*uint64(i)))
 	}
+
+	if o := c.config.Object; o != nil { // Only the engine's event loop polls.
+		// A replay has a task for each step. A transaction for each would double its time, so one lasts until the guest waits.
+		keepsReading := o.Workflow != nil && o.Workflow.IsReplaying() && slices.ContainsFunc(list, func(p pollable) bool { return p().isReady() })
+		if !keepsReading {
+			o.EndTurn()
+		}
+	}
+
 	ready := c.waitUntilReady(list...)
 	at := c.putArray(p[2], len(ready), 4, 4)
 	for i, r := range ready {

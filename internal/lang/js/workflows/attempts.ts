@@ -1,5 +1,6 @@
 // The configuration of step.do, and the rules for its attempts.
 import { NonRetryableError } from '../cloudflare/workflows.ts';
+import { engineClearTimeout, engineSetTimeout } from '../runtime/engine.ts';
 import { milliseconds, namedError, type Failure } from './protocol.ts';
 
 type Duration = number | string;
@@ -63,8 +64,8 @@ export function stepContext(name: string, count: number, attempt: number, config
 export function withTimeout<T>(call: () => T | Promise<T>, duration: number): Promise<T> {
   return new Promise((resolve, reject) => {
     const result = Promise.resolve(call());
-    const timer = setTimeout(() => reject(timeoutError(duration)), Math.min(duration, maxTimerDelay));
-    result.then((value) => (clearTimeout(timer), resolve(value)), (error) => (clearTimeout(timer), reject(error)));
+    const timer = engineSetTimeout(() => reject(timeoutError(duration)), Math.min(duration, maxTimerDelay));
+    result.then((value) => (engineClearTimeout(timer), resolve(value)), (error) => (engineClearTimeout(timer), reject(error)));
   });
 }
 

@@ -7,6 +7,7 @@
 //   event/"TYPE"/NUMBER      an Event that no step has taken yet
 //   call/TOKEN               marks a request that must not take effect twice
 //   crash                    why the object has crashed; the node and memory.ts write it
+//   shortage                 the node has ended the object for its own lack of memory, and has written this
 //
 // Records are JSON, in the format that ctx.storage reads too. The host calls are made directly, which halves the cost of a step.
 import { host, prepare } from '../host.ts';
@@ -38,6 +39,12 @@ export interface Run {
   running: number;
   /** The latest pass that has exceeded a limit. */
   crash?: { pass: number; message: string };
+  /** The latest pass that a shortage of the node has ended. */
+  shortage?: number;
+  /** The order of the last step of run() itself that has ended. The stored one may be too low while no step is open. */
+  reached?: number;
+  /** Up to this order, a replay does not wait for steps that run() no longer calls. */
+  skipped?: number;
   /** Identifies what the index knows. */
   indexed?: string;
 }
@@ -56,8 +63,12 @@ export interface Step {
   count: number;
   /** The value of Run.begun when it began. */
   position: number;
+  /** The position of the step whose callback has called it, or outermost. Bundles of 0.10 do not record it. */
+  outer?: number;
   /** Is greater for a step that has ended later. */
   order?: number;
+  /** For a step of run() itself, the order of the one that has ended before it. */
+  after?: number;
   started: number;
   ended?: number;
   /** The end of its wait, minus Run.pausedFor. */
@@ -68,6 +79,8 @@ export interface Step {
   isLong?: boolean;
   sensitive?: boolean;
   error?: Failure;
+  /** It has failed together with an attempt of its outer step, so the next attempt runs it again. */
+  again?: boolean;
 
   /** The latest ones. */
   attempts?: Attempt[];
@@ -83,6 +96,8 @@ export interface Event {
   payload: string;
 }
 
+/** The value of Step.outer for the steps of run() itself. */
+export const outermost = -1;
 export const maxShortResult = 1024;
 const pageSize = 500;
 

@@ -64,8 +64,14 @@ export class Instance extends DurableObject {
     if (this.#run) this.#recover(this.#run);
   }
 
-  /** Applies what has happened while the object did not run: a restore or a crash. */
+  /** Applies what has happened while the object did not run: a restore, a crash or a shortage. */
   #recover(run: Run): void {
+    if (read('shortage')) {
+      remove('shortage');
+      run.shortage = run.passes;
+      writeRun(run);
+    }
+
     const message = read<string>('crash');
     const isRestored = isActive(run) && run.confirmed < host<number>('storage.restoredAt');
     if (message === undefined && !isRestored) return;
@@ -186,7 +192,7 @@ export class Instance extends DurableObject {
     this.#interruptPass();
     removeFrom(first.position);
     const cleared = { ended: undefined, error: undefined, crash: undefined, pausedBy: undefined, pausedAt: undefined };
-    Object.assign(run, { status: 'queued', confirmed: confirmationTime(), begun: first.position, running: 0, ...cleared });
+    Object.assign(run, { status: 'queued', confirmed: confirmationTime(), begun: first.position, running: 0, skipped: run.reached, ...cleared });
   }
 
   #delete(run: Run): void {
@@ -210,7 +216,7 @@ export class Instance extends DurableObject {
     this.#inAlarm = true;
     const isFirst = run.passes === 0;
     const isNew = !this.#pass;
-    const pass = (this.#pass ??= new Pass(() => this.#wakeNow(run)));
+    const pass = (this.#pass ??= new Pass(run, () => this.#wakeNow(run)));
     if (isNew) Object.assign(run, { passes: run.passes + 1, running: 0 });
     if (!pass.pausing) run.status = 'running';
 

@@ -2,17 +2,27 @@
 //
 // A step that has to wait is a promise that stays pending, never an exception, so catch and finally see no interruption. Steps
 // start only while the object's alarm handler is running. The alarm stays stored meanwhile, so the next primary repeats it.
+//
+// Steps go on in turns. After one has ended, the program gets as far as it can before the next does. Its path thus depends only on
+// the order in which the steps have ended, and not on the lengths of its promise chains, so a replay in that order repeats it.
 import { prepare, prepareSignal } from '../host.ts';
+import { engineClearTimeout, engineSetTimeout } from '../runtime/engine.ts';
 import { maxTimerDelay } from './attempts.ts';
+import { outermost, type Run, type Step } from './history.ts';
 
 /** An alarm may run for 15 minutes, so after this time the next one continues the pass. */
 const alarmSlice = 10 * 60_000;
-/** After this many milliseconds without a pause, the object takes its other events. */
-const turnLength = 50;
+/** A replay gets the limits of a new event after this many milliseconds. */
+const replaySlice = 50;
+/** How long later steps wait for a recorded one that run() has not called. It may await other work first, or have changed. */
+const missingStepPatience = 5000;
 
-interface Wait {
-  due: number;
-  eventType?: string;
+/** A step that waits for its turn. The lowest rank goes first, and then the step that began first. */
+interface Turn {
+  rank: number;
+  step: Step;
+  /** The turn only starts a callback, so that a step can still end in the same task. */
+  starts: boolean;
   resolve(this: void): void;
 }
 
@@ -32,22 +42,32 @@ export class Pass {
   pausing = false;
   /** Nothing of a pass that is over is recorded. */
   over = false;
+  /** The highest order among the steps of run() itself that have ended in this pass. */
+  reached = 0;
 
+  readonly #run: Run;
   readonly #needsAlarm: () => void;
-  readonly #waits = new Set<Wait>();
-  #replays: { order: number; resolve(this: void): void }[] = [];
+  /** The recorded steps by their order. They go before all others. */
+  readonly #replays: Turn[] = [];
+  /** By the time at which they are due. */
+  readonly #waits: Turn[] = [];
+  /** The callbacks that are about to start or have returned, by the time since which they are ready. */
+  readonly #ready: Turn[] = [];
+  /** Set from a turn that resumes the program until the next task. */
+  #isTurnTaken = true;
   /** Set from advance until the pass only waits. */
   #advancing = false;
   /** The node is about to end the object, and lets no step start. */
   #stopping = false;
   #endAlarm: (() => void) | undefined;
-  #checkTimer: ReturnType<typeof setTimeout> | undefined;
-  /** When the latest timer was set that tells whether the turn has ended. */
-  #markedAt = 0;
-  #isSameTurn = false;
+  #checkTimer: ReturnType<typeof engineSetTimeout> | undefined;
+  #isCheckImmediate = false;
+  #renewedAt = Date.now();
+  #missingSince: number | undefined;
 
   /** needsAlarm is called if code outside of steps reaches a step while no alarm is running. */
-  constructor(needsAlarm: () => void) {
+  constructor(run: Run, needsAlarm: () => void) {
+    this.#run = run;
     this.#needsAlarm = needsAlarm;
   }
 
@@ -67,56 +87,64 @@ export class Pass {
 
   /** The time at which the pass needs the next alarm. */
   get wakes(): number {
-    return this.#advancing || this.#stopping ? 0 : this.#earliestWait();
+    return this.#advancing || this.#stopping || this.#replays.length > 0 ? 0 : (this.#waits[0]?.rank ?? Infinity);
+  }
+
+  get hasOpenSteps(): boolean {
+    return this.running > 0 || this.#waits.length > 0;
   }
 
   get awaitsEvent(): boolean {
-    for (const { eventType } of this.#waits) if (eventType !== undefined) return true;
-    return false;
+    return this.#waits.some(({ step }) => step.eventType !== undefined);
   }
 
   end(): void {
     this.over = true;
-    clearTimeout(this.#checkTimer);
+    this.#cancelCheck();
+    for (const { resolve } of this.#ready.splice(0)) resolve(); // the node counts these steps as running
     this.#endAlarm?.();
   }
 
-  /** Resolves at a time, or when an event of a type arrives. It never does in the present turn, or before a replayed step. */
-  wait(due: number, eventType?: string): Promise<void> {
-    return new Promise((resolve) => {
-      if (this.over) return;
-      this.#waits.add({ due, eventType, resolve });
-      if (this.#advancing) this.checkSoon();
-      else this.#needsAlarm();
-    });
+  /** Resolves in a turn from a time on, or when the step's event has arrived. */
+  wait(step: Step, due: number): Promise<void> {
+    return this.#enqueue(this.#waits, due, step);
+  }
+
+  /** Resolves in the turn of a step that has ended before. */
+  replay(step: Step): Promise<void> {
+    return this.#enqueue(this.#replays, step.order!, step);
+  }
+
+  /** Resolves in a turn in which the callback of a running step can start. */
+  turnToStart(step: Step): Promise<void> {
+    return this.#enqueue(this.#ready, Date.now(), step, true);
+  }
+
+  /** Resolves in a turn in which a running step can end. */
+  turnToEnd(step: Step): Promise<void> {
+    return this.over ? Promise.resolve() : this.#enqueue(this.#ready, Date.now(), step);
+  }
+
+  /** Lets a running step end without waiting, if the present task has not had a turn and no other step is ahead of it. */
+  takeTurn(): boolean {
+    const isFirst = this.#replays.length === 0 && this.#ready.length === 0 && !this.#isMissing(this.#run.reached);
+    if (this.#isTurnTaken || !isFirst) return false;
+    this.#isTurnTaken = true;
+    this.checkSoon();
+    return true;
   }
 
   noteEvent(type: string): void {
-    for (const wait of this.#waits) if (wait.eventType === type) wait.due = Math.min(wait.due, Date.now());
+    const now = Date.now();
+    for (const wait of this.#waits) if (wait.step.eventType === type) wait.rank = Math.min(wait.rank, now);
+    this.#waits.sort(compareTurns);
     this.checkSoon();
-  }
-
-  /** Recorded steps that are asked for together resolve in the order in which they ended, so a race has the same winner again. */
-  replay(order: number): Promise<void> {
-    return new Promise((resolve) => {
-      if (this.#replays.push({ order, resolve }) > 1) return;
-      if (!this.#isLongTurn()) return void Promise.resolve().then(() => this.#releaseReplays());
-      setTimeout(() => (renew(), this.#releaseReplays()));
-    });
-  }
-
-  #releaseReplays(): void {
-    const replays = this.#replays;
-    this.#replays = [];
-    if (this.over) return;
-    for (const { resolve } of replays.sort((a, b) => a.order - b.order)) resolve();
-    if (this.#waits.size > 0) this.checkSoon();
   }
 
   /** Reports whether a callback may start now. If so, the caller must call endStep. Otherwise it must wait, and ask again. */
   beginStep(): boolean {
     const isPaused = this.pausing && this.running === 0; // a running step may be waiting for this one
-    if (this.over || !this.#advancing || isPaused || this.#isLongTurn()) return false;
+    if (this.over || !this.#advancing || isPaused) return false;
     this.#stopping ||= !hostBeginStep('');
     if (!this.#stopping) this.running++;
     return !this.#stopping;
@@ -125,46 +153,99 @@ export class Pass {
   endStep(): void {
     hostEndStep();
     this.running--;
-    if (this.#waits.size > 0 || this.pausing) this.checkSoon();
+    this.checkSoon();
   }
 
-  #isLongTurn(): boolean {
-    if (Math.abs(Date.now() - this.#markedAt) <= turnLength) return false; // a timer for each step would be expensive
-    if (this.#isSameTurn) return true;
-    this.#markedAt = Date.now();
-    this.#isSameTurn = true;
-    setTimeout(() => (this.#isSameTurn = false));
-    return false;
+  #enqueue(queue: Turn[], rank: number, step: Step, starts = false): Promise<void> {
+    return new Promise((resolve) => {
+      if (this.over) return;
+      insert(queue, { rank, step, starts, resolve });
+      if (this.#advancing) this.checkSoon();
+      else this.#needsAlarm();
+    });
   }
 
-  /** The check is a task of its own, so that run() has got as far as it can. */
+  /** The check is a task of its own, so that the program has got as far as it can. The engine's timers are the cheapest tasks. */
   checkSoon(delay = 0): void {
-    clearTimeout(this.#checkTimer);
-    if (this.#advancing && !this.over) this.#checkTimer = setTimeout(() => this.#check(), delay);
+    if (this.#isCheckImmediate || !this.#advancing || this.over) return;
+    this.#cancelCheck();
+    this.#isCheckImmediate = delay === 0;
+    this.#checkTimer = engineSetTimeout(this.#check, Math.min(delay, maxTimerDelay));
   }
 
-  #check(): void {
-    if (this.#replays.length > 0) return; // their release checks again
-    const isHeld = this.#stopping || (this.pausing && this.running === 0);
+  #cancelCheck(): void {
+    if (this.#checkTimer !== undefined) engineClearTimeout(this.#checkTimer);
+    this.#checkTimer = undefined;
+    this.#isCheckImmediate = false;
+  }
+
+  readonly #check = (): void => {
+    this.#checkTimer = undefined;
+    this.#isCheckImmediate = false;
+    this.#isTurnTaken = false;
+
     const now = Date.now();
-    const due = isHeld ? [] : [...this.#waits].filter((wait) => wait.due <= now);
-    if (due.length > 0) {
-      for (const wait of due.sort((a, b) => a.due - b.due)) {
-        this.#waits.delete(wait);
-        wait.resolve();
-      }
-      this.checkSoon();
-    } else if (this.running === 0 && (isHeld || this.#waits.size > 0)) {
+    const isPaused = this.pausing && this.running === 0;
+    const isHeld = this.#stopping || isPaused;
+    const queue = isPaused ? undefined : this.#nextQueue(now);
+    if (queue) {
+      this.#giveTurn(queue, now);
+    } else if (this.running === 0 && (isHeld || (this.#waits.length > 0 && this.#replays.length === 0 && this.#waits[0].rank > now))) {
       this.#advancing = false;
       this.#endAlarm?.();
-    } else if (!isHeld && this.#waits.size > 0) {
-      this.checkSoon(Math.min(this.#earliestWait() - now, maxTimerDelay));
+    } else if (!isHeld && this.#waits.length > 0) {
+      this.checkSoon(this.#waits[0].rank - now);
     }
+  };
+
+  /** Returns the queue whose first step can go on now. */
+  #nextQueue(now: number): Turn[] | undefined {
+    if (this.#replays.length > 0) return this.#replays;
+    const wait = this.#stopping ? undefined : this.#waits[0];
+    const ready = this.#ready[0];
+    if (wait && wait.rank <= now && (!ready || wait.rank < ready.rank)) return this.#waits;
+    return ready && this.#ready;
   }
 
-  #earliestWait(): number {
-    let earliest = Infinity;
-    for (const { due } of this.#waits) earliest = Math.min(earliest, due);
-    return earliest;
+  #giveTurn(queue: Turn[], now: number): void {
+    const { step, starts, resolve } = queue[0];
+    const isReplay = queue === this.#replays;
+    const predecessor = isReplay ? step.after : this.#run.reached;
+    if (this.#isMissing(predecessor)) {
+      const left = (this.#missingSince ??= now) + missingStepPatience - now;
+      if (left > 0) return this.checkSoon(left);
+      this.#run.skipped = Math.max(predecessor!, this.#run.reached ?? 0);
+    }
+    this.#missingSince = undefined;
+
+    if (isReplay) {
+      if ((step.outer ?? outermost) === outermost) this.reached = Math.max(this.reached, step.order!);
+      if (Math.abs(now - this.#renewedAt) > replaySlice) {
+        this.#renewedAt = now;
+        renew();
+      }
+    }
+    queue.shift();
+    this.#isTurnTaken = !starts;
+    if (!starts || this.#ready.length > 0 || this.#waits.length > 0) this.checkSoon();
+    resolve();
   }
+
+  /** Reports whether the replay has yet to reach the step of run() with an order. */
+  #isMissing(order: number | undefined): boolean {
+    return order !== undefined && order > this.reached && order > (this.#run.skipped ?? 0);
+  }
+}
+
+const compareTurns = (a: Turn, b: Turn): number => a.rank - b.rank || a.step.position - b.step.position;
+
+function insert(queue: Turn[], turn: Turn): void {
+  let at = queue.length;
+  for (let low = 0; low < at; ) {
+    const middle = (low + at) >> 1;
+    if (compareTurns(queue[middle], turn) <= 0) low = middle + 1;
+    else at = middle;
+  }
+  if (at === queue.length) queue.push(turn);
+  else queue.splice(at, 0, turn);
 }

@@ -1,10 +1,14 @@
 // The argument "step" of run(). A step that the history has is answered from there.
+//
+// A step inside another belongs to the outer step, whose next attempt finds its record. It goes on only while an attempt is running.
 import { decode, encode } from '../platform/clone.ts';
 import { completeConfig, errorOf, failureOf, fatalError, isRetryable, retryDelay, stepContext, timeoutError, timeoutOf, withTimeout, type StepConfig, type StepContext } from './attempts.ts';
-import { oldestEvent, readResult, readStep, remove, setResult, writeRun, writeStep, type Attempt, type Run, type Step } from './history.ts';
+import { oldestEvent, outermost, readResult, readStep, remove, setResult, writeRun, writeStep, type Attempt, type Run, type Step } from './history.ts';
 import { crashIfOutOfMemory } from './memory.ts';
+import { Numbering } from './numbering.ts';
 import { checkpoint, forever, renew, type Pass } from './pass.ts';
 import { encodeValue, milliseconds, namedError, unsupported, type StepType } from './protocol.ts';
+import { currentScope, enterScope, followPromises, Scope } from './scope.ts';
 
 type Callback = (ctx: StepContext) => unknown;
 type StepOptions = { rollback?: unknown } | undefined;
@@ -24,10 +28,10 @@ export class Steps {
   readonly #pass: Pass;
   readonly #limit: number;
   readonly #fail: (error: Error) => void;
-  readonly #counts = new Map<string, number>();
+  readonly #numbering: Numbering;
+  /** The running attempts of inner steps by position. They can outlast the attempt of their outer step. */
+  readonly #innerAttempts = new Map<number, Promise<void>>();
   #calls = 0;
-  /** The number of recorded steps that this pass has not asked for. */
-  #unseen: number;
   #nextOrder: number;
 
   /** limit applies to the calls of do. fail ends the instance with an error that run() cannot catch. */
@@ -36,8 +40,10 @@ export class Steps {
     this.#pass = pass;
     this.#limit = limit;
     this.#fail = fail;
-    this.#unseen = run.begun;
+    this.#numbering = new Numbering(run.begun);
     this.#nextOrder = run.passes * ordersPerPass;
+    followPromises(pass);
+    enterScope(undefined);
   }
 
   /** Returns a plain object, because libraries add methods to it, and RPC can then pass it. */
@@ -57,52 +63,68 @@ export class Steps {
     if (++this.#calls > this.#limit) throw fatalError(`The limit of ${this.#limit} steps has been reached. This limit can be changed in your worker configuration.`);
     const config = completeConfig(name, given);
 
-    const step = this.#find('do', name);
-    if (step.ended) await this.#pass.replay(step.order!);
-    while (!step.ended) {
-      if (step.due) await this.#pass.wait(this.#dueOf(step));
-      while (!this.#pass.beginStep()) await this.#pass.wait(0);
-      try {
-        await this.#attempt(step, config, callback);
-      } finally {
-        this.#pass.endStep();
-      }
-      if (this.#pass.over) return forever();
+    const scope = currentScope();
+    let step = this.#find(scope, 'do', name);
+    if (scope && this.#innerAttempts.has(step.position)) {
+      await this.#innerAttempts.get(step.position);
+      step = reopen(readStep(step)!);
     }
-    if (this.#pass.pausing) await this.#pass.wait(0);
-    return outcomeOf(step);
+
+    if (step.ended) await this.#pass.replay(step);
+    while (!step.ended) {
+      if (step.due) await this.#pass.wait(step, this.#dueOf(step));
+      while (!scope?.over && !this.#pass.beginStep()) {
+        if (!step.started) this.#save(step);
+        await this.#pass.wait(step, 0);
+      }
+      if (scope?.over) return forever();
+
+      const attempt = this.#attempt(scope, step, config, callback);
+      if (scope) this.#innerAttempts.set(step.position, attempt);
+      await attempt;
+      if (this.#pass.over) return forever();
+      if (step.ended && this.#pass.pausing) await this.#pass.replay(step);
+    }
+    return this.#outcomeOf(scope, step);
   }
 
-  async sleep(name: string, duration: unknown): Promise<void> {
-    const step = this.#find('sleep', name);
-    if (!step.started) this.#beginWait(step, duration);
-    await (step.ended ? this.#pass.replay(step.order!) : this.#pass.wait(this.#dueOf(step)));
-    if (!step.ended) this.#finish(step);
+  sleep(name: string, duration: unknown): Promise<void> {
+    return this.#sleep(name, () => duration);
   }
 
-  async sleepUntil(name: string, time: Date | number): Promise<void> {
-    const step = this.#find('sleep', name);
-    if (!step.started) {
+  sleepUntil(name: string, time: Date | number): Promise<void> {
+    return this.#sleep(name, () => {
       const duration = (time instanceof Date ? time.getTime() : time) - Date.now();
       if (duration < 0) throw new Error("You can't sleep until a time in the past, time-traveler");
-      this.#beginWait(step, duration);
-    }
-    await (step.ended ? this.#pass.replay(step.order!) : this.#pass.wait(this.#dueOf(step)));
-    if (!step.ended) this.#finish(step);
+      return duration;
+    });
+  }
+
+  async #sleep(name: string, duration: () => unknown): Promise<void> {
+    const scope = currentScope();
+    const step = this.#find(scope, 'sleep', name);
+    if (step.ended) return void (await this.#pass.replay(step));
+
+    if (step.due === undefined) this.#beginWait(step, duration());
+    await this.#pass.wait(step, this.#dueOf(step));
+    if (scope?.over) return forever();
+    this.#finish(step);
   }
 
   async waitForEvent(name: string, options?: { type?: string; timeout?: unknown }): Promise<unknown> {
     const type = options?.type;
     if (typeof type !== 'string') throw fatalError(`Step "${name}" requires the type of an event`);
     const timeout = options?.timeout || '24 hours';
-    const step = this.#find('waitForEvent', name);
+    const scope = currentScope();
+    const step = this.#find(scope, 'waitForEvent', name);
     step.eventType = type;
-    if (!step.started) this.#beginWait(step, timeout);
 
-    if (step.ended) await this.#pass.replay(step.order!);
+    if (step.ended) await this.#pass.replay(step);
+    else if (step.due === undefined) this.#beginWait(step, timeout);
     while (!step.ended) {
       const due = this.#dueOf(step);
-      await this.#pass.wait(Math.min(due, oldestEvent(type)?.[1].time ?? due), type);
+      await this.#pass.wait(step, Math.min(due, oldestEvent(type)?.[1].time ?? due));
+      if (scope?.over) return forever();
 
       const [key, event] = oldestEvent(type) ?? [];
       if (event && event.time <= due) {
@@ -114,20 +136,35 @@ export class Steps {
         this.#finish(step);
       }
     }
-    return outcomeOf(step);
+    return this.#outcomeOf(scope, step);
   }
 
-  /** Returns the record of the next step with a name, or a new one that has not started. */
-  #find(type: StepType, name: string): Step {
+  /** Returns the record of the caller's next step with a name, or a new one. */
+  #find(scope: Scope | undefined, type: StepType, name: string): Step {
     const isValidName = typeof name === 'string' && name.length <= maxNameLength && !controlCharacter.test(name);
     if (!isValidName) throw fatalError(`Step name "${name}" exceeds max length (${maxNameLength} chars) or invalid characters found`);
+    if (scope?.over) throw fatalError(`Step "${name}" was called inside the step "${scope.step.name}", whose attempt has ended: await it in that step's callback`);
 
-    const count = (this.#counts.get(type + name) ?? 0) + 1;
-    this.#counts.set(type + name, count);
-    const step = { type, name: name.toWellFormed(), count, position: 0, started: 0 };
-    const recorded = this.#unseen > 0 ? readStep(step) : undefined;
-    if (recorded) this.#unseen--;
-    return recorded ?? step;
+    const step = this.#numbering.find(scope, type, name.toWellFormed());
+    if (!scope) return step;
+    scope.failures = []; // the callback has handled them
+    if (!step.started) this.#save(step); // a replay would not fill its count again, if the call throws
+    return reopen(step);
+  }
+
+  #outcomeOf(scope: Scope | undefined, step: Step): unknown {
+    if (step.error) {
+      if (scope?.over) this.#repeatWithOuter(step);
+      else scope?.failures.push(step);
+      throw errorOf(step.error);
+    }
+    const text = readResult(step);
+    return text === undefined ? undefined : decode(text);
+  }
+
+  #repeatWithOuter(step: Step): void {
+    step.again = true;
+    this.#save(step);
   }
 
   #save(step: Step): void {
@@ -137,16 +174,22 @@ export class Steps {
       step.started = step.attempts?.[0].started ?? Date.now();
       step.position = this.#run.begun++;
     }
-    this.#run.running = this.#pass.running - (step.type === 'do' && !step.pass ? 1 : 0);
+    this.#run.running = this.#pass.running;
     if (isNew || step.pass) writeRun(this.#run); // one call for both records would need a savepoint
     writeStep(step);
     if (!step.pass) checkpoint(); // the code outside of steps runs next, and may crash
   }
 
+  /** The step must have the turn. */
   #finish(step: Step, now = Date.now()): void {
     step.ended = now;
     step.order = this.#nextOrder++;
     step.due = undefined;
+    if ((step.outer ?? outermost) === outermost) {
+      step.after = this.#pass.reached;
+      this.#run.reached = this.#pass.reached = step.order;
+      if (this.#pass.hasOpenSteps && !this.#pass.over) writeRun(this.#run); // a replay must not end those before this one
+    }
     this.#save(step);
   }
 
@@ -172,28 +215,45 @@ export class Steps {
   }
 
   /** Calls the callback once, unless an earlier pass has left an attempt that counts as failed. It records the outcome. */
-  async #attempt(step: Step, config: StepConfig, callback: Callback): Promise<void> {
+  async #attempt(outer: Scope | undefined, step: Step, config: StepConfig, callback: Callback): Promise<void> {
     const attempts = (step.attempts ??= []);
     const lost = step.pass ? this.#judgeLostAttempt(step) : undefined;
     if (!step.pass && attempts.push({ number: (attempts.at(-1)?.number ?? 0) + 1, started: Date.now() }) > keptAttempts) attempts.shift();
     const attempt = attempts.at(-1)!;
     const ctx = stepContext(step.name, step.count, attempt.number, config);
+    const scope = new Scope(step);
 
     try {
-      if (lost) throw lost;
-      step.pass = this.#run.passes;
-      step.due = undefined;
-      if (config.sensitive) step.sensitive = true;
-      this.#save(step);
-      renew(); // commits that record together with the result of the previous step
+      try {
+        if (lost) throw lost;
+        step.pass = this.#run.passes;
+        step.due = undefined;
+        if (config.sensitive) step.sensitive = true;
+        this.#save(step);
+        renew(); // commits that record together with the result of the previous step
 
-      const value = await withTimeout(() => callback(ctx), timeoutOf(config));
-      if (this.#pass.over) return;
-      this.#keepResult(step, value);
-    } catch (error) {
-      if (this.#pass.over) return;
-      crashIfOutOfMemory(error);
-      await this.#noteFailure(step, attempt, config, ctx, error);
+        // In a turn of its own, the callback's first jobs do not alternate with those of its caller.
+        await this.#pass.turnToStart(step);
+        if (this.#pass.running > 1) renew(); // the callbacks that were called together have started since
+        enterScope(scope);
+        const value = await withTimeout(() => callback(ctx), timeoutOf(config));
+        scope.over = true;
+        if (this.#pass.over) return;
+
+        const result = this.#encodeResult(step, value);
+        if (!this.#pass.takeTurn()) await this.#pass.turnToEnd(step);
+        if (result !== undefined && !this.#pass.over) setResult(step, result);
+      } catch (error) {
+        scope.over = true;
+        if (this.#pass.over) return;
+        crashIfOutOfMemory(error);
+        await this.#noteFailure(step, attempt, config, ctx, error);
+        await this.#pass.turnToEnd(step);
+        for (const failure of scope.failures) this.#repeatWithOuter(failure);
+      }
+    } finally {
+      this.#pass.endStep();
+      if (outer) this.#innerAttempts.delete(step.position);
     }
 
     attempt.ended = Date.now();
@@ -206,20 +266,21 @@ export class Steps {
   #judgeLostAttempt(step: Step): Error | undefined {
     const { crash } = this.#run;
     if (crash && crash.pass === step.pass) return namedError('WorkflowInternalError', crash.message);
+    if (step.pass! <= (this.#run.shortage ?? 0)) return undefined;
     step.interruptions = (step.interruptions ?? 0) + 1;
     if (step.interruptions < interruptionsPerAttempt) return undefined;
     return namedError('WorkflowInternalError', `the step was interrupted ${interruptionsPerAttempt} times in a row`);
   }
 
-  #keepResult(step: Step, value: unknown): void {
-    if (value === undefined) return;
+  #encodeResult(step: Step, value: unknown): string | undefined {
+    if (value === undefined) return undefined;
     if (value instanceof ReadableStream) return void this.#abort(unsupported(`a stream as the result of the step "${step.name}"`, 'write it to a blob store, and return its key'));
     try {
-      setResult(step, encodeValue(value));
+      return encodeValue(value);
     } catch (error) {
       if (error instanceof RangeError) throw namedError('WorkflowInternalError', `Step ${step.name}-${step.count} output is too large. Maximum allowed size is 1MiB.`);
       if (failureOf(error).name !== 'DataCloneError') throw error;
-      void this.#abort(fatalError(`The execution of the Workflow instance was terminated, as the step "${step.name}" returned a value which is not serialisable`));
+      return void this.#abort(fatalError(`The execution of the Workflow instance was terminated, as the step "${step.name}" returned a value which is not serialisable`));
     }
   }
 
@@ -239,8 +300,8 @@ export class Steps {
   }
 }
 
-function outcomeOf(step: Step): unknown {
-  if (step.error) throw errorOf(step.error);
-  const text = readResult(step);
-  return text === undefined ? undefined : decode(text);
+/** Returns a step whose failure does not count in the present attempt of its outer step, as if it had not run. */
+function reopen(step: Step): Step {
+  const { type, name, count, outer, position, started } = step;
+  return step.again ? { type, name, count, outer, position, started } : step;
 }

@@ -1,0 +1,83 @@
+// A simulated node with one object: its clock, timers, storage and alarm. It stands in for the modules that need the engine.
+
+interface Task {
+  id: number;
+  time: number;
+  run: () => void;
+}
+
+export class Machine {
+  now = 1_000_000;
+  tasks: Task[] = [];
+  readonly storage = new Map<string, string>();
+  /** The stored results of steps, which are all texts. */
+  readonly results = new Set<string>();
+  /** The time of the alarm, or 0. */
+  alarm = 0;
+  /** The steps that have begun and not ended, as the node counts them. */
+  runningSteps = 0;
+  #lastId = 0;
+
+  at(time: number, run: () => void): number {
+    const task = { id: ++this.#lastId, time: Math.max(time, this.now), run };
+    this.tasks.splice(this.tasks.findLastIndex((other) => other.time <= task.time) + 1, 0, task);
+    return task.id;
+  }
+
+  cancel(id: number | undefined): void {
+    const at = this.tasks.findIndex((task) => task.id === id);
+    if (at >= 0) this.tasks.splice(at, 1);
+  }
+
+  call(op: string, argument: string | number): unknown {
+    const text = String(argument);
+    switch (op) {
+      case 'storage.get': return this.storage.get(text) ?? null;
+      case 'storage.put': return this.#put(text);
+      case 'storage.delete': return this.storage.delete(text);
+      case 'storage.list': return this.#list(text);
+      case 'storage.setAlarm': return (this.alarm = Number(argument));
+      case 'storage.restoredAt': return 0;
+      case 'workflow.beginStep': return ++this.runningSteps > 0;
+      case 'workflow.endStep': return this.runningSteps--;
+      case 'workflow.renew': case 'workflow.checkpoint': case 'workflow.failed': case 'workflow.hibernate': return null;
+    }
+    throw new Error(`nodes of 0.10 have no operation ${op}, or this one does not simulate it`);
+  }
+
+  #put(lines: string): void {
+    const [key, value] = lines.split('\n');
+    this.storage.set(JSON.parse(key) as string, value);
+    const result = key.startsWith('"step/do/') && (JSON.parse(value.slice(1)) as { result?: string }).result;
+    if (result) this.results.add(JSON.parse(result.slice(1)) as string);
+  }
+
+  #list(request: string): string {
+    const { prefix, startAfter = '', limit } = JSON.parse(request) as { prefix: string; startAfter?: string; limit: number };
+    const keys = [...this.storage.keys()].filter((key) => key.startsWith(prefix) && key > startAfter).sort().slice(0, limit);
+    return JSON.stringify(keys.flatMap((key) => [key, this.storage.get(key)]));
+  }
+}
+
+let machine = new Machine();
+
+export const newMachine = (): Machine => (machine = new Machine());
+
+export const engineSetTimeout = (run: () => void, delay = 0): number => machine.at(machine.now + delay, run);
+export const engineClearTimeout = (id: number | undefined): void => machine.cancel(id);
+Object.assign(globalThis, { setTimeout: engineSetTimeout, clearTimeout: engineClearTimeout });
+Date.now = () => machine.now;
+console.warn = () => {};
+
+export const host = (op: string, argument: string | number): unknown => machine.call(op, argument);
+export const prepare = (op: string) => (text: string): unknown => machine.call(op, text);
+export const prepareSignal = prepare;
+export const instance: { program?: object } = {};
+
+export class DurableObject {
+  constructor(readonly ctx: unknown, readonly env: unknown) {}
+}
+
+export const ignore = (): void => {};
+export const callObject = (): Promise<void> => Promise.resolve();
+export { ignore as cache, ignore as contentsOfBlob, ignore as isBytes, ignore as logException, ignore as loopback, ignore as viewOf, ignore as waitUntil };

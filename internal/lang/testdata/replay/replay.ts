@@ -1,0 +1,140 @@
+// Runs random programs on the library of Workflows, with and without replays. The arguments are the property, the first seed and
+// the number of programs. ../../replay_test.go bundles this file.
+import { Instance as Present } from 'present/instance.ts';
+import { Instance as Previous } from 'previous/instance.ts';
+import { instance, newMachine } from './machine.ts';
+import { eventTypes, generate, seeded, World, type Features, type Statement, type Steps } from './program.ts';
+
+interface WorkflowObject {
+  alarm(): Promise<void>;
+  handle(request: object, token: string): { status: string; output?: string };
+}
+
+type Library = new (state: object, env: object, workflow: string, config: object) => WorkflowObject;
+
+/** Is asked after each task, and returns the library with which to replay. isSettled says that time is about to pass. */
+type Interrupter = (isSettled: boolean, world: World) => Library | undefined | false;
+
+const runJobs = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+
+/** Runs an instance to its end. A replay comes as after a shortage of the node, so that five in a row cost no attempt. */
+async function execute(seed: number, program: Statement[], library: Library, interrupt: Interrupter): Promise<World> {
+  const machine = newMachine();
+  const world = new World(machine);
+  instance.program = { Flow: class { run = (_: unknown, step: Steps): Promise<unknown> => world.run(program, step); } };
+
+  const random = seeded(seed);
+  const events = Array.from({ length: random(6) }, (_, i) => ({ time: machine.now + i * 3000 + random(3) * 1000 + 950 + i, type: eventTypes[random(2)], payload: `1"e${i}"` }));
+  const construct = (Class: Library): WorkflowObject => new Class({ id: { name: 'one' } }, {}, 'flow', { className: 'Flow' });
+  let object = construct(library);
+  let isInAlarm = false;
+  const nextTime = (): number => Math.min(machine.tasks[0]?.time ?? Infinity, events[0]?.time ?? Infinity, (!isInAlarm && machine.alarm) || Infinity);
+  object.handle({ op: 'create', params: '1{}' }, 'create');
+
+  for (let tasks = 0; !/complete|errored/.test(object.handle({ op: 'status' }, '').status); tasks++) {
+    if (tasks > 1e6 || nextTime() === Infinity) throw new Error('the instance is stuck');
+    machine.now = Math.max(machine.now, nextTime());
+    if (machine.tasks[0]?.time <= machine.now) {
+      machine.tasks.shift()!.run();
+    } else if (events[0]?.time <= machine.now) {
+      object.handle({ op: 'event', ...events[0] }, events.shift()!.payload);
+    } else {
+      isInAlarm = true;
+      void object.alarm().then(() => (isInAlarm = false));
+    }
+    await runJobs();
+
+    const next = interrupt(nextTime() > machine.now, world);
+    if (!next) continue;
+    machine.tasks = [];
+    machine.runningSteps = 0;
+    machine.storage.set('shortage', '1"short"');
+    isInAlarm = false;
+    object = construct(next);
+  }
+
+  world.effects.push(JSON.stringify(object.handle({ op: 'status' }, '')));
+  for (; machine.runningSteps > 0 && machine.tasks.length > 0; await runJobs()) machine.tasks.shift()!.run();
+  if (machine.runningSteps !== 0) throw new Error('the node has not learned that a step has ended');
+  return world;
+}
+
+/** Replays at most once before each passing of time. */
+function whenSettled(wants: () => boolean): Interrupter {
+  let last = 0;
+  return (isSettled, world) => {
+    if (!isSettled || Date.now() === last) return false;
+    last = Date.now();
+    return wants() && !world.wouldDelayCall && Present;
+  };
+}
+
+/** Replays after some of the tasks, but not so often that the instance gets nowhere. */
+function atRandom(seed: number, library: () => Library, limit: number): Interrupter {
+  const random = seeded(seed + 1);
+  const period = 3 + random(40);
+  return () => random(period) === 0 && limit-- > 0 && library();
+}
+
+function expectNone(what: string, found: string[]): void {
+  if (found.length > 0) throw new Error(`${what}: ${found.join('; ')}`);
+}
+
+function expectSame(what: string, got: string[], want: string[]): void {
+  const at = want.findIndex((item, i) => item !== got[i]);
+  if (at >= 0) throw new Error(`${what}: got "${got[at]}", want "${want[at]}"`);
+}
+
+function expectOneHistory({ repeated, wrong, traces }: World): void {
+  expectNone('finished steps have run again', repeated);
+  expectNone('steps have got wrong results', wrong);
+  for (const trace of traces) expectSame('a replay has taken another path', traces.at(-1)!, trace);
+}
+
+const properties: Record<string, (seed: number) => Promise<void>> = {
+  async effects(seed) {
+    const random = seeded(seed);
+    const program = generate(random, { branches: true, repeatedNames: true, outerRetries: true, callsOutsideSteps: seed % 4 === 0 });
+    const uninterrupted = await execute(seed, program, Present, () => false);
+
+    for (const wants of [() => true, () => random(6) === 0]) {
+      const replayed = await execute(seed, program, Present, whenSettled(wants));
+      expectSame('the effects differ', replayed.effects, uninterrupted.effects);
+      expectOneHistory(replayed);
+    }
+    expectOneHistory(uninterrupted);
+
+    // Steps that are ready at the same moment may end in another order after such a replay, unless that is recorded.
+    expectOneHistory(await execute(seed, program, Present, atRandom(seed, () => Present, 10)));
+  },
+
+  /**
+   * The previous library repeats steps by itself if branches share names, or if an outer step is retried. If inner steps share
+   * names with others, it also records results under wrong counts, so such a program moves only once.
+   */
+  async releases(seed) {
+    const random = seeded(seed);
+    const features: Features = { branches: seed % 2 === 0, repeatedNames: seed % 2 === 1, outerRetries: false, callsOutsideSteps: false };
+    const program = generate(random, features);
+
+    for (const libraries of [[Previous, Present], [Present, Previous]]) {
+      let replays = 0;
+      const world = await execute(seed, program, libraries[0], atRandom(seed, () => libraries[++replays % 2], features.repeatedNames ? 1 : 1 + random(4)));
+      expectNone('finished steps have run again', world.repeated);
+    }
+  },
+};
+
+process.on('unhandledRejection', () => {}); // as in an object, a step may fail without anybody waiting for it
+
+const [property, first, count] = [process.argv[2], Number(process.argv[3]), Number(process.argv[4])];
+let failed = 0;
+for (let seed = first; seed < first + count; seed++) {
+  try {
+    await properties[property](seed);
+  } catch (error) {
+    if (++failed <= 5) console.log(`SEED=${seed}: ${(error as Error).message}`);
+  }
+}
+console.log(`${failed} of ${count} programs have failed`);
+process.exit(failed > 0 ? 1 : 0);
