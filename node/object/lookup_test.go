@@ -109,7 +109,7 @@ func TestEmptyObjectStartsAtItsHintOnceThatRegionHasLoadedTheFunction(t *testing
 
 func TestOnlyNewObjectsWaitForANewCell(t *testing.T) {
 	t.Parallel()
-	inWorld(t, twoContinents[:4], withOcean, func(w *world) {
+	inWorld(t, twoContinents, withOcean, func(w *world) {
 		old := room("old", objectid.Anywhere)
 		w.expect("fra-1", old, "a", "fra")
 		if took := w.expect("syd-1", old, "b", "fra"); took > 10*oceanDelay {
@@ -121,7 +121,7 @@ func TestOnlyNewObjectsWaitForANewCell(t *testing.T) {
 
 func TestEmptyObjectIsPlacedAgainAfterItWasForgotten(t *testing.T) {
 	t.Parallel()
-	inWorld(t, twoContinents[:4], withOcean, func(w *world) {
+	inWorld(t, twoContinents, withOcean, func(w *world) {
 		stub := room("limiter", objectid.Anywhere)
 		w.expect("syd-1", stub, "", "syd")
 		w.expect("fra-1", stub, "", "syd")
