@@ -154,14 +154,13 @@ func (s workflowSession) releaseLate(id string, after time.Duration) {
 }
 
 func (s workflowSession) limitsApplyToSteps() {
-	for _, id := range []string{"many", "spin", "spinOutside", "pages", "hoard", "rows"} {
+	for _, id := range []string{"many", "spin", "spinOutside", "pages", "hoard"} {
 		s.do("/create/" + id)
 	}
 	s.expectEnd("many", "complete done")
 	s.expectEnd("spin", "complete WorkflowInternalError", "fuel")
 	s.expectEnd("spinOutside", "errored", "fuel")
 	s.expectEnd("pages", "complete done")
-	s.expectEnd("rows", "complete 1000")
 	s.expectEnd("hoard", "complete attempt 2")
 	s.expectCalls("many", map[string]int{"many": 120})
 	s.expectCalls("spin", map[string]int{"spin": 2})

@@ -34,6 +34,10 @@ export default {
     return (await step.do('a', async () => original)) === original;
   }),
   'a result of 900 KB': workflow(async (step) => (await step.do('a', async () => 'x'.repeat(900_000))).length),
+  'a result of 625 KB with dates': workflow(async (step) => {
+    const rows = await step.do('a', once, async () => Array.from({ length: 12_000 }, (_, id) => ({ id, at: new Date(id), a: undefined, b: undefined, n: 'x' })));
+    return rows.length;
+  }),
   'a result that cannot be stored': workflow((step) => outcome(() => step.do('a', async () => ({ f() {} })))),
   'parallel steps': workflow((step) => Promise.all([300, 10, 100].map((ms) => step.do('wait', async () => (await delay(ms), ms))))),
   'a race': workflow((step) => Promise.race([step.do('slow', async () => (await delay(2000), 'slow')), step.do('fast', async () => 'fast')])),
