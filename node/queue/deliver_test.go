@@ -148,7 +148,10 @@ func TestDelayedMessageSurvivesUpgrade(t *testing.T) {
 	old.socket = filepath.Join(old.dir, "s")
 	old.open()
 	old.mustSend(old.runner(), "mail", Message{ID: "delayed", Delay: 2 * time.Second})
+	old.state.Release()
+
 	next := &world{t: t, dir: old.dir, socket: old.socket, view: old.View(), serve: old.serve}
+	next.upgrading.Store(true)
 	next.open()
 	r, _ := next.start()
 	until(t, "the new process has finished its first scan", func() (done bool) {
@@ -156,7 +159,7 @@ func TestDelayedMessageSurvivesUpgrade(t *testing.T) {
 		delivered.Range(func(_, _ any) bool { done = true; return false })
 		return done
 	})
-	old.state.Close()
+	next.upgrading.Store(false)
 	next.drain(r)
 	if _, ok := delivered.Load("delayed"); !ok {
 		t.Error("the delayed message was not delivered")
