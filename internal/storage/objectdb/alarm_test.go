@@ -330,3 +330,25 @@ func BenchmarkAlarmsThatAreAllDue(b *testing.B) {
 		time.Sleep(time.Millisecond)
 	}
 }
+
+func TestAlarmIsNotLateForTheTimeWithoutItsClass(t *testing.T) {
+	simulate(t, func(w *world) {
+		lateness := make(chan time.Duration, 1)
+		w.onAlarm(func(_ *object, a Alarm) error {
+			lateness <- time.Since(a.Ready)
+			return nil
+		})
+		o := w.open(ID{1}, Options{Name: "one"})
+		o.alarmIn(time.Minute)
+		o.save()
+
+		term, namespace := o.term, w.namespace().Name
+		w.must(term.propose(ctx, store.Op{Kind: store.OpRetireNamespace, Bucket: namespace}))
+		time.Sleep(time.Hour)
+		w.must(term.propose(ctx, store.Op{Kind: store.OpDeclareNamespace, Bucket: namespace}))
+		term.alarms.expect(longAgo) // as the upkeep does
+		if late := <-lateness; late > time.Second {
+			t.Errorf("the alarm counts as %v late", late)
+		}
+	})
+}
