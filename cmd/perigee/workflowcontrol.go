@@ -289,8 +289,8 @@ func newWorkflowRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rm FUNCTION WORKFLOW ID",
 		Short: "Delete an instance",
-		Long: "Rm deletes the instance's parameters, results and events, and frees its ID. An unfinished instance ends as with\n" +
-			"terminate. On a terminal, rm asks for confirmation.",
+		Long: "Rm deletes the instance's parameters, results and events, and frees its ID. An unfinished instance ends\n" +
+			"as with terminate. On a terminal, rm asks for confirmation.",
 		Example: "  perigee workflow rm shop order 1001",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := t.controlInstance(cmd, args, "delete", admin.WorkflowCommand{}, "deleting the instance "+args[2]+" cannot be undone")
