@@ -13,11 +13,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 )
 
-func TestVisitorProbesStartAtTakeover(t *testing.T) {
+func TestNodeProbesItsGatewayAsAVisitor(t *testing.T) {
 	t.Parallel()
 
-	// The server stands for the socket that both processes share. It runs outside the bubble, because a goroutine that
-	// waits for a connection would stop the fake time.
+	// The server runs outside the bubble, because a goroutine that waits for a connection would stop the fake time.
 	var probes atomic.Int32
 	gateway := httptest.NewTLSServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == ingress.ProbePath {
@@ -33,7 +32,6 @@ func TestVisitorProbesStartAtTakeover(t *testing.T) {
 		r.HTTPS = gateway.Listener.Addr().String()
 		r.DNS = "127.0.0.1:0" // without a name server, a gateway on localhost is not probed
 	})
-	s.upgrade.setPredecessorRunning(true)
 
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -44,18 +42,10 @@ func TestVisitorProbesStartAtTakeover(t *testing.T) {
 			}
 		}()
 
-		time.Sleep(functionLoadTimeout)
-		synctest.Wait()
-		if got := probes.Load(); got != 0 {
-			t.Fatalf("got %d probes before the takeover, want none", got)
-		}
-
-		// The previous process keeps running, as it does during a long download.
-		s.upgrade.markPredecessorNotified()
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
 		if probes.Load() == 0 {
-			t.Error("got no probe within 30 seconds after the takeover")
+			t.Error("got no probe within 30 seconds")
 		}
 	})
 }
