@@ -299,7 +299,7 @@ func (f *reducedState) newDomain(claim, state *recordEntry) *perigee.Domain {
 	d.DomainProgress = s.Progress
 	switch {
 	case state.rec.Epoch < f.auth.epoch && d.Verified != 0: // no node of the restored cluster can decrypt the certificate
-		d.DomainProgress = perigee.DomainProgress{State: perigee.DomainOrdering, Verified: d.Verified, Limit: d.Limit}
+		d.DomainProgress = perigee.DomainProgress{State: perigee.DomainOrdering, Verified: d.Verified, Limit: d.Limit, Expires: d.Expires}
 	case len(s.Sealed) > 0 && len(s.Certificates) > 0:
 		d.Chain = s.Certificates
 		d.Certificate = &perigee.WebEntry{

@@ -213,11 +213,12 @@ func TestRestoredDomainIsServedAndNeedsANewCertificate(t *testing.T) {
 	m.MaxDomains = 1
 	revision, pointer := w.deploy("operator", m)
 	claim := w.nodeClaim(customerHost, record.ID(pointer))
-	records := [][]byte{revision, pointer, claim, w.verified(claim, 1, 9)}
+	active := perigee.DomainProgress{State: perigee.DomainActive, Verified: 1, Issued: 9, Expires: 99}
+	records := [][]byte{revision, pointer, claim, w.domainState(claim, active, perigee.RoleIssuer)}
 
 	w.restore()
 	d := w.merged(records...).Desired().ServedDomain(customerHost)
-	if d == nil || d.State != perigee.DomainOrdering || d.Issued != 0 {
+	if d == nil || d.State != perigee.DomainOrdering || d.Issued != 0 || d.Expires != active.Expires {
 		t.Fatalf("after the restore: %+v", d)
 	}
 	if d = w.merged(append(records, w.verified(claim, 1, 0))...).Desired().ServedDomain(customerHost); d.State != perigee.DomainActive {

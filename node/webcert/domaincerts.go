@@ -43,14 +43,19 @@ func openDomainKey(self *identity.Node, d *perigee.Domain) (*domainKey, error) {
 	return c, record.Unmarshal(text, c)
 }
 
-// replacedLeaf returns the certificate that an order at the client's CA replaces, or nil.
-func replacedLeaf(self *identity.Node, d *perigee.Domain, client *acme.Client) *x509.Certificate {
+// replacedLeaf returns the certificate that an order at the client's CA replaces, or nil. The order can be a renewal without
+// one: the CA goes by the name, also if the key was lost in a restore or was never shared with this issuer.
+func replacedLeaf(self *identity.Node, d *perigee.Domain, client *acme.Client) (leaf *x509.Certificate, isRenewal bool) {
 	held, err := openDomainKey(self, d)
-	if err != nil || held.From != client.Config().Directory {
-		return nil
+	if err != nil {
+		return nil, time.Now().Before(time.UnixMicro(d.Expires))
 	}
-	leaf, _ := x509.ParseCertificate(d.Chain[0]) // nil after an error
-	return leaf
+	if held.From != client.Config().Directory {
+		return nil, false
+	}
+
+	leaf, _ = x509.ParseCertificate(d.Chain[0]) // nil after an error
+	return leaf, true
 }
 
 // publishCertificate shares a new certificate, and makes the domain active.

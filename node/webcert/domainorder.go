@@ -92,8 +92,8 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 	}
 
 	// Let's Encrypt exempts renewals from its limits on orders.
-	replaces := replacedLeaf(s.identity, d, s.acmeClient.Load())
-	isLimited := replaces == nil && s.followsLimits()
+	replaces, isRenewal := replacedLeaf(s.identity, d, s.acmeClient.Load())
+	isLimited := !isRenewal && s.followsLimits()
 	if isLimited {
 		if until := s.nextOrderSlot(d); time.Now().Before(until) {
 			s.postpone(t, until)
@@ -132,7 +132,7 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 		}
 		return s.recordFailure(ctx, d, s.handleOrderError(err, account, shared))
 	}
-	if err := s.publishCertificate(ctx, d, cert, replaces != nil); err != nil {
+	if err := s.publishCertificate(ctx, d, cert, isRenewal); err != nil {
 		s.postpone(t, time.Now().Add(lostCertificateDelay))
 		return err
 	}

@@ -451,8 +451,15 @@ func TestRenewalsAreNeitherCountedNorDelayed(t *testing.T) {
 	if err := errors.Join(domains.publishProgress(t.Context(), first, due), s.issuer.renewNow(route)); err != nil {
 		t.Fatal(err)
 	}
-	s.awaitDomain("shops", host, "is renewed", func(d *perigee.Domain) bool { return d.Renewed })
+	renewed := s.awaitDomain("shops", host, "is renewed", func(d *perigee.Domain) bool { return d.Renewed })
 	member.Wait(t, time.Minute, "the route is renewed", func() bool { return ca.Orders(route) == 2 })
+
+	// The restore of a cluster leaves nothing of a certificate but its expiry.
+	restored := perigee.DomainProgress{State: perigee.DomainOrdering, Verified: renewed.Verified, Issued: renewed.Issued, Expires: renewed.Expires}
+	if err := domains.publishState(t.Context(), renewed, restored, nil, nil); err != nil {
+		t.Fatal(err)
+	}
+	s.awaitDomain("shops", host, "has a certificate again", func(d *perigee.Domain) bool { return d.Issued > renewed.Issued })
 
 	var counted int
 	domains.update(func() { counted = len(domains.orders) })
