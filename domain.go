@@ -16,7 +16,7 @@ type Domain struct {
 	Claimed  uint64 // the timestamp of the claim's record
 	Added    time.Time
 
-	ByOperator bool // an operator's key has signed the claim
+	ByOperator bool // an operator has made the claim
 	ByFunction bool // a node has signed it for the function
 	Lost       bool // another function's claim was verified first
 

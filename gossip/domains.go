@@ -278,17 +278,17 @@ func (f *reducedState) checkDomainRecord(l *functionState, e *recordEntry, isVer
 
 // newDomain returns the View's form of a claim. state may be nil.
 func (f *reducedState) newDomain(claim, state *recordEntry) *perigee.Domain {
-	function, host := claim.domainOf()
+	body := claim.body.(*record.Domain)
 	isOperator := func(g permissionGrant) bool {
 		return g.inEffect && g.role == roleOperator && g.publicKey.Equal(claim.authorKey)
 	}
 	d := &perigee.Domain{
-		Host:           host,
-		Function:       function,
+		Host:           body.Host,
+		Function:       body.Function,
 		Claimed:        uint64(claim.rec.HLC),
 		Added:          claim.rec.HLC.Time().UTC(),
 		ByFunction:     claim.isNodeRecord(),
-		ByOperator:     !claim.isNodeRecord() && slices.ContainsFunc(f.auth.grantsOf(claim.rec.Key), isOperator),
+		ByOperator:     !claim.isNodeRecord() && !body.Restored && slices.ContainsFunc(f.auth.grantsOf(claim.rec.Key), isOperator),
 		DomainProgress: perigee.DomainProgress{State: perigee.DomainWaiting},
 	}
 	if state == nil {
@@ -303,7 +303,7 @@ func (f *reducedState) newDomain(claim, state *recordEntry) *perigee.Domain {
 	case len(s.Sealed) > 0 && len(s.Certificates) > 0:
 		d.Chain = s.Certificates
 		d.Certificate = &perigee.WebEntry{
-			WebName: perigee.WebName{Item: perigee.WebCertificate, Name: host},
+			WebName: perigee.WebName{Item: perigee.WebCertificate, Name: d.Host},
 			Version: uint64(d.Issued),
 			Expires: time.UnixMicro(d.Expires).UTC(),
 			Created: state.rec.HLC.Time().UTC(),

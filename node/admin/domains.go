@@ -59,6 +59,12 @@ func (p *UserClient) AddDomains(ctx context.Context, function string, hosts []st
 	return p.changeDomains(ctx, record.Domain{Function: function}, hosts)
 }
 
+// RestoreDomains is AddDomains for hosts from a backup that no operator had added. Whichever key signs them now, their CNAME
+// records still select the function.
+func (p *UserClient) RestoreDomains(ctx context.Context, function string, hosts []string) ([]DomainChange, error) {
+	return p.changeDomains(ctx, record.Domain{Function: function, Restored: true}, hosts)
+}
+
 // RemoveDomains is the reverse of AddDomains.
 func (p *UserClient) RemoveDomains(ctx context.Context, function string, hosts []string) ([]DomainChange, error) {
 	return p.changeDomains(ctx, record.Domain{Function: function, Removed: true}, hosts)

@@ -9,6 +9,9 @@ type Domain struct {
 	Host     string `json:"host"`
 	Removed  bool   `json:"removed,omitempty"`
 
+	// Restored says that an operator's key only repeats somebody else's claim from a backup, and does not vouch for it.
+	Restored bool `json:"restored,omitempty"`
+
 	// These are set only if a node has signed.
 	Deployment perigee.Digest `json:"deployment,omitzero"` // ID of the Pointer record that was in effect on that node
 	Chain      [][]byte       `json:"chain,omitempty"`     // DER certificates of the node, leaf first, without the root

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -11,12 +12,17 @@ import (
 // restoreDomains gives a removed function its customers' domains back. A function that still exists keeps its present ones,
 // because those that it has lost were removed on purpose. A failure is only a warning, since the restore has taken effect.
 func (f *functionRestore) restoreDomains(ctx context.Context) {
-	var hosts []string
+	var ofOperators, ofOthers []string
 	for d := range f.source.Backup.Desired().Domains.All() {
-		if d.Function == f.Function && !d.Lost {
-			hosts = append(hosts, d.Host)
+		switch {
+		case d.Function != f.Function || d.Lost || d.Suspended != 0:
+		case d.ByOperator:
+			ofOperators = append(ofOperators, d.Host)
+		default:
+			ofOthers = append(ofOthers, d.Host)
 		}
 	}
+	hosts := slices.Concat(ofOperators, ofOthers)
 	if len(hosts) == 0 {
 		return
 	}
@@ -24,7 +30,9 @@ func (f *functionRestore) restoreDomains(ctx context.Context) {
 
 	if f.live == nil {
 		f.Progress("adding the domains of %s", f.Function)
-		if _, err := f.Admin.AddDomains(ctx, f.Function, hosts); err != nil {
+		_, errOperators := f.Admin.AddDomains(ctx, f.Function, ofOperators)
+		_, errOthers := f.Admin.RestoreDomains(ctx, f.Function, ofOthers)
+		if err := cmp.Or(errOperators, errOthers); err != nil {
 			f.Warn("add the domains of %s: %v", f.Function, err)
 		}
 	}
