@@ -3,7 +3,9 @@ package customdomain
 import (
 	"errors"
 	"maps"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -30,6 +32,19 @@ func TestHostIsTakenExceptForTheFunctionThatItsRecordNames(t *testing.T) {
 	}
 	if refusal, ok := errors.AsType[*Error](checkClaim(v, "other", testHost, true)); !ok || refusal.Code != CodeTaken {
 		t.Errorf("another function: %v", refusal)
+	}
+}
+
+func TestActiveDomainSaysThatItsRecordNamesAnotherFunction(t *testing.T) {
+	for selected, wantReason := range map[string]bool{"": false, "blogs": true} {
+		progress := perigee.DomainProgress{State: perigee.DomainActive, Verified: 1, Selected: selected}
+		d := &perigee.Domain{Host: testHost, Function: "shops", DomainProgress: progress}
+		v := viewWith(map[string][]*perigee.Domain{testHost: {d}})
+
+		state, reason := shownState(v.Desired, d, time.Now())
+		if state != perigee.DomainActive || strings.Contains(reason, "CNAME") != wantReason || strings.Contains(reason, "blogs") {
+			t.Errorf("selected %q: %s, %q", selected, state, reason)
+		}
 	}
 }
 

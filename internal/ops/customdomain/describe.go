@@ -89,6 +89,8 @@ func shownState(desired *perigee.Desired, d *perigee.Domain, now time.Time) (per
 		return d.State, cmp.Or(d.Reason, "The DNS records have not been checked yet.")
 	case d.State == perigee.DomainOrdering:
 		return d.State, cmp.Or(d.Reason, "The certificate is being ordered.")
+	case d.Selected != "":
+		return d.State, cmp.Or(d.Reason, "The domain's CNAME record names another site on this service.")
 	}
 	return d.State, d.Reason
 }
