@@ -24,6 +24,10 @@ func isMigrated(m *perigee.Manifest) bool {
 	return readsAtPrimary && !m.PlacesObjects() && m.Objects["Room"].HistorySize == perigee.UnlimitedHistory
 }
 
+func hasMigratedKey(m *perigee.Manifest) bool {
+	return m.SQL["main"].Reads != "" || m.Blobs["files"].Reads != "" || m.Objects["Room"].HistorySize != 0
+}
+
 func TestMigrationLeavesTheSignedRecordAlone(t *testing.T) {
 	w := newWorld(t)
 	raw, _ := w.deploy("operator", manifestOfRelease(""))
@@ -38,7 +42,7 @@ func TestMigrationLeavesTheSignedRecordAlone(t *testing.T) {
 		if e.revision.ID != record.RevisionID(record.ID(signed)) || !bytes.Equal(e.raw, signed) {
 			t.Error("the record has changed")
 		}
-		if record.SplitConflict(&e.body.(*record.Revision).Manifest, new(manifestOfRelease(""))) != "" {
+		if hasMigratedKey(&e.body.(*record.Revision).Manifest) {
 			t.Error("the migration has changed the stores of the signed manifest")
 		}
 	}
@@ -56,7 +60,7 @@ func TestRollbackInABackupGetsTheMigratedRevision(t *testing.T) {
 	}
 
 	f := fn()
-	if record.SplitConflict(&f.Live.Manifest, new(manifestOfRelease(""))) != "" || !f.Live.Manifest.PlacesObjects() {
+	if hasMigratedKey(&f.Live.Manifest) || !f.Live.Manifest.PlacesObjects() {
 		t.Errorf("a current revision has got keys: %+v", f.Live.Manifest)
 	}
 	if !slices.ContainsFunc(f.Kept, func(r *perigee.Revision) bool { return isMigrated(&r.Manifest) }) {
@@ -86,6 +90,29 @@ func TestMigrationEndsNoTrafficSplit(t *testing.T) {
 		w.must(err)
 		if past.Desired().Functions["f"].Split == nil {
 			t.Errorf("a candidate with %s gets no traffic", name)
+		}
+	}
+}
+
+func TestSplitComparesOnlyTheKeysThatAuthorsHaveWritten(t *testing.T) {
+	for _, c := range []struct {
+		live, want string
+		change     func(candidate *perigee.Manifest)
+	}{
+		{"", "", func(*perigee.Manifest) {}},
+		{"0.7", "", func(*perigee.Manifest) {}},
+		{"", "objects", func(m *perigee.Manifest) { m.Objects["Room"] = perigee.ObjectClass{HistorySize: perigee.MiB} }},
+		{"", "sql", func(m *perigee.Manifest) { m.SQL["main"] = perigee.Database{Reads: "local"} }},
+		{"0.6", "sql", func(m *perigee.Manifest) { m.SQL["main"] = perigee.Database{Reads: "primary"} }},
+		{"0.10", "blob", func(m *perigee.Manifest) { m.Blobs["files"] = perigee.BlobStore{Reads: "primary"} }},
+	} {
+		live, candidate := record.Migrate(manifestOfRelease(c.live)), manifestOfRelease("0.10")
+		c.change(&candidate)
+		if got, reversed := record.SplitConflict(&live, &candidate), record.SplitConflict(&candidate, &live); got != c.want || reversed != c.want {
+			t.Errorf("beside a revision of %q, the conflicts are %q and %q, want %q", c.live, got, reversed, c.want)
+		}
+		if c.live == "" && !isMigrated(&live) {
+			t.Error("the comparison has changed the live manifest")
 		}
 	}
 }

@@ -51,6 +51,35 @@ func Migrate(m perigee.Manifest) perigee.Manifest {
 	return m
 }
 
+// withoutMigratedKeys returns m without those values in its stores that Migrate may have given to it or to another manifest.
+func withoutMigratedKeys(m perigee.Manifest, other *perigee.Manifest) *perigee.Manifest {
+	m.Objects = maps.Clone(m.Objects)
+	for name, class := range m.Objects {
+		class.HistorySize = class.OwnHistorySize()
+		m.Objects[name] = class
+	}
+	if !isFromBefore(&m, 6) && !isFromBefore(other, 6) {
+		return &m
+	}
+
+	m.Blobs = maps.Clone(m.Blobs)
+	for name, store := range m.Blobs {
+		if store.Reads == "primary" {
+			store.Reads = ""
+			m.Blobs[name] = store
+		}
+	}
+
+	m.SQL = maps.Clone(m.SQL)
+	for name, database := range m.SQL {
+		if database.Reads == "primary" {
+			database.Reads = ""
+			m.SQL[name] = database
+		}
+	}
+	return &m
+}
+
 // isFromBefore reports whether a manifest records a release before 0.minor. Release 0.4 was the last to record none.
 func isFromBefore(m *perigee.Manifest, minor int) bool {
 	recorded, err := strconv.Atoi(strings.TrimPrefix(cmp.Or(m.Compatibility, "0.4"), "0."))
