@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 func TestSiteAppliesItsRuleFiles(t *testing.T) {
@@ -113,9 +114,30 @@ func TestRewritesSkipFilesUnlessForcedOnEveryKindOfSite(t *testing.T) {
 		{"/* /index.html 200!", "/admin/", "200 home"},
 	} {
 		for _, kind := range kinds {
-			if got := siteResponse(t, perigee.Manifest{Assets: kind}, c.redirects, c.path); got != c.want {
+			if got := siteResponse(t, perigee.Manifest{Assets: kind, Compatibility: defaults.Current}, c.redirects, c.path); got != c.want {
 				t.Errorf("%+v with %+v: got %q", c, kind, got)
 			}
+		}
+	}
+}
+
+func TestUpgradePublishesNoFileThatARewriteHasHidden(t *testing.T) {
+	withAssets := perigee.Assets{NotFoundHandling: "404-page"}
+	for _, c := range []struct {
+		release string
+		assets  perigee.Assets
+		want    string
+	}{
+		{"", withAssets, "200 down"},
+		{"0.7", withAssets, "200 down"},
+		{"0.7", perigee.Assets{}, "200 down"},
+		{"0.6", perigee.Assets{}, "200 script"}, // its rules had no effect
+		{"0.8", withAssets, "200 script"},
+		{"0.8", perigee.Assets{}, "200 script"},
+	} {
+		m := perigee.Manifest{Assets: c.assets, Compatibility: c.release}
+		if got := siteResponse(t, m, "/admin/* /down.html 200", "/admin/app.js"); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }

@@ -51,6 +51,13 @@ func Migrate(m perigee.Manifest) perigee.Manifest {
 	return m
 }
 
+// ForcesRewrites reports whether the status 200 in the _redirects of a stored revision means 200!, as it did before release 0.8.
+// Otherwise an upgrade would publish the files that such a rule hides. Before 0.7, only a site with [assets] had rules.
+func ForcesRewrites(m *perigee.Manifest) bool {
+	hadRules := !m.Assets.IsZero() || !isFromBefore(m, 7)
+	return hadRules && isFromBefore(m, 8)
+}
+
 // withoutMigratedKeys returns m without those values in its stores that Migrate may have given to it or to another manifest.
 func withoutMigratedKeys(m perigee.Manifest, other *perigee.Manifest) *perigee.Manifest {
 	m.Objects = maps.Clone(m.Objects)
