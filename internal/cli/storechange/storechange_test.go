@@ -83,6 +83,19 @@ func TestFirstDeployOverAnEarlyRevisionWarnsOfItsHistoryLimit(t *testing.T) {
 	}
 }
 
+func TestRollbackToAnEarlyRevisionWarnsOnlyIfItLowersAHistoryLimit(t *testing.T) {
+	early := record.Migrate(*newManifest())
+	if got := Warnings(t.Context(), cluster{}, newManifest(), &early, time.Now()); len(got) != 0 {
+		t.Errorf("from the default limit: got %q", got)
+	}
+
+	live := newManifest()
+	live.Objects["Room"] = perigee.ObjectClass{Namespace: "a", HistorySize: 1 << 40}
+	if got := Warnings(t.Context(), cluster{}, live, &early, time.Now()); len(got) != 1 {
+		t.Errorf("from a chosen limit: got %q", got)
+	}
+}
+
 func TestRenameIsNotAdvisedOverStoreWithData(t *testing.T) {
 	s, _ := cluster{}.State(t.Context(), "shop")
 	mistake := newManifest()
