@@ -39,3 +39,16 @@ func TestFirstDeployOverOlderDefaultsNeedsTheManifestKey(t *testing.T) {
 	s.expect(0, "rollback shop --rollout all", "")
 	s.expect(1, "deploy "+s.project("shop"), "", advice)
 }
+
+func TestDryRunListsMigrationsAndTheReleaseCommand(t *testing.T) {
+	s := newOperatorShell(t, 1, t.TempDir())
+	dir := s.project("shop", "release = 'seed now'", "[sql.main]", "migrations = 'migrations'")
+	folder := filepath.Join(dir, "migrations", "0001_init")
+	if err := os.MkdirAll(folder, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	write(t, filepath.Join(folder, "migration.sql"), "CREATE TABLE t (v);")
+
+	s.expect(0, "deploy --dry-run "+dir, "", `migration +19 B +main/0001_init/migration.sql`, "release command `seed now`")
+	s.expect(0, "deploy --dry-run --json "+dir, "", `"kind": "migration"`, `"release": "seed now"`)
+}

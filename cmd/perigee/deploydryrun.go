@@ -24,10 +24,11 @@ type bundleListing struct {
 	Size     perigee.Bytes     `json:"size"`
 	Files    []listedFile      `json:"files"`
 	Omitted  map[string]string `json:"omitted,omitempty"` // maps each path that is left out of the bundle to the reason
+	Release  string            `json:"release,omitempty"` // the command that a deploy would run
 }
 
 type listedFile struct {
-	Kind string        `json:"kind"` // module, program, runtime, static, layer or added
+	Kind string        `json:"kind"` // module, program, runtime, static, migration, layer or added
 	Path string        `json:"path"`
 	Size perigee.Bytes `json:"size"`
 }
@@ -41,7 +42,12 @@ func runDeployDryRun(t *clusterTarget, cmd *cobra.Command, path string, o projec
 	}
 	printNotInherited(stderr, path, o.Name, p.Manifest)
 	printLacks(stderr, needs.WithoutCluster(p, archive))
-	listing := bundleListing{Function: p.Manifest.Name, Size: perigee.Bytes(archive.Size), Omitted: p.Omitted}
+	listing := bundleListing{
+		Function: p.Manifest.Name,
+		Size:     perigee.Bytes(archive.Size),
+		Omitted:  p.Omitted,
+		Release:  p.Manifest.Release,
+	}
 	if err := listing.addArchive(p.Manifest, archive); err != nil {
 		return err
 	}
@@ -54,6 +60,9 @@ func runDeployDryRun(t *clusterTarget, cmd *cobra.Command, path string, o projec
 	}
 	for _, file := range slices.Sorted(maps.Keys(p.Omitted)) {
 		fmt.Fprintf(stderr, "left out: %s (%s)\n", file, p.Omitted[file])
+	}
+	if listing.Release != "" {
+		fmt.Fprintf(stderr, "a deploy would run the release command `%s`\n", listing.Release)
 	}
 	fmt.Fprintf(stderr, "%s: the bundle has %s; nothing was deployed\n", listing.Function, display.Size(listing.Size))
 	return nil
@@ -89,7 +98,10 @@ func (l *bundleListing) addArchive(m *perigee.Manifest, archive *bundle.Archive)
 			l.Files[i].Kind = "runtime"
 		}
 	}
-	return l.addTree("static", b.Files)
+	if err := l.addTree("static", b.Files); err != nil {
+		return err
+	}
+	return l.addTree("migration", b.Migrations)
 }
 
 func (l *bundleListing) addTree(kind string, files fs.FS) error {
