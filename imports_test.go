@@ -34,7 +34,7 @@ var groups = map[string][]string{
 	"internal/cluster/storekind":    nil,
 	"internal/cluster/defaults":     {"internal/cluster/storekind"},
 	"internal/cluster/callgraph":    {"internal/cluster/storekind"},
-	"internal/cluster/consent":      {"internal/cluster/defaults", "internal/cluster/storekind"},
+	"internal/cluster/consent":      {"internal/cluster/storekind"},
 	"internal/cluster/opening":      {"internal/cluster/storekind", "placement"},
 	"internal/cluster/swarm":        nil,
 	"internal/cluster/replicastats": {"internal/sys/backoff", "placement"},
@@ -85,7 +85,7 @@ var groups = map[string][]string{
 	"cmd":              commandImports,
 
 	// The rules of a site depend on its defaults, and a deploy checks them with the code that nodes run.
-	"internal/host/assets": {"internal/sys", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/selection"},
+	"internal/host/assets": {"internal/sys", "internal/cluster/selection"},
 
 	// Containers are a second way to run a function, with the same host services.
 	"internal/container": {"internal/sys", "internal/cluster", "internal/host", "runtime"},

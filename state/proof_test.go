@@ -22,7 +22,7 @@ func TestOneProofServesARequestUntilItsNextInput(t *testing.T) {
 			steps  string // read, read a missing key, write, input, or continue as a callee
 			rounds int
 		}{
-			{"earlier defaults", primary, false, "", "rrwr", 4},
+			{"without shared proofs", primary, false, "", "rrwr", 4},
 			{"at the primary", primary, true, "", "rrrrr", 1},
 			{"missing keys", other, true, "", "mmr", 1},
 			{"after a write", other, true, "", "wrr", 1},

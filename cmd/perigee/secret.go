@@ -39,9 +39,8 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			"rules allow.\n\n" +
 			"The function receives the value as an environment variable if its manifest has secrets = [\"NAME\"].\n" +
 			"A new value needs no deploy. One replica first starts the function with it and sends a probe. If that\n" +
-			"fails, the old value remains; a function with earlier defaults gets the new one with a warning. The\n" +
-			"command then waits until the replicas use the value, and names those that do not. Change values that\n" +
-			"belong together with `perigee secret import`.\n\n" +
+			"fails, the old value remains. Otherwise the command waits until the replicas use the value, and names\n" +
+			"those that do not. Change values that belong together with `perigee secret import`.\n\n" +
 			"Before the first deploy, the placement rules come from the manifest in the current directory or in\n" +
 			"--dir. For a copy that you will deploy with --name, --dir is required.",
 		Example: "  perigee secret set shop DB_URL < db-url.txt\n  pass show db | perigee secret set shop DB_URL --dir .",

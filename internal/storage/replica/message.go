@@ -134,8 +134,6 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	// A position that does not fit this history suggests a fork. kindLost has no position, and kindOutdated reports a
 	// fork that is already decided.
 	if e.kind != kindOutdated && e.kind != kindLost && g.isForeign(e.position(), e.term) {
-		// The flag says that the sender follows this leader. If the copies cannot be compared, a follower with entries that
-		// its leader lacks proves the leader outdated.
 		g.suspectFork(from)
 		return
 	}

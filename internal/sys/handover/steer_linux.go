@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/perigee-edge/perigee/internal/sys/rawfd"
 )
 
 // OpenSharedPort opens a second socket on first's port for the successor. Packets are divided according to the Steering.
@@ -38,6 +40,22 @@ func OpenSharedPort(first net.PacketConn, to Steering) (net.PacketConn, error) {
 		return nil, fmt.Errorf("open the port %s a second time: %w", first.LocalAddr(), err)
 	}
 	return second, nil
+}
+
+// discardQueuedPackets discards packets that reached the second socket before steering was set up. The new process
+// would otherwise reset their connections as unknown.
+func discardQueuedPackets(second net.PacketConn) error {
+	raw, err := rawConnOf(second)
+	if err != nil {
+		return err
+	}
+	return raw.Read(func(fd uintptr) bool {
+		for {
+			if _, err := rawfd.Read(fd, make([]byte, 1)); err != nil {
+				return true // the socket is empty
+			}
+		}
+	})
 }
 
 // StopSharingPort makes the port exclusive again. Call it only after the other socket is closed, because the kernel steers
@@ -102,4 +120,12 @@ func setReusePort(c syscall.RawConn, on int) error {
 	var serr error
 	err := c.Control(func(fd uintptr) { serr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, on) })
 	return errors.Join(err, serr)
+}
+
+func rawConnOf(c net.PacketConn) (syscall.RawConn, error) {
+	f, ok := c.(syscallConner)
+	if !ok {
+		return nil, fmt.Errorf("a socket of type %T has no file descriptor", c)
+	}
+	return f.SyscallConn()
 }
