@@ -92,7 +92,7 @@ var referenceSections = []referenceSection{
 			{"reads", "`local` lets each node serve [reads from its own copy](../data/storage.md#local-reads), at most 5 seconds old. Without the key, it is `primary`. `strict` is `primary` without a [lease](../data/storage.md#reads-under-a-lease). A store can override whether its reads are local.", "`primary`, `local` or `strict`"},
 			{"reads_cookie", "With local reads, [a cookie](../data/storage.md#showing-a-browser-its-own-writes) lets each browser see its own writes.", ""},
 			{"object_placement", "Whether each Durable Object [lives near its users](../data/objects.md#where-objects-run), or at the primary. Without the key, it is `users`, except with `replication = \"async\"`.", "`users` or `primary`"},
-			{"replication", "When a write to a bucket or queue is [acknowledged](../data/storage.md#guarantees). Without the key, it is `sync`, except for [converted state](../operate/upgrading.md#converting-buckets-and-queues).", "`sync` or `async`"},
+			{"replication", "When a write to a bucket or queue is [acknowledged](../data/storage.md#guarantees). Without the key, it is `sync`.", "`sync` or `async`"},
 			{"on[]", "[Triggers](../write/triggers.md): schedules, queues, events and webhooks.", "Up to 32 triggers"},
 			{"budget", "A monthly [spending limit](../operate/bill.md#budgets).", ""},
 			{"env", "Environment variables. Every node can read them, so do not use them for secrets.", "UTF-8, up to 32 KiB in total"},
