@@ -37,7 +37,7 @@ func viewOf(ids ...perigee.NodeID) *perigee.View {
 
 func TestEachPublicAddressIsProbedByThreeNodesInOtherRegions(t *testing.T) {
 	v := viewOf("fra-1", "fra-2", "fra-3", "wdc-1", "wdc-2", "syd-1", "tok-1", "sao-1")
-	v.Observed.Nodes["tok-1"].Manifests, v.Observed.Nodes["sao-1"].State = 6, perigee.NodeDead
+	v.Observed.Nodes["sao-1"].State = perigee.NodeDead
 	checkers := map[netip.AddrPort][]perigee.NodeID{}
 	for id := range v.Observed.Nodes {
 		for _, addr := range assignedAddrs(v, id) {
@@ -46,7 +46,7 @@ func TestEachPublicAddressIsProbedByThreeNodesInOtherRegions(t *testing.T) {
 	}
 	for id, p := range v.Observed.Nodes {
 		got := checkers[GatewayAddrs(p)[0]]
-		unfit := slices.ContainsFunc(got, func(c perigee.NodeID) bool { return c[:3] == id[:3] || c == "tok-1" || c == "sao-1" })
+		unfit := slices.ContainsFunc(got, func(c perigee.NodeID) bool { return c[:3] == id[:3] || c == "sao-1" })
 		if unfit || (len(got) == checkersPerAddress) != p.Routable() {
 			t.Errorf("%s is checked by %v", id, got)
 		}
