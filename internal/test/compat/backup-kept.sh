@@ -148,10 +148,7 @@ writing_everywhere upgrade upgrade_all
 check_on ams b; check_undo_point
 step "the new release deploys the projects again"
 accept_defaults "${FUNCTIONS[@]}"; deploy_all ams
-if [ -n "$SANDBOX" ]; then
-	end sandbox; start_sandbox "$NEW" || fail "the new sandbox service does not start: $(tail -3 sandbox/log)"
-	expect '[]' query ams '["runtime", "limits", "users"] - keys' sandbox --check --socket "$WORK/sandbox/socket"
-fi
+[ -z "$SANDBOX" ] || expect '[]' query ams '["runtime", "limits", "users"] - keys' sandbox --check --socket "$WORK/sandbox/socket"
 check_on fra d; goes_back cli ams sql restore shop main "$UNDO_POINT"
 expect "$FINGERPRINT 30" query ams '"\(.fingerprint) \(.destinations[0].retention_ms / 86400000)"' backup status
 

@@ -97,6 +97,7 @@ for project in worker server lambda wsgi go; do grep -q 'the origin got GET' rel
 
 JUDGING=1
 step "the answers of $RELEASE are kept after the node's upgrade"
+[ "$RELEASE" = "$LATEST" ] || upgrade_sandbox
 upgrade_after TERM ams; compare upgraded
 if [ "$RELEASE" = "$LATEST" ]; then
 	step "the answers of $RELEASE are kept after a redeploy"

@@ -77,7 +77,13 @@ upgrade_all() {
 	local node
 	end "$WORK/ams" KILL 2> /dev/null
 	for node in fra lon; do end "$WORK/$node"; done
+	upgrade_sandbox
 	for node in "${NODES[@]}"; do run_node "$node" "$NEW"; done
+}
+
+upgrade_sandbox() {
+	[ -n "$SANDBOX" ] || return 0
+	end sandbox; start_sandbox "$NEW" || fail "the new sandbox service does not start: $(tail -3 sandbox/log)"
 }
 
 # accept_defaults DIRECTORY… lets the new release deploy projects over the revisions of a release before 0.10.
