@@ -109,6 +109,8 @@ func stepDetails(s admin.WorkflowStep) (text string) {
 	const maxResultLength = 60
 	wakes := s.Wakes.UTC().Format(time.RFC3339)
 	switch result := []rune(s.Output); {
+	case s.Status == "waiting" && s.Wakes.IsZero():
+		text = "to start"
 	case s.Status == "waiting" && s.Type == "do":
 		text = "next attempt at " + wakes
 	case s.Status == "waiting" && s.EventType != "":

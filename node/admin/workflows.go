@@ -70,10 +70,10 @@ type WorkflowStep struct {
 	Name      string         `json:"name"`
 	Count     int            `json:"count"`  // tells apart the steps with one name and type, from 1
 	Type      string         `json:"type"`   // "do", "sleep" or "waitForEvent"
-	Status    string         `json:"status"` // "running", "waiting", "complete", "errored", or "stopped" by the end of its instance
+	Status    string         `json:"status"` // "running", "waiting", "complete", "errored", or "stopped" by the end of its instance or outer step
 	Started   time.Time      `json:"started"`
 	Ended     time.Time      `json:"ended,omitzero"`
-	Wakes     time.Time      `json:"wakes,omitzero"` // the end of the wait, or the time of the next attempt
+	Wakes     time.Time      `json:"wakes,omitzero"` // the end of the wait, or the time of the next attempt; zero if it only waits to start
 	EventType string         `json:"event_type,omitempty"`
 	Output    string         `json:"output,omitempty"`
 	Error     *WorkflowError `json:"error,omitempty"`

@@ -13,8 +13,12 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// maxPageBytes limits the records of the steps in one answer.
-const maxPageBytes = 2 << 20
+const (
+	// maxPageBytes limits the records of the steps in one answer.
+	maxPageBytes = 2 << 20
+	// outermost is the Outer of a step that run() itself has called.
+	outermost = -1
+)
 
 var errNoInstance = group.Errorf(http.StatusNotFound, "the instance does not exist")
 
@@ -24,13 +28,14 @@ type (
 		Status, PausedBy                 string
 		Created, Confirmed, Ended, Wakes millis
 		PausedFor                        millis
-		Begun                            int
+		Begun, Passes                    int
 		Error                            *admin.WorkflowError
 	}
 
 	step struct {
 		Type, Name, EventType, Result        string
 		Count, Position, Pass, Interruptions int
+		Outer                                int // the position of its outer step, or outermost
 		Started, Ended, Due                  millis
 		IsLong, Sensitive                    bool
 		Error                                *admin.WorkflowError
@@ -89,9 +94,11 @@ func describeInstance(r objectdb.Reader, request Request) (instance admin.Workfl
 
 	// The keys are in the order of the steps' names, so any of them may belong to the page.
 	var page []step
+	all := outline{}
 	r.Scan("step/", func(text []byte) {
-		s := step{size: len(text)}
+		s := step{Outer: outermost, size: len(text)}
 		err = cmp.Or(err, decodeRecord(text, &s))
+		all[s.Position] = outlineEntry{s.Outer, s.Ended}
 		if s.Position == 0 {
 			instance.Started = s.Started.time()
 		}
@@ -107,7 +114,7 @@ func describeInstance(r objectdb.Reader, request Request) (instance admin.Workfl
 		if size > maxPageBytes {
 			break
 		}
-		instance.Steps = append(instance.Steps, s.describe(&state))
+		instance.Steps = append(instance.Steps, s.describe(&state, all.endOfOuter(s.Position)))
 	}
 	return instance, err
 }
@@ -134,7 +141,29 @@ func (state *run) summary(r objectdb.Reader) admin.WorkflowSummary {
 	return s
 }
 
-func (s *step) describe(state *run) admin.WorkflowStep {
+// outline has the steps of an instance by their position.
+type outline map[int]outlineEntry
+
+type outlineEntry struct {
+	outer int
+	ended millis
+}
+
+// endOfOuter returns when the nearest finished step around the one at a position has ended, or 0 if there is none.
+func (o outline) endOfOuter(position int) millis {
+	for {
+		outer := o[position].outer
+		if outer == outermost || outer >= position { // an outer step begins first
+			return 0
+		}
+		if ended := o[outer].ended; ended != 0 {
+			return ended
+		}
+		position = outer
+	}
+}
+
+func (s *step) describe(state *run, outerEnded millis) admin.WorkflowStep {
 	d := admin.WorkflowStep{
 		Name:          s.Name,
 		Count:         s.Count,
@@ -146,15 +175,23 @@ func (s *step) describe(state *run) admin.WorkflowStep {
 		Interruptions: s.Interruptions,
 	}
 
+	// A callback that is running can outlast its outer step, but nothing calls it again.
+	isAbandoned := outerEnded != 0 && s.Pass != state.Passes
+
 	switch {
 	case s.Ended != 0 && s.Error != nil:
 		d.Status = "errored"
 	case s.Ended != 0:
 		d.Status = "complete"
+	case isAbandoned:
+		d.Status = "stopped"
+		d.Ended = outerEnded.time()
 	case state.Ended != 0:
 		d.Status = "stopped"
 	case s.Pass != 0:
 		d.Status = "running"
+	case s.Due == 0: // a deploy or a pause has kept it from starting
+		d.Status = "waiting"
 	default:
 		d.Status = "waiting"
 		d.Wakes = (s.Due + state.PausedFor).time()
