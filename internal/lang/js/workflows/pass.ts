@@ -50,7 +50,7 @@ export class Pass {
   /** The recorded steps by their order. They go before all others. */
   readonly #replays: Turn[] = [];
   /** By the time at which they are due. */
-  readonly #waits: Turn[] = [];
+  #waits: Turn[] = [];
   /** The callbacks that are about to start or have returned, by the time since which they are ready. */
   readonly #ready: Turn[] = [];
   /** Set from a turn that resumes the program until the next task. */
@@ -108,6 +108,11 @@ export class Pass {
   /** Resolves in a turn from a time on, or when the step's event has arrived. */
   wait(step: Step, due: number): Promise<void> {
     return this.#enqueue(this.#waits, due, step);
+  }
+
+  /** Forgets the waits inside a step whose attempt has ended, so that the instance does not wake for them. */
+  dropWaitsInside(outer: Step): void {
+    this.#waits = this.#waits.filter(({ step }) => step.outer !== outer.position);
   }
 
   /** Resolves in the turn of a step that has ended before. */

@@ -16,6 +16,10 @@ export class Scope {
 
   constructor(readonly step: Step) {}
 
+  get hasCalledSteps(): boolean {
+    return this.#calls !== undefined;
+  }
+
   /** Counts a call of the inner step with an ID, and returns the number of earlier ones. */
   countCall(id: string): number {
     const earlier = (this.#calls ??= new Map<string, number>()).get(id) ?? 0;

@@ -72,7 +72,7 @@ export class Steps {
 
     if (step.ended) await this.#pass.replay(step);
     while (!step.ended) {
-      if (step.due) await this.#pass.wait(step, this.#dueOf(step));
+      if (step.due && !scope?.over) await this.#pass.wait(step, this.#dueOf(step));
       while (!scope?.over && !this.#pass.beginStep()) {
         if (!step.started) this.#save(step);
         await this.#pass.wait(step, 0);
@@ -252,6 +252,7 @@ export class Steps {
         for (const failure of scope.failures) this.#repeatWithOuter(failure);
       }
     } finally {
+      if (scope.hasCalledSteps) this.#pass.dropWaitsInside(step);
       this.#pass.endStep();
       if (outer) this.#innerAttempts.delete(step.position);
     }

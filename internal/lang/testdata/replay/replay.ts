@@ -2,7 +2,8 @@
 // the number of programs. ../../replay_test.go bundles this file.
 import { Instance as Present } from 'present/instance.ts';
 import { Instance as Previous } from 'previous/instance.ts';
-import { instance, newMachine } from './machine.ts';
+import type { Run, Step } from 'present/history.ts';
+import { instance, newMachine, type Machine } from './machine.ts';
 import { eventTypes, generate, seeded, World, type Features, type Statement, type Steps } from './program.ts';
 
 interface WorkflowObject {
@@ -43,6 +44,7 @@ async function execute(seed: number, program: Statement[], library: Library, int
       void object.alarm().then(() => (isInAlarm = false));
     }
     await runJobs();
+    if (!isInAlarm && object instanceof Present) expectWakesForOwnStep(machine);
 
     const next = interrupt(nextTime() > machine.now, world);
     if (!next) continue;
@@ -74,6 +76,18 @@ function atRandom(seed: number, library: () => Library, limit: number): Interrup
   const random = seeded(seed + 1);
   const period = 3 + random(40);
   return () => random(period) === 0 && limit-- > 0 && library();
+}
+
+function recordsOf<T>(machine: Machine, prefix: string): T[] {
+  return [...machine.storage].filter(([key]) => key.startsWith(prefix)).map(([, text]) => JSON.parse(text.slice(1)) as T);
+}
+
+/** No callback is running while an instance waits, so nothing awaits an inner step. */
+function expectWakesForOwnStep(machine: Machine): void {
+  const [{ status, wakes }] = recordsOf<Run>(machine, 'run');
+  if (status !== 'waiting' || wakes! <= machine.now) return;
+  const isAwaited = recordsOf<Step>(machine, 'step/').some(({ due, outer = -1 }) => due === wakes && outer === -1);
+  if (!isAwaited) throw new Error('the instance wakes for a step whose outer step has ended');
 }
 
 function expectNone(what: string, found: string[]): void {
