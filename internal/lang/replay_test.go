@@ -33,6 +33,10 @@ func TestWorkflowRepeatsNoStepAcrossReleases(t *testing.T) {
 	checkWorkflows(t, "releases", previousRelease)
 }
 
+func TestWorkflowRestartsFromAnyStep(t *testing.T) {
+	checkWorkflows(t, "restart", *library)
+}
+
 // checkWorkflows runs a property of testdata/replay/replay.ts on Node.js.
 func checkWorkflows(t *testing.T, property, previousCommit string) {
 	need.Toolchain(t, "node")

@@ -146,12 +146,22 @@ export function setResult(step: Step, text: string): void {
   writeEncoded(`result/${suffix(step)}`, text);
 }
 
-/** Deletes the steps from a position on, and the waiting events. */
-export function removeFrom(position: number): void {
+/** Returns a step as if it had begun and not run. */
+export const withoutOutcome = ({ type, name, count, outer, position, started }: Step): Step => ({ type, name, count, outer, position, started });
+
+/** Deletes a step, those that began after it, and the waiting events. The steps around it lose their outcomes, to call it again. */
+export function removeFrom({ position, outer = outermost }: Pick<Step, 'position' | 'outer'>): void {
+  const earlier = new Map<number, Step>();
   for (const [key, step] of records<Step>('step/')) {
+    if (step.position <= outer) earlier.set(step.position, withoutOutcome(step));
     if (step.position < position) continue;
     remove(key);
     if (step.isLong) remove(`result/${suffix(step)}`);
+  }
+
+  for (let step = earlier.get(outer); step; step = earlier.get(step.outer ?? outermost)) {
+    writeStep(step);
+    remove(`result/${suffix(step)}`);
   }
   for (const [key] of records('event/', 1)) remove(key);
   remove('output');

@@ -190,7 +190,7 @@ export class Instance extends DurableObject {
     if (!first) throw new Refusal('instance.cannot_restart', `Step "${from!.name}" not found in execution history`);
 
     this.#interruptPass();
-    removeFrom(first.position);
+    removeFrom(first);
     const cleared = { ended: undefined, error: undefined, crash: undefined, pausedBy: undefined, pausedAt: undefined };
     Object.assign(run, { status: 'queued', confirmed: confirmationTime(), begun: first.position, running: 0, skipped: run.reached, ...cleared });
   }

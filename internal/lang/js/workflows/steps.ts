@@ -1,9 +1,10 @@
 // The argument "step" of run(). A step that the history has is answered from there.
 //
 // A step inside another belongs to the outer step, whose next attempt finds its record. It goes on only while an attempt is running.
+import { NonRetryableError } from '../cloudflare/workflows.ts';
 import { decode, encode } from '../platform/clone.ts';
 import { completeConfig, errorOf, failureOf, fatalError, isRetryable, retryDelay, stepContext, timeoutError, timeoutOf, withTimeout, type StepConfig, type StepContext } from './attempts.ts';
-import { oldestEvent, outermost, readResult, readStep, remove, setResult, writeRun, writeStep, type Attempt, type Run, type Step } from './history.ts';
+import { oldestEvent, outermost, readResult, readStep, remove, setResult, withoutOutcome, writeRun, writeStep, type Attempt, type Run, type Step } from './history.ts';
 import { crashIfOutOfMemory } from './memory.ts';
 import { Numbering } from './numbering.ts';
 import { checkpoint, forever, renew, type Pass } from './pass.ts';

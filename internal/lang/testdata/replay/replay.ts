@@ -18,8 +18,11 @@ type Interrupter = (isSettled: boolean, world: World) => Library | undefined | f
 
 const runJobs = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
-/** Runs an instance to its end. A replay comes as after a shortage of the node, so that five in a row cost no attempt. */
-async function execute(seed: number, program: Statement[], library: Library, interrupt: Interrupter): Promise<World> {
+/**
+ * Runs an instance to its end. A replay comes as after a shortage of the node, so that five in a row cost no attempt. restartFrom
+ * selects a step from which the instance then runs once more.
+ */
+async function execute(seed: number, program: Statement[], library: Library, interrupt: Interrupter, restartFrom?: (steps: Step[]) => Step | undefined): Promise<World> {
   const machine = newMachine();
   const world = new World(machine);
   instance.program = { Flow: class { run = (_: unknown, step: Steps): Promise<unknown> => world.run(program, step); } };
@@ -32,7 +35,15 @@ async function execute(seed: number, program: Statement[], library: Library, int
   const nextTime = (): number => Math.min(machine.tasks[0]?.time ?? Infinity, events[0]?.time ?? Infinity, (!isInAlarm && machine.alarm) || Infinity);
   object.handle({ op: 'create', params: '1{}' }, 'create');
 
-  for (let tasks = 0; !/complete|errored/.test(object.handle({ op: 'status' }, '').status); tasks++) {
+  function continues(): boolean {
+    if (!/complete|errored/.test(object.handle({ op: 'status' }, '').status)) return true;
+    const from = restartFrom?.(recordsOf<Step>(machine, 'step/do/'));
+    restartFrom = undefined;
+    if (from) object.handle({ op: 'restart', from }, 'restart');
+    return from !== undefined;
+  }
+
+  for (let tasks = 0; continues(); tasks++) {
     if (tasks > 1e6 || nextTime() === Infinity) throw new Error('the instance is stuck');
     machine.now = Math.max(machine.now, nextTime());
     if (machine.tasks[0]?.time <= machine.now) {
@@ -120,6 +131,23 @@ const properties: Record<string, (seed: number) => Promise<void>> = {
 
     // Steps that are ready at the same moment may end in another order after such a replay, unless that is recorded.
     expectOneHistory(await execute(seed, program, Present, atRandom(seed, () => Present, 10)));
+  },
+
+  /** The names are the labels, so the effects tell which steps have run. */
+  async restart(seed) {
+    const random = seeded(seed);
+    const program = generate(random, { branches: false, repeatedNames: false, outerRetries: false, callsOutsideSteps: false });
+    let from: Step | undefined;
+    let earlier: Step[] = [];
+    const { effects } = await execute(seed, program, Present, () => false, (steps) => {
+      from = steps[random(steps.length)];
+      earlier = steps.filter(({ position, name }) => position < from!.position && !from!.name.startsWith(`${name}/`));
+      return from;
+    });
+
+    const runsOf = ({ name }: Step): number => effects.filter((effect) => effect.includes(`: ${name}, attempt 1 `)).length;
+    if (from && runsOf(from) !== 2) throw new Error(`the restart has not repeated ${from.name}`);
+    expectNone('the restart has repeated earlier steps', earlier.filter((step) => runsOf(step) !== 1).map(({ name }) => name));
   },
 
   /**
