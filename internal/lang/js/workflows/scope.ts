@@ -48,6 +48,8 @@ let frame: Frame;
 let callbacks: { running: number } | undefined;
 let isSubscribing = false;
 let queuedEntries = 0;
+/** The frame that the running job or task has last replaced, or null. */
+let interrupted: Frame | null = null;
 
 /** Makes a promise reaction run in the frame that has added it, by putting a job ahead of it that enters the frame. */
 export function followPromises(pass: { running: number }): void {
@@ -59,7 +61,11 @@ export function followPromises(pass: { running: number }): void {
   Object.defineProperty(asyncContext, 'frame', {
     get: () => frame,
     set(next: Frame) { // for example, a timer is calling back
-      if (next !== frame) queueEntry(next, maxUnseenJobs);
+      if (next === frame) return;
+
+      // The frame that is restored after the callback is usually not at work, and must not take over the callback's jobs.
+      queueEntry(next, next === interrupted ? 0 : maxUnseenJobs);
+      interrupted = frame;
       frame = next;
     },
   });
@@ -92,6 +98,7 @@ function queueEntry(own: Frame, repeats: number): void {
   queuedEntries++;
   subscribe(settled, () => {
     queuedEntries--;
+    interrupted = null;
     if (own !== frame && repeats > 0) queueEntry(own, repeats - 1);
     frame = own;
   });

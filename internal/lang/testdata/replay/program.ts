@@ -1,4 +1,5 @@
 // Random programs, and an interpreter that runs them as a Workflow.
+import { bindFrame } from './js/runtime/async-context.ts';
 import type { Machine } from './machine.ts';
 
 /** Returns a random integer below a limit. */
@@ -41,7 +42,9 @@ export function generate(random: Random, features: Features): Statement[] {
 
   function step(body: Statement[], stepName = name()): Statement {
     const retries = body.length > 0 && !features.outerRetries ? 0 : pick(0, 1, 2, 2);
-    return { kind: 'do', name: stepName, hops: pick(0, 0, 1, 4), call: pick('none', 'own', 'own', 'shared'), seconds: random(5), failures: pick(0, 0, 0, 0, 1, 2), retries, body };
+    const call = pick<Call>('none', 'own', 'own', 'shared');
+    const manyHops = call === 'shared' ? 4 : 20; // see maxUnseenJobs in scope.ts
+    return { kind: 'do', name: stepName, hops: pick(0, 0, 1, 4, manyHops), call, seconds: random(5), failures: pick(0, 0, 0, 0, 1, 2), retries, body };
   }
 
   function statement(depth: number, isInner: boolean): Statement {
@@ -179,9 +182,9 @@ export class World {
     return this.#calls.get(label)!;
   }
 
-  /** Even a call that is due takes some tasks. */
+  /** Even a call that is due takes some tasks. Like timers and RPC, they enter the frame of their caller. */
   async #call(end: number): Promise<void> {
-    for (let i = 0; i < 4; i++) await new Promise<void>((resolve) => this.#machine.at(end, resolve));
+    for (let i = 0; i < 4; i++) await new Promise<void>((resolve) => this.#machine.at(end, bindFrame(resolve)));
   }
 
   /** Callbacks go on together. An odd period keeps that from tying with the waits that earlier ones have begun. */
