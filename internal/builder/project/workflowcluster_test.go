@@ -86,6 +86,7 @@ func TestWorkflowsKeepTheirGuaranteesOnCluster(t *testing.T) {
 		run  func(workflowSession)
 	}{
 		{"each step has its own limits", workflowSession.limitsApplyToSteps},
+		{"inner steps belong to their callers", workflowSession.innerStepsBelongToCallers},
 		{"a crash after a step keeps its result", workflowSession.crashKeepsFinishedStep},
 		{"a long computation after a step keeps its result", workflowSession.computationKeepsFinishedStep},
 		{"sleeping instances are listed, and share no variables", workflowSession.sleepersAreSeparate},
@@ -165,6 +166,14 @@ func (s workflowSession) limitsApplyToSteps() {
 	s.expectCalls("many", map[string]int{"many": 120})
 	s.expectCalls("spin", map[string]int{"spin": 2})
 	s.contains("the log", s.log(), "[job/many] all done")
+}
+
+func (s workflowSession) innerStepsBelongToCallers() {
+	s.do("/create/plainAwaits")
+	s.do("/create/queue")
+	s.expectEnd("plainAwaits", "complete a,b")
+	s.expectEnd("queue", "errored", "a queue that steps share")
+	s.expectCalls("queue", map[string]int{"a1": 1, "a2": 1, "b1": 1, "b2": 0})
 }
 
 func (s workflowSession) crashKeepsFinishedStep() {

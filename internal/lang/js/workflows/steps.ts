@@ -144,7 +144,7 @@ export class Steps {
   #find(scope: Scope | undefined, type: StepType, name: string): Step {
     const isValidName = typeof name === 'string' && name.length <= maxNameLength && !controlCharacter.test(name);
     if (!isValidName) throw fatalError(`Step name "${name}" exceeds max length (${maxNameLength} chars) or invalid characters found`);
-    if (scope?.over) throw fatalError(`Step "${name}" was called inside the step "${scope.step.name}", whose attempt has ended: await it in that step's callback`);
+    if (scope?.over) throw lateCallError(name, scope);
 
     const step = this.#numbering.find(scope, type, name.toWellFormed());
     if (!scope) return step;
@@ -302,8 +302,13 @@ export class Steps {
   }
 }
 
-/** Returns a step whose failure does not count in the present attempt of its outer step, as if it had not run. */
-function reopen(step: Step): Step {
-  const { type, name, count, outer, position, started } = step;
-  return step.again ? { type, name, count, outer, position, started } : step;
+/**
+ * A queue that callbacks share starts a job in the scope of the one before it, so the error can reach a callback that is running.
+ * Its retry would not find the inner steps that were recorded under the other's name, and repeat them.
+ */
+function lateCallError(name: string, { step }: Scope): Error {
+  return new NonRetryableError(`Step "${name}" was called inside the step "${step.name}", whose attempt has ended: call and await it in its own step's callback, not through a queue that steps share`);
 }
+
+/** Returns a step whose failure does not count in the present attempt of its outer step, as if it had not run. */
+const reopen = (step: Step): Step => (step.again ? withoutOutcome(step) : step);
