@@ -172,6 +172,7 @@ func (s workflowSession) innerStepsBelongToCallers() {
 	s.do("/create/plainAwaits")
 	s.do("/create/queue")
 	s.expectEnd("plainAwaits", "complete a,b")
+	s.expectCalls("plainAwaits", map[string]int{"a": 1, "b": 1})
 	s.expectEnd("queue", "errored", "a queue that steps share")
 	s.expectCalls("queue", map[string]int{"a1": 1, "a2": 1, "b1": 1, "b2": 0})
 }
