@@ -122,7 +122,7 @@ def sha(value):
 class Node:
     def __init__(self, region, number, folder=None):
         self.region, self.id, self.ip, self.dir = region, region + "-1", f"{NET}.{number}", WORK / (folder or region)
-        self.program, self.process, self.pid = OLD, None, None
+        self.program, self.process = OLD, None
         ports = {"http": 8080, "https": 8443, "admin-http": 9443, "listen": 7443, "advertise": 7443}
         self.flags = [f"--{flag}={self.ip}:{port}" for flag, port in ports.items()]
         self.dir.mkdir()
@@ -135,9 +135,9 @@ class Node:
             return c.getresponse().status
 
     def start(self, program, *flags):
-        with open(self.dir / "log", "ab") as log:  # use a new process group, which the upgraded process inherits
+        with open(self.dir / "log", "ab") as log:
             self.process = subprocess.Popen([program, "node", "run", *flags], cwd=self.dir, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.program, self.pid = program, self.process.pid
+        self.program = program
 
         def status():
             if self.process.poll() is not None:
@@ -146,14 +146,13 @@ class Node:
         becomes(f"/readyz of {self.id}", status, 200)
 
     def stop(self):
-        os.kill(self.pid, signal.SIGTERM)
+        self.process.terminate()
         becomes(f"whether {self.id} has stopped", lambda: self.process.poll() is not None, True)
         self.process = None
 
     def kill(self):
         if self.process:
-            with suppress(ProcessLookupError):
-                os.killpg(self.process.pid, signal.SIGKILL)
+            self.process.kill()
             self.process.wait()
             self.process = None
 
