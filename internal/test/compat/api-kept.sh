@@ -24,7 +24,7 @@ done
 # A scrape omits the metrics without samples, so package node checks metrics.txt.
 for f in cli http json routes tags; do
 	gone=$(LC_ALL=C comm -23 <(LC_ALL=C sort "$SURFACE/$f.txt") <(LC_ALL=C sort "$NOW/$f.txt"))
-	if [ "$f" = cli ]; then # a flag that is only hidden is still accepted
+	if [ "$f" = cli ]; then # a hidden flag, and a command that has become an alias, are still accepted
 		gone=$(while read -r line; do
 			[ -n "$line" ] || continue
 			read -ra words <<< "$line"
@@ -33,7 +33,8 @@ for f in cli http json routes tags; do
 				if [[ $says = *"unknown "*flag* ]]; then echo "$line"; fi
 			else
 				says=$("$P" "${words[@]}" --help 2>&1 < /dev/null || true)
-				if [[ $says != *"perigee $line"* ]]; then echo "$line"; fi
+				aliases=$(sed -n '/^Aliases:/{n;s/,//g;p}' <<< "$says")
+				if [[ $says != *"perigee $line"* && "$aliases " != *" ${words[-1]} "* ]]; then echo "$line"; fi
 			fi
 		done <<< "$gone" | sort -u)
 	fi

@@ -551,8 +551,8 @@ class Story:
         self.judging = True
         with self.step("fra-1 is stopped and wdc-1 is killed during writes, and both start with the new binary"):
             with writing(keepers):
+                wdc.kill()  # first, because fra-1 would hand its state over to it
                 fra.stop()
-                wdc.kill()
             if os.environ.get("DAMAGE"):
                 subprocess.run(os.environ["DAMAGE"], shell=True, cwd=wdc.dir, check=True)
             for node in fra, wdc:
