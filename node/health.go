@@ -130,13 +130,6 @@ func (n *Node) checkReady() error {
 	return nil
 }
 
-// finishStartup marks startup as complete, even if some functions are not loaded.
-func (r *readiness) finishStartup() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.startupComplete = true
-}
-
 // checkStartup returns an error that describes the unfinished startup step, if there is one.
 func (n *Node) checkStartup(v *perigee.View) error {
 	if n.seedFile.Joined() && !n.hasMembershipRecord() {

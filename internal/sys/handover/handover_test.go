@@ -76,8 +76,6 @@ func succeed(p *Predecessor, how string) error {
 	return c.Close()
 }
 
-func second[T any](_ T, err error) error { return err }
-
 func start(t *testing.T, how string) (*Successor, net.Listener, Offer) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
