@@ -11,6 +11,8 @@ old=$(release_program "$RELEASE" "$SRC") || exit 2
 IGNORED='date|last-modified|perigee-receipt|perigee-request-id|cf-ray|traceparent|content-length|transfer-encoding|vary'
 # Release 0.4 withheld the client's address in this header from most languages, which was a fault.
 [ "$RELEASE" != "${COMMIT[0.4]}" ] || IGNORED+='|cf-connecting-ip'
+# On V8, release 0.7 sent Go's user agent, which no program had asked for.
+[ "$RELEASE" != "${COMMIT[0.7]}" ] || IGNORED+='|user-agent'
 # A security fix of 0.4 gives JavaScript verified values in these headers, which its libraries trust.
 [ "$RELEASE" != "${COMMIT[0.3]}" ] || IGNORED+='|cf-ipcountry|x-real-ip|x-vercel-forwarded-for'
 

@@ -470,6 +470,10 @@ def runs(node, function):
     return {r["slot"]: r for s in node.json("cron", "ls", function) for r in s["runs"] or [] if r.get("ended")}
 
 
+def warnings(node):
+    return [p["message"] for p in node.json("status").get("problems") or [] if p["severity"] != "info"]
+
+
 def hours(node):
     report = node.json("usage", "counted", "--hours", "3")
     if report.get("missing"):
@@ -565,7 +569,7 @@ class Story:
             for k in keepers:
                 want = {"guarantee": "standby" if k.standby else "single", "primary": k.home.id}
                 becomes(f"the replication of {k.name}", lambda k=k: fra.json("state", "ls", k.name)["homes"][k.name].get("replication"), want)
-            becomes("the warnings about state", lambda: [p for p in fra.json("status").get("problems") or [] if "state of" in p["message"]], [])
+            becomes("the warnings about state", lambda: "\n".join(m for m in warnings(fra) if "state of" in m), "")
         with self.step("a delayed message arrives after the upgrade, without another start"):
             each(keepers, lambda k: k.sent_again("prompt", "soon"))
         with self.step("both start a second time, and the standbys become primaries: all data is readable"):
