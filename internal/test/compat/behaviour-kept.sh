@@ -96,6 +96,8 @@ run_node ams "$old"; retry curl -sf "http://$ORIGIN/"
 deploy_all released; record released
 for project in worker server lambda wsgi go; do grep -q 'the origin got GET' released/$project || fail "$project does not reach its origin"; done
 [ ! -d projects/spin ] || grep -q 'the origin got POST' released/spin || fail "spin does not reach its origin"
+# The queues of 0.3 took messages without their owner's consent, which must end with the upgrade.
+[ "$RELEASE" != "${COMMIT[0.3]}" ] || sed -i '/^> worker \/queue/,/^> /s/202 Accepted/403 Forbidden/' released/worker
 
 JUDGING=1
 step "the answers of $RELEASE are kept after the node's upgrade"
