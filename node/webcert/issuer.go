@@ -52,7 +52,7 @@ type Issuer struct {
 	resolve                    func(ctx context.Context, host string) (freshdns.Answer, error)
 	rejectedACMEAccountVersion atomic.Uint64 // account version that the CA no longer recognizes; 0 = none
 
-	limitedDirectory string // that of Let's Encrypt, except in tests
+	limitedDirectory string // the URL of Let's Encrypt's directory, except in tests
 
 	domains *domainIssuer
 	isDrill bool

@@ -78,7 +78,7 @@ type command struct {
 	Limit     int     `json:"limit,omitempty"`
 	SQL       string  `json:"sql,omitempty"`
 
-	Request json.RawMessage `json:"request,omitempty"` // of Report
+	Request json.RawMessage `json:"request,omitempty"` // what a Report asks for
 }
 
 const maxCommandBytes = 2 << 20

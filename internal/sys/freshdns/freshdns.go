@@ -27,7 +27,7 @@ type Resolver struct {
 
 	system    *net.Resolver // finds the name servers; nil = the default
 	resolvers []string      // the machine's; nil = those of package net
-	port      string        // of the name servers; "" = 53
+	port      string        // the name servers' port; "" = 53
 }
 
 // Answer describes where a host points.
