@@ -8,9 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
-	"github.com/perigee-edge/perigee/internal/ops/preupgrade"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )
@@ -182,27 +180,5 @@ func outdatedEngineWarnings(v *perigee.View) []admin.Problem {
 		Functions: old,
 		Command:   "perigee ls",
 		Message:   fmt.Sprintf("these functions run on the engine of another release: %s: redeploy them from their source to get this release's engine and security fixes (see CHANGELOG.md)", strings.Join(old, ", ")),
-	}}
-}
-
-// olderDefaultsWarnings names the functions that would have prevented an upgrade in place.
-func (s *Snapshot) olderDefaultsWarnings() []admin.Problem {
-	var names []string
-	for _, fn := range s.View.Desired.ByName() {
-		if !feature.TooNew(fn) && preupgrade.ServesOlderDefaults(fn, s.Releases[fn.Name].Rollout) {
-			names = append(names, fn.Name)
-		}
-	}
-	if len(names) == 0 {
-		return nil
-	}
-
-	return []admin.Problem{{
-		Kind:      admin.ProblemEngineOutdated,
-		Severity:  admin.SeverityWarning,
-		Functions: names,
-		Command:   "perigee ls",
-		Message: fmt.Sprintf("these functions were deployed with the defaults of a release before 0.10, but run with the current ones: %s: "+
-			"check that they work, and deploy them again with compatibility = \"0.10\" in the manifest (see CHANGELOG.md)", strings.Join(names, ", ")),
 	}}
 }

@@ -28,14 +28,3 @@ func TestStatusNamesOldJavaScriptFunctionsThatLackSecurityFixes(t *testing.T) {
 		t.Errorf("warnings %q, want one that names only the function stale", got)
 	}
 }
-
-func TestStatusNamesTheFunctionsWithOlderDefaults(t *testing.T) {
-	s := Snapshot{View: viewOfManifests(
-		perigee.Manifest{Name: "blog", Compatibility: "0.9"},
-		perigee.Manifest{Name: "mail"},
-		perigee.Manifest{Name: "shop", Compatibility: "0.10"},
-	)}
-	if got := s.olderDefaultsWarnings(); len(got) != 1 || !strings.Contains(got[0].Message, ": blog, mail:") {
-		t.Errorf("got %+v", got)
-	}
-}

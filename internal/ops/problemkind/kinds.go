@@ -412,7 +412,13 @@ var All = []Kind{
 	{
 		Name:        "engine_outdated",
 		Severity:    "warning",
-		Description: "Functions run on the language engine of another release, or were deployed with the defaults of a release before 0.10.",
+		Description: "Functions run on the language engine of another release.",
+	},
+	{
+		Name:        "needs_deploy",
+		Severity:    "warning",
+		Description: "A function has a fault that only its next deploy can end. The message names the line to write in the manifest.",
+		Headline:    Headline{"function %s needs a deploy", "%d functions need a deploy"},
 	},
 	{
 		Name:        "schedule_failed",

@@ -1,0 +1,45 @@
+package diagnosis
+
+import (
+	"fmt"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/ops/preupgrade"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// deployReason is a fault that only a function's next deploy can end, because a node that applied the fix by itself
+// could break a correct function.
+type deployReason struct {
+	// applies tests a fact in the stored manifest or in a node's status.
+	applies func(s *Snapshot, fn *perigee.Function) bool
+	fault   string // a predicate, with the function as its subject
+	remedy  string // an imperative that names the line of the manifest
+}
+
+var deployReasons = []deployReason{
+	{
+		applies: func(s *Snapshot, fn *perigee.Function) bool {
+			return preupgrade.ServesOlderDefaults(fn, s.Releases[fn.Name].Rollout)
+		},
+		fault:  "was deployed with the defaults of a release before 0.10, but runs with the current ones (see CHANGELOG.md)",
+		remedy: "check that it works, set `compatibility = \"0.10\"` in perigee.toml",
+	},
+}
+
+// needsDeployWarnings returns a warning for each reason that applies to a function.
+func (s *Snapshot) needsDeployWarnings() (out []admin.Problem) {
+	for _, fn := range s.View.Desired.ByName() {
+		if feature.TooNew(fn) {
+			continue
+		}
+		for _, reason := range deployReasons {
+			if reason.applies(s, fn) {
+				message := fmt.Sprintf("function %s %s: %s, and deploy it again", fn.Name, reason.fault, reason.remedy)
+				out = append(out, functionProblem(admin.ProblemNeedsDeploy, admin.SeverityWarning, fn.Name, "perigee show", message))
+			}
+		}
+	}
+	return out
+}

@@ -1,0 +1,32 @@
+package diagnosis
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// namedForDeploy returns the functions that the status tells to write a line and deploy again.
+func namedForDeploy(line string, manifests ...perigee.Manifest) (names []string) {
+	s := Snapshot{View: viewOfManifests(manifests...)}
+	for _, p := range s.needsDeployWarnings() {
+		if p.Kind == admin.ProblemNeedsDeploy && strings.Contains(p.Message, line) && strings.Contains(p.Message, p.Subject.Function) {
+			names = append(names, p.Subject.Function)
+		}
+	}
+	return names
+}
+
+func TestStatusNamesTheFunctionsWithOlderDefaults(t *testing.T) {
+	got := namedForDeploy(`compatibility = "0.10"`,
+		perigee.Manifest{Name: "blog", Compatibility: "0.9"},
+		perigee.Manifest{Name: "mail"},
+		perigee.Manifest{Name: "shop", Compatibility: "0.10"},
+	)
+	if !slices.Equal(got, []string{"blog", "mail"}) {
+		t.Errorf("got %v", got)
+	}
+}
