@@ -180,7 +180,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/crypto":                  {"internal/host/hostcall", "internal/ops/offsite"},
 	"filippo.io/age":                       {"internal/ops/offsite"},
 	"golang.org/x/term":                    {"cmd", "internal/cli"},
-	"golang.org/x/text":                    {"internal/cluster/bundle", "internal/host/intl", "internal/sys/gitignore"},
+	"golang.org/x/text":                    {"internal/cluster/bundle", "internal/host/intl", "internal/sys/gitignore", "internal/sys/strict"},
 	"golang.org/x/net":                     {"cmd", "edgeproxy", "internal/cluster", "internal/container", "internal/host", "internal/sys", "node"},
 	"golang.org/x/sys":                     nil,
 	"golang.org/x/time":                    nil,

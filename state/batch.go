@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state/engine"
@@ -128,7 +129,7 @@ func parseBatch(body []byte) ([]batchOperation, error) {
 	var batch struct {
 		Operations []json.RawMessage `json:"operations"`
 	}
-	in := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(body, []byte("\uFEFF"))))
+	in := json.NewDecoder(strict.NewTextReader(bytes.NewReader(body)))
 	in.DisallowUnknownFields()
 	err := in.Decode(&batch)
 	if _, end := in.Token(); err == nil && end != io.EOF {

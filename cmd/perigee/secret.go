@@ -149,11 +149,10 @@ func readSecret(cmd *cobra.Command, name string) ([]byte, error) {
 		fmt.Fprintln(cmd.ErrOrStderr())
 		return value, err
 	}
-	value, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), 2*identity.MaxPlaintextBytes+8)) // it may be UTF-16
+	value, err := io.ReadAll(io.LimitReader(strict.NewTextReader(cmd.InOrStdin()), identity.MaxPlaintextBytes+3)) // CRLF, and a byte too many
 	if err != nil {
 		return nil, fmt.Errorf("read the value of %s: %w", name, err)
 	}
-	value = strict.NormalizeEncoding(value)
 	if line, ok := bytes.CutSuffix(value, []byte("\n")); ok {
 		value = bytes.TrimSuffix(line, []byte("\r"))
 	}

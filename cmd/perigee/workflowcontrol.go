@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/rand"
 	"encoding/json"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -71,7 +71,7 @@ func readWorkflowData(cmd *cobra.Command, data string) (json.RawMessage, error) 
 		source = f
 	}
 
-	text, err := io.ReadAll(io.LimitReader(source, maxWorkflowDataBytes+1))
+	text, err := io.ReadAll(io.LimitReader(strict.NewTextReader(source), maxWorkflowDataBytes+1))
 	if err != nil {
 		return nil, fmt.Errorf("read --data: %w", err)
 	}
@@ -79,7 +79,7 @@ func readWorkflowData(cmd *cobra.Command, data string) (json.RawMessage, error) 
 		return nil, usageErrorf("--data is larger than 1 MiB: store it in a blob, and pass that blob's key")
 	}
 	var value json.RawMessage
-	if err := json.Unmarshal(bytes.TrimPrefix(text, []byte("\ufeff")), &value); err != nil {
+	if err := json.Unmarshal(text, &value); err != nil {
 		return nil, usageErrorf("--data is not valid JSON: %v", err)
 	}
 	return value, nil

@@ -52,7 +52,7 @@ func declareModuleLocation(text, file string, isMain bool, loader esbuild.Loader
 	}).Code)
 
 	n = 0
-	text = importMetaPattern.ReplaceAllStringFunc(strings.TrimPrefix(text, "\ufeff"), func(use string) string {
+	text = importMetaPattern.ReplaceAllStringFunc(text, func(use string) string {
 		n++
 		if !strings.Contains(parsed, fmt.Sprintf("PERIGEE_CODE_%d_", n)) {
 			return use

@@ -1,7 +1,6 @@
 package sqltool
 
 import (
-	"bufio"
 	"bytes"
 	"os"
 	"os/exec"
@@ -12,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/ncruces/go-sqlite3"
+
+	"github.com/perigee-edge/perigee/internal/test/textforms"
 )
 
 // sample has the things that a dump gets wrong most easily.
@@ -122,8 +123,7 @@ func TestImportRejectsDamagedAndUnsafeInput(t *testing.T) {
 		"BEGIN;\nCREATE TABLE t (a);\nROLLBACK; -- due to errors\n":      "rolls back",
 		"\n-- rows\nINSERT INTO t VALUES (1);":                           "line 3: ",
 		"ATTACH " + literal(filepath.Join(dir, "other")) + " AS other;":  "authorized",
-		"\xff\xfeC\x00":     "UTF-16",
-		"\x1f\x8b\x08\x00;": "neither",
+		"\x1f\x8b\x08\x00;":                                              "neither",
 	} {
 		if _, err := Convert(t.Context(), "", strings.NewReader(input), filepath.Join(t.TempDir(), "db")); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40q: got %v, want %q", input, err, want)
@@ -138,7 +138,7 @@ func FuzzSplitterAgreesWithSQLite(f *testing.F) {
 	f.Fuzz(func(t *testing.T, script string) {
 		must(t, withLocal(t.Context(), filepath.Join(t.TempDir(), "db"), "mode=memory", func(c *sqlite3.Conn) error {
 			must(t, c.Exec("CREATE TABLE t (a); CREATE TABLE notes (body)"))
-			_ = eachStatement(bufio.NewReader(strings.NewReader(script)), func(s statement, terminated bool) error {
+			_ = eachStatement(strings.NewReader(script), func(s statement, terminated bool) error {
 				// Like sqlite3_complete, the splitter does not know that a semicolon is allowed in the arguments of a virtual
 				// table and in a Tcl variable such as $a(;).
 				exotic := strings.Contains(strings.ToUpper(s.sql), "VIRTUAL") || strings.ContainsAny(s.sql, "$@:#")
@@ -153,7 +153,7 @@ func FuzzSplitterAgreesWithSQLite(f *testing.F) {
 					t.Errorf("%q is not one statement: tail %q, %v", s.sql, tail, err)
 				}
 				return nil
-			}) // fails only for UTF-16
+			}) // neither the reader nor the function fails
 			return nil
 		}))
 	})
@@ -173,5 +173,19 @@ func TestImportNamesWhatTheNodesLack(t *testing.T) {
 	}
 	if err != nil || !slices.Equal(result.Unsupported, want) {
 		t.Errorf("got %q, %v", result.Unsupported, err)
+	}
+}
+
+func TestImportReadsADumpInEveryEncoding(t *testing.T) {
+	const dump = "CREATE TABLE t (a, b);\nINSERT INTO t VALUES ('größe 😀', X'fffe6100');\n"
+	for form, b := range textforms.Of(dump) {
+		to := filepath.Join(t.TempDir(), "db")
+		_, err := Convert(t.Context(), "", bytes.NewReader(b), to)
+		must(t, err)
+		var got strings.Builder
+		must(t, Dump(t.Context(), to, &got))
+		if text := strings.ToLower(got.String()); !strings.Contains(text, "'größe 😀'") || !strings.Contains(text, "x'fffe6100'") {
+			t.Errorf("%s: got %s", form, &got)
+		}
 	}
 }

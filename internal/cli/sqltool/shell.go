@@ -12,6 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 const shellHelp = `End each statement with a semicolon. BEGIN blocks all other writers until COMMIT or ROLLBACK.
@@ -42,8 +43,8 @@ type Shell struct {
 
 // RunScript runs all of its input, and stops at the first error.
 func (s *Shell) RunScript(ctx context.Context, script io.Reader) error {
-	in := bufio.NewReaderSize(script, batchBytes)
-	err := skipByteOrderMark(in)
+	in := bufio.NewReaderSize(strict.NewTextReader(script), batchBytes)
+	var err error
 	for err == nil {
 		line, end := readScriptLine(in)
 		if end != nil && end != io.EOF {

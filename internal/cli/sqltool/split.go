@@ -3,11 +3,11 @@ package sqltool
 import (
 	"bufio"
 	"bytes"
-	"errors"
 	"io"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // statement is one SQL statement of a script, without the comments before it.
@@ -126,20 +126,6 @@ func (s *splitter) advance(token string) bool {
 	return false
 }
 
-// skipByteOrderMark removes the mark that Windows programs put before UTF-8, and rejects UTF-16.
-func skipByteOrderMark(in *bufio.Reader) error {
-	if first, _ := in.Peek(1); len(first) == 0 || first[0] < 0xef { // a longer peek could wait for a pipe
-		return nil
-	}
-	switch mark, _ := in.Peek(3); {
-	case string(mark) == "\ufeff":
-		_, _ = in.Discard(len(mark)) // already buffered
-	case bytes.HasPrefix(mark, []byte("\xff\xfe")), bytes.HasPrefix(mark, []byte("\xfe\xff")):
-		return errors.New("the input is UTF-16: save it as UTF-8")
-	}
-	return nil
-}
-
 // readScriptLine is like ReadString for a line that ends with LF, CRLF or CR.
 func readScriptLine(in *bufio.Reader) (string, error) {
 	var line strings.Builder
@@ -166,10 +152,8 @@ func readScriptLine(in *bufio.Reader) (string, error) {
 }
 
 // eachStatement calls f for the statements of a script. terminated is false for a last one without a semicolon.
-func eachStatement(in *bufio.Reader, f func(s statement, terminated bool) error) error {
-	if err := skipByteOrderMark(in); err != nil {
-		return err
-	}
+func eachStatement(script io.Reader, f func(s statement, terminated bool) error) error {
+	in := bufio.NewReader(strict.NewTextReader(script))
 	for split := new(splitter); ; {
 		line, end := readScriptLine(in)
 		if end != nil && end != io.EOF {

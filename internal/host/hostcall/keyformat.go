@@ -14,6 +14,8 @@ import (
 	"errors"
 	"math/big"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 const (
@@ -79,7 +81,7 @@ func (c *Call) parseKey(format string, data, passphrase []byte) (key any, err er
 }
 
 // trimPEM removes a byte order mark and leading white space, which package pem does not accept.
-func trimPEM(text []byte) []byte { return bytes.TrimLeft(text, "\ufeff \t\r\n") }
+func trimPEM(text []byte) []byte { return bytes.TrimLeft(strict.NormalizeEncoding(text), " \t\r\n") }
 
 // findPEMKey returns the first private key in a PEM text, or else the first public key or certificate.
 func findPEMKey(text []byte) (format string, der []byte, err error) {

@@ -92,11 +92,7 @@ func (b *Bucket) plan(writes []write, open func() io.Reader) ([]pass, error) {
 
 // each calls f for the records that have not expired.
 func (b *Bucket) each(from io.Reader, f func(index int, e importRecord) error) error {
-	in, err := newImportReader(from)
-	if err != nil {
-		return err
-	}
-
+	in := newImportReader(from)
 	b.Expired = 0
 	for index := 0; ; {
 		switch e, err := in.next(); {

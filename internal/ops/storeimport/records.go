@@ -1,7 +1,6 @@
 package storeimport
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/json"
@@ -14,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -47,17 +47,10 @@ func (e importRecord) sameValue(other importRecord) bool {
 	return e.Deleted == other.Deleted && cmp.Or(e.Type, untyped) == cmp.Or(other.Type, untyped) && bytes.Equal(e.Data(), other.Data())
 }
 
-func newImportReader(from io.Reader) (*importReader, error) {
-	text := bufio.NewReader(from)
-	switch mark, _ := text.Peek(3); {
-	case string(mark) == "\ufeff":
-		_, _ = text.Discard(len(mark)) // already buffered
-	case bytes.HasPrefix(mark, []byte("\xff\xfe")), bytes.HasPrefix(mark, []byte("\xfe\xff")):
-		return nil, errors.New("the input is UTF-16: save it as UTF-8")
-	}
-	r := &importReader{input: io.LimitedReader{R: text}, line: 1}
+func newImportReader(from io.Reader) *importReader {
+	r := &importReader{input: io.LimitedReader{R: strict.NewTextReader(from)}, line: 1}
 	r.decoder = json.NewDecoder(io.TeeReader(&r.input, &r.unread))
-	return r, nil
+	return r
 }
 
 // next returns the next record, or io.EOF.

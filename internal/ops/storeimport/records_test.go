@@ -1,18 +1,18 @@
 package storeimport
 
 import (
+	"bytes"
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/textforms"
 )
 
 func TestStateImportParsesJSONLinesAndNamesLineOfInvalidEntry(t *testing.T) {
 	second := func(text string) (string, error) {
-		r, err := newImportReader(strings.NewReader("\ufeff{\"key\": \"a\",\r\n \"value\": \"\"}\r\n\n" + text))
-		if err == nil {
-			_, err = r.next()
-		}
-		if err != nil {
+		r := newImportReader(strings.NewReader("\ufeff{\"key\": \"a\",\r\n \"value\": \"\"}\r\n\n" + text))
+		if _, err := r.next(); err != nil {
 			t.Fatal(err)
 		}
 		e, err := r.next()
@@ -49,5 +49,19 @@ func TestStateImportParsesJSONLinesAndNamesLineOfInvalidEntry(t *testing.T) {
 	}
 	if _, err := second(" "); err != io.EOF {
 		t.Errorf("at the end: %v", err)
+	}
+}
+
+func TestStateImportReadsEveryEncoding(t *testing.T) {
+	for form, b := range textforms.Of(`{"key":"größe","value":"😀"}` + "\n" + `{"key":"binary","base64":"//5hAA=="}` + "\n") {
+		r := newImportReader(bytes.NewReader(b))
+		for _, want := range []string{"größe=😀", "binary=\xff\xfea\x00"} {
+			if e, err := r.next(); err != nil || e.Key+"="+string(e.Data()) != want {
+				t.Errorf("%s: got %q=%q, %v, want %q", form, e.Key, e.Data(), err, want)
+			}
+		}
+		if _, err := r.next(); err != io.EOF {
+			t.Errorf("%s: got %v after the last record", form, err)
+		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 const (
@@ -102,7 +103,7 @@ func readMessage(r *http.Request) (*message, *Error) {
 	}
 	in := &message{}
 	if err == nil {
-		err = json.Unmarshal(bytes.TrimPrefix(body, []byte("\ufeff")), in)
+		err = json.Unmarshal(strict.NormalizeEncoding(body), in)
 	}
 	if err != nil {
 		return nil, errorf(codeProtocol, "invalid request: %.200v", err)

@@ -12,6 +12,7 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // DefaultMigrationsTable is the table in which Wrangler records migrations.
@@ -121,10 +122,11 @@ func ReadMigrations(dir fs.FS, pattern string) ([]Migration, error) {
 		if err != nil {
 			return nil, err
 		}
+		text = strict.NormalizeEncoding(text)
 		if !utf8.Valid(text) || slices.Contains(text, 0) {
 			return nil, fmt.Errorf("%s is not UTF-8 text: save it with that encoding", name)
 		}
-		list = append(list, Migration{name, EndCommentsAtCR(strings.TrimPrefix(string(text), "\ufeff"))})
+		list = append(list, Migration{name, EndCommentsAtCR(string(text))})
 	}
 	slices.SortFunc(list, func(a, b Migration) int {
 		return slices.CompareFunc(strings.Split(a.Name, "/"), strings.Split(b.Name, "/"), compareNames)

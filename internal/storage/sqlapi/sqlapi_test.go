@@ -4,8 +4,11 @@ import (
 	"encoding/json"
 	"math"
 	"reflect"
+	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/perigee-edge/perigee/internal/test/textforms"
 )
 
 func TestStatementsAreClassifiedWithoutRunningThem(t *testing.T) {
@@ -49,8 +52,22 @@ func TestMigrationsAreOrderedByNumber(t *testing.T) {
 	if want := []Migration{{"0001_a.sql", "SELECT 1;\r\n"}, {Name: "9_b.sql"}, {Name: "10_c.sql"}, {Name: "seed.sql"}}; err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q, %v", got, err)
 	}
-	if _, err := ReadMigrations(fstest.MapFS{"1.sql": {Data: []byte("\xff\xfeS\x00")}}, FlatMigrations); err == nil {
-		t.Error("UTF-16 was accepted")
+}
+
+func TestMigrationKeepsItsNameAndTextInEveryEncoding(t *testing.T) {
+	for form, b := range textforms.Of("SELECT 'größe\n😀';\n") {
+		want := Migration{"1.sql", "SELECT 'größe\n😀';\n"}
+		if strings.HasSuffix(form, "CRLF") {
+			want.SQL = strings.ReplaceAll(want.SQL, "\n", "\r\n") // a line end in a literal is data
+		}
+		if got, err := ReadMigrations(fstest.MapFS{"1.sql": {Data: b}}, FlatMigrations); err != nil || len(got) != 1 || got[0] != want {
+			t.Errorf("%s: got %q, %v", form, got, err)
+		}
+	}
+	for _, text := range []string{"SELECT 'M\xfcller'", "\ufeffSELECT 'M\xfcller'", "S\x00E\x00"} {
+		if _, err := ReadMigrations(fstest.MapFS{"1.sql": {Data: []byte(text)}}, FlatMigrations); err == nil {
+			t.Errorf("%q was accepted, although its encoding is unknown", text)
+		}
 	}
 }
 

@@ -2,35 +2,28 @@ package strict
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
+	"io"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/pelletier/go-toml/v2"
+	encoding "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// NormalizeEncoding strips a byte order mark and converts UTF-16 to UTF-8. Windows editors write such files, which TOML, PEM and
-// JSON parsers reject. Input without a byte order mark is returned unchanged.
+// textDecoder strips a byte order mark and converts UTF-16 to UTF-8. Windows programs write such files, which parsers reject.
+// Input without a mark passes unchanged even if it is not UTF-8, so a parser can still refuse it or keep its bytes.
+func textDecoder() transform.Transformer { return encoding.BOMOverride(transform.Nop) }
+
+// NormalizeEncoding returns the text of a user's file as UTF-8, without a byte order mark. Do not use it for binary values.
 func NormalizeEncoding(b []byte) []byte {
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(b, []byte("\xef\xbb\xbf")):
-		return b[3:]
-	case bytes.HasPrefix(b, []byte("\xff\xfe")):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(b, []byte("\xfe\xff")):
-		order = binary.BigEndian
-	default:
-		return b
-	}
-	units := make([]uint16, 0, len(b)/2)
-	for b = b[2:]; len(b) >= 2; b = b[2:] {
-		units = append(units, order.Uint16(b))
-	}
-	return []byte(string(utf16.Decode(units)))
+	text, _, _ := transform.Bytes(textDecoder(), b) // invalid UTF-16 becomes U+FFFD, so decoding cannot fail
+	return text
 }
+
+// NewTextReader is NormalizeEncoding for a stream.
+func NewTextReader(r io.Reader) io.Reader { return transform.NewReader(r, textDecoder()) }
 
 // describeStrayCharacter explains a syntax error at a character that only looks like TOML's own, or returns "". The library
 // would name the character's first byte, such as 'Â'.

@@ -1,30 +1,18 @@
 package strict
 
 import (
-	"encoding/binary"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"unicode/utf16"
+	"testing/iotest"
+
+	"github.com/perigee-edge/perigee/internal/test/textforms"
 )
 
-// saved returns a text in the encodings in which editors save it.
-func saved(text string) map[string][]byte {
-	forms := map[string][]byte{
-		"as it is": []byte(text), "byte order mark": []byte("\ufeff" + text),
-		"line ends of Windows": []byte(strings.ReplaceAll(text, "\n", "\r\n")),
-	}
-	for name, order := range map[string]binary.AppendByteOrder{"UTF-16LE": binary.LittleEndian, "UTF-16BE": binary.BigEndian} {
-		for _, u := range utf16.Encode([]rune("\ufeff" + text)) {
-			forms[name] = order.AppendUint16(forms[name], u)
-		}
-	}
-	return forms
-}
-
 func TestWindowsEncodingsAreDecoded(t *testing.T) {
-	for form, b := range saved("name = \"größe 😀\"\ncount = 3\n") {
+	for form, b := range textforms.Of("name = \"größe 😀\"\ncount = 3\n") {
 		path := filepath.Join(t.TempDir(), "f.toml")
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
@@ -38,8 +26,14 @@ func TestWindowsEncodingsAreDecoded(t *testing.T) {
 			t.Errorf("%s: %+v, %v", form, v, err)
 		}
 	}
-	if got := NormalizeEncoding([]byte("\xff\xfea\x00b")); string(got) != "a" {
-		t.Errorf("half a character at the end: %q", got)
+}
+
+func TestBytesWithoutByteOrderMarkAreUnchanged(t *testing.T) {
+	for _, text := range []string{"", "a", "\xff", "\xef\xbb", "M\xfcller\r\n", "a\x00b\x00", "a\ufeff", strings.Repeat("\x00\xff\xfe", 5000)} {
+		streamed, err := io.ReadAll(NewTextReader(iotest.OneByteReader(strings.NewReader(text))))
+		if whole := NormalizeEncoding([]byte(text)); string(whole) != text || string(streamed) != text || err != nil {
+			t.Errorf("%.20q became %.20q, and as a stream %.20q, %v", text, whole, streamed, err)
+		}
 	}
 }
 
