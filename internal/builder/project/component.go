@@ -8,35 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
-
-// detectProgram finds the program of a project that is not a container. Components come last, because projects in other
-// languages can have a Cargo.toml too.
-func (p *Project) detectProgram(file string, hasManifest bool, production *perigee.Manifest, isWritten func(key string) bool) error {
-	if found, err := p.detectCloudflareConfig(file); found || err != nil {
-		return err
-	}
-	if p.prefersPageFolder(file) {
-		return p.usePageFolder()
-	}
-
-	if !p.prefersWash(file) {
-		err := p.detectPlatform(file, hasManifest)
-		if found := p.isDetected() || p.platform.HasWranglerConfig; found || err != nil {
-			return err
-		}
-	}
-
-	if findWashConfig(p.Dir) != "" {
-		return p.applyWash(production, isWritten)
-	}
-	if err := p.detectCargo(); err != nil {
-		return err
-	}
-	return p.detectSite()
-}
 
 // packComponent packs the component of a Cargo or wash project.
 func (p *Project) packComponent(ctx context.Context) (*bundle.Archive, error) {
