@@ -201,25 +201,26 @@ def handler(request):
 	}
 }
 
-func TestPythonCodeThatDrawsRandomValuesAtStartupCausesWarning(t *testing.T) {
+func TestPythonCodeThatDrawsRandomValuesAtStartupIsReported(t *testing.T) {
 	enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	for _, tt := range []struct {
 		code, isolation string
-		warns           bool
+		module          string
 	}{
-		{"import uuid; prefix = uuid.uuid4()", "", true},
-		{"import random; prefix = random.random()", "", true},
-		{"import uuid; prefix = uuid.uuid4()", "image", false},
-		{"import multiprocessing, random, tempfile; generator = random.Random(); tempfile.mkdtemp()", "", false},
+		{"import uuid; prefix = uuid.uuid4()", "", "app.py"},
+		{"import random; prefix = random.random()", "", "random"},
+		{"import uuid; prefix = uuid.uuid4()", "image", ""},
+		{"import uuid; prefix = uuid.uuid4()", "shared", ""},
+		{"import multiprocessing, random, tempfile; generator = random.Random(); tempfile.mkdtemp()", "", ""},
 	} {
 		spec := programSpec(t, "app.py", tt.code+"\ndef handler(request): return ''", source.Options{}, nil)
 		spec.Isolation = tt.isolation
 		if err := r.Load(t.Context(), "py", spec); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.StartWarning("py"); strings.Contains(got, "draws random values") != tt.warns {
-			t.Errorf("%s with isolation %q: warning %q", tt.code, tt.isolation, got)
+		if got, reported := r.SharedRandomness()["py"]; !strings.Contains(got, tt.module) || reported != (tt.module != "") {
+			t.Errorf("%s with isolation %q: reported = %v for %q", tt.code, tt.isolation, reported, got)
 		}
 		r.Unload("py")
 	}

@@ -214,8 +214,10 @@ func startComponent(ctx context.Context, q *invocation) error {
 		return q.callExports(q.component.Context(ctx), wasmbin.StartExport)
 	}
 	config.Input, config.Resolve = engineArguments, nil // There is no network during startup.
-	config.StartFiles = nil
-	if slices.Contains(q.rev.compileRecord.Report.Imports, wasip2.HostCallImport) {
+	if q.startsOneInstance {                            // The optional work only pays in an image.
+		config.SkipWarmUp, config.DiscardedPreload = true, skipAllPreloading
+	}
+	if q.rev.runsJavaScript {
 		// The JavaScript engine reads the list of its imports from the environment. Programs get theirs from a file.
 		config.Input = "-i /app/init.js " + engineArguments
 		config.Env = map[string]string{"IMPORT_CNT": "1", "IMPORT0_NAME": "call", "IMPORT0_ARGCNT": "3"}
@@ -245,9 +247,9 @@ func saveComponentState(q *invocation) (err error) {
 	q.rev.runsCommand = q.component.Startup().RunsCommand
 	q.rev.primed = q.component.Startup().NeedsPriming
 	if q.rev.program != nil {
-		q.rev.startFiles = q.component.TakeStartFiles()
+		q.rev.startup.files = q.component.TakeStartFiles()
 	}
-	q.rev.startupHandles, err = q.component.Handles()
+	q.rev.startup.handles, err = q.component.Handles()
 	return err
 }
 
@@ -272,6 +274,10 @@ func (q *invocation) componentConfig() wasip2.Config {
 	if s := q.resident; s != nil && s.object != nil {
 		object = s.object.Object
 	}
+	var onClockRead func()
+	if q.rev.runsJavaScript {
+		onClockRead = q.paceCollections
+	}
 	return wasip2.Config{
 		Env:              q.rev.env,
 		Files:            files,
@@ -279,7 +285,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 		Outbound:         q.outbound,
 		Connect:          q.connect,
 		Function:         q.instance.Function,
-		Handles:          q.rev.startupHandles,
+		Handles:          q.startup.handles,
 		MemoryLimit:      q.instance.MemoryLimit(),
 		Resolve:          q.resolver(),
 		Databases:        q.rev.databases,
@@ -299,8 +305,9 @@ func (q *invocation) componentConfig() wasip2.Config {
 		Single:      q.rev.single,
 		OnOpen:      q.resident.watchHandles("sockets and compression streams", leakedAfter),
 		Command:     q.rev.command.args(),
-		StartFiles:  q.rev.startFiles,
+		StartFiles:  q.startup.files,
 		Modified:    modified,
+		OnClockRead: onClockRead,
 	}
 }
 

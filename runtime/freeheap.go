@@ -27,18 +27,8 @@ const (
 
 // clearFreeHeap zeroes the free chunks of an engine's heap. It changes nothing in a memory that has no such heap.
 func clearFreeHeap(memory []byte, engine *wasmbin.Rewritten) {
-	dataEnd := int64(0)
-	for _, c := range engine.Image {
-		dataEnd = max(dataEnd, int64(c.Offset)+int64(len(c.Bytes)))
-	}
-	// The heap starts after the zero-initialized variables, whose size the module does not state.
-	for at := dataEnd/chunkAlignment*chunkAlignment + 8; at < int64(engine.Memory.Min)*pageBytes; at += chunkAlignment {
-		if free, chunks := guestHeap(memory).freeChunks(at); chunks >= minHeapChunks {
-			for _, b := range free {
-				clear(b)
-			}
-			return
-		}
+	for _, b := range guestHeap(memory).findFreeChunks(engine) {
+		clear(b)
 	}
 }
 
@@ -51,6 +41,22 @@ func (h guestHeap) word(at int64) int64 {
 		return -1
 	}
 	return int64(binary.LittleEndian.Uint32(h[at:]))
+}
+
+// findFreeChunks returns the unused parts of the free chunks, or nil if the memory has no such heap.
+func (h guestHeap) findFreeChunks(engine *wasmbin.Rewritten) [][]byte {
+	dataEnd := int64(0)
+	for _, c := range engine.Image {
+		dataEnd = max(dataEnd, int64(c.Offset)+int64(len(c.Bytes)))
+	}
+
+	// The heap starts after the zero-initialized variables, whose size the module does not state.
+	for at := dataEnd/chunkAlignment*chunkAlignment + 8; at < int64(engine.Memory.Min)*pageBytes; at += chunkAlignment {
+		if free, chunks := h.freeChunks(at); chunks >= minHeapChunks {
+			return free
+		}
+	}
+	return nil
 }
 
 // freeChunks follows the chunks from an address for as long as they are consistent. It returns the unused parts of the

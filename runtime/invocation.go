@@ -65,6 +65,9 @@ type invocation struct {
 	cpuLimit         cpuLimit
 	timeline         *timeline.Timeline // set by run
 
+	startup           startupResources // what the instance's startup has left
+	startsOneInstance bool             // with preparingImage: no image is taken; see runOwnStartup
+
 	offline           *offlineServices    // set for the optional steps of a compiled guest's startup
 	runtimeClockReads int                 // the last result of runtimeClockReadsExport
 	replaceSleep      func(time.Duration) // set by findTimer
@@ -80,6 +83,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		writer:           w,
 		httpWasmFeatures: rev.httpWasmFeatures,
 		started:          time.Now(),
+		startup:          rev.startup,
 	}
 
 	// The guest works on a copy, because Invoke must not modify req.
@@ -197,6 +201,12 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	q.exchange.Log.Trace = tracing.From(ctx).TraceID()
 	q.timeline = timeline.From(ctx)
 	defer q.timeline.Enter(timeline.Start) // resetting the instance is the rest of the work
+	if q.needsOwnStartup() {
+		if err := q.runOwnStartup(ctx); err != nil {
+			return err
+		}
+	}
+
 	ctx = q.bindContext(q.instance.Begin(ctx, q.rev.fuelLimit))
 	q.limitCPU() // for a patient function, the timeout limits CPU time instead of duration
 	defer q.cpuLimit.end()
@@ -221,6 +231,9 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 		if err := q.rev.hooks.start(ctx, q); err != nil {
 			return q.classifyError(ctx, err, "during startup")
 		}
+	}
+	if q.resident != nil && q.rev.runsJavaScript {
+		guestHeap(q.memory()).lowerThresholds(i.MemoryRoom(), true)
 	}
 	q.initDuration = time.Since(q.started)
 
@@ -294,7 +307,7 @@ func (q *invocation) startKind() string {
 		return StartShared
 	case q.instance.Used():
 		return StartReset
-	case q.rev.module.Started():
+	case q.rev.module.Started() && !q.needsOwnStartup():
 		return StartImage
 	}
 	return StartFresh

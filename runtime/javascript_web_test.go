@@ -193,21 +193,25 @@ func TestJavaScriptGuestServesRequestsAndFetchesFromOrigin(t *testing.T) {
 	})
 }
 
-func TestJavaScriptThatDrawsRandomValuesAtStartupCausesWarning(t *testing.T) {
+func TestJavaScriptThatDrawsRandomValuesAtStartupIsReported(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	const connect = `import net from 'node:net'; const connected = new Promise((resolve) => net.connect(7, 'db.test').on('error', resolve));`
 	const lazy = `let id; export default () => new Response(id ??= crypto.randomUUID())`
+	const serve = `; export default () => new Response(id)`
 	for _, tt := range []struct {
-		id                         perigee.RevisionID
-		script, isolation, warning string
-		shared                     bool
+		id                                 perigee.RevisionID
+		script, isolation, warning, module string
+		shared                             bool
 	}{
-		{"warm-up", lazy, "", "warm is ignored", false},
-		{"accepted", lazy, "image", "", true},
-		{"top-level", `const id = Math.random(); export default () => new Response(id)`, "", "top-level code draws", true},
-		{"connection", connect + `const id = Math.random(); await connected; export default () => new Response(id)`, "", "top-level code draws", true},
-		{"only a connection", connect + `await connected; export default () => new Response('')`, "", "", true},
-		{"none", `let first; export default (r) => new Response(first ??= new Map([[r, r.url]]).get(r))`, "", "", true},
+		{"warm-up", lazy, "", "warm is ignored", "", false},
+		{"accepted warm-up", lazy, "image", "", "", true},
+		{"top-level", `const id = crypto.randomUUID()` + serve, "", "", "app.js", true},
+		{"accepted top-level", `const id = crypto.randomUUID()` + serve, "image", "", "", true},
+		{"key", `const id = (await crypto.subtle.generateKey('Ed25519', false, ['sign'])).publicKey.type` + serve, "", "", "app.js", true},
+		{"label", `const id = Math.random().toString(36)` + serve, "", "", "", true},
+		{"connection", connect + `const id = crypto.randomUUID(); await connected` + serve, "", "", "app.js", true},
+		{"only a connection", connect + `await connected; export default () => new Response('')`, "", "", "", true},
+		{"none", `let first; export default (r) => new Response(first ??= new Map([[r, r.url]]).get(r))`, "", "", "", true},
 	} {
 		spec := javaScriptSpec(t, tt.script, source.Options{Warm: []string{"/"}})
 		spec.Isolation = tt.isolation
@@ -221,6 +225,9 @@ func TestJavaScriptThatDrawsRandomValuesAtStartupCausesWarning(t *testing.T) {
 		}
 		if got := r.StartWarning(tt.id); !strings.Contains(got, tt.warning) || (tt.warning == "" && got != "") {
 			t.Errorf("%s: warning %q, want %q", tt.id, got, tt.warning)
+		}
+		if got, reported := r.SharedRandomness()[tt.id]; got != tt.module || reported != (tt.module != "") {
+			t.Errorf("%s: reported = %v for %q, want %q", tt.id, reported, got, tt.module)
 		}
 	}
 }

@@ -167,7 +167,7 @@ func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision, full fun
 		}
 		r.unmapIdleRevisions()
 	}
-	i, err := r.getInstance(ctx, rev, rev.spec.Isolation != "shared")
+	i, err := r.getInstance(ctx, rev, rev.spec.Isolation != "shared" && !rev.topLevelDraws.Secure)
 	if err != nil {
 		return nil, r.asOverload(rev, err)
 	}

@@ -25,6 +25,10 @@ export class Room {
   edit() { this.text = new Uint8Array(8 << 20).fill(1); this.timer = setTimeout(() => {}, 3600_000) }
   save() { clearTimeout(this.timer) }
   read() { for (let i = 0; i < 10; i++) this.ctx.storage.kv.get('large') }
+  churn() {
+    this.kept ??= Array.from({ length: 40 }, () => new Uint8Array(1 << 20).fill(1));
+    for (let i = 0; i < 10; i++) new Uint8Array(1 << 20).fill(2);
+  }
   reject() { setTimeout(async () => { throw new Error('the save has failed') }) }
   accept() {
     const [client, server] = Object.values(new WebSocketPair());
@@ -43,11 +47,15 @@ export default { fetch: () => new Response() };`
 
 func newRoomFixture(t *testing.T, memory perigee.Bytes) *residentFixture {
 	f := newResidentFixture(t, memory)
-	f.loadSpec("rooms", javaScriptSpec(t, roomScript, source.Options{Classes: []string{"Room"}, Platform: source.Platform{
+	f.loadRooms(roomScript)
+	return f
+}
+
+func (f *residentFixture) loadRooms(script string) {
+	f.loadSpec("rooms", javaScriptSpec(f, script, source.Options{Classes: []string{"Room"}, Platform: source.Platform{
 		Modules: []string{"namespaces"},
 		Data:    map[string]any{"config": map[string]any{"namespaces": map[string]string{"Room": "Room"}}},
 	}}))
-	return f
 }
 
 // testRoom plays the node's part for one instance of roomScript, whose storage has only getLargeValue.
@@ -146,17 +154,20 @@ func TestObjectWithTimersOutlastsAShortageOfMemory(t *testing.T) {
 	f.awaitLine("the Durable Object Room/0 was stopped, and has lost pending timers")
 }
 
-func TestObjectCollectsLargeValues(t *testing.T) {
-	r := newRoomFixture(t, 0).startRoom("a", nil)
-	for call := range 12 {
-		_, replies := r.send("read")
-		select {
-		case f := <-replies:
-			if !strings.Contains(string(f.Data), "done") {
-				t.Fatalf("call %d: %s", call, f.Data)
+func TestObjectCollectsItsGarbage(t *testing.T) {
+	f := newRoomFixture(t, 0)
+	for method, calls := range map[string]int{"read": 12, "churn": 60} {
+		r := f.startRoom(method, nil)
+		for call := range calls {
+			_, replies := r.send(method)
+			select {
+			case f := <-replies:
+				if !strings.Contains(string(f.Data), "done") {
+					t.Fatalf("%s, call %d: %s", method, call, f.Data)
+				}
+			case <-r.running.Done():
+				t.Fatalf("%s, call %d: %v", method, call, context.Cause(r.running))
 			}
-		case <-r.running.Done():
-			t.Fatalf("call %d: %v", call, context.Cause(r.running))
 		}
 	}
 }

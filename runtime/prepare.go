@@ -7,15 +7,12 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"net/url"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime/abi"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
@@ -59,9 +56,8 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 	defer stop()
 
 	err := rev.module.Prepare(ctx, func(ctx context.Context, i *sandbox.Instance) error {
-		q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}})
+		q := r.newStartup(rev, i, clock)
 		defer q.close()
-		q.preparingImage, q.exchange.Await = true, clock.countWaits(q.exchange.Await)
 		err := q.startForImage(ctx)
 		if _, restarts := errors.AsType[*restartCause](err); restarts && rev.revealsTimers && rev.searchesForTimers() {
 			q.findTimer()
@@ -78,7 +74,7 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 		return fmt.Errorf("%w: %w", errStartupStarved, err)
 	}
 	if err != nil && rev.program == nil {
-		rev.startupHandles, rev.httpWasmFeatures = nil, 0 // They belong to the image.
+		rev.startup, rev.httpWasmFeatures = startupResources{}, 0 // They belong to the image.
 		rev.reportRestarts(ctx, err, clock.used())
 	}
 	return err
@@ -114,7 +110,7 @@ func (q *invocation) startForImage(ctx context.Context) error {
 
 	if rev.program != nil {
 		q.reportStartupWarnings()
-		if slices.Contains(rev.compileRecord.Report.Imports, wasip2.HostCallImport) { // the JavaScript engine
+		if rev.runsJavaScript {
 			clearFreeHeap(q.memory(), rev.linkedEngine)
 		}
 	}
@@ -200,30 +196,22 @@ func (f *warmUpFault) Error() string {
 	return "the setting warm is ignored because " + request + " " + cmp.Or(f.cause, cause)
 }
 
-const topLevelRandomnessWarning = "top-level code draws random values, which all requests share: generate ids and keys inside the handler"
-
 // checkProgramRandomness looks for random values in the memory image of a program. Libraries seed their id generators
-// on first use, so the image must not contain a warm-up request that drew any. Top-level code cannot be left out, and
-// starting an engine for each request would take too long, so values drawn there only cause a warning.
+// on first use, so the image must not contain a warm-up request that drew any. For top-level code, see ownstartup.go.
 func (q *invocation) checkProgramRandomness() error {
 	startup := q.component.Startup()
 	if startup.RandomWarmUp {
 		return &warmUpFault{path: startup.RandomWarmUpPath}
 	}
-	var warnings []string
+
 	if fault := q.rev.discardedWarmUp; fault != nil && !fault.unfinished {
-		warnings = append(warnings, fault.Error())
-	}
-	if startup.RandomTopLevel {
-		warnings = append(warnings, topLevelRandomnessWarning)
-	}
-	if warnings != nil {
-		q.rev.startupWarning = strings.Join(warnings, "; ")
-		if !q.instance.Shared() {
-			q.rev.startupWarning += `, or accept shared values with isolation = "image"`
+		warning := fault.Error()
+		if !q.rev.keepsInstances() {
+			warning += `, or accept shared values with isolation = "image"`
 		}
-		q.exchange.Log.Line(slog.LevelWarn, []byte(q.rev.startupWarning))
+		q.addStartupWarnings([]string{warning})
 	}
+	q.rev.topLevelDraws = startup.TopLevel
 	return nil
 }
 

@@ -73,8 +73,8 @@ type revision struct {
 	id                        perigee.RevisionID
 	function                  string
 	hooks                     abiHooks
-	httpWasmFeatures          uint32         // http-wasm features that the guest enabled during startup
-	startupHandles            wasip2.Handles // component resources that the guest opened during startup
+	httpWasmFeatures          uint32           // http-wasm features that the guest enabled during startup
+	startup                   startupResources // those of the image
 	module                    *sandbox.Module
 	hasBackgroundWork         atomic.Bool      // the guest may keep running after Invoke returns
 	survivesDisconnect        bool             // every request runs on after a disconnect; see disconnect.go
@@ -119,7 +119,8 @@ type revision struct {
 	spec    Spec // without Wasm
 	advisor warmAdvisor
 
-	startFiles *wasip2.StartFiles // the files that a program created or opened during startup
+	topLevelDraws  wasip2.TopLevelDraws // those in the image of a program, unless isolation = "image" accepts them
+	runsJavaScript bool
 
 	takesEvents   bool          // the guest can run as a resident instance
 	single        bool          // isolation = "single"
@@ -231,6 +232,7 @@ func (r *Runtime) newRevision(id perigee.RevisionID, spec Spec, rec compileRecor
 		environ:           sortedEnviron(spec.Env),
 		files:             spec.Files,
 		program:           spec.Program,
+		runsJavaScript:    runsJavaScript(spec, rec),
 		outboundTransport: spec.Outbound,
 		dial:              spec.Dial,
 		resolve:           spec.Resolve,
@@ -264,7 +266,7 @@ func (r *Runtime) newRevision(id perigee.RevisionID, spec Spec, rec compileRecor
 		rev.mayShareStartupRandomness = true
 	case "single":
 		// A revision that is loaded for one command is not the function's single instance.
-		rev.single, rev.mayShareStartupRandomness = spec.command == nil, spec.Program != nil
+		rev.single = spec.command == nil
 	}
 
 	// A module declares background work by this import. Otherwise, the first request that has such work sets the flag.
@@ -284,6 +286,10 @@ func sandboxOptions(spec Spec, rec compileRecord) sandbox.Options {
 		if slices.Contains(rec.Report.Imports, wasip2.HostExchangeImport) {
 			options.ExtraDepth = 8 * wasmbin.MaxDepth // CPython's evaluation loop is one very large function.
 		}
+	}
+
+	if runsJavaScript(spec, rec) {
+		options.OnGrowth = paceAfterGrowth
 	}
 
 	switch spec.Isolation {

@@ -186,7 +186,7 @@ func (q *invocation) monotonicReads() int {
 // discardImage closes the module and forgets what belongs to its image. The next start skips the warm-up requests.
 func (rev *revision) discardImage(fault *warmUpFault) {
 	rev.module.Close()
-	rev.startupHandles, rev.httpWasmFeatures = nil, 0
+	rev.startup, rev.httpWasmFeatures = startupResources{}, 0
 	rev.discardedWarmUp, rev.startupWarning = fault, ""
 }
 

@@ -83,7 +83,7 @@ func (q *invocation) serveWarmUp(ctx context.Context, clock *startupClock, path 
 		return 0, &warmUpFault{path: path, cause: cause}
 	}
 	if w.component != nil {
-		if q.rev.startupHandles, err = w.component.Handles(); err != nil {
+		if q.rev.startup.handles, err = w.component.Handles(); err != nil {
 			return 0, &warmUpFault{path: path, cause: "leaves state that a snapshot cannot hold: " + err.Error()}
 		}
 	}

@@ -22,7 +22,7 @@ func (i *Instance) Keep(bytes int64) bool {
 // when it was created. Linear memory never shrinks, so a later request might fail on it and succeed on a new instance.
 func (i *Instance) NearMemoryLimit() bool {
 	m := i.memory
-	return m.denialReason != "" || m.limit-m.size < (i.module.options.Memory-i.image.size)/4
+	return m.denialReason != "" || m.limit-m.size < (i.module.options.Memory-i.module.image.size)/4
 }
 
 // releaseAttached closes the attached state and returns the memory reserved by Keep.

@@ -2,6 +2,8 @@ package sandbox
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"reflect"
 	"sync"
 	"time"
@@ -62,6 +64,37 @@ type Instance struct {
 	schedulerWaitTime     time.Duration      // the part of blockedTime spent in the scheduler
 	onTimeSlice           func()             // may be nil
 	timeline              *timeline.Timeline // that of ctx
+}
+
+// initMemory loads the instance's image into its empty address space.
+func (i *Instance) initMemory() error {
+	m := i.module
+	i.memory.onGrowth, i.memory.imageBytes = m.options.OnGrowth, i.image.size
+	if err := i.loadImage(); err != nil {
+		return err
+	}
+	if i.memory.Reallocate(uint64(m.initialMemoryBytes)) == nil && m.initialMemoryBytes > 0 {
+		return fmt.Errorf("allocate %d KiB of memory: %s", m.initialMemoryBytes>>10, i.memory.denialReason)
+	}
+	return nil
+}
+
+// LeaveImage gives a new instance of a language engine the engine's initial memory in place of the prepared image. The caller
+// must initialize the guest after Start. Unless the instance is shared, End discards it.
+func (i *Instance) LeaveImage() error {
+	if i.mod != nil || i.module.base == nil {
+		return errors.New("only a new instance of a language engine can leave its image")
+	}
+	space, err := reserveAddressSpace(i.memory.limit)
+	if err != nil {
+		return err
+	}
+
+	i.memory.release()
+	i.releaseMappings()
+	i.memory.space, i.image = space, i.module.base
+	i.flatImage, i.mappings, i.hasCopyOfImage = nil, 0, false
+	return i.initMemory()
 }
 
 // Begin resets the per-request state and returns the context for guest calls. fuel is the fuel limit, or 0 for
@@ -140,6 +173,9 @@ func (i *Instance) MemorySize() int64 { return i.memory.size }
 
 // MemoryLimit returns how many bytes of linear memory the guest may have.
 func (i *Instance) MemoryLimit() int64 { return i.memory.limit }
+
+// MemoryRoom returns the bytes by which limits.memory lets the guest's memory grow.
+func (i *Instance) MemoryRoom() int64 { return i.memory.room() }
 
 // Denied returns the reason that the guest was denied memory, or "" if it was not.
 func (i *Instance) Denied() string { return i.memory.denialReason }

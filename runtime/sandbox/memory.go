@@ -20,6 +20,9 @@ type linearMemory struct {
 	reserve           func(bytes int64) bool // reserves memory for growth
 	onShortage        func()                 // see Instance.OnShortage; may be nil
 	denialReason      string                 // the reason that memory.grow failed, or "" if it has not failed
+
+	onGrowth   func(memory []byte, room int64) // Options.OnGrowth
+	imageBytes int64                           // the size up to which growth only restores the image
 }
 
 // newLinearMemory reserves limit bytes of address space. The caller has already reserved taken bytes.
@@ -33,7 +36,21 @@ func (m *linearMemory) Allocate(uint64, uint64) experimental.LinearMemory { retu
 
 // Reallocate grows the memory to size bytes, or returns nil, which makes the guest's memory.grow fail.
 func (m *linearMemory) Reallocate(size uint64) []byte {
-	n := int64(size)
+	b := m.resize(int64(size))
+	switch {
+	case m.onGrowth == nil || int64(size) <= m.imageBytes:
+	case b != nil:
+		m.onGrowth(b, m.room())
+	default:
+		unchanged, _ := m.space.grow(m.size) // nil after an error
+		m.onGrowth(unchanged, 0)
+	}
+	return b
+}
+
+func (m *linearMemory) room() int64 { return max(0, m.limit-m.hostReservedBytes-m.size) }
+
+func (m *linearMemory) resize(n int64) []byte {
 	if n > m.limit-m.hostReservedBytes {
 		m.denialReason = fmt.Sprintf("requested %d KiB of memory, but limits.memory is %d KiB", n>>10, m.limit>>10)
 		return nil

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"strings"
 	"sync/atomic"
 
@@ -38,6 +37,10 @@ type Options struct {
 
 	// Function names the function that the module belongs to. Modules with the same name have one share of the CPU time.
 	Function string
+
+	// OnGrowth is called when a guest's memory has grown beyond its image, with the bytes by which it may still grow. room is 0
+	// if the growth was denied. It may change the memory, and may be nil.
+	OnGrowth func(memory []byte, room int64)
 }
 
 // Sentinel errors.
@@ -256,13 +259,9 @@ func (m *Module) newInstance(pooled bool, reserve func(claim) bool) (*Instance, 
 		return nil, err
 	}
 	i.memory = memory
-	if err := i.loadImage(); err != nil {
+	if err := i.initMemory(); err != nil {
 		i.destroy()
 		return nil, err
-	}
-	if memory.Reallocate(uint64(m.initialMemoryBytes)) == nil && m.initialMemoryBytes > 0 {
-		i.destroy()
-		return nil, fmt.Errorf("allocate %d KiB of memory: %s", m.initialMemoryBytes>>10, memory.denialReason)
 	}
 	return i, nil
 }

@@ -9,7 +9,7 @@ import (
 // The package bson makes MongoDB's and Mongoose's ObjectIds from a random value and a counter that it keeps for the life
 // of the process. Requests that start from one snapshot would share both. The bundler rewrites the statement that seeds
 // the counter, so that each instance draws new values (js/runtime/seeds.ts). Other versions and other packages are left
-// alone, and the deploy warns about their random values.
+// alone.
 
 var bsonFilePattern = regexp.MustCompile(`[\\/]node_modules[\\/]bson[\\/](lib|dist)[\\/].*\.[cm]?js$`)
 

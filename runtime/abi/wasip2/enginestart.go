@@ -12,7 +12,6 @@ type Startup struct {
 	Lingers        bool // the program may have background work after a response
 	OutlivesClient bool // the program's handlers run on after their client disconnects
 	WatchesClient  bool // they do so once they have called http.watch
-	RandomTopLevel bool // the program's top-level code generated random values
 	RandomWarmUp   bool // the program's warm-up request generated random values
 	Resumable      bool // the program can serve several requests without a reset
 	NeedsPriming   bool // the program expects Call.Prime before the snapshot
@@ -27,15 +26,21 @@ type Startup struct {
 	PendingWarmUp    string // the path of a warm-up request that has not finished
 	PendingModule    string // the source file whose top-level code has not finished, if it is known
 
+	TopLevel TopLevelDraws
 	Warnings []string // problems to show to the person who deploys
+}
+
+// TopLevelDraws describes the random values that a program's top-level code has drawn.
+type TopLevelDraws struct {
+	Any    bool
+	Secure bool   // some are not from Math.random, with which many packages label their private properties
+	Module string // the source file that was running at the first of those, if it is known
 }
 
 // Startup returns the startup properties that the program has reported so far.
 func (c *Call) Startup() Startup {
 	s := c.startup
-	// Top-level code that waits for a connection is still running when the snapshot is taken.
-	s.RandomTopLevel = s.RandomTopLevel || (c.inTopLevel && c.usedRandom)
-	// So may be work that a warm-up request has left in the background.
+	// Work that a warm-up request has left in the background may still be running when the snapshot is taken.
 	s.RandomWarmUp = s.RandomWarmUp || (c.afterWarmUp && c.usedRandom)
 	return s
 }
@@ -50,10 +55,7 @@ func declareBackgroundWork(c *Call, _ *hostcall.Call) (any, error) {
 // endStartPhase implements start.phase(name), which attributes the random values drawn since the previous call to the
 // phase that has just ended. It returns whether the program may serve its warm-up request.
 func endStartPhase(c *Call, call *hostcall.Call) (any, error) {
-	switch call.String(0) {
-	case "top-level":
-		c.startup.RandomTopLevel = c.usedRandom
-	case "warm-up":
+	if call.String(0) == "warm-up" {
 		c.endWarmUpRequest()
 		c.startup.RandomWarmUp = c.usedRandom
 	}
@@ -91,6 +93,15 @@ func addStartWarning(c *Call, call *hostcall.Call) (any, error) {
 func (c *Call) recordRandomUse() {
 	c.Draws.Others++
 	c.usedRandom = true
+	c.startup.TopLevel.Any = c.startup.TopLevel.Any || c.inTopLevel
+}
+
+// recordSecureDraw records a draw of bytes. Math.random takes a number instead.
+func (c *Call) recordSecureDraw() {
+	c.recordRandomUse()
+	if draws := &c.startup.TopLevel; c.inTopLevel && !draws.Secure {
+		draws.Secure, draws.Module = true, c.startup.PendingModule
+	}
 }
 
 // startSettings implements start.settings(). Deployed programs look at the constant fields before they use these operations.

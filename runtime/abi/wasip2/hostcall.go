@@ -185,7 +185,7 @@ func (c *Call) sessionHost() hostcall.Host {
 			c.Pay(fuel * bytesPerFuel)
 		},
 		ReserveMemory: func(bytes int64) bool { return c.config.Temp != nil && c.config.Temp(bytes) },
-		Random:        c.recordRandomUse,
+		Random:        c.recordSecureDraw,
 		OnOpen:        c.config.OnOpen,
 		Warn:          func(text string) { c.Log.Line(slog.LevelWarn, []byte(text)) },
 	}

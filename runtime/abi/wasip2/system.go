@@ -97,6 +97,9 @@ var monotonicEpoch = time.Now().Add(-time.Second)
 var monotonicClockFunctions = []hostFunction{
 	{"now", ":I", func(c *Call, p []uint64) {
 		c.clockReads++
+		if c.config.OnClockRead != nil {
+			c.config.OnClockRead()
+		}
 		p[0] = uint64(time.Since(monotonicEpoch))
 	}},
 	{"resolution", ":I", func(_ *Call, p []uint64) { p[0] = 1 }},
@@ -145,7 +148,7 @@ func randomFunctions(bytes, number string) []hostFunction {
 			}
 			b := make([]byte, p[0])
 			_, _ = rand.Read(b) // it never fails
-			c.recordRandomUse()
+			c.recordSecureDraw()
 			c.Pay(len(b))
 			putList(c, p[1], b)
 		}},

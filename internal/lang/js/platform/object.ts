@@ -2,7 +2,6 @@
 // runtime/object.go.
 import '../runtime/resident.ts';
 import { host } from '../host.ts';
-import { collectGarbageSooner } from '../objects/garbage.ts';
 import { createStorage, runAlarm } from '../objects/storage.ts';
 import { serveCall } from '../rpc/call.ts';
 import type { Main } from '../rpc/session.ts';
@@ -113,7 +112,6 @@ residency.serveObject = () => {
   className = identity[0];
   const target = { className, id: identity[1], name: identity[2] || undefined };
   installInputGate();
-  collectGarbageSooner();
   instance.keepRunning = track;
   if (instance.started) {
     construct(target);

@@ -3,8 +3,8 @@ import { host } from '../host.ts';
 import { write } from './history.ts';
 
 /**
- * Ends the object like a crash if the engine has thrown its text for a lack of memory. It does not collect garbage afterwards,
- * so a retry and the commands would fail in this object too.
+ * Ends the object like a crash if the engine has thrown its text for a lack of memory. The run may still hold that memory,
+ * so a retry and the commands could fail in this object too.
  */
 export function crashIfOutOfMemory(thrown: unknown): void {
   if (thrown !== 'out of memory') return;
