@@ -123,10 +123,10 @@ func TestDeployReportsStartupWarningWhicheverNodeLoadsFunction(t *testing.T) {
 	t.Parallel()
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "syd"}, CodeDir: enginetest.CodeDir(t)})
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "app.js"), []byte("const id = Math.random(); export default () => new Response(id)"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "app.js"), []byte("let id; export default () => new Response(id ??= Math.random())"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	program, err := source.Bundle(dir, "app.js", source.Options{})
+	program, err := source.Bundle(dir, "app.js", source.Options{Warm: []string{"/"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +149,7 @@ func TestDeployReportsStartupWarningWhicheverNodeLoadsFunction(t *testing.T) {
 			}
 		})
 		body.Close()
-		if err != nil || strings.Count(details, "warning: top-level code draws random values") != 1 {
+		if err != nil || strings.Count(details, "warning: the setting warm is ignored") != 1 {
 			t.Errorf("%s: got %q, %v; want one warning", tt.name, details, err)
 		}
 	}

@@ -84,6 +84,9 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		if err := d.replicator.Ensure(ctx, fn.Live, to, ""); err != nil {
 			return err
 		}
+		if err := d.checkSharesNoRandomness(fn.Live); err != nil {
+			return err
+		}
 		if fn.Rollout == placement.RolloutAll {
 			probeResult = d.startupFailure(ctx, fn)
 		} else if probeResult, err = d.awaitProbe(ctx, fn); err != nil {

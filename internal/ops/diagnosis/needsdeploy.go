@@ -28,13 +28,27 @@ var deployReasons = []deployReason{
 	},
 }
 
-// needsDeployWarnings returns a warning for each reason that applies to a function.
-func (s *Snapshot) needsDeployWarnings() (out []admin.Problem) {
+// replicaDeployReasons are those that only a node which has loaded the function can see.
+var replicaDeployReasons = []deployReason{
+	{
+		applies: func(s *Snapshot, fn *perigee.Function) bool {
+			_, shares := s.SharedRandomness[fn.Live.ID]
+			return shares
+		},
+		fault:  "draws random bytes in top-level code, so all of its requests get the same ones",
+		remedy: "draw them in the handler, or accept that with `isolation = \"image\"` in perigee.toml",
+	},
+}
+
+func (s *Snapshot) needsDeployWarnings() []admin.Problem { return s.deployWarnings(deployReasons) }
+
+// deployWarnings returns a warning for each reason that applies to a function.
+func (s *Snapshot) deployWarnings(reasons []deployReason) (out []admin.Problem) {
 	for _, fn := range s.View.Desired.ByName() {
 		if feature.TooNew(fn) {
 			continue
 		}
-		for _, reason := range deployReasons {
+		for _, reason := range reasons {
 			if reason.applies(s, fn) {
 				message := fmt.Sprintf("function %s %s: %s, and deploy it again", fn.Name, reason.fault, reason.remedy)
 				out = append(out, functionProblem(admin.ProblemNeedsDeploy, admin.SeverityWarning, fn.Name, "perigee show", message))

@@ -48,6 +48,7 @@ func (s *Snapshot) localWarnings() (out []admin.Problem) {
 		s.failingWriteWarnings(),
 		s.containerFileWarnings(),
 		s.secretWarnings(),
+		s.deployWarnings(replicaDeployReasons),
 		s.saturationWarnings(),
 	)
 }

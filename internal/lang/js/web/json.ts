@@ -19,7 +19,7 @@ function quoteInPieces(text: string): string {
 
 /** Has the engine write a marker in place of each long string. */
 function stringifyInPieces(value: unknown, replacer: Replacer | undefined, space?: string | number): string {
-  const marker = crypto.randomUUID();
+  const marker = `${Math.random()}${Math.random()}${Math.random()}`; // The deploy refuses top-level code that draws random bytes.
   const long: string[] = [];
   const outline = engineStringify(value, function (this: unknown, key: string, item: unknown) {
     if (replacer) item = replacer.call(this, key, item);

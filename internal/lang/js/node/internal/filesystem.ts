@@ -169,7 +169,7 @@ export function mkdtemp(prefix: Path, settings?: Options): string | Buffer {
   const start = toPath(prefix, 'prefix');
   const fail = failure('mkdtemp', `${start}XXXXXX`);
   let path: string;
-  do path = start + crypto.randomUUID().slice(0, 6);
+  do path = start + Math.random().toString(36).slice(2, 8).padEnd(6, '0');
   while (locate(path, fail).entry);
   createDirectory(path, fail);
   return encodeName(path, options);

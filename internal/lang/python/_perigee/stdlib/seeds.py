@@ -1,6 +1,6 @@
 """Reseeds random number generators for each request, which would otherwise continue from the same snapshot.
 
-Values that were drawn and kept cannot be replaced. The deploy warns about those of top-level code, and discards a warm-up.
+Values that were drawn and kept cannot be replaced. The deploy refuses those of top-level code, and discards a warm-up.
 """
 import itertools
 import os
@@ -111,10 +111,12 @@ def report_kept_values(path: str, unrepeated: set[Draw]) -> None:
 
 def report_shared_values() -> None:
     """Tells the host if top-level code has drawn random values."""
-    if take_draws():
-        # The host warns about any draw between these two calls, unless the manifest accepts shared values.
+    if taken := take_draws():
+        # The host attributes a draw within this phase to the top-level code of the module.
         host.call('start.phase', 'runtime')
+        host.call('start.module', min(draw.callers[0] for draw in taken))
         original_urandom(1)
+        host.call('start.module', '')
         host.call('start.phase', 'top-level')
 
 
