@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"slices"
 
@@ -164,4 +165,14 @@ func (a *authState) authorizationChain(e *recordEntry) (list []*recordEntry) {
 		list = append(list, token.redemption, token.effectiveRecord)
 		e = token.effectiveRecord
 	}
+}
+
+// NodeRevocations returns the records from which OpenPast learns all revoked nodes, or nil if there are none.
+func (g *Gossip) NodeRevocations() (records [][]byte) {
+	auth := g.currentState.Load().auth
+	for id := range auth.revokedNodes() {
+		records = append(records, g.Revocations(id, auth.nodeKeys[id])...)
+	}
+	slices.SortFunc(records, bytes.Compare)
+	return slices.CompactFunc(records, bytes.Equal)
 }

@@ -20,8 +20,9 @@ import (
 const unlistedDialTimeout = 2 * time.Second
 
 // connect reaches a node with this login, and saves the current addresses, so that the login outlives its first nodes.
-// It tries the node avoided last, and saves nothing that this node says.
-func (c *clusterContext) connect(ctx context.Context, key ed25519.PrivateKey, avoided perigee.NodeID) (p *admin.UserClient, done func(), err error) {
+// It tries t.avoidedNode last, and saves nothing that this node says.
+func (c *clusterContext) connect(ctx context.Context, t *clusterTarget, key ed25519.PrivateKey) (p *admin.UserClient, done func(), err error) {
+	avoided := t.avoidedNode
 	addrs := slices.Clone(c.Addrs)
 	if !usesCredential() { // otherwise the variable belongs to the credential's cluster
 		if addrs, err = overrideAddrs(addrs); err != nil {
@@ -54,6 +55,13 @@ func (c *clusterContext) connect(ctx context.Context, key ed25519.PrivateKey, av
 		done()
 		p, done = other, hangUp
 	}
+
+	witnesses := slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool { return avoided != "" && c.Nodes[addr] == avoided })
+	p, done, revoked, err := t.avoidRevoked(ctx, p, done, witnesses)
+	if err != nil {
+		return nil, nil, err
+	}
+	addrs = slices.DeleteFunc(addrs, func(addr string) bool { return slices.Contains(revoked, addr) })
 	if err := c.refreshAddrs(ctx, p, addrs); err != nil {
 		done()
 		return nil, nil, err

@@ -113,7 +113,8 @@ func (t *clusterTarget) connectViaCredential(ctx context.Context) (*admin.UserCl
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w\nif the nodes have moved, set %s=HOST:PORT, or create a new credential with `perigee key create --ci`", credentialEnvVar, err, addrsEnvVar)
 	}
-	return p, done, nil
+	p, done, _, err = t.avoidRevoked(ctx, p, done, c.Addrs)
+	return p, done, err
 }
 
 // overrideAddrs returns the addresses in the environment, or else the saved ones.

@@ -160,7 +160,7 @@ func TestStolenSignerCannotPreventItsRevocation(t *testing.T) {
 			s.steal(name)
 			s.expect("node ls", 0, "") // must not make the login forget ams-1
 
-			s.expect("node rm fra-1 --now", 0, "may still connect to it")
+			s.expect("node rm fra-1 --now", 0, "fra-1 removed")
 			s.expectRemoved()
 		})
 	}

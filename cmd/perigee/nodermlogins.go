@@ -81,9 +81,8 @@ func (t *clusterTarget) forgetNode(stderr io.Writer, id perigee.NodeID, nodes []
 	}
 }
 
-// printStrandedKeys names the logins and CI credentials that need another address after a removal. If the node is
-// distrusted, that applies to all of them, because it may go on answering.
-func printStrandedKeys(cmd *cobra.Command, p *admin.UserClient, id perigee.NodeID, nodes []admin.NodeStatus, distrusted bool) {
+// printStrandedKeys names the logins and CI credentials that need another address after a removal.
+func printStrandedKeys(cmd *cobra.Command, p *admin.UserClient, id perigee.NodeID, nodes []admin.NodeStatus) {
 	self := slices.IndexFunc(nodes, func(n admin.NodeStatus) bool { return n.Self })
 	stderr := cmd.ErrOrStderr()
 	setting := fmt.Sprintf("%s=%s", addrsEnvVar, nodes[self].Addr)
@@ -91,8 +90,6 @@ func printStrandedKeys(cmd *cobra.Command, p *admin.UserClient, id perigee.NodeI
 	tokens, err := p.Tokens(cmd.Context())
 	stranded := strandedKeys(tokens, nodes, id, record.KeyIDOf(p.Key.Public().(ed25519.PublicKey)))
 	switch {
-	case distrusted:
-		fmt.Fprintf(stderr, "if %s keeps running, other logins and CI credentials may still connect to it\n", id)
 	case err != nil:
 		fmt.Fprintf(stderr, "other logins and CI credentials may know only the address of %s (%v)\n", id, err)
 	case len(stranded) > 0:

@@ -8,6 +8,7 @@
 //	GET  /v1/status               Status; ?cluster=1 adds the problems that only other nodes can see
 //	GET  /v1/history              History; ?function=&key=&limit=, and ?since=&until= in RFC 3339 format
 //	GET  /v1/nodes                []NodeStatus
+//	GET  /v1/revocations          [][]byte, the signed records that prove which nodes are revoked
 //	GET  /v1/functions            []FunctionStatus; ?brief=1 omits the placement verdicts
 //	GET  /v1/functions/{name}     FunctionStatus; 404 with the name's heads if it does not exist
 //	GET  /v1/regions              []perigee.RegionInfo

@@ -97,8 +97,11 @@ func (c *Client) uploadRestoreItem(ctx context.Context, function, item string, b
 
 // Remote reports whether the client is connected over the network rather than to a node's admin socket.
 func (c *Client) Remote() bool {
-	_, ok := c.rt.(*peerlink.Client)
-	return ok
+	switch c.rt.(type) {
+	case *peerlink.Client, watchedTransport:
+		return true
+	}
+	return false
 }
 
 // Via returns a connection to a specific node, which is p itself if p is already connected to that node.
@@ -123,6 +126,9 @@ func (p *UserClient) Via(ctx context.Context, id perigee.NodeID) (via *UserClien
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to %s: %w", id, err)
+	}
+	if p.watch != nil {
+		via.watchWith(p.watch)
 	}
 	return via, close, nil
 }
