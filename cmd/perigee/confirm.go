@@ -25,6 +25,55 @@ func confirmOutage(cmd *cobra.Command, warning string) error {
 	return askOnTerminal(cmd)
 }
 
+// sideEffects are the results of a command that its name does not announce. A script must consent to the worst of them.
+type sideEffects struct {
+	warnings     []string
+	destroysData bool
+	opensAccess  bool
+	alternative  string // what can replace --allow-access; may be ""
+}
+
+// confirm is confirmOutage for all warnings, if there are any.
+func (e *sideEffects) confirm(cmd *cobra.Command) error {
+	if len(e.warnings) == 0 {
+		return nil
+	}
+	if err := confirmOutage(cmd, strings.Join(e.warnings, "\nwarning: ")); err != nil {
+		return err
+	}
+	if asked, _ := mayAsk(cmd); asked { // confirmOutage has returned any error
+		return nil
+	}
+
+	var missing []string
+	if e.opensAccess && !mayOpenAccess(cmd) {
+		missing = append(missing, "to open this access, "+e.alternative+"add --"+allowAccessFlag)
+	}
+	if yes, err := saidYes(cmd); e.destroysData && err != nil {
+		return err
+	} else if e.destroysData && !yes {
+		missing = append(missing, "to lose this data, add --yes")
+	}
+	if len(missing) > 0 {
+		return errors.New("nothing was changed: " + strings.Join(missing, "; "))
+	}
+	return nil
+}
+
+const allowAccessFlag = "allow-access"
+
+func addAllowAccessFlag(c *cobra.Command) {
+	c.Flags().Bool(allowAccessFlag, false, "proceed although the change lets in clients or functions that are refused now")
+}
+
+// mayOpenAccess reports whether the user has consented with the flag, or is going to be asked. --yes is not enough, because a
+// script has it before anyone knows the effect.
+func mayOpenAccess(cmd *cobra.Command) bool {
+	allowed, _ := cmd.Flags().GetBool(allowAccessFlag)
+	asks, _ := mayAsk(cmd) // the question reports the error
+	return allowed || asks
+}
+
 // targetKey finds the clusterTarget in a command's context.
 type targetKey struct{}
 
@@ -45,16 +94,24 @@ func askOnTerminal(cmd *cobra.Command) error {
 
 // mayAsk reports whether the command runs on a terminal and was not told to skip questions.
 func mayAsk(cmd *cobra.Command) (bool, error) {
-	yes, _ := cmd.Flags().GetBool("yes")
 	in, ok := cmd.InOrStdin().(*os.File)
-	if yes || !ok || !term.IsTerminal(int(in.Fd())) || !display.NewProgress(cmd.ErrOrStderr()).IsTerminal {
+	if !ok || !term.IsTerminal(int(in.Fd())) || !display.NewProgress(cmd.ErrOrStderr()).IsTerminal {
 		return false, nil
+	}
+	yes, err := saidYes(cmd)
+	return !yes && err == nil, err
+}
+
+// saidYes reports whether --yes or its variable is set.
+func saidYes(cmd *cobra.Command) (bool, error) {
+	if yes, _ := cmd.Flags().GetBool("yes"); yes {
+		return true, nil
 	}
 	switch value := os.Getenv(yesEnvVar); strings.ToLower(value) {
 	case "1", "true", "yes":
-		return false, nil
-	case "", "0", "false", "no":
 		return true, nil
+	case "", "0", "false", "no":
+		return false, nil
 	default:
 		return false, fmt.Errorf("invalid %s=%.20q: set it to 1 to skip questions, or unset it", yesEnvVar, value)
 	}

@@ -98,6 +98,8 @@ func confirmationsHelpText() string {
 	var text strings.Builder
 	text.WriteString("Before a command destroys data or lifts a restriction, it names the effect and the cluster. If standard\n" +
 		"input and standard error are terminals, it then asks whether to continue.\n--yes or " + yesEnvVar + "=1 skips the question.\n\n" +
+		"Without that question, deploy, promote and rollback destroy data only with --yes. Opening access needs\n" +
+		"--allow-access or a line in the manifest.\n\n" +
 		"These commands can destroy data:\n\n")
 	for _, name := range slices.Sorted(maps.Keys(destructiveCommands)) {
 		fmt.Fprintf(&text, "    %-22s%s\n", name, destructiveCommands[name])

@@ -50,9 +50,6 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.UserClie
 		return nil, fmt.Errorf("--copy-data: %s is not deployed: `perigee ls` lists all functions", wanted)
 	}
 
-	if isOpenToAnyone(m) {
-		fmt.Fprintf(stderr, "warning: anyone can open this preview, which gets the data of %s: set password_secret in [environments.preview], as `perigee help websites` shows\n", source)
-	}
 	if len(m.Workflows) > 0 {
 		fmt.Fprintf(stderr, "note: the instances of Workflows are not copied, because they would repeat the effects of those in %s\n", source)
 	}

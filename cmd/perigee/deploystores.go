@@ -17,17 +17,20 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// storeWarnings describes the data that a function loses when a manifest goes live.
-func storeWarnings(cmd *cobra.Command, p *admin.UserClient, fn *admin.FunctionStatus, next *perigee.Manifest) []string {
-	warnings := storechange.Warnings(cmd.Context(), p, &fn.Live.Manifest, next, time.Now())
-	warnings = append(warnings, storechange.LostAccess(cmd.Context(), p, &fn.Live.Manifest, next)...)
+// addStoreChanges adds the data that a function loses when a manifest goes live.
+func (e *sideEffects) addStoreChanges(ctx context.Context, p *admin.UserClient, fn *admin.FunctionStatus, next *perigee.Manifest) {
+	warnings, destroys := storechange.Warnings(ctx, p, &fn.Live.Manifest, next, time.Now())
+	warnings = append(warnings, storechange.LostAccess(ctx, p, &fn.Live.Manifest, next)...)
 	for _, earlier := range fn.Kept {
 		if r := fn.Rollout; r != nil && r.Stage != placement.StageAll && r.Before == earlier.ID { // it still serves
-			warnings = append(warnings, storechange.Warnings(cmd.Context(), p, &earlier.Manifest, next, time.Now())...)
+			more, destroysMore := storechange.Warnings(ctx, p, &earlier.Manifest, next, time.Now())
+			warnings, destroys = append(warnings, more...), destroys || destroysMore
 		}
 	}
+
 	slices.Sort(warnings)
-	return slices.Compact(warnings)
+	e.warnings = append(e.warnings, slices.Compact(warnings)...)
+	e.destroysData = destroys
 }
 
 // warnAboutStoreUsers names the functions that use a store of one that is about to be removed.

@@ -66,6 +66,7 @@ func newRestore(t *clusterTarget) *cobra.Command {
 	f.BoolVar(&r.allowRevokedKey, "allow-revoked-key", false, "with --at, proceed although --key was revoked later, or later revocations cannot be read")
 	f.BoolVar(&r.drill, "drill", false, "create a copy for practice, which cannot affect production")
 	r.settings.register(f)
+	addAllowAccessFlag(c)
 
 	f.StringVar(&r.function, "function", "", "restore only this `FUNCTION`, into the running cluster")
 	f.BoolVar(&r.dataOnly, "data-only", false, "with --function, keep the live revision")
@@ -149,7 +150,7 @@ func (r *restoreCommand) checkFlags(cmd *cobra.Command) (err error) {
 	case r.function == "":
 		return rejectFlags(cmd, "needs --function", "store", "item", "data-only", "undo-file", "no-undo")
 	case r.store == "":
-		mode, allowed = "a whole function", append(allowed, "function", "data-only", "secrets")
+		mode, allowed = "a whole function", append(allowed, "function", "data-only", "secrets", allowAccessFlag)
 	case r.noUndo:
 		mode, allowed = "--store and --no-undo", append(allowed, "function", "data-only", "store", "item", "no-undo")
 	default:

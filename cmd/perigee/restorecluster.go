@@ -152,13 +152,14 @@ func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.S
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %v\n", problem)
 	}
 
-	var openings []string
+	var effects sideEffects
 	overrides := source.LaterOverrides()
 	for _, fn := range source.Backup.Desired().ByName() {
 		newest, regions := source.Newest(fn.Name)
 		restored := &perigee.Function{Live: source.Serving(fn), Placement: cmp.Or(overrides[fn.Name], fn.Policy())}
 		change := opening.Change{Before: opening.InEffect(newest), After: opening.InEffect(restored), Regions: regions}
-		openings = append(openings, change.Opens(opening.All)...)
+		effects.warnings = append(effects.warnings, change.Opens(opening.All)...)
+		effects.opensAccess = effects.opensAccess || len(change.Opens(opening.Publishes)) > 0
 
 		if rule := placement.Loosens(fn.Policy(), newest.Policy(), regions); rule != "" {
 			if _, allowed := placement.Allowed(fn.Policy(), source.Machine.Claims, regions); allowed {
@@ -173,7 +174,7 @@ func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.S
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s got the rule %s later: set it again with `perigee placement set` before other nodes join\n", fn.Name, rule)
 		}
 	}
-	return confirmWarnings(cmd, openings)
+	return effects.confirm(cmd)
 }
 
 // pendingRestore is the code or the state of a function that is not on the first node.

@@ -46,9 +46,10 @@ func (t *clusterTarget) forRestore(cmd *cobra.Command, p *admin.UserClient) rest
 			show.ClearPending()
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning:", fmt.Sprintf(format, args...))
 		},
-		Progress:  show.ShowPending,
-		Output:    show.PrintOutput,
-		Uploading: remote.UploadProgress(show),
+		MayPublish: mayOpenAccess(cmd),
+		Progress:   show.ShowPending,
+		Output:     show.PrintOutput,
+		Uploading:  remote.UploadProgress(show),
 	}}
 }
 
@@ -56,7 +57,8 @@ func (r *restoreCommand) restoreFunction(cmd *cobra.Command, c restoreTarget, so
 	noteExternalStores(cmd, source.Backup, r.function)
 	if live := source.Machine.Cluster.Functions[r.function]; live != nil && !r.dataOnly && !source.Backup.HasState(r.function) {
 		saved := source.Serving(source.Backup.Desired().Functions[r.function]) // as in a rollback, it runs on the present data
-		for _, warning := range storechange.Warnings(cmd.Context(), c.Admin, &live.Live.Manifest, &saved.Manifest, time.Now()) {
+		warnings, _ := storechange.Warnings(cmd.Context(), c.Admin, &live.Live.Manifest, &saved.Manifest, time.Now())
+		for _, warning := range warnings {
 			c.Warn("the backup has no data of %s, and the present %s", r.function, warning)
 		}
 	}

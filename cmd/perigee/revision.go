@@ -71,6 +71,7 @@ func addDeployOptionFlags(c *cobra.Command, opt *admin.DeployOptions) {
 	f := c.Flags()
 	f.StringVar((*string)(&opt.If), "if-revision", "", "proceed only if this `REVISION` is live; \"none\" requires that the function does not exist")
 	addPlacementFlag(c, opt)
+	addAllowAccessFlag(c)
 	f.StringVar(&opt.Rollout, "rollout", rolloutStaged, "rollout `MODE`: staged (a canary node, its region, then all) or all (every node, even where it failed)")
 }
 
@@ -112,7 +113,7 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 			printHints(cmd.ErrOrStderr(), fileWarnings(cmd.Context(), p, name)) // the switch is about to erase them
 		}
 		printSharedHosts(cmd.Context(), cmd.ErrOrStderr(), p, next)
-		return confirmSwitch(cmd, p, next)
+		return confirmSwitch(cmd, p, *opt, next)
 	}
 	d, err := change(p)
 	if err != nil {

@@ -37,10 +37,12 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 
 			node, id, _ := strings.Cut(args[1], "/")
 			warnOfShorterTTLs(cmd, p, args[0], id, perigee.RevisionID(revision))
-			if err := warnOfOpenings(cmd, p, args[0], perigee.RevisionID(revision)); err != nil {
+			effects, err := revisionOpenings(cmd.Context(), p, args[0], perigee.RevisionID(revision))
+			if err != nil {
 				return err
 			}
-			if err := confirmOutage(cmd, fmt.Sprintf("the copy %s replaces all data of %s, and the writes that it lacks are set aside", args[1], args[0])); err != nil {
+			effects.warnings = append(effects.warnings, fmt.Sprintf("the copy %s replaces all data of %s, and the writes that it lacks are set aside", args[1], args[0]))
+			if err := effects.confirm(cmd); err != nil {
 				return err
 			}
 
@@ -66,6 +68,7 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 	}
 
 	c.Flags().StringVar(&revision, "revision", "", "make this `REVISION` live in the same step, so that no other one runs on the data")
+	addAllowAccessFlag(c)
 	return c
 }
 

@@ -69,7 +69,11 @@ func TestWarningsNameTheDataThatIsLost(t *testing.T) {
 	} {
 		next := newManifest()
 		c.change(next)
-		if got := strings.Join(Warnings(t.Context(), cluster{}, newManifest(), next, now), "\n"); !regexp.MustCompile("^" + c.want + "$").MatchString(got) {
+		warnings, destroys := Warnings(t.Context(), cluster{}, newManifest(), next, now)
+		if destroys != regexp.MustCompile("will be deleted|deletes|keeps only").MatchString(strings.Join(warnings, "")) {
+			t.Errorf("case %d: destroys is %v for %q", i, destroys, warnings)
+		}
+		if got := strings.Join(warnings, "\n"); !regexp.MustCompile("^" + c.want + "$").MatchString(got) {
 			t.Errorf("case %d: %q, want %s", i, got, c.want)
 		}
 	}
@@ -77,7 +81,7 @@ func TestWarningsNameTheDataThatIsLost(t *testing.T) {
 
 func TestFirstDeployOverAnEarlyRevisionWarnsOfItsHistoryLimit(t *testing.T) {
 	live := record.Migrate(*newManifest())
-	got := Warnings(t.Context(), cluster{}, &live, newManifest(), time.Now())
+	got, _ := Warnings(t.Context(), cluster{}, &live, newManifest(), time.Now())
 	if len(got) != 1 || !strings.Contains(got[0], "default history_size") {
 		t.Errorf("got %q", got)
 	}
@@ -85,13 +89,13 @@ func TestFirstDeployOverAnEarlyRevisionWarnsOfItsHistoryLimit(t *testing.T) {
 
 func TestRollbackToAnEarlyRevisionWarnsOnlyIfItLowersAHistoryLimit(t *testing.T) {
 	early := record.Migrate(*newManifest())
-	if got := Warnings(t.Context(), cluster{}, newManifest(), &early, time.Now()); len(got) != 0 {
+	if got, _ := Warnings(t.Context(), cluster{}, newManifest(), &early, time.Now()); len(got) != 0 {
 		t.Errorf("from the default limit: got %q", got)
 	}
 
 	live := newManifest()
 	live.Objects["Room"] = perigee.ObjectClass{Namespace: "a", HistorySize: 1 << 40}
-	if got := Warnings(t.Context(), cluster{}, live, &early, time.Now()); len(got) != 1 {
+	if got, _ := Warnings(t.Context(), cluster{}, live, &early, time.Now()); len(got) != 1 {
 		t.Errorf("from a chosen limit: got %q", got)
 	}
 }
@@ -120,7 +124,7 @@ func TestRemovalNamesTheStoresAndTheirDeletionDate(t *testing.T) {
 }
 
 func TestStoresOfUnknownSizeAreAnnounced(t *testing.T) {
-	got := Warnings(t.Context(), cluster{errors.New("timeout")}, newManifest(), &perigee.Manifest{}, time.Now())
+	got, _ := Warnings(t.Context(), cluster{errors.New("timeout")}, newManifest(), &perigee.Manifest{}, time.Now())
 	if strings.Count(strings.Join(got, ""), "size unknown") != 6 {
 		t.Errorf("warnings: %q", got)
 	}

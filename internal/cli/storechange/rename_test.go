@@ -1,0 +1,34 @@
+package storechange
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+)
+
+func TestRenamedStoreKeepsItsDataIfItsIDStays(t *testing.T) {
+	type buckets = map[string]perigee.Bucket
+	renamed := buckets{"accounts": {ID: "1", StoredAs: "users"}}
+	for name, tt := range map[string]struct{ live, next, want buckets }{
+		"rename":       {buckets{"users": {ID: "1"}}, buckets{"accounts": {ID: "1"}}, renamed},
+		"next deploy":  {renamed, buckets{"accounts": {ID: "1"}}, renamed},
+		"rename again": {renamed, buckets{"people": {ID: "1"}}, buckets{"people": {ID: "1", StoredAs: "users"}}},
+		"rename back":  {renamed, buckets{"users": {ID: "1"}}, buckets{"users": {ID: "1"}}},
+		"another ID":   {buckets{"users": {ID: "1"}}, buckets{"accounts": {ID: "2"}}, buckets{"accounts": {ID: "2"}}},
+		"no ID":        {buckets{"users": {}}, buckets{"accounts": {}}, buckets{"accounts": {}}},
+		"placeholder":  {buckets{"a": {ID: "x"}, "b": {}}, buckets{"b": {ID: "x"}}, buckets{"b": {ID: "x"}}},
+		"reused name":  {buckets{"users": {ID: "1"}}, buckets{"accounts": {ID: "1"}, "users": {ID: "2"}}, nil},
+	} {
+		err := KeepRenamed(&perigee.Manifest{State: tt.live}, &perigee.Manifest{State: tt.next})
+		if (err != nil) != (tt.want == nil) || (err == nil && !maps.Equal(tt.next, tt.want)) {
+			t.Errorf("%s: got %+v, %v", name, tt.next, err)
+		}
+	}
+
+	next := &perigee.Manifest{SQL: map[string]perigee.Database{"new": {ID: "1"}}}
+	err := KeepRenamed(&perigee.Manifest{SQL: map[string]perigee.Database{"old": {ID: "1"}}}, next)
+	if err != nil || next.SQL["new"].StoredAs != "old" {
+		t.Errorf("database: got %+v, %v", next.SQL, err)
+	}
+}
