@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/sharing"
 	"github.com/perigee-edge/perigee/placement"
@@ -98,11 +99,15 @@ func (d *Deployer) checkProject(ctx context.Context, p *proposal) error {
 // returns reports whether a revision has been deployed before, as in a rollback, a change of placement or a restore.
 func (d *Deployer) returns(rev *perigee.Revision) bool {
 	_, _, recorded := d.gossip.RevisionByID(rev.Manifest.Name, rev.ID)
-	return recorded || isRestored(rev)
+	return recorded || d.isRestored(rev)
 }
 
-// isRestored reports whether a revision has the code of another one, from a backup.
-func isRestored(rev *perigee.Revision) bool { return group.OriginalID(rev) != rev.ID }
+// isRestored reports whether a revision has the code of another one, from a backup. Any author can write the message that
+// says so, but only operators restore.
+func (d *Deployer) isRestored(rev *perigee.Revision) bool {
+	author, _ := d.gossip.Person(rev.Author)
+	return author.Role == record.TokenOperator && group.OriginalID(rev) != rev.ID
+}
 
 // checkCanServe returns an error if fn's live revision could not serve requests.
 func checkCanServe(v *perigee.View, fn *perigee.Function, plan placement.Plan) error {

@@ -119,6 +119,18 @@ func CheckKeepsObjects(live, next *perigee.Manifest) error {
 				"To delete them, deploy with a migration that lists the class in deleted_classes, or with that namespace and deleted = true", class, namespace)
 		}
 	}
+	return checkWorkflowJurisdictions(live, next)
+}
+
+// checkWorkflowJurisdictions rejects a change that would hide instances, because the jurisdiction is part of their objects' IDs.
+func checkWorkflowJurisdictions(live, next *perigee.Manifest) error {
+	for name, w := range next.Workflows {
+		before, existed := live.Workflows[name]
+		isOwn := before.Function == "" && w.Function == ""
+		if existed && isOwn && before.Jurisdiction != w.Jurisdiction {
+			return fmt.Errorf("the jurisdiction of the Workflow %s cannot change from %q to %q: add a Workflow with another name, and let the instances of this one finish", name, before.Jurisdiction, w.Jurisdiction)
+		}
+	}
 	return nil
 }
 
