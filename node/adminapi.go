@@ -36,6 +36,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 			Replicator: n.replicator,
 			Bundles:    n.bundleStore,
 			Rollouts:   n.rollouts,
+			SecretKeys: n.sealSecretKeys,
 		},
 		Blobs: &adminapi.Blobs{Member: member, Stores: n.blobs},
 		Certs: &adminapi.Certs{Member: member, Issuer: n.certIssuer, Signer: n.webCertSigner, Shared: n.webCerts},

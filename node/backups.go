@@ -1,7 +1,9 @@
 package node
 
 import (
+	"context"
 	"crypto/ed25519"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
@@ -10,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // initBackups sets up continuous backup, which does nothing until an operator enables it.
@@ -20,19 +23,12 @@ func (n *Node) initBackups() {
 
 func (n *Node) backupConfig() upload.Config {
 	return upload.Config{
-		Self:    n.ID(),
-		Signer:  n.membership.Identity,
-		Genesis: n.membership.GenesisRecord,
-		View:    n.View,
-		Backups: n.backupDestinations,
-		Operators: func() (keys []ed25519.PublicKey) {
-			for _, id := range n.gossip.Operators() {
-				if p, ok := n.gossip.Person(id); ok {
-					keys = append(keys, p.Public)
-				}
-			}
-			return keys
-		},
+		Self:      n.ID(),
+		Signer:    n.membership.Identity,
+		Genesis:   n.membership.GenesisRecord,
+		View:      n.View,
+		Backups:   n.backupDestinations,
+		Operators: n.operatorKeys,
 		Records:   n.gossip.Records,
 		Journal:   n.history.Export,
 		Fallbacks: func() []backup.Fallback { return n.adminAPI.Backups.FailedRolloutFallbacks() },
@@ -49,12 +45,49 @@ func (n *Node) backupConfig() upload.Config {
 	}
 }
 
+func (n *Node) operatorKeys() (keys []ed25519.PublicKey) {
+	for _, id := range n.gossip.Operators() {
+		if p, ok := n.gossip.Person(id); ok {
+			keys = append(keys, p.Public)
+		}
+	}
+	return keys
+}
+
 // backupDestinations returns none in a drill, whose status must not advise enabling them.
 func (n *Node) backupDestinations() []gossip.Backup {
 	if n.isDrill() {
 		return nil
 	}
 	return n.gossip.Backups()
+}
+
+// sealSecretKeys implements adminapi.Backups.SecretKeys. It omits the keys that it cannot get, which the reader detects.
+func (n *Node) sealSecretKeys(ctx context.Context, d *perigee.Desired) (c backup.Contents, err error) {
+	self := n.membership.Identity.Claims()
+	for _, fn := range d.ByName() {
+		if _, ok := placement.Allowed(fn.Policy(), self, d.Regions); ok {
+			n.secrets.FetchKeys(ctx, &fn.Live.Manifest)
+		}
+	}
+
+	var keys [][]byte
+	for _, s := range offsite.SecretsOf(d) {
+		if key := n.secretKeyForBackup(s); key != nil && s.AllowedAt(d, self) {
+			keys = append(keys, key)
+			c.Commitments = append(c.Commitments, identity.KeyCommitment(key))
+		}
+	}
+	if len(keys) == 0 {
+		return c, nil
+	}
+
+	sealer, err := offsite.NewSealer(n.membership.Identity, n.operatorKeys(), time.Time{})
+	if err != nil {
+		return c, err
+	}
+	c.SealedKeys, err = sealer.SealKeys(keys)
+	return c, err
 }
 
 // secretKeyForBackup returns nil if this node cannot decrypt a secret, and for a certificate that can be ordered again.

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/command"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/internal/test/imagetest"
@@ -309,7 +310,7 @@ func TestBackupCarriesLayersToTheNodesThatMayRunThem(t *testing.T) {
 	c.wantUpload(c.packImage("free", "one", "max = 1"), "2 of 2 layers")
 	c.wantUpload(pinned, "1 of 2 layers")
 	var content bytes.Buffer
-	c.must(wdc.adminAPI.Backups.Write(t.Context(), &content, false))
+	c.must(wdc.adminAPI.Backups.Write(t.Context(), &content, adminapi.BackupOptions{}))
 	path, dir := filepath.Join(t.TempDir(), "backup"), join.Dir(t.TempDir())
 	c.must(os.WriteFile(path, content.Bytes(), 0o600))
 

@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/test/member"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
@@ -37,7 +38,7 @@ func TestRestoringBackupNeedsOperatorKeyAndInvalidatesOldTokens(t *testing.T) {
 	}
 	var file bytes.Buffer
 	if err == nil {
-		err = s.adminAPI.Backups.Write(t.Context(), &file, false)
+		err = s.adminAPI.Backups.Write(t.Context(), &file, adminapi.BackupOptions{})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +89,7 @@ func TestRestoredClusterDoesNotRepeatAFinishedRollout(t *testing.T) {
 	s.declare(s.pack("shop", guest("old"), perigee.Policy{}))
 	live := s.declare(s.pack("shop", guest("new"), perigee.Policy{}))
 	var file bytes.Buffer
-	if err := s.adminAPI.Backups.Write(t.Context(), &file, false); err != nil {
+	if err := s.adminAPI.Backups.Write(t.Context(), &file, adminapi.BackupOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	cfg := join.RestoreConfig{FoundConfig: join.FoundConfig{Dir: join.Dir(t.TempDir()), Region: "fra"}, Operator: s.operator, Backup: bytes.NewReader(file.Bytes())}
@@ -113,7 +114,7 @@ func TestBackupIsIncompleteOnlyIfMissingCodeWasAllowedOnItsNode(t *testing.T) {
 	s.declare(s.pack("lost", guest("hi"), perigee.Policy{}))
 	s.declare(s.pack("away", guest("hi"), perigee.Policy{Pin: []string{"syd"}}))
 	var file bytes.Buffer
-	if err := s.adminAPI.Backups.Write(t.Context(), &file, false); err != nil {
+	if err := s.adminAPI.Backups.Write(t.Context(), &file, adminapi.BackupOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if b, err := join.ReadBackup(&file); err != nil || len(b.Missing) != 2 || !slices.Equal(b.Unfetched, []string{"lost"}) {

@@ -6,15 +6,12 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
-	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -36,19 +33,18 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 	var allowStale bool
 	c := &cobra.Command{
 		Use:   "create FILE",
-		Short: "Back up the cluster to an unencrypted file",
+		Short: "Back up the cluster to a file",
 		Long: "A backup contains the cluster's configuration, the code of live revisions and rollback targets, and\n" +
 			"the buckets, queues, SQL databases, Durable Objects and embedded blobs of functions, but no blobs in S3.\n" +
-			"It omits the code and data of functions whose placement excludes the node that takes it, and names\n" +
-			"those functions. Take another backup for them on an allowed node, or select one with --node. The file\n" +
-			"is verified while it is written, and an incomplete file is deleted.\n\n" +
-			"If the node may store a function but cannot fetch its live code or reach the primary of its state, the\n" +
-			"file is written without that part and the command exits with status 1. --allow-stale saves the node's\n" +
-			"own replica of such state instead.\n\n" +
-			"A restore needs operator.key and cannot decrypt secrets or imported certificates. Store those\n" +
-			"separately.",
+			"Secrets and imported certificates are encrypted to the operator keys, and the rest is not encrypted.\n\n" +
+			"If code, data or a secret is missing, the file is written without it and the exit status is 1.\n" +
+			"--allow-stale saves the node's own replica of state whose primary is unreachable. With --node, the\n" +
+			"functions whose placement excludes that node are only named, so take one backup for each residency.",
 		Example: "  perigee backup create perigee-$(date +%F).backup\n  perigee backup create --node wdc-1 us.backup",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := rejectEmptyFlags(cmd, "node"); err != nil {
+				return err
+			}
 			if exists(args[0]) {
 				return fmt.Errorf("%s already exists: choose another name", args[0])
 			}
@@ -62,7 +58,9 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 			}
 
 			download := p.Backup
-			if allowStale {
+			if via != "" {
+				download = func(ctx context.Context) (io.ReadCloser, error) { return p.PartialBackup(ctx, allowStale) }
+			} else if allowStale {
 				download = p.BackupAllowingStale
 			}
 			b, err := downloadBackup(cmd.Context(), args[0], download, cmd.ErrOrStderr())
@@ -70,24 +68,14 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 				return err
 			}
 
-			if err := reportBackup(t, cmd, b, args[0]+" has ", nil); err != nil || len(b.Unreached)+len(b.Unfetched) == 0 {
+			if err := reportBackup(t, cmd, b, args[0]+" has "); err != nil {
 				return err
 			}
-			if len(b.Unreached) == 0 {
-				return fmt.Errorf("%s is incomplete, because %s could not fetch the code of %s: keep your older backups, and take another one after starting a node that has the code, or after deploying it again",
-					args[0], b.Node, display.List(b.Unfetched))
-			}
-
-			next := "or save this node's replica with --allow-stale"
-			if allowStale {
-				next = "or use --node to select a node that has a replica (`perigee state ls`)"
-			}
-			return fmt.Errorf("%s is incomplete, because %s could not reach the state of %s: keep your older backups, and take another one when `perigee status` shows the state as available, %s",
-				args[0], b.Node, display.List(b.Unreached), next)
+			return checkGaps(cmd, args[0], b, b.Gaps(), via != "")
 		},
 	}
 
-	c.Flags().StringVar(&via, "node", "", "download the backup from this `NODE` (default: the connected node)")
+	c.Flags().StringVar(&via, "node", "", "back up only what this `NODE` may hold (default: everything, from the connected node)")
 	c.Flags().BoolVar(&allowStale, "allow-stale", false, "if a function's state has no reachable primary, save the node's replica, marked with its age")
 	return c
 }
@@ -145,22 +133,10 @@ func (d *backupDownload) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// reportBackup summarizes a backup. It warns about omitted functions unless one of the other files has them.
-func reportBackup(t *clusterTarget, cmd *cobra.Command, b *join.Backup, prefix string, others []*restore.Source) error {
-	missing, stateless := slices.Clone(b.Missing), slices.Clone(b.Stateless)
-	for _, f := range others {
-		missing = slices.DeleteFunc(missing, func(name string) bool { return f.Backup.HasBundle(b.LiveBundle(name)) })
-		stateless = slices.DeleteFunc(stateless, f.Backup.HasState)
-	}
-	if len(missing) > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the code of %s, which %s may not store or could not fetch: take another backup on an allowed node (--node)\n", strings.Join(missing, ", "), b.Node)
-	}
-	if len(stateless) > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the state of %s, which %s may not store or could not reach: take another backup on an allowed node (--node)\n", strings.Join(stateless, ", "), b.Node)
-	}
-	if len(b.External) > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "note: the backup lacks the objects of %s, which are declared to be in S3: use the tools of that service\n", strings.Join(b.External, ", "))
-	}
+// reportBackup summarizes a backup file.
+func reportBackup(t *clusterTarget, cmd *cobra.Command, b *join.Backup, prefix string) error {
+	warnOfOmittedSecrets(cmd, b, b.Desired().ByName(), secretsInFile)
+	noteExternalStores(cmd, b, "")
 	for _, s := range b.Stale {
 		warnIfStale(cmd, b, s.Function)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -48,4 +49,38 @@ func TestWrongBackupSubcommandIsNotAFileName(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestBackupFileRestoresSecrets(t *testing.T) {
+	s, file := newOperatorShell(t, 1, t.TempDir()), filepath.Join(t.TempDir(), "nightly.backup")
+	s.expect(0, "secret set shop KEY", "hunter2")
+	s.expect(0, "deploy "+s.project("shop", "secrets = ['KEY']"), "")
+	s.expect(0, "backup create "+file, "", "!lacks")
+	s.expect(0, "backup verify "+file, "", "!lacks")
+	if content, err := os.ReadFile(file); err != nil || strings.Contains(string(content), "hunter2") {
+		t.Fatalf("the file is unreadable or reveals the secret: %v", err)
+	}
+
+	s.remove("shop", "")
+	s.expect(0, "restore --function shop --secrets "+file, "", "loaded these secrets: shop/KEY")
+	s.wantSecret("shop", "hunter2")
+}
+
+func TestBackupWithoutAFunctionFailsUnlessItsNodeWasChosen(t *testing.T) {
+	s, dir := newOperatorShell(t, 2, t.TempDir()), t.TempDir()
+	own, other := s.Members()[0].ID(), s.Members()[1].ID()
+	s.expect(0, "deploy "+s.project("shop", "placement.forbid = ['fra']"), "")
+
+	all, first, second := filepath.Join(dir, "all"), filepath.Join(dir, "first"), filepath.Join(dir, "second")
+	for _, command := range []string{"backup create ", "restore --check ", "backup verify "} {
+		s.expect(1, command+all, "", "shop", "--node")
+	}
+
+	s.expect(0, "backup create --node "+string(own)+" "+first, "", "lacks the code of shop")
+	s.expect(0, "restore --check "+first, "")
+	s.expect(0, "backup verify "+first, "")
+	s.expect(1, "restore --check "+first+" "+all, "", "is incomplete")
+
+	s.expect(0, "backup create --node "+string(other)+" "+second, "")
+	s.expect(0, "restore --check "+second+" "+first, "", "!lacks")
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/sqltool"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 func newBackupVerify(t *clusterTarget) *cobra.Command {
@@ -31,12 +31,10 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 			"The exit status is 1 if anything is damaged, missing, outdated or not allowed on this machine. A continuous\n" +
 			"backup that is switched off, or has had no upload for two hours, is outdated unless you name a time with --at.",
 		Example: "  perigee backup verify s3:vault --region fra\n  perigee backup verify eu.backup --function shop",
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			var key ed25519.PrivateKey
-			if isDestination(args[0]) {
-				if key, err = flags.recoveryKey(t, t.nodeConfigPath()); err != nil {
-					return err
-				}
+		RunE: func(cmd *cobra.Command, args []string) error {
+			key, err := flags.recoveryKey(t, t.nodeConfigPath())
+			if err != nil && (isDestination(args[0]) || cmd.Flags().Changed("key")) { // a file can be verified without a key
+				return err
 			}
 			sources, err := flags.open(cmd, t, args, key, nil)
 			if err != nil {
@@ -68,7 +66,11 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 				warnIfOutdated(cmd, source, function)
 			}
 			noteExternalStores(cmd, source.Backup, function)
-			warnOfOmittedSecrets(cmd, source, functions)
+			remedy := secretsInFile
+			if source.Offsite != nil {
+				remedy = secretsInDestination
+			}
+			warnOfOmittedSecrets(cmd, source.Backup, functions, remedy)
 			return reportVerdicts(t, cmd, source, verdicts, function != "")
 		},
 	}
@@ -78,12 +80,18 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 	return c
 }
 
-// reportVerdicts returns an error that lists the problems. If the functions were named, an excluded one is a problem too.
+// reportVerdicts returns an error that lists the problems. An excluded function is one if it was named, or if a
+// file was meant to have everything.
 func reportVerdicts(t *clusterTarget, cmd *cobra.Command, source *restore.Source, verdicts []*restore.Verdict, named bool) error {
 	var errs []error
 	ended := source.CheckCurrent()
 	if ended != nil {
 		errs = append(errs, ended)
+	}
+
+	var gaps []join.Gap
+	if source.Offsite == nil && !source.Backup.IsPartial() {
+		gaps = source.Backup.Gaps()
 	}
 
 	out := display.NewTable("FUNCTION", "STORES", "SIZE", "DATA AS OF", "RESULT")
@@ -99,6 +107,8 @@ func reportVerdicts(t *clusterTarget, cmd *cobra.Command, source *restore.Source
 
 		if v.Excluded && named {
 			errs = append(errs, fmt.Errorf("%s is %s", v.Function, result))
+		} else if v.Excluded && slices.ContainsFunc(gaps, func(g join.Gap) bool { return g.Name == v.Function }) {
+			errs = append(errs, fmt.Errorf("%s is %s: take one backup for each residency with `perigee backup create --node NODE FILE`", v.Function, result))
 		}
 		for _, problem := range v.Problems {
 			result, errs = "not verified", append(errs, errors.New(problem))

@@ -43,7 +43,7 @@ func newNodeExport(t *clusterTarget) *cobra.Command {
 			for _, dir := range omitted {
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: the file lacks %s, which is set aside, damaged or without its function: keep that directory if you may need it\n", dir)
 			}
-			return reportBackup(t, cmd, b, args[0]+" has ", nil)
+			return reportBackup(t, cmd, b, args[0]+" has ")
 		},
 	}
 }

@@ -199,6 +199,37 @@ func TestOperatorNamesTheNodeThatAStolenOneHides(t *testing.T) {
 	s.expectRemoved()
 }
 
+func TestCommandsLeaveARevokedNodeThatKeepsRunning(t *testing.T) {
+	s := newRemovalScene(t)
+	s.expect("node ls", 0, "ams-1")
+	code, credential, stderr := perigeeRun("key", "create", "--ci", "--name", "rotation", "--addr", s.first)
+	login, err := loadContext("default")
+	if code != 0 || err != nil {
+		t.Fatal(stderr, err)
+	}
+
+	s.steal("fra-1")
+	s.expect("node rm fra-1 --now", 0, "fra-1 removed")
+	if err := login.save(); err != nil { // a colleague's login still has the address
+		t.Fatal(err)
+	}
+
+	value := filepath.Join(t.TempDir(), "secrets.env")
+	for name, variable := range map[string]string{"LOGIN": "", "CI": strings.TrimSpace(credential)} {
+		t.Run(name, func(t *testing.T) {
+			if variable != "" {
+				t.Setenv(credentialEnvVar, variable)
+			}
+			write(t, value, name+"=rotated\n")
+			code, _, stderr := perigeeRun("secret", "import", "shop", value)
+			if code != 0 || s.cluster.Member("ams-1").View().Desired.Secrets["shop"][name] == nil {
+				t.Errorf("ams-1 lacks the secret after exit %d: %s", code, stderr)
+			}
+		})
+	}
+	s.expectRemoved()
+}
+
 func TestStrandedKeysAreOlderThanEveryRemainingNode(t *testing.T) {
 	at := func(hour int64) time.Time { return time.Unix(hour*3600, 0) }
 	tokens := []admin.TokenStatus{

@@ -43,7 +43,8 @@ func TestEveryCommandThatChangesTheRevisionAsksBeforeItOpensAccess(t *testing.T)
 			t.Errorf("%+v: exit %d with %s", tt, code, text)
 		}
 	}
-	s.expect(0, "rollback shop", "", consent) // a script is not asked
+	s.expect(1, "rollback shop --yes", "", consent, "--allow-access")
+	s.expect(0, "rollback shop --allow-access", "", consent)
 
 	var walk func(*cobra.Command)
 	walk = func(c *cobra.Command) {

@@ -91,8 +91,7 @@ func TestRestoreOfRemovedFunctionNamesTheFunctionsThatItAdmits(t *testing.T) {
 	s.expect(0, "restore "+backup+" --function shop", "", "adds agency to state.orders.allowed_functions", "!adds a route")
 }
 
-// Scripts that were written for release 0.6 expect the restore of a removed function to proceed.
-func TestRestoreThatEndsPrivacyIsRefusedOnlyForLiveFunction(t *testing.T) {
+func TestRestoreEndsPrivacyOnlyOfRemovedFunctionAndWithConsent(t *testing.T) {
 	s, backup := newOperatorShell(t, 1, t.TempDir()), filepath.Join(t.TempDir(), "nightly.backup")
 	s.expect(0, "deploy "+s.project("shop"), "")
 	s.expect(0, "backup create "+backup, "")
@@ -100,5 +99,6 @@ func TestRestoreThatEndsPrivacyIsRefusedOnlyForLiveFunction(t *testing.T) {
 	s.expect(1, "restore "+backup+" --function shop", "", "admits callers")
 
 	s.remove("shop", "")
-	s.expect(0, "restore "+backup+" --function shop", "", "warning: .*(public|private)")
+	s.expect(1, "restore "+backup+" --function shop --yes", "", "--allow-access")
+	s.expect(0, "restore "+backup+" --function shop --allow-access", "", "warning: .*(public|private)")
 }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // restoreCommand is one run of `perigee restore`.
@@ -58,9 +60,9 @@ func newRestore(t *clusterTarget) *cobra.Command {
 
 	f := c.Flags()
 	r.register(f)
-	f.BoolVar(&r.check, "check", false, "check the signatures of backup files and change nothing")
+	f.BoolVar(&r.check, "check", false, "check that backup files are intact and, together, complete; change nothing")
 	f.BoolVar(&r.resume, "resume", false, "load missing code and state into a running cluster")
-	f.BoolVar(&r.secrets, "secrets", false, "also load the secret values and imported certificates of a continuous backup")
+	f.BoolVar(&r.secrets, "secrets", false, "also load the secret values and imported certificates")
 	f.StringVar(&r.dir, "dir", ".", "`DIR` in which to create the node's files")
 	f.StringVar(&r.zone, "zone", "", "availability `ZONE` within the region")
 	f.BoolVar(&r.allowRevokedKey, "allow-revoked-key", false, "with --at, proceed although --key was revoked later, or later revocations cannot be read")
@@ -143,7 +145,7 @@ func (r *restoreCommand) checkFlags(cmd *cobra.Command) (err error) {
 	if err := rejectEmptyFlags(cmd, "function", "store", "item", "undo-file"); err != nil {
 		return err
 	}
-	mode, allowed := "", append([]string{"at", "region", "id", "label", "yes", "env", "preview"}, destinationFlags...)
+	mode, allowed := "", append([]string{"at", "region", "id", "label", "other-key", "yes", "env", "preview"}, destinationFlags...)
 	switch {
 	case r.resume:
 		mode, allowed = "--resume", append(allowed, "resume", "secrets")
@@ -179,8 +181,17 @@ func (r *restoreCommand) checkFiles(cmd *cobra.Command, args []string) error {
 		return usageErrorf("--check is for files: use `perigee backup verify`")
 	}
 	files, err := r.open(cmd, r.target, args, nil, nil)
-	for _, f := range files {
-		err = errors.Join(err, reportBackup(r.target, cmd, f.Backup, f.Path+" is valid and has ", files))
+	if err != nil {
+		return err
 	}
-	return err
+
+	var others []*join.Backup
+	for _, f := range files {
+		others = append(others, f.Backup)
+		if err := reportBackup(r.target, cmd, f.Backup, f.Path+" is valid and has "); err != nil {
+			return err
+		}
+	}
+	newest := files[0] // a restore takes the configuration from it
+	return checkGaps(cmd, newest.Path, newest.Backup, newest.Backup.Gaps(others...), len(files) == 1 && newest.Backup.IsPartial())
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // chooseSecrets returns the secrets to load into a new cluster. --yes does not count as consent, so that an existing script for
@@ -17,6 +18,9 @@ import (
 func (r *restoreCommand) chooseSecrets(cmd *cobra.Command, source *restore.Source) ([]offsite.Secret, error) {
 	r.warnIfNoSecrets(cmd, source)
 	secrets, err := source.Secrets(cmd.Context())
+	if source.Offsite == nil && !r.secrets && errors.Is(err, offsite.ErrWrongKey) { // the rest of a file needs no decryption
+		return nil, nil
+	}
 	if err != nil || len(secrets) == 0 || r.secrets {
 		return secrets, err
 	}
@@ -39,22 +43,28 @@ func (r *restoreCommand) chooseSecrets(cmd *cobra.Command, source *restore.Sourc
 
 func (r *restoreCommand) warnIfNoSecrets(cmd *cobra.Command, source *restore.Source) {
 	if r.secrets && !source.Backup.WithSecrets {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s has no secrets: only a continuous backup with `perigee backup enable SERVICE --secrets` has them\n", source.Path)
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s has no secrets: set them with `perigee secret set`\n", source.Path)
 	}
 }
 
-// warnOfOmittedSecrets names the functions that cannot run from a continuous backup alone.
-func warnOfOmittedSecrets(cmd *cobra.Command, source *restore.Source, functions []*perigee.Function) {
+// warnOfOmittedSecrets names the functions that cannot run from a backup that is not meant to have secrets.
+func warnOfOmittedSecrets(cmd *cobra.Command, b *join.Backup, functions []*perigee.Function, remedy string) {
 	var names []string
 	for _, fn := range functions {
-		if len(source.Serving(fn).Manifest.SecretNames()) > 0 && source.Backup.MayHold(fn) {
+		if len(fn.Live.Manifest.SecretNames()) > 0 && b.MayHold(fn) {
 			names = append(names, fn.Name)
 		}
 	}
-	if len(names) > 0 && source.Offsite != nil && !source.Backup.WithSecrets {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the secrets of %s: keep them elsewhere, or run `perigee backup enable SERVICE --secrets`\n", display.List(names))
+	if len(names) > 0 && !b.WithSecrets {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the secrets of %s: keep them elsewhere, or %s\n", display.List(names), remedy)
 	}
 }
+
+// The remedies of warnOfOmittedSecrets.
+const (
+	secretsInFile        = "run `perigee backup create` on a node of release 0.11 or later"
+	secretsInDestination = "run `perigee backup enable SERVICE --secrets`"
+)
 
 // loadSecrets adds the missing secrets to a running cluster, if --secrets asks for that.
 func (r *restoreCommand) loadSecrets(cmd *cobra.Command, c restoreTarget, source *restore.Source) error {

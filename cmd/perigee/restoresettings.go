@@ -63,6 +63,9 @@ func withoutCredentials(address string) string {
 // saveOldSettings writes the settings of the old nodes beside the new node.toml. They are not applied, because their addresses
 // and paths belong to other machines.
 func (m *restoredCluster) saveOldSettings(ctx context.Context, source *restore.Source) error {
+	if source.Offsite == nil {
+		return nil
+	}
 	data, err := source.NodeData(ctx)
 	if err != nil || len(data.Settings) == 0 {
 		return err

@@ -47,7 +47,7 @@ type backupFlags struct {
 
 var (
 	s3AddressFlags   = []string{"endpoint", "credentials", "signing-region"}
-	destinationFlags = append([]string{"fingerprint", "history", "other-key", "retry"}, s3AddressFlags...)
+	destinationFlags = append([]string{"fingerprint", "history", "retry"}, s3AddressFlags...)
 )
 
 func (b *backupFlags) register(f *pflag.FlagSet) {
@@ -91,16 +91,22 @@ func (b *backupFlags) open(cmd *cobra.Command, t *clusterTarget, args []string, 
 	if err != nil {
 		return nil, err
 	}
+	keys, err := b.operatorKeys(key)
+	if err != nil {
+		return nil, err
+	}
+
 	switch {
 	case !slices.ContainsFunc(args, isDestination):
 		if err := rejectFlags(cmd, "is only for a continuous backup", destinationFlags...); err != nil {
 			return nil, err
 		}
 		sources, err = openBackupFiles(args, at)
+		restore.Unlock(sources, keys)
 	case len(args) > 1:
 		return nil, usageErrorf("name one continuous backup and nothing else: `perigee restore --resume` loads others afterwards")
 	default:
-		sources, err = b.openDestination(cmd, t, args[0], key, offsite.Options{
+		sources, err = b.openDestination(cmd, t, args[0], keys, offsite.Options{
 			At:      at,
 			Genesis: genesis,
 			Known:   b.knownGenesis,
@@ -111,6 +117,12 @@ func (b *backupFlags) open(cmd *cobra.Command, t *clusterTarget, args []string, 
 		s.Machine.Claims = perigee.NodeClaims{ID: perigee.NodeID(b.id), Region: perigee.Region(b.region), Labels: b.labels}
 	}
 	return sources, err
+}
+
+// operatorKeys returns key and that of --other-key, each unless it is absent.
+func (b *backupFlags) operatorKeys(key ed25519.PrivateKey) ([]ed25519.PrivateKey, error) {
+	other, err := loadKey(b.otherKey)
+	return slices.DeleteFunc([]ed25519.PrivateKey{key, other}, func(k ed25519.PrivateKey) bool { return k == nil }), err
 }
 
 // openBackupFiles verifies backups of one cluster. It returns those that are not newer than at, unless that is zero.
@@ -138,22 +150,15 @@ func openBackupFiles(paths []string, at time.Time) (files []*restore.Source, err
 	return files[first:], nil
 }
 
-func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name string, key ed25519.PrivateKey, o offsite.Options) ([]*restore.Source, error) {
+func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name string, keys []ed25519.PrivateKey, o offsite.Options) ([]*restore.Source, error) {
 	cfg, err := b.locate(cmd, t, name)
 	if err != nil {
 		return nil, err
 	}
-	if key == nil {
+	if len(keys) == 0 {
 		return nil, errors.New("a continuous backup is encrypted: name an operator key of the cluster with --key, or an operator's login with --context")
 	}
-	d := restore.Destination{Name: name, Keys: []ed25519.PrivateKey{key}}
-	if b.otherKey != "" {
-		other, err := loadKey(b.otherKey)
-		if err != nil {
-			return nil, err
-		}
-		d.Keys = append(d.Keys, other)
-	}
+	d := restore.Destination{Name: name, Keys: keys}
 	if d.Bucket, err = blob.OpenBucket(cfg.Endpoint, cfg); err != nil {
 		return nil, err
 	}

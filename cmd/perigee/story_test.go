@@ -164,6 +164,7 @@ func setupStory(env *testscript.Env) error {
 	env.Defer(func() { endStrays(env.WorkDir) })
 	env.Setenv("PERIGEE_HOME", filepath.Join(env.WorkDir, "home"))
 	env.Setenv("HOME", filepath.Join(env.WorkDir, "home"))
+	env.Setenv(yesEnvVar, "1") // many scripts drop stores on purpose
 	for _, name := range []string{"MESH", "HTTPS", "HTTP", "ADMIN"} {
 		port, err := freePort()
 		if err != nil {

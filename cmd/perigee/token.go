@@ -202,7 +202,7 @@ func newTokenLs(t *clusterTarget) *cobra.Command {
 	}
 }
 
-const revokedOperatorHelp = "A revoked operator key can still decrypt the continuous backups from before its revocation, including any\n" +
+const revokedOperatorHelp = "A revoked operator key can still decrypt the backups from before its revocation, including any\n" +
 	"secrets and certificates. If it was stolen, replace those and the bucket's credentials. It cannot read later\n" +
 	"backups, so keep another operator key away from the cluster."
 

@@ -118,11 +118,11 @@ func checkPasswordRecipe(r *recipe) {
 		browser.Run(t, "password.mjs", append(gateways, "sésame: open")...)
 	})
 
-	r.manifest = "[environments.staging]"
+	r.manifest = "[environments.staging]\npassword_secret = ''"
 	r.saveManifest()
 	r.expect("perigee deploy --env staging", "prints: removes password_secret", r.env)
 	r.visit("shop-staging.localhost/fonts/a.woff2", "200 ")
-	r.expect("perigee deploy --preview old-branch", "prints: anyone can open this preview, although shop-", r.env)
+	r.expect("perigee deploy --allow-access --preview old-branch", "prints: is protected", r.env)
 }
 
 // recipe is a project named shop, with the files of one recipe. Each other static file contains its own name.

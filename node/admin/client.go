@@ -364,6 +364,15 @@ func (c *Client) BackupAllowingStale(ctx context.Context) (io.ReadCloser, error)
 	return c.backup(ctx, "/v1/backup?stale=1")
 }
 
+// PartialBackup is like Backup or BackupAllowingStale, but the file records that it need not have the functions that the node
+// may not hold.
+func (c *Client) PartialBackup(ctx context.Context, allowStale bool) (io.ReadCloser, error) {
+	if allowStale {
+		return c.backup(ctx, "/v1/backup?partial=1&stale=1")
+	}
+	return c.backup(ctx, "/v1/backup?partial=1")
+}
+
 func (c *Client) backup(ctx context.Context, path string) (io.ReadCloser, error) {
 	resp, err := c.do(ctx, http.MethodGet, path, nil)
 	if err != nil {

@@ -55,11 +55,13 @@ type Backup struct {
 	Stranded []string `json:"stranded,omitempty"`
 	// Disabled is the time at which a continuous backup was switched off, or zero if it was on.
 	Disabled time.Time `json:"disabled,omitzero"`
-	// WithSecrets is set if a continuous backup was enabled with secret values and imported certificates.
+	// WithSecrets is set if the backup is meant to have secret values and imported certificates. Files from before
+	// release 0.11 have none.
 	WithSecrets bool `json:"with_secrets,omitempty"`
 
 	genesis            []byte
 	addresses          backup.Addresses // nil in a backup from an earlier release
+	contents           backup.Contents
 	continuous         bool
 	author             perigee.NodeClaims
 	metadataHistory    *gossip.BackupMetadata
@@ -74,14 +76,6 @@ type Backup struct {
 
 // HasBundle reports whether the backup contains a bundle or an engine.
 func (b *Backup) HasBundle(d perigee.Digest) bool { return b.bundles[d] }
-
-// LiveBundle returns the digest of a function's live bundle, or zero if the backup has no such function.
-func (b *Backup) LiveBundle(function string) (d perigee.Digest) {
-	if fn := b.metadataHistory.Desired().Functions[function]; fn != nil {
-		d = fn.Live.Bundle
-	}
-	return d
-}
 
 // Desired returns the cluster's configuration at the time of the backup.
 func (b *Backup) Desired() *perigee.Desired { return b.metadataHistory.Desired() }
@@ -140,6 +134,12 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 			if list, err := backup.ReadAddresses(r); err != nil || list != nil {
 				b.addresses = list
 				return err
+			}
+			if contents, err := backup.ReadContents(r); err != nil {
+				return err
+			} else if contents != nil {
+				b.contents, b.WithSecrets = *contents, contents.WithSecrets
+				return nil
 			}
 			if list, err := backup.ReadFallbacks(r); err != nil || list != nil {
 				b.Fallbacks = list
@@ -216,9 +216,7 @@ func (b *Backup) listMissingContents(bundles map[perigee.Digest]bool, kept map[s
 			b.summarizeCells(fn.Name)
 		}
 
-		engine := fn.Live.Manifest.Engine
-		lacksCode := !bundles[fn.Live.Bundle] || (!engine.IsZero() && !bundles[engine])
-		if allowed && lacksCode {
+		if allowed && !b.hasCode(fn.Live) {
 			b.Unfetched = append(b.Unfetched, fn.Name)
 		}
 	}

@@ -37,7 +37,7 @@ type RestoreConfig struct {
 	Later []*Backup
 	// Overrides has the placement overrides from after the backup that stay in effect, by function. It is internal to Perigee.
 	Overrides map[string]*perigee.Policy
-	// Secrets has the values from Offsite that the operator wants to load. It is internal to Perigee.
+	// Secrets has the values from the backup that the operator wants to load. It is internal to Perigee.
 	Secrets []offsite.Secret
 	// Drill creates a copy that runs no triggers, reaches no other service and does not replace the original cluster.
 	Drill bool

@@ -272,7 +272,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		}
 	}
 
-	r.bindings.secrets.fetchKeys(ctx, &rev.Manifest)
+	r.bindings.secrets.FetchKeys(ctx, &rev.Manifest)
 
 	h := &localRevision{rev: rev, replicaState: to, secretVersions: values}
 	h.lastRequestUnixNanos.Store(start.UnixNano())

@@ -221,14 +221,14 @@ func (s *Secrets) envelope(ctx context.Context, function string, e *perigee.Secr
 	return env, nil
 }
 
-// fetchKeys obtains the keys of all of a function's secrets without decrypting them. A replica needs them even while it does
+// FetchKeys obtains the keys of all of a function's secrets without decrypting them. A replica needs them even while it does
 // not run the function, because the nodes that have them may be removed. A failure matters only to a load, which tries again.
-func (s *Secrets) fetchKeys(ctx context.Context, m *perigee.Manifest) {
+func (s *Secrets) FetchKeys(ctx context.Context, m *perigee.Manifest) {
 	ctx, cancel := context.WithTimeout(ctx, secretKeyFetchTimeout)
 	defer cancel()
 
 	d := s.gossip.View().Desired
-	for _, name := range slices.Concat(m.Secrets, slices.Collect(maps.Keys(d.Secrets[m.Name]))) {
+	for _, name := range slices.Concat(m.SecretNames(), slices.Collect(maps.Keys(d.Secrets[m.Name]))) {
 		owner, e := d.SecretFor(m, name)
 		if e == nil {
 			continue

@@ -18,6 +18,7 @@
 // A bundle that starts with "perigee fallbacks v1\n" is not an archive. The rest of it is a JSON array of Fallback.
 // Neither is a bundle that starts with "perigee history v1\n", which holds a node's journal (package history),
 // one that starts with "perigee addresses v1\n", which holds Addresses in JSON,
+// one that starts with "perigee contents v1\n", which holds Contents in JSON,
 // or one that starts with "perigee stale state v1\n", which holds a JSON array of StaleState.
 //
 // The signature detects truncation, corruption and removed entries. All records precede the first bundle. Releases

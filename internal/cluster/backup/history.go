@@ -13,7 +13,7 @@ const (
 	maxHistoryBytes = 256 << 20
 )
 
-// History adds a node's journal of changes (package history). Like Fallbacks, it is stored as a bundle entry that no
+// History adds a node's journal of changes (package history). Like a note, it is stored as a bundle entry that no
 // revision refers to, which older releases skip.
 func (b *Writer) History(journal []byte) error {
 	content := append([]byte(historyMagic), journal...)

@@ -29,23 +29,39 @@ type Backups struct {
 	Replicator *worker.Replicator
 	Bundles    *bundle.Store
 	Rollouts   *worker.Rollouts
+
+	// SecretKeys returns the encrypted keys of the secrets that this node may hold.
+	SecretKeys func(context.Context, *perigee.Desired) (backup.Contents, error)
+}
+
+// BackupOptions adjust one backup.
+type BackupOptions struct {
+	AllowStale bool // this node's replica stands in for a primary that is unreachable
+	Partial    bool // see backup.Contents
 }
 
 // serveBackup streams a backup. On failure it aborts the response, and the client detects the truncation.
 func (api *Backups) serveBackup(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/octet-stream")
-	if err := api.Write(r.Context(), control.PacedWriter(w), r.URL.Query().Has("stale")); err != nil {
+	o := BackupOptions{AllowStale: r.URL.Query().Has("stale"), Partial: r.URL.Query().Has("partial")}
+	if err := api.Write(r.Context(), control.PacedWriter(w), o); err != nil {
 		api.Log.Warn("backup failed", "err", err)
 		panic(http.ErrAbortHandler)
 	}
 	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionBackupCreate, Target: string(api.ID())})
 }
 
-// Write writes all records, then the bundles and the state that this node is allowed to hold. With
-// allowStale, this node's replica stands in for a primary that is unreachable.
-func (api *Backups) Write(ctx context.Context, to io.Writer, allowStale bool) error {
+// Write writes all records, then the secrets, the bundles and the state that this node is allowed to hold.
+func (api *Backups) Write(ctx context.Context, to io.Writer, o BackupOptions) error {
 	journal := api.Journal.Export() // before the records, so that it lists no change that the backup lacks
 	records := api.Gossip.Records()
+	contents, err := api.SecretKeys(ctx, api.View().Desired) // at once, so that the keys belong to those records
+	if err != nil {
+		return err
+	}
+	contents.Partial = o.Partial
+	contents.WithSecrets = true
+
 	b, err := backup.NewWriter(to, &backup.Head{
 		Genesis:   api.Membership.GenesisRecord,
 		Node:      api.ID(),
@@ -69,6 +85,9 @@ func (api *Backups) Write(ctx context.Context, to io.Writer, allowStale bool) er
 	if err := b.Addresses(api.Addresses()); err != nil {
 		return err
 	}
+	if err := b.Contents(contents); err != nil {
+		return err
+	}
 	written := map[perigee.Digest]bool{}
 	for _, fn := range api.View().Desired.ByName() {
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
@@ -77,7 +96,7 @@ func (api *Backups) Write(ctx context.Context, to io.Writer, allowStale bool) er
 			}
 		}
 	}
-	if err := api.backupState(ctx, b, allowStale); err != nil {
+	if err := api.backupState(ctx, b, o.AllowStale); err != nil {
 		return err
 	}
 	return b.Close(api.Membership.Identity.Key())

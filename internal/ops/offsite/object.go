@@ -89,16 +89,9 @@ func (s *Sealer) seal(h *header, content []byte) ([]byte, error) {
 	if len(content) > maxContentBytes {
 		return nil, fmt.Errorf("%s would hold %d bytes, but the limit is %d", h.Key, len(content), maxContentBytes)
 	}
-	//lint:ignore SA1019 S2 is part of the stored format, which release 0.10 must be able to read.
-	packed := s2.Encode(nil, content)
 	// The header depends on the body, so the buffer begins with room for it.
-	out := bytes.NewBuffer(make([]byte, maxHeaderBytes, 2*maxHeaderBytes+len(packed)))
-	w, err := age.Encrypt(out, s.recipients...)
+	out, err := s.encrypt(content, maxHeaderBytes)
 	if err != nil {
-		return nil, err
-	}
-	_, err = w.Write(packed)
-	if err := errors.Join(err, w.Close()); err != nil {
 		return nil, err
 	}
 	h.Chain, h.Body = s.signer.Chain(), digest.Sum(out.Bytes()[maxHeaderBytes:])
@@ -116,6 +109,19 @@ func (s *Sealer) seal(h *header, content []byte) ([]byte, error) {
 	copy(object, start)
 	h.tally = tallyOf(h.Key, object)
 	return object, nil
+}
+
+// encrypt returns a buffer with reserved zeros, followed by a body.
+func (s *Sealer) encrypt(content []byte, reserved int) (*bytes.Buffer, error) {
+	//lint:ignore SA1019 S2 is part of the stored format, which release 0.10 must be able to read.
+	packed := s2.Encode(nil, content)
+	out := bytes.NewBuffer(make([]byte, reserved, 2*reserved+len(packed)))
+	w, err := age.Encrypt(out, s.recipients...)
+	if err != nil {
+		return nil, err
+	}
+	_, err = w.Write(packed)
+	return out, errors.Join(err, w.Close())
 }
 
 // object is a downloaded object whose header is verified.

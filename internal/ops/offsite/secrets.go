@@ -3,9 +3,15 @@ package offsite
 import (
 	"cmp"
 	"context"
+	"crypto/ed25519"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
+
+	"filippo.io/age"
+	"filippo.io/age/agessh"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
@@ -13,7 +19,7 @@ import (
 )
 
 // The records have each secret in an envelope that only certain nodes can open. Those nodes add its content key to their own
-// streams. The envelope commits to that key, so no node can substitute another value.
+// streams, and to backup files. The envelope commits to that key, so no node can substitute another value.
 
 // Secret is a function's secret, or a certificate with its private key.
 type Secret struct {
@@ -104,6 +110,46 @@ func (r *Reader) NodeData(ctx context.Context) (*NodeData, error) {
 		}
 	}
 	return data, nil
+}
+
+// SealKeys encrypts content keys for a backup file.
+func (s *Sealer) SealKeys(keys [][]byte) ([]byte, error) {
+	list, err := json.Marshal(keys)
+	if err != nil {
+		return nil, err
+	}
+	sealed, err := s.encrypt(list, 0)
+	if err != nil {
+		return nil, err
+	}
+	return sealed.Bytes(), nil
+}
+
+// AddKeys adds a result of SealKeys. It returns ErrWrongKey unless one of the operator keys can decrypt it.
+func (n *NodeData) AddKeys(sealed []byte, operators []ed25519.PrivateKey) error {
+	for _, operator := range operators {
+		id, err := agessh.NewEd25519Identity(operator)
+		if err != nil {
+			return err
+		}
+		list, err := decrypt(sealed, id)
+		if _, wrong := errors.AsType[*age.NoIdentityMatchError](err); wrong {
+			continue
+		}
+
+		var keys [][]byte
+		if err := cmp.Or(err, json.Unmarshal(list, &keys)); err != nil {
+			return fmt.Errorf("decrypt the keys of the secrets: %w", err)
+		}
+		if n.keys == nil {
+			n.keys = map[perigee.Digest][]byte{}
+		}
+		for _, key := range keys {
+			n.keys[identity.KeyCommitment(key)] = key
+		}
+		return nil
+	}
+	return ErrWrongKey
 }
 
 // Open sets the Value of a secret, and reports whether the backup has it.

@@ -47,6 +47,9 @@ func Export(dir join.Dir, to io.Writer) (omitted []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := w.Contents(backup.Contents{Partial: true}); err != nil {
+		return nil, err
+	}
 	if err := exportCode(w, dir, desired); err != nil {
 		return nil, err
 	}

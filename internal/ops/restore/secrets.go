@@ -2,6 +2,7 @@ package restore
 
 import (
 	"context"
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,19 +16,41 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// NodeData returns the nodes' settings and the keys of secrets. A file has neither.
+// NodeData returns the keys of secrets, and for a continuous backup the nodes' settings.
 func (s *Source) NodeData(ctx context.Context) (*offsite.NodeData, error) {
-	if s.Offsite == nil {
-		return new(offsite.NodeData), nil
+	if s.nodeData != nil {
+		return s.nodeData, nil
 	}
-	if s.nodeData == nil {
-		data, err := s.Offsite.NodeData(ctx)
-		if err != nil {
-			return nil, err
+
+	var err error
+	if s.Offsite != nil {
+		s.nodeData, err = s.Offsite.NodeData(ctx)
+	} else {
+		s.nodeData, err = s.openSealedKeys()
+	}
+	return s.nodeData, err
+}
+
+// Unlock lets backup files decrypt their secrets. Each gets the keys in all of them, because no node may hold those of
+// another residency.
+func Unlock(files []*Source, operators []ed25519.PrivateKey) {
+	for _, s := range files {
+		s.files, s.operators = files, operators
+	}
+}
+
+func (s *Source) openSealedKeys() (*offsite.NodeData, error) {
+	data := new(offsite.NodeData)
+	for _, f := range s.files {
+		sealed := f.Backup.SealedKeys()
+		if sealed == nil {
+			continue
 		}
-		s.nodeData = data
+		if err := data.AddKeys(sealed, s.operators); err != nil {
+			return nil, fmt.Errorf("read the secrets of %s: %w", f.Path, err)
+		}
 	}
-	return s.nodeData, nil
+	return data, nil
 }
 
 // Secrets decrypts the secrets and unexpired certificates that the backup has, and that the Rules allow on the Machine.
@@ -56,21 +79,21 @@ func (s *Source) mayOpen(secret offsite.Secret) bool {
 	})
 }
 
-// verifySecrets returns an error if the backup lacks a secret that it should have, and that a function needs.
+// verifySecrets returns an error if the backup lacks a secret that it should have, and that a function needs. Without an
+// operator's key, it relies on the list in a file.
 func (s *Source) verifySecrets(ctx context.Context, fn *perigee.Function) error {
-	d, m := s.Backup.Desired(), &s.Serving(fn).Manifest
-	for _, name := range m.SecretNames() {
-		owner, e := d.SecretFor(m, name)
-		excludes := func(user *perigee.Function) bool { return !s.Backup.MayHold(user) }
-		if !s.Backup.WithSecrets || e == nil || slices.ContainsFunc(d.SecretUsers(owner), excludes) {
-			continue
-		}
-		data, err := s.NodeData(ctx)
-		if err != nil {
+	for _, secret := range s.Backup.NeededSecrets(&s.Serving(fn).Manifest) {
+		var found bool
+		switch data, err := s.NodeData(ctx); {
+		case s.Offsite == nil && errors.Is(err, offsite.ErrWrongKey):
+			found = s.Backup.HasKeyOf(secret)
+		case err != nil:
 			return err
+		default:
+			found = data.Open(s.Backup.Cluster, &secret)
 		}
-		if !data.Open(s.Backup.Cluster, &offsite.Secret{Owner: owner, Name: name, Version: e.Version, Sealed: e.Sealed}) {
-			return fmt.Errorf("%s lacks the secret %s of %s: see `perigee backup status`", s.Path, name, fn.Name)
+		if !found {
+			return fmt.Errorf("%s lacks the secret %s of %s: set it again, or start a node that has run the function", s.Path, secret.Name, fn.Name)
 		}
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"io"
@@ -42,6 +43,8 @@ type Source struct {
 	// Meter, if set, returns a writer that counts the bytes of one upload to a node. size is 0 if it is unknown.
 	Meter func(label string, size int64) io.Writer `json:"-"`
 
+	files        []*Source // see Unlock
+	operators    []ed25519.PrivateKey
 	nodeData     *offsite.NodeData // nil until it is needed
 	at           time.Time         // the chosen time of a continuous backup; zero = the newest
 	rebuiltBytes map[string]int64  // the size of each group that was downloaded from a continuous backup

@@ -36,6 +36,7 @@ scratch() {
 	mkdir -p "$WORK"
 	export HOME=$WORK/home XDG_CONFIG_HOME=$WORK/home/.config # protect the user's saved contexts
 	mkdir -p "$HOME"
+	export PERIGEE_YES=1 # the checks drop stores and lower limits on purpose
 }
 
 # old_program CHECKOUT prints the directory with the binary and the test guest of release OLD, building them if necessary.

@@ -95,7 +95,7 @@ with_restores() { # features added in 4c325e3c; backup-kept.sh covers those that
 	j "restore --store BLOBS" restore "$WORK/b3" --function shop --store files --undo-file "$WORK/undo" --yes
 	q sql proxy shop main -- env | grep -oE '^(DATABASE|LIBSQL|TURSO)_\w+' | sed 's/^/sql proxy: sets /' || true
 	q blob proxy shop files -- env | grep -oE '^(AWS|RCLONE)_\w+' | sed 's/^/blob proxy: sets /' || true
-	j "deploy --copy-data" deploy "$WORK/shop" --preview copy --copy-data production --timeout 9m
+	j "deploy --copy-data" deploy "$WORK/shop" --preview copy --copy-data production --allow-access --timeout 9m
 	j "restore --function" restore "$WORK/b3" --function shop --yes; j "restore --resume" restore --resume "$WORK/b3"
 	j restore restore "$WORK/b3" --region fra --key "$N/operator.key" --dir "$WORK/restored" --listen $NET.7:7443 --advertise $NET.7:7443
 }

@@ -129,7 +129,7 @@ func (r *run) preview() {
 	before := r.stored(club, store)
 	r.product.retire(r.product.setSecret("--all-previews", "--dir", "../club"))
 	branch := r.product.nextVersion("branch")
-	out := r.perigee("deploy", "../club", "--copy-data", "production", "--preview", branch)
+	out := r.perigee("deploy", "../club", "--copy-data", "production", "--allow-access", "--preview", branch)
 	name := regexp.MustCompile(`club-preview-` + branch + `-\w+`).FindString(out)
 	copied := r.stored(name, store)
 	for id := range before {

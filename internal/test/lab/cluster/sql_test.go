@@ -71,7 +71,7 @@ func TestDatabasesAndBlobsNeverReachNodeOutsideResidency(t *testing.T) {
 	for _, k := range slices.Concat(all.Databases, all.Blobs) {
 		refused(wdc.Client.ExportBucket(ctx, k))
 	}
-	_, err = wdc.Exec(ctx, "backup", "cluster.backup")
+	_, err = wdc.Exec(ctx, "backup", "--node", string(wdc.ID), "cluster.backup")
 	s.must(err)
 
 	if len(all.Databases) != 2 || s.onDisk(ams, []byte(mark)) < pieces || s.inMemory(ams, []byte(mark)) == 0 {

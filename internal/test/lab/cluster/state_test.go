@@ -101,7 +101,7 @@ func TestStateNeverReachesNodeOutsideResidency(t *testing.T) {
 	refused(wdc.Exec(t.Context(), "state", "put", "shop", "cart", "0", string(mark)))
 	refused(wdc.Client.ExportBucket(t.Context(), aside))
 	refused(nil, fra.Client.MoveState(t.Context(), "shop", wdc.ID))
-	_, err := wdc.Exec(t.Context(), "backup", "cluster.backup")
+	_, err := wdc.Exec(t.Context(), "backup", "--node", string(wdc.ID), "cluster.backup")
 	s.must(err)
 	_, err = fra.Exec(t.Context(), "rm", "shop")
 	s.must(err)
