@@ -53,8 +53,9 @@ func TestWrongBackupSubcommandIsNotAFileName(t *testing.T) {
 
 func TestBackupFileRestoresSecrets(t *testing.T) {
 	s, file := newOperatorShell(t, 1, t.TempDir()), filepath.Join(t.TempDir(), "nightly.backup")
-	s.expect(0, "secret set shop KEY", "hunter2")
-	s.expect(0, "deploy "+s.project("shop", "secrets = ['KEY']"), "")
+	dir := s.project("shop", "secrets = ['KEY']")
+	s.expect(0, "secret set shop KEY --dir "+dir, "hunter2")
+	s.expect(0, "deploy "+dir, "")
 	s.expect(0, "backup create "+file, "", "!lacks")
 	s.expect(0, "backup verify "+file, "", "!lacks")
 	if content, err := os.ReadFile(file); err != nil || strings.Contains(string(content), "hunter2") {

@@ -4,9 +4,9 @@ import "testing"
 
 func TestScriptOpensAccessOnlyWithALineOrTheFlag(t *testing.T) {
 	s := newOperatorShell(t, 1, t.TempDir())
-	s.expect(0, "secret set shop PASSWORD", "sesame")
 	const deploy = "deploy --rollout all --yes "
 	open := s.project("shop")
+	s.expect(0, "secret set shop PASSWORD --dir "+open, "sesame")
 	for closed, line := range map[string]string{
 		"private = true":               "private = false",
 		"password_secret = 'PASSWORD'": `password_secret = ""`,

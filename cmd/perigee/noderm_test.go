@@ -214,6 +214,7 @@ func TestCommandsLeaveARevokedNodeThatKeepsRunning(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	dir := operatorShell{&commandCluster{t: t}}.project("shop")
 	value := filepath.Join(t.TempDir(), "secrets.env")
 	for name, variable := range map[string]string{"LOGIN": "", "CI": strings.TrimSpace(credential)} {
 		t.Run(name, func(t *testing.T) {
@@ -221,7 +222,7 @@ func TestCommandsLeaveARevokedNodeThatKeepsRunning(t *testing.T) {
 				t.Setenv(credentialEnvVar, variable)
 			}
 			write(t, value, name+"=rotated\n")
-			code, _, stderr := perigeeRun("secret", "import", "shop", value)
+			code, _, stderr := perigeeRun("secret", "import", "shop", value, "--dir", dir)
 			if code != 0 || s.cluster.Member("ams-1").View().Desired.Secrets["shop"][name] == nil {
 				t.Errorf("ams-1 lacks the secret after exit %d: %s", code, stderr)
 			}
