@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -52,6 +53,8 @@ type Node struct {
 	ACMEResolvers  []string `toml:"acme_dns_resolvers"` // "HOST:PORT" of resolvers for DNS challenges; empty = the system's, and the zone's own servers
 	ProxyProtocol  []string `toml:"proxy_protocol"`     // load balancers that begin each connection with a PROXY header
 	TrustedProxies []string `toml:"trusted_proxies"`    // proxies whose X-Forwarded-For and X-Forwarded-Proto are trusted
+
+	TrustedProxyHeaders []string `toml:"trusted_proxy_headers"` // headers that reach functions only from those proxies
 
 	AdminSocket string `toml:"admin_socket"` // path; "" = <data_dir>/admin.sock, relative = beside the settings file
 	AdminHTTP   string `toml:"admin_http"`   // TCP address of /livez, /readyz and /metrics; "" = off
@@ -133,6 +136,7 @@ func Default() Node {
 		ACMEDirectory:       "https://acme-v02.api.letsencrypt.org/directory",
 		ProxyProtocol:       []string{},
 		TrustedProxies:      []string{},
+		TrustedProxyHeaders: []string{},
 		ACMEResolvers:       []string{},
 		MaxConnections:      20_000,
 		MaxConnectionsPerIP: 500,
@@ -222,6 +226,7 @@ func (n Node) Check() error {
 	n.checkACME(&ps)
 	checkPrefixes(&ps, "proxy_protocol", n.ProxyProtocol)
 	checkPrefixes(&ps, "trusted_proxies", n.TrustedProxies)
+	n.checkTrustedProxyHeaders(&ps)
 	if n.MaxConnections < 1 {
 		ps.Add("max_connections", "a limit of %d connections would block all clients: use a number like %d", n.MaxConnections, Default().MaxConnections)
 	}
@@ -404,6 +409,20 @@ func (n Node) checkNATS(ps *strict.Problems) {
 			ps.Add(key, "a password or token in a URL ends up in logs: leave it out, and name a file under nats_credentials")
 		} else if err != nil || u.Hostname() == "" || (u.Scheme != "nats" && u.Scheme != "tls") {
 			ps.Add(key, `invalid NATS server URL: write "tls://HOST:4222", or "nats://HOST:4222" without TLS`)
+		}
+	}
+}
+
+var headerNamePattern = regexp.MustCompile(`^[A-Za-z0-9-]+$`)
+
+func (n *Node) checkTrustedProxyHeaders(ps *strict.Problems) {
+	const key = "trusted_proxy_headers"
+	if len(n.TrustedProxyHeaders) > 0 && len(n.TrustedProxies) == 0 {
+		ps.Add(key, "no proxy is trusted to send these headers: list its addresses in trusted_proxies")
+	}
+	for _, name := range n.TrustedProxyHeaders {
+		if !headerNamePattern.MatchString(name) {
+			ps.Add(key, "%q is not the name of one header: use letters, digits and hyphens", name)
 		}
 	}
 }

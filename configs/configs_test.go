@@ -131,6 +131,7 @@ func TestParseErrorsNamePositionAndCause(t *testing.T) {
 		{"acme_dns = 'ns1:53'\nacme_dns_key = 'a:b:c'\nacme_dns_resolvers = ['ns2']", `f.toml:3:1: acme_dns_resolvers[0]: "ns2" is not a valid address: use "HOST:PORT"`},
 		{"acme_dns = 'ns1:53'", `f.toml: acme_dns_key: invalid TSIG key: write "NAME:ALGORITHM:SECRET"`},
 		{"proxy_protocol = ['lb']", `f.toml:1:1: proxy_protocol[0]: "lb" is not a CIDR range or an IP address`},
+		{"trusted_proxy_headers = ['Remote-User']", `f.toml:1:1: trusted_proxy_headers: no proxy is trusted to send these headers: list its addresses in trusted_proxies`},
 		{"trusted_proxies = ['10.0.0.1/8']", `f.toml:1:1: trusted_proxies[0]: "10.0.0.1/8" has host bits set: use 10.0.0.0/8`},
 		{"max_connections = 0", `f.toml:1:1: max_connections: a limit of 0 connections would block all clients: use a number like 20000`},
 		{"max_connections_per_ip = 0", `f.toml:1:1: max_connections_per_ip: a limit of 0 connections would block all clients`},

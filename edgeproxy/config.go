@@ -126,6 +126,9 @@ type Config struct {
 	ProxyProtocol []netip.Prefix // load balancers that must begin each connection with a PROXY header
 	Trusted       []netip.Prefix // proxies whose X-Forwarded-For and X-Forwarded-Proto are trusted
 
+	// TrustedHeaders reach functions only from the proxies in Trusted, such as the user that one of them has logged in.
+	TrustedHeaders []string
+
 	RedirectHTTP bool   // redirect HTTP to HTTPS, unless a trusted proxy received the request over HTTPS
 	DefaultHost  string // host whose certificate is served without SNI; default: the first in alphabetical order
 
@@ -302,6 +305,11 @@ func (cfg *Config) applyDefaults() error {
 	if !slices.Contains(steerLevels, cfg.Steer) {
 		return fmt.Errorf("edgeproxy: invalid Steer level %q: expected one of %q", cfg.Steer, steerLevels)
 	}
+	trustedHeaders, err := canonicalTrustedHeaders(cfg.TrustedHeaders)
+	if err != nil {
+		return err
+	}
+	cfg.TrustedHeaders = trustedHeaders
 	if err := cfg.applyNearerDefaults(); err != nil {
 		return err
 	}

@@ -82,7 +82,7 @@ func (p *Proxy) requestToExplain(fn *perigee.Function, caller perigee.Region, as
 	asked, query := extractSteering(r.Header, r.URL.RawQuery)
 	asked = steeringOptions{cmp.Or(asks.Prefer, asked.prefer), cmp.Or(asks.Force, asked.force)}
 	v.regionSteering, pr = resolveSteering(asked, v.fn, p.cfg.Steer)
-	header := forwardableHeaders(r.Header)
+	header := v.headersForFunction()
 	v.outRequest = r.WithContext(v.takeBookmarkCookies(r.Context(), header))
 	v.outRequest.Header, v.outRequest.URL = header, originFormURL(r.URL, query)
 	v.functionRouting = p.functionRouting.getOrCreate(v.fn, view.Desired.Functions)

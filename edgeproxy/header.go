@@ -235,5 +235,6 @@ func trailerAllowed(name string) bool {
 	case "", "Content-Length", "Content-Encoding", "Content-Type", "Content-Range", "Host", "Authorization", "Cookie", "Set-Cookie":
 		return false
 	}
-	return !isStrippedClientHeader(textproto.CanonicalMIMEHeaderKey(name))
+	name = textproto.CanonicalMIMEHeaderKey(name)
+	return !isStrippedClientHeader(name) && !isFunctionOnlyHeader(name) && !isClaimHeader(name, nil)
 }

@@ -204,6 +204,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	ctx = gatewayvote.With(m.contextForGuest(ctx, fn, m.revision), m.vote)
 
 	r = r.WithContext(ctx)
+	p.stripForwardedClaims(r.Header, m)
 	m.restoreClientRequest(r, p.cfg.Region)
 	defer func() {
 		if panicked := recover(); panicked != nil {

@@ -100,7 +100,7 @@ func (v *requestState) selectedValues(s replaySelector) (values []string) {
 	if s == (replaySelector{}) {
 		return nil
 	}
-	h := forwardableHeaders(v.clientRequest.Header)
+	h := v.headersForFunction()
 	if s.header != "" {
 		first := v.meta
 		first.replayedFrom = ""

@@ -396,7 +396,7 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 //go:noinline
 func (v *requestState) prepareOutRequest(ctx context.Context, w http.ResponseWriter, query string) context.Context {
 	r := v.clientRequest
-	header := forwardableHeaders(r.Header)
+	header := v.headersForFunction()
 	ctx = v.takeBookmarkCookies(ctx, header)
 	v.outRequestStorage = *r
 	if ctx != r.Context() {
@@ -404,9 +404,6 @@ func (v *requestState) prepareOutRequest(ctx context.Context, w http.ResponseWri
 	}
 	v.outRequest = &v.outRequestStorage
 	v.outRequest.Header = header
-	if perigee.DepthFrom(r.Context()) == 0 {
-		stripFunctionOnlyHeaders(v.outRequest.Header)
-	}
 	if v.trace != (traceContext{}) {
 		v.trace.inject(v.outRequest.Header)
 	}

@@ -76,6 +76,7 @@ type Config struct {
 	AccessLog       io.Writer      // receives one JSON line per request; nil = off
 	ProxyProtocol   []netip.Prefix // load balancers that begin each TCP connection with a PROXY header
 	Trusted         []netip.Prefix // proxies whose X-Forwarded-For and X-Forwarded-Proto headers are trusted
+	TrustedHeaders  []string       // headers that reach functions only from those proxies
 
 	MaxPeerStreams int // limit on concurrent streams of each connection from another node; default 10,000
 

@@ -473,6 +473,7 @@ func (n *Node) initGateway() error {
 		Observe:            n.observeRequest,
 		ProxyProtocol:      n.cfg.ProxyProtocol,
 		Trusted:            n.cfg.Trusted,
+		TrustedHeaders:     n.cfg.TrustedHeaders,
 		RedirectHTTP:       n.cfg.RedirectHTTP,
 		DefaultHost:        n.cfg.DefaultHost,
 		Receipt:            n.cfg.Receipt,
