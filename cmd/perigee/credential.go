@@ -13,14 +13,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 )
 
 const (
-	credentialEnvVar = pipeline.CredentialEnvVar
+	credentialEnvVar = subprocess.CredentialEnvVar
 	addrsEnvVar      = "PERIGEE_ADDRS" // replaces the addresses in a credential or a login
 
 	// nextAddrDelay is how long a connection attempt runs alone before the next address is tried as well. A credential

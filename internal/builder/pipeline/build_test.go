@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 )
 
 type files map[string]string
@@ -37,7 +38,7 @@ func enterProject(t *testing.T, edited string, more files) {
 	dir := t.TempDir()
 	t.Chdir(dir)
 	t.Setenv("PATH", filepath.Join(dir, ".bin")+":"+os.Getenv("PATH"))
-	t.Setenv(CredentialEnvVar, "key")
+	t.Setenv(subprocess.CredentialEnvVar, "key")
 
 	for name, text := range all {
 		written := time.Now().Add(-3 * time.Hour)
@@ -91,7 +92,7 @@ func TestOutdatedOutputIsRebuiltOrReported(t *testing.T) {
 		"empty command":    {deploy{}, files{"perigee.toml": "build = ''"}, reported},
 		"named source":     {deploy{}, files{"perigee.toml": "source = 'dist/main.js'"}, reported},
 		"Wrangler":         {deploy{}, files{"wrangler.toml": "main = 'dist/main.js'"}, reported},
-		"configured build": {deploy{}, files{"perigee.toml": "build = 'sh build.sh'"}, []string{"built with [key]", "!npm", "!older"}},
+		"configured build": {deploy{}, files{"perigee.toml": "build = 'sh build.sh'"}, []string{"built with []", "!npm", "!older"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			enterProject(t, "src/main.js", tt.files)

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
+	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
 
@@ -183,6 +184,7 @@ func (p *Project) cargoTargetDir(ctx context.Context) (string, error) {
 	var stderr strings.Builder
 	c := exec.CommandContext(ctx, "cargo", "metadata", "--format-version", "1", "--no-deps", "--offline")
 	c.Dir, c.Stderr = p.Dir, &stderr
+	c.Env = subprocess.BuildEnviron(c)
 	out, err := c.Output()
 	if errors.Is(err, exec.ErrNotFound) {
 		return "target", nil
