@@ -45,23 +45,22 @@ func (p *Project) applyManifestRateLimits() error {
 			p.bindRateLimit(variable, name, l.Requests, int(period/time.Second))
 		}
 	}
-
-	// Each node counts separately, so a client that can choose its region would have several quotas.
-	if !p.choosesSteer {
-		m.Steer = "off"
-	}
 	return problems.Err()
 }
 
 func (p *Project) bindRateLimit(name, namespace string, limit, seconds int) {
 	address := fmt.Sprintf("http://%s/?namespace=%s&limit=%d&period=%d", guestlimit.Host, url.QueryEscape(namespace), limit, seconds)
 	p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: name, Type: bindRateLimit, Resource: address})
+
+	// Each node counts separately, so a client that can choose its region would have several quotas.
+	if !p.choosesSteer {
+		p.Manifest.Steer = "off"
+	}
 }
 
 func (p *Project) applyWranglerRateLimits(c *wrangler.Config) error {
-	m, limited := p.Manifest, false
 	for _, l := range c.RateLimits {
-		if slices.Contains(m.Wrangler.Ignore, l.Name) {
+		if slices.Contains(p.Manifest.Wrangler.Ignore, l.Name) {
 			p.warn("the rate limit %s is off, although Perigee supports it: remove it from wrangler.ignore in perigee.toml", l.Name)
 			continue
 		}
@@ -72,12 +71,6 @@ func (p *Project) applyWranglerRateLimits(c *wrangler.Config) error {
 			return fmt.Errorf("ratelimits: the binding %s: simple: %w", l.Name, err)
 		}
 		p.bindRateLimit(l.Name, fmt.Sprint(l.Namespace), l.Simple.Limit, l.Simple.Period)
-		limited = true
-	}
-
-	if limited && !p.choosesSteer && len(m.RateLimits) == 0 {
-		p.warn(`each node counts rate limits separately, and a client can get another quota by asking for a region with perigee-prefer: ` +
-			`set steer = "off" in perigee.toml to prevent that, or steer = "prefer" to hide this warning`)
 	}
 	return nil
 }

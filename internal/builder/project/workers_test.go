@@ -11,8 +11,9 @@ func TestWorkerSettingsAreAppliedOrNamed(t *testing.T) {
 		noWarning = "\n[]\nfiles"
 	)
 	for _, c := range []struct{ wrangler, manifest, imports, want string }{
-		{"[[ratelimits]]\n" + limit, "", "", "another quota"},
-		{"[[ratelimits]]\n" + limit, "steer = 'off'", "", noWarning},
+		{"[[ratelimits]]\n" + limit, "", "", `"steer":"off"`},
+		{"[[ratelimits]]\n" + limit, "steer = 'prefer'", "", `"steer":"prefer"`},
+		{"[[ratelimits]]\n" + limit, "", "", noWarning},
 		{"[[unsafe.bindings]]\ntype = 'ratelimit'\n" + limit, "", "", "namespace=7&limit=2&period=60"},
 		{"[[unsafe.bindings]]\ntype = 'other'\n" + limit, "", "", "TRIES needs unsafe bindings"},
 		{"[[ratelimits]]\nname = 'TRIES'\nnamespace_id = 7", "", "", "invalid rate of 0 calls"},
