@@ -111,3 +111,5 @@ func (p *Project) warnAboutDjangoContainer() {
 		}
 	}
 }
+
+func (p *Project) acceptsDjangoDebug() bool { return p.options.Dev || p.Manifest.DjangoDebug }

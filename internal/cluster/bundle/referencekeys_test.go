@@ -43,6 +43,7 @@ var referenceSections = []referenceSection{
 			{"async_stacks", "Whether JavaScript stack traces include the callers before an `await`, which slows each `await` down. Without the key, they do in `perigee dev`.", ""},
 			{"startup_hooks", "`false` turns off all [startup code that is specific to a library](../write/javascript.md), in JavaScript and Python. Requests may then be slower. The default is `true`.", ""},
 			{"engine_pydantic", "Deploys a Python project that pins another pydantic 2 with [the engine's version](../write/python.md#dependencies).", ""},
+			{"django_debug", "Deploys a Django project with `DEBUG = True`, whose error pages show secrets to visitors.", ""},
 			{"files", "A directory of [static files](../write/static-sites.md), mounted read-only at `/` in the sandbox.", "Up to 256 MiB and 50,000 files. Names must be printable UTF-8 and differ by more than case."},
 			{"assets", "Serves `files` by the [rules of Cloudflare Workers](../write/static-sites.md#static-assets).", "A table; not with `wasm`"},
 			{"include", "Files and directories that a JavaScript or [Go program](../write/go.md#files) reads, such as templates. For [Python](../write/python.md#files), files to deploy although they are ignored. For a container, paths below `container.add` to which `.dockerignore` does not apply. They are not served. Directories lose their [excluded files](../write/static-sites.md#excluded-files).", "Relative paths inside the manifest's directory"},

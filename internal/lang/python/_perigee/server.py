@@ -63,12 +63,21 @@ def load() -> Handler:
     for path in warm_paths():
         warm_up_program(handler, path)
         scheduler.finish_startup()
+    refuse_django_debug()
     host.call('start.lingers')
     host.call('start.outlives')
     stdlib.before_snapshot()
     flush_logs()  # Buffered output would be repeated by every request.
     heap.prepare_snapshot()
     return handler
+
+
+def refuse_django_debug() -> None:
+    """Judges the settings as the program has loaded them, because DEBUG often comes from a variable or another module."""
+    django = getattr(sys.modules.get('django.conf'), 'settings', None)
+    if settings.get('refuses_django_debug') and django is not None and django.configured and django.DEBUG:
+        raise SystemExit("Django's DEBUG is on, so its error pages would show secrets to every visitor: "
+                         'set DEBUG = False in its settings, or accept that with django_debug = true in perigee.toml')
 
 
 def install_patches() -> None:
