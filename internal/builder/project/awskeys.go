@@ -222,7 +222,7 @@ var serverlessSharedKeys = strict.Table{
 func includable(rule strict.Rule) strict.Choice {
 	return func(value any) strict.Rule {
 		if (yamlValue{value}).isComputed() {
-			return strict.Ignored("included files are not read, so check that none of their resources restricts access")
+			return noResources // see includedResourceRestriction
 		}
 		return rule
 	}

@@ -175,9 +175,6 @@ func (p *Project) completeProgram() {
 	if p.runsNitroServer() && !p.isFrameworkServer {
 		p.includeBuiltFiles(nitroPublicDir)
 	}
-	if source.IsSupabaseFunctions(filepath.Dir(p.realDir)) {
-		p.warn("Supabase verifies a JWT before it runs a function, and Perigee does not: check the Authorization header in your code")
-	}
 }
 
 // isDetected reports whether the search for the function's program is over.

@@ -6,61 +6,21 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
-// Nobody has sorted a page folder's files into public and private ones. This file checks the selection in both directions.
-
 var (
-	databaseFilePattern = regexp.MustCompile(`(?i)\.(sqlite3?|db|sql|dump)(-wal|-journal|\.gz|\.zip|\.bak)?$`)
-	authorFilePattern   = regexp.MustCompile(`(?i)(\.(sh|bash|zsh|bat|cmd|bak|old|orig|log)|~|(^|/)Makefile)$`)
-	apacheLoginPattern  = regexp.MustCompile(`(?im)^\s*Require\s+(valid-user|user|group)\b`)
-	pagePattern         = regexp.MustCompile(`(?i)\.html?$`)
-	loadedFilePattern   = regexp.MustCompile(`(?i)<!--(?s:.*?)-->|<(?:script|link|img)\b[^>]*?\s(?:src|href)=["']?([^"'\s>?#]+)`)
+	pagePattern       = regexp.MustCompile(`(?i)\.html?$`)
+	loadedFilePattern = regexp.MustCompile(`(?i)<!--(?s:.*?)-->|<(?:script|link|img)\b[^>]*?\s(?:src|href)=["']?([^"'\s>?#]+)`)
 )
 
-// checkPageFiles refuses a page folder that would publish private files, or lack those that its pages load.
+// checkPageFiles refuses a page folder that would lack the files that its pages load.
 func (p *Project) checkPageFiles() error {
 	entries, err := p.pageFolderSelector().List(".")
 	if err != nil {
 		return err
 	}
-	if err := p.checkPrivateFiles(entries); err != nil {
-		return err
-	}
 	return p.checkLoadedFiles(entries)
-}
-
-func (p *Project) checkPrivateFiles(entries []selection.Entry) error {
-	var databases, authorFiles, logins []string
-	for _, e := range entries {
-		isPublishedByDefault := e.Reason == "" && !e.Requested && !e.Mode.IsDir()
-		isApacheConfig := path.Base(e.Name) == ".htaccess" && e.Reason != selection.Ignored
-		switch {
-		case isPublishedByDefault && databaseFilePattern.MatchString(e.Name):
-			databases = append(databases, e.Name)
-		case isPublishedByDefault && authorFilePattern.MatchString(e.Name):
-			authorFiles = append(authorFiles, e.Name)
-		case isApacheConfig && apacheLoginPattern.Match(p.readOptional(e.Name)):
-			logins = append(logins, e.Name)
-		}
-	}
-
-	if len(databases) > 0 {
-		return fmt.Errorf("the site would publish a database (%s): list each file in %s, with a leading ! if it is public",
-			selection.JoinNames(databases), selection.IgnoreFile)
-	}
-	if len(logins) > 0 && p.Manifest.PasswordSecret == "" {
-		return fmt.Errorf("the login in %s does not apply, so its pages would be public: set password_secret in %s for the whole site, "+
-			"or list the protected files and .htaccess in %s", selection.JoinNames(logins), bundle.ManifestName, selection.IgnoreFile)
-	}
-
-	if len(authorFiles) > 0 { // some are meant for download, such as install.sh
-		p.warn("the site publishes shell scripts, logs or old copies (%s): list each file in %s, with a leading ! if it is public",
-			selection.JoinNames(authorFiles), selection.IgnoreFile)
-	}
-	return nil
 }
 
 // checkLoadedFiles looks for the files that are left out only because of their place: packages, and what Git ignores.

@@ -125,7 +125,7 @@ func TestManifestIsDerivedForEachProjectKind(t *testing.T) {
 			"main.ts": "export * from 'https://a.example/latest'", "vendor/manifest.json": `{"modules": {"https://a.example/latest": {"headers": {"location": "/Pkg@1.0/mod?target=deno"}}}}`,
 			"vendor/a.example/#pkg@1.0_cf56a/#mod_a2028.ts": "export * from './Dep.ts'", "vendor/a.example/#pkg@1.0_cf56a/#dep_23c73.ts": "export const a = 'from-url'",
 		}, "", []string{"from-url"}},
-		"supabase":              {files{"supabase/functions/f/index.ts": "export * from '../_shared/a.ts'", "supabase/functions/_shared/a.ts": "export const a = 'from-shared'"}, "supabase/functions/f", []string{"from-shared", "verifies a JWT"}},
+		"supabase":              {files{"supabase/functions/f/index.ts": "export * from '../_shared/a.ts'", "supabase/functions/_shared/a.ts": "export const a = 'from-shared'", "supabase/config.toml": "functions.f.verify_jwt = false"}, "supabase/functions/f", []string{"from-shared"}},
 		"vercel without public": {files{"api/a.js": worker, "api/_lib.js": "syntax error", "index.html": "", "package.json": "{}", ".vercelignore": "notes", "notes": ""}, "", []string{"files[index.html]"}},
 		"vercel builds":         {files{"vercel.json": `{"builds": [{"src": "a.js", "use": "@vercel/node"}, {"src": "p/**", "use": "@vercel/static"}]}`, "a.js": worker, "p/d/a.css": "", "lib/b.js": ""}, "", []string{"files[p/d/a.css]"}},
 		"serverless": {files{"h.js": "", "serverless.yml": "service: s\nfunctions:\n  f:\n    handler: h.run\n    environment: {V: 1.0}\n    events:\n    - schedule: rate(2 hours)\n    - schedule: cron(0 8 ? * 2 *)\n    - sqs: arn:aws:sqs:r:1:Jobs"},

@@ -264,12 +264,38 @@ func TestSpellingsOfOutputDirectory(t *testing.T) {
 	expectPacked(t, site.with(output("/public")), "files[a.css]")
 }
 
-func TestPublishedSourceCodeAndLocalFilesAreNamed(t *testing.T) {
-	site := files{"index.html": "", "page.js": "", "api/a.js": "import '../db.js';" + worker, "db.js": "globalThis.password = 1"}
-	expectPacked(t, site, "source code is served to every client: db.js;")
-	expectPacked(t, site.with(files{".assetsignore": "db.js"}), "files[index.html page.js]", "!source code is served")
-	expectPacked(t, site.with(files{"wrangler.toml": "main = 'api/a.js'\nassets.directory = './'"}), "every client: api/a.js, db.js;")
+func TestServerCodeIsPublishedOnlyIfAPageLoadsIt(t *testing.T) {
+	site := files{
+		"index.html": `<script src="js/db.js"></script>`, "js/db.js": "",
+		"api/a.js": "import '../db.js';" + worker, "db.js": "import keys from './keys.json'; globalThis.keys = keys", "keys.json": "{}",
+	}
+	const pages = "files[index.html js/db.js]"
+	expectPacked(t, site, pages, "no page loads them: db.js, keys.json;")
+	expectPacked(t, site.with(files{"wrangler.toml": "main = 'api/a.js'\nassets.directory = './'"}), "index.html js/db.js", "!files[api", "! keys.json]")
+	expectPacked(t, site.with(files{"js/db.js": "import '../db.js'"}), "files[db.js index.html js/db.js keys.json]")
+	expectPacked(t, site.with(files{"js/db.js": "fetch('keys.json')"}), "files[index.html js/db.js keys.json]")
+	expectPacked(t, site.with(files{".perigeeignore": "!db.js"}), "files[db.js index.html js/db.js]")
 
-	builds := files{"vercel.json": `{"builds": [{"src": "**", "use": "@vercel/static"}]}`, ".gitignore": "g.csv", "g.csv": ""}
-	expectPacked(t, builds, "served to every client: g.csv")
+	unused := files{"server.js": "require('./lib/users');" + listeningServer, "lib/users.js": "", "tools/import.py": ""}
+	expectPacked(t, site.with(unused).with(files{"vercel.json": "{}"}), pages)
+}
+
+func TestWholeFolderPublishesNoPrivateFiles(t *testing.T) {
+	for _, kind := range []files{{}, {"api/a.js": worker}, {"wrangler.toml": "assets.directory = '.'"}} {
+		site := kind.with(files{"index.html": ""})
+		for _, name := range []string{"deploy.sh", "error.log", "dump.sql"} {
+			expectPacked(t, site.with(files{name: ""}), "refused", "would publish", name)
+			expectPacked(t, site.with(files{name: "", ".perigeeignore": "!" + name}), "files["+name)
+		}
+
+		secrets := files{"terraform.tfvars": "", "client_secret_1.json": "", "oauth.json": "GOCSPX-" + strings.Repeat("a", 28)}
+		expectPacked(t, site.with(secrets), "files[index.html", "!files[client", "! oauth.json]", "! terraform.tfvars]", "oauth.json (may contain", "terraform.tfvars (may contain")
+	}
+
+	builds := files{"vercel.json": `{"builds": [{"src": "**", "use": "@vercel/static"}]}`, ".gitignore": "g.*", "g.js": "", "index.html": "<script src=g.js>"}
+	expectPacked(t, builds, "g.js index.html")
+	expectPacked(t, builds.with(files{"g.csv": ""}), "refused", "Git ignores and no page loads (g.csv)")
+
+	named := files{"perigee.toml": "files = 'www'", "www/a/index.html": "", "www/a/.htaccess": "Require valid-user"}
+	expectPacked(t, named, "refused", "the login in www/a/.htaccess")
 }
