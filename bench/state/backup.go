@@ -158,7 +158,7 @@ func (c *backupCluster) timeRestores(ctx context.Context, times []time.Time) err
 // measureBackupLeaks watches everything that is sent to an allowed and to a forbidden destination.
 func (b *bench) measureBackupLeaks(ctx context.Context, dir string, s3 *s3test.Server) error {
 	secret := rand.Text()
-	manifest := fmt.Sprintf("%s[env]\nTOKEN = %q\n[placement]\nresidency = [\"eu\"]\n", sqlManifest, secret)
+	manifest := fmt.Sprintf("%s[env]\nTOKEN = %q\n[placement]\nresidency = [\"europe\"]\n", sqlManifest, secret)
 	return b.withBackup(ctx, dir, s3, 1, manifest, func(c *backupCluster) error {
 		var plaintext, allowed, forbidden atomic.Int64
 		c.proxy.Inject(func(r *http.Request, body []byte) s3test.Fault {

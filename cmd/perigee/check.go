@@ -162,10 +162,16 @@ func (c *checkResult) checkProject(ctx context.Context, path string, o project.O
 	}
 	m := p.Manifest
 	c.checkManifest(m)
+	if p.HasAmbiguousResidency {
+		c.Warnings = append(c.Warnings, ambiguousResidencyWarning())
+	}
 	if o.Environment.Name == "" {
 		c.checkEnvironments(path, p.Environments)
 	}
 	if m.Container != nil { // reading an image can take minutes and needs the network
+		if err := p.CheckRestriction(); err != nil {
+			c.addProblem(err)
+		}
 		c.Warnings = append(c.Warnings, "the image was not read: `perigee deploy --dry-run` checks it")
 		c.addLacks(needs.InVariables(p, nil))
 		return

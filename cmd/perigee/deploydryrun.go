@@ -41,6 +41,9 @@ func runDeployDryRun(t *clusterTarget, cmd *cobra.Command, path string, o projec
 		return err
 	}
 	printNotInherited(stderr, path, o.Name, p.Manifest)
+	if p.HasAmbiguousResidency {
+		fmt.Fprintln(stderr, "warning:", ambiguousResidencyWarning())
+	}
 	printLacks(stderr, needs.WithoutCluster(p, archive))
 	listing := bundleListing{
 		Function: p.Manifest.Name,

@@ -40,9 +40,9 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 			"in placement.pin. Names are compared literally, so include both the groups and the regions that you\n" +
 			"allow.",
 		Example: "  perigee key create --name ci --functions 'shop-staging,shop-preview-*' --hosts staging.example.com --ci\n" +
-			"  perigee key create --name shop-team --functions 'shop-*' --hosts '*.shop.example.com' --placements eu,fra,ams\n" +
+			"  perigee key create --name shop-team --functions 'shop-*' --hosts '*.shop.example.com' --placements eu27,fra,ams\n" +
 			"  perigee key create --functions 'shop-*' --accounts sales\n" +
-			"  perigee key create --functions 'shop-*' --placements eu --placement-only    # for on-call staff",
+			"  perigee key create --functions 'shop-*' --placements eu27 --placement-only    # for on-call staff",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := checkKeyFlags(cmd.Flags(), spec.Name, ci, addrs); err != nil {
 				return err
@@ -50,6 +50,9 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
+				return err
+			}
+			if err := resolveScopePlaces(cmd.Context(), p, &spec.Scope); err != nil {
 				return err
 			}
 			if ci {

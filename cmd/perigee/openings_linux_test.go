@@ -16,7 +16,7 @@ func TestEveryCommandThatChangesTheRevisionAsksBeforeItOpensAccess(t *testing.T)
 	s.expect(0, "deploy "+open, "")
 	first := live()
 	s.expect(0, "backup create "+backup, "")
-	s.expect(0, "deploy "+s.project("shop", "placement.residency = ['eu']", "[state.orders]"), "", "!this change of")
+	s.expect(0, "deploy "+s.project("shop", "placement.residency = ['europe']", "[state.orders]"), "", "!this change of")
 	closed := live()
 
 	const consent, rule = "adds agency to state.orders.allowed_functions", `loosens the hard rule residency = ["eu"]`

@@ -28,13 +28,13 @@ func TestOverrideLastsAsLongAsTheData(t *testing.T) {
 	dir := s.project("clinic", "[state.files]")
 	s.expect(0, "deploy "+dir, "")
 	s.expect(0, "state put clinic files k", "record")
-	s.expect(0, "placement set clinic --residency eu", "")
+	s.expect(0, "placement set clinic --residency europe", "")
 	s.remove("clinic", "--data")
 	s.expect(0, "deploy "+dir, "", "!loosens", "!"+kept)
 
 	s.expect(0, "state put clinic files k", "record")
 	s.expect(0, "backup create "+backup, "") // it predates the override
-	s.expect(0, "placement set clinic --residency eu", "")
+	s.expect(0, "placement set clinic --residency europe", "")
 
 	s.remove("clinic", "")
 	s.expect(1, "deploy "+s.project("clinic", "placement.forbid = ['lon']", "[state.files]"), "", "--placement keep")

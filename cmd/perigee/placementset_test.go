@@ -32,7 +32,7 @@ func TestPlacementKeepsStoresInTheirJurisdiction(t *testing.T) {
 	shop := s.project("shop", inside, "[sql.main]")
 
 	s.expect(0, "deploy "+shop, "")
-	s.expect(0, "placement set shop --residency eu", "")
+	s.expect(0, "placement set shop --residency europe", "")
 	if err := s.deployWithJurisdiction(shop, ""); err == nil {
 		t.Fatal("the jurisdiction was accepted despite a wider override")
 	}
@@ -55,7 +55,7 @@ func TestOwnerKeepsSharedStoreInItsJurisdiction(t *testing.T) {
 	if err := s.deployWithJurisdiction(s.project("shop", inside, "sql.main.function = 'crm'"), "crm"); err != nil {
 		t.Fatal(err)
 	}
-	s.expect(1, "placement set crm --residency eu", "", refusal)
+	s.expect(1, "placement set crm --residency europe", "", refusal)
 	s.expect(1, "deploy "+s.project("crm", shared), "", refusal)
 
 	s.remove("shop", "")
@@ -66,7 +66,7 @@ func TestRollbackKeepsStoresInTheirJurisdiction(t *testing.T) {
 	s := newOperatorShell(t, 1, t.TempDir())
 	t.Setenv(yesEnvVar, "1")
 
-	s.expect(0, "deploy "+s.project("shop", "placement.residency = ['eu']", "[sql.main]"), "")
+	s.expect(0, "deploy "+s.project("shop", "placement.residency = ['europe']", "[sql.main]"), "")
 	if err := s.deployWithJurisdiction(s.project("shop", "placement.residency = ['eu27']", "[sql.main]"), ""); err != nil {
 		t.Fatal(err)
 	}

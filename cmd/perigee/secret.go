@@ -123,7 +123,11 @@ func (t *clusterTarget) placementPolicyForSecrets(cmd *cobra.Command, p *admin.U
 	if dir == "" && live != nil {
 		return live.Policy(), &live.Live.Manifest, nil
 	}
-	m, err := loadProject(cmp.Or(dir, "."), t.projectOptions(""))
+	var m *perigee.Manifest
+	loaded, _, err := loadForCluster(cmd.Context(), p, cmp.Or(dir, "."), t.projectOptions(""))
+	if err == nil {
+		m = loaded.Manifest
+	}
 	switch {
 	case dir == "" && (err != nil || m.Name != function):
 		return nil, nil, fmt.Errorf("function %s is not deployed yet, so its placement is unknown: name the directory of its manifest with --dir", function)

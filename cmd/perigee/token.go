@@ -45,6 +45,9 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := resolveScopePlaces(cmd.Context(), p, &spec.Scope); err != nil {
+				return err
+			}
 			if spec.Kind == record.TokenNode {
 				if err := completeNodeTokenSpec(cmd, p, &spec, signer); err != nil {
 					return err
@@ -85,7 +88,7 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 func addScopeFlags(f *pflag.FlagSet, scope *record.Scope) {
 	f.StringSliceVar(&scope.Functions, "functions", nil, "allow only functions that match this `PATTERN`, like shop-* (default: all)")
 	f.StringSliceVar(&scope.Hosts, "hosts", nil, "allow only routes whose host matches this `PATTERN` (default: all)")
-	f.StringSliceVar(&scope.Placements, "placements", nil, "require residency or pin to list only these `PLACES`, like eu (default: anywhere)")
+	f.StringSliceVar(&scope.Placements, "placements", nil, "require residency or pin to list only these `PLACES`, like eu27 (default: anywhere)")
 	f.StringSliceVar(&scope.Accounts, "accounts", nil, "require an account that matches this `PATTERN`, and allow its budgets to be set and read (default: accounts with no functions outside --functions)")
 	f.BoolVar(&scope.Containers, "containers", false, "also allow deploys, secrets and commands of functions with [container] or on V8, which run native code on the nodes")
 	f.BoolVar(&scope.PlacementOnly, "placement-only", false, "allow only placement changes, not changes to code or secrets")

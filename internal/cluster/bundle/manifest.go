@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee"
@@ -53,6 +54,7 @@ func ParseManifestFor(file string, b []byte, regions *perigee.Regions) (*perigee
 	if err != nil {
 		return nil, err
 	}
+	ResolvePolicy(&m.Placement, regions)
 	if err := CheckManifest(m, regions); err != nil {
 		return nil, doc.AddPositions(err)
 	}
@@ -99,7 +101,7 @@ func noteExplicitTimeout(m *perigee.Manifest, doc *strict.Doc, prefix string) {
 }
 
 // ParsePlacement decodes and validates the [placement] table of a full or partial manifest. It also returns the
-// function name, or "" if the file has none.
+// function name, or "" if the file has none. The rules have yet to pass through ResolvePolicy.
 func ParsePlacement(file string, b []byte, regions *perigee.Regions) (name string, p *perigee.Policy, err error) {
 	m := DefaultManifest()
 	doc, err := decodeInto(&m, file, b)
@@ -115,9 +117,13 @@ func ParsePlacement(file string, b []byte, regions *perigee.Regions) (name strin
 	return m.Name, &m.Placement, nil
 }
 
-// CheckPlacement validates a placement policy for a cluster with the given regions.
+// CheckPlacement validates a placement policy as its author has written it, for a cluster with the given regions.
 func CheckPlacement(p *perigee.Policy, regions *perigee.Regions) error {
+	resolved := *p
+	resolved.Warm = maps.Clone(p.Warm)
+	ResolvePolicy(&resolved, regions)
+
 	c := manifestChecker{regions: regions}
-	c.checkPlacement(p)
+	c.checkPlacement(&resolved)
 	return c.problems.Err()
 }

@@ -21,7 +21,7 @@ import (
 func TestDatabasesAndBlobsNeverReachNodeOutsideResidency(t *testing.T) {
 	s := begin(t, "fra", "ams", "wdc")
 	ctx, fra, ams, wdc := t.Context(), s.member("fra"), s.member("ams"), s.member("wdc")
-	s.deploy(fra, "shop", "hi", "placement.residency = ['eu']\n[sql.main]\n[blob.files]")
+	s.deploy(fra, "shop", "hi", "placement.residency = ['europe']\n[sql.main]\n[blob.files]")
 	s.settle(time.Minute, s.Members()...)
 	s.must(fra.Client.MoveState(ctx, "shop", fra.ID))
 	const pieces, piece = 1 << 16, 64

@@ -66,7 +66,7 @@ func (s *story) keeps(m *cluster.Member, role string, keys int) (kept state.Kept
 func TestStateNeverReachesNodeOutsideResidency(t *testing.T) {
 	s := begin(t, "fra", "ams", "wdc")
 	fra, ams, wdc := s.member("fra"), s.member("ams"), s.member("wdc")
-	s.deploy(fra, "shop", "hi", "placement.residency = ['eu']\n[state.cart]")
+	s.deploy(fra, "shop", "hi", "placement.residency = ['europe']\n[state.cart]")
 	s.settle(time.Minute, s.Members()...)
 	s.must(fra.Client.MoveState(t.Context(), "shop", fra.ID))
 	const values, piece = 4, 64
@@ -109,7 +109,7 @@ func TestStateNeverReachesNodeOutsideResidency(t *testing.T) {
 	refused(wdc.Client.ExportBucket(t.Context(), aside))
 
 	received, size := int(wdc.Traffic().ReceivedBytes-before), len(value)
-	s.deploy(fra, "shop", "hi", "placement.residency = ['eu']\n[state.cart]")
+	s.deploy(fra, "shop", "hi", "placement.residency = ['europe']\n[state.cart]")
 	s.settle(time.Minute, s.Members()...)
 	s.until(time.Minute, "the state is back in Frankfurt", func() error { return fra.Client.MoveState(t.Context(), "shop", fra.ID) })
 	s.lab.Partition(machines(s.members("fra")), machines(s.members("ams")))
