@@ -34,7 +34,7 @@ func (p *Project) withholdPrivateFiles(s selection.Selector) (selection.Selector
 		return s, nil
 	}
 
-	entries, err := s.List(top)
+	entries, err := bundle.WithManifestRules(s, p.Manifest, top).List(top)
 	if err == nil {
 		err = p.checkApacheLogins(entries)
 	}
@@ -44,12 +44,14 @@ func (p *Project) withholdPrivateFiles(s selection.Selector) (selection.Selector
 
 	loaded := p.filesOfPages(entries)
 	serverCode := p.serverCode()
+	runsPython := browserPythonPattern.Match(p.readOptional("index.html")) // such a page imports modules by name
 	var published, withheld []string
 	for _, e := range entries {
+		isForBrowsers := loaded[e.Name] || (runsPython && source.IsPython(e.Name))
 		isServerCode := serverCode[e.Name] || serverLanguagePattern.MatchString(e.Name)
 		switch {
 		case e.Reason != "" || e.Requested || e.Mode.IsDir():
-		case isServerCode && !loaded[e.Name]:
+		case isServerCode && !isForBrowsers:
 			withheld = append(withheld, e.Name)
 			s.Rules += "\n/" + globCharacterPattern.ReplaceAllString(e.Name, `\$0`)
 		default:

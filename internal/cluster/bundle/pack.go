@@ -232,7 +232,7 @@ func (p *packer) selectStaticFiles(m *perigee.Manifest) (list []sourceFile, _ er
 	}
 
 	top := path.Clean(p.StaticDir)
-	selector := withManifestRules(p.Selector, m, top)
+	selector := WithManifestRules(p.Selector, m, top)
 	entries, err := selector.List(top)
 	if err != nil {
 		return nil, err
