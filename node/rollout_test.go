@@ -126,16 +126,11 @@ func TestReplacedRevisionNeverReturnsAfterTheRollout(t *testing.T) {
 	served(t, f, "shop", "new")
 }
 
-// Without a health path, a node requests a new revision's first route before any client can. Any status counts as
-// success. A crash cancels the deploy, unless there is no earlier revision.
+// Without a health path, a node requests a new revision's first route before any client can. A crash or a new
+// server error cancels the deploy, unless there is no earlier revision.
 func TestDeployProbesFirstRouteOfRevisionWithoutHealthPath(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "fra")
-	var status500 wasmtest.Module
-	set := status500.Import("http_handler", "set_status_code", "i:")
-	status500.Memory(1, 0)
-	status500.Export("handle_request", 0, status500.Func(":I", 0, wasmtest.Const(500), wasmtest.Call(set), wasmtest.Const64(0)))
-	status500.Export("handle_response", 0, status500.Func("ii:", 0))
 	for _, c := range []struct {
 		name, function string
 		wasm           []byte
@@ -143,7 +138,11 @@ func TestDeployProbesFirstRouteOfRevisionWithoutHealthPath(t *testing.T) {
 	}{
 		{"an answer", "shop", wasmtest.Answer("one"), "GET https://shop.localhost/: 200", ""},
 		{"the answer of a component", "parts", wasmtest.AnswerComponent("one"), "GET https://parts.localhost/: 200", ""},
-		{"an error of its own", "shop", status500.Bytes(), "GET https://shop.localhost/: 500", ""},
+		{"an error of its own", "shop", moduleWithStatus(500), "", "nothing was changed: the probe on fra-1 failed: GET https://shop.localhost/: 500"},
+		{"an API without a front page", "shop", moduleWithStatus(404), "GET https://shop.localhost/: 404", ""},
+		{"an API with a login", "shop", moduleWithStatus(401), "GET https://shop.localhost/: 401", ""},
+		{"an error of the first revision", "down", moduleWithStatus(500), "no earlier revision", ""},
+		{"an error that replaces another", "down", moduleWithStatus(503), "the serving revision fails there too", ""},
 		{"a crash", "shop", wasmtest.Trap(), "", "nothing was changed: the probe on fra-1 failed: GET https://shop.localhost/: guest: trap"},
 		{"a crash of the first revision", "hook", wasmtest.Trap(), "no earlier revision", ""},
 	} {
@@ -162,7 +161,7 @@ func TestDeployProbesFirstRouteOfRevisionWithoutHealthPath(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !slices.ContainsFunc(events, func(e admin.DeployEvent) bool {
-			return e.Step == admin.StepAnswered && strings.Contains(e.Detail, c.answer) && e.Failed == (c.function == "hook")
+			return e.Step == admin.StepAnswered && strings.Contains(e.Detail, c.answer) && e.Failed == (c.answer == "no earlier revision")
 		}) {
 			t.Errorf("%s: %+v, want %s", c.name, events, c.answer)
 		}
@@ -173,6 +172,16 @@ func TestDeployProbesFirstRouteOfRevisionWithoutHealthPath(t *testing.T) {
 			return nil
 		})
 	}
+}
+
+// moduleWithStatus returns a module that answers every request with a status.
+func moduleWithStatus(status int) []byte {
+	var m wasmtest.Module
+	set := m.Import("http_handler", "set_status_code", "i:")
+	m.Memory(1, 0)
+	m.Export("handle_request", 0, m.Func(":I", 0, wasmtest.Const(status), wasmtest.Call(set), wasmtest.Const64(0)))
+	m.Export("handle_response", 0, m.Func("ii:", 0))
+	return m.Bytes()
 }
 
 func TestFirstDeployWithoutStagesWarnsIfModuleDoesNotStart(t *testing.T) {

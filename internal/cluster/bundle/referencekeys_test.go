@@ -55,7 +55,7 @@ var referenceSections = []referenceSection{
 			{"isolation", "How requests are [isolated](#request-isolation) from each other.", "`request`, `image`, `fresh`, `shared` or `single`"},
 			{"secrets", "The names of [secrets](../deploy/deploying.md#secrets) to provide as environment variables. Each needs a value before you deploy.", "Up to 64 names of letters, digits and `_`"},
 			{"outbound", "The [origins and functions](../write/outbound.md) that the function may call.", "Up to 100 entries"},
-			{"health", "The health check path, which must return a status below 500 for a [rollout](../deploy/deploying.md#canary-rollouts) to proceed. For a [container](../write/containers.md#lifecycle), 400 and 404 fail too. With another path than the first route's, a broken [front page](../deploy/deploying.md#the-front-page) is only a warning.", "Same as `route[].path`"},
+			{"health", "The health check path, which must return a status below 500, other than 400 and 404, for a [rollout](../deploy/deploying.md#canary-rollouts) to proceed. With another path than the first route's, a broken [front page](../deploy/deploying.md#the-front-page) is only a warning.", "Same as `route[].path`"},
 			{"receipt", "The level of detail in the receipt header. `full` adds [Server-Timing](../operate/monitoring.md#server-timing). The default is the node's setting.", "`full`, `region` or `off`"},
 			{"trace_outbound", "Sends the `traceparent` of a [sampled request](../operate/monitoring.md#traces) to the hosts under `outbound`.", ""},
 			{"server_timing", "Tells every client where its request's time went, in [Server-Timing](../operate/monitoring.md#server-timing). This reveals the names of the stores, functions and hosts that it called.", ""},

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
@@ -16,10 +15,9 @@ import (
 // its clients too, instead of failing them.
 const slowRouteTime = 5 * time.Second
 
-// IsHealthy reports whether a status passes a function's health check. With 400 and 404, the check has not reached its handler.
-func IsHealthy(m *perigee.Manifest, status int) bool {
-	missed := status == http.StatusBadRequest || status == http.StatusNotFound
-	return status < http.StatusInternalServerError && !(missed && defaults.ProbesAsClient(m))
+// MissesHandler reports whether the status of a health check shows that it has not reached its handler.
+func MissesHandler(status int) bool {
+	return status == http.StatusBadRequest || status == http.StatusNotFound
 }
 
 // IsStarting reports whether a status is that of a proxy, such as nginx or Thruster, whose app is not up.
@@ -62,12 +60,14 @@ func (s *server) awaitApp(ctx context.Context, began time.Time) error {
 func (s *server) checkHealth(ctx context.Context) error {
 	status, err := s.sendProbe(ctx)
 	switch {
-	case err != nil || IsHealthy(s.instance.pool.manifest, status):
+	case err != nil:
 		return err
-	case status < http.StatusInternalServerError:
+	case status >= http.StatusInternalServerError:
+		return fmt.Errorf("status %d", status)
+	case MissesHandler(status) && defaults.ProbesAsClient(s.instance.pool.manifest): // on V8, a static file may answer instead
 		return missedHandlerError(status)
 	}
-	return fmt.Errorf("status %d", status)
+	return nil
 }
 
 // missedHandlerError is the status of a health check that has not reached its handler.
