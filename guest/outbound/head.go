@@ -40,6 +40,9 @@ func formatHead(r *http.Request) (head string, hasBody bool, err error) {
 		}
 		b.WriteString("host: " + r.Host + "\n")
 	}
+	if r.Close {
+		b.WriteString("connection: close\n")
+	}
 	for name, values := range r.Header {
 		if name == "Content-Length" || strings.EqualFold(name, "Host") { // as in net/http, the fields of r decide
 			continue

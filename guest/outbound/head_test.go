@@ -27,6 +27,11 @@ func TestRequestHeadIsEncodedAndInvalidRequestsAreRejected(t *testing.T) {
 	if _, _, err := formatHead(request("GET", "http://a.example/", "", 0, http.Header{"X": {"a\nhost: b"}})); err == nil {
 		t.Error("a line break in a value is sent")
 	}
+	closing := request("GET", "http://a.example/", "", 0, nil)
+	closing.Close = true
+	if head, _, err := formatHead(closing); err != nil || head != "GET http://a.example/\nconnection: close\n" {
+		t.Errorf("with Close: got %q, %v", head, err)
+	}
 	if _, _, err := formatHead(&http.Request{}); err == nil {
 		t.Error("a request without a URL is sent")
 	}

@@ -78,6 +78,15 @@ func (f *Fields) Remove(name string) {
 // hopByHopHeaders lists connection-specific headers: those of RFC 9110, section 7.6.1, and similar ones.
 var hopByHopHeaders = []string{"Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
 
+// AsksToClose reports whether a header is Connection: close, with which a guest's request gets a new connection.
+func AsksToClose(name, value string) bool {
+	if !strings.EqualFold(name, "Connection") {
+		return false
+	}
+	isClose := func(option string) bool { return strings.EqualFold(strings.TrimSpace(option), "close") }
+	return slices.ContainsFunc(strings.Split(value, ","), isClose)
+}
+
 // reservedHeaderPrefix is the prefix of names that only the gateway sets.
 const reservedHeaderPrefix = "Perigee-"
 

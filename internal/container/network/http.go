@@ -90,6 +90,7 @@ func (p *httpProxy) rewrite(r *httputil.ProxyRequest) {
 		r.Out.Body = http.NoBody
 	}
 	r.Out.URL.RawQuery = r.In.URL.RawQuery // keep the parts that Go cannot parse
+	r.Out.Close = r.In.Close               // ReverseProxy has cleared it
 	r.Out.Trailer = r.In.Trailer           // the server fills this map at the end of the body
 	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
 		if values := r.In.Header[name]; values != nil { // ReverseProxy has removed them

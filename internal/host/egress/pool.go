@@ -52,9 +52,14 @@ func (p Pool) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
+	return p.roundTripOnNewConnection(&again)
+}
+
+// roundTripOnNewConnection sends a request over a connection that serves no other.
+func (p Pool) roundTripOnNewConnection(r *http.Request) (*http.Response, error) {
 	unpooled := p.Clone()
 	unpooled.DisableKeepAlives = true
-	return unpooled.RoundTrip(&again)
+	return unpooled.RoundTrip(r)
 }
 
 // isHTTP2 reports whether conn uses HTTP/2, where package http repeats only requests that the server has not processed.

@@ -29,6 +29,10 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interv
 // roundTripPooled sends a request over one of pool's connections. If a reused connection fails before the response
 // begins, a repeatable request is sent once more. The pool does that itself only for HTTP/1.
 func (t *Transport) roundTripPooled(pool Pool, r *http.Request) (*http.Response, error) {
+	if r.Close {
+		return pool.roundTripOnNewConnection(r) // a monitor must notice a change of DNS, or a host that accepts nobody
+	}
+
 	t.lastRequest.Store(int64(time.Since(t.egress.createdAt)))
 	repeatable := isRepeatable(r)
 	var mayBeStale atomic.Bool

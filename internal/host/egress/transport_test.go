@@ -92,7 +92,7 @@ func TestHopByHopAndInternalHeadersAreNotSent(t *testing.T) {
 	r, _ := http.NewRequestWithContext(t.Context(), "POST", o+"/p%2fq?x=1#f", struct{ io.Reader }{strings.NewReader("streamed")})
 	r.Host = "tenant.test"
 	r.Header = http.Header{
-		"X-A": {"1", "2"}, "Connection": {"X-Named, close"}, "X-Named": {"x"}, "Perigee-Hop-Depth": {"0"}, "perigee-region": {"x"},
+		"X-A": {"1", "2"}, "Connection": {"X-Named, keep-alive"}, "X-Named": {"x"}, "Perigee-Hop-Depth": {"0"}, "perigee-region": {"x"},
 		"Te": {"gzip"}, "Upgrade": {"websocket"}, "Proxy-Authorization": {"x"}, "Keep-Alive": {"x"},
 	}
 	resp, err := newTransport(t, e, o).RoundTrip(r)

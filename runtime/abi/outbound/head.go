@@ -44,7 +44,9 @@ func parseRequestHead(text string, maxFields int) (r *http.Request, length int64
 		switch key := http.CanonicalHeaderKey(name); key {
 		case "Host":
 			r.Host = value
-		case "Transfer-Encoding", "Connection", "Trailer": // determined by the transport
+		case "Connection":
+			r.Close = r.Close || abi.AsksToClose(key, value)
+		case "Transfer-Encoding", "Trailer": // determined by the transport
 		case "Content-Length":
 			if length >= 0 {
 				return nil, 0, errors.New("content-length occurs twice")

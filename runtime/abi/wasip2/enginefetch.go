@@ -92,6 +92,10 @@ func (c *Call) newFetch(method, target, headers string) (*jsFetch, *http.Request
 		return nil, nil, err
 	}
 	r := &http.Request{Method: method, URL: u, Header: header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
+	for line := range strings.Lines(headers) { // addHeaders leaves Connection out
+		name, value, _ := strings.Cut(line, ":")
+		r.Close = r.Close || abi.AsksToClose(name, value)
+	}
 	return &jsFetch{
 		method: method,
 		host:   u.Host,

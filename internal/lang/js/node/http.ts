@@ -33,7 +33,7 @@ const http = {
   Server: callable(Server),
   ServerResponse: callable(ServerResponse),
   createServer: (...args: ConstructorParameters<typeof Server>) => new Server(...args),
-  globalAgent: new Agent(),
+  globalAgent: new Agent({ keepAlive: true }),
   maxHeaderSize: 16384,
   validateHeaderName,
   validateHeaderValue,

@@ -10,7 +10,7 @@ const https = {
   ...clientFunctions('https:', (): Agent => https.globalAgent),
   ...unsupported('https', ['Server', 'createServer'], 'the gateway terminates TLS, so use http.createServer'),
   Agent,
-  globalAgent: new Agent(),
+  globalAgent: new Agent({ keepAlive: true }),
 };
 
 export = https;

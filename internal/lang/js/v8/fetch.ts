@@ -28,6 +28,10 @@ export async function runtimeFetch(input: RequestInfo | URL, init?: RequestInit)
   headers.set(callHeader, `${currentRun()?.token ?? '-'} ${host}`);
   if (!headers.has('user-agent')) headers.set('user-agent', fetchDefaults.userAgent);
 
+  // workerd does not send this header, with which a program asks for a new connection.
+  const connection = headers.get('connection');
+  if (connection && !host.endsWith('.internal')) headers.set('perigee-connection', connection);
+
   // Sites behind Cloudflare reject the header that serve.ts has added.
   const address = headers.get('cf-connecting-ip');
   if (address && address === headers.get('x-forwarded-for') && !host.endsWith('.internal')) headers.delete('cf-connecting-ip');

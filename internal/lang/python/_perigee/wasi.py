@@ -75,7 +75,14 @@ def block(operation: Operation[T], timeout: float | None = None) -> T:
 
 
 def to_fields(headers: Iterable[tuple[str, str]]) -> Any:
-    entries = [(name.lower(), value.strip(' \t').encode('latin-1')) for name, value in headers if name.lower() not in CONNECTION_HEADERS]
+    """Converts the headers of an outgoing request."""
+    named = [(name.lower(), value.strip(' \t')) for name, value in headers]
+    entries = [(name, value.encode('latin-1')) for name, value in named if name not in CONNECTION_HEADERS]
+    if any(name == 'connection' and 'close' in value.lower() for name, value in named):
+        try:
+            return types.Fields.from_list([*entries, ('connection', b'close')])
+        except Err:
+            pass  # A node of release 0.10 forbids the header.
     try:
         return types.Fields.from_list(entries)
     except Err:

@@ -11,6 +11,8 @@ import { Socket } from './socket.ts';
 /** Keeps fetch from adding its own. The host leaves an empty User-Agent out. */
 const noUserAgent: [string, string] = ['user-agent', ''];
 
+const newConnection: [string, string] = ['connection', 'close'];
+
 const advice = 'the node makes HTTP connections itself; use node:net or node:tls for full control';
 
 /** The key under which the options of Agent.createConnection refer to their request. */
@@ -32,10 +34,11 @@ interface Options {
   [other: string]: unknown;
 }
 
-/** The node pools connections itself, so an agent only holds options. */
+/** The node pools connections itself, so an agent only holds options, and says whether its requests may use that pool. */
 export class Agent extends EventEmitter {
   protocol = 'http:';
   defaultPort = 80;
+  keepAlive: boolean;
   maxSockets = Infinity;
   sockets = {};
   freeSockets = {};
@@ -43,6 +46,7 @@ export class Agent extends EventEmitter {
 
   constructor(public options: Options = {}) {
     super();
+    this.keepAlive = Boolean(options?.keepAlive);
   }
 
   /** Subclasses can wrap this method to observe or refuse a request, but cannot send it elsewhere. */
@@ -108,6 +112,7 @@ export class ClientRequest extends OutgoingMessage {
   aborted = false;
   reusedSocket = false;
   res: IncomingMessage | null = null;
+  #mayReuse: boolean;
   #origin: URL;
   #chunks: Uint8Array[] = [];
   #abort = new AbortController();
@@ -121,6 +126,7 @@ export class ClientRequest extends OutgoingMessage {
     this.host = options.hostname || options.host || 'localhost';
     this.method = (options.method || 'GET').toUpperCase();
     this.path = options.path || '/';
+    this.#mayReuse = options.agent !== false && (!options.agent || Boolean(options.agent.keepAlive));
     this.#origin = new URL(`${this.protocol}//${/^[^[].*:/.test(this.host) ? `[${this.host}]` : this.host}:${options.port || ''}`);
     setHeaderList(this, options.headers ?? {});
     if (!this.hasHeader('host')) this.setHeader('Host', this.#origin.host);
@@ -194,6 +200,7 @@ export class ClientRequest extends OutgoingMessage {
       redirect: 'manual' as const,
       encodeResponseBody: 'manual', // Node.js leaves decompression to the caller.
     };
+    if (!this.#mayReuse || /\bclose\b/i.test(String(this.getHeader('connection')))) init.headers.push(newConnection);
     return runtimeFetch(this.#origin.origin + this.path, init);
   }
 
