@@ -97,9 +97,9 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	}
 	// The clients of a planned replica that deploys are probably nearby. Their writes cross the same distance wherever the
 	// majority is, but a distant primary would also slow down their reads.
-	staysHere := slices.Contains(ids, d.self) && slices.Contains(planned, d.self)
-	if fn.Live.Manifest.KeepsState() && len(v.Desired.Homes[fn.Name]) == 0 && !staysHere {
-		ids = withNearMajorityFirst(v, fn, ids, d.selfClaims.Region)
+	if fn.Live.Manifest.KeepsState() && len(v.Desired.Homes[fn.Name]) == 0 {
+		staysHere := slices.Contains(ids, d.self) && slices.Contains(planned, d.self)
+		ids = orderForNewPrimary(v, fn, ids, d.selfClaims.Region, staysHere)
 	}
 	// The first node runs the release command, the health check and the canary, all of which may call other functions.
 	avoided := placement.AvoidedForCallees(fn, v, ids, "")
@@ -149,15 +149,23 @@ func nodesForNewPrimary(v *perigee.View, fn *perigee.Function, ids []perigee.Nod
 	return ids // the state moves when such a node is back
 }
 
-// withNearMajorityFirst puts a node first whose writes would wait only for a nearby replica, unless the policy chooses a place.
-// For a new function, the node may lie outside the plan if a replica can follow it there.
-func withNearMajorityFirst(v *perigee.View, fn *perigee.Function, ids []perigee.NodeID, here perigee.Region) []perigee.NodeID {
+// orderForNewPrimary puts the node first that should become a function's first primary.
+func orderForNewPrimary(v *perigee.View, fn *perigee.Function, ids []perigee.NodeID, here perigee.Region, staysHere bool) []perigee.NodeID {
 	policy := fn.Policy()
 	choosesPlace := len(policy.Prefer)+len(policy.Warm) > 0 || (policy.Near != "" && policy.Near != perigee.NearClient)
-	if len(ids) == 0 || choosesPlace {
-		return ids
+	switch {
+	case choosesPlace:
+		placement.SortByChosenPlace(fn, v, ids)
+	case !staysHere && len(ids) > 0:
+		ids = withNearMajorityFirst(v, fn, ids, here)
 	}
+	return ids
+}
 
+// withNearMajorityFirst puts a node first whose writes would wait only for a nearby replica. For a new function, the node
+// may lie outside the plan if a replica can follow it there.
+func withNearMajorityFirst(v *perigee.View, fn *perigee.Function, ids []perigee.NodeID, here perigee.Region) []perigee.NodeID {
+	policy := fn.Policy()
 	codeFollows := v.Desired.Functions[fn.Name] == nil && fn.Live.Manifest.Container == nil && policy.Max == 0
 	allowed := slices.DeleteFunc(v.Observed.ByID(), func(p *perigee.Peer) bool { return !p.Routable() || p.Full || !mayServeAllCallers(v, fn, p) })
 	var suitable []perigee.NodeID

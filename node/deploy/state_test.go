@@ -32,7 +32,7 @@ func TestFirstDeployHealthCheckIgnoresErrorsFromBucketsNotYetCreated(t *testing.
 	}
 }
 
-func TestFirstPrimaryHasANearMajority(t *testing.T) {
+func TestFirstPrimaryIsInTheChosenPlaceOrHasANearMajority(t *testing.T) {
 	const world = "fra-1 ams-1 wdc-1 syd-1"
 	for name, c := range map[string]struct {
 		nodes     string
@@ -51,6 +51,10 @@ func TestFirstPrimaryHasANearMajority(t *testing.T) {
 		"prefer":                      {nodes: world, policy: perigee.Policy{Prefer: []string{"wdc"}}, want: "wdc-1"},
 		"warm":                        {nodes: world, policy: perigee.Policy{Warm: map[string]int{"wdc": 1}}, want: "wdc-1"},
 		"near":                        {nodes: world, policy: perigee.Policy{Near: "fn:api"}, want: "wdc-1"},
+		"prefer a far node":           {nodes: world, policy: perigee.Policy{Prefer: []string{"syd", "wdc"}}, want: "syd-1"},
+		"warm on a far node":          {nodes: world, policy: perigee.Policy{Warm: map[string]int{"syd": 1, "wdc": 0}}, want: "syd-1"},
+		"prefer before warm":          {nodes: world, policy: perigee.Policy{Prefer: []string{"syd"}, Warm: map[string]int{"wdc": 1}}, want: "syd-1"},
+		"near a far function":         {nodes: world, policy: perigee.Policy{Near: "fn:ledger"}, want: "syd-1"},
 		"max keeps it in the plan":    {nodes: world, planned: []perigee.NodeID{"wdc-1", "ams-1"}, policy: perigee.Policy{Max: 2}, want: "ams-1"},
 		"a container stays too":       {nodes: world, container: &perigee.Container{}, want: "wdc-1"},
 	} {
@@ -63,12 +67,14 @@ func TestFirstPrimaryHasANearMajority(t *testing.T) {
 			p.ID, p.Region, p.Containers.Arch = perigee.NodeID(id), perigee.Region(id[:3]), "amd64"
 			v.Observed.Nodes[p.ID] = p
 		}
+		v.Desired.Functions = map[string]*perigee.Function{"ledger": {Name: "ledger", Live: &perigee.Revision{ID: "r1"}}}
+		v.Observed.Nodes["syd-1"].Revisions = map[perigee.RevisionID]perigee.Warmth{"r1": perigee.Warm}
 		if c.planned == nil {
 			c.planned = []perigee.NodeID{"wdc-1", "syd-1"}
 		}
 
 		fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{Manifest: perigee.Manifest{Placement: c.policy, Container: c.container}}}
-		if got := withNearMajorityFirst(v, fn, c.planned, "fra"); got[0] != c.want || len(got) < 2 {
+		if got := orderForNewPrimary(v, fn, c.planned, "fra", false); got[0] != c.want || len(got) < 2 {
 			t.Errorf("%s: the order is %v, want %s and then the others", name, got, c.want)
 		}
 	}
