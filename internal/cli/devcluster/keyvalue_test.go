@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
 // A Rust component calls every function of wasi:keyvalue on the buckets of its manifest.
@@ -85,9 +86,9 @@ func TestDeployHealthCheckCanUseNewlyDeclaredBucket(t *testing.T) {
 		ok                     bool
 	}{
 		{"first", "[state.b]", spin, true},
-		{"stateless", "", devcluster.PassThroughModule, true},
+		{"stateless", "", string(wasmtest.Answer("ok")), true},
 		{"stateless", "[state.b]", spin, true},
-		{"moved", "placement = {pin = ['ams']}\n[state.a]", devcluster.PassThroughModule, true},
+		{"moved", "placement = {pin = ['ams']}\n[state.a]", string(wasmtest.Answer("ok")), true},
 		{"moved", "placement = {pin = ['fra', 'ams']}\n[state.b]", spin, true},
 		{"retried", "placement = {pin = ['ams']}\n[state.misspelt]", spin, false},
 		{"retried", "[state.b]", spin, true},
