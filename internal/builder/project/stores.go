@@ -18,7 +18,7 @@ func (p *Project) bindStores(bind func(kind, name, resource string)) {
 		case p.bindingByName(s.Binding).Name == "" && !p.hasVariable(s.Binding):
 			p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: s.Binding, Type: kind, Resource: s.Name})
 		case p.bindingByName(s.Binding).Type != kind && !source.IsPython(p.Manifest.Source):
-			p.warn("env.%s is already defined, so the %s is not available under that name", s.Binding, s)
+			p.lacksPart("env.%s is already defined, so it cannot be the binding of the %s too: rename one of them", s.Binding, s)
 		}
 	}
 }

@@ -21,17 +21,20 @@ func (p *Project) toleratedBindings() []string {
 	return slices.AppendSeq(slices.Clone(w.Ignore), maps.Keys(w.Bindings))
 }
 
-// applyWranglerAnalytics binds each dataset to the function's log, unless the project has a module for it.
+// applyWranglerAnalytics binds each dataset to the function's log, unless the project has a module for it. The log
+// does not last, so the owner has to accept that.
 func (p *Project) applyWranglerAnalytics(c *wrangler.Config) error {
 	for _, d := range c.Datasets {
-		if slices.Contains(p.toleratedBindings(), d.Binding) {
+		if _, isSupplied := p.Manifest.Wrangler.Bindings[d.Binding]; isSupplied {
 			continue
 		}
 
 		b := binding{Name: d.Binding, Type: bindAnalytics, Resource: cmp.Or(d.Dataset, d.Binding)}
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, b)
-		p.warn("the data points of %s go to the function's log, not to Analytics Engine: "+
-			"read them with `perigee logs`, or %s", d.Binding, wrangler.SupplyAdvice(d.Binding, "analytics-binding.ts"))
+		if !p.options.Dev && !slices.Contains(p.Manifest.Wrangler.Ignore, d.Binding) {
+			p.lacksPart("Perigee has no Analytics Engine, so the data points of %s would only be logged: accept that with "+
+				"wrangler.ignore = [%[1]q] in perigee.toml, or %s", d.Binding, wrangler.SupplyAdvice(d.Binding, "analytics-binding.ts"))
+		}
 	}
 	return nil
 }
