@@ -137,7 +137,7 @@ func TestCheckManifestNamesKeyOfEachInvalidValue(t *testing.T) {
 		{"outbound", func(m *M) {
 			m.Outbound = []string{"https://a.example", "http://10.0.0.1:8080", "https://*.a.example", "fn:b", "https://größe.example"}
 		}, "", ""},
-		{"outbound to any TCP host", func(m *M) { m.Outbound = []string{"tcp://*:443"} }, "outbound[0]", "first label"},
+		{"outbound to any TCP port", func(m *M) { m.Outbound = []string{"tcp://*:*"} }, "outbound[0]", "invalid port"},
 		{"outbound with a path", func(m *M) { m.Outbound = []string{"https://a.example", "https://b.example/x"} }, "outbound[1]", "no path"},
 		{"outbound twice", func(m *M) { m.Outbound = []string{"https://a.example", "https://A.example:443"} }, "outbound[1]", "duplicates outbound[0]"},
 		{"outbound too many", func(m *M) { m.Outbound = make([]string, 101) }, "outbound", "at most 100"},

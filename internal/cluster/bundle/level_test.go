@@ -171,3 +171,11 @@ func setSample(v reflect.Value, sample string) {
 		v.Set(reflect.ValueOf(number).Convert(v.Type()))
 	}
 }
+
+func TestRuleForAnyTCPHostWaitsForAllNodes(t *testing.T) {
+	for rule, waits := range map[string]bool{"tcp://*:443": true, "tcp://*.example.com:443": false, "*": false} {
+		if key := UnsupportedManifestKey(&perigee.Manifest{Outbound: []string{rule}}, uint32(feature.Base)); (key != "") != waits {
+			t.Errorf("%s: the unsupported key is %q", rule, key)
+		}
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -55,12 +56,15 @@ const (
 	AnyHTTPSHost = "https://*" // only over HTTPS
 )
 
-// IsAnyHost reports whether the rule is AnyHost or AnyHTTPSHost. Package egress limits these to public addresses, whatever
-// else the operator allows.
+// AnyTCPHost, followed by a port, allows TCP connections to that port of any public host.
+const AnyTCPHost = TCP + "://*:"
+
+// IsAnyHost reports whether the rule is AnyHost, AnyHTTPSHost or AnyTCPHost. Package egress limits these to public
+// addresses, whatever else the operator allows.
 func (r Rule) IsAnyHost() bool { return r.MatchSubdomains && r.Host == "" }
 
 // ParseRule reads an entry of a manifest: "https://host", "http://host:port", "https://*.host" (one label
-// or more in place of "*"), "tcp://host:port", "fn:<name>", AnyHost or AnyHTTPSHost.
+// or more in place of "*"), "tcp://host:port", "fn:<name>", AnyHost, AnyHTTPSHost or AnyTCPHost.
 func ParseRule(s string) (Rule, error) {
 	if len(s) > maxRuleBytes {
 		return Rule{}, fmt.Errorf("the origin has %d bytes: use at most %d", len(s), maxRuleBytes)
@@ -71,6 +75,13 @@ func ParseRule(s string) (Rule, error) {
 		return Rule{MatchSubdomains: true}, nil
 	case AnyHTTPSHost:
 		return Rule{Origin: Origin{Scheme: "https"}, MatchSubdomains: true}, nil
+	}
+	if port, ok := strings.CutPrefix(s, AnyTCPHost); ok {
+		n, err := strconv.ParseUint(port, 10, 16)
+		if err != nil || n == 0 {
+			return Rule{}, fmt.Errorf("%.80q: invalid port: use 1 to 65535", s)
+		}
+		return Rule{Origin: Origin{Scheme: TCP, Port: uint16(n)}, MatchSubdomains: true}, nil
 	}
 	if name, ok := strings.CutPrefix(s, Function+":"); ok {
 		if err := perigee.CheckLabel(name); err != nil {
@@ -92,7 +103,7 @@ func ParseRule(s string) (Rule, error) {
 		below, u.Host = true, rest
 	}
 	if strings.Contains(u.Host, "*") {
-		return Rule{}, fmt.Errorf(`%.80q: a "*" is allowed only as the first label of a host, like "https://*.example.com"; for any public host, write "*" or "https://*"`, s)
+		return Rule{}, fmt.Errorf(`%.80q: a "*" is allowed only as the first label of a host, like "https://*.example.com"; for any public host, write "*", "https://*" or "tcp://*:PORT"`, s)
 	}
 
 	o, err := fromURL(u)
@@ -119,6 +130,10 @@ func mayFollowWildcard(o Origin) bool {
 
 // Allows reports whether a request to o falls under the rule.
 func (r Rule) Allows(o Origin) bool {
+	if r.IsAnyHost() && r.Scheme == TCP {
+		// These names are never public, and a container reaches its bindings under the second kind.
+		return o.Scheme == TCP && o.Port == r.Port && !o.IsLoopback() && !strings.HasSuffix(o.Host, functionHostSuffix)
+	}
 	if r.IsAnyHost() {
 		return o.Scheme == "https" || (o.Scheme == "http" && r.Scheme == "")
 	}
@@ -126,6 +141,11 @@ func (r Rule) Allows(o Origin) bool {
 		return o.Scheme == r.Scheme && o.Port == r.Port && strings.HasSuffix(o.Host, "."+r.Host)
 	}
 	return o == r.Origin
+}
+
+// Named reports whether a rule allows o that is not one for any host. Only then do the operator's exceptions apply.
+func Named(rules []Rule, o Origin) bool {
+	return slices.ContainsFunc(rules, func(r Rule) bool { return !r.IsAnyHost() && r.Allows(o) })
 }
 
 // FromURL returns the origin of u. It rejects URLs whose host is ambiguous between parsers: those with user information, an
@@ -209,6 +229,8 @@ func (r Rule) String() string {
 	switch {
 	case r.IsAnyHost() && r.Scheme == "":
 		return AnyHost
+	case r.IsAnyHost() && r.Scheme == TCP:
+		return AnyTCPHost + strconv.Itoa(int(r.Port))
 	case r.IsAnyHost():
 		return AnyHTTPSHost
 	case r.MatchSubdomains:

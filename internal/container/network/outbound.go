@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -66,7 +67,7 @@ func (n *Network) destination(conn net.Conn) origin.Origin {
 }
 
 func (n *Network) forward(conn *net.TCPConn, to origin.Origin) error {
-	if n.allows(to, origin.TCP) {
+	if n.isPlainTCP(to) {
 		return n.relay(conn, conn, to)
 	}
 	isInternal := strings.HasSuffix(to.Host, internalSuffix)
@@ -94,6 +95,16 @@ func (n *Network) forward(conn *net.TCPConn, to origin.Origin) error {
 		return n.config.Egress.Authorize(to)
 	}
 	return n.forwardTLS(conn, r, to)
+}
+
+// isPlainTCP reports whether a connection is relayed as it is. An HTTP origin that the manifest names comes before a rule
+// for any TCP host, because only the former may have a private address.
+func (n *Network) isPlainTCP(to origin.Origin) bool {
+	isNamed := func(scheme string) bool {
+		return origin.Named(n.config.Egress.Rules(), origin.Origin{Scheme: scheme, Host: to.Host, Port: to.Port})
+	}
+	isHTTPOrigin := slices.ContainsFunc([]string{"https", "http", origin.HTTP2}, isNamed)
+	return isNamed(origin.TCP) || (n.allows(to, origin.TCP) && !isHTTPOrigin)
 }
 
 // isWebPort reports whether a destination is known to serve HTTP. A rule for any host also covers the ports of databases,

@@ -57,3 +57,35 @@ func TestAnyHostCoversOnlyPublicHTTPOrigins(t *testing.T) {
 		t.Error(`"https://*" allows plain HTTP`)
 	}
 }
+
+func TestAnyTCPHostCoversOnlyPublicAddressesOnItsPort(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer server.Close()
+	_, port, _ := net.SplitHostPort(server.Listener.Addr().String())
+	resolver := one("listed.test", "127.0.0.1")
+	resolver.sets["unlisted.test"] = resolver.sets["listed.test"]
+	e := newEgress(t, Config{Resolver: resolver, Guard: Guard{Allow: networks(t, server.Listener.Addr().String())}})
+	tr := newTransport(t, e, "tcp://*:"+port, "tcp://listed.test:"+port, "tcp://*:5432")
+
+	conn, err := tr.Dial(t.Context(), "listed.test:"+port)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.Close()
+	_, err = tr.Dial(t.Context(), "unlisted.test:"+port)
+	if denied, ok := errors.AsType[*DeniedError](err); !ok || denied.Rule != "loopback" {
+		t.Errorf("got %v, want a denial despite the operator's exception", err)
+	}
+
+	// These checks open no connection.
+	for o, want := range map[origin.Origin]bool{
+		{Scheme: origin.TCP, Host: "public.test", Port: 5432}:       true,
+		{Scheme: origin.TCP, Host: "public.test", Port: 22}:         false,
+		{Scheme: "https", Host: "public.test", Port: 5432}:          false,
+		{Scheme: origin.TCP, Host: "main.sql.internal", Port: 5432}: false,
+	} {
+		if err := tr.checkAllowed(o); (err == nil) != want {
+			t.Errorf("%s: got %v", o, err)
+		}
+	}
+}

@@ -42,10 +42,13 @@ func (t *Transport) DialOrigin(ctx context.Context, o origin.Origin) (conn net.C
 	}
 	defer beginSpan(ctx, o).End()
 	handshake := roundtrip.From(ctx).Begin(destinationOf(o))
-	if o.Scheme == origin.TCP {
-		conn, err = t.dial(ctx, &t.egress.guard, "tcp", o.Addr())
-	} else {
+	switch {
+	case o.Scheme != origin.TCP:
 		conn, err = t.dialHTTP(ctx, "tcp", o.Addr())
+	case origin.Named(t.outboundRules, o):
+		conn, err = t.dial(ctx, &t.egress.guard, "tcp", o.Addr())
+	default:
+		conn, err = t.dial(ctx, &t.egress.publicGuard, "tcp", o.Addr())
 	}
 	if err != nil {
 		return nil, t.recordFailure(err)

@@ -53,7 +53,7 @@ func TestUnlistedOriginsAreDenied(t *testing.T) {
 	if n := strings.Count(log.String(), "\n"); n != 1 || !strings.Contains(log.String(), "rule=not-listed") || !strings.Contains(log.String(), "function=f") {
 		t.Errorf("want one line, with function and rule: %s", log.String())
 	}
-	if _, err := e.Transport("f", []string{"tcp://*:1"}); err == nil {
+	if _, err := e.Transport("f", []string{"tcp://*"}); err == nil {
 		t.Error("an invalid entry is accepted")
 	}
 	if _, err := New(Config{Limits: Limits{MaxNodeConns: -1}}); err == nil {
