@@ -56,6 +56,22 @@ func TestOnlyScriptsOfTheProjectAreIncludedAutomatically(t *testing.T) {
 	}
 }
 
+func TestPackageThatPassesOnItsFolderGetsTheDataInIt(t *testing.T) {
+	p := bundleServer(t, map[string]string{
+		"app.js":                             "require('fs'); require('jobs/scripts'); require('addon')",
+		"node_modules/jobs/scripts/index.js": "module.exports = (client) => loader.load(client, __dirname)",
+		"node_modules/jobs/scripts/add.lua":  "",
+		"node_modules/jobs/scripts/old.js":   "",
+		"node_modules/addon/index.js":        "module.exports = findAddon(__dirname)",
+		"node_modules/addon/binding.cc":      "",
+	}, Options{})
+	for name, want := range map[string]bool{"jobs/scripts/add.lua": true, "jobs/scripts/old.js": false, "addon/binding.cc": false} {
+		if got := bytes.Contains(p.Files[scriptName], []byte(quoteJS("/node_modules/"+name)+`: "`)); got != want {
+			t.Errorf("%s: included %v, want %v", name, got, want)
+		}
+	}
+}
+
 func TestMissingDependencyFailsTheBuildOnlyIfItIsDeclared(t *testing.T) {
 	files := map[string]string{"app.js": "require('./store')", "store.js": "exports.open = () => require('driver')"}
 	if notes := strings.Join(bundleServer(t, files, Options{}).Notes, ""); !strings.Contains(notes, `"driver", so this call will throw`) {

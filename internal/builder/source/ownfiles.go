@@ -25,11 +25,14 @@ var (
 	locatedPathPattern = regexp.MustCompile(`(?:__dirname\d*|import\$meta\d*\.dirname)(?:((?:(?:,| \+)\s+"[^"\n]*")+)|\}(/[^$\x60\n]*))` +
 		`|__require\.resolve\(("\.[^"\n]*")|new URL\(("[^"\n]*"), import\$meta`)
 	listsOwnFolderPattern  = regexp.MustCompile(`readdir(Sync)?\)?\((\w+\.\w+\()?__dirname\d*\)?[,)]`)
+	passesOwnFolderPattern = regexp.MustCompile(`[(,]\s*__dirname\d*\)`)
 	computedResolvePattern = regexp.MustCompile(`__require\.resolve\([^"]`)
 	relativeStringPattern  = regexp.MustCompile(`"(\.\.?/[^"\n]*)"`)
 	stringPartPattern      = regexp.MustCompile(`(,?)\s*"([^"\n]*)"`)
 
 	scriptFilePattern = regexp.MustCompile(`\.[cm]?js$`)
+	// sourceFilePattern matches the files of a package that are not its data.
+	sourceFilePattern = regexp.MustCompile(`\.([cm]?[jt]sx?|md|flow)$`)
 	// unreadFilePattern matches the files of a package that only tools read.
 	unreadFilePattern = regexp.MustCompile(`\.(map|d\.[cm]?ts|node|exe)$`)
 )
@@ -68,7 +71,16 @@ func (p *resolver) addFilesReadBy(file string, code []byte, computes bool) (file
 	if !isPackage && !computes {
 		return nil
 	}
-	for _, name := range namedPaths(code) {
+	names := namedPaths(code)
+
+	// A package may pass its folder to a function that lists it. The top folder is more often passed to find an addon.
+	mayListFolder := isPackage && (filepath.Dir(file) != home || bytes.Contains(code, []byte("readdir")))
+	needsOnlyData := mayListFolder && !slices.Contains(names, ".") && passesOwnFolderPattern.Match(code)
+	if needsOnlyData {
+		names = append(names, ".")
+	}
+
+	for _, name := range names {
 		target := filepath.Join(filepath.Dir(file), name)
 		if isFile(target+".js") && !isFile(target) {
 			target += ".js"
@@ -81,6 +93,9 @@ func (p *resolver) addFilesReadBy(file string, code []byte, computes bool) (file
 			continue
 		}
 		for _, found := range sizes {
+			if needsOnlyData && name == "." && sourceFilePattern.MatchString(found.path) {
+				continue
+			}
 			if !slices.Contains(p.foundFiles, found.path) && !slices.Contains(p.includedFiles, found.path) {
 				if p.foundBytes+found.size > maxFoundBytes {
 					continue
