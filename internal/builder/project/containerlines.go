@@ -6,12 +6,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"os"
 	"path"
 	"path/filepath"
 	"regexp"
 	"runtime"
 	"slices"
 	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/builder/gobuild"
@@ -94,12 +97,16 @@ func (p *Project) describeNativeContainer(plan *containerPlan) string {
 	if plan == nil {
 		return ""
 	}
+	preparation := ""
+	if strings.Contains(plan.build, "uv pip install") {
+		preparation = "install a current uv (`pip install uv`), "
+	}
 	if p.choosesBuild && p.Manifest.Build != "" {
 		plan.build = p.Manifest.Build + " && " + plan.build
 	}
 
 	lines := p.linesOf(plan)
-	return "to run it in a container on amd64, " + p.containerSteps(lines)
+	return "to run it in a container on amd64, " + preparation + p.containerSteps(lines)
 }
 
 func (p *Project) describeDockerfile() string {
@@ -154,7 +161,7 @@ func (p *Project) findContainerLines(pkg packageFile, o output) []string {
 	}
 
 	switch {
-	case start.Program == "deno":
+	case start.Program == "deno", p.linksToOutsidePackages():
 		return nil
 	case script != "" && (!startsMissingFile || manager == "bun"):
 		plan.command = []string{manager, "run", script}
@@ -182,6 +189,16 @@ func (p *Project) findContainerLines(pkg packageFile, o output) []string {
 		lines = append(lines, "include = "+tomlList(slices.Compact(append([]string{"node_modules"}, ignored...))))
 	}
 	return lines
+}
+
+// linksToOutsidePackages reports whether node_modules has links that leave the project, as in a workspace. An image cannot
+// have them.
+func (p *Project) linksToOutsidePackages() bool {
+	packages, _ := doublestar.Glob(os.DirFS(p.realDir), "node_modules/{[^.@]*,@*/*}") // the pattern is valid
+	return slices.ContainsFunc(packages, func(name string) bool {
+		target, err := realPath(filepath.Join(p.realDir, name))
+		return err == nil && !source.Contains(p.realDir, target)
+	})
 }
 
 var otherManagerPattern = regexp.MustCompile(`\bpnpm (run )?`)

@@ -2,6 +2,8 @@ package project
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -116,5 +118,18 @@ func TestMissingHandlerAfterTheBuildDoesNotAskForABuild(t *testing.T) {
 	_, err := Load(project.write(t), Options{BuildStarted: time.Now()})
 	if err == nil || !strings.Contains(err.Error(), "check where the build writes") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestServerWithLinksIntoItsWorkspaceGetsNoLines(t *testing.T) {
+	dir := files{"index.js": listeningServer, "node_modules/@shop/other/index.js": "", "../store/index.js": ""}.write(t)
+	if offer := loadOrFail(t, dir, Options{}).containerOffer(); !strings.Contains(offer, "container.add") {
+		t.Fatalf("without a link: got %q", offer)
+	}
+	if err := os.Symlink(filepath.Join(dir, "..", "store"), filepath.Join(dir, "node_modules", "@shop", "store")); err != nil {
+		t.Skipf("needs symbolic links: %v", err)
+	}
+	if offer := loadOrFail(t, dir, Options{}).containerOffer(); offer != "" {
+		t.Errorf("got lines that a deploy refuses: %s", offer)
 	}
 }

@@ -30,6 +30,8 @@ func TestFailedStartNamesTheRuntimeThatFits(t *testing.T) {
 		"a Worker with threads": {files{"index.js": worker}, threads, noContainerLines},
 		"a Worker on V8":        {files{"index.js": worker, "perigee.toml": "runtime = 'v8'"}, typeError, ""},
 		"a server":              {files{"index.js": listeningServer}, typeError, nodeLine},
+		"a missing secret":      {files{"index.js": listeningServer}, "Error: SHOP_KEY is missing", ""},
+		"a server error":        {files{"index.js": worker}, "GET https://shop.localhost/: 503", ""},
 		"a server with keys":    {files{"index.js": listeningServer, "perigee.toml": "source = 'index.js'"}, typeError, "remove source, and put"},
 		"a Lambda handler":      {files{"index.js": "exports.handler = () => {}"}, typeError, ""},
 		"a broken start script": {preset, threads, noContainerLines},

@@ -107,28 +107,25 @@ var psycopg2SourcePattern = regexp.MustCompile(`(?m)^(name = ")?psycopg2([^-\w]|
 
 // LinuxInstallCommand returns a shell command that installs a project's dependencies and one more package, which may be "",
 // in the directory packages, for a series of Python on amd64. It returns "" if the project declares them in no known file.
+//
+// pip cannot do this: for another platform it refuses every package without a wheel, and it evaluates markers for the
+// machine on which it runs.
 func LinuxInstallCommand(dir, series, extra string) string {
-	pip := "python3 -m pip install -q --upgrade --target packages --only-binary :all: --python-version " + series +
-		" --platform manylinux_2_28_x86_64 --platform manylinux2014_x86_64 -r "
-	uv := "uv pip install -q --target packages --python-version " + series + " --python-platform x86_64-manylinux_2_28 -r "
-
-	const (
-		uvExport          = "uv export -q --frozen --no-dev --no-hashes --no-emit-project"
-		usePsycopg2Binary = "sed -e 's/^psycopg2-binary/psycopg2/' -e 's/^psycopg2/&-binary/'"
-	)
+	const export = "uv export -q --frozen --no-dev --no-hashes --no-emit-project"
+	install := "uv pip install -q --target packages --python-version " + series + " --python-platform x86_64-manylinux_2_28 -r "
 
 	var command string
 	switch {
 	case fileMatches(psycopg2SourcePattern, dir, requirementsFile):
-		command = usePsycopg2Binary + " " + requirementsFile + " | " + pip + "/dev/stdin"
+		command = "echo psycopg2 | " + install + requirementsFile + " --excludes - psycopg2-binary"
 	case exists(dir, requirementsFile):
-		command = pip + requirementsFile
+		command = install + requirementsFile
 	case fileMatches(psycopg2SourcePattern, dir, "uv.lock"):
-		command = uvExport + " | " + usePsycopg2Binary + " | " + uv + "-"
+		command = export + " --no-emit-package psycopg2 | " + install + "- psycopg2-binary"
 	case exists(dir, "uv.lock"):
-		command = uvExport + " | " + uv + "-"
+		command = export + " | " + install + "-"
 	case exists(dir, pyprojectFile):
-		command = uv + pyprojectFile
+		command = install + pyprojectFile
 	default:
 		return ""
 	}

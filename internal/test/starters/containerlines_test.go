@@ -10,7 +10,7 @@ import (
 var refusedServers = []starter{
 	{name: "refused-node", generate: "mkdir $NAME", check: checkPackageServer},
 	{name: "refused-go", generate: "mkdir $NAME", check: checkGoServerForLinux},
-	{name: "refused-pip", generate: "mkdir $NAME", check: checkPythonServerWithPip},
+	{name: "refused-pip", generate: "mkdir $NAME", check: checkPythonServerWithRequirements},
 	{name: "refused-uv", generate: "mkdir $NAME", check: checkPythonServerWithUV},
 }
 
@@ -49,12 +49,13 @@ if __name__ == "__main__":
     print("migrated")
 `
 
-func checkPythonServerWithPip(a *app) {
+func checkPythonServerWithRequirements(a *app) {
 	a.write(map[string]string{
 		"Procfile":         "web: MODE=live gunicorn web:app\nrelease: python web.py\n",
-		"requirements.txt": "gunicorn==23.0.0\npsycopg2==2.9.10\n",
+		"requirements.txt": "gunicorn==23.0.0\npsycopg2==2.9.10\ndocopt==0.6.2\n", // docopt has no wheel
 		"web.py":           psycopg2App,
 	})
+	a.installUV()
 	a.checkPrintedContainer("python313", "migrated", "live2.0")
 }
 
@@ -64,11 +65,15 @@ func checkPythonServerWithUV(a *app) {
 		"pyproject.toml": "[project]\nname = 'a'\nversion = '1'\nrequires-python = '>=3.9'\ndependencies = ['psycopg2-binary==2.9.10']\n",
 		"web.py":         psycopg2App,
 	})
-
-	tools := a.t.TempDir()
-	a.shell(`python3 -m venv "$1"; "$1/bin/pip" install -q uv==0.14.0; UV_PYTHON_DOWNLOADS=never "$1/bin/uv" lock -q`, tools)
-	a.t.Setenv("PATH", os.Getenv("PATH")+":"+filepath.Join(tools, "bin"))
+	a.installUV()
+	a.shell(`UV_PYTHON_DOWNLOADS=never uv lock -q`)
 	a.checkPrintedContainer("python313", "migrated", "live2.0")
+}
+
+func (a *app) installUV() {
+	tools := a.t.TempDir()
+	a.shell(`python3 -m venv "$1"; "$1/bin/pip" install -q uv==0.14.0`, tools)
+	a.t.Setenv("PATH", os.Getenv("PATH")+":"+filepath.Join(tools, "bin"))
 }
 
 func (a *app) write(files map[string]string) {
