@@ -6,6 +6,7 @@ import "syscall"
 
 // The errors, by their POSIX names.
 const (
+	EACCES        = syscall.EACCES
 	EADDRINUSE    = syscall.EADDRINUSE
 	EADDRNOTAVAIL = syscall.EADDRNOTAVAIL
 	EAFNOSUPPORT  = syscall.EAFNOSUPPORT

@@ -4,6 +4,7 @@ import "golang.org/x/sys/windows"
 
 // The errors, by their POSIX names.
 const (
+	EACCES        = windows.WSAEACCES
 	EADDRINUSE    = windows.WSAEADDRINUSE
 	EADDRNOTAVAIL = windows.WSAEADDRNOTAVAIL
 	EAFNOSUPPORT  = windows.WSAEAFNOSUPPORT
