@@ -90,6 +90,8 @@ func TestBundleGetsProjectCodeAndDataButNoCredentials(t *testing.T) {
 				".perigeeignore": "!.env\n!.git", ".env": "", ".ENV.prod": "", "alias": "-> .env", "key.pem": key, "key.der": string(der), "account.json": fmt.Sprintf("%q", key),
 				".git/config": "", "n/bundles/a": "", "n/genesis.rec": "", "py/pyvenv.cfg": "", "README.md": "-----BEGIN PRIVATE KEY-----\n...",
 			}},
+		{name: "examples and test keys need no warning", warning: "credentials): lib/z/key.pem;",
+			tree: files{".env.example": "A=", "lib/z/tests/key.pem": key, "lib/z/key.pem": key}},
 		{name: "backups cannot be included", include: "ls", want: "notes.backup", warning: "backup of Perigee data): alias, ls",
 			tree: files{"ls": "PGBAK\x00\x00\x01", "alias": "-> ls", "notes.backup": "text"}},
 		{name: "links", want: "a/x b/x", warning: "a/loop, b/loop, broken, outside",
