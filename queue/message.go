@@ -31,6 +31,7 @@ type Message struct {
 	Due    time.Time   `json:"due,omitzero"`     // time of the next attempt; zero means immediately
 	Tries  int         `json:"tries,omitempty"`  // failed attempts that count against the retry limit
 	Status int         `json:"status,omitempty"` // HTTP status of the last attempt, or 0
+	Leased bool        `json:"leased,omitempty"` // an attempt is in progress, and keeps moving Due
 	Body   []byte      `json:"-"`
 }
 

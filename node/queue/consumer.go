@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	defaultConcurrency            = 16                     // concurrent requests per queue, so that a slow message does not block others
-	maxConsumerSleep              = time.Minute            // limits each sleep, because the clock may be adjusted or the machine suspended
-	pollInterval                  = 200 * time.Millisecond // used while another process owns the storage and cannot signal writes
-	missingTriggerRecheckInterval = time.Second            // how often undeliverable messages are checked against the current triggers
+	defaultConcurrency = 16                     // concurrent requests per queue, so that a slow message does not block others
+	maxConsumerSleep   = time.Minute            // limits each sleep, because the clock may be adjusted or the machine suspended
+	pollInterval       = 200 * time.Millisecond // used while another process owns the storage and cannot signal writes
+	recheckInterval    = time.Second            // how often messages that await a trigger or the end of a lease are checked
 )
 
 // consumer delivers the messages of one queue. Only the goroutine of run changes its fields.
@@ -36,6 +36,7 @@ type consumer struct {
 	delayedMessages         queue.DueQueue
 	messagesAwaitingUpgrade map[string]time.Time // due times of messages that the previous process may still be delivering
 	messagesAwaitingTrigger map[string]time.Time // due times of messages that no active trigger receives
+	messagesAwaitingLease   map[string]time.Time // ends of the leases of messages that are being delivered, by any node
 	activeTriggers          []triggerset.Trigger
 	declaredTriggers        []triggerset.Trigger // the active and the paused triggers
 	batch                   deliveryRequest      // the request being filled
@@ -67,6 +68,7 @@ func newConsumer(r *Runner, j queueID, f *functionQueues) *consumer {
 		functionQueues:          f,
 		messagesAwaitingUpgrade: map[string]time.Time{},
 		messagesAwaitingTrigger: map[string]time.Time{},
+		messagesAwaitingLease:   map[string]time.Time{},
 		slotFreed:               make(chan struct{}, 1),
 		deliveryOutcomes:        make(chan *engine.Entry, maxDeliveryResultsPerWrite),
 		outcomeBytes:            semaphore.NewWeighted(maxPendingResultBytes),
@@ -103,6 +105,7 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 
 		// Get the channel before reading, so that no write in between is missed. It is nil during an upgrade and on a
 		// node without a replica, and then every round must read.
+		readAt := time.Now()
 		written := c.cfg.State.News(c.function)
 		var list []*engine.Entry
 		var err error
@@ -132,6 +135,9 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 		}
 		if written != nil && !more { // every write of the previous process has been read
 			c.rescheduleMessages(c.messagesAwaitingUpgrade)
+		}
+		if !more {
+			c.scheduleExpiredLeases(readAt)
 		}
 
 		c.sendDueMessages(ctx, func() bool { return more || mayHaveChanged(written) })
@@ -181,8 +187,8 @@ func (c *consumer) waitForWork(ctx context.Context, written <-chan struct{}) {
 	d := maxConsumerSleep
 	if written == nil {
 		d = pollInterval
-	} else if len(c.messagesAwaitingTrigger) > 0 {
-		d = missingTriggerRecheckInterval
+	} else if len(c.messagesAwaitingTrigger)+len(c.messagesAwaitingLease) > 0 {
+		d = recheckInterval
 	}
 	if next := c.delayedMessages.Next(); !next.IsZero() {
 		d = min(d, time.Until(next))
@@ -195,9 +201,12 @@ func (c *consumer) waitForWork(ctx context.Context, written <-chan struct{}) {
 func (c *consumer) scheduleMessage(ctx context.Context, e *engine.Entry, hold bool) {
 	delete(c.messagesAwaitingUpgrade, e.Key)
 	delete(c.messagesAwaitingTrigger, e.Key)
+	delete(c.messagesAwaitingLease, e.Key)
 	switch m, err := queue.Decode(e.Value); {
 	case err != nil:
 		c.log.Error("cannot decode message; leaving it in the queue", "function", c.function, "queue", c.queueName, "key", e.Key, "err", err)
+	case m.Leased:
+		c.messagesAwaitingLease[e.Key] = m.Due
 	case m.Due.After(time.Now()):
 		c.delayedMessages.Add(e.Key, m.Due)
 	case hold:
@@ -264,6 +273,7 @@ func (c *consumer) sendDueMessage(ctx context.Context) bool {
 // addToBatch puts a due message into a request. A message that has failed before is sent alone, because it may be
 // the reason that its batch failed.
 func (c *consumer) addToBatch(ctx context.Context, m storedMessage) {
+	m.Leased = false
 	t, ok := c.triggerForMessage(c.queueID, c.declaredTriggers, m.Message)
 	if !ok {
 		c.trackForWarnings(c.messageKeysWithoutTrigger, c.queueID, m.key)

@@ -41,10 +41,17 @@ const (
 // deliver sends one request to the function and records the outcome of each message.
 func (c *consumer) deliver(ctx, runnerCtx context.Context, r deliveryRequest) {
 	began := time.Now()
-	a := c.postWithOverloadRetry(ctx, runnerCtx, r)
-	if a == nil {
+	leased, endLease := c.withLease(runnerCtx, r.messages)
+	a := c.postWithOverloadRetry(ctx, leased, r)
+	postponed := endLease()
+	switch {
+	case a != nil:
+	case postponed && runnerCtx.Err() == nil: // the lease has run out, which is no fault of the messages
+		a = &trigger.Answer{Status: http.StatusServiceUnavailable}
+	default:
 		return // the next consumer delivers the messages
 	}
+
 	status, succeeded := a.Status, a.Status/100 == 2
 	var retries map[string]time.Duration
 	if r.Trigger.Batch > 0 && succeeded {

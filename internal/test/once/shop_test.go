@@ -22,17 +22,18 @@ import (
 // patience limits every wait. It is far more than a busy machine needs.
 const patience = 2 * time.Minute
 
-// shop is a cluster that runs testdata/shop, and the API that the function calls.
+// shop is a cluster that runs a project, and the API that the function calls.
 type shop struct {
 	*devcluster.Cluster
-	api *httptest.Server
+	project string
+	api     *httptest.Server
 
 	mu     sync.Mutex // guards visits, and the fields that the API sets in them
 	visits map[string]*visit
 }
 
 func startShop(t *testing.T, regions []perigee.Region) *shop {
-	s := &shop{visits: map[string]*visit{}}
+	s := &shop{project: "testdata/shop", visits: map[string]*visit{}}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /run/{id}/{region}", s.serveRun)
 	mux.HandleFunc("POST /wait/{id}", s.serveWait)
@@ -78,7 +79,7 @@ func (s *shop) runsOf(v *visit) []perigee.Region {
 
 // deploy returns when the rollout of a new revision begins.
 func (s *shop) deploy(t *testing.T, options admin.DeployOptions, cache perigee.Cache) {
-	p, err := project.Load(inputs.Copy(t, "testdata/shop"), project.Options{})
+	p, err := project.Load(inputs.Copy(t, s.project), project.Options{})
 	must(t, err)
 	archive, err := p.Pack(nil)
 	must(t, err)
