@@ -34,6 +34,13 @@ type Trigger struct {
 	Concurrency int `toml:"concurrency" json:"concurrency,omitempty"` // maximum deliveries in flight; default 16
 }
 
+// Jobs says how a client or a probe could reach the code of a function's triggers.
+type Jobs struct {
+	Paths     []string `json:"paths,omitempty"`      // paths that only triggers may request, relative to the first route
+	Unprobed  bool     `json:"unprobed,omitempty"`   // a request for the first route could run a job
+	LambdaOff bool     `json:"lambda_off,omitempty"` // Lambda.HTTP has defaulted to "off"
+}
+
 // Trigger kinds, as they appear in the Perigee-Trigger header.
 const (
 	TriggerCron    = "cron"

@@ -1,7 +1,12 @@
 package edgeproxy
 
 import (
+	"cmp"
+	"time"
+
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/jobs"
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 )
 
@@ -9,9 +14,9 @@ import (
 // idle timeout then ends a request only if it is the client that stalls, or if nobody may be waiting any more. A hop carries no
 // timeout in that case: the gateway cancels it.
 
-// isPatient reports whether the request may wait for as long as its client stays.
+// isPatient reports whether the request may wait for as long as its client stays, or a trigger for jobs.MaxWait.
 func (v *requestState) isPatient() bool {
-	if v.isTrigger() || !defaults.IsPatient(&v.fn.Live.Manifest) {
+	if !defaults.IsPatient(&v.fn.Live.Manifest) {
 		return false
 	}
 	if v.rollout == nil {
@@ -25,15 +30,28 @@ func (v *requestState) isPatient() bool {
 	return true
 }
 
+// triggerTimeout returns how long a trigger's request may be silent, or 0 if there is no limit.
+func (v *requestState) triggerTimeout() time.Duration {
+	m := &v.fn.Live.Manifest
+	limit := jobs.Timeout(m)
+
+	// A container or V8 may have to start first, and its worker counts the timeout from then. V8 gets the default startup time.
+	if limit > 0 && m.NeedsSandbox() {
+		limit += cmp.Or(m.Container, &perigee.Container{}).StartupTimeout()
+	}
+	return limit
+}
+
 // outlastedTimeout reports whether only patience has kept a request from timing out.
 func (v *requestState) outlastedTimeout() bool {
 	idle := v.stallGuard.idleCtx
 	return idle != nil && idle.wasExcused.Load()
 }
 
-// clientIsWaiting reports whether the client is present and has done its part. Any goroutine may call it.
+// clientIsWaiting reports whether the client is present and has done its part. A trigger has no client. Any goroutine may
+// call it.
 func (v *requestState) clientIsWaiting() bool {
-	if v.stallGuard.writing.Load() || v.isWaitingForClientBody() {
+	if v.isTrigger() || v.stallGuard.writing.Load() || v.isWaitingForClientBody() {
 		return false
 	}
 	if !v.stallGuard.isHTTP1 || v.clientSession == nil {

@@ -61,17 +61,19 @@ type ignoredDeadline struct{}
 
 func (ignoredDeadline) SetReadDeadline(time.Time) error { return nil }
 
-func TestOnlyClientsOfTheNewDefaultGetNoDeadline(t *testing.T) {
+func TestOnlyAWrittenTimeoutSetsADeadline(t *testing.T) {
 	for name, tt := range map[string]struct {
 		edit     func(*perigee.Manifest)
 		trigger  bool
 		deadline bool
 	}{
-		"the default":          {edit: func(*perigee.Manifest) {}},
-		"a cached function":    {edit: func(m *perigee.Manifest) { m.Cache.Enabled = true }},
-		"a trigger":            {edit: func(*perigee.Manifest) {}, trigger: true, deadline: true},
-		"an explicit timeout":  {edit: func(m *perigee.Manifest) { m.Limits.ExplicitTimeout = true }, deadline: true},
-		"a different duration": {edit: func(m *perigee.Manifest) { m.Limits.Timeout *= 2 }, deadline: true},
+		"the default":              {edit: func(*perigee.Manifest) {}},
+		"a cached function":        {edit: func(m *perigee.Manifest) { m.Cache.Enabled = true }},
+		"a trigger":                {edit: func(*perigee.Manifest) {}, trigger: true},
+		"a trigger with a timeout": {edit: func(m *perigee.Manifest) { m.Limits.ExplicitTimeout = true }, trigger: true, deadline: true},
+		"a raised timeout":         {edit: func(m *perigee.Manifest) { m.Limits.Timeout, m.Limits.RaisedTimeout = 2*m.Limits.Timeout, true }},
+		"an explicit timeout":      {edit: func(m *perigee.Manifest) { m.Limits.ExplicitTimeout = true }, deadline: true},
+		"a different duration":     {edit: func(m *perigee.Manifest) { m.Limits.Timeout *= 2 }, deadline: true},
 	} {
 		for _, how := range []way{here, fakeHop} {
 			t.Run(name+","+string(how), func(t *testing.T) {

@@ -329,10 +329,8 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 	r := v.clientRequest
 	ctx, cancel := r.Context(), context.CancelFunc(func() {})
 	limit := time.Duration(v.fn.Live.Manifest.Limits.Timeout)
-
-	// NeedsSandbox means a container or V8, whose process may have to start first. V8 gets the default startup time.
-	if m := &v.fn.Live.Manifest; limit > 0 && m.NeedsSandbox() && v.isTrigger() { // the worker counts the timeout from readiness
-		limit += cmp.Or(m.Container, &perigee.Container{}).StartupTimeout()
+	if v.isTrigger() {
+		limit = v.triggerTimeout()
 	}
 	if limit > 0 && v.isSignedURL() { // a limit for the function's code must not end a transfer that pauses
 		limit = max(limit, v.proxy.cfg.StallTimeout)

@@ -57,6 +57,7 @@ type resident struct {
 	runningSince atomic.Int64 // Unix nanoseconds at which the guest woke or took its event; 0 while it waits
 	lastEvent    atomic.Int64 // Unix nanoseconds
 	shortages    atomic.Int64 // times that the node has denied it memory
+	triggers     atomic.Int32 // requests of triggers that are in progress
 
 	awaitsOnlyEvents atomic.Bool // the guest is waiting, and has no timers or I/O
 	droppedWithWork  atomic.Bool
@@ -363,6 +364,7 @@ func (s *resident) supervise() {
 	timer := time.NewTimer(busyInterval)
 	defer timer.Stop()
 	var busy <-chan struct{} // nil while the timer runs for busyInterval
+	var overdue <-chan time.Time
 	for stopping := s.mailbox.Stopping(); ; {
 		select {
 		case <-s.ended:
@@ -373,8 +375,13 @@ func (s *resident) supervise() {
 			}
 		case <-stopping:
 			// The guest has stopTime to end by itself.
-			stopping = nil
-			defer time.AfterFunc(stopTime, func() { s.kill(errResidentStopped) }).Stop()
+			stopping, overdue = nil, time.After(stopTime)
+		case <-overdue:
+			if s.triggers.Load() > 0 { // their own timeout ends them
+				overdue = time.After(stopTime)
+			} else {
+				s.kill(errResidentStopped)
+			}
 		case <-busy:
 			busy = nil
 			timer.Reset(busyInterval)

@@ -91,6 +91,10 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	if started {
 		q.result.Start = StartImage
 	}
+	if isTrigger(req) {
+		q.resident.triggers.Add(1)
+		defer q.resident.triggers.Add(-1)
+	}
 	q.metered, _ = w.(Metered) // such a writer reads the usage while the request runs
 
 	// A request that waits too long behind others is withdrawn before its deadline: see maxQueuedShare.

@@ -59,7 +59,6 @@ Its index.js is:
 
     export default {
       async fetch(request, env) {
-        if (request.method !== 'POST') return new Response('ok'); // a deploy's health check
         const { state, severity, message } = await request.json();
         return fetch(env.CHAT_URL, {
           method: 'POST',

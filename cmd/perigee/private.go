@@ -50,15 +50,6 @@ func printInheritedCallers(w io.Writer, production, m *perigee.Manifest) {
 	}
 }
 
-// privateHint suggests making a function private if it has triggers and nothing shows that it needs a URL.
-func privateHint(m *perigee.Manifest) string {
-	needsURL := func(t perigee.Trigger) bool { return t.Webhook != "" || t.Key != "" }
-	if !m.Private && len(m.On) > 0 && len(m.Routes) == 0 && m.Files == "" && !slices.ContainsFunc(m.On, needsURL) {
-		return fmt.Sprintf("%s has a public URL; if only its triggers should run it, add `private = true` at the top of perigee.toml", m.Name)
-	}
-	return ""
-}
-
 // formatURLs lists a function's URLs for a table.
 func formatURLs(f *admin.FunctionStatus) string {
 	if f.Live.Manifest.Private {

@@ -35,21 +35,17 @@ func init() {
 	mux.HandleFunc("GET /{$}", showDigest)
 	mux.HandleFunc("GET /health", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("POST /notes", enqueueNote)
-	mux.HandleFunc("POST /collect", requireTrigger("queue", storeNote))
-	mux.HandleFunc("POST /nightly", requireTrigger("cron", sendBatch))
-	mux.HandleFunc("POST /continue", requireTrigger("queue", sendBatch))
+	mux.HandleFunc("POST /collect", job(storeNote))
+	mux.HandleFunc("POST /nightly", job(sendBatch))
+	mux.HandleFunc("POST /continue", job(sendBatch))
 	guest.Serve(mux)
 }
 
 func main() {} // main does not run in a function
 
-// requireTrigger restricts a handler to one kind of trigger. Gateways strip the header from client requests.
-func requireTrigger(trigger string, h func(context.Context, *http.Request) error) http.HandlerFunc {
+// job adapts the handler of a trigger. Only triggers can request its path.
+func job(h func(context.Context, *http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("Perigee-Trigger") != trigger {
-			http.Error(w, "this path accepts only trigger requests", http.StatusForbidden)
-			return
-		}
 		if err := h(r.Context(), r); err != nil {
 			log.Print(err)
 			http.Error(w, "try again later", http.StatusServiceUnavailable) // a 503 makes Perigee send the trigger request again

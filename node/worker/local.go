@@ -88,6 +88,10 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		return res, nil
 	}
 
+	if l.refusesJob(h, w, r) {
+		return res, nil
+	}
+
 	spent := timeline.From(ctx)
 	spent.Enter(timeline.Queue)
 

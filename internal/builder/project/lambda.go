@@ -48,6 +48,7 @@ const defaultSQSBatchSize = 10 // as in AWS Lambda
 type lambdaStack struct {
 	*Project
 	variables map[string]string
+	resources yamlValue // those of CloudFormation, by name
 
 	// These variables are reported together, after the obstacles that no setting removes.
 	computed, conflicting map[string]bool
@@ -101,6 +102,7 @@ func (p *Project) detectLambda() error {
 // applyLambdaTemplate adds a template's handlers, routes, triggers and variables.
 func (p *Project) applyLambdaTemplate(t *lambdaTemplate) error {
 	stack := &lambdaStack{Project: p, variables: map[string]string{}, computed: map[string]bool{}, conflicting: map[string]bool{}}
+	stack.resources = t.root.get("Resources").orElse(t.root.get("resources", "Resources"))
 	apply, keys := stack.applyServerless, serverlessKeys
 	if t.isSAM {
 		apply, keys = stack.applySAM, samKeys
@@ -177,11 +179,8 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 	if s.pythonImportRoot != "" && s.platform.Functions != nil {
 		return handlerRef{}, errors.New("the functions use both Node.js and Python: deploy them separately")
 	}
-	limits := s.Manifest.Limits
-	needsTime := limits.Timeout == perigee.DefaultTimeout && time.Duration(timeoutSeconds)*time.Second > time.Duration(limits.Timeout)
-	needsMemory := limits.Memory == perigee.DefaultMemory && perigee.Bytes(memoryMB)*perigee.MiB > limits.Memory
-	if s.Manifest.Container == nil && (needsTime || needsMemory) {
-		s.warn("%s has a higher timeout or memory size than Perigee's default: set [limits] in perigee.toml if it needs them", handler)
+	if s.Manifest.Container == nil { // see applyTemplateLimits
+		s.raiseLimits(time.Duration(timeoutSeconds)*time.Second, memoryMB)
 	}
 	return to, nil
 }
@@ -253,7 +252,7 @@ func (s *lambdaStack) addSchedule(to handlerRef, function, expression, zone, inp
 	if err = cmp.Or(err, checkCron(t)); err != nil {
 		return fmt.Errorf("schedule %q: %w", expression, err)
 	}
-	s.addTrigger(t, trigger{Name: expression, LambdaHandler: to, Input: input})
+	s.addTrigger(t, trigger{Name: expression, LambdaHandler: to, Input: input, isSeparate: true})
 	return nil
 }
 
@@ -267,11 +266,17 @@ func (s *lambdaStack) addQueue(to handlerRef, arn yamlValue, batch int) error {
 	if name == "" || strings.ContainsAny(name, "${}") {
 		return errors.New("cannot determine the name of the SQS queue: use a literal ARN or GetAtt")
 	}
-	s.warn("the SQS queue %s becomes the unordered Perigee queue %q: messages that are sent to AWS do not arrive there", name, toDNSLabel(name))
+
+	declared := s.resources.get(name, "Properties")
+	if strings.HasSuffix(name, ".fifo") || strings.EqualFold(declared.get("FifoQueue").text(), "true") {
+		return fmt.Errorf("%s is a FIFO queue, but Perigee's queues deliver in no particular order: if the handler does not need the order, name a standard queue", name)
+	}
+
+	s.warn("the SQS queue %s becomes the Perigee queue %q: messages that are sent to AWS do not arrive there", name, toDNSLabel(name))
 	s.addTrigger(perigee.Trigger{
 		Queue: toDNSLabel(name),
 		Path:  "/queues/" + toDNSLabel(name),
 		Batch: cmp.Or(batch, defaultSQSBatchSize),
-	}, trigger{Name: name, LambdaHandler: to})
+	}, trigger{Name: name, LambdaHandler: to, isSeparate: true})
 	return nil
 }

@@ -219,7 +219,8 @@ func applyTemplateLimits(limits *perigee.Limits, functions []templateFunction, i
 // completeLambdaContainer names the function, and records how nodes turn its requests into events.
 func (p *Project) completeLambdaContainer() error {
 	m := p.Manifest
-	events := &perigee.LambdaEvents{HTTP: m.Lambda.HTTP}
+	p.jobs.isLambda = true
+	events := &perigee.LambdaEvents{HTTP: p.lambdaHTTP()}
 	for _, r := range p.jsRuntimeConfig.Lambda.Routes {
 		if events.HTTP != "off" {
 			events.Routes = append(events.Routes, perigee.LambdaRoute{

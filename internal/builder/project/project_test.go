@@ -74,13 +74,13 @@ func TestManifestIsDerivedForEachProjectKind(t *testing.T) {
 		want  []string // a leading "!" means that the text must be absent
 	}{
 		"wrangler with a manifest": {files{
-			"wrangler.jsonc": "\ufeff" + `{"name": "Shop_1", "main": "src/index.ts", "vars": {"A": "1", "B": "1", "J": [1]}, "d1_databases": [], "limits": {"cpu_ms": 1},
+			"wrangler.jsonc": "\ufeff" + `{"name": "Shop_1", "main": "src/index.ts", "vars": {"A": "1", "B": "1", "J": [1]}, "d1_databases": [], "limits": {"cpu_ms": 1, "subrequests": 1},
 				"kv_namespaces": [{"binding": "USER_DATA"}], "triggers": {"crons": ["0 1 * * 2-6/2,1"]}, "ai": {"binding": "AI"},
 				"queues": {"producers": [{"binding": "OUT", "queue": "mail"}], "consumers": [{"queue": "jobs", "max_retries": 0}]},} // end`,
 			"perigee.toml": "env.B = '2'\r\nplacement.residency = ['eu27']\r\nwrangler = {ignore = ['AI'], queues = {mail = 'mailer'}}",
 			".dev.vars":    "TOKEN=local-value", "src/index.ts": worker,
 		}, "src/index.ts", []string{`"name":"shop-1"`, `"env":{"A":"1","B":"2","J":"[1]"}`, `"user-data":{}`, `0 1 * * 1-5/2,0`, `"retry":-1,"batch":10`, "fn:mailer", "eu27",
-			"limits is ignored", ".dev.vars sets TOKEN", "!local-value", `"USER_DATA": Perigee.KVNamespace`, `"JOBS": Perigee.Queue`}},
+			"limits.subrequests is ignored", ".dev.vars sets TOKEN", "!local-value", `"USER_DATA": Perigee.KVNamespace`, `"JOBS": Perigee.Queue`}},
 		"python reference":         {files{"perigee.toml": "source = 'shop.web:api'", "src/shop/web.py": "", ".env": ""}, "", []string{`"source":"src/shop/web.py"`, "credentials): .env"}},
 		"python file in a package": {files{"manage.py": "", "site1/__init__.py": "", "site1/wsgi.py": ""}, "site1/wsgi.py", []string{`"source":"site1/wsgi.py"`, `"name":"my-app"`}},
 		"python with a front end":  {files{"requirements.txt": "", "app.py": "", "src/index.js": ""}, "", []string{`"source":"app.py"`}},

@@ -135,7 +135,7 @@ var knownKeys = strict.Table{
 	"cloudchamber":      strict.Ignored("deploy a container as a function of its own (docs/write/containers.md)"),
 	"connect":           strict.Ignored("clients reach a function only through HTTP and WebSockets, so connect() is never called"),
 	"compliance_region": strict.Ignored("use placement.residency in perigee.toml"),
-	"limits":            strict.Ignored("use [limits] in perigee.toml"),
+	"limits":            strict.Table{"cpu_ms": strict.Accepted, "subrequests": strict.Ignored("Perigee does not count them")},
 	"tail_consumers streaming_tail_consumers": strict.Ignored("use `perigee logs`"),
 
 	// Most of these keys concern Cloudflare's dashboard, but a destination would wait for data that never arrives.

@@ -62,12 +62,18 @@ type Config struct {
 	EmailSenders []EmailSender               `json:"send_email"`
 	Queues       Queues                      `json:"queues"`
 	Triggers     struct{ Crons []string }    `json:"triggers"`
+	Limits       Limits                      `json:"limits"`
 	Version      Binding                     `json:"version_metadata"`
 
 	DurableObjects struct{ Bindings []ObjectBinding } `json:"durable_objects"`
 	Migrations     []Migration                        `json:"migrations"`
 	Exports        map[string]Export                  `json:"exports"`
 	Workflows      []Workflow                         `json:"workflows"` // followed by those of Exports
+}
+
+// Limits has the limits of a Worker that apply here.
+type Limits struct {
+	CPUMillis int `json:"cpu_ms"`
 }
 
 // Build configures a custom build.

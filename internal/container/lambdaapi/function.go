@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/jobs"
 )
 
 // These limits are those of AWS Lambda.
@@ -25,16 +26,18 @@ const (
 
 // Function is the immutable configuration of a revision.
 type Function struct {
-	name     string
-	memory   perigee.Bytes
-	timeout  time.Duration
-	taskRoot string               // this applies if the image names none
-	events   perigee.LambdaEvents // its routes are sorted by precedence
+	name           string
+	memory         perigee.Bytes
+	timeout        time.Duration
+	triggerTimeout time.Duration
+	taskRoot       string               // this applies if the image names none
+	events         perigee.LambdaEvents // its routes are sorted by precedence
 }
 
 // NewFunction reads the manifest of a container.
 func NewFunction(m *perigee.Manifest) *Function {
 	f := &Function{name: m.Name, memory: m.Limits.Memory, timeout: cmp.Or(time.Duration(m.Limits.Timeout), maxTimeout)}
+	f.triggerTimeout = cmp.Or(jobs.Timeout(m), maxTimeout)
 	f.taskRoot = "/var/task"
 	if m.Container.Add != "" {
 		f.taskRoot = "/app"

@@ -87,6 +87,10 @@ func (in *Instance) Ready(ctx context.Context) error {
 // client leaves. A handler that exceeds the timeout makes the instance unusable.
 func (in *Instance) Invoke(ctx context.Context, w http.ResponseWriter, e *Event) error {
 	timeout := in.function.timeout
+	if e.request.Header.Get(headerTrigger) != "" {
+		timeout = in.function.triggerTimeout
+	}
+
 	call := &invocation{
 		Event:    e,
 		id:       cmp.Or(e.request.Header.Get(headerRequestID), rand.Text()),

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/jobs"
 	"github.com/perigee-edge/perigee/internal/container/lambdaapi"
 	"github.com/perigee-edge/perigee/internal/container/sandbox"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
@@ -47,7 +48,7 @@ func (p *pool) invoke(ctx context.Context, w http.ResponseWriter, r *http.Reques
 		a.Accept()
 	}
 	x := &exchange{ResponseWriter: w, pool: p, began: time.Now()}
-	if limit := time.Duration(p.manifest.Limits.Timeout); limit > 0 && r.Header.Get("Perigee-Trigger") != "" {
+	if limit := jobs.Timeout(p.manifest); limit > 0 && r.Header.Get("Perigee-Trigger") != "" {
 		ctx, x.timeout = withTriggerTimeout(ctx, limit)
 		defer x.timeout.stop()
 	}

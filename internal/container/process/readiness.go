@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/jobs"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
@@ -30,7 +31,7 @@ func (s *server) awaitApp(ctx context.Context, began time.Time) error {
 	p := s.instance.pool
 	check := s.checkHealth
 	if p.manifest.Health == "" {
-		if !defaults.ProbesAsClient(p.manifest) {
+		if !defaults.ProbesAsClient(p.manifest) || !jobs.MayProbe(p.manifest) {
 			return nil
 		}
 		check = s.checkRoute

@@ -3,9 +3,11 @@ package process
 import (
 	"context"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/cluster/jobs"
 )
 
-// triggerTimeout applies limits.timeout to a trigger from the moment at which it has an instance. The gateway cannot see that
+// triggerTimeout applies jobs.Timeout to a trigger from the moment at which it has an instance. The gateway cannot see that
 // moment, so it allows container.startup in addition.
 type triggerTimeout struct {
 	limit  time.Duration
@@ -30,4 +32,12 @@ func (t *triggerTimeout) restart() {
 func (t *triggerTimeout) stop() {
 	t.timer.Stop()
 	t.cancel(nil)
+}
+
+// drainTime returns how long a retired instance has to finish its requests.
+func (p *pool) drainTime() time.Duration {
+	if len(p.manifest.On) == 0 {
+		return drainTimeout
+	}
+	return max(drainTimeout, jobs.MaxWait, jobs.Timeout(p.manifest))
 }

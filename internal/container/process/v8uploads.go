@@ -93,8 +93,8 @@ func (x *exchange) awaitLane(ctx context.Context, lane *semaphore.Weighted, part
 
 // uploadWait leaves the handler half of the timeout, because a 504 does not tell the client whether its upload was stored.
 func (x *exchange) uploadWait() time.Duration {
-	m, isTrigger := x.pool.manifest, x.timeout != nil
-	if m.Limits.Timeout == 0 || (defaults.IsPatient(m) && !isTrigger) {
+	m := x.pool.manifest
+	if m.Limits.Timeout == 0 || defaults.IsPatient(m) {
 		return maxUploadWait
 	}
 	return min(time.Duration(m.Limits.Timeout)/2, maxUploadWait)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/jobs"
 	"github.com/perigee-edge/perigee/internal/ops/preupgrade"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -25,6 +26,11 @@ var deployReasons = []deployReason{
 		},
 		fault:  "was deployed with the defaults of a release before 0.10, but runs with the current ones (see CHANGELOG.md)",
 		remedy: "check that it works, set `compatibility = \"0.10\"` in perigee.toml",
+	},
+	{
+		applies: func(_ *Snapshot, fn *perigee.Function) bool { return jobs.MayBeOpen(&fn.Live.Manifest) },
+		fault:   "may let visitors run the code of its triggers",
+		remedy:  "set `private = true` or give each trigger a `path` that no page or form uses (for a Lambda handler, set `lambda.http`)",
 	},
 }
 

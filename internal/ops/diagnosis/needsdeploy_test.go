@@ -30,3 +30,15 @@ func TestStatusNamesTheFunctionsWithOlderDefaults(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestStatusNamesTheFunctionsWhoseJobsMayBeOpen(t *testing.T) {
+	on := []perigee.Trigger{{Cron: "@daily"}}
+	got := namedForDeploy("private = true",
+		perigee.Manifest{Name: "closed", On: on, Jobs: &perigee.Jobs{}},
+		perigee.Manifest{Name: "open", On: on},
+		perigee.Manifest{Name: "private", On: on, Private: true},
+	)
+	if !slices.Equal(got, []string{"open"}) {
+		t.Errorf("got %v", got)
+	}
+}

@@ -64,7 +64,7 @@ func checkGoClient(a app) {
 func checkPythonClient(a app) {
 	must(a.t, os.CopyFS(filepath.Join(a.dir, "dist"), os.DirFS("testdata")))
 	a.editManifest(`app\.handler`, "events.handler")
-	a.editManifest(`\z`, "[limits]\ntimeout = '10s'\n[[on]]\nqueue = 'jobs'\npath = '/jobs'\nbatch = 5\n[[on]]\ncron = '0 0 1 1 *'\npath = '/yearly'\n")
+	a.editManifest(`\z`, "[lambda]\nhttp = '2.0'\n[limits]\ntimeout = '10s'\n[[on]]\nqueue = 'jobs'\npath = '/jobs'\nbatch = 5\n[[on]]\ncron = '0 0 1 1 *'\npath = '/yearly'\n")
 	must(a.t, a.deploy("--no-build"))
 
 	a.expect("/context", 200, "python 512 arn:aws:lambda:wdc:000000000000:function:python True")
