@@ -173,7 +173,7 @@ func (n *Node) command(ctx context.Context, program string, args []string) *exec
 	c := exec.CommandContext(ctx, program, args...)
 	c.Dir = n.Dir
 	home := filepath.Join(n.Dir, "home")
-	c.Env = append(append(os.Environ(), "HOME="+home, "PERIGEE_HOME="+home, "PATH="+filepath.Dir(n.lab.cfg.Binary)+":"+os.Getenv("PATH")), n.lab.cfg.Env...)
+	c.Env = append(append(os.Environ(), "HOME="+home, "PERIGEE_HOME="+home, "PERIGEE_YES=1", "PATH="+filepath.Dir(n.lab.cfg.Binary)+":"+os.Getenv("PATH")), n.lab.cfg.Env...)
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // sent when the namespace's thread exits
 	c.WaitDelay = 2 * time.Second                                    // child processes may keep the output pipes open
 	return c

@@ -29,11 +29,11 @@ func (l Listeners) Flags() []string {
 	return []string{"--listen", l.Mesh, "--https", l.HTTPS, "--http", l.HTTP, "--admin-http", l.Admin}
 }
 
-// Command returns a command that does not see the user's own contexts and keys.
+// Command returns a command that does not see the user's own contexts and keys, and may destroy data.
 func (n Node) Command(ctx context.Context, args ...string) *exec.Cmd {
 	c := exec.CommandContext(ctx, n.Program, args...)
 	c.Dir = n.Dir
-	c.Env = slices.Concat(c.Environ(), []string{"PERIGEE_HOME=" + filepath.Join(n.Dir, "home")}, n.Env)
+	c.Env = slices.Concat(c.Environ(), []string{"PERIGEE_HOME=" + filepath.Join(n.Dir, "home"), "PERIGEE_YES=1"}, n.Env)
 	return c
 }
 

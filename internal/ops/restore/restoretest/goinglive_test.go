@@ -2,15 +2,18 @@ package restoretest
 
 import (
 	"fmt"
+	"net/http"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -139,4 +142,25 @@ func TestRestoreReturnsToATimeBeforeAClassOfObjects(t *testing.T) {
 	w.contains(fmt.Sprint(err), "would become unreachable")
 	w.must(w.restoring(backup)())
 	w.expect(first, "old")
+}
+
+func TestDeployKeyCannotPassARevisionOffAsRestored(t *testing.T) {
+	w := newWorld(t, devcluster.Config{})
+	w.deploy("")
+	token, err := w.operator.CreateToken(w.ctx, admin.TokenSpec{Kind: record.TokenDeploy, Scope: record.Scope{Functions: []string{"shop"}}})
+	w.must(err)
+	login, err := join.Login(w.ctx, token)
+	w.must(err)
+
+	fn := w.function()
+	m := fn.Live.Manifest
+	m.State = map[string]perigee.Bucket{"prices": {Function: "catalog"}}
+	deployer := *w.operator
+	deployer.Key = login.Key
+	w.operator = &deployer
+	revision := w.sign(&record.Revision{Manifest: m, Bundle: fn.Live.Bundle, Size: fn.Live.Size, Message: group.RestoredMessage(fn.Live)}, nil)
+	pointer := w.sign(&record.Pointer{Function: "shop", Revision: record.ID(revision)}, fn.Heads)
+
+	_, err = deployer.Client.Deploy(w.ctx, revision, pointer, http.NoBody, nil)
+	w.contains(fmt.Sprint(err), "belongs to catalog, which is not deployed")
 }
