@@ -44,9 +44,10 @@ func TestFolderObeysDockerIgnore(t *testing.T) {
 func TestAddedDatabaseIsNamed(t *testing.T) {
 	a, base := newAuthor(t), imagetest.Layout(t, small(t))
 	a.write("db.sqlite3", "")
-	a.pack(base, "add = '.'\nscratch = ['/app/db']").wantNote(t, `the database "/app/db.sqlite3"`)
-	if notes := a.pack(base, "add = '.'\nscratch = ['/app/']").Notes; len(notes) > 0 {
-		t.Errorf("got the notes %q", notes)
+	a.write("shop.db", "SQLite format 3\x00")
+	a.write("countries.db", "another format")
+	if got := a.pack(base, "add = '.'").Volumes; !slices.Equal(got, []string{"/app/db.sqlite3", "/app/shop.db"}) {
+		t.Errorf("got the volumes %q", got)
 	}
 }
 

@@ -72,7 +72,11 @@ func (p *Project) warnAboutDjango(settingsFile string, code []byte, databases []
 	if djangoDebugPattern.Match(code) {
 		closing = "Before the site is public, also turn DEBUG off and replace SECRET_KEY. " + closing
 	}
-	p.warn("this Django project needs more settings:\n- %s%s%s\n%s",
+	report := p.warn
+	if len(databases) > 0 {
+		report = p.refuseDeploy
+	}
+	report("this Django project needs more settings:\n- %s%s%s\n%s",
 		strings.Join(problems, "\n- "), additionToManifest(manifest), additionTo("the end of "+settingsFile, settings), closing)
 }
 
@@ -97,16 +101,17 @@ func (p *Project) localPython() string {
 	return "python3"
 }
 
-// warnAboutDjangoContainer reports a SQLite database that the node would not notice. The release command migrates a file
+// checkDjangoContainer refuses a SQLite database that the node would not notice. The release command migrates a file
 // in an instance of its own, so the server's file stays empty.
-func (p *Project) warnAboutDjangoContainer() {
+func (p *Project) checkDjangoContainer() {
 	names, _ := fs.Glob(os.DirFS(p.Dir), "*/settings.py") // the pattern is valid
 	for _, name := range names {
 		code, _ := strict.ReadSource(filepath.Join(p.Dir, name)) // an unreadable file says nothing
 		usesSQLite := bytes.Contains(code, []byte("django.db.backends.sqlite3")) && !p.mayUseDatabaseServer(code)
 		files := slices.DeleteFunc(sqliteFilesIn(code, "."), pythonModulePattern.MatchString)
-		if usesSQLite && len(files) > 0 && len(p.Manifest.Container.Scratch) == 0 {
-			p.warn("%s names the SQLite file %s, which is lost when the container stops: use PostgreSQL (see docs/start/django.md), or remove [container] and do the following%s",
+		if usesSQLite && len(files) > 0 && len(p.Manifest.Container.Scratch) == 0 && len(p.refusals) == 0 {
+			p.refuseDeploy("%s names the SQLite file %s, which is lost when the container stops: use PostgreSQL (see docs/start/django.md), "+
+				"list the file under container.scratch if it may be lost, or remove [container] and do the following%s",
 				name, files[0], additionToManifest(p.databaseLines(files)))
 		}
 	}

@@ -43,6 +43,6 @@ func (p *Project) warnAboutPythonCode(modules map[string][]byte, sqliteFiles []s
 	if settingsFile := djangoSettingsFile(modules); settingsFile != "" {
 		p.warnAboutDjango(settingsFile, code, databases)
 	} else {
-		p.warnAboutPythonDatabases(databases)
+		p.refuseDatabaseFiles(databases)
 	}
 }

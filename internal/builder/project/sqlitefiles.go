@@ -9,12 +9,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
-// This file tells an app that opens a SQLite file how to keep its data. It reads only literals. For a computed path, the
+// This file refuses an app whose SQLite file would not last, and says how to keep it. It reads only literals. For a computed path, the
 // drivers of Python and Go give the same advice when they fail.
 
 var (
@@ -46,7 +47,7 @@ func sqliteFilesIn(code []byte, urlDir string) (files []string) {
 // undeclaredPythonDatabases returns the SQLite files that a Python app seems to write. code is the text of its own modules,
 // and bundled lists the databases among its files.
 func (p *Project) undeclaredPythonDatabases(code []byte, bundled []string) []string {
-	if len(p.databaseFiles()) > 0 {
+	if len(p.databaseFiles()) > 0 || p.declines(perigee.AdoptDisk) {
 		return nil
 	}
 
@@ -98,25 +99,25 @@ func (p *Project) databaseLines(files []string) (lines []string) {
 	return lines
 }
 
-func (p *Project) warnAboutPythonDatabases(files []string) {
+func (p *Project) refuseDatabaseFiles(files []string) {
 	if len(files) > 0 {
-		p.warn("%s (see docs/data/sql.md)%s\nIf the app only reads a file, list it under include instead.",
-			databaseLoss(files), additionToManifest(p.databaseLines(files)))
+		p.refuseDeploy("%s (see docs/data/sql.md)%s\nIf the app only reads a file, list it under include instead; %s.",
+			databaseLoss(files), additionToManifest(p.databaseLines(files)), noDiskAdvice)
 	}
 }
 
-// warnAboutGoDatabases inspects a program that imports a SQLite driver.
-func (p *Project) warnAboutGoDatabases(code []byte) {
-	if len(p.Manifest.SQL) > 0 {
+// checkGoDatabases inspects a program that imports a SQLite driver.
+func (p *Project) checkGoDatabases(code []byte) {
+	if len(p.Manifest.SQL) > 0 || p.declines(perigee.AdoptDisk) {
 		return
 	}
 
 	files := sqliteFilesIn(code, ".")
-	if len(files) == 0 {
+	if len(files) == 0 || p.mayUseDatabaseServer(code) {
 		p.warn("the program imports a SQLite driver, but the function has no database: add [sql.main] to %s, with file set to the path that the program opens", bundle.ManifestName)
 		return
 	}
-	p.warn("%s, so each query of that database fails (see docs/data/sql.md)%s", databaseLoss(files), additionToManifest(p.databaseLines(files)))
+	p.refuseDeploy("%s (see docs/data/sql.md)%s\nOr, %s.", databaseLoss(files), additionToManifest(p.databaseLines(files)), noDiskAdvice)
 }
 
 // warnAboutJavaScriptDatabases names a native driver. The bundler itself reports node:sqlite and bun:sqlite.

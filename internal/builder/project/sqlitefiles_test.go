@@ -24,9 +24,14 @@ func TestPythonAppIsToldTheLinesThatKeepItsSQLiteFile(t *testing.T) {
 		{files{"app.py": connect, "app.db": sqliteHeader, "perigee.toml": "include = ['app.db']"}, silent},
 		{files{"app.py": connect, "perigee.toml": "outbound = ['tcp://db.example.com:5432']"}, silent},
 		{files{"app.py": "# " + connect, "tests/test_app.py": connect}, silent},
+		{files{"app.py": connect, "perigee.toml": "adopt.disk = false"}, silent},
 		{files{"app.py": "getLogger('app.db')"}, silent},
 	} {
-		expectPacked(t, tc.project, tc.want)
+		if tc.want == silent {
+			expectPacked(t, tc.project, silent)
+		} else {
+			expectPacked(t, tc.project, "refused", tc.want)
+		}
 	}
 }
 
@@ -51,13 +56,13 @@ STATIC_URL = 'static/'
     sql.main.file = "db.sqlite3"
 `
 	project := files{"app.py": "", "manage.py": "", "site/settings.py": settings}
-	expectPacked(t, project, manifestLines+"Add to the end of site/settings.py:", "ALLOWED_HOSTS = ['*']", "STATIC_ROOT = 'staticfiles/static'")
+	expectPacked(t, project, "refused", manifestLines+"Add to the end of site/settings.py:", "ALLOWED_HOSTS = ['*']", "STATIC_ROOT = 'staticfiles/static'")
 
 	project["site/settings.py"] = settings + "DATABASES['default'] = dj_database_url.config()"
 	expectPacked(t, project, "!sql.main.file")
 
 	project["site/settings.py"], project["db.sqlite3"] = settings, sqliteHeader
-	expectPacked(t, project, manifestLines)
+	expectPacked(t, project, "refused", manifestLines)
 
 	project["site/settings.py"] += "ALLOWED_HOSTS = ['*']\nSTATIC_ROOT = 'staticfiles/static'"
 	project["perigee.toml"], project["staticfiles/static/a.css"] = manifestLines, ""

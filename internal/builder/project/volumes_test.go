@@ -2,36 +2,52 @@ package project
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"testing"
-	"testing/fstest"
 
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/test/imagetest"
 )
 
-func TestContainerDeployNamesVolumes(t *testing.T) {
+const flyService = "http_service.internal_port = 8080\n"
+
+func TestContainerWithVolumesIsRefusedOnce(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
-	dir, base := t.TempDir(), imagetest.Layout(t, imagetest.FromFiles(t, map[string]string{"server": "code"}, "/server"))
-	err := os.CopyFS(dir, fstest.MapFS{
-		"fly.toml":          {Data: []byte("[[mounts]]\ndestination = '/data'\n[[mounts]]\ndestination = '/cache'")},
-		"config/deploy.yml": {Data: []byte("volumes: ['shop:/rails/storage', '/etc/ssl:/ssl:ro']")},
-	})
-	if err != nil {
-		t.Fatal(err)
+	base := imagetest.Layout(t, imagetest.FromFiles(t, map[string]string{"server": "code"}, "/server"))
+	manifest := fmt.Sprintf("name = 'a'\ncontainer.image = %q\ncontainer.add = 'app'\n", base)
+	project := files{
+		"fly.toml":          flyService + "mounts = [{destination = '/data'}, {destination = '/cache/pages'}]",
+		"render.yaml":       "services: [{type: web, disk: {mountPath: /data}}]",
+		"config/deploy.yml": "volumes: ['shop:/rails/storage', '/etc/ssl:/ssl:ro']",
+		"app/shop.db":       sqliteHeader,
 	}
-	m, err := bundle.ParseManifest("f.toml", fmt.Appendf(nil, "name = 'a'\ncontainer = { image = %q, scratch = ['/cache'] }", base))
-	if err != nil {
-		t.Fatal(err)
+	pack := func(line string, o Options) error {
+		_, err := loadOrFail(t, project.withManifest(manifest+line).write(t), o).Pack(nil)
+		return err
 	}
-	archive, err := (&Project{Dir: dir, Manifest: m}).packContainer(t.Context(), nil)
-	if err != nil || len(archive.Notes) != 2 {
-		t.Fatalf("got %v, %v", archive, err)
+
+	const line = `container.scratch = ["/cache", "/data", "/rails/storage", "/app/shop.db"]`
+	if err := pack("container.scratch = ['/cache']", Options{}); err == nil || !strings.HasSuffix(err.Error(), line) || strings.Count(err.Error(), "is lost") != 1 {
+		t.Errorf("got %v", err)
 	}
-	for i, want := range []string{`"/data"`, `"/rails/storage"`} {
-		if !strings.Contains(archive.Notes[i], want) {
-			t.Errorf("%q lacks %s", archive.Notes[i], want)
-		}
+	if err := pack(line, Options{}); err != nil {
+		t.Errorf("with the printed line: %v", err)
 	}
+	if err := pack("", Options{Dev: true}); err != nil {
+		t.Errorf("for perigee dev: %v", err)
+	}
+}
+
+func TestProgramWithVolumeIsRefused(t *testing.T) {
+	project := files{"fly.toml": flyService + "[mounts]\ndestination = '/data'", "app.py": ""}
+	expectPacked(t, project, "refused", `fly.toml mounts a volume at "/data"`, "adopt.disk = false")
+	expectPacked(t, project.withManifest("sql.main.file = '/database/a.db'"), "refused")
+	expectPacked(t, project.withManifest("sql.main.file = '/data/a.db'"), "!mounts a volume")
+	expectPacked(t, project.withManifest("adopt.disk = false"), "!mounts a volume")
+	expectPacked(t, project.withManifest("adopt.disc = false"), "refused", "adopt.disc")
+}
+
+func TestMissingMigrationsDirIsRefused(t *testing.T) {
+	project := wranglerProject(`"name": "a", "d1_databases": [{"binding": "DB", "database_name": "main", "migrations_dir": "db"}]`)
+	expectPacked(t, project, "refused", "the migrations_dir of DB, db, does not exist")
+	expectPacked(t, project.with(files{"db/1.sql": ""}), "!does not exist")
 }

@@ -69,8 +69,10 @@ func (c *Config) readFly(dir string) error {
 	for _, file := range f.Files {
 		c.addUnsupported("secrets", "%s: the file %s is not created: pass its content as a variable or a secret", flyFile, file.GuestPath)
 	}
-	if !strict.IsEmpty(f.Mounts) {
-		c.addUnsupported("", "%s: mounts are not provided: %s", flyFile, diskAdvice)
+	for _, mount := range listOf(f.Mounts) {
+		if destination := textOrField(mount, "destination"); destination != "" {
+			c.Volumes = append(c.Volumes, Volume{flyFile, destination})
+		}
 	}
 	if !strict.IsEmpty(f.Statics) {
 		c.addUnsupported("files", "%s: statics are not served: send those files from the app, or set files in perigee.toml", flyFile)

@@ -80,3 +80,11 @@ func textOrField(value any, field string) string {
 	text, _ := value.(string)
 	return text
 }
+
+// listOf returns the items of a value that is written either as a list, or as its only item.
+func listOf(value any) []any {
+	if list, ok := value.([]any); ok || value == nil {
+		return list
+	}
+	return []any{value}
+}

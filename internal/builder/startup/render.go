@@ -143,7 +143,7 @@ func (c *Config) addBlueprint(b blueprint, root, dir, name string) {
 		c.Restriction = fmt.Sprintf("%s: the service %s admits only the addresses in ipAllowList", RenderFile, s.Name)
 	}
 	if s.Disk != nil {
-		c.addUnsupported("", "%s: the disk of %s at %q is not provided: %s", RenderFile, s.Name, s.Disk.MountPath, diskAdvice)
+		c.Volumes = append(c.Volumes, Volume{RenderFile, s.Disk.MountPath})
 	}
 	if s.InitialDeployHook != "" {
 		c.addUnsupported("", "%s: initialDeployHook `%s` does not run: if this function has not had it yet, run it once with `perigee run`", RenderFile, s.InitialDeployHook)

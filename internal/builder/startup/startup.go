@@ -22,6 +22,7 @@ type Config struct {
 	Processes []Command // workers, scheduled jobs and further servers
 	Image     *Image    // nil unless the platform runs the server from a container image
 	OtherDirs []string  // the directories below the project that have services of their own, with slashes
+	Volumes   []Volume
 
 	Secrets   []Variable // variables whose values the platform generates or asks for
 	Variables []Variable // variables whose values are in the files
@@ -54,6 +55,9 @@ type Image struct {
 
 // Variable is the name of an environment variable in one of the files.
 type Variable struct{ File, Name string }
+
+// Volume is a directory that the platform keeps on a disk.
+type Volume struct{ File, Path string }
 
 // Setting is a part of a file that has no counterpart in a function.
 type Setting struct {
@@ -122,8 +126,6 @@ func (c *Config) addVariable(file, name, value string) {
 func (c *Config) addUnsupported(replacedBy, format string, args ...any) {
 	c.Unsupported = append(c.Unsupported, Setting{fmt.Sprintf(format, args...), replacedBy})
 }
-
-const diskAdvice = "a function's files do not last, so keep data in a database or a blob store"
 
 // readOptional returns nil for a file that does not exist.
 func readOptional(dir, name string) ([]byte, error) {

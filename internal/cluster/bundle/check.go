@@ -153,6 +153,11 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 		}
 	}
 
+	for _, kind := range slices.Sorted(maps.Keys(m.Adopt)) {
+		c.checkEmptyOrOneOf("adopt."+kind, kind, perigee.AdoptVariables, perigee.AdoptCommands, perigee.AdoptHealth,
+			perigee.AdoptSchedules, perigee.AdoptTimeZone, perigee.AdoptDisk)
+	}
+
 	if err := perigee.CheckLabel(m.Account); m.Account != "" && err != nil {
 		c.addProblem("account", "%v", err)
 	}

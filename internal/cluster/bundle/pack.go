@@ -28,6 +28,8 @@ type Archive struct {
 
 	Added map[string]perigee.Bytes // the sizes of the files of container.add, by their paths in the image
 
+	Volumes []string // the paths at which a container keeps data: its image's volumes, and the databases of container.add
+
 	content    []byte
 	layerFiles map[perigee.Digest]string // a container's layers, which are sent beside the archive
 }

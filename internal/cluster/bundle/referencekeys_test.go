@@ -47,6 +47,7 @@ var referenceSections = []referenceSection{
 			{"files", "A directory of [static files](../write/static-sites.md), mounted read-only at `/` in the sandbox.", "Up to 256 MiB and 50,000 files. Names must be printable UTF-8 and differ by more than case."},
 			{"assets", "Serves `files` by the [rules of Cloudflare Workers](../write/static-sites.md#static-assets).", "A table; not with `wasm`"},
 			{"include", "Files and directories that a JavaScript or [Go program](../write/go.md#files) reads, such as templates. For [Python](../write/python.md#files), files to deploy although they are ignored. For a container, paths below `container.add` to which `.dockerignore` does not apply. They are not served. Directories lose their [excluded files](../write/static-sites.md#excluded-files).", "Relative paths inside the manifest's directory"},
+			{"adopt", "Accepts or declines the [settings in another platform's files](../start/migrate.md#accepting-or-declining-settings).", "`true` or `false` for `variables`, `commands`, `health`, `schedules`, `time_zone` and `disk`"},
 			{"wrangler", "Options for reading a [Wrangler configuration](../start/migrate.md#wrangler-keys) in the same directory.", ""},
 			{"lambda", "The export and event format of a [Lambda handler](../start/migrate.md#lambda-events).", ""},
 			{"fallback", "The file to serve with status 200 for [missing pages](../write/static-sites.md#paths).", "A path in `files`; requires `next = \"files\"`"},
@@ -186,7 +187,7 @@ var referenceSections = []referenceSection{
 			{"architectures", "A list of `amd64` and `arm64`. The default is those that both the image and the allowed nodes have.", ""},
 			{"files", "Where [written files](../write/containers.md#files) are until the instance stops: `disk` (the default) or `memory`.", ""},
 			{"disk", "The limit for an instance's files on disk, at least `1MiB`. The default is `10GiB`.", ""},
-			{"scratch", "Up to 32 absolute paths of files or directories whose loss needs no warning.", ""},
+			{"scratch", "Up to 32 absolute paths of files or directories whose content may be lost.", ""},
 		},
 	},
 }

@@ -69,9 +69,7 @@ func (in *instance) watchFiles() {
 
 // reportErasedData says what ends with the instance.
 func (in *instance) reportErasedData() {
-	ctx, cancel := context.WithTimeout(context.Background(), inspectTimeout)
-	defer cancel()
-	data := in.findData(ctx)
+	data := in.findDataNow()
 	if data == "" {
 		return
 	}
@@ -81,6 +79,13 @@ func (in *instance) reportErasedData() {
 	if !in.readyAt.IsZero() { // a failed start has only written what the next one writes again
 		in.pool.erasedData = data
 	}
+}
+
+// findDataNow is findData for a caller that cannot wait long.
+func (in *instance) findDataNow() string {
+	ctx, cancel := context.WithTimeout(context.Background(), inspectTimeout)
+	defer cancel()
+	return in.findData(ctx)
 }
 
 // findData scans the writable layer. If that fails, it returns the previous result.
@@ -100,6 +105,7 @@ func (in *instance) findData(ctx context.Context) string {
 	defer mu.Unlock()
 	if err == nil {
 		in.data = describeData(data)
+		in.hasDatabase = in.hasDatabase || len(data.Databases) > 0
 	}
 	return in.data
 }

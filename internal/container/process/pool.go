@@ -338,7 +338,7 @@ func (p *pool) retireIfIdle(in *instance) time.Duration {
 
 // mayStopLocked reports whether nothing needs an instance at the moment.
 func (p *pool) mayStopLocked(in *instance) bool {
-	if p.manifest.IsBackgroundWorker() {
+	if p.manifest.IsBackgroundWorker() || in.hasDatabase {
 		return false
 	}
 	return in.state == ready && in.requests+in.sockets == 0 && !(p.pinned && in == p.instances[0])

@@ -27,7 +27,7 @@ var databaseStarters = []starter{
 
 func checkDjango(a *app) {
 	routeDjangoGuests(a)
-	a.addPrintedLines(a.deploy())
+	a.addPrintedLines(a.refusal())
 	checkDataLasts(a, "shop/guests.py")
 	a.browse(page{URL: a.origin("https") + "/admin/"})
 }
@@ -38,7 +38,7 @@ func checkFastAPIWithSQLite(a *app) {
 }
 
 func checkGo(a *app) {
-	a.addPrintedLines(a.deploy())
+	a.addPrintedLines(a.refusal())
 	checkDataLasts(a, "main.go")
 }
 

@@ -31,6 +31,9 @@ func TestContainerIsAFunctionLikeAnyOther(t *testing.T) {
 func testScaleToZero(t *testing.T, c cluster) {
 	c.deploy("kept", `container.idle = "3s"`, `placement.warm = { fra = 1 }`)
 	kept := c.get("fra-1", "kept")
+	c.deploy("orders", `container.idle = "3s"`)
+	c.request("fra-1", http.MethodPut, "orders/save?/orders.db", "content")
+	orders := c.get("fra-1", "orders")
 	c.deploy("idle", `container.idle = "3s"`)
 	before := c.get("fra-1", "idle")
 	c.awaitLog("idle", "stopping: "+before.body)
@@ -40,6 +43,9 @@ func testScaleToZero(t *testing.T, c cluster) {
 	}
 	if c.get("fra-1", "kept").body != kept.body {
 		t.Error("the warm instance was replaced")
+	}
+	if c.get("fra-1", "orders").body != orders.body {
+		t.Error("the instance with a database was replaced")
 	}
 }
 
