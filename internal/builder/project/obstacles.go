@@ -113,7 +113,7 @@ func (p *Project) checkServerOutput(f *framework, o output, since time.Time) {
 		}
 	}
 	if exists(p.Dir, "vercel.json") {
-		p.warn("vercel.json does not apply to the server %s: use the framework's own rules for routes, and [[on]] in perigee.toml for schedules", o.server)
+		p.warn("vercel.json does not apply to the server %s: use the framework's own rules for routes", o.server)
 	}
 }
 

@@ -87,9 +87,9 @@ func TestManifestIsDerivedForEachProjectKind(t *testing.T) {
 		"broadcast":                {files{"index.js": broadcast}, "", []string{"no client would hear another"}},
 		"single instance":          {files{"index.js": broadcast, "perigee.toml": "isolation = 'single'"}, "", []string{"!no client would hear another", "start.resident"}},
 		"without a socket":         {files{"index.js": worker}, "", []string{"!mailbox.next"}},
-		"NODE_ENV and TZ": {files{
-			"perigee.toml": "env = {NODE_ENV = 'staging', TZ = 'Europe/Berlin'}", "index.js": "export default () => new Response(process.env.NODE_ENV)",
-		}, "", []string{`Response("staging")`, "TZ has no effect"}},
+		"NODE_ENV": {files{
+			"perigee.toml": "env = {NODE_ENV = 'staging'}", "index.js": "export default () => new Response(process.env.NODE_ENV)",
+		}, "", []string{`Response("staging")`}},
 		"wrangler environment": {files{
 			"wrangler.toml": "name = 'a'\nmain = 'a.js'\nvars.TOP = '1'\nai.binding = 'AI'\n[env.test]\ndefine.MODE = '\"from-define\"'",
 			"perigee.toml":  "wrangler.environment = 'test'", "a.js": "import q from './q.sql'; export default () => MODE + q", "q.sql": "select 42",

@@ -41,6 +41,7 @@ func (p *Project) warnAboutPythonCode(modules map[string][]byte, sqliteFiles []s
 
 	databases := p.undeclaredPythonDatabases(code, sqliteFiles)
 	if settingsFile := djangoSettingsFile(modules); settingsFile != "" {
+		p.checkDjangoTimeZone(code)
 		p.warnAboutDjango(settingsFile, code, databases)
 	} else {
 		p.refuseDatabaseFiles(databases)

@@ -47,7 +47,7 @@ func sqliteFilesIn(code []byte, urlDir string) (files []string) {
 // undeclaredPythonDatabases returns the SQLite files that a Python app seems to write. code is the text of its own modules,
 // and bundled lists the databases among its files.
 func (p *Project) undeclaredPythonDatabases(code []byte, bundled []string) []string {
-	if len(p.databaseFiles()) > 0 || p.declines(perigee.AdoptDisk) {
+	if len(p.databaseFiles()) > 0 || p.Manifest.Declines(perigee.AdoptDisk) {
 		return nil
 	}
 
@@ -108,7 +108,7 @@ func (p *Project) refuseDatabaseFiles(files []string) {
 
 // checkGoDatabases inspects a program that imports a SQLite driver.
 func (p *Project) checkGoDatabases(code []byte) {
-	if len(p.Manifest.SQL) > 0 || p.declines(perigee.AdoptDisk) {
+	if len(p.Manifest.SQL) > 0 || p.Manifest.Declines(perigee.AdoptDisk) {
 		return
 	}
 

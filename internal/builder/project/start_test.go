@@ -106,8 +106,8 @@ services:
 var renderProject = files{"render.yaml": renderService, "web.js": worker, "index.js": worker, "migrate.js": ""}
 
 func TestBlueprintIsAppliedOrNamed(t *testing.T) {
-	expectPacked(t, renderProject, `"source":"web.js"`, `"secrets":["COOKIE_KEY"]`, `"release":"node migrate.js"`, "not applied: THEME", "the process nightly")
-	expectPacked(t, renderProject.withManifest("release = ''\nsecrets = []\nenv.THEME = ''"), `!"secrets"`, "!migrate.js", "omits the secret COOKIE_KEY", "!not applied")
+	expectPacked(t, renderProject, `"source":"web.js"`, `"secrets":["COOKIE_KEY"]`, `"release":"node migrate.js"`, `"THEME":"dark"`, "the process nightly")
+	expectPacked(t, renderProject.withManifest("release = ''\nsecrets = []\nenv.THEME = ''"), `!"secrets"`, "!migrate.js", "omits the secret COOKIE_KEY", `"THEME":""`)
 
 	fly := files{"fly.toml": "deploy.release_command = 'npx prisma migrate deploy'\nhttp_service.internal_port = 3000", "index.js": worker}
 	expectPacked(t, fly, `!"release"`, "`npx prisma migrate deploy` does not run")

@@ -52,7 +52,7 @@ func (p *Project) kamalVolumes() (volumes []startup.Volume) {
 func (p *Project) checkProgramVolumes() {
 	for _, v := range p.start.Volumes {
 		hasDatabase := slices.ContainsFunc(p.databaseFiles(), func(file string) bool { return isAtOrBelow(file, v.Path) })
-		if !hasDatabase && !p.declines(perigee.AdoptDisk) {
+		if !hasDatabase && !p.Manifest.Declines(perigee.AdoptDisk) {
 			p.refuseDeploy("%s mounts a volume at %q, but a function has no disk: keep records in [sql] and uploads in [blob] (see docs/data/storage.md); %s",
 				v.File, v.Path, noDiskAdvice)
 		}

@@ -21,12 +21,16 @@ type flyConfig struct {
 	Files       []struct {
 		GuestPath string `toml:"guest_path"`
 	}
-	Mounts, Statics any
+	Mounts, Statics, Checks any
 }
 
 type flyService struct {
 	Processes []string
 	Ports     []any
+
+	InternalPort any `toml:"internal_port"`
+	Checks       any
+	HTTPChecks   any `toml:"http_checks"`
 }
 
 // readFly finds no secrets, because Fly keeps even their names outside the project.
@@ -62,6 +66,9 @@ func (c *Config) readFly(dir string) error {
 		}
 	}
 	c.offerRelease(Line{flyFile, "release_command", f.Deploy.ReleaseCommand})
+	if len(public) > 0 {
+		c.offerHealth(flyFile, f.healthPath(public[0]))
+	}
 
 	for _, name := range slices.Sorted(maps.Keys(f.Env)) {
 		c.addVariable(flyFile, name, fmt.Sprint(f.Env[name]))
@@ -78,4 +85,22 @@ func (c *Config) readFly(dir string) error {
 		c.addUnsupported("files", "%s: statics are not served: send those files from the app, or set files in perigee.toml", flyFile)
 	}
 	return nil
+}
+
+// healthPath returns the path of the first HTTP check on a service's port, or "".
+func (f flyConfig) healthPath(s flyService) string {
+	checks := slices.Concat(listOf(s.Checks), listOf(s.HTTPChecks))
+	named, _ := f.Checks.(map[string]any)
+	for _, name := range slices.Sorted(maps.Keys(named)) {
+		if check, _ := named[name].(map[string]any); fmt.Sprint(check["port"]) == fmt.Sprint(s.InternalPort) {
+			checks = append(checks, check)
+		}
+	}
+
+	for _, check := range checks {
+		if path := textOrField(check, "path"); path != "" {
+			return path
+		}
+	}
+	return ""
 }

@@ -31,6 +31,7 @@ type renderService struct {
 	StartCommand      string           `yaml:"startCommand"`
 	PreDeployCommand  string           `yaml:"preDeployCommand"`
 	InitialDeployHook string           `yaml:"initialDeployHook"`
+	HealthCheckPath   string           `yaml:"healthCheckPath"`
 	EnvVars           []renderVariable `yaml:"envVars"`
 	IPAllowList       *[]renderSource  `yaml:"ipAllowList"`
 
@@ -134,6 +135,7 @@ func (c *Config) addBlueprint(b blueprint, root, dir, name string) {
 	}
 	c.offerStart(Line{RenderFile, s.Name, s.StartCommand})
 	c.offerRelease(Line{RenderFile, "preDeployCommand", s.PreDeployCommand})
+	c.offerHealth(RenderFile, s.HealthCheckPath)
 	c.addRenderVariables(s.EnvVars, b.EnvVarGroups)
 
 	switch {

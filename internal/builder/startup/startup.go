@@ -20,6 +20,7 @@ type Config struct {
 	Start     Command   // the command of the public server; zero = none
 	Release   Line      // the command that runs before a new version serves; zero = none
 	Processes []Command // workers, scheduled jobs and further servers
+	Health    Line      // the path of the health check; zero = none
 	Image     *Image    // nil unless the platform runs the server from a container image
 	OtherDirs []string  // the directories below the project that have services of their own, with slashes
 	Volumes   []Volume
@@ -53,8 +54,8 @@ type Image struct {
 	Variables map[string]string // all those with a value, including PORT
 }
 
-// Variable is the name of an environment variable in one of the files.
-type Variable struct{ File, Name string }
+// Variable is an environment variable in one of the files. A secret has no Value.
+type Variable struct{ File, Name, Value string }
 
 // Volume is a directory that the platform keeps on a disk.
 type Volume struct{ File, Path string }
@@ -100,9 +101,16 @@ func (c *Config) offerRelease(line Line) {
 	}
 }
 
+// offerHealth drops the query, which the key health cannot have.
+func (c *Config) offerHealth(file, target string) {
+	if target, _, _ = strings.Cut(target, "?"); c.Health.Text == "" && target != "" {
+		c.Health = Line{File: file, Text: "/" + strings.TrimLeft(target, "/")}
+	}
+}
+
 func (c *Config) addSecret(file, name string) {
 	if name != "" && !slices.ContainsFunc(c.Secrets, func(v Variable) bool { return v.Name == name }) {
-		c.Secrets = append(c.Secrets, Variable{file, name})
+		c.Secrets = append(c.Secrets, Variable{File: file, Name: name})
 	}
 }
 
@@ -119,8 +127,13 @@ func (c *Config) addVariable(file, name, value string) {
 
 	isDefault := name == "NODE_ENV" && value == "production"
 	if name != "" && !isDefault && !slices.Contains(platformVariables, name) {
-		c.Variables = append(c.Variables, Variable{file, name})
+		c.Variables = append(c.Variables, Variable{file, name, value})
 	}
+}
+
+// HasVariable reports whether one of the files gives a variable a value.
+func (c *Config) HasVariable(name string) bool {
+	return slices.ContainsFunc(c.Variables, func(v Variable) bool { return v.Name == name })
 }
 
 func (c *Config) addUnsupported(replacedBy, format string, args ...any) {

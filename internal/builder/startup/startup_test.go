@@ -97,7 +97,7 @@ envVarGroups:
 `}
 	for _, tt := range []struct{ dir, name, want string }{
 		{"", "", " false [] []"},
-		{"api", "", "shop false [{render.yaml B} {render.yaml C}] [{render.yaml A}]"},
+		{"api", "", "shop false [{render.yaml B } {render.yaml C }] [{render.yaml A 1}]"},
 		{"api", "ledger", "ledger true [] []"},
 		{"bot", "", "bot true [] []"},
 		{"office", "", "office true [] []"},
@@ -112,7 +112,7 @@ envVarGroups:
 func TestAppJSONNamesOnlyRequiredSecrets(t *testing.T) {
 	c := files{"app.json": `{"addons": [{"plan": "heroku-postgresql:essential-0"}],
 		"env": {"A": {"generator": "secret"}, "B": {}, "C": {"required": false}, "D": {"value": "1"}, "E": "1"}}`}.read(t, "", "")
-	if got := fmt.Sprint(c.Secrets, c.Variables); got != "[{app.json A} {app.json B} {app.json DATABASE_URL}] [{app.json D} {app.json E}]" {
+	if got := fmt.Sprint(c.Secrets, c.Variables); got != "[{app.json A } {app.json B } {app.json DATABASE_URL }] [{app.json D 1} {app.json E 1}]" {
 		t.Errorf("got %s", got)
 	}
 }

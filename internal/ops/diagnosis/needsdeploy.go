@@ -32,6 +32,11 @@ var deployReasons = []deployReason{
 		fault:   "may let visitors run the code of its triggers",
 		remedy:  "set `private = true` or give each trigger a `path` that no page or form uses (for a Lambda handler, set `lambda.http`)",
 	},
+	{
+		applies: func(_ *Snapshot, fn *perigee.Function) bool { return fn.Live.Manifest.IgnoresTZ() },
+		fault:   "sets the variable TZ, but its local time is UTC",
+		remedy:  "check the times that it has stored, set `adopt.time_zone = false` in perigee.toml if UTC is right",
+	},
 }
 
 // replicaDeployReasons are those that only a node which has loaded the function can see.

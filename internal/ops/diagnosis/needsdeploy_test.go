@@ -42,3 +42,16 @@ func TestStatusNamesTheFunctionsWhoseJobsMayBeOpen(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestStatusNamesTheFunctionsWhoseTimeZoneIsIgnored(t *testing.T) {
+	tokyo := map[string]string{"TZ": "Asia/Tokyo"}
+	got := namedForDeploy("adopt.time_zone",
+		perigee.Manifest{Name: "bookings", Env: tokyo},
+		perigee.Manifest{Name: "container", Env: tokyo, Container: &perigee.Container{}},
+		perigee.Manifest{Name: "declined", Env: tokyo, Adopt: map[string]bool{perigee.AdoptTimeZone: false}},
+		perigee.Manifest{Name: "universal", Env: map[string]string{"TZ": "UTC"}},
+	)
+	if !slices.Equal(got, []string{"bookings"}) {
+		t.Errorf("got %v", got)
+	}
+}

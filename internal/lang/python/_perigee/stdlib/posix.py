@@ -39,8 +39,6 @@ def setlocale(category: int, name: str | None = None, /) -> str:
 
 
 def install() -> None:
-    if os.environ.get('TZ', '').lstrip(':').removeprefix('Etc/') not in ('', 'UTC', 'UTC0', 'GMT'):
-        print('TZ has no effect, because local time is always UTC: use zoneinfo.ZoneInfo', file=sys.stderr)
     os.environ.setdefault('HOME', '/tmp')
     os.environ.setdefault('LOGNAME', 'nobody')  # for getpass.getuser, which has no user database to consult
     vars(os).update(dict.fromkeys(('getuid', 'geteuid', 'getgid', 'getegid'), lambda: NOBODY), chmod=chmod, fchmod=chmod, umask=umask)
