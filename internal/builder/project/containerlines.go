@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/image"
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/builder/startup"
 	"github.com/perigee-edge/perigee/internal/cluster/command"
 )
 
@@ -59,6 +60,8 @@ func (p *Project) containerOffer() string {
 		return ""
 	case p.start.Image != nil && !p.start.isEntryNamed:
 		return p.describePlatformImage()
+	case p.start.Start.File == startup.Dockerfile:
+		return p.describeDockerfile()
 	case source.IsPython(p.entryFile), p.entryFile == "" && pyproject.IsProject(p.Dir):
 		offer = p.describeNativeContainer(p.planPythonContainer())
 	case isGo(p.entryFile):
@@ -142,6 +145,7 @@ func (p *Project) findContainerLines(pkg packageFile, o output) []string {
 	start := &p.start.Start
 	script := pkg.productionScript()
 	isFromPlatform := start.Text != "" && !start.IsScript() && !p.startsDevelopmentTool() && (exists(p.Dir, "package.json") || start.RunsJavaScript())
+	isFromPlatform = isFromPlatform && start.File != p.start.Dockerfile // its command needs its image
 	if isFromPlatform {
 		script = start.Script
 	}

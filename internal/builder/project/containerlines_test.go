@@ -75,7 +75,7 @@ func TestContainerLinesDescribeTheProjectsServer(t *testing.T) {
 	}
 }
 
-func TestProgramThatReplacesAnImageIsNamed(t *testing.T) {
+func TestProgramThatReplacesAnImageIsRefused(t *testing.T) {
 	docker := files{"render.yaml": "services: [{type: web, name: shop, runtime: docker}]", "Dockerfile": ""}
 	python := docker.with(files{"requirements.txt": "", "app.py": "app = Flask(__name__)"})
 	expectStartup(t, python, "shop runs from Dockerfile, but the function serves only app.py", "docker build")

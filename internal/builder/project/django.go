@@ -23,8 +23,14 @@ var (
 	foreignHostsPattern = regexp.MustCompile(`(?m)^ALLOWED_HOSTS\s*=\s*\[\s*` +
 		`(["'](localhost|127\.0\.0\.1|0\.0\.0\.0|[\w.-]*\.(vercel\.app|now\.sh|herokuapp\.com|onrender\.com|fly\.dev))["'][\s,]*)*\]\s*(#.*)?$`)
 
-	djangoStaticURLPattern   = regexp.MustCompile(`(?m)^STATIC_URL\s*=\s*["']/?(\w[\w/-]*)/["']`)
-	djangoStaticSetupPattern = regexp.MustCompile(`STATIC_ROOT|STORAGES|STATICFILES_STORAGE|whitenoise|StaticFilesHandler|staticfiles_urlpatterns`)
+	djangoStaticURLPattern = regexp.MustCompile(`(?m)^STATIC_URL\s*=\s*["']/?(\w[\w/-]*)/["']`)
+
+	// djangoStaticRootPattern captures the last name in the directory's path, if that is a literal.
+	djangoStaticRootPattern = regexp.MustCompile(`(?m)^\s*STATIC_ROOT\s*=(?:[^#\n]*["'/]([\w.-]+)/?["'])?`)
+
+	// With the first of these setups, the app serves STATIC_ROOT. The second needs no such directory in the function.
+	djangoServesRootPattern  = regexp.MustCompile(`(?i)whitenoise|django_(heroku|on_heroku)|document_root\W+(settings\.)?STATIC_ROOT`)
+	djangoNeedsNoRootPattern = regexp.MustCompile(`storages\.backends|StaticFilesHandler|staticfiles_urlpatterns|WHITENOISE_USE_FINDERS\s*=\s*True`)
 )
 
 // djangoSettingsFile returns the module with Django's settings, or "". It prefers one that lists the hosts.
@@ -51,17 +57,24 @@ func (p *Project) warnAboutDjango(settingsFile string, code []byte, databases []
 		settings = append(settings, "ALLOWED_HOSTS = ['*']  # Gateways forward only the hosts of this function's routes.")
 	}
 
-	if url := p.unservedStaticURL(code); url != "" {
+	collect := fmt.Sprintf(`build = "%s manage.py collectstatic --noinput"`, p.localPython())
+	lacksStaticRoot := p.lacksStaticRoot(code)
+	if lacksStaticRoot {
+		problems = append(problems, `STATIC_ROOT does not exist, so pages that use static files fail (if none does, set build = "")`)
+		manifest = append(manifest, collect)
+	} else if url := p.unservedStaticURL(code); url != "" {
 		problems = append(problems, "nothing serves the static files, such as the admin's styles")
 		settings = append(settings, fmt.Sprintf("STATIC_ROOT = 'staticfiles/%s'", url))
-		manifest = append(manifest, fmt.Sprintf(`build = "%s manage.py collectstatic --noinput"`, p.localPython()), `files = "staticfiles"`)
+		manifest = append(manifest, collect, `files = "staticfiles"`)
 	}
 
+	hasModels := len(databases) > 0 || bytes.Contains(code, []byte("django.contrib.auth")) || len(p.glob("*/migrations/0*.py")) > 0
+	if hasModels && p.Manifest.Release == "" && !p.isWritten("release") && exists(p.Dir, "manage.py") {
+		problems = append(problems, `nothing applies its migrations (if you do that yourself, set release = "")`)
+		manifest = append(manifest, `release = "manage.py migrate --noinput"`)
+	}
 	if len(databases) > 0 {
-		problems = append(problems, databaseLoss(databases))
-		if p.Manifest.Release == "" && exists(p.Dir, "manage.py") {
-			manifest = append(manifest, `release = "manage.py migrate --noinput"`)
-		}
+		problems = append(problems, databaseLoss(databases)+" ("+noDiskAdvice+")")
 		manifest = append(manifest, p.databaseLines(databases)...)
 	}
 	if len(problems) == 0 {
@@ -73,19 +86,32 @@ func (p *Project) warnAboutDjango(settingsFile string, code []byte, databases []
 		closing = "Before the site is public, also turn DEBUG off and replace SECRET_KEY. " + closing
 	}
 	report := p.warn
-	if len(databases) > 0 {
+	if len(databases) > 0 || lacksStaticRoot {
 		report = p.refuseDeploy
 	}
 	report("this Django project needs more settings:\n- %s%s%s\n%s",
 		strings.Join(problems, "\n- "), additionToManifest(manifest), additionTo("the end of "+settingsFile, settings), closing)
 }
 
+// mayCollectStatic reports whether a project has static files, and nothing yet that takes care of them.
+func (p *Project) mayCollectStatic(code []byte) bool {
+	hasSetup := p.Manifest.Files != "" || p.Manifest.Build != "" || p.choosesBuild || djangoNeedsNoRootPattern.Match(code)
+	return !hasSetup && bytes.Contains(code, []byte("django.contrib.staticfiles")) && exists(p.Dir, "manage.py")
+}
+
+// lacksStaticRoot reports whether the app serves a directory that its own platform would fill with collectstatic.
+func (p *Project) lacksStaticRoot(code []byte) bool {
+	root := djangoStaticRootPattern.FindSubmatch(code)
+	if root == nil || !p.mayCollectStatic(code) || !djangoServesRootPattern.Match(code) {
+		return false
+	}
+	return len(p.glob("{,*/}"+cmp.Or(string(root[1]), "staticfiles")+"/*")) == 0
+}
+
 // unservedStaticURL returns STATIC_URL without its outer slashes if only the development server would serve it, or "".
 func (p *Project) unservedStaticURL(code []byte) string {
 	url := djangoStaticURLPattern.FindSubmatch(code)
-	canCollect := bytes.Contains(code, []byte("django.contrib.staticfiles")) && exists(p.Dir, "manage.py")
-	hasSetup := p.Manifest.Files != "" || p.Manifest.Build != "" || djangoStaticSetupPattern.Match(code)
-	if url == nil || !canCollect || hasSetup {
+	if url == nil || !p.mayCollectStatic(code) || djangoServesRootPattern.Match(code) {
 		return ""
 	}
 	return string(url[1])

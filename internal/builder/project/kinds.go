@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/builder/startup"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 )
 
@@ -32,6 +33,7 @@ func (d detection) kinds() []kind {
 		when(func() bool { return d.isSpinApp(d.file) }, func() error { return d.applySpin(d.production, d.isWritten) }),
 		d.container,
 		func() (bool, error) { return d.detectCloudflareConfig(d.file) },
+		when(d.hasPublishDir, d.usePublishDir),
 		when(func() bool { return d.prefersPageFolder(d.file) }, d.usePageFolder),
 		when(func() bool { return d.prefersWash(d.file) }, func() error { return d.applyWash(d.production, d.isWritten) }),
 		d.namedPythonOrGo,
@@ -103,6 +105,26 @@ func (d detection) container() (found bool, err error) {
 		err = d.detectLambdaContainer(d.isWritten)
 	}
 	return m.Container != nil, err
+}
+
+// hasPublishDir reports whether the project is a static site of render.yaml, and nothing else says what it is.
+func (d detection) hasPublishDir() bool {
+	m := d.Manifest
+	isConfigured := d.file != "" || m.Files != "" || expectsProgram(m) || wrangler.Find(d.Dir) != "" || d.isVercelProject()
+	return d.start.PublishDir != "" && d.start.PublishDir != "." && !isConfigured && !m.Declines(perigee.AdoptCommands)
+}
+
+func (d detection) usePublishDir() error {
+	dir := d.start.PublishDir
+	d.Manifest.Files, d.staticDir = dir, dir
+	d.adopt(startup.RenderFile, "the directory "+dir)
+	d.recordAdoption(perigee.AdoptCommands, "the staticPublishPath "+dir+" of render.yaml", func(live *perigee.Manifest) bool { return live.Files == dir })
+
+	if err := d.detectBuildOutput(); err != nil || d.isDetected() {
+		return err
+	}
+	d.useSite(dir, multiPageSite)
+	return nil
 }
 
 func (d detection) namedPythonOrGo() (bool, error) {

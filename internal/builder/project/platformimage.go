@@ -18,7 +18,10 @@ import (
 // replacedImageAdvice names the image that a detected program replaces, or returns "". The image may contain more, such
 // as a front end.
 func (p *Project) replacedImageAdvice() string {
-	if p.start.Image == nil || p.Manifest.Container != nil || p.start.isEntryNamed || p.entryFile == "" || p.startRunsEntry() {
+	if p.start.Image == nil || p.Manifest.Container != nil || p.start.isEntryNamed || p.entryFile == "" {
+		return ""
+	}
+	if p.start.Image.Reference == "" && p.startRunsEntry() {
 		return ""
 	}
 	return fmt.Sprintf("%s, but the function serves only %s: set source in perigee.toml to confirm that, or %s",

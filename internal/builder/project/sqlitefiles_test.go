@@ -68,3 +68,17 @@ STATIC_URL = 'static/'
 	project["perigee.toml"], project["staticfiles/static/a.css"] = manifestLines, ""
 	expectPacked(t, project, "!needs more settings")
 }
+
+func TestDjangoProjectIsToldToCollectAndMigrate(t *testing.T) {
+	project := files{"app.py": "", "manage.py": "", "site/settings.py": `DATABASES = {'default': dj_database_url.config()}
+INSTALLED_APPS = ['django.contrib.auth', 'django.contrib.staticfiles']
+MIDDLEWARE = ['whitenoise.middleware.WhiteNoiseMiddleware']
+STATIC_URL = 'static/'
+STATIC_ROOT = os.path.join(BASE_DIR, 'collected')
+`}
+	const collect, migrate = `build = "python3 manage.py collectstatic --noinput"`, `release = "manage.py migrate --noinput"`
+	expectPacked(t, project, "refused", collect, migrate, "!files =")
+	expectPacked(t, project.with(files{"collected/a.css": ""}), "!collectstatic", "nothing applies its migrations")
+	expectPacked(t, project.withManifest(collect+"\n"+migrate), "!needs more settings")
+	expectPacked(t, project.withManifest("build = ''\nrelease = ''"), "!needs more settings")
+}

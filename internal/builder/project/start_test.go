@@ -21,7 +21,7 @@ func expectStartup(t *testing.T, project files, wants ...string) {
 	t.Helper()
 	p := loadOrFail(t, project.write(t), Options{})
 	m := p.Manifest
-	got := fmt.Sprintf("entry=%s:%s env=%v args=%q release=%q %s", p.entryFile, p.pythonAppAttribute, m.Env, m.Args, m.Release, p.start.warnings)
+	got := fmt.Sprintf("entry=%s:%s env=%v args=%q release=%q %s", p.entryFile, p.pythonAppAttribute, m.Env, m.Args, m.Release, slices.Concat(p.refusals, p.start.warnings))
 	for _, want := range wants {
 		if text, absent := strings.CutPrefix(want, "!"); strings.Contains(got, text) == absent {
 			t.Errorf("want %s in\n%s", want, got)
@@ -29,12 +29,13 @@ func expectStartup(t *testing.T, project files, wants ...string) {
 	}
 }
 
-func TestStartScriptIsAppliedOrNamed(t *testing.T) {
+func TestStartScriptIsAppliedOrRefused(t *testing.T) {
 	project := startedWith("node migrate.js && SIGNUP=closed node -r ./setup.js --conditions=x server.js --read-only").
 		with(files{"migrate.js": "", "setup.js": "globalThis.a = 'from-preload'"})
 
-	expectPacked(t, project, `"SIGNUP":"closed"`, "from-preload", `["--read-only"]`, `add release = "node migrate.js"`, "`--conditions=x`")
-	expectPacked(t, project.withManifest("release = 'node migrate.js'\nenv.SIGNUP = 'open'"), `"SIGNUP":"open"`, "!does not run")
+	expectPacked(t, project, "refused", `add release = "node migrate.js"`, "`--conditions=x`", `source = "server.js"`)
+	expectPacked(t, project.withManifest("source = 'server.js'"), `"SIGNUP":"closed"`, "from-preload", `["--read-only"]`, `add release = "node migrate.js"`, "`--conditions=x`")
+	expectPacked(t, project.withManifest("source = 'server.js'\nrelease = 'node migrate.js'\nenv.SIGNUP = 'open'"), `"SIGNUP":"open"`, "!does not run")
 	expectPacked(t, project.withManifest("source = 'other.js'").with(files{"other.js": worker}), "\n[]\n", "!SIGNUP", "!from-preload")
 }
 
@@ -110,7 +111,8 @@ func TestBlueprintIsAppliedOrNamed(t *testing.T) {
 	expectPacked(t, renderProject.withManifest("release = ''\nsecrets = []\nenv.THEME = ''"), `!"secrets"`, "!migrate.js", "omits the secret COOKIE_KEY", `"THEME":""`)
 
 	fly := files{"fly.toml": "deploy.release_command = 'npx prisma migrate deploy'\nhttp_service.internal_port = 3000", "index.js": worker}
-	expectPacked(t, fly, `!"release"`, "`npx prisma migrate deploy` does not run")
+	expectPacked(t, fly, "refused", "`npx prisma migrate deploy` cannot run")
+	expectPacked(t, fly.withManifest("release = ''"), `!"release"`)
 	expectPacked(t, wranglerProject(`"name": "a"`).with(files{"render.yaml": renderService}), "!render.yaml", "!COOKIE_KEY")
 }
 

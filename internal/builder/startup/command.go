@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/lang/engine"
 )
 
 // Command is a line that starts a server, after the scripts and wrappers in it have been followed.
@@ -24,6 +26,7 @@ type Command struct {
 	Preloads []string // the modules that are loaded before Entry, as import paths
 
 	Unapplied []string // options, and parts whose values only a shell could tell
+	Doubt     string   // why the fields above may describe another program than the server; "" = they do not
 
 	IsForDevelopment bool // the line leads to a script such as dev
 	TakesRequests    bool // for one of Config.Processes: it is a further server, and no worker
@@ -103,6 +106,10 @@ func (r *resolver) follow(line string, args []word) {
 		return
 	}
 
+	if slices.ContainsFunc(steps, func(s step) bool { return s.isBackground }) {
+		r.Doubt = "it starts a program in the background"
+	}
+
 	last := steps[len(steps)-1]
 	for _, s := range steps[:len(steps)-1] {
 		r.addEarlier(s)
@@ -119,6 +126,10 @@ func (r *resolver) follow(line string, args []word) {
 		r.follow(words[2].text, nil)
 	default:
 		r.Program = words[0].text
+		_, _, isUnderstood := engine.ScriptName(textsOf(words))
+		if slices.Contains([]string{"npm", "pnpm", "yarn"}, r.Program) && (!isUnderstood || r.Dir != ".") {
+			r.Doubt = "it may run the script of another package, whose directory you can deploy instead"
+		}
 		r.setArgs(r.takeJavaScriptEntry(words[1:]))
 	}
 }
@@ -134,6 +145,11 @@ func (r *resolver) addEarlier(s step) {
 	}
 }
 
+var (
+	wrappers               = strings.Fields("exec env cross-env npx bunx tini dumb-init")
+	harmlessWrapperOptions = strings.Fields("-- -y --yes --no --no-install -q --quiet --bun --frozen --locked --no-sync --no-dev -g -s")
+)
+
 // unwrap takes the variables from the start of a command, and skips the programs that only start another one.
 func (r *resolver) unwrap(words []word) []word {
 	for len(words) > 0 {
@@ -143,10 +159,10 @@ func (r *resolver) unwrap(words []word) []word {
 		case assignmentPattern.MatchString(first.text):
 			r.setVariable(first)
 			words = words[1:]
-		case slices.Contains([]string{"exec", "env", "cross-env", "npx", "bunx"}, first.text):
-			words = skipOptions(words[1:], "")
+		case slices.Contains(wrappers, path.Base(first.text)):
+			words = r.skipOptions(words[1:])
 		case len(words) > 2 && words[1].text == "run" && slices.Contains([]string{"uv", "poetry", "pipenv", "pdm"}, first.text):
-			words = skipOptions(words[2:], "")
+			words = r.skipOptions(words[2:])
 		case separator > 0 && slices.Contains([]string{"dotenv", "dotenvx"}, first.text):
 			r.Unapplied = append(r.Unapplied, joinWords(words[:separator]))
 			words = words[separator+1:]
@@ -155,6 +171,16 @@ func (r *resolver) unwrap(words []word) []word {
 		}
 	}
 	return nil
+}
+
+// skipOptions removes a wrapper's options from the start of words.
+func (r *resolver) skipOptions(words []word) []word {
+	for ; len(words) > 0 && words[0].isOption(); words = words[1:] {
+		if !slices.Contains(harmlessWrapperOptions, words[0].text) {
+			r.Doubt = "the option " + words[0].text + " may change what runs"
+		}
+	}
+	return words
 }
 
 func (r *resolver) setVariable(assignment word) {
@@ -176,15 +202,15 @@ func (r *resolver) setArgs(args []word) {
 		r.Unapplied = append(r.Unapplied, joinWords(args))
 		return
 	}
-	for _, w := range args {
-		r.Args = append(r.Args, w.text)
-	}
+	r.Args = append(r.Args, textsOf(args)...)
 }
 
-func joinWords(words []word) string {
+func joinWords(words []word) string { return strings.Join(textsOf(words), " ") }
+
+func textsOf(words []word) []string {
 	texts := make([]string, len(words))
 	for i, w := range words {
 		texts[i] = w.text
 	}
-	return strings.Join(texts, " ")
+	return texts
 }

@@ -1,10 +1,13 @@
 package startup
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
+	"github.com/perigee-edge/perigee/internal/cluster/command"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -16,9 +19,11 @@ type flyConfig struct {
 	Deploy    struct {
 		ReleaseCommand string `toml:"release_command"`
 	}
-	HTTPService *flyService `toml:"http_service"`
-	Services    []flyService
-	Files       []struct {
+	Build        struct{ Image, Builder, Dockerfile string }
+	Experimental struct{ Entrypoint, Cmd, Exec any }
+	HTTPService  *flyService `toml:"http_service"`
+	Services     []flyService
+	Files        []struct {
 		GuestPath string `toml:"guest_path"`
 	}
 	Mounts, Statics, Checks any
@@ -50,6 +55,10 @@ func (c *Config) readFly(dir string) error {
 	}
 	if len(public) == 0 && c.Restriction == "" {
 		c.Restriction = flyFile + ": the app is private, because it has neither http_service nor services with ports"
+	}
+
+	if c.Start.Text == "" && c.Image == nil {
+		c.addFlyImage(f)
 	}
 
 	server := "app" // Fly's default process group
@@ -85,6 +94,32 @@ func (c *Config) readFly(dir string) error {
 		c.addUnsupported("files", "%s: statics are not served: send those files from the app, or set files in perigee.toml", flyFile)
 	}
 	return nil
+}
+
+func (c *Config) addFlyImage(f flyConfig) {
+	if f.Build.Image != "" {
+		c.Image = &Image{Line: Line{File: flyFile, Name: "app"}, Reference: f.Build.Image}
+		return
+	}
+	if f.Build.Builder == "" {
+		c.Dockerfile = cmp.Or(f.Build.Dockerfile, Dockerfile)
+	}
+
+	replaced := strings.TrimSpace(flyCommand(f.Experimental.Entrypoint) + " " + flyCommand(f.Experimental.Cmd))
+	c.imageCommand = Line{flyFile, "experimental", cmp.Or(flyCommand(f.Experimental.Exec), replaced)}
+}
+
+// flyCommand returns a command that is written either as a line, or as a list of words.
+func flyCommand(value any) string {
+	if line, ok := value.(string); ok {
+		return line
+	}
+
+	var words []string
+	for _, item := range listOf(value) {
+		words = append(words, fmt.Sprint(item))
+	}
+	return command.Join(words)
 }
 
 // healthPath returns the path of the first HTTP check on a service's port, or "".

@@ -1,11 +1,15 @@
 package startup
 
 import (
+	"cmp"
+	"fmt"
 	"maps"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+
+	"go.yaml.in/yaml/v3"
 
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -30,6 +34,44 @@ func (c *Config) readProcfile(dir string) error {
 		}
 	}
 	return err
+}
+
+// readHerokuYML reads the file of Heroku's container stack.
+func (c *Config) readHerokuYML(dir string) error {
+	const file = "heroku.yml"
+	text, err := readOptional(dir, file)
+	if text == nil {
+		return err
+	}
+	var h struct {
+		Setup   struct{ Config map[string]string }
+		Build   struct{ Docker map[string]any }
+		Release struct{ Command any }
+		Run     map[string]any
+	}
+	if err := yaml.Unmarshal(text, &h); err != nil {
+		return fmt.Errorf("%s: %w", file, err)
+	}
+
+	if c.Start.Text == "" {
+		c.Dockerfile = cmp.Or(c.Dockerfile, textOrField(h.Build.Docker["web"], "dockerfile"))
+	}
+	for _, name := range slices.Sorted(maps.Keys(h.Run)) {
+		process := h.Run[name]
+		if details, ok := process.(map[string]any); ok {
+			process = details["command"]
+		}
+		if line := (Line{file, name, joinTexts(process, " ")}); name == "web" {
+			c.offerStart(line)
+		} else {
+			c.Processes = append(c.Processes, Command{Line: line})
+		}
+	}
+	c.offerRelease(Line{file, "release", joinTexts(h.Release.Command, " ")})
+	for _, name := range slices.Sorted(maps.Keys(h.Setup.Config)) {
+		c.addVariable(file, name, h.Setup.Config[name])
+	}
+	return nil
 }
 
 // addonSecrets are the variables that Heroku's own add-ons set.
@@ -60,6 +102,9 @@ func (c *Config) readAppJSON(dir string) {
 	for _, addon := range app.Addons {
 		service, _, _ := strings.Cut(textOrField(addon, "plan"), ":")
 		if secret := addonSecrets[service]; secret != "" {
+			if details, _ := addon.(map[string]any); textOrField(details["as"], "") != "" {
+				secret = textOrField(details["as"], "") + "_URL"
+			}
 			c.addSecret(appJSON, secret)
 		} else {
 			c.addUnsupported("secrets", "%s: the add-on %s is not provided: if the app needs it, list its variables under secrets in perigee.toml", appJSON, service)
@@ -87,4 +132,12 @@ func listOf(value any) []any {
 		return list
 	}
 	return []any{value}
+}
+
+func joinTexts(value any, separator string) string {
+	var texts []string
+	for _, item := range listOf(value) {
+		texts = append(texts, fmt.Sprint(item))
+	}
+	return strings.Join(texts, separator)
 }

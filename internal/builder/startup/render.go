@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -34,6 +35,8 @@ type renderService struct {
 	HealthCheckPath   string           `yaml:"healthCheckPath"`
 	EnvVars           []renderVariable `yaml:"envVars"`
 	IPAllowList       *[]renderSource  `yaml:"ipAllowList"`
+
+	StaticPublishPath string `yaml:"staticPublishPath"`
 
 	Image          struct{ URL string }
 	DockerCommand  string `yaml:"dockerCommand"`
@@ -79,6 +82,9 @@ func (c *Config) readRender(dir string, o Options) error {
 		}
 
 		b.flatten()
+		if err != nil && len(b.Services) > 0 {
+			c.addObstacle("source", "%s: %v", RenderFile, err)
+		}
 		b.Services = slices.DeleteFunc(b.Services, func(s renderService) bool {
 			isDatastore := s.Type == "redis" || s.Type == "keyvalue"
 			return isDatastore || s.Type == ""
@@ -118,7 +124,7 @@ func (b *blueprint) flatten() {
 	}
 }
 
-// addBlueprint takes the service with the function's name, or else the first public server.
+// addBlueprint takes the service with the function's name, or else the public server.
 func (c *Config) addBlueprint(b blueprint, root, dir, name string) {
 	if len(b.Services) == 0 {
 		return
@@ -132,11 +138,21 @@ func (c *Config) addBlueprint(b blueprint, root, dir, name string) {
 	s := b.Services[0]
 	if c.Start.Text == "" {
 		c.Image = s.image(root, dir)
+		if s.StaticPublishPath != "" && cmp.Or(s.Runtime, s.Env) == "static" {
+			c.PublishDir = locate(s.StaticPublishPath, root, dir)
+		}
+	}
+	if c.Image != nil && c.Image.Context == "." {
+		c.Dockerfile, c.imageCommand = c.Image.Dockerfile, c.Image.Line
 	}
 	c.offerStart(Line{RenderFile, s.Name, s.StartCommand})
-	c.offerRelease(Line{RenderFile, "preDeployCommand", s.PreDeployCommand})
-	c.offerHealth(RenderFile, s.HealthCheckPath)
 	c.addRenderVariables(s.EnvVars, b.EnvVarGroups)
+	if rivals := b.rivalsOf(s, name); len(rivals) > 1 {
+		c.refuseRivals(rivals)
+	} else {
+		c.offerRelease(Line{RenderFile, "preDeployCommand", s.PreDeployCommand})
+		c.offerHealth(RenderFile, s.HealthCheckPath)
+	}
 
 	switch {
 	case s.Type != "web":
@@ -153,6 +169,29 @@ func (c *Config) addBlueprint(b blueprint, root, dir, name string) {
 	if (s.Routes != nil || s.Headers != nil) && !hasRuleFile(dir) {
 		c.addUnsupported("", "%s: the routes and headers of %s are not applied: if the site needs them, use _redirects and _headers (see docs/write/static-sites.md)", RenderFile, s.Name)
 	}
+}
+
+// rivalsOf returns the servers that are as likely to be the function as s, including s.
+func (b blueprint) rivalsOf(s renderService, name string) []renderService {
+	return slices.DeleteFunc(slices.Clone(b.Services), func(other renderService) bool { return !other.isServer() || other.rank(name) != s.rank(name) })
+}
+
+// refuseRivals withholds what may differ among several services, such as those for staging and production.
+func (c *Config) refuseRivals(rivals []renderService) {
+	var names []string
+	for _, s := range rivals {
+		names = append(names, s.Name)
+	}
+	choice := fmt.Sprintf("%s has several services for this directory (%s): give the function the name of one", RenderFile, strings.Join(names, ", "))
+
+	c.addObstacle("source", "%s", choice)
+	if slices.ContainsFunc(rivals, func(s renderService) bool { return s.PreDeployCommand != "" }) {
+		c.addObstacle("release", `%s, or set release in perigee.toml to its preDeployCommand, or to ""`, choice)
+	}
+	if slices.ContainsFunc(rivals, func(s renderService) bool { return len(s.EnvVars) > 0 }) {
+		c.addObstacle("adopt.variables", "%s, or copy its variables to [env] in perigee.toml, and set adopt.variables = false", choice)
+	}
+	c.Variables = nil
 }
 
 // image returns nil for a service with one of Render's own runtimes.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -46,36 +47,14 @@ func (s scripts) startLine() Line {
 
 // calledBy returns the script that a command such as `npm run serve -- --quiet` runs, and its further arguments.
 func (s scripts) calledBy(words []word) (script Line, rest []word) {
-	if len(words) < 2 || !slices.Contains([]string{"npm", "yarn", "pnpm", "bun", "deno", "node"}, words[0].text) {
+	name, args, ok := engine.ScriptName(textsOf(words))
+	if !ok {
 		return Line{}, nil
 	}
-
-	manager := words[0].text
-	rest = skipOptions(words[1:], "--run")
-	if len(rest) > 1 && slices.Contains([]string{"run", "run-script", "task", "--run"}, rest[0].text) {
-		rest = skipOptions(rest[1:], "")
-	} else if manager == "node" || manager == "deno" {
-		return Line{}, nil
+	for _, arg := range args {
+		rest = append(rest, word{arg, slices.Contains(words, word{arg, true})})
 	}
-	if len(rest) == 0 {
-		return Line{}, nil
-	}
-
-	script, rest = s.byName[rest[0].text], rest[1:]
-	if separator := slices.Index(rest, word{text: "--"}); separator >= 0 {
-		rest = rest[separator+1:]
-	} else if manager == "npm" { // it takes all options for its own
-		rest = slices.DeleteFunc(slices.Clone(rest), word.isOption)
-	}
-	return script, rest
-}
-
-// skipOptions removes the options at the start of words, up to the one named stop.
-func skipOptions(words []word, stop string) []word {
-	for len(words) > 0 && words[0].isOption() && words[0].text != stop {
-		words = words[1:]
-	}
-	return words
+	return s.byName[name], rest
 }
 
 // GuessFiles returns the words of a script's last command that may name a JavaScript entry point. Unlike Command, it also

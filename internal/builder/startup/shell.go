@@ -9,6 +9,8 @@ import (
 type step struct {
 	text  string
 	words []word
+
+	isBackground bool // it ends with &
 }
 
 type word struct {
@@ -53,6 +55,7 @@ func splitSteps(line, port string) (steps []step) {
 		case operator == "|" || operator == "||":
 			isFirstCommand = false
 		case operator != "":
+			current.isBackground = operator == "&"
 			endStep()
 			continue
 		case skipped == "" && isFirstCommand:

@@ -1,5 +1,5 @@
-// Package startup finds how a project starts on the platform that it was written for. It reads the Procfile and app.json
-// of Heroku, render.yaml, fly.toml, and the scripts of package.json or deno.json.
+// Package startup finds how a project starts on the platform that it was written for. It reads the files of Heroku, Render,
+// Fly and Railway, a Dockerfile, and the scripts of package.json or deno.json.
 //
 // The package only reports what the files say, and runs nothing. Package project decides what applies to a function.
 package startup
@@ -25,6 +25,13 @@ type Config struct {
 	OtherDirs []string  // the directories below the project that have services of their own, with slashes
 	Volumes   []Volume
 
+	PublishDir string // the only directory that a static site publishes, relative to the project; "" = none
+	Dockerfile string // the one that builds the server's image, if it exists; "" = none applies
+
+	// A command is optional if it is for an image or for Railway. Script is the start script, which applies otherwise.
+	StartIsOptional, ReleaseIsOptional bool
+	Script                             Command
+
 	Secrets   []Variable // variables whose values the platform generates or asks for
 	Variables []Variable // variables whose values are in the files
 
@@ -32,9 +39,11 @@ type Config struct {
 
 	Restriction string    // says which setting keeps the server from being public; "" = none
 	Unsupported []Setting // the other settings that change how the app behaves
+	Obstacles   []Setting // the reasons why the other fields may not describe the server
 	Err         error     // why a file could not be read; the other fields describe the remaining files
 
-	scripts scripts
+	scripts      scripts
+	imageCommand Line // replaces the command of Dockerfile
 }
 
 // Line is a command line in one of the files.
@@ -60,7 +69,7 @@ type Variable struct{ File, Name, Value string }
 // Volume is a directory that the platform keeps on a disk.
 type Volume struct{ File, Path string }
 
-// Setting is a part of a file that has no counterpart in a function.
+// Setting is a part of a file that does not apply to a function.
 type Setting struct {
 	Message    string
 	ReplacedBy string // the key of perigee.toml that Message recommends, or ""
@@ -71,22 +80,40 @@ type Options struct {
 	Name string // selects among several services in one directory; may be empty
 	Port string // the value of $PORT
 
+	SkipsOptionalCommands bool
+
 	Dirs []string // the project's directory and its parents, up to the top of the repository
 }
 
 // Read reads the files of the project in an absolute directory. If several name a command, the first of the Procfile,
-// render.yaml, fly.toml and the scripts applies.
+// render.yaml, fly.toml, heroku.yml, Railway's file, the Dockerfile and the scripts applies.
 func Read(dir string, o Options) *Config {
 	c := &Config{scripts: readScripts(dir), ToolVersions: map[string]string{}}
 	c.Err = errors.Join(c.readProcfile(dir), c.readRender(dir, o), c.readFly(dir))
 	c.readAppJSON(dir)
+	c.readOptionalCommands(dir, o)
 
-	c.offerStart(c.scripts.startLine())
+	c.Script.Line = c.scripts.startLine()
+	c.offerStart(c.Script.Line)
+	c.Script.resolve(c.scripts, o.Port)
 	c.Start.resolve(c.scripts, o.Port)
 	for i := range c.Processes {
 		c.Processes[i].resolve(c.scripts, o.Port)
 	}
 	return c
+}
+
+func (c *Config) readOptionalCommands(dir string, o Options) {
+	start, release := c.Start.Line, c.Release
+	c.offerStart(c.imageCommand)
+	if err := errors.Join(c.readHerokuYML(dir), c.readRailway(dir), c.readDockerfile(dir)); err != nil {
+		c.addObstacle("source", "cannot tell how the server starts: %v", err)
+	}
+
+	if o.SkipsOptionalCommands {
+		c.Start.Line, c.Release = start, release
+	}
+	c.StartIsOptional, c.ReleaseIsOptional = c.Start.Line != start, c.Release != release
 }
 
 func (c *Config) offerStart(line Line) {
@@ -138,6 +165,10 @@ func (c *Config) HasVariable(name string) bool {
 
 func (c *Config) addUnsupported(replacedBy, format string, args ...any) {
 	c.Unsupported = append(c.Unsupported, Setting{fmt.Sprintf(format, args...), replacedBy})
+}
+
+func (c *Config) addObstacle(replacedBy, format string, args ...any) {
+	c.Obstacles = append(c.Obstacles, Setting{fmt.Sprintf(format, args...), replacedBy})
 }
 
 // readOptional returns nil for a file that does not exist.

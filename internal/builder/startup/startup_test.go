@@ -77,6 +77,29 @@ func TestPlatformFilesTakePrecedenceOverScripts(t *testing.T) {
 	}
 }
 
+func TestDockerfileGivesTheCommandOfItsLastStage(t *testing.T) {
+	for text, want := range map[string]string{
+		"FROM node\r\nworkdir /app\r\nCMD [\"node\", \\\r\n# a comment\r\n \"/app/a.js\"]\r\n":               "node a.js []",
+		"FROM node AS base\nENV A=1 B=\"x y\"\nFROM node AS other\nENV C=1\nCMD b\nFROM base\nCMD node a.js": "node a.js [A=1 B=x y]",
+		"FROM node\nARG V=2\nENV A ${V}b\nENV PATH=/x:$PATH U=a?b&c D=${E:-f}\nCMD node a.js":                "node a.js [A=2b D=f U=a?b&c]",
+		"FROM node\nENTRYPOINT [\"/sbin/tini\", \"--\"]\nCMD [\"node\", \"a.js\"]":                           "node a.js []",
+		"FROM node\nENTRYPOINT node a.js\nCMD b\nRUN <<END\nenv A=1 true\nEND":                               "node a.js []",
+		"FROM node\nWORKDIR /app\nCOPY api/ .\nCMD node a.js":                                                "node api/a.js []",
+		"FROM node AS b\nCOPY . /src\nFROM node\nWORKDIR /app\nCOPY --from=b /src/dist ./\nCMD node a.js":    "node dist/a.js []",
+		"FROM golang\nRUN go build -o /bin/shop .\nCMD [\"shop\"]":                                           "./shop []",
+		"FROM nginx\nENV A=1\nCMD [\"nginx\"]":                                                               "[]",
+	} {
+		c := files{"Dockerfile": text}.read(t, "", "")
+		var variables []string
+		for _, v := range c.Variables {
+			variables = append(variables, v.Name+"="+v.Value)
+		}
+		if got := strings.TrimSpace(fmt.Sprint(describe(c.Start), " ", variables)); got != want {
+			t.Errorf("%s:\n got %s\nwant %s", text, got, want)
+		}
+	}
+}
+
 func TestBlueprintServiceIsSelectedByDirectoryAndName(t *testing.T) {
 	project := files{"render.yaml": `
 services:
@@ -110,9 +133,9 @@ envVarGroups:
 }
 
 func TestAppJSONNamesOnlyRequiredSecrets(t *testing.T) {
-	c := files{"app.json": `{"addons": [{"plan": "heroku-postgresql:essential-0"}],
+	c := files{"app.json": `{"addons": [{"plan": "heroku-postgresql:essential-0"}, {"plan": "heroku-redis", "as": "JOBS"}],
 		"env": {"A": {"generator": "secret"}, "B": {}, "C": {"required": false}, "D": {"value": "1"}, "E": "1"}}`}.read(t, "", "")
-	if got := fmt.Sprint(c.Secrets, c.Variables); got != "[{app.json A } {app.json B } {app.json DATABASE_URL }] [{app.json D 1} {app.json E 1}]" {
+	if got := fmt.Sprint(c.Secrets, c.Variables); got != "[{app.json A } {app.json B } {app.json DATABASE_URL } {app.json JOBS_URL }] [{app.json D 1} {app.json E 1}]" {
 		t.Errorf("got %s", got)
 	}
 }
@@ -141,13 +164,16 @@ func TestFilesOfOtherToolsAreIgnored(t *testing.T) {
 }
 
 func FuzzRead(f *testing.F) {
-	names := []string{"Procfile", "render.yaml", "fly.toml", "app.json", "package.json"}
+	names := []string{"Procfile", "render.yaml", "fly.toml", "app.json", "package.json", "Dockerfile", "heroku.yml", "railway.json"}
 	for i, seed := range []string{
 		"web: A=\"$(a)\" sh -c 'nodemon -r b c.js' > d | e `f` \\",
 		"services: [{type: web, startCommand: npm run, envVars: [{fromGroup: a}]}]",
 		"processes.app = 'node \"'",
 		`{"env": {"A": {}}, "addons": [1]}`,
 		`{"scripts": {"start": "npm start -- a", "prestart": "cd"}}`,
+		"FROM a AS b\nENV A=\"$B\"\nCOPY --from=c . /\nCMD [\"node\", \\\n\"a\"]",
+		"run: {web: {command: [node a]}}",
+		`{"deploy": {"preDeployCommand": [1]}}`,
 	} {
 		f.Add(uint8(i), seed)
 	}

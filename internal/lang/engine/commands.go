@@ -21,16 +21,46 @@ type CommandIndex struct {
 	Scripts map[string][]string `json:"scripts,omitempty"` // the words of the package.json scripts that run one of the files
 }
 
-// ScriptName returns the package.json script that a command such as "npm run migrate" names, and the other arguments.
+var (
+	// harmlessManagerOptions change neither the package nor its script. Those with a value need "=".
+	harmlessManagerOptions = strings.Fields("-s --silent -q --quiet --loglevel= --if-present --production --prod --omit= --color --no-color " +
+		"--ignore-engines --port --port= --host --host= --bun --smol --hot --watch")
+
+	// packageOptions select another package. Some managers take them for their own even after the script's name.
+	packageOptions = strings.Fields("--prefix --cwd --dir --filter --workspace")
+)
+
+// ScriptName returns the script of the project's own package that a command such as "npm run migrate" names, and the
+// script's arguments. ok is false if the package manager has an option that may select another package.
 func ScriptName(args []string) (name string, rest []string, ok bool) {
-	if len(args) < 2 || !slices.Contains([]string{"npm", "pnpm", "yarn"}, args[0]) {
+	if len(args) < 2 || !slices.Contains([]string{"npm", "pnpm", "yarn", "bun", "deno", "node"}, args[0]) {
 		return "", nil, false
 	}
-	if args = args[1:]; args[0] == "run" && len(args) > 1 {
-		args = args[1:]
+
+	manager, hasVerb := args[0], false
+	for i := 1; i < len(args); i++ {
+		arg := args[i]
+		option, _, _ := strings.Cut(arg, "=")
+		isManagers := strings.HasPrefix(arg, "-") && (name == "" || manager == "npm" || slices.Contains(packageOptions, option))
+		switch {
+		case arg == "--" && name != "":
+			rest, i = append(rest, args[i+1:]...), len(args)
+		case name == "" && !hasVerb && slices.Contains([]string{"run", "run-script", "task", "--run"}, arg):
+			hasVerb = true
+		case isManagers:
+			if !slices.Contains(harmlessManagerOptions, strings.SplitAfter(arg, "=")[0]) {
+				return "", nil, false
+			}
+		case name == "":
+			name = arg
+		default:
+			rest = append(rest, arg)
+		}
 	}
-	if name, rest = args[0], args[1:]; len(rest) > 0 && rest[0] == "--" {
-		rest = rest[1:]
+
+	needsVerb := manager == "node" || manager == "deno"
+	if name == "" || (!hasVerb && (needsVerb || name == "workspace" || name == "workspaces")) {
+		return "", nil, false
 	}
 	return name, rest, true
 }
@@ -55,6 +85,8 @@ func SelectCommand(program fs.FS, args []string) (fs.FS, []string, error) {
 	}
 	if name, rest, ok := ScriptName(args); ok && len(index.Scripts[name]) > 0 {
 		args = slices.Concat(index.Scripts[name], rest)
+	} else if !ok && slices.Contains([]string{"npm", "pnpm", "yarn"}, args[0]) {
+		return nil, nil, fmt.Errorf("cannot tell which script %s would run: remove its options, or put those for the script after --", args[0])
 	}
 	file, rest := ScriptFile(args)
 	for _, extension := range []string{"", ".js", ".ts"} {
