@@ -73,6 +73,12 @@ func startCGICommand(ctx context.Context, q *invocation) error {
 }
 
 func serveCGICommand(ctx context.Context, q *invocation, _ http.Handler) error {
+	if q.cgiCall.NeedsLength() {
+		if measured, err := q.cgiCall.MeasureBody(); !measured {
+			return err
+		}
+		q.wasiPreview1.SetEnv(q.cgiCall.Env(q.rev.env))
+	}
 	return q.cgiCall.Serve(q.outbound.Context(ctx), q.instance.Function(cgi.Start))
 }
 

@@ -22,6 +22,26 @@ func command(t testing.TB) []byte {
 	return testprog.Build(t, testprog.Command, "../examples/cgi", ".")
 }
 
+func TestCGIProgramGetsBodyOfUnknownLength(t *testing.T) {
+	need.Long(t)
+	r := open(t, runtime.Config{MaxBuffer: perigee.MiB})
+	load(t, r, "f", command(t), perigee.Limits{})
+	for _, tt := range []struct {
+		lines, status int
+		suffix        string
+	}{
+		{20_000, http.StatusOK, "20000  a line\n"},
+		{200_000, http.StatusLengthRequired, "Content-Length\n"},
+	} {
+		req := httptest.NewRequest(http.MethodPost, "/number", strings.NewReader(strings.Repeat("a line\n", tt.lines)))
+		req.ContentLength = -1
+		w, _, err := invoke(t, r, "f", req)
+		if err != nil || w.Code != tt.status || !strings.HasSuffix(w.Body.String(), tt.suffix) {
+			t.Errorf("%d lines: got status %d with %d bytes, %v", tt.lines, w.Code, w.Body.Len(), err)
+		}
+	}
+}
+
 // The requests run one after another in the same instance.
 func TestCGIProgramServesRepeatedRequests(t *testing.T) {
 	need.Long(t)

@@ -5,9 +5,9 @@ import "fmt"
 // unmeteredBufferBytes is the size up to which a buffered body does not count against the memory budget.
 const unmeteredBufferBytes = 64 << 10
 
-// appendBuffered appends p to a buffered body. For a large body, it calls reserveMemory to reserve the additional
+// AppendBuffered appends p to a buffered body. For a large body, it calls reserveMemory to reserve the additional
 // memory.
-func appendBuffered(body, p []byte, reserveMemory func(bytes int64) bool) ([]byte, error) {
+func AppendBuffered(body, p []byte, reserveMemory func(bytes int64) bool) ([]byte, error) {
 	need := len(body) + len(p)
 	if need <= cap(body) || need <= unmeteredBufferBytes {
 		return append(body, p...), nil

@@ -152,7 +152,7 @@ func (a *Answer) appendBody(p []byte) error {
 	case a.bufferWholeBody && int64(len(a.body)+len(p)) > a.limits.Buffer:
 		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("the response body exceeds the limit of %d bytes that applies while response buffering is on", a.limits.Buffer)}
 	case a.bufferWholeBody, !a.headersSent && len(a.body)+len(p) <= maxBodyBytesBeforeHeaders:
-		body, err := appendBuffered(a.body, p, a.Take)
+		body, err := AppendBuffered(a.body, p, a.Take)
 		if err == nil {
 			a.body = body
 		}

@@ -1,7 +1,7 @@
 // Package cgi runs a WASI command as a CGI/1.1 program (RFC 3875). The program reads the request from its environment
 // and standard input and writes the response to standard output. Standard error goes to the function's log.
 //
-// Both bodies are streamed. Output is buffered so that short responses get a Content-Length, and is flushed when the
+// Both bodies are streamed, except for a request of unknown length. Output is buffered so that short responses get a Content-Length, and is flushed when the
 // buffer fills or the program reads or sleeps (see Call.Idle). Local redirects are sent to the client instead of being
 // followed, because a function does not know the gateway's routes, and the client can cache redirects and detect loops.
 //

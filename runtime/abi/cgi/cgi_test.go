@@ -212,7 +212,7 @@ func TestStandardLibraryGoCGIProgramServesRequests(t *testing.T) {
 	})
 	t.Run("unknown length", func(t *testing.T) {
 		req, _ := http.NewRequest(http.MethodPost, srv.URL+"/request", io.MultiReader(strings.NewReader("12345")))
-		if _, body := send(t, req); strings.Contains(body, "CONTENT_LENGTH") {
+		if _, body := send(t, req); !strings.Contains(body, "\nCONTENT_LENGTH=5\n") {
 			t.Errorf("%s", body)
 		}
 	})

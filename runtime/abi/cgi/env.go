@@ -32,8 +32,8 @@ func Reserved(name string) bool {
 // other than letters, digits and '-' are omitted, so that X_Forwarded_For cannot spoof X-Forwarded-For. Authorization
 // is included despite the RFC's advice, because the program has to check it and no other user can read its environment.
 //
-// If the body length is unknown, CONTENT_LENGTH is unset and the program reads until EOF. PATH_INFO, the only value
-// that can contain a NUL byte, is truncated there.
+// CONTENT_LENGTH is unset if the body is empty, or still needs MeasureBody. PATH_INFO, the only value that can contain
+// a NUL byte, is truncated there.
 func (c *Call) Env(base map[string]string) []string {
 	r := c.Request
 	env := make([]string, 0, len(base)+len(r.Header)+20) // 20 is room for the meta-variables

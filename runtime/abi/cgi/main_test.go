@@ -2,6 +2,7 @@ package cgi_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -56,10 +57,16 @@ func (h *host) serve(w http.ResponseWriter, r *http.Request) (*abi.Exchange, err
 	var dropped atomic.Int64
 	x := &abi.Exchange{
 		Request: r, Answer: abi.NewAnswer(w, r.Method, limits), Limits: limits,
-		Log: abi.NewLog(slog.New(slog.NewTextHandler(h.log, nil)), abi.NewLogRate(), &dropped),
+		Log:   abi.NewLog(slog.New(slog.NewTextHandler(h.log, nil)), abi.NewLogRate(), &dropped),
+		Await: func(f func()) { f() },
 	}
 	defer x.Log.Close()
 	call := cgi.New(x)
+	if call.NeedsLength() {
+		if measured, err := call.MeasureBody(); !measured {
+			return x, cmp.Or(err, x.Answer.Finish())
+		}
+	}
 	check := func() {
 		if ctx.Err() != nil {
 			x.Fail(context.Cause(ctx))

@@ -98,6 +98,9 @@ func New(c Config) *System {
 	return s
 }
 
+// SetEnv replaces Config.Env, before the guest has read it.
+func (s *System) SetEnv(env []string) { s.config.Env = dropStringsWithNUL(env) }
+
 // Reset closes all descriptors and reinitializes s for the next request.
 func (s *System) Reset(c Config) {
 	s.Close()
