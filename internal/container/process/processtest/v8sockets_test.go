@@ -93,6 +93,26 @@ func TestOnlyForgottenSocketsWithoutLocksStayOpenOnV8(t *testing.T) {
 	awaitV8(t, "ten idle sockets", func() bool { return open.Load() == 10 })
 }
 
+func TestForgottenLockOfAWorkerEndsWithItsRequest(t *testing.T) {
+	t.Parallel()
+	address, open := startEchoServer(t)
+	program := v8test.StartWorker(t, socketsScript, echoPath, withTCPRule(address))
+	for _, path := range []string{"/forgetSessionLock", "/forgetTransaction", "/forgetMySQLTransaction", "/forgetMySQLLock"} {
+		program.Get(t.Context(), path+"?"+address)
+		awaitV8(t, "the socket of "+path+" to close", func() bool { return open.Load() == 0 })
+	}
+
+	for _, path := range []string{"/unlock", "/first"} {
+		address, _ := startEchoServer(t)
+		program := v8test.StartWorker(t, socketsScript, echoPath, withTCPRule(address))
+		program.Get(t.Context(), path+"?"+address)
+		time.Sleep(noticeTime)
+		if got := program.Get(t.Context(), path+"?"+address); got != "7" {
+			t.Errorf("%s, which leaves no lock, got %q in the next request", path, got)
+		}
+	}
+}
+
 func TestSharedClientsOnV8StayOpen(t *testing.T) {
 	t.Parallel()
 	for name, paths := range map[string][]string{

@@ -3,7 +3,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { settings } from './bindings.js';
 import { activity, current, running, unattributed } from './lifetime.js';
-import { leavesNoLock, takesSessionLock } from './locks.js';
+import { leavesNoLock, Locks, takesSessionLock } from './locks.js';
 import { noteCall } from './pollers.js';
 import { isGoodbye } from './queries.js';
 
@@ -44,6 +44,8 @@ export class Connection {
   isSingleUse = false;
   mayHoldLock = true;
   hasSessionLock = false;
+  /** Set in a Wrangler project, whose author expects a lock to end with its request. */
+  locks = settings.limitsTimers ? new Locks() : undefined;
   /** The ID of the latest request that may have taken it without writing. */
   lastPossibleHolder = Infinity;
   /** Set if the program must not learn of the close, because its driver keeps reconnecting. */
@@ -71,6 +73,7 @@ export class Connection {
     noteCall();
     if (!this.isShared && writer !== unattributed && !this.users.includes(writer)) this.addUser(writer);
     if (!this.isShared) this.hasSessionLock ||= takesSessionLock(data);
+    if (!this.isShared) this.locks?.noteQuery(data);
     this.isSingleUse = this.isLate && !this.isShared && Date.now() - this.usedAt < closingMs && isGoodbye(data);
     this.mayHoldLock = true;
     this.lastWriter = writer;
@@ -95,6 +98,7 @@ export class Connection {
   /** @param {unknown} [data] */
   noteRead(data) {
     if (!this.isShared) this.mayHoldLock = this.hasSessionLock || !leavesNoLock(data);
+    if (!this.isShared) this.locks?.noteReply(data);
     this.opener.touch();
     this.noteTraffic(false);
   }

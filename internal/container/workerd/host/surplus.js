@@ -147,6 +147,11 @@ function markForgotten(idle, server, borrowers, hasBlockedRequest) {
     connection.forget();
     if (server.credit > 0) server.credit--;
   }
+
+  // No pool gets a socket back with a lock, so this needs no proof, and is none.
+  for (const connection of candidates) {
+    if (!connection.isForgotten && connection.locks?.areHeld) connection.forget();
+  }
 }
 
 /**

@@ -51,6 +51,13 @@ const routes = {
   forgetIdle: (address) => open(address).query('Z\0\0\0\x05I'),
   forgetTransaction: (address) => open(address).query('Z\0\0\0\x05T'),
   forgetSessionLock: (address) => open(address).query('select pg_advisory_lock(1) Z\0\0\0\x05I'),
+  forgetMySQLTransaction: (address) => open(address).query('\x06\0\0\0\x03BEGIN'),
+  forgetMySQLLock: (address) => open(address).query("select get_lock('job', 0)"),
+  async unlock(address) {
+    shared.unlocked ??= open(address);
+    await shared.unlocked.query('select pg_advisory_lock(1) Z\0\0\0\x05T');
+    return shared.unlocked.query('\x07 pg_advisory_unlock(1) Z\0\0\0\x05I');
+  },
   pool: (address) => pooled(address).query(),
   async discard(address) {
     await routes.pool(address);
