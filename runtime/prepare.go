@@ -104,6 +104,9 @@ func (q *invocation) startForImage(ctx context.Context) error {
 	if err := q.discountRuntimeClockReads(); err != nil {
 		return err
 	}
+	if err := q.countGeneratorDraws(); err != nil {
+		return err
+	}
 	if err := q.checkStateFitsImage(); err != nil {
 		return err
 	}

@@ -126,6 +126,15 @@ func TestGoGeneratorsDifferPerRequestUnlessTheirSeedIsConstant(t *testing.T) {
 		})
 	}
 
+	t.Run("a number from the startup", func(t *testing.T) {
+		expectStartup(t, r, runtime.Spec{Wasm: module.Wasm, Env: map[string]string{"KEEP": "yes"}}, "its startup draws random values")
+		a, _, errA := invoke(t, r, "f", get("/kept"))
+		b, _, errB := invoke(t, r, "f", get("/kept"))
+		if errA != nil || errB != nil || a.Body.String() == b.Body.String() {
+			t.Errorf("got %q and %q (%v, %v)", a.Body, b.Body, errA, errB)
+		}
+	})
+
 	for _, isolation := range []string{"request", "image"} {
 		t.Run("a seed in seconds with isolation "+isolation, func(t *testing.T) {
 			env := map[string]string{"CLOCK": "yes"}

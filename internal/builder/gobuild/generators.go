@@ -14,6 +14,10 @@ var generatorPatches = []struct{ file, place, text string }{
 	{"rng.go", "func (rng *rngSource) Seed(seed int64) {", "seed = perigeeSpread(seed); rng.perigee = perigeeTrack(seed)"},
 	{"rng.go", "func (rng *rngSource) Uint64() uint64 {", "if rng.perigee.Due() { rng.perigeeRenew() }"},
 
+	{"rand.go", "func (*runtimeSource) Int63() int64 {", "perigeeCountDraw()"},
+	{"rand.go", "func (*runtimeSource) Uint64() uint64 {", "perigeeCountDraw()"},
+	{"v2/rand.go", "func (runtimeSource) Uint64() uint64 {", "PerigeeDraws++"},
+
 	{"v2/pcg.go", "type PCG struct {", "perigee PerigeeSeed"},
 	{"v2/pcg.go", "func NewPCG(seed1, seed2 uint64) *PCG {", "seed1, seed2 = PerigeeSpread(seed1), PerigeeSpread(seed2)"},
 	{"v2/pcg.go", "return &PCG{", "PerigeeTrack(seed1, seed2), "},

@@ -45,6 +45,10 @@ func main() {
 		http.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, next()) })
 	}
 
+	if os.Getenv("KEEP") != "" {
+		kept := old.Int63()
+		http.HandleFunc("/kept", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, kept) })
+	}
 	if os.Getenv("CLOCK") != "" {
 		timed := old.New(old.NewSource(time.Now().UnixNano()))
 		http.HandleFunc("/timed", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, timed.Uint64()) })
