@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -42,5 +43,40 @@ func TestJavaScriptGarbageDoesNotExhaustMemory(t *testing.T) {
 		if err != nil || w.Body.String() != "true" {
 			t.Errorf("%s: got %q, %v", name, w.Body, err)
 		}
+	}
+}
+
+func TestGoGarbageDoesNotExhaustMemory(t *testing.T) {
+	r := open(t, runtime.Config{})
+	for _, isolation := range []string{"request", "shared"} {
+		env := map[string]string{"KEEP": "70"}
+		if err := r.Reload(t.Context(), "f", runtime.Spec{Wasm: testguest(t), Isolation: isolation, Env: env}); err != nil {
+			t.Fatal(err)
+		}
+		for _, mib := range []string{"300", "10", "10", "10", "10", "10", "10", "10", "10"} {
+			if _, _, err := invoke(t, r, "f", get("/allocate?discard="+mib)); err != nil {
+				t.Fatalf("%s, %s MiB: %v", isolation, mib, err)
+			}
+		}
+	}
+}
+
+func TestPythonCyclesDoNotExhaustMemoryOfSingleInstance(t *testing.T) {
+	enginetest.Python(t)
+	f := newResidentFixture(t, 0)
+	spec := programSpec(t, "app.py", `
+kept = [bytes(1 << 20) for _ in range(30)]
+async def app(scope, receive, send):
+    if scope['type'] != 'http':
+        return
+    cycle = [bytes(5 << 20)]
+    cycle.append(cycle)
+    await send({'type': 'http.response.start', 'status': 200, 'headers': []})
+    await send({'type': 'http.response.body', 'body': b'done'})
+`, source.Options{Single: true}, nil)
+	spec.Isolation = "single"
+	f.loadSpec("f", spec)
+	for n := 0; n < 200 && !t.Failed(); n++ {
+		f.expect("f", "key", "/", "done")
 	}
 }

@@ -275,8 +275,11 @@ func (q *invocation) componentConfig() wasip2.Config {
 		object = s.object.Object
 	}
 	var onClockRead func()
+	var isCollectionDue func() bool
 	if q.rev.runsJavaScript {
 		onClockRead = q.paceCollections
+	} else if q.resident != nil {
+		isCollectionDue = q.isCollectionDue
 	}
 	return wasip2.Config{
 		Env:              q.rev.env,
@@ -307,7 +310,9 @@ func (q *invocation) componentConfig() wasip2.Config {
 		Command:     q.rev.command.args(),
 		StartFiles:  q.startup.files,
 		Modified:    modified,
-		OnClockRead: onClockRead,
+
+		OnClockRead:     onClockRead,
+		IsCollectionDue: isCollectionDue,
 	}
 }
 

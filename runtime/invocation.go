@@ -66,7 +66,8 @@ type invocation struct {
 	timeline         *timeline.Timeline // set by run
 
 	startup           startupResources // what the instance's startup has left
-	startsOneInstance bool             // with preparingImage: no image is taken; see runOwnStartup
+	cycleWatch        cycleWatch
+	startsOneInstance bool // with preparingImage: no image is taken; see runOwnStartup
 
 	offline           *offlineServices    // set for the optional steps of a compiled guest's startup
 	runtimeClockReads int                 // the last result of runtimeClockReadsExport

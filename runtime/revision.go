@@ -210,6 +210,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		return nil, &ErrRefused{Rule: "warm", Detail: "the function is a CGI program, which restarts for each request; remove the key warm"}
 	}
 
+	spec.Env = withGoMemoryLimit(spec, rec)
 	rev := r.newRevision(id, spec, rec)
 	if err := r.initRevision(ctx, rev, spec.Wasm, sandboxOptions(spec, rec)); err != nil {
 		return nil, err

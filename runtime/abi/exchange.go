@@ -118,7 +118,7 @@ func (x *Exchange) Pay(bytes int) {
 
 // Keep appends p to a buffered body. Large bodies count against the memory budget.
 func (x *Exchange) Keep(body, p []byte) []byte {
-	body, err := appendBuffered(body, p, x.Take)
+	body, err := AppendBuffered(body, p, x.Take)
 	x.Must(err)
 	return body
 }

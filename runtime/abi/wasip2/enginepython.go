@@ -19,6 +19,11 @@ func exchangeHostCallFrames(c *Call, p []uint64) {
 	putList(c, p[2], c.hostCallState().session.Call(c.Room(c.mod, uint32(p[0]), uint32(p[1]))))
 }
 
+// isCollectionDue implements instance.crowded().
+func isCollectionDue(c *Call, _ *hostcall.Call) (any, error) {
+	return c.config.IsCollectionDue != nil && c.config.IsCollectionDue(), nil
+}
+
 // requestHead implements http.head(), which replaces seven calls of wasi:http. It returns lines with the method, the
 // scheme, the authority and the target, followed by one line each for the lowercase name and the value of every header.
 func requestHead(c *Call, _ *hostcall.Call) (any, error) {

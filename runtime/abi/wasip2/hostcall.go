@@ -70,6 +70,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"command.write":     writeCommandOutput,
 	"command.exit":      exitCommand,
 	"instance.resume":   describeResumedRequest,
+	"instance.crowded":  isCollectionDue,
 	"instance.rejected": watchRejections,
 	"http.head":         requestHead,
 	"http.send":         sendResponsePart,

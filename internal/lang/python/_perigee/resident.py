@@ -4,6 +4,8 @@ The host starts one for each WebSocket, or one for all requests with isolation =
 """
 import asyncio
 import collections
+import gc
+import itertools
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -16,6 +18,7 @@ REQUEST, TEXT, BYTES, CLOSE, OPEN, WRITABLE, ERROR, STOP = range(1, 9)  # the ki
 KINDS = 16
 CLOSED, SENT, FULL = range(3)  # the results of the operations that write
 NORMAL, ABNORMAL = 1000, 1006  # close codes
+EVENTS_PER_MEMORY_CHECK = 8  # Each request has a check too.
 
 
 def declare() -> None:
@@ -47,12 +50,14 @@ async def serve(app: Callable[..., Any], scope_of: Callable[[Exchange], Message]
             event.end()
             flush_logs()
 
-    while True:
+    for count in itertools.count():
         flush_logs()
         await eventloop.complete(next_event())
         handle, kind = divmod(host.call('mailbox.next'), KINDS)
         if kind == STOP:
             break
+        if kind == REQUEST or count % EVENTS_PER_MEMORY_CHECK == 0:
+            collect_if_crowded()
         data = host.call('mailbox.data')
         if kind == REQUEST:
             head = Head(data)
@@ -63,6 +68,15 @@ async def serve(app: Callable[..., Any], scope_of: Callable[[Exchange], Message]
             connections[handle].deliver(kind, data)
     if tasks:
         await asyncio.wait(tasks)
+
+
+def collect_if_crowded() -> None:
+    """Frees reference cycles before they fill the memory. Python counts their objects, but not their bytes."""
+    try:
+        if host.call('instance.crowded'):
+            gc.collect()
+    except host.HostError:
+        pass  # The node does not have the operation.
 
 
 def next_event() -> wasi.Operation[None]:
