@@ -21,7 +21,7 @@ import (
 // The program draws its bytes only for one value of a secret, so that a revision which does so can become live.
 func TestOnlyNewRevisionsAreRefusedForSharingRandomBytes(t *testing.T) {
 	t.Parallel()
-	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "syd"}, CodeDir: enginetest.CodeDir(t)})
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "syd", "syd"}, CodeDir: enginetest.CodeDir(t)})
 	dir, operator := t.TempDir(), f.Operator()
 	const script = "const id = process.env.DRAW === 'yes' && crypto.randomUUID(); export default () => new Response(String(id))"
 	if err := os.WriteFile(filepath.Join(dir, "app.js"), []byte(script), 0o600); err != nil {
@@ -32,7 +32,7 @@ func TestOnlyNewRevisionsAreRefusedForSharingRandomBytes(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	policy := perigee.Policy{Pin: []string{"syd"}} // The node that answers for the status does not load the function.
+	policy := perigee.Policy{Pin: []string{"syd"}, Warm: map[string]int{"syd": 2}} // The node that answers for the status does not load the function.
 	setSecret := func(value string) {
 		t.Helper()
 		if _, _, err := operator.SetSecret(t.Context(), "app", "DRAW", []byte(value), &policy); err != nil {
@@ -53,14 +53,18 @@ func TestOnlyNewRevisionsAreRefusedForSharingRandomBytes(t *testing.T) {
 		_, err = operator.DeployWith(t.Context(), admin.DeployOptions{}, &m, archive.Digest, perigee.Bytes(archive.Size), body, nil)
 		return err
 	}
-	awaitNeedsDeploy := func(want bool) {
+	awaitNeedsDeploy := func(want int) {
 		t.Helper()
 		eventually(t, time.Minute, "the status", func() error {
 			status, err := operator.Status(t.Context())
-			if err == nil && want != slices.ContainsFunc(status.Problems, func(p admin.Problem) bool { return p.Kind == admin.ProblemNeedsDeploy }) {
-				err = fmt.Errorf("got %+v, want needs_deploy = %v", status.Problems, want)
+			if err != nil {
+				return err
 			}
-			return err
+			got := slices.DeleteFunc(status.Problems, func(p admin.Problem) bool { return p.Kind != admin.ProblemNeedsDeploy })
+			if len(got) != want {
+				return fmt.Errorf("got %+v, want %d", got, want)
+			}
+			return nil
 		})
 	}
 
@@ -69,7 +73,7 @@ func TestOnlyNewRevisionsAreRefusedForSharingRandomBytes(t *testing.T) {
 		t.Fatal(err)
 	}
 	setSecret("yes")
-	awaitNeedsDeploy(true)
+	awaitNeedsDeploy(1)
 
 	if err := deploy("2", "request"); err == nil || !strings.Contains(err.Error(), "the top-level code of app.js draws random bytes") {
 		t.Errorf("got %v, want a refusal that names the module", err)
@@ -77,10 +81,10 @@ func TestOnlyNewRevisionsAreRefusedForSharingRandomBytes(t *testing.T) {
 	if err := deploy("3", "image"); err != nil {
 		t.Fatal(err)
 	}
-	awaitNeedsDeploy(false)
+	awaitNeedsDeploy(0)
 
 	if _, err := operator.Rollback(t.Context(), "app", admin.DeployOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	awaitNeedsDeploy(true)
+	awaitNeedsDeploy(1)
 }

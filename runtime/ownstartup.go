@@ -43,7 +43,7 @@ func (r *Runtime) SharedRandomness() map[perigee.RevisionID]string {
 // needsOwnStartup reports whether the instance must not start from the revision's image.
 func (q *invocation) needsOwnStartup() bool {
 	draws := q.rev.topLevelDraws
-	if q.rev.keepsInstances() {
+	if q.rev.keepsInstances() && q.rev.command == nil { // A command has an image of its own.
 		return draws.Any && !q.instance.Used()
 	}
 	return draws.Secure && q.resident != nil && q.resident.object != nil

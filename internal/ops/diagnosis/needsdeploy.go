@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
@@ -67,4 +68,14 @@ func (s *Snapshot) deployWarnings(reasons []deployReason) (out []admin.Problem) 
 		}
 	}
 	return out
+}
+
+// MergeNeedsDeploy keeps one of the equal warnings that a function's replicas report.
+func MergeNeedsDeploy(problems []admin.Problem) []admin.Problem {
+	seen := map[string]bool{}
+	return slices.DeleteFunc(problems, func(p admin.Problem) bool {
+		isRepeated := p.Kind == admin.ProblemNeedsDeploy && seen[p.Message]
+		seen[p.Message] = true
+		return isRepeated
+	})
 }

@@ -76,6 +76,7 @@ func (mon *Monitor) ClusterStatus(ctx context.Context, key perigee.KeyID) admin.
 	all.Wait()
 	s := mon.statusWith(survey)
 	s.Problems = slices.Concat(s.Problems, symptoms, budgets, certificates, fromPeers, diagnosis.BackupProblems(backups))
+	s.Problems = diagnosis.MergeNeedsDeploy(s.Problems)
 	s.Problems = append(s.Problems, mon.missingBackupHints(backups)...)
 	for _, d := range backups.Destinations {
 		d.Functions, d.Error = nil, "" // the key may have a scope
