@@ -228,6 +228,7 @@ func TestCProgramStreamsAndReadsFiles(t *testing.T) {
 	srv := h.server()
 	in, out := io.Pipe()
 	req, _ := http.NewRequest(http.MethodPost, srv.URL+"/some/path", in)
+	req.ContentLength = int64(len("first\nsecond\n"))
 	client := srv.Client()
 	client.Timeout = 30 * time.Second
 	res, err := client.Do(req)
