@@ -56,7 +56,7 @@ func TestOnlyNewRevisionsAreRefusedForSharingRandomBytes(t *testing.T) {
 	awaitNeedsDeploy := func(want int) {
 		t.Helper()
 		eventually(t, time.Minute, "the status", func() error {
-			status, err := operator.Status(t.Context())
+			status, err := operator.ClusterStatus(t.Context())
 			if err != nil {
 				return err
 			}
