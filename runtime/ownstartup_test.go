@@ -1,11 +1,16 @@
 package runtime_test
 
 import (
+	"context"
+	"os"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/runtime"
 )
 
 // Each program hands out its top-level value in pieces, as a library does with its pool, and fails after the second.
@@ -99,5 +104,34 @@ func TestObjectsDrawTheirOwnRandomBytes(t *testing.T) {
 	}
 	if len(seen) != 3 {
 		t.Errorf("three objects answered %v", seen)
+	}
+}
+
+func TestOnlyUUIDsOfPythonPackagesCountAsLabels(t *testing.T) {
+	e := enginetest.Python(t)
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	for value, shared := range map[string]bool{"uuid.uuid4()": false, "os.urandom(16)": true} {
+		dir := t.TempDir()
+		if err := os.CopyFS(dir, fstest.MapFS{
+			"app.py":      {Data: []byte("import keys\ndef handler(request): return ''")},
+			"lib/keys.py": {Data: []byte("import os, uuid\nkey = " + value)},
+		}); err != nil {
+			t.Fatal(err)
+		}
+		p, err := source.Bundle(dir, "app.py", source.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := r.Reload(t.Context(), "py", runtime.Spec{Function: "py", Program: &runtime.Program{
+			Engine:    e.Digest,
+			Component: func(context.Context) ([]byte, error) { return e.Component() },
+			Files:     engine.WithGeneratedFiles(engine.InMemoryFS(p.Files), nil),
+		}}); err != nil {
+			t.Fatal(err)
+		}
+
+		if module, got := r.SharedRandomness()["py"]; got != shared {
+			t.Errorf("%s: reported = %v for %q", value, got, module)
+		}
 	}
 }
