@@ -28,7 +28,7 @@ func describeAmbiguousResidency(regions *perigee.Regions) string {
 	}
 	slices.Sort(cities)
 
-	return fmt.Sprintf("the residency %q is the continent, including %s: write %q for the European Union, or %q for the continent",
+	return fmt.Sprintf("the residency %q is the continent, with cities outside the EU (%s): write %q for the European Union, or %q for the continent",
 		bundle.StoredEurope, display.List(slices.Compact(cities)), unionGroup, bundle.WrittenEurope)
 }
 
