@@ -7,7 +7,7 @@ func TestOnlyExistingResidencyMayBeEU(t *testing.T) {
 	t.Setenv(yesEnvVar, "1")
 	const (
 		ambiguous = "placement.residency = ['eu']"
-		advice    = `outside the EU (London, Zurich): write "eu27" for the European Union, or "europe" for the continent`
+		advice    = `London, Zurich.: write "eu27" for the European Union, or "europe" for the continent`
 	)
 
 	shop := s.project("shop", ambiguous)
