@@ -16,7 +16,7 @@ func TestOnlyExistingResidencyMayBeEU(t *testing.T) {
 	s.expect(0, "deploy --dry-run "+shop, "", advice)
 
 	s.expect(0, "deploy "+s.project("shop", "placement.residency = ['europe']", "placement.warm.europe = 1"), "", "!London")
-	s.expect(0, "placement show shop", `residency = ["eu"]`)
+	s.expect(0, "placement show shop", "", `residency = \["eu"\]`)
 
 	shop = s.project("shop", ambiguous)
 	s.expect(0, "plan "+shop, "", advice)

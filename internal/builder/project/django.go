@@ -17,7 +17,6 @@ import (
 
 var (
 	djangoSettingsPattern = regexp.MustCompile(`(?m)^(ALLOWED_HOSTS|DATABASES)\s*=`)
-	djangoDebugPattern    = regexp.MustCompile(`(?m)^DEBUG\s*=\s*True\b`)
 
 	// foreignHostsPattern matches a list with only local names and the domains of other platforms.
 	foreignHostsPattern = regexp.MustCompile(`(?m)^ALLOWED_HOSTS\s*=\s*\[\s*` +
@@ -51,6 +50,12 @@ func djangoSettingsFile(modules map[string][]byte) (file string) {
 func (p *Project) warnAboutDjango(settingsFile string, code []byte, databases []string) {
 	var problems, manifest, settings []string
 
+	showsSecrets := p.hasUnacceptedDjangoDebug(settingsFile, code)
+	if showsSecrets {
+		problems = append(problems, djangoDebugProblem)
+		settings = append(settings, djangoDebugRemedy)
+	}
+
 	// A second mention of the setting may extend the list.
 	if bytes.Count(code, []byte("ALLOWED_HOSTS")) == 1 && foreignHostsPattern.Match(code) && !p.options.Dev {
 		problems = append(problems, "ALLOWED_HOSTS has no host of your cluster, so Django answers 400 there")
@@ -81,16 +86,12 @@ func (p *Project) warnAboutDjango(settingsFile string, code []byte, databases []
 		return
 	}
 
-	closing := "See docs/start/django.md."
-	if djangoDebugPattern.Match(code) {
-		closing = "Before the site is public, also turn DEBUG off and replace SECRET_KEY. " + closing
-	}
 	report := p.warn
-	if len(databases) > 0 || lacksStaticRoot {
+	if showsSecrets || len(databases) > 0 || lacksStaticRoot {
 		report = p.refuseDeploy
 	}
-	report("this Django project needs more settings:\n- %s%s%s\n%s",
-		strings.Join(problems, "\n- "), additionToManifest(manifest), additionTo("the end of "+settingsFile, settings), closing)
+	report("this Django project needs more settings:\n- %s%s%s\nSee docs/start/django.md.",
+		strings.Join(problems, "\n- "), additionToManifest(manifest), additionTo("the end of "+settingsFile, settings))
 }
 
 // mayCollectStatic reports whether a project has static files, and nothing yet that takes care of them.
@@ -142,5 +143,3 @@ func (p *Project) checkDjangoContainer() {
 		}
 	}
 }
-
-func (p *Project) acceptsDjangoDebug() bool { return p.options.Dev || p.Manifest.DjangoDebug }
