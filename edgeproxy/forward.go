@@ -95,7 +95,8 @@ func (v *requestState) allowFailover(err error, outage bool) bool {
 	v.lastOverload = hop
 
 	// On another node, a transaction would only hold the write lock for longer, and a second instance would lack the sessions.
-	onlyInstanceIsFull := hop.Limit == LimitConcurrency && defaults.HasOneInstance(v.fn)
+	isBusy := hop.Limit == LimitConcurrency || (hop.Limit == LimitNodeProcessor && defaults.IsServer(&v.fn.Live.Manifest))
+	onlyInstanceIsFull := isBusy && defaults.HasOneInstance(v.fn)
 	return !v.staysAtPrimary && !onlyInstanceIsFull
 }
 

@@ -8,12 +8,14 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/placement"
 )
 
 // With pin_exempt, a gateway outside a function's pin may keep some of its responses. It never gets the bundle, so it learns
-// that a URL is a public file from the worker's response, and then fetches the whole file into its response cache.
+// that a URL is a public file from the worker's response, and then fetches the whole file into its response cache. Any
+// gateway that the hard rules allow does the same for a function whose requests all go to one instance.
 
 const (
 	// publicFileScheme precedes the scheme in a file's cache key. Files are shared with clients for which the function's own
@@ -44,7 +46,7 @@ func mayKeepResponses(fn *perigee.Function, node perigee.NodeClaims, regions *pe
 	if fn.Live.Manifest.Cache.Enabled && allowed(perigee.ExemptCache) {
 		return true
 	}
-	return slices.Contains(fn.Policy().PinExempt, perigee.ExemptFiles) && allowed(perigee.ExemptFiles)
+	return defaults.GatewaysKeepFiles(fn) && allowed(perigee.ExemptFiles)
 }
 
 // mayServeHere reports whether the hard rules let this gateway answer the client with a kept response of the given kind.
@@ -58,7 +60,7 @@ func (v *requestState) mayServeHere(kind string) bool {
 func (v *requestState) lookUpPublicFile() (key cache.Key, plan cache.Plan, ok bool) {
 	r := v.clientRequest
 	switch {
-	case !slices.Contains(v.fn.Policy().PinExempt, perigee.ExemptFiles), v.proxy.responseCache == nil:
+	case !defaults.GatewaysKeepFiles(v.fn), v.proxy.responseCache == nil:
 		return key, plan, false
 	case r.Method != http.MethodGet && r.Method != http.MethodHead, v.body != nil, v.upgrade != nil, v.isTrigger():
 		return key, plan, false

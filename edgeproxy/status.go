@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -278,7 +279,7 @@ func errorResponseForHop(e *perigee.HopError, fn *perigee.Function) errorRespons
 	switch e.Code {
 	case perigee.RefusedOverloaded:
 		pr.message = fmt.Sprintf("All nodes that may run %q are busy.", fn.Name)
-		if fn.Live.Manifest.Isolation == "single" {
+		if defaults.SharesInstance(&fn.Live.Manifest) {
 			pr.message = fmt.Sprintf("The single instance of %q is overloaded.", fn.Name)
 		}
 	case perigee.RefusedDeadline:

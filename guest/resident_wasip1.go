@@ -21,7 +21,7 @@ var residentWork *sync.WaitGroup
 var streams map[int]*stream
 
 // serveResident is called instead of handleRequest in an instance that serves a WebSocket, or all requests with
-// isolation = "single". As in net/http, each request has a goroutine.
+// isolation = "server" or "single". As in net/http, each request has a goroutine.
 //
 //go:wasmexport perigee_resident
 func serveResident() {
@@ -117,7 +117,7 @@ func (s *stream) serve(head []byte) {
 		panic(err)
 	}
 	if isMiddleware && !s.isUpgrade {
-		panic(`guest.Middleware cannot be combined with isolation = "single": use guest.Serve`)
+		panic(`guest.Middleware cannot be combined with isolation = "server" or "single": use guest.Serve`)
 	}
 	registeredHandler.ServeHTTP(&x.response, x.request.WithContext(s.ctx))
 	if !s.hijacked {
@@ -208,8 +208,14 @@ func (s *stream) writeBody(p []byte) {
 	}
 }
 
-func (s *stream) writeTrailers(http.Header) {
-	fmt.Fprintln(os.Stderr, `guest: trailers were dropped, because isolation = "single" does not support them`)
+func (s *stream) writeTrailers(h http.Header) {
+	s.send(nil, false)
+	for name, values := range h {
+		s.writeHeader(name, values)
+	}
+	if _, err := callHost("request.trailer", s.handle, s.head); err != nil {
+		fmt.Fprintln(os.Stderr, "guest: trailers were dropped:", err)
+	}
 }
 
 // send passes the head, if that is still here, and a part of the body to the host.

@@ -17,7 +17,8 @@ var drainDeferredFuncs func()
 // client does not wait for it. After this call, a client disconnect no longer cancels the request, so a webhook is
 // fully processed even if its sender hangs up. The work must finish within limits.timeout of the end of the response or
 // the disconnect, and counts towards the function's usage. Functions run in the order in which they were added. Call
-// WaitUntil from the handler's goroutine. For a WebSocket, and with isolation = "single", f starts at once in a goroutine.
+// WaitUntil from the handler's goroutine. For a WebSocket, and with isolation = "server" or "single", f starts at
+// once in a goroutine.
 func WaitUntil(f func()) {
 	if residentWork != nil {
 		residentWork.Go(f)

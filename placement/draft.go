@@ -331,8 +331,10 @@ func (d *planDraft) toPlan() Plan {
 	if d.oneInstance {
 		d.warmOneReplica()
 	}
+	// A server's standby loads the code without starting an instance, which a container's cannot.
+	warmsStandby := !d.oneInstance || defaults.IsServer(&d.fn.Live.Manifest)
 	for _, s := range d.replicas {
-		if len(d.policy.Warm) == 0 && !d.oneInstance {
+		if len(d.policy.Warm) == 0 && warmsStandby {
 			s.warm = true // without a warm setting, every replica is kept warm
 		}
 		if s.warm {

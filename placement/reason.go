@@ -72,7 +72,7 @@ func (r Reason) Text() string {
 	case ReasonOnlyAllowed:
 		return "the only node in service that the hard rules allow"
 	case ReasonOneInstance:
-		return "the container has one instance, which serves all clients"
+		return "the function has one instance, which serves all clients"
 	case ReasonColdNearest:
 		return "no node is warm, so the nearest node with the bundle on disk does a cold start"
 	case ReasonColdFetch:

@@ -94,7 +94,7 @@ const maxTriesWithoutBundle = 2
 //  4. A node that is being probed wins. Otherwise the lowest expected latency (Score) does, with a random
 //     choice among nearly equal nodes.
 //
-// A container with one instance has one candidate, which is the same at every entry node.
+// A function with one instance has one candidate, which is the same at every entry node.
 //
 // Route scans all nodes. Use Choices to avoid repeating that for every request.
 func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time, chance float64) Decision {

@@ -329,7 +329,8 @@ func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *
 		if (fixed && n.Revisions[fn.Live.ID] == perigee.Absent) || tier > bestTier {
 			continue
 		}
-		if defaults.HasOneInstance(fn) && n.Revisions[fn.Live.ID] != perigee.Warm { // all calls go to the one running instance
+		isStandby := n.Revisions[fn.Live.ID] != perigee.Warm || (defaults.IsServer(&fn.Live.Manifest) && n.Stopped[fn.Live.ID] > 0)
+		if defaults.HasOneInstance(fn) && isStandby { // all calls go to the one running instance
 			continue
 		}
 

@@ -307,6 +307,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 		Object:      object,
 		Single:      q.rev.single,
 		OnOpen:      q.resident.watchHandles("sockets and compression streams", leakedAfter),
+		ExtraOpen:   q.resident.extraConnections(),
 		Command:     q.rev.command.args(),
 		StartFiles:  q.startup.files,
 		Modified:    modified,

@@ -46,5 +46,7 @@ func (r *Runtime) DropOldestResident() { r.residents.list()[0].drop() }
 
 // MakeUnused backdates the last event of a single instance.
 func (r *Runtime) MakeUnused(key string) {
-	r.residents.lookup(key).lastEvent.Add(-int64(abandonTimersAfter))
+	r.residents.mu.Lock()
+	defer r.residents.mu.Unlock()
+	r.residents.byKey[key].lastEvent.Add(-int64(abandonTimersAfter))
 }

@@ -420,6 +420,7 @@ func (q *invocation) requestSockets() *socket.Set {
 	if q.sockets == nil {
 		q.sockets = socket.NewSet(q.dial, q.instance.Take)
 		q.sockets.BeforeWrite, q.sockets.AfterInput = q.beforeWrite, q.scope.NoteInput
+		q.sockets.Extra = q.resident.extraConnections()
 		q.sockets.OnOpen = q.resident.watchHandles("TCP connections", leakedAfter)
 	}
 	return q.sockets

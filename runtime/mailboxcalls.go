@@ -17,6 +17,9 @@ const (
 	mailboxFD      = 0xfffd
 )
 
+// resumeExport, which is optional, continues a startup that waits for the network.
+const resumeExport = "perigee_resume"
+
 // openMailbox returns the instance's mailbox, or nil during startup. In an ordinary request, it carries only the events
 // of the sockets and channels that the guest opens.
 func (q *invocation) openMailbox() *mailbox.Mailbox {
@@ -52,7 +55,7 @@ func serveHTTPWasmResident(ctx context.Context, q *invocation) error {
 	call := httpwasm.NewCall(q.exchange)
 	q.exchange.Phase = abi.Requesting
 	q.wasiPreview1.SetCalls(q.newMailboxCalls())
-	return q.callExports(q.outbound.Context(call.Context(ctx)), residentExport)
+	return q.callExports(q.outbound.Context(call.Context(ctx)), resumeExport, residentExport)
 }
 
 // mailboxCalls carries the host calls of an http-wasm guest as a stream of bytes. A read executes the request that the

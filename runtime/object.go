@@ -260,7 +260,6 @@ func (s *resident) finishCalls() {
 // dropIdleObject ends an object's instance unless it has timers or other work, and reports whether its memory is free. Its
 // hibernatable sockets stay open.
 func (s *resident) dropIdleObject() bool {
-	const answerTimeout = 100 * time.Millisecond
 	if s.runningSince.Load() != 0 || s.object.declined.Load() {
 		return false
 	}

@@ -17,12 +17,18 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/runtime/abi/socket"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
 const (
 	// maxStopTime limits how long a stopped instance may finish its requests and background work.
 	maxStopTime = 30 * time.Second
+	// maxFinishTime limits how long a stopped server may go on with the requests that it has accepted, since a stream may be
+	// endless. Its maxStopTime begins afterwards.
+	maxFinishTime = 10 * time.Minute
+	// maxSharedConnections is how many connections an instance that serves all requests may have open.
+	maxSharedConnections = 1024
 	// renewalInterval is how often the limits of an instance that only timers wake are renewed.
 	renewalInterval = time.Second
 	// An instance's usage is recorded at least this often while it is busy, and while it is idle.
@@ -107,12 +113,24 @@ func newResident(r *Runtime, rev *revision, i *sandbox.Instance, key, host strin
 		Header: http.Header{},
 	})
 	s.q, q.resident, q.mailbox = q, s, s.mailbox
+	q.wasiPreview1.AllowMoreOpens(s.extraConnections())
 	q.exchange.Await, q.exchange.Linger, q.exchange.Outlive = s.await, nil, nil
 	q.scope.Isolate = func() scope.Isolation { return s.mailbox.Isolate() } // an object replaces the mailbox
 	s.mailbox.Attach(s.guest())
 	s.lastEvent.Store(time.Now().UnixNano())
 	s.countMemory(i.Reserved())
 	return s
+}
+
+// isServer reports whether the instance is that of isolation = "server", and not one for a probe or an object.
+func (s *resident) isServer() bool { return s.key != "" && s.rev.spec.Isolation == "server" }
+
+// extraConnections returns how many more handles than a request the instance may have open. s may be nil.
+func (s *resident) extraConnections() int {
+	if s == nil || s.key == "" {
+		return 0
+	}
+	return maxSharedConnections - socket.MaxOpen
 }
 
 func (s *resident) guest() mailbox.Guest {
@@ -365,6 +383,7 @@ func (s *resident) supervise() {
 	defer timer.Stop()
 	var busy <-chan struct{} // nil while the timer runs for busyInterval
 	var overdue <-chan time.Time
+	var finished <-chan struct{}
 	for stopping := s.mailbox.Stopping(); ; {
 		select {
 		case <-s.ended:
@@ -374,8 +393,13 @@ func (s *resident) supervise() {
 				s.stop(websocket.CloseNormal, "")
 			}
 		case <-stopping:
+			finished, stopping = stopping, nil
+			if s.isServer() {
+				finished, overdue = s.mailbox.Drained(), time.After(maxFinishTime)
+			}
+		case <-finished:
 			// The guest has stopTime to end by itself.
-			stopping, overdue = nil, time.After(stopTime)
+			finished, overdue = nil, time.After(stopTime)
 		case <-overdue:
 			if s.triggers.Load() > 0 { // their own timeout ends them
 				overdue = time.After(stopTime)
@@ -416,6 +440,8 @@ func (m *residentMeter) record() error {
 	total.Wall = time.Since(s.q.started)
 	if s.object != nil && s.object.Workflow != nil { // waits cost nothing
 		total.Wall = s.object.Workflow.StepTime()
+	} else if s.key != "" { // neither does an idle instance
+		total.Wall = m.recorded.Wall + max(s.mailbox.TakeOccupied(), total.Guest-m.recorded.Guest)
 	}
 	u := mailbox.Usage{
 		Wall:        total.Wall - m.recorded.Wall,
@@ -428,5 +454,8 @@ func (m *residentMeter) record() error {
 	m.recorded = total
 	s.rev.lastRequestNanos.Store(time.Now().UnixNano())
 	s.runtime.config.Metrics.droppedLogBytes.Add(float64(s.q.droppedLogBytes.Swap(0)))
+	if s.key != "" && u.Wall == 0 && u.Fuel == 0 {
+		return nil
+	}
 	return s.lease.Record(u)
 }

@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 )
 
 // When memory is short, instances without pending work end first. After that, new instances are refused, because their
@@ -16,9 +18,13 @@ import (
 // dropTimeout limits how long a request waits for the memory of a dropped instance.
 const dropTimeout = time.Second
 
+// answerTimeout is how long an instance has to say that it is idle.
+const answerTimeout = 100 * time.Millisecond
+
 // dropIdleResident ends the least recently used instance without pending work, among the eligible ones. Failing that, it ends
-// a single instance that clients no longer use, because a periodic timer would keep that forever. It reports whether it has
-// freed memory. If it runs out of time, the next call continues behind the instances that it has examined.
+// a single instance that clients no longer use, because a periodic timer would keep that forever. A server keeps its
+// timers. It reports whether it has freed memory.
+// If it runs out of time, the next call continues behind the instances that it has examined.
 func (r *Runtime) dropIdleResident(eligible func(*resident) bool) bool {
 	var unused *resident
 	began := time.Now()
@@ -32,8 +38,13 @@ func (r *Runtime) dropIdleResident(eligible func(*resident) bool) bool {
 			if s.dropIdleObject() {
 				return true
 			}
+		case s.lease.Kept != nil && s.lease.Kept():
 		case s.isIdle():
 			return s.drop()
+		case s.isServer():
+			if s.hasOnlyUnreferencedWork() {
+				return s.dropQuietly()
+			}
 		case unused == nil && s.isUnused():
 			unused = s
 		}
@@ -48,6 +59,24 @@ func (s *resident) isIdle() bool {
 	}
 	_, hasEvents := s.mailbox.Waiting() // such as the close event of its last socket
 	return !hasEvents && s.awaitsOnlyEvents.Load()
+}
+
+// hasOnlyUnreferencedWork asks a JavaScript server whether Node.js would exit if it were not listening. Other languages
+// cannot mark a timer as dispensable.
+func (s *resident) hasOnlyUnreferencedWork() bool {
+	if !s.rev.isJavaScript() || s.mailbox.Connections() > 0 || s.runningSince.Load() != 0 {
+		return false
+	}
+	select {
+	case idle := <-s.mailbox.AskIdle():
+		return idle && s.mailbox.Connections() == 0
+	case <-time.After(answerTimeout):
+		return false
+	}
+}
+
+func (rev *revision) isJavaScript() bool {
+	return rev.program != nil && slices.Contains(rev.compileRecord.Report.Imports, wasip2.HostCallImport)
 }
 
 // isUnused reports whether a single instance has had no clients for abandonTimersAfter.
@@ -68,6 +97,11 @@ func (s *resident) drop() bool {
 	if s.object != nil || !s.isIdle() {
 		s.droppedWithWork.Store(true)
 	}
+	return s.dropQuietly()
+}
+
+// dropQuietly is drop for an instance that loses no work.
+func (s *resident) dropQuietly() bool {
 	s.stop(mailbox.ErrShortage.Code, mailbox.ErrShortage.Reason)
 	s.kill(mailbox.ErrShortage)
 	s.rev.logger.Info("resident instance dropped to free memory")

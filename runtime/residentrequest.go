@@ -202,13 +202,17 @@ func (q *residentRequest) copyResponse(ctx context.Context, isTrigger bool) erro
 			if err := q.setHead(out.Status, out.Header); err != nil {
 				return err
 			}
-			// An event stream never ends by itself, and its client reconnects to the next instance.
 			q.result.Exception = out.Exception
-			if strings.HasPrefix(q.answer.Header().Map().Get("Content-Type"), "text/event-stream") {
+
+			// A single instance must make way for the next, to which the client of an event stream reconnects.
+			if !q.resident.isServer() && strings.HasPrefix(q.answer.Header().Map().Get("Content-Type"), "text/event-stream") {
 				stop = q.resident.mailbox.Stopping()
 			}
 		}
 		if err := q.answer.Write(out.Body); err != nil {
+			return err
+		}
+		if err := addFields(q.answer.Trailer(), out.Trailer); err != nil {
 			return err
 		}
 		if out.Last {
@@ -221,15 +225,22 @@ func (q *residentRequest) copyResponse(ctx context.Context, isTrigger bool) erro
 }
 
 func (q *residentRequest) setHead(status int, header [][2]string) error {
-	for _, field := range header {
+	if err := addFields(q.answer.Header(), header); err != nil {
+		return err
+	}
+	return q.answer.SetStatus(status)
+}
+
+func addFields(to *abi.Fields, fields [][2]string) error {
+	for _, field := range fields {
 		if !abi.Token(field[0]) || strings.ContainsAny(field[1], "\r\x00") {
 			return &GuestError{Kind: GuestBadResponse, Detail: fmt.Sprintf("invalid header %.40q", field[0])}
 		}
-		if err := q.answer.Header().Add(field[0], field[1]); err != nil {
+		if err := to.Add(field[0], field[1]); err != nil {
 			return err
 		}
 	}
-	return q.answer.SetStatus(status)
+	return nil
 }
 
 // switchProtocols completes the handshake of an accepted socket.

@@ -122,12 +122,50 @@ func (r *Runtime) post(ctx context.Context, rev *revision, b *mailbox.Binding, w
 	if b.Key != "" {
 		rev.residentStartMu.Lock()
 		defer rev.residentStartMu.Unlock()
-		if s := r.residents.lookup(b.Key); s != nil && s.rev == rev && s.lease.Context.Err() == nil {
+		if s := r.residents.leased(b.Key, rev); s != nil {
 			if posted, err := s.post(req); !errors.Is(err, mailbox.ErrStopped) {
 				return s, posted, false, r.asOverload(rev, err)
 			}
 		}
 	}
+	s, err := r.acquireResident(ctx, rev, b, w, req)
+	if err != nil {
+		return nil, nil, false, err
+	}
+	posted, err := s.post(req)
+	if err != nil {
+		s.countMemory(0)
+		s.kill(nil)
+		s.q.finishAndRelease()
+		s.lease.Release()
+		return nil, nil, false, r.asOverload(rev, err)
+	}
+	r.replaceResident(s)
+	return s, posted, true, nil
+}
+
+// StartInstance starts the instance that a binding names without waiting for a request, unless it is running.
+func (r *Runtime) StartInstance(ctx context.Context, id perigee.RevisionID, b *mailbox.Binding) error {
+	rev, err := r.acquireRevision(id)
+	if err != nil {
+		return err
+	}
+	defer r.releaseRevision(rev)
+
+	rev.residentStartMu.Lock()
+	defer rev.residentStartMu.Unlock()
+	if r.residents.leased(b.Key, rev) != nil {
+		return nil
+	}
+	s, err := r.acquireResident(ctx, rev, b, discardWriter{}, &http.Request{Host: "localhost"})
+	if err == nil {
+		r.replaceResident(s)
+	}
+	return err
+}
+
+// acquireResident prepares an instance for a binding, without running it.
+func (r *Runtime) acquireResident(ctx context.Context, rev *revision, b *mailbox.Binding, w http.ResponseWriter, req *http.Request) (*resident, error) {
 	acquire := r.acquireHandshakeInstance
 	if b.Key != "" {
 		acquire = r.acquireSingleInstance
@@ -135,27 +173,23 @@ func (r *Runtime) post(ctx context.Context, rev *revision, b *mailbox.Binding, w
 	}
 	i, err := acquire(ctx, rev, w, req)
 	if err != nil {
-		return nil, nil, false, err
+		return nil, err
 	}
+
 	lease, err := b.Lease()
 	if err != nil {
 		i.End(true)
-		return nil, nil, false, err
+		return nil, err
 	}
-	s := newResident(r, rev, i, b.Key, req.Host, lease)
-	posted, err := s.post(req)
-	if err != nil {
-		s.countMemory(0)
-		s.kill(nil)
-		s.q.finishAndRelease()
-		lease.Release()
-		return nil, nil, false, r.asOverload(rev, err)
-	}
+	return newResident(r, rev, i, b.Key, req.Host, lease), nil
+}
+
+// replaceResident runs an instance in place of the one that has its key, if any.
+func (r *Runtime) replaceResident(s *resident) {
 	if replaced := r.residents.add(s); replaced != nil {
 		replaced.stop(websocket.CloseRestart, restartReason)
 	}
 	r.startResident(s)
-	return s, posted, true, nil
 }
 
 // startResident runs an instance that has been registered.
@@ -204,13 +238,14 @@ func (r *Runtime) endResidents() {
 	}
 }
 
-// checkSingle rejects a revision with isolation = "single" whose guest cannot take events.
+// checkSingle rejects a revision whose guest would have to take events, but cannot.
 func (rev *revision) checkSingle() error {
 	if !rev.single || rev.takesEvents {
 		return nil
 	}
 	return &ErrRefused{Rule: "isolation", Detail: fmt.Sprintf(
-		`isolation = "single" needs a JavaScript program, an ASGI application or a Go HTTP handler that was built by this release: rebuild %s, or remove the key`, rev.function)}
+		`isolation = %q needs a JavaScript program, an ASGI application or a Go HTTP handler that was built by this release: rebuild %s, or set isolation = "request"`,
+		rev.spec.Isolation, rev.function)}
 }
 
 // add registers an instance, and returns the one that had its key, or nil.
@@ -291,10 +326,14 @@ func (t *residents) rotate() (_ *resident, total int) {
 	return first.Value.(*resident), t.droppable.Len()
 }
 
-func (t *residents) lookup(key string) *resident {
+// leased returns the instance with a key if it runs the revision and may go on, and otherwise nil.
+func (t *residents) leased(key string, rev *revision) *resident {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.byKey[key]
+	if s := t.byKey[key]; s != nil && s.rev == rev && s.lease.Context.Err() == nil {
+		return s
+	}
+	return nil
 }
 
 func (t *residents) list() (all []*resident) {

@@ -45,7 +45,8 @@ type Spec struct {
 
 	// Isolation controls which state requests share. With "request" or "", they share nothing. With "image", they share
 	// only random values generated during startup. With "fresh", the guest is restarted for each request. With
-	// "shared", instances are reused without being reset. With "single", one instance serves all requests concurrently.
+	// "shared", instances are reused without being reset. With "server" and "single", one instance serves all requests
+	// concurrently. When it is stopped, that of "server" has more time to finish them, because its successor may run beside it.
 	Isolation string
 
 	// Patient lets a request whose context has no deadline wait until that context is canceled. Limits.Timeout then limits the
@@ -123,7 +124,7 @@ type revision struct {
 	runsJavaScript bool
 
 	takesEvents   bool          // the guest can run as a resident instance
-	single        bool          // isolation = "single"
+	single        bool          // isolation = "single" or "server"
 	residentBytes atomic.Int64  // memory of its resident instances and sockets
 	objectStarts  chan struct{} // semaphore; see concurrentObjectStarts
 
@@ -265,7 +266,7 @@ func (r *Runtime) newRevision(id perigee.RevisionID, spec Spec, rec compileRecor
 	switch spec.Isolation {
 	case "image":
 		rev.mayShareStartupRandomness = true
-	case "single":
+	case "single", "server":
 		// A revision that is loaded for one command is not the function's single instance.
 		rev.single = spec.command == nil
 	}

@@ -106,7 +106,13 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	if i := slices.IndexFunc(ids, func(id perigee.NodeID) bool { return avoided[id] == "" }); i > 0 {
 		ids = withFirst(ids, ids[i])
 	}
-	if defaults.HasOneInstance(fn) {
+	if defaults.HasOneInstance(fn) && defaults.IsServer(&fn.Live.Manifest) { // the probe starts the instance
+		first := placement.InstanceNode(fn, v, nil)
+		primary, _ := state.Home(v, fn.Name)
+		if slices.Contains(ids, first) || (primary != nil && primary.Node == first) {
+			ids = withFirst(ids, first)
+		}
+	} else if defaults.HasOneInstance(fn) {
 		serves := placement.NewPlanner(v).Plan(fn).Warm
 		if i := slices.IndexFunc(ids, func(id perigee.NodeID) bool { return serves[id] }); i > 0 {
 			ids = withFirst(ids, ids[i])

@@ -14,11 +14,14 @@ func (r *Replicator) publishStatus() {
 	r.mu.Lock() // keeps concurrent updates in order
 	defer r.mu.Unlock()
 	warmth := map[perigee.RevisionID]perigee.Warmth{}
+	stopped := r.containers.Stopped() // an entry takes less room than two revisions
 	for id, h := range r.revisions.all() {
 		warmth[id] = h.replicaState
+		if h.isServerStandby() {
+			stopped[id] = serverStartMillis
+		}
 	}
 	r.passes.forget(r.gossip.View(), warmth)
-	stopped := r.containers.Stopped() // an entry takes less room than two revisions
 	r.unadvertisedRevisionCount = len(warmth) + len(r.passes) + 2*len(stopped) - gossip.MaxRevisions
 	for _, id := range r.rollbackRevisionsLocked(r.unadvertisedRevisionCount) {
 		delete(warmth, id)

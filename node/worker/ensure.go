@@ -276,6 +276,9 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 
 	h := &localRevision{rev: rev, replicaState: to, secretVersions: values}
 	h.lastRequestUnixNanos.Store(start.UnixNano())
+	if reloadsSecrets {
+		h.server.isHere.Store(old.server.isHere.Load())
+	}
 	warmsUp := old != nil && old.replicaState == perigee.Held && to == perigee.Warm
 	if warmsUp && old.lastRequestUnixNanos.Load() > 0 {
 		// A revision that is loaded ahead of expected traffic keeps its last request time.
@@ -352,7 +355,9 @@ func (r *Replicator) loadAsCanary(ctx context.Context, spec *guestSpec) error {
 	first := fn == nil || (fn.Live.ID == rev.ID && len(fn.Kept) == 0)
 	forced := fn != nil && fn.Live.ID == rev.ID && fn.Rollout == placement.RolloutAll
 	isRecorded := func() bool { return fn != nil && (fn.Live.ID == rev.ID || r.isSplitCandidate(rev)) }
-	needsProbe := rev.Manifest.Health != "" || !isRecorded() // a recorded revision was probed during its deploy
+
+	// A recorded revision was probed during its deploy. A server's standby must not run the startup for another probe.
+	needsProbe := (rev.Manifest.Health != "" && !defaults.IsServer(&rev.Manifest)) || !isRecorded()
 	if err := r.canaries.begin(rev.ID, first, needsProbe, forced); err != nil {
 		return err
 	}

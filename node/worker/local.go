@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
@@ -53,7 +53,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		timeline.From(ctx).Enter(timeline.Transfer)
 		return l.serveSignedURL(ctx, fn, rev, w, r)
 	}
-	if isSingle(&fn.Live.Manifest) {
+	if defaults.SharesInstance(&fn.Live.Manifest) {
 		rev = l.replicator.singleRevision(fn.Name, rev)
 	}
 	other := l.otherRevisionFile(ctx, fn.Name, rev, w, r)
@@ -67,7 +67,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 // exemptsFiles reports whether gateways may keep the files that a revision serves now. During a traffic split, a response
 // may hold a file of the other revision.
 func (l *Local) exemptsFiles(fn *perigee.Function, rev perigee.RevisionID) bool {
-	if !slices.Contains(fn.Policy().PinExempt, perigee.ExemptFiles) {
+	if !defaults.GatewaysKeepFiles(fn) {
 		return false
 	}
 	current := l.replicator.gossip.View().Desired.Functions[fn.Name]
@@ -161,7 +161,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 
 	// A resident instance outlives its request: it is a single instance, or it serves a WebSocket. The binding only
 	// allows the runtime to use one, and is nil if the request cannot need one.
-	resident := l.bindResident(residentCtx, fn, h, m.key, isUpgrade)
+	resident := l.bindResident(residentCtx, h, m.key, isUpgrade)
 	if resident != nil || isUpgrade {
 		ctx = mailbox.WithBinding(ctx, resident)
 		defer abortUnservedSocket(resident)
@@ -195,7 +195,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 
 	// A single instance interleaves its requests, so a callee's placement.callers has to consider all of its clients.
-	if isSingle(&h.rev.Manifest) && callgraph.MakesCalls(&h.rev.Manifest) {
+	if defaults.SharesInstance(&h.rev.Manifest) && callgraph.MakesCalls(&h.rev.Manifest) {
 		clients, region := l.replicator.leases.clientsOf(fn.Name), clientregion.Of(ctx)
 		clients.Enter(region)
 		defer clients.Leave(region)

@@ -21,6 +21,8 @@ type localRevision struct {
 	lastRequestUnixNanos atomic.Int64    // time of the last request, in Unix nanoseconds
 	shortIdlePeriodCount atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
 
+	server serverState
+
 	trial trialInstance // gets the probes instead of the loaded revision; set only by TrySecrets
 
 	firstRequest atomic.Pointer[time.Time] // see firstRequestTime

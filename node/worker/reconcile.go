@@ -119,6 +119,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		r.keepForRollback(view, fn, plan, targets, now)
 	}
 	r.pinContainers(here) // some keep an instance even while idle
+	r.placeServers(view, here, now)
 
 	r.cancelAbandonedLoads(view, now) // of unrecorded deploys that nobody waits for, if another load is slow
 	r.releaseUnneededRevisions(view, targets, now)

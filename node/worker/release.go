@@ -69,6 +69,10 @@ func (r *Replicator) functionOfPendingDeploy(id perigee.RevisionID) *perigee.Fun
 	return r.pendingDeploys[id].fn
 }
 
+func (r *Replicator) isPending(id perigee.RevisionID) bool {
+	return r.functionOfPendingDeploy(id) != nil
+}
+
 // liveDeployRecordDigest returns the digest of the signed record that selects a function's live revision, or zero if the
 // function does not exist.
 func liveDeployRecordDigest(view *perigee.View, name string) (head perigee.Digest) {

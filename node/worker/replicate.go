@@ -61,6 +61,7 @@ type Replicator struct {
 	controlTransport func(perigee.NodeID) http.RoundTripper
 	rtt              func(perigee.NodeID) (time.Duration, bool)
 	usage            *usage.Table
+	budgets          *billing.Budgets
 	metrics          *Metrics
 	log              *slog.Logger
 	ownsCode         func() bool
@@ -198,7 +199,6 @@ func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		wasm:                  wasmExecutor{cfg.Runtime},
 		bindings:              newBindings(cfg),
-		leases:                newResidentLeases(cfg),
 		self:                  cfg.Self,
 		gossip:                cfg.Gossip,
 		plans:                 cfg.Plans,
@@ -221,6 +221,7 @@ func NewReplicator(cfg Config) *Replicator {
 		activeUploads:         semaphore.NewWeighted(maxActiveUploads),
 		servedDifferences:     semaphore.NewWeighted(maxServedDifferences),
 		usage:                 cfg.Usage,
+		budgets:               cfg.Budgets,
 		runningLoads:          map[*runningLoad]time.Time{},
 		loadWaiters:           map[perigee.RevisionID]int{},
 		replicationInProgress: map[perigee.RevisionID]bool{},
@@ -235,6 +236,7 @@ func NewReplicator(cfg Config) *Replicator {
 		transferLimiter:       transferLimiter{byPeer: map[perigee.NodeID]int{}},
 	}
 
+	r.leases = newResidentLeases(cfg, r.isPending)
 	r.containers = newContainerExecutor(cfg, r.requestRound)
 	r.v8 = &v8Executor{wasm: r.wasm, containers: r.containers}
 	r.containerLoads = map[*loadQueue]*loadQueue{r.foregroundLoads: newLoadQueue(minForegroundLoads), r.backgroundLoads: newLoadQueue(minForegroundLoads)}

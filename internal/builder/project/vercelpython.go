@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -62,8 +63,8 @@ func (p *Project) detectVercelPython() error {
 		p.jsRuntimeConfig.Vercel = nil
 		return p.applyVercelSettings(c)
 	}
-	if p.Manifest.Isolation == "single" {
-		p.lacksPart(`with isolation = "single", one app receives all requests, without Vercel's routing: remove that key, or set source in perigee.toml to the app`)
+	if defaults.SharesInstance(p.Manifest) {
+		p.lacksPart(`with isolation = %q, one app receives all requests, without Vercel's routing: remove that key, or set source in perigee.toml to the app`, p.Manifest.Isolation)
 	}
 	routing["app"] = code.app
 	routing["functions"] = append([]string{}, code.functions...)

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -85,7 +86,7 @@ func (a *warmAdvisor) nextPaths(ctx context.Context) (paths []string) {
 // adviseWarm compares the fuel of requests with and without a warm-up. It returns "" if there is nothing to suggest.
 func adviseWarm(ctx context.Context, target string, o project.Options, paths []string) (advice string, err error) {
 	p, err := project.Load(target, o)
-	if err != nil || p.Manifest.Source == "" || p.Manifest.Warm != "" || p.Manifest.Isolation == "shared" || p.Manifest.Isolation == "single" || len(p.Manifest.SQL) > 0 { // there are no databases here
+	if err != nil || p.Manifest.Source == "" || p.Manifest.Warm != "" || p.Manifest.Isolation == "shared" || defaults.SharesInstance(p.Manifest) || len(p.Manifest.SQL) > 0 { // there are no databases here
 		return "", err
 	}
 	r, err := pipeline.NewPrivateRuntime()

@@ -173,7 +173,7 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkReadsCookie(m)
 	c.checkObjectPlacement(m)
 	c.checkEmptyOrOneOf("steer", m.Steer, "off", steeringModePrefer, "force")
-	c.checkEmptyOrOneOf("isolation", m.Isolation, isolationPerRequest, "image", "fresh", "shared", "single")
+	c.checkEmptyOrOneOf("isolation", m.Isolation, isolationPerRequest, "image", "fresh", "shared", "server", "single")
 
 	c.checkUpstream(m.Next)
 	c.checkOutbound(m.Outbound)

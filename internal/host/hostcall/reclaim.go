@@ -44,5 +44,5 @@ func (s *Session) closeAbandonedCodecs() {
 
 // usesMoreThan reports whether the session exceeds a share of its handles or of the guest's memory.
 func (s *Session) usesMoreThan(share float64) bool {
-	return float64(len(s.resources)) > share*maxOpenResources || float64(s.reservedBytes) > share*float64(s.host.MemoryLimit)
+	return float64(len(s.resources)) > share*float64(s.maxOpen()) || float64(s.reservedBytes) > share*float64(s.host.MemoryLimit)
 }

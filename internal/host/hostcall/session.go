@@ -44,6 +44,8 @@ type Host struct {
 
 	// OnOpen learns whether the limit on open resources refuses another. Only a resident instance has it.
 	OnOpen func(full bool)
+	// ExtraOpen raises that limit, for an instance that serves many requests at once.
+	ExtraOpen int
 	// Warn writes to the function's log. It is required with OnOpen.
 	Warn func(text string)
 }
@@ -165,14 +167,16 @@ func (s *Session) Close() {
 // refers to another resource.
 var lastHandle atomic.Int64
 
+func (s *Session) maxOpen() int { return maxOpenResources + s.host.ExtraOpen }
+
 // addResource registers a resource and returns its handle. It closes the resource if too many are open.
 func (s *Session) addResource(r resource) (int, error) {
 	if s.host.OnOpen != nil {
-		s.host.OnOpen(len(s.resources) == maxOpenResources)
+		s.host.OnOpen(len(s.resources) == s.maxOpen())
 	}
-	if len(s.resources) >= maxOpenResources {
+	if len(s.resources) >= s.maxOpen() {
 		r.close(s)
-		return 0, Errorf("EMFILE", "%d sockets and compression streams are open in this request: close some", maxOpenResources)
+		return 0, Errorf("EMFILE", "%d sockets and compression streams are open in this request: close some", s.maxOpen())
 	}
 	if s.resources == nil {
 		s.resources = map[int]resource{}

@@ -42,7 +42,7 @@ const (
 	kindFetch                    // an object gets a request
 	kindAlarm                    // an object gets an alarm
 	kindLast                     // the last message of a channel
-	kindIdle                     // an object must answer with object.idle
+	kindIdle                     // an object must answer with object.idle, and a server with mailbox.idle
 
 	kindBits = 4
 )
@@ -137,6 +137,9 @@ type Mailbox struct {
 	closeCode   int // set by Stop
 	closeReason string
 	stopping    chan struct{} // closed by Stop
+	drained     chan struct{} // closed when no request or accepted socket is left after Stop
+	occupancy   occupancy
+	idleAnswer  chan bool     // see AskIdle
 	failure     error         // set by Close
 	closed      chan struct{} // closed by Close
 }
@@ -146,7 +149,13 @@ func New(c Config) *Mailbox {
 	if c.Messages == nil {
 		c.Messages = c.Objects
 	}
-	return &Mailbox{config: c, streams: map[int]*stream{}, stopping: make(chan struct{}), closed: make(chan struct{})}
+	return &Mailbox{
+		config:   c,
+		streams:  map[int]*stream{},
+		stopping: make(chan struct{}),
+		drained:  make(chan struct{}),
+		closed:   make(chan struct{}),
+	}
 }
 
 // Attach directs the events to an instance, including those that are waiting. Call it before the guest runs.
@@ -192,8 +201,9 @@ func (m *Mailbox) removeLocked(s *stream) {
 	if m.incoming > 0 {
 		return
 	}
+	m.occupancy.set(false)
 	if m.closeCode != 0 {
-		m.postLocked(event{kind: kindStop})
+		m.finishStopLocked()
 	} else if m.config.OnIdle != nil {
 		m.config.OnIdle()
 	}
@@ -332,9 +342,17 @@ func (m *Mailbox) Stop(code int, reason string) {
 		}
 	}
 	if m.incoming == 0 {
-		m.postLocked(event{kind: kindStop})
+		m.finishStopLocked()
 	}
 }
+
+func (m *Mailbox) finishStopLocked() {
+	close(m.drained)
+	m.postLocked(event{kind: kindStop})
+}
+
+// Drained returns a channel that is closed when the guest is told to return.
+func (m *Mailbox) Drained() <-chan struct{} { return m.drained }
 
 // Stopping returns a channel that Stop closes.
 func (m *Mailbox) Stopping() <-chan struct{} { return m.stopping }
@@ -385,6 +403,8 @@ type Lease struct {
 	Record func(Usage) error
 	// Failed, which may be nil, is called if the instance crashes or exceeds a limit. It is not called for objects.
 	Failed func(error)
+	// Kept, which may be nil, reports whether the instance must stay although it is idle and memory is short.
+	Kept func() bool
 	// Release is called when the instance has ended.
 	Release func()
 }

@@ -32,6 +32,7 @@ func Ops(from func(context.Context) *Mailbox) hostcall.Ops {
 	add("mailbox.resident", func(m *Mailbox, _ *hostcall.Call) (any, error) { return m.config.Resident, nil })
 	add("mailbox.places", func(m *Mailbox, _ *hostcall.Call) (any, error) { return m.OutboundPlaces(), nil })
 	add("mailbox.sparePlaces", func(*Mailbox, *hostcall.Call) (any, error) { return SparePlaces, nil })
+	add("mailbox.idle", (*Mailbox).answerIdleOp)
 	add("mailbox.wait", (*Mailbox).waitOp)
 	add("mailbox.next", (*Mailbox).nextOp)
 	add("mailbox.data", (*Mailbox).dataOp)
@@ -80,6 +81,7 @@ var streamOps = map[string]func(*stream, *hostcall.Call) (socket.SendResult, err
 	"stream.write":    (*stream).writeOp,
 	"stream.close":    (*stream).closeOp,
 	"request.respond": (*stream).respondOp,
+	"request.trailer": (*stream).trailerOp,
 	"request.hijack":  (*stream).hijackOp,
 	"websocket.send":  (*stream).sendOp,
 	"channel.send":    (*stream).channelSendOp,
@@ -181,6 +183,19 @@ func (s *stream) respondOp(c *hostcall.Call) (socket.SendResult, error) {
 		return socket.Sent, err
 	}
 	return s.request.writeLocked(body, last)
+}
+
+// trailerOp implements request.trailer(handle, trailers), between request.respond and the last stream.write.
+func (s *stream) trailerOp(c *hostcall.Call) (socket.SendResult, error) {
+	trailer := parseHeader(string(c.Bytes(1)))
+	s.mailbox.mu.Lock()
+	defer s.mailbox.mu.Unlock()
+	if q := s.request; q == nil || !q.responded || q.complete {
+		return socket.Closed, errNotWritable
+	}
+	s.request.output.Trailer = trailer
+	s.request.notifyLocked()
+	return socket.Sent, nil
 }
 
 // hijackOp implements request.hijack(handle). The guest then writes a response as on an HTTP/1 connection, and frames if

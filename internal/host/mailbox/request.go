@@ -51,6 +51,7 @@ type Output struct {
 	Exception string      // the logged exception behind the status 500
 	Body      []byte
 	Last      bool
+	Trailer   [][2]string // not validated; may precede the last part
 
 	Socket  *socket.Conn // the guest has accepted a WebSocket, and Status is 101
 	Failure string       // the guest has abandoned the response for this reason
@@ -86,6 +87,7 @@ func (m *Mailbox) Post(r *http.Request, target, id string) (*Request, error) {
 	}
 	m.addLocked(q.stream)
 	m.incoming++
+	m.occupancy.set(true)
 	q.stream.postLocked(kindRequest, head)
 	return q, nil
 }

@@ -28,11 +28,13 @@ type Resolver func(ctx context.Context, recordType, name string) ([]string, erro
 
 // Per-request and per-socket limits.
 const (
-	maxOpenSockets       = 32
 	maxSocketsPerRequest = 1000
 	bufferSize           = 32 << 10    // bytes buffered in each direction
 	closeTimeout         = time.Second // time allowed for sending buffered data after Close
 )
+
+// MaxOpen is how many sockets a request may have open at once.
+const MaxOpen = 32
 
 // Memory is the number of bytes reserved for each open socket.
 const Memory = 2 * bufferSize
@@ -57,6 +59,8 @@ type Set struct {
 	// OnOpen learns whether the limit on open sockets refuses another. It is set for an instance that outlasts its requests,
 	// whose set then also closes a socket that the peer has ended if it needs the room.
 	OnOpen func(full bool)
+	// Extra raises the limits on sockets, for an instance that serves many requests at once.
+	Extra int
 
 	dial            Dialer
 	reserveMemory   func(bytes int64) bool
@@ -75,13 +79,13 @@ func NewSet(dial Dialer, take func(bytes int64) bool) *Set {
 // Open starts connecting in the background. Socket.Settled reports the result.
 func (t *Set) Open(ctx context.Context, address string) *Socket {
 	if t.OnOpen != nil {
-		t.OnOpen(len(t.openSockets) >= maxOpenSockets && !t.closeEndedSocket())
+		t.OnOpen(len(t.openSockets) >= MaxOpen+t.Extra && !t.closeEndedSocket())
 	}
 
 	switch {
-	case len(t.openSockets) == maxOpenSockets:
-		return t.Failed(LimitError(fmt.Sprintf("%d connections are open in this request: close some", maxOpenSockets)))
-	case t.totalOpened == maxSocketsPerRequest:
+	case len(t.openSockets) == MaxOpen+t.Extra:
+		return t.Failed(LimitError(fmt.Sprintf("%d connections are open in this request: close some", MaxOpen+t.Extra)))
+	case t.totalOpened == maxSocketsPerRequest+t.Extra:
 		return t.Failed(LimitError(fmt.Sprintf("at most %d connections are allowed per request", maxSocketsPerRequest)))
 	case len(t.openSockets) == t.peakOpenSockets && !t.reserveMemory(Memory):
 		return t.Failed(LimitError("the node has no memory for another connection"))

@@ -31,7 +31,7 @@ func TestResidentSetReclaimsOnlySocketsThatThePeerHasEnded(t *testing.T) {
 		}
 
 		first := open("ended", false)
-		for range maxOpenSockets {
+		for range MaxOpen {
 			open("ended", false)
 			open("alive", false)
 		}

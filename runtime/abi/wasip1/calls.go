@@ -21,5 +21,8 @@ func (s *System) transferCall(m api.Memory, p []uint64, move func([]byte) (int, 
 // Renew resets the limits that apply per request, for a guest that handles many events in one call.
 func (s *System) Renew() { s.fileLookupCount = 0 }
 
+// AllowMoreOpens raises Config.MaxOpens.
+func (s *System) AllowMoreOpens(n int) { s.config.MaxOpens += n }
+
 // OnOpen sets a function that learns whether Config.MaxOpens refuses another descriptor.
 func (s *System) OnOpen(f func(full bool)) { s.onOpen = f }

@@ -188,6 +188,7 @@ func (c *Call) sessionHost() hostcall.Host {
 		ReserveMemory: func(bytes int64) bool { return c.config.Temp != nil && c.config.Temp(bytes) },
 		Random:        c.recordSecureDraw,
 		OnOpen:        c.config.OnOpen,
+		ExtraOpen:     c.config.ExtraOpen,
 		Warn:          func(text string) { c.Log.Line(slog.LevelWarn, []byte(text)) },
 	}
 }

@@ -2,7 +2,7 @@
 import type { HostKey } from '../crypto/primitives.ts';
 import { codedError, host, whenReady } from '../host.ts';
 import { inRequest } from '../runtime/deferred.ts';
-import { busyChecks, unreferencedSockets } from '../runtime/idle.ts';
+import { busyChecks, openSockets, unreferencedSockets } from '../runtime/idle.ts';
 import '../runtime/linger.ts';
 import { resolvedNames } from './ip.ts';
 
@@ -59,6 +59,7 @@ export class Connection {
   async #open(port: number, tls?: TLSOptions): Promise<ConnectionInfo> {
     this.#checkOpen();
     this.#handle = host('socket.connect', resolvedNames.get(this.hostname) ?? this.hostname, port);
+    openSockets.add(this.#handle);
     return this.#settle(tls);
   }
 
@@ -117,6 +118,7 @@ export class Connection {
     if (this.#closed) return;
     this.setReferenced(true);
     this.#closed = true;
+    openSockets.delete(this.#handle);
     busy.delete(this);
     for (const interrupt of this.#interrupts) interrupt();
     if (this.#handle) host('close', this.#handle);

@@ -1,7 +1,7 @@
 // A Node.js server goes on working after it has responded, without telling anyone. This module gives it time for that. Only a
 // program with linger.ts releases its client meanwhile.
 import { now } from '../web/performance.ts';
-import { createTimer, hasTimeoutBefore, hasTimers } from '../web/timers.ts';
+import { createTimer, hasReferencedTimer, hasTimeoutBefore, hasTimers } from '../web/timers.ts';
 import { waitUntil } from './background.ts';
 import { engineSetTimeout, instance } from './engine.ts';
 import { Exchange } from './exchange.ts';
@@ -21,6 +21,13 @@ function isBusy(ignored?: Exchange[]): boolean {
 
 /** The handles of the sockets that do not keep a one-off command running. */
 export const unreferencedSockets = new Set<unknown>();
+/** The handles of all open sockets. */
+export const openSockets = new Set<unknown>();
+
+/** Reports whether anything but its server would keep a Node.js process running. */
+export function hasReferencedWork(): boolean {
+  return hasReferencedTimer() || isBusy() || openSockets.size > unreferencedSockets.size || (instance.handles?.open().length ?? 0) > 0;
+}
 
 /**
  * Call this when the response has ended. The request continues while a fetch or a short timeout is pending, or working() is true.

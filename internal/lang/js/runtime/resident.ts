@@ -1,5 +1,5 @@
 // A resident instance takes concurrent requests from its mailbox. The host starts one for each WebSocket, or one for all
-// requests with isolation = "single" (runtime/resident.go).
+// requests with isolation = "server" or "single" (runtime/resident.go).
 import { host } from '../host.ts';
 import { clientHeaders } from '../platform/client-headers.ts';
 import { Client } from '../web/client-signal.ts';
@@ -14,7 +14,7 @@ import { eventScopes, holdEvent, withNewEvent } from './event-scope.ts';
 import { chunkSize, fitsOneChunk, networkError } from './exchange.ts';
 import { binaryString, decodeHeader, encodeHeader, isASCII } from './header-text.ts';
 import { placeholder } from './host-transport.ts';
-import { keepAliveUntilIdle } from './idle.ts';
+import { hasReferencedWork, keepAliveUntilIdle } from './idle.ts';
 import './linger.ts';
 import { abnormalClose, forget, Kind, listen, listenToRest, readNext, Written } from './mailbox.ts';
 
@@ -34,6 +34,7 @@ residency.serve = (event) => {
   asyncContext.frame = withNewEvent(asyncContext.frame); // for the constructor of an object
   listenToRest(residency.serveObject?.() ?? ((kind, data, handle) => {
     if (kind === Kind.Request) new ResidentRequest(handle).serve(data as Bytes);
+    if (kind === Kind.Idle) host('mailbox.idle', !hasReferencedWork());
     if (kind !== Kind.Stop) return;
     instance.resident = undefined;
     keepAliveUntilIdle(owesCloseEvent, warnOfLostTimeouts); // also for the work that close listeners have begun
