@@ -64,11 +64,25 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		v.response.discardHeaders()
 		v.resetReceipt()
 		search.metOutage = search.metOutage || outage
+		if v.mayRetryServerNode(err) {
+			search.metOutage = true
+			v.awaitUnreachable(ctx, &search) // if it declines, the standby is next
+		}
 		if v.attempts >= maxAttemptsPerRequest && !v.awaitUnreachable(ctx, &search) {
 			return err
 		}
 		v.proxy.metrics.retries.Inc()
 	}
+}
+
+// serverNodeWait is about how long the cluster takes to declare a node dead.
+const serverNodeWait = 3 * time.Second
+
+// mayRetryServerNode reports whether a request should try the node of a server's instance again after a failed attempt. A lost
+// connection must not start a second instance, which would lack the sessions.
+func (v *requestState) mayRetryServerNode(err error) bool {
+	isOnlyInstance := defaults.IsServer(&v.fn.Live.Manifest) && defaults.HasOneInstance(v.fn)
+	return isOnlyInstance && !isExplicitRejection(err) && time.Since(v.startedAt) < serverNodeWait
 }
 
 // allowFailover reports whether another node may be tried after a failed attempt, and charges the retry budget for it.

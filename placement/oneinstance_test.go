@@ -88,3 +88,45 @@ func TestAllGatewaysChooseTheSameInstance(t *testing.T) {
 		t.Errorf("a retry goes to %+v", retry)
 	}
 }
+
+func TestServerStartsAtItsDataAndStaysWhereItRuns(t *testing.T) {
+	fn, v := instanceView("shop", perigee.Policy{})
+	m, id := &fn.Live.Manifest, fn.Live.ID
+	m.Container, m.Isolation, m.State = nil, "server", map[string]perigee.Bucket{"carts": {}}
+	plan := NewPlanner(v).Plan(fn)
+	if len(plan.Warm) != 2 {
+		t.Fatalf("%v have loaded the code, want the instance's node and its standby", plan.Warm)
+	}
+
+	first := v.Observed.Nodes[InstanceNode(fn, v, nil)]
+	second := v.Observed.Nodes[plan.Holders[1-slices.Index(plan.Holders, first.ID)]]
+	for _, p := range []*perigee.Peer{first, second} {
+		p.Revisions, p.Stopped = map[perigee.RevisionID]perigee.Warmth{id: perigee.Warm}, map[perigee.RevisionID]uint32{id: 1}
+	}
+	expect := func(when string, want *perigee.Peer) {
+		t.Helper()
+		for entry := range v.Observed.Nodes {
+			d := Route(Demand{Function: fn, Entry: entry}, v, nil, time.Unix(1, 0), 0)
+			if len(d.Candidates) != 1 || d.Candidates[0].Node != want.ID {
+				t.Errorf("%s, %s chooses %+v, want %s", when, entry, d, want.ID)
+			}
+		}
+	}
+	expect("without data", first)
+
+	v.Desired.Homes = map[string][]*perigee.Home{fn.Name: {{Node: second.ID}}}
+	expect("before its start", second)
+
+	first.Stopped = nil
+	expect("away from its primary", first)
+
+	first.State, v.Desired.Homes = perigee.NodeDead, nil
+	expect("after a failure", second)
+
+	first.State, first.Stopped, second.Stopped = perigee.NodeAlive, second.Stopped, nil
+	expect("after the return of its first node", second)
+
+	m.Placement.Prefer = []string{"syd"}
+	first.Region, second.Region = "syd", "fra"
+	expect("with prefer", first)
+}

@@ -314,6 +314,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 
 		OnClockRead:     onClockRead,
 		IsCollectionDue: isCollectionDue,
+		OnLostTimers:    q.logLostTimers,
 	}
 }
 

@@ -101,6 +101,9 @@ func (q *invocation) startForImage(ctx context.Context) error {
 		}
 		return err
 	}
+	if err := q.noteResetFault(ctx); err != nil {
+		return err
+	}
 	if err := q.discountRuntimeClockReads(); err != nil {
 		return err
 	}
@@ -237,10 +240,14 @@ func (q *invocation) addStartupWarnings(warnings []string) {
 
 // warn logs a warning about a startup that has ended, and adds it to the result of StartWarning.
 func (rev *revision) warn(warning string) {
+	rev.logWarning(warning)
+	rev.noteWarning(warning)
+}
+
+func (rev *revision) logWarning(warning string) {
 	log := abi.NewLog(rev.logger, rev.logRate, new(atomic.Int64))
 	log.Tag("", rev.onLogLine)
 	log.Line(slog.LevelWarn, []byte(warning))
-	rev.noteWarning(warning)
 }
 
 func (rev *revision) noteWarning(warning string) {

@@ -5,11 +5,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 )
 
 // When memory is short, instances without pending work end first. After that, new instances are refused, because their
@@ -64,7 +62,7 @@ func (s *resident) isIdle() bool {
 // hasOnlyUnreferencedWork asks a JavaScript server whether Node.js would exit if it were not listening. Other languages
 // cannot mark a timer as dispensable.
 func (s *resident) hasOnlyUnreferencedWork() bool {
-	if !s.rev.isJavaScript() || s.mailbox.Connections() > 0 || s.runningSince.Load() != 0 {
+	if !s.rev.runsJavaScript || s.mailbox.Connections() > 0 || s.runningSince.Load() != 0 {
 		return false
 	}
 	select {
@@ -73,10 +71,6 @@ func (s *resident) hasOnlyUnreferencedWork() bool {
 	case <-time.After(answerTimeout):
 		return false
 	}
-}
-
-func (rev *revision) isJavaScript() bool {
-	return rev.program != nil && slices.Contains(rev.compileRecord.Report.Imports, wasip2.HostCallImport)
 }
 
 // isUnused reports whether a single instance has had no clients for abandonTimersAfter.

@@ -111,6 +111,9 @@ type revision struct {
 	revealsTimers bool          // the module has awaitTimerExport
 	pendingTimer  time.Duration // the time until the first timer that the startup has left; 0 = none
 
+	resetFault         string       // see ResetFault
+	lostTimersLoggedAt atomic.Int64 // Unix nanoseconds
+
 	discardedPreload string // why the program skips its optional startup work; "" = it does not
 	utf8Headers      bool   // the program's header values are UTF-8
 	primed           bool   // see wasip2.Call.Prime

@@ -3,14 +3,13 @@ package runtime
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
 // A Go program's timers are a part of its image, where they would become overdue and then fire in every request. Its
-// monotonic clock therefore resumes where the image left it. Periodic work then never runs, so the deploy warns. Engines do
+// monotonic clock therefore resumes where the image left it. Periodic work then never runs, which ResetFault reports. Engines do
 // the same for their programs, and a component cannot wait for a timer outside a request.
 //
 // A timer on whose channel no goroutine waits is invisible, and only fires for a handler that asks. If the image has no
@@ -55,18 +54,18 @@ func (q *invocation) pauseClock(c *wasip1.Config) {
 	}
 }
 
-// inspectTimers warns if a module's startup has left a timer, and decides when the clock of its image stops.
+// inspectTimers finds out whether a module's startup has left a timer, logs any reset fault,
+// and decides when the clock of its image stops.
 func (r *Runtime) inspectTimers(ctx context.Context, rev *revision) {
 	if rev.module.Started() && rev.searchesForTimers() {
 		rev.clockPausedAt = rev.clockPausedAt.Add(r.findImageTimer(ctx, rev))
 	}
-	if rev.pendingTimer == 0 {
-		return
+	if rev.pendingTimer != 0 && rev.resetFault == "" {
+		rev.resetFault = startupTimerFault
 	}
-
-	due := rev.pendingTimer.Round(time.Second)
-	rev.warn(fmt.Sprintf("the startup leaves a timer that is due in about %v, but timers start over in each request and do not run between requests: "+
-		"use a cron trigger for periodic work (docs/write/triggers.md)", max(due, time.Second)))
+	if rev.resetFault != "" {
+		rev.logWarning(rev.resetFault)
+	}
 }
 
 func (rev *revision) searchesForTimers() bool {

@@ -100,7 +100,7 @@ func TestTimerThatOnlyHandlersReadExpires(t *testing.T) {
 	}
 }
 
-func TestDeployWarnsOfPendingGoTimer(t *testing.T) {
+func TestPendingGoTimerIsReported(t *testing.T) {
 	if runtime.Instrumented > 1 {
 		t.Skip("each load takes seconds under the race detector, and the guest has one thread")
 	}
@@ -118,47 +118,55 @@ func TestDeployWarnsOfPendingGoTimer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			tt.spec.Wasm = testguest(t)
-			expectStartup(t, r, tt.spec, tt.warning)
+			expectResetFault(t, r, tt.spec, tt.warning)
 		})
 	}
 }
 
-func TestDeployWarnsOfPendingJavaScriptTimerUnlessItIsUnreferenced(t *testing.T) {
+func TestPendingJavaScriptTimerIsReportedUnlessItIsUnreferenced(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	for timer, warning := range map[string]string{"setInterval(() => {}, 60_000)": "use a cron trigger", "setInterval(() => {}, 60_000).unref()": ""} {
-		expectStartup(t, r, javaScriptSpec(t, timer+"; export default () => new Response();", source.Options{}), warning)
+		expectResetFault(t, r, javaScriptSpec(t, timer+"; export default () => new Response();", source.Options{}), warning)
 	}
 }
 
-func TestDeployWarnsOfPendingPythonTimers(t *testing.T) {
-	e, dir := enginetest.Python(t), t.TempDir()
-	script := `
+func TestPendingPythonTimersAreReported(t *testing.T) {
+	e, r := enginetest.Python(t), open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	for startup, fault := range map[string]string{
+		"threading.Timer(3600, print).start()":            "leaves a timer",
+		"task = asyncio.create_task(asyncio.sleep(3600))": "leaves a timer",
+		"pass": "",
+	} {
+		dir, script := t.TempDir(), `
 import asyncio, threading
-timer = threading.Timer(3600, print)
-timer.name = 'report'
-timer.start()
 async def app(scope, receive, send):
     await receive()
-    task = asyncio.create_task(asyncio.sleep(3600))
+    `+startup+`
     await send({'type': 'lifespan.startup.complete'})
     await receive()
 `
-	if err := os.WriteFile(filepath.Join(dir, "app.py"), []byte(script), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	p, err := source.Bundle(dir, "app.py", source.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+		if err := os.WriteFile(filepath.Join(dir, "app.py"), []byte(script), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p, err := source.Bundle(dir, "app.py", source.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
 
-	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
-	program := &runtime.Program{
-		Engine:    e.Digest,
-		Component: func(context.Context) ([]byte, error) { return e.Component() },
-		Files:     engine.WithGeneratedFiles(engine.InMemoryFS(p.Files), nil),
+		expectResetFault(t, r, runtime.Spec{Program: &runtime.Program{
+			Engine:    e.Digest,
+			Component: func(context.Context) ([]byte, error) { return e.Component() },
+			Files:     engine.WithGeneratedFiles(engine.InMemoryFS(p.Files), nil),
+		}}, fault)
 	}
-	expectStartup(t, r, runtime.Spec{Program: program}, "leaves the timer 'report'")
-	if warning := r.StartWarning("f"); !strings.Contains(warning, "leaves an asyncio timer") {
-		t.Errorf("got the warning %q", warning)
+}
+
+func expectResetFault(t *testing.T, r *runtime.Runtime, spec runtime.Spec, fault string) {
+	t.Helper()
+	if err := r.Reload(t.Context(), "f", spec); err != nil {
+		t.Fatal(err)
+	}
+	if got := r.ResetFault("f"); !strings.Contains(got, fault) || (fault == "" && got != "") {
+		t.Errorf("got the fault %q, want %q", got, fault)
 	}
 }

@@ -23,8 +23,8 @@ var goCatalog = program{
 	routes:       []string{"hello", "api", "page", "sql"},
 	sameResponse: true,
 	servers: []server{
-		onPerigee("default", withDatabase(function{copyTestdata("catalog-go"), "source = 'main.go'"})),
-		onPerigee("warm", withDatabase(function{copyTestdata("catalog-go"), "source = 'main.go'\nwarm = ['/api', '/page']"})),
+		onPerigee("default", withDatabase(function{copyTestdata("catalog-go"), "source = 'main.go'\n" + perRequest})),
+		onPerigee("warm", withDatabase(function{copyTestdata("catalog-go"), "source = 'main.go'\nwarm = ['/api', '/page']\n" + perRequest})),
 		nativeCatalog(buildGoCatalog),
 	},
 }

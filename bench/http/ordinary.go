@@ -31,7 +31,7 @@ var ordinaryRequests = []program{
 	ordinary("js_api", "/?page=2", signedIn, oneFile("api.js", ""), onWorkerd("api.js")),
 	ordinary("d1", "/", nil, function{copyTestdata("d1"), "source = 'index.js'\n[sql.main]\nbinding = 'DB'\nmigrations = 'migrations'"}),
 	ordinary("hono_middleware", "/users/7", signedIn, oneFile("middleware.js", ""), onWorkerd("middleware.js")),
-	ordinary("go_json", "/items?kind=lamp", signedIn, function{copyTestdata("json"), "source = 'main.go'"}),
+	ordinary("go_json", "/items?kind=lamp", signedIn, function{copyTestdata("json"), "source = 'main.go'\n" + perRequest}),
 	ordinary("js_shared", "/", nil, oneFile("hello.js", "isolation = 'shared'")),
 }
 

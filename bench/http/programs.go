@@ -62,20 +62,29 @@ var programs = []program{
 		name:         "server",
 		sameResponse: true,
 		servers: []server{
-			onPerigee("default", function{copyTestdata("server"), `source = "main.go"`}),
+			onPerigee("default", function{copyTestdata("server"), "source = \"main.go\"\n" + perRequest}),
+			onPerigee("server", function{copyTestdata("server"), "source = \"main.go\"\n" + asServer}),
 			onPerigee("image", function{copyTestdata("server"), "source = \"main.go\"\nisolation = \"image\""}),
 			{name: "native", start: startNativeServer},
 		},
 	},
-	sourceProgram("express", "express.cjs", onNode),
+	sourceProgram("express", "express.cjs", onPerigeeAsServer, onNode),
 	withV8(frameworkProgram("sveltekit", "out/worker.js", 1)),
 	withV8(frameworkProgram("next", ".open-next/worker.js", 3, server{name: "node", start: startNextOnNode})),
 	pythonProgram("django", "wsgi.py", "django==5.2.20"),
 }
 
+// The variants named "default" and "warm" have perRequest, even for a program that would get asServer by default.
+const (
+	perRequest = `isolation = "request"`
+	asServer   = `isolation = "server"`
+)
+
+func onPerigeeAsServer(file string) server { return onPerigee("server", oneFile(file, asServer)) }
+
 // variants runs source code on Perigee with default and tuned settings.
 func variants(write func(context.Context, string) error, entry string) (servers []server) {
-	for _, v := range [][2]string{{"default", ""}, {"warm", "warm = \"" + path + "\""}, {"shared", `isolation = "shared"`}} {
+	for _, v := range [][2]string{{"default", perRequest}, {"warm", "warm = \"" + path + "\"\n" + perRequest}, {"shared", `isolation = "shared"`}} {
 		servers = append(servers, onPerigee(v[0], function{write, "source = \"" + entry + "\"\n" + v[1]}))
 	}
 	return servers
@@ -169,7 +178,7 @@ const baselinePrefix = "baseline_"
 func withBaseline(servers []server) (pairs []server) {
 	binary := serve.Binary{Path: *baseline, Cache: filepath.Join(packagesDir, "baseline-cache")}
 	for _, s := range servers {
-		if s.function == nil {
+		if s.function == nil || s.name == "server" { // the previous release lacks that isolation
 			continue
 		}
 		twin := onBinary

@@ -45,7 +45,7 @@ func withV8(p program) program {
 	}
 
 	f := *p.servers[0].function
-	f.settings = "runtime = \"v8\"\n" + f.settings
+	f.settings = "runtime = \"v8\"\n" + strings.Replace(f.settings, perRequest, "", 1)
 	p.servers = append(p.servers, onV8("v8", f, serve.Binary{}, "code"))
 	return p
 }

@@ -112,6 +112,9 @@ func (s *site) deployFrom(ctx context.Context, program, function, manifest strin
 		return err
 	}
 	text := fmt.Appendf(nil, "name = %q\n%s\noutbound = [%q]\nenv.ORIGIN = %[3]q\n%s\n", function, sourceSettings[s.language], "http://"+s.origin, manifest)
+	if !strings.Contains(manifest, "isolation") && !strings.Contains(manifest, "runtime") {
+		text = append([]byte("isolation = \"request\"\n"), text...)
+	}
 	if err := os.WriteFile(filepath.Join(dir, "perigee.toml"), text, 0o600); err != nil {
 		return err
 	}

@@ -145,6 +145,7 @@ func deployProofApp(ctx context.Context, c *paths.StateCluster, file, code, keys
 	case ".py":
 		manifest += `file = "app.db"`
 	case ".go":
+		manifest = "isolation = \"request\"\n" + manifest
 		sdk, errPath := filepath.Abs("guest")
 		const module = "module app\n\ngo 1.26\n\nrequire %[1]s v0.0.0\n\nreplace %[1]s => %s\n"
 		err = errors.Join(err, errPath, os.WriteFile(filepath.Join(dir, "go.mod"), fmt.Appendf(nil, module, "github.com/perigee-edge/perigee/guest", sdk), 0o644))

@@ -1,14 +1,34 @@
 package main
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/node/admin"
 )
+
+// liveIsolation returns the isolation that a deploy keeps unless the manifest has one, or "". A new preview or environment
+// takes production's. live is nil for a new function.
+func liveIsolation(ctx context.Context, p *admin.UserClient, m *perigee.Manifest, live *admin.FunctionStatus) (_ string, err error) {
+	if live == nil && m.Environment.Of != "" {
+		live, _, err = p.Function(ctx, m.Environment.Of)
+		if err != nil && !errors.Is(err, admin.ErrNotFound) {
+			return "", fmt.Errorf("read the isolation of %s: %w", m.Environment.Of, err)
+		}
+	}
+
+	if live == nil || live.Live.Manifest.Container != nil || live.Live.Manifest.Wasm == bundle.SiteWasm { // these have none
+		return "", nil
+	}
+	return cmp.Or(live.Live.Manifest.Isolation, "request"), nil
+}
 
 // printInstances says whether a server or a container runs once or several times, and what that means for the app.
 func printInstances(w io.Writer, s *admin.FunctionStatus) {

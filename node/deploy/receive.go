@@ -51,7 +51,7 @@ func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer 
 // If the revision is already live, this is a placement change. It is then not loaded until the new rules are recorded,
 // because peers do not share its secrets with a node that the old rules exclude.
 func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, archive io.Reader) (probeResult *admin.DeployEvent, err error) {
-	var migrations, pageWarning string
+	var migrations, pageWarning, memoryWarning string
 	defer func() { probeResult, err = d.withMigrationReport(migrations, fn, probeResult, err) }()
 	err = d.withPendingDeploy(fn, func() (err error) {
 		began := time.Now()
@@ -87,6 +87,9 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		if err := d.checkSharesNoRandomness(fn.Live); err != nil {
 			return err
 		}
+		if memoryWarning, err = d.checkStartupFitsIsolation(fn.Live); err != nil {
+			return err
+		}
 		if fn.Rollout == placement.RolloutAll {
 			probeResult = d.startupFailure(ctx, fn)
 		} else if probeResult, err = d.awaitProbe(ctx, fn); err != nil {
@@ -99,6 +102,7 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		return nil, err
 	}
 	probeResult = d.withWarning(probeResult, fn.Live.ID, pageWarning)
+	probeResult = d.withWarning(probeResult, fn.Live.ID, memoryWarning)
 	return d.withWarning(probeResult, fn.Live.ID, d.replicator.StartWarning(fn.Live.ID)), nil
 }
 

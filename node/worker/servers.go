@@ -119,3 +119,6 @@ func (r *Replicator) mayRunElsewhere(h *localRevision, now time.Time) bool {
 	defer r.mu.Unlock()
 	return !h.server.isHere.Load() && !r.disposable && now.Sub(r.startedAt) < downloadStartupDelay
 }
+
+// ResetFault says what the startup of a loaded revision loses because its memory is reset, or returns "".
+func (r *Replicator) ResetFault(id perigee.RevisionID) string { return r.wasm.ResetFault(id) }

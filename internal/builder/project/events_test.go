@@ -59,6 +59,7 @@ func TestEventsOfAnInstanceShareNoTransaction(t *testing.T) {
 		{"single-untracked", "js", "single", map[string]checks{"/": append(checks{eventSession.ambiguousBeginFails}, always...)}},
 		{"objects-untracked", "js", "request", map[string]checks{"/object": always, "/rpc": append(checks{eventSession.ambiguousBeginFails}, always...)}},
 		{"python", "python", "single", map[string]checks{"/": append(checks{eventSession.takenConnectionFails, eventSession.transactionEndsWithLastTask, eventSession.outboundLimitGrows}, always...)}},
+		{"server", "js", "server", map[string]checks{"/": sessions}},
 		{"go", "go", "single", map[string]checks{"/": attributed, "/tx": attributed}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -136,10 +136,6 @@ func TestNitroProjectRunsItsBuild(t *testing.T) {
 	built := project.with(files{nitroServer: fileReader, ".output/public/a.css": ""})
 	expectPacked(t, built, `"source":".output/server/index.mjs"`, `"/.output/public/a.css":`)
 	expectPacked(t, built.with(files{nitroBuildInfo: `{"preset": "aws-lambda"}`}), "refused", "NITRO_PRESET=node-server")
-
-	if p, err := Load(built.write(t), Options{}); err != nil || !strings.Contains(p.IsolationNotice(), "memory is reset") {
-		t.Errorf("no notice about memory: %v", err)
-	}
 }
 
 func TestServerlessVariables(t *testing.T) {

@@ -23,7 +23,7 @@ var (
 	goBroadcastPattern = regexp.MustCompile(`\bfor .* := range [\w.]*(?i:clients|conns|connections|subscribers|peers|sockets|members|players)\b`)
 )
 
-const broadcastWarning = `the program seems to send to a list of its WebSockets, but each connection gets an instance of its own, so no client would hear another: set isolation = "single" in perigee.toml (docs/write/websockets.md)`
+const broadcastWarning = `the program seems to send to a list of its WebSockets, but each connection gets an instance of its own, so no client would hear another: set isolation = "server" in perigee.toml (docs/write/websockets.md)`
 
 // mentionsServer looks for the words that add a server module to a bundle.
 func mentionsServer(text []byte) bool {

@@ -18,8 +18,8 @@ func TestBundlerWarnsIfExpressRateLimitUsesInMemoryStore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Contains(strings.Join(p.Notes, "\n"), rateLimitLostWarning); got != want {
-			t.Errorf("%s: got warnings %q, want a warning: %v", entry, p.Notes, want)
+		if got := strings.Contains(strings.Join(p.MemoryStores, "\n"), rateLimitLostWarning); got != want {
+			t.Errorf("%s: got warnings %q, want a warning: %v", entry, p.MemoryStores, want)
 		}
 	}
 }

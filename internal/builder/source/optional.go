@@ -40,6 +40,9 @@ var optionalModules = sync.OnceValue(func() map[string][]string {
 	return modules
 })
 
+// processHandlerModule is also needed for Deno.serve, which the old standard library exports as serve.
+const processHandlerModule = "js/runtime/process-handler.ts"
+
 // neededModules adds the optional modules that a bundled script refers to, and returns the sorted list.
 func neededModules(script []byte, included []string) []string {
 	text := programText(script)
@@ -52,6 +55,9 @@ func neededModules(script []byte, included []string) []string {
 	}
 	if !slices.Contains(needed, denoWithoutKVModule) && testsForDenoKV(script) {
 		needed = append(needed, denoWithoutKVModule)
+	}
+	if !slices.Contains(needed, processHandlerModule) && bytes.Contains(script, []byte(embeddedNamespace+":js/platform/deno.ts\n")) && mentioned("serve") {
+		needed = append(needed, processHandlerModule)
 	}
 	sortModules(needed)
 	return needed

@@ -120,6 +120,7 @@ func TestSetOfPolyfillsBundledOnDemandMatchesExpectedList(t *testing.T) {
 		"js/platform/websocket-fetch.ts",          // needs the mailbox
 		"js/platform/websocket-server.ts",         // needs a resident instance
 		"js/runtime/linger.ts",                    // makes short requests more expensive
+		"js/runtime/process-handler.ts",           // the bundler generates its word
 		"js/web/async-promises.ts",                // slows down every await
 		"js/web/date-formats.ts",                  // slows down new Date; without it, a few unusual strings are invalid dates
 		"js/web/import-meta.ts",                   // the bundler generates its word

@@ -161,9 +161,6 @@ func (f *function) adaptManifest(p *project.Project) {
 
 	servePrivateLocally(notes, m)
 	standInForOwners(notes, m, d.cluster.Members()[0].View().Desired)
-	if notice := p.IsolationNotice(); notice != "" {
-		fmt.Fprintf(notes, "%snote: %s\n", d.label(m.Name), notice)
-	}
 
 	// Tests need their empty databases migrated, but an external one is not ours to change.
 	if d.Command == nil || !hasOnlyOwnDatabases(m) {

@@ -53,7 +53,7 @@ var referenceSections = []referenceSection{
 			{"fallback", "The file to serve with status 200 for [missing pages](../write/static-sites.md#paths).", "A path in `files`; requires `next = \"files\"`"},
 			{"not_found", "The body of a 404 response. The default is a line of text.", "Same as `fallback`"},
 			{"next", "The destination of requests that an http-wasm handler passes on: the static files, an [origin](../write/outbound.md#reverse-proxying) or another function.", "`files`, an origin without `*`, or `fn:<name>`"},
-			{"isolation", "How requests are [isolated](#request-isolation) from each other.", "`request`, `image`, `fresh`, `shared` or `single`"},
+			{"isolation", "How requests are [isolated](#request-isolation) from each other. A new Node.js or Go server gets `server`.", "`request`, `image`, `fresh`, `shared`, `server` or `single`"},
 			{"secrets", "The names of [secrets](../deploy/deploying.md#secrets) to provide as environment variables. Each needs a value before you deploy.", "Up to 64 names of letters, digits and `_`"},
 			{"outbound", "The [origins and functions](../write/outbound.md) that the function may call.", "Up to 100 entries"},
 			{"health", "The health check path, which must return a status below 500, other than 400 and 404, for a [rollout](../deploy/deploying.md#canary-rollouts) to proceed. With another path than the first route's, a broken [front page](../deploy/deploying.md#the-front-page) is only a warning.", "Same as `route[].path`"},

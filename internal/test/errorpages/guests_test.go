@@ -71,7 +71,8 @@ var guests = []guest{
 	{name: "wasi2", module: wasmtest.WASI2Script(wasmtest.Fail), failures: []failure{{"/", 500, inInvoke}}},
 	{name: "wasi3", module: wasmtest.WASI3Script(wasmtest.Fail), failures: []failure{{"/", 500, inInvoke}}},
 
-	{name: "go", project: "go", need: need.Long, failures: goFailures},
+	{name: "go", project: "go", settings: `isolation = "request"`, need: need.Long, failures: goFailures},
+	{name: "go-server", project: "go", need: need.Long, failures: goFailures},
 	{name: "go-single", project: "go", settings: single, need: need.Long, failures: goFailures},
 	{name: "go-lambda", project: "golambda", need: need.Long, failures: []failure{{"/error", 502, inLogs}, {"/late", brokenOff, inLogs}}},
 

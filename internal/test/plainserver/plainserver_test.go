@@ -19,26 +19,30 @@ func TestMain(m *testing.M) { clustertest.Main(m) }
 
 const (
 	tickPeriod = 3 * time.Second
-	namesCron  = "use a cron trigger"
+	perRequest = `isolation = "request"`
+	chosen     = "the manifest has accepted it"
 )
 
 // programs lists each language on each runtime. A new one needs a row.
 var programs = []struct {
 	name  string
 	start func(*server)
-	// tickerWarning is what the deploy must say if the runtime cannot run the ticker. "" means that it must run.
+	// tickerWarning is what the deploy must say if the runtime cannot run the ticker. "" means that it must run, and
+	// chosen that the deploy need not say anything.
 	tickerWarning string
 }{
 	{"Go/native", (*server).runGo, ""},
-	{"Go/WebAssembly", deployed("go", `source = "main.go"`), namesCron},
-	{"Go/warm", deployed("go", `source = "main.go"`, `warm = "/token"`), namesCron},
+	{"Go/server", deployed("go", `source = "main.go"`), ""},
+	{"Go/request", deployed("go", `source = "main.go"`, perRequest), chosen},
+	{"Go/warm", deployed("go", `source = "main.go"`, `warm = "/token"`, perRequest), chosen},
 	{"Rust/native", (*server).runRust, ""},
 	{"Rust/warm", (*server).deployRust, "takes a seed or a deadline from the monotonic clock"},
 	{"JavaScript/native", (*server).runNode, ""},
-	{"JavaScript/WebAssembly", deployed("javascript", `source = "server.mjs"`, `runtime = "wasm"`), namesCron},
+	{"JavaScript/server", deployed("javascript", `source = "server.mjs"`), ""},
+	{"JavaScript/request", deployed("javascript", `source = "server.mjs"`, perRequest), chosen},
 	{"JavaScript/V8", (*server).deployOnV8, ""},
 	{"Python/native", (*server).runPython, ""},
-	{"Python/WebAssembly", deployed("python", `source = "app.py"`), namesCron},
+	{"Python/WebAssembly", deployed("python", `source = "app.py"`, perRequest), chosen},
 }
 
 func TestProgramsBehaveAsOnAPlainServer(t *testing.T) {
@@ -129,7 +133,7 @@ func (s *server) checkDepartingClient() {
 
 // checkTicker expects that the ticker runs or that the deploy has warned, and that requests do not multiply its work.
 func (s *server) checkTicker(started time.Time, warning string) {
-	if !strings.Contains(s.warning, warning) {
+	if warning != chosen && !strings.Contains(s.warning, warning) {
 		s.t.Errorf("the deploy warns %q, want %q", s.warning, warning)
 	}
 	time.Sleep(time.Until(started.Add(tickPeriod))) // A timer in a snapshot would be overdue from now on.

@@ -43,11 +43,14 @@ type server struct {
 	url     string
 	client  *http.Client
 	warning string // about the function's startup
+
+	liveIsolation string // see project.Options
 }
 
-func startNode(t *testing.T) *devcluster.Cluster {
+// startNode starts a node in fra, and one in each further region.
+func startNode(t *testing.T, further ...perigee.Region) *devcluster.Cluster {
 	return clustertest.Start(t, devcluster.Config{
-		Regions:       []perigee.Region{"fra"},
+		Regions:       append([]perigee.Region{"fra"}, further...),
 		NoLatency:     true,
 		CodeDir:       enginetest.CodeDir(t),
 		OutboundAllow: []string{"127.0.0.1/32"},
@@ -107,14 +110,19 @@ func (s *server) deployRust() {
 }
 
 // deploy deploys a project with the given lines in its manifest.
-func (s *server) deploy(dir string, manifest ...string) {
-	t := s.t
-	name := strings.ToLower(strings.Join(strings.Split(t.Name(), "/")[1:], "-"))
+func (s *server) deploy(dir string, manifest ...string) { s.must(s.tryDeploy(dir, manifest...)) }
+
+func (s *server) name() string {
+	return strings.ToLower(strings.Join(strings.Split(s.t.Name(), "/")[1:], "-"))
+}
+
+func (s *server) tryDeploy(dir string, manifest ...string) error {
+	t, name := s.t, s.name()
 	tcp := strings.Replace(s.origin.URL, "http", "tcp", 1)
 	manifest = append(manifest, fmt.Sprintf("name = %q\nenv.ORIGIN = %q\noutbound = [%[2]q, %q, %q]\nlimits.timeout = \"2m\"", name, s.origin.URL, tcp, "fn:"+callee))
 	s.must(os.WriteFile(filepath.Join(dir, "perigee.toml"), []byte(strings.Join(manifest, "\n")), 0o600))
 
-	p, err := project.Load(dir, project.Options{})
+	p, err := project.Load(dir, project.Options{LiveIsolation: s.liveIsolation})
 	s.must(err)
 	archive, err := p.PackContext(t.Context(), t.Output(), nil)
 	s.must(err)
@@ -123,13 +131,16 @@ func (s *server) deploy(dir string, manifest ...string) {
 
 	operator := s.cluster.Operator()
 	_, err = operator.DeployWith(t.Context(), admin.DeployOptions{}, p.Manifest, archive.Digest, perigee.Bytes(archive.Size), body, nil)
-	s.must(err)
+	if err != nil {
+		return err
+	}
 	startup, err := operator.Startup(t.Context(), name, false)
 	s.must(err)
 
 	s.url, s.warning = "https://"+name+".localhost", startup.Warning
 	s.client = s.cluster.Client(s.cluster.Members()[0])
 	t.Cleanup(s.client.CloseIdleConnections)
+	return nil
 }
 
 // cargoBuild returns Cargo's target directory.
@@ -191,6 +202,8 @@ func (s *server) must(err error) {
 type origin struct {
 	*httptest.Server
 	onCharge atomic.Pointer[context.CancelFunc] // makes the paying client leave
+	held     context.Context                    // /hold responds when it is done
+	release  context.CancelFunc
 
 	mu     sync.Mutex // guards counts
 	counts map[string]int
@@ -199,6 +212,7 @@ type origin struct {
 func startOrigin(t *testing.T) *origin {
 	o := &origin{counts: map[string]int{}}
 	o.Server = httptest.NewServer(o)
+	o.held, o.release = context.WithCancel(t.Context())
 	t.Cleanup(o.Close)
 	return o
 }
@@ -208,6 +222,9 @@ func (o *origin) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	o.counts[r.URL.Path]++
 	o.mu.Unlock()
 
+	if r.URL.Path == "/hold" {
+		<-o.held.Done()
+	}
 	if leave := o.onCharge.Load(); leave != nil && r.URL.Path == "/charge" {
 		(*leave)()
 	}

@@ -42,3 +42,11 @@ func watchClient(c *Call, _ *hostcall.Call) (any, error) {
 		return nil
 	}), nil
 }
+
+// noteLostTimers implements http.lostTimers(), which says that the request ends before its timers are due.
+func noteLostTimers(c *Call, _ *hostcall.Call) (any, error) {
+	if c.config.OnLostTimers != nil {
+		c.config.OnLostTimers()
+	}
+	return nil, nil
+}

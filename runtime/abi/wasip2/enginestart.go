@@ -17,6 +17,7 @@ type Startup struct {
 	NeedsPriming   bool // the program expects Call.Prime before the snapshot
 	TakesEvents    bool // the program can run as a resident instance
 	Deferred       bool // top-level code has opened a connection, so it may continue in each request
+	LeavesTimer    bool // the startup has left a timer that would keep a process running
 	RunsCommand    bool // the program runs Config.Command when it gets a request
 	UTF8Headers    bool // the program's header values are UTF-8
 	TakesWarmPaths bool // the program has asked for Config.WarmPaths
@@ -73,6 +74,12 @@ func beginModule(c *Call, call *hostcall.Call) (any, error) {
 // deferStartup implements start.deferred(), which says that a part of the top-level code waits for a request.
 func deferStartup(c *Call, _ *hostcall.Call) (any, error) {
 	c.startup.Deferred = true
+	return nil, nil
+}
+
+// noteStartupTimer implements start.timer().
+func noteStartupTimer(c *Call, _ *hostcall.Call) (any, error) {
+	c.startup.LeavesTimer = true
 	return nil, nil
 }
 

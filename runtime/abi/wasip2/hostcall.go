@@ -50,6 +50,8 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"start.phase":       endStartPhase,
 	"start.module":      beginModule,
 	"start.deferred":    deferStartup,
+	"start.timer":       noteStartupTimer,
+	"http.lostTimers":   noteLostTimers,
 	"start.warn":        addStartWarning,
 	"start.settings":    startSettings,
 	"start.preload":     describePreload,

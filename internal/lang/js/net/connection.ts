@@ -2,8 +2,9 @@
 import type { HostKey } from '../crypto/primitives.ts';
 import { codedError, host, whenReady } from '../host.ts';
 import { inRequest } from '../runtime/deferred.ts';
-import { busyChecks, openSockets, unreferencedSockets } from '../runtime/idle.ts';
+import { busyChecks, openSockets, timerHorizon, unreferencedSockets } from '../runtime/idle.ts';
 import '../runtime/linger.ts';
+import { now } from '../web/performance.ts';
 import { resolvedNames } from './ip.ts';
 
 /** See tlsOptions in internal/host/hostcall/tls.go. */
@@ -41,7 +42,9 @@ const writeSize = 32 * 1024;
 
 /** The connections that are opening, or whose last write has had no reply yet. They keep a Node.js app running. */
 const busy = new Set<Connection>();
-busyChecks.push(() => busy.size > 0);
+/** Those that have been silent since they opened, with the time until which their server may still greet them, as in SMTP. */
+const ungreeted = new Map<Connection, number>();
+busyChecks.push(() => busy.size > 0 || (ungreeted.size > 0 && [...ungreeted.values()].some((until) => until > now())));
 
 export class Connection {
   #handle = 0;
@@ -69,6 +72,7 @@ export class Connection {
       if (tls) host('socket.startTLS', this.#handle, tls);
       let info;
       while (!(info = host<ConnectionInfo | null>('socket.info', this.#handle))) await this.#wait('open');
+      ungreeted.set(this, now() + timerHorizon);
       return info;
     } catch (error) {
       this.close();
@@ -91,6 +95,7 @@ export class Connection {
       const data = host<Uint8Array | null>('socket.read', this.#handle);
       if (data?.length === 0) continue;
       busy.delete(this);
+      ungreeted.delete(this);
       return data;
     }
   }
@@ -120,6 +125,7 @@ export class Connection {
     this.#closed = true;
     openSockets.delete(this.#handle);
     busy.delete(this);
+    ungreeted.delete(this);
     for (const interrupt of this.#interrupts) interrupt();
     if (this.#handle) host('close', this.#handle);
   }

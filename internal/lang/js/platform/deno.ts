@@ -5,7 +5,7 @@ import { residency } from '../runtime/dispatch.ts';
 import process from '../node/process.ts';
 import { fetchDefaults } from '../web/fetch.ts';
 import { config } from './config.ts';
-import { serve as register } from './entry.ts';
+import { serveAsProcess as register } from './entry.ts';
 
 type ServeHandler = (request: Request, info: object) => Response | Promise<Response>;
 

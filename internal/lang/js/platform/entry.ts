@@ -17,6 +17,8 @@ export const adapters: {
   /** Serves a program that consists of several files, or of none. */
   router?: (program: Program) => Handler;
   lambda?: (program: Program) => Handler | undefined;
+  /** Wraps the handler of Deno.serve or Bun.serve. */
+  process?: (handler: Handler) => Handler;
   triggers?: Middleware;
   callee?: Middleware;
   email?: Middleware;
@@ -43,6 +45,8 @@ export function serve(handler: Handler): void {
   served = handler;
   serving.resolve(handler);
 }
+
+export const serveAsProcess = (handler: Handler): void => serve(adapters.process?.(handler) ?? handler);
 
 export async function findHandler(program: Program, file: string): Promise<Handler> {
   let handler = adapters.router?.(program) ?? exportedHandler(program) ?? (await serverHandler());
@@ -156,7 +160,7 @@ Object.assign(globalThis, {
   // The bundler replaces Bun.serve with this function.
   perigeeServe(options: { fetch?: Handler; routes?: unknown }) {
     if (options.routes || !options.fetch) throw new TypeError('Bun.serve({ routes }) is not supported: route requests in fetch');
-    served = options.fetch.bind(options);
+    serveAsProcess(options.fetch.bind(options));
     return { stop() {}, port: 80, hostname: 'localhost' };
   },
 });

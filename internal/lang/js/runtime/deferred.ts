@@ -2,7 +2,7 @@
 // start, and often wait for it before they listen. Such a connection is deferred: each request opens its own, runs the
 // rest of the startup, and is then served.
 import { host } from '../host.ts';
-import { instance, nodeSettings } from './engine.ts';
+import { instance } from './engine.ts';
 
 /** Starts a network operation at once during a request, or else when the request arrives. */
 export async function inRequest<T>(operation: () => Promise<T>): Promise<T> {
@@ -21,7 +21,6 @@ function untilRequest(): Promise<void> {
     instance.missed = 'the network';
     throw new Error('the warm-up request cannot open connections: choose a path for "warm" that needs no database');
   }
-  if (!instance.deferred && !nodeSettings?.shared && !nodeSettings?.single) console.warn('top-level code opens a connection: each request will open it and run the code that waits for it (docs/write/databases.md)');
   try {
     host('start.deferred');
   } catch {

@@ -54,7 +54,7 @@ function disconnect(): void {
   const calls = Exchange.openCalls();
   const handles = openHandles();
   const hasNewHandle = (): boolean => openHandles().some((handle) => !handles.includes(handle));
-  if (hasBackgroundWork()) { // Any open call may be a part of it.
+  if (hasBackgroundWork() || instance.outlives) { // Any open call may be a part of it.
     client!.leave();
     return waitUntil(new Promise<void>((resolve) => whenIdle(resolve, hasNewHandle, undefined, calls)));
   }

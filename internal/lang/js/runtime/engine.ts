@@ -26,6 +26,8 @@ export const instance: {
   missed?: string;
   /** Set if the program is expected to call waitUntil (linger.ts). */
   lingers?: boolean;
+  /** Set if the program's handlers run on when their client leaves (process-handler.ts). */
+  outlives?: boolean;
   /** Set while the seeds of a library are those of the snapshot (seeds.ts). */
   seeded?: boolean;
   /** Set while the instance takes concurrent requests (resident.ts). The result of onDisconnect cancels the callback. */

@@ -1,20 +1,21 @@
 // A Node.js server goes on working after it has responded, without telling anyone. This module gives it time for that. Only a
 // program with linger.ts releases its client meanwhile.
+import { host } from '../host.ts';
 import { now } from '../web/performance.ts';
 import { createTimer, hasReferencedTimer, hasTimeoutBefore, hasTimers } from '../web/timers.ts';
 import { waitUntil } from './background.ts';
-import { engineSetTimeout, instance } from './engine.ts';
+import { engineSetTimeout, instance, nodeSettings } from './engine.ts';
 import { Exchange } from './exchange.ts';
 import { untraced } from './untraced.ts';
 
 /** Later timers are taken to be timeouts of idle connections, which would keep every instance in memory. */
-const timerHorizon = 5000;
+export const timerHorizon = 5000;
 const pollInterval = 20;
 
 /** Functions that report whether an operation is in progress. */
 export const busyChecks = [(ignored?: Exchange[]): boolean => Exchange.anyActive(ignored)];
 
-function isBusy(ignored?: Exchange[]): boolean {
+export function isBusy(ignored?: Exchange[]): boolean {
   for (let i = 0; i < busyChecks.length; i++) if (busyChecks[i](ignored)) return true;
   return false;
 }
@@ -36,6 +37,15 @@ export function hasReferencedWork(): boolean {
 export function keepAliveUntilIdle(working?: () => boolean, onLostTimeouts?: () => void): void {
   if (!instance.event || instance.resident) return;
   waitUntil(new Promise<void>((resolve) => whenIdle(resolve, working, onLostTimeouts)));
+}
+
+/** Tells the host if a request ends before the timers that were set after the one with the given ID. A shared instance keeps them. */
+export function reportLostTimers(after: number): void {
+  try {
+    if (!nodeSettings?.shared && hasReferencedTimer(after)) host('http.lostTimers');
+  } catch {
+    // Other hosts log nothing.
+  }
 }
 
 /** Is keepAliveUntilIdle for a caller that already holds the request, and releases it in done. It does not wait for the ignored calls. */

@@ -4,7 +4,7 @@ import { define } from '../web/define.ts';
 import { Headers } from '../web/headers.ts';
 import { incomingRequest } from '../web/request.ts';
 import { discardTimersSince, fireTimeoutsSince, hasReferencedTimer, lastTimerId, settleTimers, suspendTimers } from '../web/timers.ts';
-import { instance, nodeSettings } from './engine.ts';
+import { instance } from './engine.ts';
 import { newContext, type Handler } from './dispatch.ts';
 import { env } from './env.ts';
 import { rehearse } from './rehearsal.ts';
@@ -98,13 +98,14 @@ export async function finishStartup(handler: Handler, warm: string[]): Promise<v
   instance.warming = false;
   if (hasHost) await rehearse();
   suspendTimers();
-  warnOfTimers();
+  reportTimers();
 }
 
 /** Libraries unreference the timers of their cleanups, and those of a deferred startup belong to its connection. */
-function warnOfTimers(): void {
-  const resetsTimers = nodeSettings && !nodeSettings.shared && !nodeSettings.single && !nodeSettings.command;
-  if (resetsTimers && !instance.deferred && hasReferencedTimer()) {
-    warn('the startup leaves a timer, but timers start over in each request and do not run between requests: use a cron trigger for periodic work (docs/write/triggers.md)');
+function reportTimers(): void {
+  try {
+    if (!instance.deferred && hasReferencedTimer()) host('start.timer');
+  } catch {
+    // Other hosts do not ask.
   }
 }

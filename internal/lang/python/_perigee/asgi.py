@@ -32,7 +32,7 @@ class Server:
         with outbound.record_network_use() as attempts:
             try:
                 self.runner.run(lifespan.startup())
-                self.runner.warn_of_timers()
+                self.runner.report_timers()
                 if attempts:
                     self.runner.run(lifespan.shutdown())
             except Exception:
@@ -41,7 +41,7 @@ class Server:
         self.shared = None if attempts else lifespan
         if attempts:
             self.runner.cancel_tasks()
-            print(f'The ASGI lifespan uses the network, so it runs for each {"instance" if host.shared or host.single else "request"}.')
+            host.call('start.deferred')
 
     def serve(self, exchange: Exchange) -> None:
         if host.shared and not self.shared and exchange.has_client:

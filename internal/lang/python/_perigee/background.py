@@ -47,10 +47,10 @@ class Runner:
                 exchange.release_client()
                 self.run(asyncio.wait(tasks) if tasks else asyncio.sleep(0))
 
-    def warn_of_timers(self) -> None:
-        """Warns about the timers of the startup, which stand still in the snapshot."""
+    def report_timers(self) -> None:
+        """Reports the timers of the startup, which stand still in the snapshot."""
         if not host.shared and not host.single and any(not timer.cancelled() for timer in self.loop._scheduled):
-            scheduler.warn_of_timer('an asyncio timer')
+            scheduler.report_timer()
 
     def cancel_tasks(self) -> None:
         if tasks := asyncio.all_tasks(self.loop):

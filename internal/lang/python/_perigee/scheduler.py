@@ -100,7 +100,7 @@ def run(job: Job, wait: Wait, quiet: bool = False, starting: bool = False) -> bo
         if not (stop.idle and quiet):
             print(f'Thread {job.thread.name!r} was stopped while it waited: {LIMITATION}', file=sys.stderr)
         if starting and not stop.idle:
-            warn_of_timer(f'the sleeping thread {job.thread.name!r}')
+            report_timer()
         if stop.idle and keeps_workers and job.restartable:
             vars(job.thread).update(attributes)
             idle_workers.append(job)
@@ -171,13 +171,14 @@ def finish_startup() -> None:
         if run(job, Wait(lambda: True, time.monotonic() - grace), quiet=True, starting=True):
             vars(job.thread).update(attributes)
             workers.append(job)
-    for job in pending:
-        warn_of_timer(f'the timer {job.thread.name!r}')
+    if pending:
+        report_timer()
     pending[:] = workers
 
 
-def warn_of_timer(timer: str) -> None:
-    host.warn(f'the startup leaves {timer}, but timers do not run between requests: use a cron trigger for periodic work (docs/write/triggers.md)')
+def report_timer() -> None:
+    with contextlib.suppress(host.HostError):  # The previous release does not ask.
+        host.call('start.timer')
 
 
 def next_request() -> None:

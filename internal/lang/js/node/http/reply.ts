@@ -2,14 +2,14 @@
 import { whenReady } from '../../host.ts';
 import type { Context } from '../../runtime/dispatch.ts';
 import { instance, nodeSettings } from '../../runtime/engine.ts';
-import { whenIdle } from '../../runtime/idle.ts';
+import { reportLostTimers, whenIdle } from '../../runtime/idle.ts';
 import '../../runtime/linger.ts';
 import { newResolvers } from '../../runtime/untraced.ts';
 import { Content, extractContent } from '../../web/content.ts';
 import { state } from '../../web/define.ts';
 import { fromState, isBodyless, Response as WebResponse } from '../../web/response.ts';
 import type { Bytes } from '../../web/source.ts';
-import { hasReferencedTimer, lastTimerId } from '../../web/timers.ts';
+import { hasReferencedTimer, hasTimers, lastTimerId } from '../../web/timers.ts';
 import { connectionReset, type IncomingMessage } from './incoming.ts';
 import { close, drain, webHeaders, type MessageObserver } from './outgoing.ts';
 import type { ServerResponse } from './response.ts';
@@ -115,7 +115,11 @@ export class Reply implements MessageObserver, SocketObserver {
   /** Loggers do their work in the last events. A handler whose client has left goes on until it ends the response. */
   closed(): void {
     this.stopWatching?.();
-    if (!instance.event || instance.resident) this.release();
-    else whenIdle(this.release, () => this.clientGone === true && !this.res.finished && hasReferencedTimer(this.earlierTimer));
+    if (!instance.event || instance.resident) return this.release();
+    const end = (): void => {
+      if (hasTimers()) reportLostTimers(this.earlierTimer);
+      this.release();
+    };
+    whenIdle(end, () => this.clientGone === true && !this.res.finished && hasReferencedTimer(this.earlierTimer));
   }
 }
