@@ -37,6 +37,10 @@ func TestWorkflowRestartsFromAnyStep(t *testing.T) {
 	checkWorkflows(t, "restart", *library)
 }
 
+func TestWorkflowGoesOnAfterASleepThatAFinishedCallbackBegan(t *testing.T) {
+	checkWorkflows(t, "abandoned", *library)
+}
+
 // checkWorkflows runs a property of testdata/replay/replay.ts on Node.js.
 func checkWorkflows(t *testing.T, property, previousCommit string) {
 	need.Toolchain(t, "node")
@@ -97,7 +101,7 @@ func workflowsAt(t *testing.T, dir, commit string) string {
 
 // simulateEngine replaces the modules that need the engine or a node with machine.ts.
 func simulateEngine(dir string) esbuild.Plugin {
-	const modules = `/(host|engine|background|console|classes|blobs|purge|source|call)\.ts$`
+	const modules = `/(host|engine|jobs|background|console|classes|blobs|purge|source|call)\.ts$`
 	return esbuild.Plugin{Name: "simulate", Setup: func(b esbuild.PluginBuild) {
 		b.OnResolve(esbuild.OnResolveOptions{Filter: modules + `|/machine\.ts$`}, func(esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
 			return esbuild.OnResolveResult{Path: filepath.Join(dir, "machine.ts")}, nil

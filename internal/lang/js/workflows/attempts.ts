@@ -1,7 +1,9 @@
 // The configuration of step.do, and the rules for its attempts.
 import { NonRetryableError } from '../cloudflare/workflows.ts';
+import type { Frame } from '../runtime/async-context.ts';
 import { engineClearTimeout, engineSetTimeout } from '../runtime/engine.ts';
 import { milliseconds, namedError, type Failure } from './protocol.ts';
+import { startInFrame, unfollowed } from './scope.ts';
 
 type Duration = number | string;
 type DelayFunction = (input: { ctx: StepContext; error: Error }) => unknown;
@@ -18,7 +20,8 @@ export interface StepContext {
   config: StepConfig;
 }
 
-const defaults: StepConfig = { retries: { limit: 5, backoff: 'exponential', delay: 10_000 }, timeout: '10 minutes' };
+const newDefaults = (): StepConfig => ({ retries: { limit: 5, backoff: 'exponential', delay: 10_000 }, timeout: '10 minutes' });
+const defaults = newDefaults();
 const defaultTimeout = milliseconds(defaults.timeout);
 const delayFunctionTimeout = 5000;
 /** The longest delay that timers accept. */
@@ -55,17 +58,18 @@ export const timeoutOf = ({ timeout }: StepConfig): number => (timeout === defau
 
 /** Returns the argument of a callback, which gets its own copy of the configuration. */
 export function stepContext(name: string, count: number, attempt: number, config: StepConfig): StepContext {
+  if (config === defaults) return { step: { name, count }, attempt, config: newDefaults() };
   const retries = { ...config.retries };
   if (typeof retries.delay === 'function') delete retries.delay;
   return { step: { name, count }, attempt, config: { ...config, retries } };
 }
 
 /** Calls a function, and rejects if it takes too long. Nothing can stop the function then. */
-export function withTimeout<T>(call: () => T | Promise<T>, duration: number): Promise<T> {
+export function withTimeout<A>(frame: Frame, call: (argument: A) => unknown, argument: A, duration: number): Promise<unknown> {
   return new Promise((resolve, reject) => {
-    const result = Promise.resolve(call());
+    const result = startInFrame(frame, () => Promise.resolve(unfollowed(call(argument))));
     const timer = engineSetTimeout(() => reject(timeoutError(duration)), Math.min(duration, maxTimerDelay));
-    result.then((value) => (engineClearTimeout(timer), resolve(value)), (error) => (engineClearTimeout(timer), reject(error)));
+    unfollowed(result).then((value) => (engineClearTimeout(timer), resolve(value)), (error) => (engineClearTimeout(timer), reject(error)));
   });
 }
 
@@ -75,12 +79,11 @@ export function isRetryable(error: unknown): boolean {
 }
 
 /** Returns how long to wait after a failed attempt. It rejects if the step's function for that fails. */
-export async function retryDelay({ retries }: StepConfig, ctx: StepContext, error: Error): Promise<number> {
+export async function retryDelay(frame: Frame, { retries }: StepConfig, ctx: StepContext, error: Error): Promise<number> {
   let { delay }: { delay?: unknown } = retries;
   const failed = (cause: string): Error => namedError('NonRetryableDelayError', `The delay function for step "${ctx.step.name}-${ctx.step.count}" ${cause}`);
   if (typeof delay === 'function') {
-    const compute = delay as DelayFunction;
-    delay = await withTimeout(() => compute({ ctx, error }), delayFunctionTimeout).catch((thrown) => {
+    delay = await withTimeout(frame, delay as DelayFunction, { ctx, error }, delayFunctionTimeout).catch((thrown) => {
       throw failed(`threw an error: ${failureOf(thrown).message}`);
     });
   }

@@ -7,6 +7,7 @@
 // the order in which the steps have ended, and not on the lengths of its promise chains, so a replay in that order repeats it.
 import { prepare, prepareSignal } from '../host.ts';
 import { engineClearTimeout, engineSetTimeout } from '../runtime/engine.ts';
+import { queuedJobs } from '../runtime/jobs.ts';
 import { maxTimerDelay } from './attempts.ts';
 import { outermost, type Run, type Step } from './history.ts';
 
@@ -21,8 +22,6 @@ const missingStepPatience = 5000;
 interface Turn {
   rank: number;
   step: Step;
-  /** The turn only starts a callback, so that a step can still end in the same task. */
-  starts: boolean;
   resolve(this: void): void;
 }
 
@@ -51,10 +50,10 @@ export class Pass {
   readonly #replays: Turn[] = [];
   /** By the time at which they are due. */
   #waits: Turn[] = [];
-  /** The callbacks that are about to start or have returned, by the time since which they are ready. */
+  /** The callbacks that have returned, by the time at which they did. */
   readonly #ready: Turn[] = [];
-  /** Set from a turn that resumes the program until the next task. */
-  #isTurnTaken = true;
+  /** The waits that have outlasted the attempt of their outer step. They go on only while no other step is open. */
+  readonly #abandoned: Turn[] = [];
   /** Set from advance until the pass only waits. */
   #advancing = false;
   /** The node is about to end the object, and lets no step start. */
@@ -110,8 +109,14 @@ export class Pass {
     return this.#enqueue(this.#waits, due, step);
   }
 
-  /** Forgets the waits inside a step whose attempt has ended, so that the instance does not wake for them. */
-  dropWaitsInside(outer: Step): void {
+  /** Resolves when no other step is open. Such a wait has usually lost a race, but run() may also have nothing else to go on with. */
+  waitAsLastResort(step: Step): Promise<void> {
+    return this.#enqueue(this.#abandoned, 0, step);
+  }
+
+  /** Sets aside the waits inside a step whose attempt has ended, so that the instance does not wake for them. */
+  abandonWaitsInside(outer: Step): void {
+    for (const wait of this.#waits) if (wait.step.outer === outer.position) insert(this.#abandoned, wait);
     this.#waits = this.#waits.filter(({ step }) => step.outer !== outer.position);
   }
 
@@ -120,23 +125,15 @@ export class Pass {
     return this.#enqueue(this.#replays, step.order!, step);
   }
 
-  /** Resolves in a turn in which the callback of a running step can start. */
-  turnToStart(step: Step): Promise<void> {
-    return this.#enqueue(this.#ready, Date.now(), step, true);
-  }
-
   /** Resolves in a turn in which a running step can end. */
   turnToEnd(step: Step): Promise<void> {
     return this.over ? Promise.resolve() : this.#enqueue(this.#ready, Date.now(), step);
   }
 
-  /** Lets a running step end without waiting, if the present task has not had a turn and no other step is ahead of it. */
-  takeTurn(): boolean {
-    const isFirst = this.#replays.length === 0 && this.#ready.length === 0 && !this.#isMissing(this.#run.reached);
-    if (this.#isTurnTaken || !isFirst) return false;
-    this.#isTurnTaken = true;
-    this.checkSoon();
-    return true;
+  /** Reports whether a running step can end without waiting: the program has got as far as it can, and no other step is ahead. */
+  hasTurn(): boolean {
+    const isFirst = !this.#isCheckImmediate && this.#replays.length === 0 && this.#ready.length === 0;
+    return isFirst && queuedJobs() === 0 && !this.#isMissing(this.#run.reached);
   }
 
   noteEvent(type: string): void {
@@ -158,13 +155,15 @@ export class Pass {
   endStep(): void {
     hostEndStep();
     this.running--;
-    this.checkSoon();
+
+    // Other steps that want a turn have asked for a check themselves.
+    if (this.pausing || this.#stopping || this.#waits.length > 0 || this.#abandoned.length > 0) this.checkSoon();
   }
 
-  #enqueue(queue: Turn[], rank: number, step: Step, starts = false): Promise<void> {
+  #enqueue(queue: Turn[], rank: number, step: Step): Promise<void> {
     return new Promise((resolve) => {
       if (this.over) return;
-      insert(queue, { rank, step, starts, resolve });
+      insert(queue, { rank, step, resolve });
       if (this.#advancing) this.checkSoon();
       else this.#needsAlarm();
     });
@@ -187,7 +186,6 @@ export class Pass {
   readonly #check = (): void => {
     this.#checkTimer = undefined;
     this.#isCheckImmediate = false;
-    this.#isTurnTaken = false;
 
     const now = Date.now();
     const isPaused = this.pausing && this.running === 0;
@@ -200,6 +198,8 @@ export class Pass {
       this.#endAlarm?.();
     } else if (!isHeld && this.#waits.length > 0) {
       this.checkSoon(this.#waits[0].rank - now);
+    } else if (!this.hasOpenSteps && this.#abandoned.length > 0) {
+      this.checkSoon(this.#abandoned[0].rank - now);
     }
   };
 
@@ -209,11 +209,12 @@ export class Pass {
     const wait = this.#stopping ? undefined : this.#waits[0];
     const ready = this.#ready[0];
     if (wait && wait.rank <= now && (!ready || wait.rank < ready.rank)) return this.#waits;
-    return ready && this.#ready;
+    if (ready) return this.#ready;
+    return !this.hasOpenSteps && this.#abandoned[0]?.rank <= now ? this.#abandoned : undefined;
   }
 
   #giveTurn(queue: Turn[], now: number): void {
-    const { step, starts, resolve } = queue[0];
+    const { step, resolve } = queue[0];
     const isReplay = queue === this.#replays;
     const predecessor = isReplay ? step.after : this.#run.reached;
     if (this.#isMissing(predecessor)) {
@@ -231,8 +232,7 @@ export class Pass {
       }
     }
     queue.shift();
-    this.#isTurnTaken = !starts;
-    if (!starts || this.#ready.length > 0 || this.#waits.length > 0) this.checkSoon();
+    if (queue !== this.#ready || queue.length > 0) this.checkSoon(); // otherwise endStep decides
     resolve();
   }
 

@@ -1,23 +1,30 @@
 // Tells whether run() or the callback of a step has called a step.
 //
 // The async context carries the answer. Rewriting await for that, as for AsyncLocalStorage (web/async-promises.ts), would make the
-// whole function up to half slower. So only the object of an instance follows its promises, by the one effect of await that a
-// program can observe: like then, it reads the promise's constructor.
-import { asyncContext, type Frame } from '../runtime/async-context.ts';
+// whole function up to half slower. So only the object of an instance follows its jobs, which run in the order of their queue:
+//
+// - A job that awaits a plain value queues its successor itself. Each change of the frame therefore queues a mark, and the jobs up to
+//   the next mark belong to its frame. A mark that runs changes the frame again, until only marks are left.
+// - A job that awaits a promise goes on when anybody settles that. Like then, await reads the promise's constructor. The getter puts a
+//   reaction ahead of it that enters its frame, and the next change of the frame puts one behind it that returns to the mark's.
+//
+// While one frame is at work, no mark is needed.
+import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.ts';
+import { jobs, queuedJobs } from '../runtime/jobs.ts';
+import { define } from '../web/define.ts';
 import type { Step } from './history.ts';
 
 /** One attempt of a step, to which the steps that its callback calls belong. */
 export class Scope {
   /** Set when the callback has ended or timed out. */
   over = false;
-  /** The inner steps that have failed since the callback last called a step. */
-  failures: Step[] = [];
+  /** The inner steps that have failed since the callback last called a step. It is undefined until the first call. */
+  failures: Step[] | undefined;
+  readonly frame: Frame;
   #calls: Map<string, number> | undefined;
 
-  constructor(readonly step: Step) {}
-
-  get hasCalledSteps(): boolean {
-    return this.#calls !== undefined;
+  constructor(readonly step: Step, caller: Frame) {
+    this.frame = new Map(caller).set(Scope, this);
   }
 
   /** Counts a call of the inner step with an ID, and returns the number of earlier ones. */
@@ -29,87 +36,109 @@ export class Scope {
 }
 
 /** Returns undefined outside of callbacks. */
-export const currentScope = (): Scope | undefined => asyncContext.frame?.get(Scope) as Scope | undefined;
-
-/** Gives a scope to the rest of the running job, and to all that it starts. */
-export function enterScope(scope: Scope | undefined): void {
-  const next = new Map(asyncContext.frame).set(Scope, scope);
-  if (isRewritten || queuedEntries > 0) asyncContext.frame = next;
-  else frame = next; // no other frame is at work
-}
+export const scopeOf = (caller: Frame): Scope | undefined => caller?.get(Scope) as Scope | undefined;
 
 const { then, constructor } = Promise.prototype;
 const settled = Promise.resolve();
-const isRewritten = 'perigeeBindThenable' in globalThis;
-/** While several frames are at work, each lasts through this many jobs in a row that await something other than a promise. */
-const maxUnseenJobs = 8;
+let isFollowing = false;
 
 let frame: Frame;
-let callbacks: { running: number } | undefined;
-let isSubscribing = false;
-let queuedEntries = 0;
-/** The frame that the running job or task has last replaced, or null. */
-let interrupted: Frame | null = null;
+/** The frame of the last mark that has run. */
+let marked: Frame;
+let queuedMarks = 0;
+/** The promises that have got a reaction since the frame last changed, and have not settled. */
+const awaited = new Set<Promise<unknown>>();
+let exempt: unknown;
 
-/** Makes a promise reaction run in the frame that has added it, by putting a job ahead of it that enters the frame. */
-export function followPromises(pass: { running: number }): void {
-  const isFollowing = isRewritten || callbacks !== undefined;
-  callbacks = pass;
-  if (isFollowing) return;
+/** Saves the cost of following the next await or then of a promise. Its reaction gets the frame in which the promise is settled. */
+export function unfollowed<T>(promise: T): T {
+  exempt = promise;
+  return promise;
+}
 
-  frame = asyncContext.frame;
+/** Changes the frame for the rest of a job. No other job may be queued, which is so in the turn of a step. */
+export function takeFrame(next: Frame): void {
+  if (isFollowing && next !== frame) changeFrame(next, false);
+}
+
+/** Is like runInFrame, but may stay in the frame, which needs no marks. No code of the program may be on the stack. */
+export function startInFrame<T>(next: Frame, start: () => T): T {
+  if (!isFollowing || queuedJobs() > 0) return runInFrame(next, start, undefined, []);
+  takeFrame(next);
+  return start();
+}
+
+export function followJobs(): void {
+  if (isFollowing || 'perigeeBindThenable' in globalThis) return;
+  isFollowing = true;
+
+  frame = marked = asyncContext.frame;
   Object.defineProperty(asyncContext, 'frame', {
     get: () => frame,
     set(next: Frame) { // for example, a timer is calling back
-      if (next === frame) return;
-
-      // The frame that is restored after the callback is usually not at work, and must not take over the callback's jobs.
-      queueEntry(next, next === interrupted ? 0 : maxUnseenJobs);
-      interrupted = frame;
-      frame = next;
+      if (next !== frame) changeFrame(next, true);
     },
   });
 
-  let entered: Frame;
-  let enter = entryOf(undefined);
   Object.defineProperty(Promise.prototype, 'constructor', {
-    get(this: Promise<unknown>) {
-      if (isSubscribing) return constructor;
-      if (entered !== frame) enter = entryOf((entered = frame));
-      subscribe(this, enter);
-      return constructor;
-    },
+    get: follow,
     set(this: object, value: unknown) {
       Object.defineProperty(this, 'constructor', { value, writable: true, enumerable: true, configurable: true });
     },
   });
-}
 
-const entryOf = (own: Frame) => (): void => {
-  if (own !== frame || callbacks!.running > 1) queueEntry(own, maxUnseenJobs);
-  frame = own;
-};
-
-/**
- * A job that awaits anything but a promise goes on in the frame of whichever job precedes it. So this enters a frame just ahead of
- * the jobs that it is about to add, and again for as long as those alternate with the jobs of other frames.
- */
-function queueEntry(own: Frame, repeats: number): void {
-  queuedEntries++;
-  subscribe(settled, () => {
-    queuedEntries--;
-    interrupted = null;
-    if (own !== frame && repeats > 0) queueEntry(own, repeats - 1);
-    frame = own;
+  define(Promise.prototype, {
+    then(this: Promise<unknown>, onFulfilled: () => unknown, onRejected: () => unknown) {
+      if (Object.getPrototypeOf(this) !== Promise.prototype) { // a subclass hides the getter
+        exempt = undefined;
+        follow.call(this);
+      }
+      return then.call(this, onFulfilled, onRejected);
+    },
   });
 }
 
-function subscribe(promise: Promise<unknown>, job: () => void): void {
-  isSubscribing = true;
+function follow(this: Promise<unknown>): unknown {
+  if (this === exempt) {
+    exempt = undefined;
+    return constructor;
+  }
+
+  const own = frame;
+  const begin = (): void => {
+    awaited.delete(this);
+    if (own !== frame) enter(own);
+  };
   try {
-    void then.call(promise, job, job);
+    void then.call(unfollowed(this), begin, begin);
+    awaited.add(this);
   } catch {
     // It is a prototype, and no promise.
   }
-  isSubscribing = false;
+  return constructor;
+}
+
+const enter = (next: Frame): void => changeFrame(next, queuedJobs() > queuedMarks);
+
+function returnToMark(): void {
+  if (marked !== frame) enter(marked);
+}
+
+function changeFrame(next: Frame, needsMark: boolean): void {
+  frame = next;
+  exempt = undefined;
+  if (awaited.size > 0) {
+    awaited.forEach((promise) => void then.call((exempt = promise), returnToMark, returnToMark));
+    awaited.clear();
+  }
+  if (!needsMark) return void (marked = next);
+
+  queuedMarks++;
+  jobs.repeating++;
+  void then.call((exempt = settled), () => {
+    queuedMarks--;
+    jobs.repeating--;
+    marked = next;
+    returnToMark();
+  });
 }

@@ -3,13 +3,14 @@
 // A step inside another belongs to the outer step, whose next attempt finds its record. It goes on only while an attempt is running.
 import { NonRetryableError } from '../cloudflare/workflows.ts';
 import { decode, encode } from '../platform/clone.ts';
+import { asyncContext, type Frame } from '../runtime/async-context.ts';
 import { completeConfig, errorOf, failureOf, fatalError, isRetryable, retryDelay, stepContext, timeoutError, timeoutOf, withTimeout, type StepConfig, type StepContext } from './attempts.ts';
 import { oldestEvent, outermost, readResult, readStep, remove, setResult, withoutOutcome, writeRun, writeStep, type Attempt, type Run, type Step } from './history.ts';
 import { crashIfOutOfMemory } from './memory.ts';
 import { Numbering } from './numbering.ts';
 import { checkpoint, forever, renew, type Pass } from './pass.ts';
 import { encodeValue, milliseconds, namedError, unsupported, type StepType } from './protocol.ts';
-import { currentScope, enterScope, followPromises, Scope } from './scope.ts';
+import { followJobs, Scope, scopeOf, takeFrame, unfollowed } from './scope.ts';
 
 type Callback = (ctx: StepContext) => unknown;
 type StepOptions = { rollback?: unknown } | undefined;
@@ -43,8 +44,7 @@ export class Steps {
     this.#fail = fail;
     this.#numbering = new Numbering(run.begun);
     this.#nextOrder = run.passes * ordersPerPass;
-    followPromises(pass);
-    enterScope(undefined);
+    followJobs();
   }
 
   /** Returns a plain object, because libraries add methods to it, and RPC can then pass it. */
@@ -54,35 +54,41 @@ export class Steps {
 
   /** The configuration is optional. Spreading and destructuring the arguments would be slow. */
   do(name: string, second?: unknown, third?: unknown, fourth?: unknown): Promise<unknown> {
-    if (typeof second === 'function') return this.#do(name, undefined, second as Callback, third as StepOptions);
-    return this.#do(name, second as StepConfig, third as Callback, fourth as StepOptions);
+    if (typeof second === 'function') return unfollowed(this.#do(name, undefined, second as Callback, third as StepOptions));
+    return unfollowed(this.#do(name, second as StepConfig, third as Callback, fourth as StepOptions));
   }
 
+  /** It settles in the frame of its caller, so that the caller's await need not be followed. */
   async #do(name: string, given: StepConfig | undefined, callback: Callback | undefined, options: StepOptions): Promise<unknown> {
     if (typeof callback !== 'function') throw fatalError(`Step "${name}" requires a callback function`);
     if (options?.rollback) return this.#abort(unsupported(`the rollback handler of the step "${name}"`, 'undo its work in a catch block, with further steps'));
     if (++this.#calls > this.#limit) throw fatalError(`The limit of ${this.#limit} steps has been reached. This limit can be changed in your worker configuration.`);
     const config = completeConfig(name, given);
 
-    const scope = currentScope();
+    const { frame } = asyncContext;
+    const scope = scopeOf(frame);
     let step = this.#find(scope, 'do', name);
     if (scope && this.#innerAttempts.has(step.position)) {
       await this.#innerAttempts.get(step.position);
       step = reopen(readStep(step)!);
     }
 
-    if (step.ended) await this.#pass.replay(step);
+    if (step.ended) {
+      await unfollowed(this.#pass.replay(step));
+      takeFrame(frame);
+    }
     while (!step.ended) {
       if (step.due && !scope?.over) await this.#pass.wait(step, this.#dueOf(step));
       while (!scope?.over && !this.#pass.beginStep()) {
         if (!step.started) this.#save(step);
         await this.#pass.wait(step, 0);
       }
-      if (scope?.over) return forever();
+      if (scope?.over) return this.#abandon(step, scope);
 
-      const attempt = this.#attempt(scope, step, config, callback);
+      const attempt = this.#attempt(frame, step, config, callback);
       if (scope) this.#innerAttempts.set(step.position, attempt);
-      await attempt;
+      await unfollowed(attempt);
+      if (scope) this.#innerAttempts.delete(step.position);
       if (this.#pass.over) return forever();
       if (step.ended && this.#pass.pausing) await this.#pass.replay(step);
     }
@@ -102,13 +108,13 @@ export class Steps {
   }
 
   async #sleep(name: string, duration: () => unknown): Promise<void> {
-    const scope = currentScope();
+    const scope = scopeOf(asyncContext.frame);
     const step = this.#find(scope, 'sleep', name);
     if (step.ended) return void (await this.#pass.replay(step));
 
     if (step.due === undefined) this.#beginWait(step, duration());
     await this.#pass.wait(step, this.#dueOf(step));
-    if (scope?.over) return forever();
+    if (scope?.over) return this.#pass.waitAsLastResort(step);
     this.#finish(step);
   }
 
@@ -116,7 +122,7 @@ export class Steps {
     const type = options?.type;
     if (typeof type !== 'string') throw fatalError(`Step "${name}" requires the type of an event`);
     const timeout = options?.timeout || '24 hours';
-    const scope = currentScope();
+    const scope = scopeOf(asyncContext.frame);
     const step = this.#find(scope, 'waitForEvent', name);
     step.eventType = type;
 
@@ -125,7 +131,7 @@ export class Steps {
     while (!step.ended) {
       const due = this.#dueOf(step);
       await this.#pass.wait(step, Math.min(due, oldestEvent(type)?.[1].time ?? due));
-      if (scope?.over) return forever();
+      if (scope?.over) return this.#abandon(step, scope);
 
       const [key, event] = oldestEvent(type) ?? [];
       if (event && event.time <= due) {
@@ -156,7 +162,7 @@ export class Steps {
   #outcomeOf(scope: Scope | undefined, step: Step): unknown {
     if (step.error) {
       if (scope?.over) this.#repeatWithOuter(step);
-      else scope?.failures.push(step);
+      else scope?.failures!.push(step);
       throw errorOf(step.error);
     }
     const text = readResult(step);
@@ -172,7 +178,7 @@ export class Steps {
     if (this.#pass.over) return;
     const isNew = !step.started;
     if (isNew) {
-      step.started = step.attempts?.[0].started ?? Date.now();
+      step.started = step.attempts ? step.attempts[0].started : Date.now();
       step.position = this.#run.begun++;
     }
     this.#run.running = this.#pass.running;
@@ -192,6 +198,12 @@ export class Steps {
       if (this.#pass.hasOpenSteps && !this.#pass.over) writeRun(this.#run); // a replay must not end those before this one
     }
     this.#save(step);
+  }
+
+  /** Ends a step that has outlasted the attempt of its outer step, and has no outcome. */
+  async #abandon({ name }: Step, outer: Scope): Promise<never> {
+    await this.#pass.waitAsLastResort(outer.step);
+    throw lateCallError(name, outer);
   }
 
   #abort(error: Error): Promise<never> {
@@ -215,14 +227,13 @@ export class Steps {
     return step.due! + this.#run.pausedFor;
   }
 
-  /** Calls the callback once, unless an earlier pass has left an attempt that counts as failed. It records the outcome. */
-  async #attempt(outer: Scope | undefined, step: Step, config: StepConfig, callback: Callback): Promise<void> {
-    const attempts = (step.attempts ??= []);
+  /** Calls the callback once, unless an earlier pass has left an attempt that counts as failed. It records the outcome in a turn. */
+  async #attempt(caller: Frame, step: Step, config: StepConfig, callback: Callback): Promise<void> {
+    const pass = this.#pass;
     const lost = step.pass ? this.#judgeLostAttempt(step) : undefined;
-    if (!step.pass && attempts.push({ number: (attempts.at(-1)?.number ?? 0) + 1, started: Date.now() }) > keptAttempts) attempts.shift();
-    const attempt = attempts.at(-1)!;
+    const attempt = step.pass ? step.attempts!.at(-1)! : addAttempt(step);
     const ctx = stepContext(step.name, step.count, attempt.number, config);
-    const scope = new Scope(step);
+    const scope = new Scope(step, caller);
 
     try {
       try {
@@ -233,35 +244,34 @@ export class Steps {
         this.#save(step);
         renew(); // commits that record together with the result of the previous step
 
-        // In a turn of its own, the callback's first jobs do not alternate with those of its caller.
-        await this.#pass.turnToStart(step);
-        if (this.#pass.running > 1) renew(); // the callbacks that were called together have started since
-        enterScope(scope);
-        const value = await withTimeout(() => callback(ctx), timeoutOf(config));
+        await undefined; // by then, the caller has usually stopped, and the callback's frame is the only one at work
+        if (pass.running > 1) renew(); // the callbacks that were called together have started since
+        const value = await unfollowed(withTimeout(scope.frame, callback, ctx, timeoutOf(config)));
         scope.over = true;
-        if (this.#pass.over) return;
+        if (pass.over) return;
 
         const result = this.#encodeResult(step, value);
-        if (!this.#pass.takeTurn()) await this.#pass.turnToEnd(step);
-        if (result !== undefined && !this.#pass.over) setResult(step, result);
+        if (!pass.hasTurn()) await unfollowed(pass.turnToEnd(step));
+        if (result !== undefined && !pass.over) setResult(step, result);
       } catch (error) {
         scope.over = true;
-        if (this.#pass.over) return;
+        if (pass.over) return;
         crashIfOutOfMemory(error);
-        await this.#noteFailure(step, attempt, config, ctx, error);
-        await this.#pass.turnToEnd(step);
-        for (const failure of scope.failures) this.#repeatWithOuter(failure);
+        await this.#noteFailure(scope, attempt, config, ctx, error);
+        await unfollowed(pass.turnToEnd(step));
+        scope.failures?.forEach((failure) => this.#repeatWithOuter(failure));
       }
     } finally {
-      if (scope.hasCalledSteps) this.#pass.dropWaitsInside(step);
-      this.#pass.endStep();
-      if (outer) this.#innerAttempts.delete(step.position);
+      if (scope.failures) pass.abandonWaitsInside(step);
+      pass.endStep();
     }
 
     attempt.ended = Date.now();
     step.pass = undefined;
+    if (pass.over) return;
     if (step.due) this.#save(step);
-    else if (!this.#pass.over) this.#finish(step, attempt.ended);
+    else this.#finish(step, attempt.ended);
+    takeFrame(caller);
   }
 
   /** Returns the error of an attempt that was running when its object ended, or undefined if it begins again. */
@@ -287,7 +297,7 @@ export class Steps {
   }
 
   /** Sets the time of the next attempt, or else the step's error. */
-  async #noteFailure(step: Step, attempt: Attempt, config: StepConfig, ctx: StepContext, error: unknown): Promise<void> {
+  async #noteFailure({ step, frame }: Scope, attempt: Attempt, config: StepConfig, ctx: StepContext, error: unknown): Promise<void> {
     const failure = failureOf(error);
     console.warn('attempt %d of the step "%s" failed:', attempt.number, step.name, error);
     attempt.error = { name: failure.name, message: failure.message.slice(0, maxAttemptMessage) };
@@ -295,11 +305,18 @@ export class Steps {
     if (attempt.number > config.retries.limit || !isRetryable(error)) return void (step.error = failure);
 
     try {
-      this.#setDue(step, await retryDelay(config, ctx, errorOf(failure)));
+      this.#setDue(step, await retryDelay(frame, config, ctx, errorOf(failure)));
     } catch (thrown) {
       step.error = failureOf(thrown);
     }
   }
+}
+
+function addAttempt(step: Step): Attempt {
+  const { attempts } = step;
+  const attempt = { number: attempts ? attempts.at(-1)!.number + 1 : 1, started: Date.now() };
+  step.attempts = attempts ? [...attempts, attempt].slice(-keptAttempts) : [attempt];
+  return attempt;
 }
 
 /**

@@ -1,4 +1,5 @@
 // A simulated node with one object: its clock, timers, storage and alarm. It stands in for the modules that need the engine.
+import { promiseHooks } from 'node:v8';
 
 interface Task {
   id: number;
@@ -69,9 +70,43 @@ Object.assign(globalThis, { setTimeout: engineSetTimeout, clearTimeout: engineCl
 Date.now = () => machine.now;
 console.warn = () => {};
 
+/** The promises whose reactions are queued. It also has those that wait for a promise which has been resolved with another. */
+const queued = new Set<Promise<unknown>>();
+let hasAsked = false;
+let jobsThatAsked = 0;
+
+/** Properties are faster than a WeakMap. */
+type Watched = Promise<unknown> & { isResolved?: boolean; reactions?: Watched[] };
+
+promiseHooks.createHook({
+  init(promise, parent: Watched | undefined) {
+    if (parent?.isResolved) queued.add(promise);
+    if (parent) (parent.reactions ??= []).push(promise);
+  },
+  settled(promise: Watched) {
+    promise.isResolved = true;
+    for (const reaction of promise.reactions ?? []) if (!reaction.isResolved) queued.add(reaction);
+  },
+  before(promise) {
+    queued.delete(promise);
+    jobsThatAsked = hasAsked ? jobsThatAsked + 1 : 0;
+    hasAsked = false;
+  },
+});
+
+/** V8 does not tell the length of its queue. This errs on the high side, until only the jobs that keep asking are left. */
+export function queuedJobs(): number {
+  hasAsked = true;
+  return jobsThatAsked > 4 * jobs.repeating + 8 && jobs.repeating > 0 ? jobs.repeating : queued.size;
+}
+
+/** Resolves when the queue is empty. */
+export const runJobs = (): Promise<void> => new Promise((resolve) => setImmediate(() => (queued.clear(), resolve())));
+
 export const host = (op: string, argument: string | number): unknown => machine.call(op, argument);
 export const prepare = (op: string) => (text: string): unknown => machine.call(op, text);
 export const prepareSignal = prepare;
+export const jobs = { repeating: 0 };
 export const instance: { program?: object } = {};
 
 export class DurableObject {

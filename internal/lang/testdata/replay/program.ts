@@ -43,8 +43,7 @@ export function generate(random: Random, features: Features): Statement[] {
   function step(body: Statement[], stepName = name()): Statement {
     const retries = body.length > 0 && !features.outerRetries ? 0 : pick(0, 1, 2, 2);
     const call = pick<Call>('none', 'own', 'own', 'shared');
-    const manyHops = call === 'shared' ? 4 : 20; // see maxUnseenJobs in scope.ts
-    return { kind: 'do', name: stepName, hops: pick(0, 0, 1, 4, manyHops), call, seconds: random(5), failures: pick(0, 0, 0, 0, 1, 2), retries, body };
+    return { kind: 'do', name: stepName, hops: pick(0, 0, 1, 4, 20), call, seconds: random(5), failures: pick(0, 0, 0, 0, 1, 2), retries, body };
   }
 
   function statement(depth: number, isInner: boolean): Statement {

@@ -3,7 +3,8 @@
 import { Instance as Present } from 'present/instance.ts';
 import { Instance as Previous } from 'previous/instance.ts';
 import type { Run, Step } from 'present/history.ts';
-import { instance, newMachine, type Machine } from './machine.ts';
+import { runInFrame } from './js/runtime/async-context.ts';
+import { instance, newMachine, runJobs, type Machine } from './machine.ts';
 import { eventTypes, generate, seeded, World, type Features, type Statement, type Steps } from './program.ts';
 
 interface WorkflowObject {
@@ -13,19 +14,19 @@ interface WorkflowObject {
 
 type Library = new (state: object, env: object, workflow: string, config: object) => WorkflowObject;
 
+type Program = Statement[] | ((step: Steps) => Promise<void>);
+
 /** Is asked after each task, and returns the library with which to replay. isSettled says that time is about to pass. */
 type Interrupter = (isSettled: boolean, world: World) => Library | undefined | false;
-
-const runJobs = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 /**
  * Runs an instance to its end. A replay comes as after a shortage of the node, so that five in a row cost no attempt. restartFrom
  * selects a step from which the instance then runs once more.
  */
-async function execute(seed: number, program: Statement[], library: Library, interrupt: Interrupter, restartFrom?: (steps: Step[]) => Step | undefined): Promise<World> {
+async function execute(seed: number, program: Program, library: Library, interrupt: Interrupter, restartFrom?: (steps: Step[]) => Step | undefined): Promise<World> {
   const machine = newMachine();
   const world = new World(machine);
-  instance.program = { Flow: class { run = (_: unknown, step: Steps): Promise<unknown> => world.run(program, step); } };
+  instance.program = { Flow: class { run = (_: unknown, step: Steps): Promise<unknown> => (typeof program === 'function' ? program(step) : world.run(program, step)); } };
 
   const random = seeded(seed);
   const events = Array.from({ length: random(6) }, (_, i) => ({ time: machine.now + i * 3000 + random(3) * 1000 + 950 + i, type: eventTypes[random(2)], payload: `1"e${i}"` }));
@@ -52,7 +53,7 @@ async function execute(seed: number, program: Statement[], library: Library, int
       object.handle({ op: 'event', ...events[0] }, events.shift()!.payload);
     } else {
       isInAlarm = true;
-      void object.alarm().then(() => (isInAlarm = false));
+      runInFrame(undefined, () => void object.alarm().then(() => (isInAlarm = false)), undefined, []);
     }
     await runJobs();
     if (!isInAlarm && object instanceof Present) expectWakesForOwnStep(machine);
@@ -131,6 +132,20 @@ const properties: Record<string, (seed: number) => Promise<void>> = {
 
     // Steps that are ready at the same moment may end in another order after such a replay, unless that is recorded.
     expectOneHistory(await execute(seed, program, Present, atRandom(seed, () => Present, 10)));
+  },
+
+  /** run() awaits a sleep that a finished callback has begun. */
+  async abandoned(seed) {
+    const duration = seeded(seed)(20) * 1000;
+    const program: Program = async (step) => {
+      const began = Date.now();
+      let sleep: Promise<void> | undefined;
+      await step.do('outer', {}, async () => ((sleep = step.sleep('inner', duration)), 'outer'));
+      await sleep;
+      if (Date.now() - began !== duration) throw new Error(`a sleep of ${duration} ms took ${Date.now() - began}`);
+    };
+    const { effects } = await execute(seed, program, Present, () => false);
+    expectSame('the instance has not completed', effects, ['{"status":"complete"}']);
   },
 
   /** The names are the labels, so the effects tell which steps have run. */
