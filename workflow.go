@@ -19,6 +19,16 @@ type Workflow struct {
 	AllowedFunctions []string `toml:"allowed_functions" json:"allowed_functions,omitempty"` // other functions that may bind it; * is a wildcard
 }
 
+// ImplementsWorkflow reports whether the function runs a Workflow, and does not only bind those of others.
+func (m *Manifest) ImplementsWorkflow() bool {
+	for _, w := range m.Workflows {
+		if w.Class != "" {
+			return true
+		}
+	}
+	return false
+}
+
 // workflowClassPrefix has a hyphen, so that no class of a program can begin with it.
 const workflowClassPrefix = "workflow-"
 

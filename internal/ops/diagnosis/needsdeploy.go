@@ -38,6 +38,13 @@ var deployReasons = []deployReason{
 		fault:   "sets the variable TZ, but its local time is UTC",
 		remedy:  "check the times that it has stored, set `adopt.time_zone = false` in perigee.toml if UTC is right",
 	},
+	{
+		applies: func(_ *Snapshot, fn *perigee.Function) bool {
+			return fn.Live.Manifest.ImplementsWorkflow() && !fn.Live.Manifest.OrderedSteps
+		},
+		fault:  "has a Workflow whose replays can take another path than the first run, or mix up the results of steps",
+		remedy: "update the perigee command",
+	},
 }
 
 // replicaDeployReasons are those that only a node which has loaded the function can see.

@@ -55,3 +55,15 @@ func TestStatusNamesTheFunctionsWhoseTimeZoneIsIgnored(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestStatusNamesTheWorkflowsWhoseReplaysKeepNoOrder(t *testing.T) {
+	own := map[string]perigee.Workflow{"order": {Class: "Order"}}
+	got := namedForDeploy("has a Workflow",
+		perigee.Manifest{Name: "blog", Workflows: own},
+		perigee.Manifest{Name: "mail", Workflows: map[string]perigee.Workflow{"order": {Function: "blog"}}},
+		perigee.Manifest{Name: "shop", Workflows: own, OrderedSteps: true},
+	)
+	if !slices.Equal(got, []string{"blog"}) {
+		t.Errorf("got %v", got)
+	}
+}
