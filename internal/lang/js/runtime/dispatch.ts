@@ -16,6 +16,7 @@ import { placeholder } from './host-transport.ts';
 import type { Listener } from './mailbox.ts';
 import { renewSeeds } from './seeds.ts';
 import { catchUp, resume } from './shared.ts';
+import { runTicks, ticks } from './ticks.ts';
 import { transport, type Transport } from './transport.ts';
 import { untraced } from './untraced.ts';
 
@@ -119,7 +120,10 @@ function begin(event: FetchEvent, method: string): void {
 
 let listener: (event: FetchEvent) => void = nodeSettings ? prime : serveEvent;
 if (nodeSettings) host('start.prime');
-addEventListener('fetch', (event) => listener(event as FetchEvent));
+addEventListener('fetch', (event) => {
+  listener(event as FetchEvent);
+  if (ticks.length > 0) runTicks();
+});
 
 const requestHeaders = (): Headers => clientHeaders(transport.requestHeaders());
 

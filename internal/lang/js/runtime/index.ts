@@ -7,9 +7,12 @@ import { settleTimers } from '../web/timers.ts';
 import { setHandler } from './dispatch.ts';
 import { instance } from './engine.ts';
 import { finishStartup, noteLoading, warn } from './startup.ts';
+import { runTicks } from './ticks.ts';
 
 /** Connects the program's handler to the engine. The handler serves the paths in warm during startup. */
 export async function run(program: Program, file: string, warm: string[]): Promise<void> {
+  const isCommonJS = Object.getOwnPropertyDescriptor(program, 'default')?.value !== undefined; // other exports are getters
+  if (isCommonJS) runTicks(); // Node.js evaluates an ES module in a promise job
   noteLoading('');
   instance.program = program;
   await settleTimers(); // a server may start to listen in one

@@ -6,6 +6,7 @@ import { normalClose } from './close-error.ts';
 import { uncaught } from './console.ts';
 import { engineSetTimeout, instance } from './engine.ts';
 import { eventScopes, withNewEvent } from './event-scope.ts';
+import { runTicks, ticks } from './ticks.ts';
 
 export const enum Kind { Request = 1, Text, Bytes, Close, Open, Writable, Error, Stop, Call, Fetch, Alarm, Last, Idle }
 const kinds = 16;
@@ -109,6 +110,7 @@ function takeEvent(): void {
     for (const [handle, { request }] of listeners) if (request !== lastRequest) deliverClose(handle);
   }
   deliverNext();
+  if (ticks.length > 0) runTicks();
   if (!waiting && (fallback || listeners.size > 0)) wait();
 }
 

@@ -4,6 +4,8 @@ import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.t
 import { timerFrame } from '../runtime/event-scope.ts';
 import { uncaught } from '../runtime/console.ts';
 import { engineClearTimeout, engineQueueMicrotask, engineSetTimeout, instance } from '../runtime/engine.ts';
+import { jobs } from '../runtime/jobs.ts';
+import { runTicks, ticks } from '../runtime/ticks.ts';
 import { untraced } from '../runtime/untraced.ts';
 import { now } from './performance.ts';
 
@@ -111,6 +113,7 @@ function fire(): void {
   clearTimer(timer.id);
   if (timer.repeats) schedule(timer);
   runCallback(timerFrame(timer.frame, timer.repeats), timer.callback, timer.self, timer.args, 'a timer');
+  if (ticks.length > 0) runTicks();
 }
 
 /** A microtask names no place, because engine/rejections.js throws in one after it has printed a heading. */
@@ -138,7 +141,7 @@ export const timerFunctions = {
 
 /** Startup does not wait for longer timers, which are usually timeouts and periodic cleanups. In milliseconds. */
 const maxStartupDelay = 2000;
-/** The queue of microtasks cannot be inspected. It is taken to be empty after this many turns. */
+/** The queue of microtasks is taken to be empty after this many turns. */
 const turnsPerTask = 200;
 /** Limits settleTimers if each callback sets another timer. */
 const maxSettleTasks = 200;
@@ -147,7 +150,9 @@ let startup: Promise<void> | undefined;
 let suspended = false;
 
 async function yieldToMicrotasks(): Promise<void> {
+  jobs.repeating++;
   for (let turn = 0; turn < turnsPerTask; turn++) await undefined;
+  jobs.repeating--;
 }
 
 async function runDuringStartup(): Promise<void> {

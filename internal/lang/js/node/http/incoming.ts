@@ -1,3 +1,4 @@
+import { runTicks } from '../../runtime/ticks.ts';
 import { codedError } from '../internal/errors.ts';
 import { endEmpty, LazyReadable } from './lazy-readable.ts';
 import type { Socket } from './socket.ts';
@@ -60,6 +61,7 @@ export class IncomingMessage extends LazyReadable {
         this.socket?.touch();
         this.complete = done;
         this.push(done ? null : value);
+        runTicks();
       },
       (cause) => this.destroy(Object.assign(connectionReset('aborted'), { cause })),
     );

@@ -4,6 +4,7 @@ import { codedError, concatBytes } from '../../host.ts';
 import { Connection, type ConnectionInfo } from '../../net/connection.ts';
 import { isIP } from '../../net/ip.ts';
 import { logException } from '../../runtime/console.ts';
+import { runTicks } from '../../runtime/ticks.ts';
 import { clearTimer, createTimer } from '../../web/timers.ts';
 import { toBuffer, type Callback } from './bytes.ts';
 import { notSupported } from './errors.ts';
@@ -122,6 +123,7 @@ export class Socket extends Duplex {
       if (!current()) return;
       this.#touch();
       next(result);
+      runTicks();
     };
     operation.then(succeed, (error) => current() && !this.#successor && this.destroy(error)).catch(logException);
   }
