@@ -67,6 +67,22 @@ func toJSON(v any) string {
 	return string(b)
 }
 
+func TestNormalizationKeepsLongRunsOfMarksWhole(t *testing.T) {
+	const below, above = "\u0323", "\u0301"
+	text := "ﬁ\u034fé" + strings.Repeat(above+below, 40) + "한"
+	marks := strings.Repeat(below, 39) + strings.Repeat(above, 41)
+	for form, want := range map[string]string{
+		"NFC":  "ﬁ\u034f\u1eb9" + marks + "한",
+		"NFKC": "fi\u034f\u1eb9" + marks + "한",
+		"NFD":  "ﬁ\u034fe" + below + marks + "\u1112\u1161\u11ab",
+		"NFKD": "fi\u034fe" + below + marks + "\u1112\u1161\u11ab",
+	} {
+		if got := call("normalize", form, text); got != want {
+			t.Errorf("%s: got %+q, want %+q", form, got, want)
+		}
+	}
+}
+
 func TestUnsupportedOptionsAndLargeInputsAreRejected(t *testing.T) {
 	number, collator := spec("NumberFormat", "en", ""), spec("Collator", "en", "")
 	for want, got := range map[string]any{

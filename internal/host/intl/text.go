@@ -25,7 +25,12 @@ func normalizeString(c *hostcall.Call) (any, error) {
 		growth = 11
 	}
 	text, err := textArgument(c, 1, 1+growth)
-	return form.String(text), err
+	if normalized, ok := normalizeStreamSafe(form, text); ok {
+		return normalized, err
+	}
+
+	c.Charge(fuelPerTextByte * len(text))
+	return normalizeLongRuns(form, text), err
 }
 
 // changeCase(spec, toUpper, text) implements toLocaleUpperCase and toLocaleLowerCase.

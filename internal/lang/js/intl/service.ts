@@ -85,7 +85,7 @@ export function resolvedOptions(spec: string): Record<string, unknown> {
 
 const warnings = new Set<string>();
 
-export function warnOnce(message: string): void {
+function warnOnce(message: string): void {
   if (!warnings.has(message)) console.warn(message);
   warnings.add(message);
 }

@@ -1,7 +1,7 @@
 // Intl.ListFormat, Intl.DisplayNames and Intl.Segmenter.
 
 import { host } from '../host.ts';
-import { create, resolvedOptions, textOptions, toNumber, toText, warnOnce, type Part } from './service.ts';
+import { create, resolvedOptions, textOptions, toNumber, toText, type Part } from './service.ts';
 
 function encodeList(list: Iterable<unknown> = []): string {
   const items = [...list];
@@ -61,7 +61,9 @@ export class Segmenter {
   segment(text: unknown): Segments {
     const input = toText(text);
     const result = host<Segmentation>('intl.segment', this.#spec, input);
-    if (result.needsDictionary) warnOnce('Intl.Segmenter has no dictionaries: text in scripts without spaces is split into characters instead of words');
+    if (result.needsDictionary) {
+      throw new RangeError('Intl.Segmenter has no dictionary for the words of Chinese, Japanese, Thai, Lao, Khmer or Burmese: use the granularity "grapheme", or set runtime = "v8" in perigee.toml');
+    }
     return new Segments(input, result);
   }
 
