@@ -351,3 +351,35 @@ func TestNodeRequestBecomesAStreamWhenItIsFirstUsed(t *testing.T) {
 		}
 	}
 }
+
+func TestRuntimeIgnoresPropertiesOfObjectPrototype(t *testing.T) {
+	t.Parallel()
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	loadJavaScript(t, r, "f", `
+		import http from 'node:http';
+		import { Channel } from 'perigee:js/runtime/channel.ts';
+		import { newExchange } from 'perigee:js/runtime/exchange.ts';
+		http.createServer(async (req, res) => {
+			for (const name of ['room', 'failure', 'facade', 'clientGone', 'stopWatching']) Object.prototype[name] = 'kitchen';
+			const text = await new Response(new Response('text').body).text();
+			res.end([text, Channel.prototype.room, newExchange().failure].join());
+		}).listen(8080);`, perigee.Limits{})
+
+	if w, _, err := invoke(t, r, "f", get("/")); err != nil || w.Body.String() != "text,," {
+		t.Errorf("got %d %q, %v", w.Code, w.Body, err)
+	}
+}
+
+func TestSegmenterRefusesWordsThatNeedADictionary(t *testing.T) {
+	t.Parallel()
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	loadRoutes(t, r, "f", `
+		const count = (granularity) => [...new Intl.Segmenter('ja', { granularity }).segment('今日は晴れ')].length;
+		const routes = { word: () => count('word'), grapheme: () => count('grapheme') };`, perigee.Limits{})
+
+	for route, want := range map[string]string{"word": "has no dictionary", "grapheme": "5"} {
+		if w, _, err := invoke(t, r, "f", get("/"+route)); err != nil || !strings.Contains(w.Body.String(), want) {
+			t.Errorf("%s: got %q, %v, want %q", route, w.Body, err, want)
+		}
+	}
+}

@@ -1,5 +1,6 @@
 // Runs the handlers of an HTMLRewriter on one document. Like workerd, it builds no tree: an end tag closes the nearest
 // open element of its name and everything inside it, and no element is closed implicitly.
+import { inheritNothing } from '../web/define.ts';
 import { type Charset, nonASCII } from './charset.ts';
 import { asciiLowerCase, HTML, type Lexeme, parseAttributes, Scanner } from './scanner.ts';
 import type { Selector, Subject } from './selector.ts';
@@ -64,6 +65,8 @@ class OpenElement implements Subject, Parent {
     return this.rest.length > 1 ? this.parsed.attributes.find((a) => asciiLowerCase(a.name) === name)?.value : undefined;
   }
 }
+
+inheritNothing(OpenElement);
 
 export class Rewriter {
   readonly #rules: Rule[];

@@ -7,6 +7,7 @@ import { asyncContext, type Frame } from '../runtime/async-context.ts';
 import type { Message, Receiver } from '../runtime/channel.ts';
 import { eventScopes, holdEventUntil } from '../runtime/event-scope.ts';
 import { untracedThen } from '../runtime/untraced.ts';
+import { inheritNothing } from '../web/define.ts';
 import { ignore } from '../web/source.ts';
 import { currentCaller } from '../web/stack-trace.ts';
 import { maxInlineBytes } from './attachments.ts';
@@ -169,6 +170,8 @@ class LateAnswer implements Receiver {
     return this.session;
   }
 }
+
+inheritNothing(LateAnswer);
 
 /** The paths of earlier calls without arguments, by their message. Looking one up costs a tenth of parsing it. */
 const knownCalls = new Map<Message, string[]>();

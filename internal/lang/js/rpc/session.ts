@@ -10,6 +10,7 @@ import { decode, encode, type DecodeOptions } from '../platform/clone.ts';
 import type { Message, Receiver } from '../runtime/channel.ts';
 import { logException } from '../runtime/console.ts';
 import { holdEventUntil } from '../runtime/event-scope.ts';
+import { inheritNothing } from '../web/define.ts';
 import type { Bytes } from '../web/source.ts';
 import { Attachments, isMarker, unpack } from './attachments.ts';
 import { rpc } from './classes.ts';
@@ -300,6 +301,8 @@ export class Session implements Receiver {
     };
   }
 }
+
+inheritNothing(Session);
 
 /** An exception always arrives as an object, even if it has properties that cannot be sent. */
 function encodeError(error: unknown): string {

@@ -1,5 +1,6 @@
 // What a program sees of remote objects: stubs, their members, and the promises of calls. All three are proxies of a
 // function, whose handlers are the classes in this file.
+import { inheritNothing } from '../web/define.ts';
 import { currentCaller, withCaller, type Caller } from '../web/stack-trace.ts';
 import { newResolvers, untracedThen } from '../runtime/untraced.ts';
 import { DurableObject, isExposed, notImplemented, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub, WorkerEntrypoint } from './classes.ts';
@@ -47,6 +48,8 @@ abstract class Handler implements ProxyHandler<object>, Callee {
     return key in Object.prototype ? Reflect.get(Object.prototype, key) : new Member(this, key).proxy();
   }
 }
+
+inheritNothing(Handler);
 
 export function handlerOf(value: unknown): Handler | undefined {
   const handler: unknown = typeof value === 'function' && Reflect.get(value, handlerKey);

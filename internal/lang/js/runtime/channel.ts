@@ -2,6 +2,7 @@
 // internal/host/mailbox/channel.go.
 import { host, prepare, type ByteParts } from '../host.ts';
 import type { Callers } from '../rpc/call.ts';
+import { inheritNothing } from '../web/define.ts';
 import type { Bytes } from '../web/source.ts';
 import { asyncContext, type Frame } from './async-context.ts';
 import { closeError, normalClose } from './close-error.ts';
@@ -134,6 +135,8 @@ export class Channel implements Subscriber {
     kept.add(this);
   }
 }
+
+inheritNothing(Channel);
 
 /** The callers of an object, by their handle. A call that is answered with data before the next event needs no Channel. */
 export const objectCallers: Callers<number> = {

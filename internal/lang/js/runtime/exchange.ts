@@ -1,5 +1,6 @@
 // An outgoing request and its response. The host's side is runtime/abi/wasip2/enginefetch.go.
 import { host, prepare, whenAnnounced, whenReady } from '../host.ts';
+import { inheritNothing } from '../web/define.ts';
 import { HeaderList } from '../web/headers.ts';
 import { now } from '../web/performance.ts';
 import { free, ignore, readText, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
@@ -235,9 +236,9 @@ export abstract class Exchange implements Source {
     if (this.buffering && this.buffered.length === 0) await this.buffering;
     if (this.signal?.aborted) throw this.signal.reason;
 
-    let chunk = this.buffered.shift() ?? null;
+    let chunk: Bytes | null | false | undefined = this.buffered.shift();
     if (chunk) this.countBuffered(-chunk.length);
-    else chunk = await this.receive(relay);
+    else while ((chunk = this.poll(relay)) === false) await this.wait('http.readable'); // cheaper than receive
     this.enter('paused');
     return chunk;
   }
@@ -330,13 +331,17 @@ export abstract class Exchange implements Source {
     if (!this.closed) this.call(host, 'http.end', this.handle);
   }
 
-  private async receive(relay: boolean): Promise<Bytes | null> {
-    while (!this.closed) {
-      const chunk = this.call(host<Bytes | null | false>, 'http.read', this.handle, relay);
-      if (chunk) return chunk;
-      if (chunk === null) this.cancel();
-      else await this.wait('http.readable');
-    }
+  private async receive(): Promise<Bytes | null> {
+    let chunk: Bytes | null | false;
+    while ((chunk = this.poll(false)) === false) await this.wait('http.readable');
+    return chunk;
+  }
+
+  /** Returns the next chunk, null at the end, or false if none has arrived. */
+  private poll(relay: boolean): Bytes | null | false {
+    const chunk = this.closed ? null : this.call(host<Bytes | null | false>, 'http.read', this.handle, relay);
+    if (chunk !== null) return chunk;
+    this.cancel();
     if (this.failure) throw this.failure.reason;
     return null;
   }
@@ -360,7 +365,7 @@ export abstract class Exchange implements Source {
 
   private async buffer(): Promise<void> {
     do {
-      const chunk = await this.receive(false).catch(ignore); // read reports the failure
+      const chunk = await this.receive().catch(ignore); // read reports the failure
       if (!chunk) break;
       this.buffered.push(chunk);
       this.countBuffered(chunk.length);
@@ -430,3 +435,5 @@ export abstract class Exchange implements Source {
     this.buffered.splice(0).forEach(free);
   }
 }
+
+inheritNothing(Exchange);

@@ -1,7 +1,7 @@
 // The signal of an incoming request. Config.requestSignal says which calls it aborts.
 import { config } from '../platform/config.ts';
 import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.ts';
-import { state } from './define.ts';
+import { inheritNothing, state } from './define.ts';
 import type { Request as WebRequest } from './request.ts';
 
 const message = 'The client has disconnected';
@@ -42,6 +42,8 @@ export abstract class Client {
     if (this.controller) runInFrame(this.frame, this.controller.abort, this.controller, [this.reason]);
   }
 }
+
+inheritNothing(Client);
 
 /** Returns the signal that aborts the sending of a request. */
 export const callSignal = (request: Request): AbortSignal | undefined => (request as unknown as WebRequest)[state].signal;

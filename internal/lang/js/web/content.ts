@@ -1,6 +1,7 @@
 // The body of a request or a response (https://fetch.spec.whatwg.org/#concept-body).
 import { isBytes, viewOf } from '../host.ts';
 import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.ts';
+import { inheritNothing } from './define.ts';
 import { encodeMultipart } from './multipart.ts';
 import { isSource, iterableSource, streamSource, tee, toSource, toStream, type Payload } from './source.ts';
 
@@ -76,6 +77,8 @@ export class Content {
     return [new Content(copies[0]), new Content(copies[1])];
   }
 }
+
+inheritNothing(Content);
 
 type Shell = { content: Content };
 

@@ -10,6 +10,11 @@ export function define(target: object, properties: object): void {
   }
 }
 
+/** Keeps the fields that an internal class only declares from reading what a program has added to Object.prototype. */
+export function inheritNothing(Class: { prototype: object }): void {
+  Object.setPrototypeOf(Class.prototype, null);
+}
+
 /** Makes classes global under the given names. The names are set explicitly because the bundler renames classes. */
 export function defineInterfaces(classes: Record<string, { prototype: object }>): void {
   define(globalThis, classes);
