@@ -91,6 +91,36 @@ func TestResidentInstanceLogsUnhandledRejections(t *testing.T) {
 	}
 }
 
+func TestServerLogsAnUnhandledRejectionWhileItsClientWaits(t *testing.T) {
+	for _, isolation := range []string{"", "shared"} {
+		f := newResidentFixture(t, 0)
+		spec := javaScriptSpec(t, `
+			require('node:http').createServer((req, res) => {
+				if (req.url === '/fine') return void setTimeout(() => res.end('fine'), 1);
+				new Promise(setTimeout).then(() => { throw new Error('the job has failed'); }).then(() => res.end());
+				setTimeout(() => res.end(), 20_000);
+			}).listen(8080);`, source.Options{})
+		spec.Isolation = isolation
+		f.loadSpec("a", spec)
+		f.expect("a", "", "/fine", "fine")
+
+		ctx, leave := context.WithCancel(t.Context())
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			_, _, _ = f.invoke(ctx, "a", "", get("/")) // the client leaves
+		}()
+		f.awaitLine("Error: the job has failed")
+		select {
+		case <-ended:
+			t.Error("the rejection was logged only at the end of the request")
+		default:
+		}
+		leave()
+		<-ended
+	}
+}
+
 func TestSocketWhoseClientLeavesDuringTheHandshakeGetsACloseEvent(t *testing.T) {
 	f := newResidentFixture(t, 0)
 	f.loadSpec("a", javaScriptSpec(t, pendingScript, source.Options{}))

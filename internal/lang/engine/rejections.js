@@ -1,15 +1,16 @@
 // @ts-check
-// Logs the unhandled rejections of a resident instance after each turn of its event loop. This is a part of the initializer
-// script (program.go), so it also applies to bundles of earlier releases. The host's side is
+// Logs the unhandled rejections after each turn of the event loop: in a resident instance, and while a program asks for it. This
+// is a part of the initializer script (program.go), so it also applies to bundles of earlier releases. The host's side is
 // runtime/abi/wasip2/enginerejections.go.
 //
 // The engine collects rejected promises in a private Set, and reports them only when its request ends. A resident instance
 // has one request for its whole life. The engine has no hook for this, so the script takes the Set from the engine's memory.
-((/** @type {Record<string, Record<'rejectedRoot' | 'setClass' | 'bufferRoot' | 'bufferLength', number>>} */ table) => {
-  /** @typedef {{ memory: { buffer: ArrayBuffer }, address: number, call(this: void, step: number, address: number, length: number): number }} Bindings */
+((/** @type {Record<string, Record<'rejectedRoot' | 'setClass' | 'bufferRoot' | 'bufferLength', number>>} */ table, /** @type {boolean} */ mayBeResident) => {
+  /** @typedef {{ memory: { buffer: ArrayBuffer }, address: number, call(this: void, step: number, address: number, length: number): number, watchRejections?(): () => void }} Bindings */
   /** @type {typeof globalThis & { perigeeHost: Bindings }} */
   const content = Reflect.get(globalThis, 'contentGlobal');
-  const { setTimeout, perigeeHost: { memory, address, call } } = content;
+  const { setTimeout, clearTimeout, perigeeHost } = content;
+  const { memory, address, call } = perigeeHost;
   const { then } = content.Promise.prototype;
   const printError = content.console.error.bind(content.console);
 
@@ -37,11 +38,11 @@
   }
 
   /**
-   * Runs a host operation, and reports whether it has returned true. internal/host/hostcall describes the frames.
+   * Prepares a host operation. The result runs it, and reports whether it has returned true. internal/host/hostcall describes the frames.
    * @param {string} op
    * @param {number[]} args
    */
-  function host(op, ...args) {
+  function prepare(op, ...args) {
     const [boolTag, numberTag, stringTag] = [1, 2, 3];
     view.setUint32(address, (op.length << 3) | stringTag, true);
     let at = address + 4;
@@ -51,15 +52,36 @@
       view.setFloat64(at + 4, arg, true);
       at += 12;
     }
-    call(0, address, (at - address) | 0);
-    return (load(address) & 7) === boolTag && view.getUint8(address + 4) !== 0;
+    const window = new Uint8Array(view.buffer, address, at - address);
+    const frame = window.slice();
+    return () => {
+      window.set(frame);
+      call(0, address, frame.length);
+      return (window[0] & 7) === boolTag && window[4] !== 0;
+    };
   }
 
   const rejected = findRejected();
   if (!rejected) return;
 
-  const watch = () => {
-    if (host('instance.rejected', rejectedRoot, sizeOffset)) setTimeout(report, 0); // The host substitutes the event for this timer.
+  const announceIfResident = prepare('instance.rejected', rejectedRoot, sizeOffset, 0);
+  const announce = prepare('instance.rejected', rejectedRoot, sizeOffset, 1);
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  let timer;
+
+  const watch = (isAnnounced = announce()) => {
+    if (isAnnounced) timer = setTimeout(report, 0); // The host substitutes the event for this timer.
+  };
+
+  const stop = () => {
+    if (timer !== undefined) clearTimeout(timer);
+    timer = undefined;
+  };
+
+  perigeeHost.watchRejections = () => {
+    stop();
+    watch();
+    return stop;
   };
 
   const report = () => {
@@ -86,7 +108,8 @@
     });
   }
 
+  if (!mayBeResident) return; // A listener costs every request.
   content.addEventListener('fetch', (event) => {
-    if (/** @type {FetchEvent} */ (event).request.method === 'OPTIONS') watch();
+    if (/** @type {FetchEvent} */ (event).request.method === 'OPTIONS') watch(announceIfResident());
   });
-})(/* JavaScriptAddresses */ {});
+})(/* arguments */ {}, false);

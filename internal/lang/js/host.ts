@@ -29,6 +29,8 @@ interface Bindings {
   memory: { buffer: ArrayBuffer };
   address: number;
   call(this: void, step: number, address: number, length: number): number;
+  /** Nodes of 0.10 lack it. */
+  watchRejections?(): () => void;
 }
 
 const enum Step { Call, Begin, Append, Next }
@@ -220,6 +222,9 @@ export function whenAnnounced(callback: () => void, op: string, ...args: HostVal
   pending.add(wait);
   return () => (pending.delete(wait), clearTimer(timer));
 }
+
+/** Logs unhandled rejections at once, and not only at the end of the request, until the result is called. */
+export const watchRejections = (): (() => void) | undefined => bindings?.watchRejections?.();
 
 export const waits: {
   /** A one-off command sets this, and then finds the operation and arguments of each wait of whenReady there. */

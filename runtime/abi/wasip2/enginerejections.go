@@ -2,15 +2,17 @@ package wasip2
 
 import "github.com/perigee-edge/perigee/internal/host/hostcall"
 
-// watchRejections implements instance.rejected(root, offset) for internal/lang/engine/rejections.js. It returns whether the
-// instance is resident. If so, the engine's next timer fires once its Set of unhandled rejections has an entry. root is the
-// address of the pointer to the Set, which the garbage collector may move, and offset locates the size within it.
+// watchRejections implements instance.rejected(root, offset, always) for internal/lang/engine/rejections.js. It returns whether
+// always is 1 or the instance is resident. If so, the engine's next timer fires once its Set of unhandled rejections has an entry.
+// root is the address of the pointer to the Set, which the garbage collector may move, and offset locates the size within it.
 //
 // The engine polls only when no microtask is left, which is when a rejection counts as unhandled. A turn without one runs no
 // additional guest code.
 func watchRejections(c *Call, call *hostcall.Call) (any, error) {
 	root, offset := uint64(call.Int(0)), uint64(call.Int(1))
-	if m := mailboxOf(call.Context()); m == nil || !m.Resident() {
+	m := mailboxOf(call.Context())
+	isResident := m != nil && m.Resident()
+	if !isResident && call.Int(2) != 1 {
 		return false, nil
 	}
 	never := make(chan struct{}) // The Set cannot change while the guest waits.

@@ -1,12 +1,12 @@
 // Turns what a program writes to a ServerResponse into a Response, and ends the exchange.
-import { whenReady } from '../../host.ts';
+import { watchRejections, whenReady } from '../../host.ts';
 import type { Context } from '../../runtime/dispatch.ts';
 import { instance, nodeSettings } from '../../runtime/engine.ts';
 import { reportLostTimers, whenIdle } from '../../runtime/idle.ts';
 import '../../runtime/linger.ts';
 import { newResolvers } from '../../runtime/untraced.ts';
 import { Content, extractContent } from '../../web/content.ts';
-import { state } from '../../web/define.ts';
+import { inheritNothing, state } from '../../web/define.ts';
 import { fromState, isBodyless, Response as WebResponse } from '../../web/response.ts';
 import type { Bytes } from '../../web/source.ts';
 import { hasReferencedTimer, hasTimers, lastTimerId } from '../../web/timers.ts';
@@ -32,6 +32,7 @@ export class Reply implements MessageObserver, SocketObserver {
   declare private ended: boolean | undefined;
   declare private clientGone: boolean | undefined;
   declare private stopWatching: (() => void) | undefined;
+  declare private stopLogging: (() => void) | undefined;
 
   /** Takes over a response, and holds the request until the response has closed and the program is idle. */
   static begin(req: IncomingMessage, res: ServerResponse, socket: Socket, server: Server | undefined, ctx: Context): Reply {
@@ -50,6 +51,7 @@ export class Reply implements MessageObserver, SocketObserver {
       this.socket.destroy();
     };
     this.stopWatching = instance.resident?.onDisconnect(ctx, disconnect) ?? whenReady(disconnect, 'http.watch');
+    if (!instance.resident) this.stopLogging = watchRejections(); // one may be the reason why the client keeps waiting
   }
 
   /** The response exists once res has been written to. */
@@ -115,6 +117,7 @@ export class Reply implements MessageObserver, SocketObserver {
   /** Loggers do their work in the last events. A handler whose client has left goes on until it ends the response. */
   closed(): void {
     this.stopWatching?.();
+    this.stopLogging?.();
     if (!instance.event || instance.resident) return this.release();
     const end = (): void => {
       if (hasTimers()) reportLostTimers(this.earlierTimer);
@@ -123,3 +126,5 @@ export class Reply implements MessageObserver, SocketObserver {
     whenIdle(end, () => this.clientGone === true && !this.res.finished && hasReferencedTimer(this.earlierTimer));
   }
 }
+
+inheritNothing(Reply);
