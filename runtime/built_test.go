@@ -14,6 +14,7 @@ import (
 	"testing/fstest"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
@@ -60,6 +61,50 @@ func TestBuiltComponentRunsAsFunctionAndUnderWasmtime(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestBuiltComponentPassesNoPartForTheWhole(t *testing.T) {
+	need.Long(t)
+	js, err := engine.PortableJavaScript()
+	if err != nil {
+		t.Fatal(err)
+	}
+	spec := javaScriptSpec(t, `
+		const through = (bytes, codec) => new Response(new Response(bytes).body.pipeThrough(codec)).bytes();
+		async function* parts(fails) {
+			yield new Uint8Array(3);
+			await new Promise((resolve) => setTimeout(resolve, 50));
+			if (fails) throw new Error('the source has failed');
+		}
+		export default async ({ url }) => {
+			if (!url.endsWith('/gzip')) return new Response(ReadableStream.from(parts(url.endsWith('/fails'))));
+			const whole = await through('hello '.repeat(100), new CompressionStream('gzip'));
+			const accepted = [];
+			for (let end = 0; end <= whole.length; end++) {
+				await through(whole.slice(0, end), new DecompressionStream('gzip')).then(() => accepted.push(whole.length - end), () => {});
+			}
+			return new Response(accepted.join());
+		};`, source.Options{})
+	wasm, err := snapshot.Take(t.Context(), js, spec.Program.Files, t.Output())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	url := serveWasmtime(t, wasm)
+	for path, want := range map[string]string{"gzip": "0", "ends": "\x00\x00\x00", "fails": "aborted"} {
+		resp, err := http.Get(url + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if err != nil {
+			got = []byte("aborted")
+		}
+		if string(got) != want {
+			t.Errorf("%s: got %q, want %q", path, got, want)
+		}
+	}
 }
 
 // serveWasmtime serves a component with wasmtime and returns its address. It uses the binary from `make bin/wasmtime`

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	engineArguments        = "--strip-path-prefix /app/ /app/source.js" // must match package runtime
+	engineArguments        = "-i /app/portable-init.js --strip-path-prefix /app/ /app/source.js" // the paths must match package runtime
 	wasmPageBytes          = 64 << 10
 	minDataSegmentGapBytes = 64 // shorter runs of zeros are cheaper than starting a new data segment
 )
@@ -193,6 +193,7 @@ func (m *coreModule) runStartup(ctx context.Context, program fs.FS, out io.Write
 		return nil, nil, err
 	}
 	config := wazero.NewModuleConfig().WithName("").WithStartFunctions().WithStdout(out).WithStderr(out).WithStdin(strings.NewReader(engineArguments)).
+		WithEnv("IMPORT_CNT", "1").WithEnv("IMPORT0_NAME", "call").WithEnv("IMPORT0_ARGCNT", "3"). // the engine's list of imports
 		WithSysWalltime().WithSysNanotime().WithFSConfig(wazero.NewFSConfig().WithFSMount(program, "/app"))
 	i, err := rt.InstantiateModule(ctx, compiled, config)
 	if err != nil {

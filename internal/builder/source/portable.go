@@ -12,7 +12,7 @@ var hostDependentAPIs = []struct{ module, words, limitation string }{
 	{"js/node/crypto/exports.ts", "subtle SubtleCrypto CryptoKey", "crypto.subtle only has digest, and importKey, sign and verify for HMAC, RSASSA-PKCS1-v1_5 and ECDSA"},
 	{"", "DigestStream", "crypto.DigestStream is not available"},
 	{"js/node/crypto/exports.ts", "", "node:crypto only has the random functions and timingSafeEqual"},
-	{"", "CompressionStream DecompressionStream", "CompressionStream and DecompressionStream lack brotli and do not detect truncated input"},
+	{"", "CompressionStream DecompressionStream", "CompressionStream and DecompressionStream lack brotli and detect truncated input only in gzip"},
 	{"js/node/zlib/exports.ts", "", "node:zlib is not available"},
 	{"js/net/connection.ts", "", "node:net, node:tls and cloudflare:sockets cannot connect"},
 	{bcryptModule, "", "bcrypt is not available: use bcryptjs"},

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	_ "embed"
 	"encoding/json"
+	"fmt"
 	"io"
 	"io/fs"
 	"strings"
@@ -27,7 +28,14 @@ const (
 contentGlobal.perigeeHost = { memory, address: realloc(0, 0, 8, 65536), call };`
 )
 
-// rejectionsScript follows initScript if the program can run as a resident instance. Others are spared its fetch listener.
+// A portable component runs portableInitScript instead. Its host call is a stub that traps, which is the only way for
+// internal/lang/js/runtime/engine-transport.ts to abort a response.
+const (
+	portableInitScriptName = "portable-init.js"
+	portableInitScript     = `contentGlobal.perigeeTrap = $bindings[3];`
+)
+
+// rejectionsScript follows initScript if the program can run as a resident instance, or calls watchRejections.
 //
 //go:embed rejections.js
 var rejectionsScript string
@@ -62,6 +70,8 @@ func (p programFS) Open(name string) (fs.File, error) {
 		return generatedFile{bytes.NewReader(append([]byte("export default "), p.env...)), name}, nil
 	case initScriptName:
 		return generatedFile{bytes.NewReader([]byte(p.initScript())), name}, nil
+	case portableInitScriptName:
+		return generatedFile{bytes.NewReader([]byte(portableInitScript)), name}, nil
 	case envJSONName:
 		return generatedFile{bytes.NewReader(p.env), name}, nil
 	}
@@ -70,11 +80,13 @@ func (p programFS) Open(name string) (fs.File, error) {
 
 func (p programFS) initScript() string {
 	script, _ := fs.ReadFile(p.FS, "source.js") // the engine reports the error
-	if bytes.Contains(script, []byte(`"start.resident"`)) {
-		table, _ := json.Marshal(JavaScriptAddresses)
-		return initScript + "\n" + strings.Replace(rejectionsScript, "/* JavaScriptAddresses */ {}", string(table), 1)
+	mayBeResident := bytes.Contains(script, []byte(`"start.resident"`))
+	if !mayBeResident && !bytes.Contains(script, []byte(".watchRejections")) {
+		return initScript
 	}
-	return initScript
+
+	table, _ := json.Marshal(JavaScriptAddresses)
+	return initScript + "\n" + strings.Replace(rejectionsScript, "/* arguments */ {}, false", fmt.Sprintf("%s, %t", table, mayBeResident), 1)
 }
 
 // generatedFile is a generated file. It implements both fs.File and fs.FileInfo.

@@ -1,13 +1,20 @@
-// The transport of a component made by `perigee build`. It uses wasi:http through the engine, which cannot report a
-// failed response body or cancel a request. Request bodies are buffered.
+// The transport of a component made by `perigee build`. It uses wasi:http through the engine, which cannot cancel
+// a request. Request bodies are buffered.
 import { state } from '../web/define.ts';
+import { GzipTrailer } from '../web/gzip-trailer.ts';
 import { HeaderList, Headers } from '../web/headers.ts';
 import { isSource, readAll, readText, streamSource, toStream, type Source } from '../web/source.ts';
+import { logException } from './console.ts';
 import { engineFetch, EngineResponse, EngineStream, instance } from './engine.ts';
 import { decodeHeader, encodeHeader } from './header-text.ts';
 import type { Incoming, Outgoing, Transport } from './transport.ts';
 
 const EngineDecompression = DecompressionStream;
+
+/** The initializer script provides the host call, whose stub traps (internal/lang/engine/program.go). */
+const globals = globalThis as { perigeeTrap?: (step: number, address: number, length: number) => never };
+const trap = globals.perigeeTrap;
+delete globals.perigeeTrap;
 
 export const engineTransport: Transport = {
   requestHeaders() {
@@ -18,7 +25,7 @@ export const engineTransport: Transport = {
   requestBody: () => streamSource(instance.event!.request.body!),
 
   respond(status, headers, payload) {
-    const body = isSource(payload) ? toStream(() => payload, EngineStream) : payload || null;
+    const body = isSource(payload) ? toStream(() => trappingOnFailure(payload), EngineStream) : payload || null;
     return new EngineResponse(body, { status, headers: headers && entries(headers) });
   },
 
@@ -30,6 +37,26 @@ export const engineTransport: Transport = {
     return readText((await send({ method: 'POST', url, headers: new HeaderList(), payload: body, signal: undefined, raw: true })).body);
   },
 };
+
+/** The engine would end a failed body as if it were complete. After a trap, the host aborts the response. */
+function trappingOnFailure(body: Source): Source {
+  const fail = (error: unknown): never => {
+    logException(error);
+    return trap!(0, 0, 0);
+  };
+  return { givesChunks: body.givesChunks, read: () => body.read().catch(fail), cancel: (reason) => body.cancel(reason) };
+}
+
+function gunzip(compressed: Source): Source {
+  const trailer = new GzipTrailer();
+  const read: Source['read'] = async () => {
+    const chunk = await compressed.read();
+    if (chunk) trailer.noteInput(chunk);
+    return chunk;
+  };
+  const output = toStream(() => ({ ...compressed, read }), EngineStream).pipeThrough(new EngineDecompression('gzip'));
+  return trailer.check(streamSource(output), true); // the response to HEAD has no body
+}
 
 function entries(headers: HeaderList): [string, string][] {
   headers.sorted = undefined;
@@ -48,8 +75,7 @@ async function send({ method, url, headers, payload, signal, raw }: Outgoing): P
   const fields = receivedFields(response.headers);
   let source = response.body && streamSource(response.body);
   if (source && !raw && response.headers.get('content-encoding') === 'gzip' && response.status !== 206) {
-    const compressed = source;
-    source = streamSource(toStream(() => compressed, EngineStream).pipeThrough(new EngineDecompression('gzip')));
+    source = gunzip(source);
     fields.delete('content-encoding');
     fields.delete('content-length');
   }

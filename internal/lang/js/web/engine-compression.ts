@@ -1,11 +1,13 @@
 // Connects the engine's compression streams to the standard streams. They serve components made by `perigee build`,
 // which have no host services.
 import './streams.ts';
-import { hasHost } from '../host.ts';
+import { hasHost, isBytes } from '../host.ts';
 import { defineInterfaces } from './define.ts';
+import { GzipTrailer } from './gzip-trailer.ts';
 import { streamSource, toStream } from './source.ts';
 
 function adapt(EngineCodec: typeof CompressionStream) {
+  const decompresses = EngineCodec === DecompressionStream;
   return class {
     readonly readable: ReadableStream;
     readonly writable: WritableStream;
@@ -13,8 +15,13 @@ function adapt(EngineCodec: typeof CompressionStream) {
     constructor(format: CompressionFormat) {
       const codec = new EngineCodec(format);
       const writer = codec.writable.getWriter();
-      this.readable = toStream(() => streamSource(codec.readable));
-      this.writable = new WritableStream({ write: (chunk) => writer.write(chunk), close: () => writer.close(), abort: (reason) => writer.abort(reason) });
+      const trailer = decompresses && format === 'gzip' ? new GzipTrailer() : undefined;
+      const write = (chunk: BufferSource): Promise<void> => {
+        if (isBytes(chunk)) trailer?.noteInput(chunk);
+        return writer.write(chunk);
+      };
+      this.readable = toStream(() => (trailer ? trailer.check(streamSource(codec.readable), false) : streamSource(codec.readable)));
+      this.writable = new WritableStream({ write, close: () => writer.close(), abort: (reason) => writer.abort(reason) });
     }
   };
 }
