@@ -72,32 +72,41 @@ console.warn = () => {};
 
 /** The promises whose reactions are queued. It also has those that wait for a promise which has been resolved with another. */
 const queued = new Set<Promise<unknown>>();
+let stopCounting: (() => void) | undefined;
 let hasAsked = false;
 let jobsThatAsked = 0;
 
-/** Properties are faster than a WeakMap. */
 type Watched = Promise<unknown> & { isResolved?: boolean; reactions?: Watched[] };
 
-promiseHooks.createHook({
-  init(promise, parent: Watched | undefined) {
-    if (parent?.isResolved) queued.add(promise);
-    if (parent) (parent.reactions ??= []).push(promise);
-  },
-  settled(promise: Watched) {
-    promise.isResolved = true;
-    for (const reaction of promise.reactions ?? []) if (!reaction.isResolved) queued.add(reaction);
-  },
-  before(promise) {
-    queued.delete(promise);
-    jobsThatAsked = hasAsked ? jobsThatAsked + 1 : 0;
-    hasAsked = false;
-  },
+promiseHooks.onBefore((promise) => {
+  if (stopCounting) queued.delete(promise);
+  jobsThatAsked = hasAsked ? jobsThatAsked + 1 : 0;
+  hasAsked = false;
 });
+
+/** Without the count, which makes a program four times as slow, the library takes none of its shortcuts for an empty queue. */
+export function countJobs(counts: boolean): void {
+  stopCounting?.();
+  stopCounting = undefined;
+  if (!counts) return;
+
+  stopCounting = promiseHooks.createHook({
+    init(promise, parent: Watched | undefined) {
+      if (parent?.isResolved) queued.add(promise);
+      if (parent) (parent.reactions ??= []).push(promise);
+    },
+    settled(promise: Watched) {
+      promise.isResolved = true;
+      for (const reaction of promise.reactions ?? []) if (!reaction.isResolved) queued.add(reaction);
+    },
+  }) as () => void;
+}
 
 /** V8 does not tell the length of its queue. This errs on the high side, until only the jobs that keep asking are left. */
 export function queuedJobs(): number {
   hasAsked = true;
-  return jobsThatAsked > 4 * jobs.repeating + 8 && jobs.repeating > 0 ? jobs.repeating : queued.size;
+  if (jobs.repeating > 0 && jobsThatAsked > 2 * jobs.repeating + 2) return jobs.repeating;
+  return stopCounting ? queued.size : Infinity;
 }
 
 /** Resolves when the queue is empty. */

@@ -4,7 +4,7 @@ import { Instance as Present } from 'present/instance.ts';
 import { Instance as Previous } from 'previous/instance.ts';
 import type { Run, Step } from 'present/history.ts';
 import { runInFrame } from './js/runtime/async-context.ts';
-import { instance, newMachine, runJobs, type Machine } from './machine.ts';
+import { countJobs, instance, newMachine, runJobs, type Machine } from './machine.ts';
 import { eventTypes, generate, seeded, World, type Features, type Statement, type Steps } from './program.ts';
 
 interface WorkflowObject {
@@ -187,6 +187,7 @@ process.on('unhandledRejection', () => {}); // as in an object, a step may fail 
 const [property, first, count] = [process.argv[2], Number(process.argv[3]), Number(process.argv[4])];
 let failed = 0;
 for (let seed = first; seed < first + count; seed++) {
+  countJobs(seed % 5 === 0);
   try {
     await properties[property](seed);
   } catch (error) {
