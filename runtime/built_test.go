@@ -90,20 +90,15 @@ func TestBuiltComponentPassesNoPartForTheWhole(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	url := serveWasmtime(t, wasm)
-	for path, want := range map[string]string{"gzip": "0", "ends": "\x00\x00\x00", "fails": "aborted"} {
-		resp, err := http.Get(url + path)
-		if err != nil {
-			t.Fatal(err)
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	load(t, r, "built", wasm, perigee.Limits{Fuel: 1e11})
+	for path, want := range map[string]string{"/gzip": "0", "/ends": "\x00\x00\x00"} {
+		if w, _, err := invoke(t, r, "built", get(path)); err != nil || w.Body.String() != want {
+			t.Errorf("%s: got %q, %v, want %q", path, w.Body, err, want)
 		}
-		got, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil {
-			got = []byte("aborted")
-		}
-		if string(got) != want {
-			t.Errorf("%s: got %q, want %q", path, got, want)
-		}
+	}
+	if w, _, err := invoke(t, r, "built", get("/fails")); err == nil {
+		t.Errorf("a failed stream has ended as the whole body %q", w.Body)
 	}
 }
 

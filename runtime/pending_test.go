@@ -98,7 +98,8 @@ func TestServerLogsAnUnhandledRejectionWhileItsClientWaits(t *testing.T) {
 			require('node:http').createServer((req, res) => {
 				if (req.url === '/fine') return void setTimeout(() => res.end('fine'), 1);
 				new Promise(setTimeout).then(() => { throw new Error('the job has failed'); }).then(() => res.end());
-				setTimeout(() => res.end(), 20_000);
+				const timer = setTimeout(() => res.end(), 20_000);
+				res.on('close', () => clearTimeout(timer));
 			}).listen(8080);`, source.Options{})
 		spec.Isolation = isolation
 		f.loadSpec("a", spec)
@@ -108,7 +109,7 @@ func TestServerLogsAnUnhandledRejectionWhileItsClientWaits(t *testing.T) {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			_, _, _ = f.invoke(ctx, "a", "", get("/")) // the client leaves
+			_, _, _ = f.invoke(ctx, "a", "", get("/").WithContext(ctx)) // the client leaves
 		}()
 		f.awaitLine("Error: the job has failed")
 		select {

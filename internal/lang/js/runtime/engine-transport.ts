@@ -38,7 +38,7 @@ export const engineTransport: Transport = {
   },
 };
 
-/** The engine would end a failed body as if it were complete. After a trap, the host aborts the response. */
+/** The engine would end a failed body as if it were complete. A trap leaves it unfinished, which wasi:http defines as corrupt. */
 function trappingOnFailure(body: Source): Source {
   const fail = (error: unknown): never => {
     logException(error);
