@@ -91,9 +91,10 @@ export function countJobs(counts: boolean): void {
   if (!counts) return;
 
   stopCounting = promiseHooks.createHook({
-    init(promise, parent: Watched | undefined) {
-      if (parent?.isResolved) queued.add(promise);
-      if (parent) (parent.reactions ??= []).push(promise);
+    init(promise: Watched, parent: Watched | undefined) {
+      promise.isResolved = false;
+      if (parent?.isResolved === false) (parent.reactions ??= []).push(promise);
+      else if (parent) queued.add(promise); // a promise from before the count is a constant that has settled
     },
     settled(promise: Watched) {
       promise.isResolved = true;
