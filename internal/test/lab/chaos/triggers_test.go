@@ -14,11 +14,9 @@ import (
 const triggers = `
 [[on]]
 queue = "jobs"
-path = "/job"
 
 [[on]]
 cron = "* * * * *"
-path = "/job"
 `
 
 // awaitSchedules waits until both functions have completed the last scheduled run that is overdue, or a later one. It adds no

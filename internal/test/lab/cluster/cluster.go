@@ -234,6 +234,9 @@ func NewFunction(dir, name string, wasm []byte, manifest string, files map[strin
 	if err != nil {
 		return nil, err
 	}
+	if len(m.On) > 0 { // as a build would record; the modules of these tests serve clients and triggers alike
+		m.Jobs = &perigee.Jobs{}
+	}
 	archive, err := bundle.Pack(dir, m)
 	return &Function{m, archive}, err
 }
