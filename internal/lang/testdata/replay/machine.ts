@@ -70,7 +70,7 @@ Object.assign(globalThis, { setTimeout: engineSetTimeout, clearTimeout: engineCl
 Date.now = () => machine.now;
 console.warn = () => {};
 
-/** The promises whose reactions are queued. It also has those that wait for a promise which has been resolved with another. */
+/** The promises whose reactions are queued. No hook reports the job that resolves a promise with another, so it lacks those. */
 const queued = new Set<Promise<unknown>>();
 let stopCounting: (() => void) | undefined;
 let hasAsked = false;
@@ -93,8 +93,8 @@ export function countJobs(counts: boolean): void {
   stopCounting = promiseHooks.createHook({
     init(promise: Watched, parent: Watched | undefined) {
       promise.isResolved = false;
-      if (parent?.isResolved === false) (parent.reactions ??= []).push(promise);
-      else if (parent) queued.add(promise); // a promise from before the count is a constant that has settled
+      if (parent?.isResolved !== undefined) (parent.reactions ??= []).push(promise);
+      if (parent && parent.isResolved !== false) queued.add(promise); // a promise from before the count is a constant that has settled
     },
     settled(promise: Watched) {
       promise.isResolved = true;
@@ -103,11 +103,11 @@ export function countJobs(counts: boolean): void {
   }) as () => void;
 }
 
-/** V8 does not tell the length of its queue. This errs on the high side, until only the jobs that keep asking are left. */
+/** V8 does not tell the length of its queue. While marks are queued, this reports many jobs until only those that keep asking are left. */
 export function queuedJobs(): number {
   hasAsked = true;
   if (jobs.repeating > 0 && jobsThatAsked > 2 * jobs.repeating + 2) return jobs.repeating;
-  return stopCounting ? queued.size : Infinity;
+  return stopCounting && jobs.repeating === 0 ? queued.size : Infinity;
 }
 
 /** Resolves when the queue is empty. */
