@@ -24,9 +24,9 @@ func TestOnlyExistingResidencyMayBeEU(t *testing.T) {
 	s.expect(0, "deploy --env staging "+shop, "")
 	s.expect(0, "deploy --preview=fix "+shop, "")
 	s.expect(0, "placement set shop --max 3", "")
+	s.expect(0, "placement set shop --manifest", "")
 
 	s.expect(0, "deploy "+s.project("shop", "placement.residency = ['eu27']"), "")
-	s.expect(0, "placement set shop --manifest", "")
 	s.expect(1, "placement set shop --residency eu", "", advice)
-	s.expect(0, "rollback shop", "")
+	s.expect(0, "rollback shop --allow-access", "")
 }
