@@ -59,6 +59,7 @@ var adminRoutes = []struct {
 	{route: "GET /v1/status", needs: anyKey},
 	{route: "GET /v1/nodes", needs: anyKey},
 	{route: "GET /v1/regions", needs: anyKey},
+	{route: "GET /v1/revocations", needs: anyKey},
 	{route: "GET /v1/rows", needs: anyKey},
 	{route: "GET /v1/tokens", needs: anyKey},
 	{route: "GET /v1/certs", needs: anyKey},
