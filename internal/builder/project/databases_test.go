@@ -17,8 +17,9 @@ func TestDatabasesAndMigrations(t *testing.T) {
 			{"binding": "DB", "database_name": "Shop_DB", "database_id": "` + id + `", "migrations_table": "log"},
 			{"binding": "SAME", "database_name": "alias", "database_id": "` + id + `"}],
 			"env": {"staging": {"d1_databases": [{"binding": "DB", "database_name": "test", "database_id": "<ID>", "migrations_dir": "db/[sql]"}]}}}`,
-		"a.js": "export default {}", "migrations/0001_a.sql": "SELECT 1", "migrations/meta/journal.json": "{}", "db/[sql]/1.sql": "SELECT 2",
+		"a.js": "export default {}", "migrations/0001_a.sql": "SELECT 1", "migrations/meta/journal.json": "{}",
 	}
+	staging := worker.with(files{"db/[sql]/1.sql": "SELECT 2", ".assetsignore": "/migrations"}) // production's would be published
 	module := files{
 		"perigee.toml": "name = 'shop'\nwasm = 'a.wasm'\nfiles = 'www'\n[sql.main]\nmigrations = 'www'\nallowed_functions = ['report']\n[sql.users]\nfunction = 'login'",
 		"a.wasm":       "x", "www/1.sql": "SELECT 1", "www/index.html": "",
@@ -31,7 +32,7 @@ func TestDatabasesAndMigrations(t *testing.T) {
 	}{
 		{worker, perigee.Environment{}, `{"shop-db":{"binding":"DB","migrations":"migrations","migrations_table":"log","id":"` + id + `"}}`, "shop-db/0001_a.sql"},
 		{worker, preview, `{"shop-db":{"binding":"DB","migrations":"migrations","migrations_table":"log"}}`, "shop-db/0001_a.sql"},
-		{worker, perigee.Environment{Name: "staging"}, `{"test":{"binding":"DB","migrations":"db/[sql]"}}`, "test/1.sql"},
+		{staging, perigee.Environment{Name: "staging"}, `{"test":{"binding":"DB","migrations":"db/[sql]"}}`, "test/1.sql"},
 		{module, perigee.Environment{Name: "staging"}, `{"main":{"migrations":"www","allowed_functions":["report-staging"]},"users":{"function":"login-staging"}}`, "main/1.sql"},
 	} {
 		p, err := Load(tt.files.write(t), Options{Environment: tt.environment})
