@@ -52,3 +52,15 @@ func TestScriptLosesDataOnlyWithYes(t *testing.T) {
 	s.expect(1, "deploy "+s.project("shop"), "", "will be deleted", "add --yes")
 	s.expect(0, "rollback shop --yes", "")
 }
+
+func TestPreviewCopiesARenamedStoreAndKeepsIt(t *testing.T) {
+	s := newOperatorShell(t, 1, t.TempDir())
+	s.expect(0, "deploy "+s.project("shop", "state.users.id = 'one'"), "")
+	s.expect(0, "state put shop users anna", "tea")
+
+	renamed := s.project("shop", "state.accounts.id = 'one'", "environments.preview.private = true")
+	s.expect(0, "deploy --rollout all "+renamed, "")
+	s.expect(0, "deploy "+renamed+" --copy-data production --preview a", "", "copied bucket", "!not copied")
+	s.expect(0, "deploy "+renamed+" --preview a", "", "!will be deleted")
+	s.expect(0, "state get shop accounts anna --preview a", "", "tea")
+}

@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cli/storechange"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -36,20 +37,26 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.UserClie
 		return nil, err
 	}
 
-	source, wanted := "", perigee.Environment{Of: m.Environment.Of, Name: d.copyData}
+	var from *perigee.Function
+	wanted := perigee.Environment{Of: m.Environment.Of, Name: d.copyData}
 	for _, f := range functions {
 		switch {
 		case f.Name == m.Name:
 			fmt.Fprintln(stderr, "note: the preview exists and keeps its data: for a new copy, run `perigee preview rm` first")
 			return p, nil
-		case f.Live.Manifest.Environment == wanted, source == "" && d.copyData == productionArg && f.Name == wanted.Of:
-			source = f.Name
+		case f.Live.Manifest.Environment == wanted, from == nil && d.copyData == productionArg && f.Name == wanted.Of:
+			from = f.Function
 		}
 	}
-	if source == "" {
+	if from == nil {
 		return nil, fmt.Errorf("--copy-data: %s is not deployed: `perigee ls` lists all functions", wanted)
 	}
 
+	if err := storechange.KeepRenamed(from, m); err != nil {
+		return nil, err
+	}
+
+	source := from.Name
 	if len(m.Workflows) > 0 {
 		fmt.Fprintf(stderr, "note: the instances of Workflows are not copied, because they would repeat the effects of those in %s\n", source)
 	}

@@ -25,11 +25,7 @@ func (p *Project) applyWranglerBuckets(c *wrangler.Config) {
 		case kv.ID == "":
 		case first == "":
 			byID[kv.ID] = name
-			if p.hasOwnResourceIDs() {
-				b.ID = cmp.Or(b.ID, kv.ID)
-			} else if b.Function != "" || b.AllowedFunctions != nil {
-				b.ID = cmp.Or(b.ID, environmentBucketID(kv.ID, p.options.Environment))
-			}
+			b.ID = cmp.Or(b.ID, p.bucketID(kv.ID, b))
 		case first != name && b.ID == "":
 			p.warn("kv_namespaces: the buckets %s and %s are separate, although both have the ID %q: give them different IDs, or the same 32 hexadecimal digits to share the data", first, name, kv.ID)
 		}
@@ -42,9 +38,17 @@ func (p *Project) applyWranglerBuckets(c *wrangler.Config) {
 	}
 }
 
-// environmentBucketID returns the ID of an environment's copy of a shared namespace. Workers may bind it under different names, so
-// they find the owner's bucket by its ID, as in production.
-func environmentBucketID(production string, e perigee.Environment) string {
-	sum := sha256.Sum256([]byte(production + "\n" + e.Branch))
+// bucketID returns the ID of a namespace, or of an environment's copy. As in production, that ID identifies the copy after a
+// rename, and for Workers that share it under different names.
+func (p *Project) bucketID(namespace string, b perigee.Bucket) string {
+	if p.hasOwnResourceIDs() {
+		return namespace
+	}
+	if b.Function == "" && b.AllowedFunctions == nil { // no other Worker's copy is the same
+		namespace += "\n" + p.Manifest.Name
+	}
+
+	e := p.options.Environment
+	sum := sha256.Sum256([]byte(namespace + "\n" + e.Branch))
 	return fmt.Sprintf("%s-%x", e.Name, sum[:8])
 }

@@ -22,7 +22,7 @@ func TestBucketsOfWranglerAndOfTheManifest(t *testing.T) {
 		{`{"binding": "A", "id": "<ID>"}, {"binding": "KV", "id": "<ID>"}`, "", "", "the buckets a and kv are separate"},
 		{one, shared + "[environments.staging]", "staging", `{"results":{"binding":"KV",` + copyID + `,"function":"monitor-staging"}} results`},
 		{one, "state.kv.allowed_functions = ['web']\n[environments.staging]", "staging", `{"kv":{` + copyID + `,"allowed_functions":["web-staging"]}}`},
-		{one, "[environments.staging]", "staging", `{"kv":{}}`},
+		{one, "[environments.staging]", "staging", `{"kv":{"id":"staging-`},
 		{one, shared + "ttl = '1h'", "", "only the owner sets"},
 		{one, shared + "reads = 'local'", "", "only the owner of a bucket"},
 		{one, shared + "[[on]]\nstate = 'results'", "", "move the trigger there"},

@@ -7,11 +7,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 )
 
-// KeepRenamed sets stored_as for the stores of next that live has under another name and the same ID. On Workers, the ID selects
-// the data of a KV namespace or a D1 database. R2 buckets and queues have names that do not depend on their bindings.
-func KeepRenamed(live, next *perigee.Manifest) error {
+// KeepRenamed sets stored_as for the stores of next that a function has under another name and the same ID. On Workers, the ID
+// selects the data of a KV namespace or a D1 database. R2 buckets and queues have names that do not depend on their bindings.
+// fn is the function that next replaces, or whose data a preview copies.
+func KeepRenamed(fn *perigee.Function, next *perigee.Manifest) error {
+	live := &fn.Live.Manifest
 	for _, s := range storekind.Own(next) {
-		earlier, found := s.Kind.WithID(live, s.ID)
+		earlier, found := findEarlier(fn, s, next.Environment)
 		if !found || earlier.Stored == s.Stored || s.Stored != s.Name {
 			continue
 		}
@@ -26,12 +28,30 @@ func KeepRenamed(live, next *perigee.Manifest) error {
 			other, taken = s.Kind.StoredAs(next, earlier.Stored)
 		}
 		if taken {
-			return fmt.Errorf("the %s with the ID %s is stored as %s, so %s would be empty and %s would get its data: give the latter another name, or rename its table in perigee.toml to [%s]",
-				s.Kind.Noun, s.ID, earlier.Stored, s.Name, other.Name, s.Key())
+			return fmt.Errorf("the %s %s is stored as %s, so it would be empty and %s would get its data: give the latter another name, or rename its table in perigee.toml to [%s]",
+				s.Kind.Noun, s.Name, earlier.Stored, other.Name, s.Key())
 		}
 		setStoredName(next, s, earlier.Stored)
 	}
 	return nil
+}
+
+// findEarlier includes the kept revisions, because the data of a store outlives its removal. A preview lacks the IDs of the
+// function that it has copied, so names count there too.
+func findEarlier(fn *perigee.Function, s storekind.Store, e perigee.Environment) (storekind.Store, bool) {
+	live := &fn.Live.Manifest
+	if earlier, found := s.Kind.WithID(live, s.ID); found {
+		return earlier, true
+	}
+	for _, rev := range fn.Kept {
+		earlier, found := s.Kind.WithID(&rev.Manifest, s.ID)
+		if _, inUse := s.Kind.StoredAs(live, earlier.Stored); found && !inUse {
+			return earlier, true
+		}
+	}
+
+	earlier, found := s.Kind.Named(live, s.Name)
+	return earlier, found && earlier.IsOwn() && e.IsPreview()
 }
 
 func setStoredName(m *perigee.Manifest, s storekind.Store, stored string) {

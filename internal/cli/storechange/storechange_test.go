@@ -114,6 +114,7 @@ func TestRemovalNamesTheStoresAndTheirDeletionDate(t *testing.T) {
 	preview.Environment = perigee.Environment{Of: "shop", Name: "preview", Branch: "a"}
 	for want, m := range map[string]*perigee.Manifest{
 		`\[sql.a\].* its queues .* 2030-01-31`: newManifest(),
+		`again with stored_as = "a" .*state.b`: {State: map[string]perigee.Bucket{"b": {ID: "1", StoredAs: "a"}}},
 		"with the preview$":                    preview,
 		"^$":                                   {State: map[string]perigee.Bucket{"a": {Store: perigee.StoreNATS}}},
 	} {
