@@ -12,6 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/storechange"
 )
 
 // yesEnvVar is like --yes for all commands.
@@ -27,10 +28,10 @@ func confirmOutage(cmd *cobra.Command, warning string) error {
 
 // sideEffects are the results of a command that its name does not announce. A script must consent to the worst of them.
 type sideEffects struct {
-	warnings     []string
-	destroysData bool
-	opensAccess  bool
-	alternative  string // what can replace --allow-access; may be ""
+	warnings    []string
+	loss        storechange.Loss
+	opensAccess bool
+	alternative string // what can replace --allow-access; may be ""
 }
 
 // confirm is confirmOutage for all warnings, if there are any.
@@ -49,9 +50,12 @@ func (e *sideEffects) confirm(cmd *cobra.Command) error {
 	if e.opensAccess && !mayOpenAccess(cmd) {
 		missing = append(missing, "to open this access, "+e.alternative+"add --"+allowAccessFlag)
 	}
-	if yes, err := saidYes(cmd); e.destroysData && err != nil {
+
+	// A rollback must work in an emergency, and the corrected revision gets its new stores back.
+	needsYes := e.loss == storechange.FinalLoss || (e.loss == storechange.LaterLoss && cmd.Name() != "rollback")
+	if yes, err := saidYes(cmd); needsYes && err != nil {
 		return err
-	} else if e.destroysData && !yes {
+	} else if needsYes && !yes {
 		missing = append(missing, "to lose this data, add --yes")
 	}
 	if len(missing) > 0 {

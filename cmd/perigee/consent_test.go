@@ -64,3 +64,15 @@ func TestPreviewCopiesARenamedStoreAndKeepsIt(t *testing.T) {
 	s.expect(0, "deploy "+renamed+" --preview a", "", "!will be deleted")
 	s.expect(0, "state get shop accounts anna --preview a", "", "tea")
 }
+
+func TestScriptRollsBackARevisionThatAddedAStore(t *testing.T) {
+	s := newOperatorShell(t, 1, t.TempDir())
+	fixed := "deploy --rollout all " + s.project("shop", "[state.carts]")
+	s.expect(0, "deploy "+s.project("shop"), "")
+	s.expect(0, fixed, "")
+	s.expect(0, "state put shop carts anna", "tea")
+
+	s.expect(0, "rollback shop", "", "will be deleted")
+	s.expect(0, fixed, "")
+	s.expect(0, "state get shop carts anna", "", "tea")
+}

@@ -19,18 +19,19 @@ import (
 
 // addStoreChanges adds the data that a function loses when a manifest goes live.
 func (e *sideEffects) addStoreChanges(ctx context.Context, p *admin.UserClient, fn *admin.FunctionStatus, next *perigee.Manifest) {
-	warnings, destroys := storechange.Warnings(ctx, p, &fn.Live.Manifest, next, time.Now())
+	warnings, loss := storechange.Warnings(ctx, p, &fn.Live.Manifest, next, time.Now())
 	warnings = append(warnings, storechange.LostAccess(ctx, p, &fn.Live.Manifest, next)...)
 	for _, earlier := range fn.Kept {
 		if r := fn.Rollout; r != nil && r.Stage != placement.StageAll && r.Before == earlier.ID { // it still serves
-			more, destroysMore := storechange.Warnings(ctx, p, &earlier.Manifest, next, time.Now())
-			warnings, destroys = append(warnings, more...), destroys || destroysMore
+			more, lossOfEarlier := storechange.Warnings(ctx, p, &earlier.Manifest, next, time.Now())
+			warnings = append(warnings, more...)
+			loss = max(loss, lossOfEarlier)
 		}
 	}
 
 	slices.Sort(warnings)
 	e.warnings = append(e.warnings, slices.Compact(warnings)...)
-	e.destroysData = destroys
+	e.loss = loss
 }
 
 // warnAboutStoreUsers names the functions that use a store of one that is about to be removed.

@@ -69,9 +69,10 @@ func TestWarningsNameTheDataThatIsLost(t *testing.T) {
 	} {
 		next := newManifest()
 		c.change(next)
-		warnings, destroys := Warnings(t.Context(), cluster{}, newManifest(), next, now)
-		if destroys != regexp.MustCompile("will be deleted|deletes|keeps only").MatchString(strings.Join(warnings, "")) {
-			t.Errorf("case %d: destroys is %v for %q", i, destroys, warnings)
+		warnings, loss := Warnings(t.Context(), cluster{}, newManifest(), next, now)
+		says := func(pattern string) bool { return regexp.MustCompile(pattern).MatchString(strings.Join(warnings, "")) }
+		if (loss != NoLoss) != says("will be deleted|deletes|keeps only") || (loss == FinalLoss) != says("deletes|keeps only") {
+			t.Errorf("case %d: the loss is %v for %q", i, loss, warnings)
 		}
 		if got := strings.Join(warnings, "\n"); !regexp.MustCompile("^" + c.want + "$").MatchString(got) {
 			t.Errorf("case %d: %q, want %s", i, got, c.want)
