@@ -70,7 +70,9 @@ func TestBackupFileRestoresSecrets(t *testing.T) {
 func TestBackupWithoutAFunctionFailsUnlessItsNodeWasChosen(t *testing.T) {
 	s, dir := newOperatorShell(t, 2, t.TempDir()), t.TempDir()
 	own, other := s.Members()[0].ID(), s.Members()[1].ID()
-	s.expect(0, "deploy "+s.project("shop", "placement.forbid = ['fra']"), "")
+	shop := s.project("shop", "secrets = ['KEY']", "placement.forbid = ['fra']")
+	s.expect(0, "secret set shop KEY --dir "+shop, "first")
+	s.expect(0, "deploy "+shop, "")
 
 	all, first, second := filepath.Join(dir, "all"), filepath.Join(dir, "first"), filepath.Join(dir, "second")
 	for _, command := range []string{"backup create ", "restore --check ", "backup verify "} {
@@ -84,4 +86,10 @@ func TestBackupWithoutAFunctionFailsUnlessItsNodeWasChosen(t *testing.T) {
 
 	s.expect(0, "backup create --node "+string(other)+" "+second, "")
 	s.expect(0, "restore --check "+second+" "+first, "", "!lacks")
+
+	// A restore takes the secret's version from the newest file, and its key from the other one.
+	newest := filepath.Join(dir, "newest")
+	s.expect(0, "secret set shop KEY", "rotated")
+	s.expect(0, "backup create --node "+string(own)+" "+newest, "")
+	s.expect(1, "restore --check "+second+" "+newest, "", "the secrets of shop")
 }

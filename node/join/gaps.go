@@ -32,9 +32,13 @@ func (b *Backup) Gaps(others ...*Backup) (gaps []Gap) {
 	}
 
 	for _, fn := range b.Desired().ByName() {
-		for _, s := range b.NeededSecrets(&fn.Live.Manifest) {
+		needed := b.NeededSecrets(&fn.Live.Manifest)
+		if !b.MayHold(fn) { // another file must have the values that this one records
+			needed = b.secretsOf(&fn.Live.Manifest)
+		}
+		for _, s := range needed {
 			if !slices.ContainsFunc(files, func(f *Backup) bool { return f.HasKeyOf(s) }) {
-				gaps = append(gaps, Gap{"secrets", fn.Name, false})
+				gaps = append(gaps, Gap{"secrets", fn.Name, !b.MayHold(fn)})
 				break
 			}
 		}
@@ -47,12 +51,17 @@ func (b *Backup) hasCode(rev *perigee.Revision) bool {
 }
 
 // NeededSecrets returns the secrets of a manifest that the backup should have. It is internal to Perigee.
-func (b *Backup) NeededSecrets(m *perigee.Manifest) (list []offsite.Secret) {
-	d := b.Desired()
+func (b *Backup) NeededSecrets(m *perigee.Manifest) []offsite.Secret {
 	excludes := func(user *perigee.Function) bool { return !b.MayHold(user) }
+	return slices.DeleteFunc(b.secretsOf(m), func(s offsite.Secret) bool {
+		return slices.ContainsFunc(b.Desired().SecretUsers(s.Owner), excludes)
+	})
+}
+
+func (b *Backup) secretsOf(m *perigee.Manifest) (list []offsite.Secret) {
 	for _, name := range m.SecretNames() {
-		owner, e := d.SecretFor(m, name)
-		if b.WithSecrets && e != nil && !slices.ContainsFunc(d.SecretUsers(owner), excludes) {
+		owner, e := b.Desired().SecretFor(m, name)
+		if b.WithSecrets && e != nil {
 			list = append(list, offsite.Secret{Owner: owner, Name: name, Version: e.Version, Sealed: e.Sealed})
 		}
 	}
