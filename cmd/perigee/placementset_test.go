@@ -56,10 +56,10 @@ func TestOwnerKeepsSharedStoreInItsJurisdiction(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.expect(1, "placement set crm --residency europe", "", refusal)
-	s.expect(1, "deploy "+s.project("crm", shared), "", refusal)
+	s.expect(1, "deploy --allow-access "+s.project("crm", shared), "", refusal)
 
 	s.remove("shop", "")
-	s.expect(0, "deploy "+s.project("crm", shared), "")
+	s.expect(0, "deploy --allow-access "+s.project("crm", shared), "")
 }
 
 func TestRollbackKeepsStoresInTheirJurisdiction(t *testing.T) {

@@ -168,7 +168,9 @@ func TestNodeKeepsServingWhileGuestsExhaustMemoryBudget(t *testing.T) {
 		t.Helper()
 		c := exec.Command("perigee", args...)
 		c.Dir = home
-		if out, err := c.CombinedOutput(); err != nil {
+		out, err := c.CombinedOutput()
+		isLiveBomb := strings.Contains(string(out), "is live, but its visitors get") // it fails on purpose
+		if err != nil && !isLiveBomb {
 			t.Fatalf("perigee %v: %v\n%s", args, err, out)
 		}
 	}
