@@ -169,7 +169,7 @@ func (c *checkResult) checkProject(ctx context.Context, path string, o project.O
 		c.checkEnvironments(path, p.Environments)
 	}
 	if m.Container != nil { // reading an image can take minutes and needs the network
-		if err := p.CheckRestriction(); err != nil {
+		if err := p.CheckContainer(); err != nil {
 			c.addProblem(err)
 		}
 		c.Warnings = append(c.Warnings, "the image was not read: `perigee deploy --dry-run` checks it")

@@ -47,6 +47,8 @@ func TestCommandsOfImagesAndRailwayApplyWithConsent(t *testing.T) {
 	old, _ := deployOver(t, nil, twoServers)
 	for name, added := range map[string]files{
 		"Fly":          {"fly.toml": flyService, "Dockerfile": dockerfile},
+		"App Engine":   {"app.yaml": "runtime: nodejs22\nentrypoint: node web.js --read-only"},
+		"Nixpacks":     {"nixpacks.toml": "start.cmd = 'node web.js --read-only'"},
 		"Fly's cmd":    {"fly.toml": flyService + "experimental.cmd = ['node', 'web.js', '--read-only']"},
 		"Render":       {"render.yaml": "services: [{type: web, runtime: docker}]", "Dockerfile": dockerfile},
 		"heroku.yml":   {"heroku.yml": "release: {command: [node migrate.js]}\nrun: {web: node web.js --read-only}"},
@@ -114,4 +116,61 @@ func TestRenderSitePublishesOnlyItsDirectory(t *testing.T) {
 	}
 	expectPacked(t, project, "files[a.css index.html]")
 	expectPacked(t, project.with(files{"index.js": worker, "package.json": "{}"}), "files[a.css index.html]", `!"source"`)
+}
+
+func TestProductionSettingsOfRailwayReplaceTheOthers(t *testing.T) {
+	for name, text := range map[string]string{
+		"railway.json": `{"deploy": {"startCommand": "node demo.js", "healthcheckPath": "/up", "preDeployCommand": ["node demo.js"]},
+			"environments": {"production": {"deploy": {"startCommand": "node web.js", "preDeployCommand": "node migrate.js"}}}}`,
+		"railway.toml": `deploy = {startCommand = "node demo.js", healthcheckPath = "/up", preDeployCommand = ["node demo.js"]}
+			[environments.production.deploy]
+			startCommand = "node web.js"
+			preDeployCommand = "node migrate.js"
+			[environments.pr.deploy]
+			startCommand = "node demo.js"`,
+	} {
+		expectPacked(t, twoServers.with(files{name: text}), `"source":"web.js"`, `"health":"/up"`, `"release":"node migrate.js"`)
+	}
+}
+
+func TestSchedulesThatWouldNotRunAreRefused(t *testing.T) {
+	for _, added := range []files{
+		{"railway.json": `{"deploy": {"cronSchedule": "0 3 * * *"}}`},
+		{"app.yaml": "runtime: nodejs22", "cron.yaml": "cron: [{url: /job, schedule: every 24 hours}]"},
+	} {
+		project := twoServers.with(added)
+		expectPacked(t, project, "refused", "[[on]]", "adopt.schedules = false")
+		expectPacked(t, project.withManifest("adopt.schedules = false"), `"schedules":false`)
+		expectPacked(t, project.withManifest("[[on]]\ncron = '0 3 * * *'\npath = '/job'"), `"path":"/job"`)
+	}
+}
+
+func TestAppEngineFileApplies(t *testing.T) {
+	const app = "runtime: nodejs22\nenv_variables: {LOGIN: on, LIMIT: 3}\n"
+	expectPacked(t, twoServers.with(files{"app.yaml": app}), `"LOGIN":"on"`, `"LIMIT":"3"`)
+	expectPacked(t, twoServers.with(files{"app.yaml": app + "includes: [keys.yaml]"}), "refused", "keys.yaml", "secrets = []")
+	expectPacked(t, twoServers.with(files{"app.yaml": "kind: Pod\nenv_variables: {LOGIN: on}"}), "!LOGIN")
+
+	site := files{"app.yaml": app, "index.html": ""}
+	expectPacked(t, site, "refused", "app.yaml")
+	expectPacked(t, site.withManifest("files = '.'"), "files[index.html]")
+}
+
+func TestFunctionsOfAnAzureSiteAreNeitherPublishedNorRunAsVercels(t *testing.T) {
+	site := files{"index.html": "", "api/host.json": "{}", "staticwebapp.config.json": "\ufeff{}"}
+	for _, code := range []string{"module.exports = async (context, req) => {}", "import { app } from '@azure/functions'"} {
+		project := site.with(files{"api/orders/index.js": code})
+		expectPacked(t, project, "refused", "api/orders/index.js")
+		expectPacked(t, project.withManifest("files = '.'").with(files{".perigeeignore": "api"}), "!api/orders")
+	}
+}
+
+func TestContainerIsCheckedWithoutItsImage(t *testing.T) {
+	project := files{"fly.toml": flyService + "mounts.destination = '/data'"}
+	const container = "name = 'shop'\ncontainer.image = 'shop:1'\n"
+	for lines, isRefused := range map[string]bool{container: true, container + "container.scratch = ['/data']": false} {
+		if err := loadOrFail(t, project.withManifest(lines).write(t), Options{}).CheckContainer(); (err != nil) != isRefused {
+			t.Errorf("with %q, got %v", lines, err)
+		}
+	}
 }

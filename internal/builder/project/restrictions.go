@@ -2,7 +2,6 @@ package project
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"regexp"
@@ -12,6 +11,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // This file finds the settings with which another platform has kept visitors out. Perigee cannot apply them, so the
@@ -29,9 +29,9 @@ var restrictions = []func(*Project) string{
 	(*Project).settingRestriction,
 }
 
-// CheckRestriction refuses to publish a function that its own platform protects, or might. It is a step of packing, so that
+// checkRestriction refuses to publish a function that its own platform protects, or might. It is a step of packing, so that
 // the project still loads for a command such as `perigee rollback`.
-func (p *Project) CheckRestriction() error {
+func (p *Project) checkRestriction() error {
 	m := p.Manifest
 	if p.options.Dev || p.isWritten("private") || m.Private || m.PasswordSecret != "" {
 		return nil
@@ -133,7 +133,7 @@ func (p *Project) azureRestriction() string {
 			Networking        struct{ AllowedIPRanges []string }
 			ForwardingGateway struct{ RequiredHeaders map[string]any }
 		}
-		if err := json.Unmarshal(p.readOptional(file), &config); err != nil {
+		if err := strict.ReadJSONC(filepath.Join(p.Dir, file), &config); err != nil {
 			return fmt.Sprintf("cannot tell whether %s restricts access: %v", file, err)
 		}
 		if len(config.Networking.AllowedIPRanges)+len(config.ForwardingGateway.RequiredHeaders) > 0 {

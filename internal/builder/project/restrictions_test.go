@@ -53,7 +53,7 @@ func TestProtectedProjectNeedsADecision(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			check := func(decision string, o Options) error {
 				project := c.project.with(files{"perigee.toml": decision + "\n" + c.project["perigee.toml"]})
-				return loadOrFail(t, project.write(t), o).CheckRestriction()
+				return loadOrFail(t, project.write(t), o).checkRestriction()
 			}
 
 			if err := check("", Options{}); (err == nil) != (c.cause == "") || (err != nil && !strings.Contains(err.Error(), c.cause)) {

@@ -120,13 +120,27 @@ func (p *Project) checkGoDatabases(code []byte) {
 	p.refuseDeploy("%s (see docs/data/sql.md)%s\nOr, %s.", databaseLoss(files), additionToManifest(p.databaseLines(files)), noDiskAdvice)
 }
 
-// warnAboutJavaScriptDatabases names a native driver. The bundler itself reports node:sqlite and bun:sqlite.
-func (p *Project) warnAboutJavaScriptDatabases(program *source.Program) {
+// databaseServerPackages are the drivers beside which SQLite is probably only for development.
+var databaseServerPackages = strings.Fields("pg postgres mysql mysql2 mariadb @neondatabase/serverless @libsql/client")
+
+// checkJavaScriptDatabases refuses a native driver that is the app's only database. It only warns of one that a library may
+// never load. The bundler itself reports node:sqlite and bun:sqlite.
+func (p *Project) checkJavaScriptDatabases(program *source.Program) {
+	pkg, _ := p.readPackage() // detection has reported the error
+	hasOtherDatabase := len(p.Manifest.SQL) > 0 || p.mayUseDatabaseServer(nil) || slices.ContainsFunc(databaseServerPackages, pkg.dependsOn)
 	for _, file := range program.Inputs {
-		if match := nativeSQLitePackagePattern.FindStringSubmatch(filepath.ToSlash(file)); match != nil {
-			p.warn("the package %s fails when it is used, because it needs native code and a disk: %s", match[1], advice.JavaScriptSQLite)
-			return
+		match := nativeSQLitePackagePattern.FindStringSubmatch(filepath.ToSlash(file))
+		if match == nil {
+			continue
 		}
+
+		problem := fmt.Sprintf("the package %s fails when it is used, because it needs native code and a disk: %s", match[1], advice.JavaScriptSQLite)
+		if pkg.Dependencies[match[1]] == nil || hasOtherDatabase || p.Manifest.Declines(perigee.AdoptDisk) {
+			p.warn("%s", problem)
+		} else {
+			p.refuseDeploy("%s; if the function never uses it, set adopt.disk = false", problem)
+		}
+		return
 	}
 }
 

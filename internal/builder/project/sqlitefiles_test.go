@@ -40,7 +40,14 @@ func TestJavaScriptAppIsToldHowToKeepItsSQLiteDatabase(t *testing.T) {
 
 	expectPacked(t, files{"index.js": "import 'node:sqlite'"}, "refused", line)
 	expectPacked(t, files{"index.js": "import 'bun:sqlite'"}, "refused", line)
-	expectPacked(t, files{"index.js": "import 'better-sqlite3'", "node_modules/better-sqlite3/index.js": "load()"}, line)
+
+	native := files{"index.js": "import 'better-sqlite3'", "node_modules/better-sqlite3/index.js": "load()"}
+	expectPacked(t, native, line)
+	expectPacked(t, native.with(files{"package.json": `{"dependencies": {"better-sqlite3": "1", "pg": "1"}}`}), line)
+
+	native["package.json"] = `{"dependencies": {"better-sqlite3": "1"}}`
+	expectPacked(t, native, "refused", line)
+	expectPacked(t, native.withManifest("adopt.disk = false"), line)
 }
 
 func TestDjangoProjectIsToldAllMissingSettingsAtOnce(t *testing.T) {

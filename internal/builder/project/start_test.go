@@ -34,9 +34,29 @@ func TestStartScriptIsAppliedOrRefused(t *testing.T) {
 		with(files{"migrate.js": "", "setup.js": "globalThis.a = 'from-preload'"})
 
 	expectPacked(t, project, "refused", `add release = "node migrate.js"`, "`--conditions=x`", `source = "server.js"`)
-	expectPacked(t, project.withManifest("source = 'server.js'"), `"SIGNUP":"closed"`, "from-preload", `["--read-only"]`, `add release = "node migrate.js"`, "`--conditions=x`")
+	expectPacked(t, project.withManifest("source = 'server.js'"), "refused", `add release = "node migrate.js"`)
+	expectPacked(t, project.withManifest("source = 'server.js'\nrelease = ''"), `"SIGNUP":"closed"`, "from-preload", `["--read-only"]`, "`--conditions=x`")
 	expectPacked(t, project.withManifest("source = 'server.js'\nrelease = 'node migrate.js'\nenv.SIGNUP = 'open'"), `"SIGNUP":"open"`, "!does not run")
 	expectPacked(t, project.withManifest("source = 'other.js'").with(files{"other.js": worker}), "\n[]\n", "!SIGNUP", "!from-preload")
+}
+
+func TestVariablesOfAnEnvFileAreRequired(t *testing.T) {
+	values := files{".env.live": "PORT=3000\nLOGIN=on"}
+	for _, script := range []string{"node --env-file=.env.live server.js", "dotenvx run -f .env.live -- node server.js"} {
+		project := startedWith(script).with(values)
+		expectPacked(t, project, "refused", `secrets = ["LOGIN"]`)
+		for _, line := range []string{`secrets = ["LOGIN"]`, "secrets = []", "env.LOGIN = 'on'"} {
+			expectPacked(t, project.withManifest(line), "!is not applied")
+		}
+		expectPacked(t, startedWith(script), "is not applied")
+	}
+	expectPacked(t, startedWith("node --env-file-if-exists=.env.live server.js").with(values), "is not applied")
+}
+
+func TestWorkerThatTheStartScriptRunsIsNotPublished(t *testing.T) {
+	project := startedWith("node server.js").with(files{"Procfile": "worker: npm start"})
+	expectPacked(t, project, "refused", "would become public", `source = "server.js"`)
+	expectPacked(t, project.withManifest("source = 'server.js'"), "!would become public")
 }
 
 func TestOrdinaryStartScriptsGetNoWarning(t *testing.T) {
@@ -70,6 +90,9 @@ func TestStartCommandsOfPythonAndGo(t *testing.T) {
 		"MODE=live gunicorn -w 4 --chdir site web:app": {"entry=site/web.py:app env=map[MODE:live]", " []"},
 		"cd site && uvicorn web:app --root-path /a":    {"entry=site/web.py:app", "`--root-path /a`"},
 		"python site/web.py":                           {"entry=site/web.py:", " []"},
+
+		"gunicorn site.web:app -w ${WORKERS:-2} --timeout=$LIMIT": {"entry=site/web.py:app", " []"},
+		"gunicorn app:app --preload $OPTIONS":                     {"$OPTIONS` of the start command"},
 
 		"flask db upgrade; flask translate && gunicorn app:app":   {`add release = "flask db upgrade"`, "`flask translate`"},
 		"sh -c './manage.py migrate && gunicorn site.web:app'":    {"`./manage.py migrate`"},

@@ -196,11 +196,25 @@ func (r *resolver) setVariable(assignment word) {
 	}
 }
 
+var (
+	pythonServerPattern = regexp.MustCompile(`\b(gunicorn|uvicorn|hypercorn|daphne|granian)\b`)
+
+	// tuningOptions are the options of those servers whose values mean nothing to a function.
+	tuningOptions = strings.Fields("-w --workers --threads -t --timeout -b --bind --host -p --port --log-level --max-requests --keep-alive")
+)
+
 // setArgs applies all arguments or none, because an option without its value would change the meaning of the next one.
 func (r *resolver) setArgs(args []word) {
-	if slices.ContainsFunc(args, func(w word) bool { return w.isComputed }) {
-		r.Unapplied = append(r.Unapplied, joinWords(args))
-		return
+	isPythonServer := !r.RunsJavaScript() && pythonServerPattern.MatchString(r.Server)
+	for i, w := range args {
+		option, _, _ := strings.Cut(w.text, "=")
+		if !w.isOption() && i > 0 {
+			option = args[i-1].text
+		}
+		if w.isComputed && !(isPythonServer && slices.Contains(tuningOptions, option)) {
+			r.Unapplied = append(r.Unapplied, joinWords(args))
+			return
+		}
 	}
 	r.Args = append(r.Args, textsOf(args)...)
 }

@@ -1,5 +1,5 @@
 // Package startup finds how a project starts on the platform that it was written for. It reads the files of Heroku, Render,
-// Fly and Railway, a Dockerfile, and the scripts of package.json or deno.json.
+// Fly, Railway and App Engine, a Dockerfile, and the scripts of package.json or deno.json.
 //
 // The package only reports what the files say, and runs nothing. Package project decides what applies to a function.
 package startup
@@ -28,7 +28,7 @@ type Config struct {
 	PublishDir string // the only directory that a static site publishes, relative to the project; "" = none
 	Dockerfile string // the one that builds the server's image, if it exists; "" = none applies
 
-	// A command is optional if it is for an image or for Railway. Script is the start script, which applies otherwise.
+	// A command is optional if it is for an image, Railway or App Engine. Script is the start script, which applies otherwise.
 	StartIsOptional, ReleaseIsOptional bool
 	Script                             Command
 
@@ -38,6 +38,7 @@ type Config struct {
 	ToolVersions map[string]string // the variables that select a runtime, such as NODE_VERSION
 
 	Restriction string    // says which setting keeps the server from being public; "" = none
+	Schedule    string    // says which scheduled jobs would not run; "" = none
 	Unsupported []Setting // the other settings that change how the app behaves
 	Obstacles   []Setting // the reasons why the other fields may not describe the server
 	Err         error     // why a file could not be read; the other fields describe the remaining files
@@ -86,7 +87,7 @@ type Options struct {
 }
 
 // Read reads the files of the project in an absolute directory. If several name a command, the first of the Procfile,
-// render.yaml, fly.toml, heroku.yml, Railway's file, the Dockerfile and the scripts applies.
+// render.yaml, fly.toml, heroku.yml, Railway's file, app.yaml, the Dockerfile, nixpacks.toml and the scripts applies.
 func Read(dir string, o Options) *Config {
 	c := &Config{scripts: readScripts(dir), ToolVersions: map[string]string{}}
 	c.Err = errors.Join(c.readProcfile(dir), c.readRender(dir, o), c.readFly(dir))
@@ -106,7 +107,7 @@ func Read(dir string, o Options) *Config {
 func (c *Config) readOptionalCommands(dir string, o Options) {
 	start, release := c.Start.Line, c.Release
 	c.offerStart(c.imageCommand)
-	if err := errors.Join(c.readHerokuYML(dir), c.readRailway(dir), c.readDockerfile(dir)); err != nil {
+	if err := errors.Join(c.readHerokuYML(dir), c.readRailway(dir), c.readAppEngine(dir), c.readDockerfile(dir), c.readNixpacks(dir)); err != nil {
 		c.addObstacle("source", "cannot tell how the server starts: %v", err)
 	}
 
