@@ -73,8 +73,8 @@ func startCGICommand(ctx context.Context, q *invocation) error {
 }
 
 func serveCGICommand(ctx context.Context, q *invocation, _ http.Handler) error {
-	if q.cgiCall.NeedsLength() {
-		if measured, err := q.cgiCall.MeasureBody(); !measured {
+	if q.cgiCall.Request.ContentLength < 0 {
+		if mayRun, err := q.cgiCall.MeasureBody(q.rev.lengthUse); !mayRun {
 			return err
 		}
 		q.wasiPreview1.SetEnv(q.cgiCall.Env(q.rev.env))

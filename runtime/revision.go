@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/sqlfile"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
@@ -55,6 +56,14 @@ type Spec struct {
 
 	command *Command // set by RunCommand
 	private bool     // a copy for WarmAdvice, which logs nothing
+}
+
+func (s *Spec) hasFilesOrArgs() bool {
+	var files []fs.DirEntry
+	if s.Files != nil {
+		files, _ = fs.ReadDir(s.Files, ".") // A function without files may have no root.
+	}
+	return len(files) > 0 || len(s.Args) > 0
 }
 
 // Line is a line of guest output, sanitized for display in a terminal.
@@ -125,6 +134,7 @@ type revision struct {
 
 	topLevelDraws  wasip2.TopLevelDraws // those in the image of a program, unless isolation = "image" accepts them
 	runsJavaScript bool
+	lengthUse      cgi.LengthUse // only for ABICGI
 
 	takesEvents   bool          // the guest can run as a resident instance
 	single        bool          // isolation = "single" or "server"
@@ -216,6 +226,9 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 
 	spec.Env = withGoMemoryLimit(spec, rec)
 	rev := r.newRevision(id, spec, rec)
+	if rec.Report.ABI == ABICGI {
+		rev.lengthUse = cgi.LengthUseOf(spec.Wasm, spec.hasFilesOrArgs())
+	}
 	if err := r.initRevision(ctx, rev, spec.Wasm, sandboxOptions(spec, rec)); err != nil {
 		return nil, err
 	}

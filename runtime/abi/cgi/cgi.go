@@ -1,9 +1,9 @@
 // Package cgi runs a WASI command as a CGI/1.1 program (RFC 3875). The program reads the request from its environment
 // and standard input and writes the response to standard output. Standard error goes to the function's log.
 //
-// Both bodies are streamed, except for a request of unknown length. Output is buffered so that short responses get a Content-Length, and is flushed when the
-// buffer fills or the program reads or sleeps (see Call.Idle). Local redirects are sent to the client instead of being
-// followed, because a function does not know the gateway's routes, and the client can cache redirects and detect loops.
+// Both bodies are streamed, except by Call.MeasureBody. Output is buffered so that short responses get a Content-Length, and is
+// flushed when the buffer fills or the program reads or sleeps (see Call.Idle). Local redirects are sent to the client instead of
+// being followed, because a function does not know the gateway's routes, and the client can cache redirects and detect loops.
 //
 // Non-parsed header scripts and the unsafe command line derived from the query (section 4.4) are not supported.
 // PATH_TRANSLATED is unset, because request paths do not map to host files.
@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
 
 	"github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/sys"
@@ -37,6 +38,8 @@ type Call struct {
 	parser     headerParser
 	needsFlush bool // output has been written that Idle must flush
 	stderr     stderrWriter
+
+	skipsLongBody bool // the body was too long for MeasureBody, and the program has not read from it
 }
 
 // New returns the CGI state for one request.
@@ -70,6 +73,7 @@ type stdinReader struct{ call *Call }
 
 func (r stdinReader) Read(p []byte) (int, error) {
 	r.call.Idle()
+	r.call.skipsLongBody = false
 	body := r.call.Request.Body
 	if body == nil {
 		return 0, io.EOF
@@ -137,6 +141,8 @@ func (c *Call) Serve(ctx context.Context, start api.Function) error {
 	switch {
 	case exit != nil && exit.ExitCode() != 0:
 		return &abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("exited with code %d", exit.ExitCode()) + c.lastOutput()}
+	case c.parser.done && c.skipsLongBody && c.Answer.Status() < http.StatusBadRequest:
+		return &abi.GuestError{Kind: abi.BadResponse, Detail: "the program did not read a body that was too long to measure; read until EOF if CONTENT_LENGTH is unset, or have the client send Content-Length"}
 	case c.parser.done:
 		return nil
 	case c.parser.bytesRead == 0:

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/testprog"
+	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 )
 
 // The program uses only the standard library.
@@ -218,6 +220,22 @@ func TestStandardLibraryGoCGIProgramServesRequests(t *testing.T) {
 	})
 }
 
+func TestLongBodyOfUnknownLengthIsStreamed(t *testing.T) {
+	wasm, err := os.ReadFile("testdata/upper.wasm")
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := newHost(t, wasm)
+	h.lengthUse = cgi.LengthUseOf(wasm, true)
+
+	text := strings.Repeat(strings.Repeat("a", 999)+"\n", 2*int(limits.Buffer)/1000)
+	w := httptest.NewRecorder()
+	_, err = h.serve(w, httptest.NewRequest(http.MethodPost, "/", io.MultiReader(strings.NewReader(text))))
+	if err != nil || !strings.HasSuffix(w.Body.String(), "\n"+strings.ToUpper(text)) {
+		t.Errorf("got status %d with %d bytes, %v", w.Code, w.Body.Len(), err)
+	}
+}
+
 // The program's source is next to its module in testdata.
 func TestCProgramStreamsAndReadsFiles(t *testing.T) {
 	wasm, err := os.ReadFile("testdata/upper.wasm")
@@ -228,7 +246,6 @@ func TestCProgramStreamsAndReadsFiles(t *testing.T) {
 	srv := h.server()
 	in, out := io.Pipe()
 	req, _ := http.NewRequest(http.MethodPost, srv.URL+"/some/path", in)
-	req.ContentLength = int64(len("first\nsecond\n"))
 	client := srv.Client()
 	client.Timeout = 30 * time.Second
 	res, err := client.Do(req)

@@ -32,7 +32,7 @@ func Reserved(name string) bool {
 // other than letters, digits and '-' are omitted, so that X_Forwarded_For cannot spoof X-Forwarded-For. Authorization
 // is included despite the RFC's advice, because the program has to check it and no other user can read its environment.
 //
-// CONTENT_LENGTH is unset if the body is empty, or still needs MeasureBody. PATH_INFO, the only value that can contain
+// CONTENT_LENGTH is unset if the body is empty, or its length is unknown. PATH_INFO, the only value that can contain
 // a NUL byte, is truncated there.
 func (c *Call) Env(base map[string]string) []string {
 	r := c.Request

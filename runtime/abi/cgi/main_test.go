@@ -33,12 +33,15 @@ type host struct {
 	engine wazero.Runtime
 	code   wazero.CompiledModule
 	log    *syncBuffer
+
+	lengthUse cgi.LengthUse
 }
 
 func newHost(t testing.TB, wasm []byte) *host {
 	t.Helper()
 	ctx := experimental.WithCompilationWorkers(context.Background(), runtime.GOMAXPROCS(0))
 	h := &host{t: t, engine: wazero.NewRuntimeWithConfig(ctx, enginetest.CachingConfig(t)), log: &syncBuffer{}}
+	h.lengthUse = cgi.LengthUseOf(wasm, false)
 	t.Cleanup(func() { _ = h.engine.Close(ctx) })
 	if err := wasip1.Instantiate(ctx, h.engine); err != nil {
 		t.Fatal(err)
@@ -62,10 +65,8 @@ func (h *host) serve(w http.ResponseWriter, r *http.Request) (*abi.Exchange, err
 	}
 	defer x.Log.Close()
 	call := cgi.New(x)
-	if call.NeedsLength() {
-		if measured, err := call.MeasureBody(); !measured {
-			return x, cmp.Or(err, x.Answer.Finish())
-		}
+	if mayRun, err := call.MeasureBody(h.lengthUse); !mayRun {
+		return x, cmp.Or(err, x.Answer.Finish())
 	}
 	check := func() {
 		if ctx.Err() != nil {
