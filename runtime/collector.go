@@ -97,12 +97,30 @@ func paceAfterGrowth(memory []byte, room int64) {
 
 	// Only a successful allocation checks the thresholds, so after a failure, every large one would fail too. The nursery
 	// shrinks only in a collection.
-	isUrgent := room == 0 || heap.word(runtime+runtimeNurserySizeOffset) > heap.word(runtime+runtimeNurseryLimitOffset)
-	if isUrgent && heap.word(runtime+runtimeCollectionReasonOffset) == noReason {
-		interrupts := heap.word(engineContextAddress) + contextInterruptsOffset
-		heap.setWord(runtime+runtimeCollectionReasonOffset, reasonBuffers)
-		heap.setWord(interrupts, heap.word(interrupts)|interruptToCollect)
+	if room == 0 || heap.word(runtime+runtimeNurserySizeOffset) > heap.word(runtime+runtimeNurseryLimitOffset) {
+		heap.requestCollection()
 	}
+}
+
+// collectIfDue is called after the guest has created Blobs, whose contents the engine does not count.
+func (q *invocation) collectIfDue() bool {
+	isDue := q.isCollectionDue()
+	if isDue {
+		guestHeap(q.memory()).requestCollection()
+	}
+	return isDue
+}
+
+// requestCollection makes the engine collect at its next check for interrupts.
+func (h guestHeap) requestCollection() {
+	runtime := h.engineRuntime()
+	if runtime == 0 || h.word(runtime+runtimeCollectionReasonOffset) != noReason {
+		return
+	}
+
+	interrupts := h.word(engineContextAddress) + contextInterruptsOffset
+	h.setWord(runtime+runtimeCollectionReasonOffset, reasonBuffers)
+	h.setWord(interrupts, h.word(interrupts)|interruptToCollect)
 }
 
 // limitNursery sets the size up to which the nursery grows to a share of room, but to no more than limit.

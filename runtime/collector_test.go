@@ -30,6 +30,13 @@ func TestJavaScriptGarbageDoesNotExhaustMemory(t *testing.T) {
 			objects: () => churn(80, 700, objects, 100),
 			arrays: () => churn(80, 600, () => numbers.slice()),
 			blobs: () => churn(40, 300, () => new Blob([buffer()])),
+			unreadBlobs: (part = buffer()) => churn(40, 400, () => new Blob([part])),
+			unreadFiles: (part = buffer(8)) => churn(40, 50, () => new File([part], 'a')),
+			blobClasses() {
+				class Upload extends File {}
+				const upload = new Upload(['ab'], 'a'), part = upload.slice(1);
+				return upload instanceof Upload && upload instanceof Blob && part.constructor === Blob && Blob.name === 'Blob' && part.size === 1;
+			},
 			afterFailure() {
 				try {
 					churn(200, 0);
@@ -38,7 +45,10 @@ func TestJavaScriptGarbageDoesNotExhaustMemory(t *testing.T) {
 				}
 			},
 		};`, perigee.Limits{})
-	for _, name := range []string{"buffers", "nearlyFull", "largeBuffers", "strings", "keys", "objects", "arrays", "blobs", "afterFailure"} {
+	for _, name := range []string{
+		"buffers", "nearlyFull", "largeBuffers", "strings", "keys", "objects", "arrays",
+		"blobs", "unreadBlobs", "unreadFiles", "blobClasses", "afterFailure",
+	} {
 		w, _, err := invoke(t, r, "js", get("/"+name))
 		if err != nil || w.Body.String() != "true" {
 			t.Errorf("%s: got %q, %v", name, w.Body, err)

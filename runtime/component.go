@@ -278,6 +278,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 	var isCollectionDue func() bool
 	if q.rev.runsJavaScript {
 		onClockRead = q.paceCollections
+		isCollectionDue = q.collectIfDue
 	} else if q.resident != nil {
 		isCollectionDue = q.isCollectionDue
 	}

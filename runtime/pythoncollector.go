@@ -3,7 +3,7 @@ package runtime
 import "math/bits"
 
 // Python looks for reference cycles after a number of new objects, however large they are. A resident instance therefore asks
-// between its events whether it should do so now (_perigee/resident.py).
+// between its events whether it should do so now (_perigee/resident.py). JavaScript uses the same measure for its Blobs.
 
 // Offsets in the state of dlmalloc, and in a chunk of its trees. See freeheap.go for the chunks.
 const (

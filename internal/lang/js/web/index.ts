@@ -1,6 +1,7 @@
 // Installs the Web APIs that the runtime itself needs. globals.ts adds the others.
 import '../runtime/engine.ts'; // captures the engine's globals before they are replaced
 import './abort.ts';
+import './blob-garbage.ts';
 import './corrections.ts';
 import './json.ts';
 import './stack-trace.ts';
