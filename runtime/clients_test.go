@@ -210,6 +210,10 @@ func TestPythonCodeThatDrawsRandomValuesAtStartupIsReported(t *testing.T) {
 	}{
 		{"import uuid; prefix = uuid.uuid4()", "", "app.py"},
 		{"import random; prefix = random.random()", "", "random"},
+		{"import random; prefix = random.choices('abc', k=9)", "", "app.py:1"},
+		{"import random; random.seed(42); sample = random.random()", "", ""},
+		{"import random; random.seed(random.random()); prefix = random.random()", "", "random"},
+		{"import random, time; random.seed(time.time()); prefix = random.random()", "", "random"},
 		{"import uuid; prefix = uuid.uuid4()", "image", ""},
 		{"import uuid; prefix = uuid.uuid4()", "shared", ""},
 		{"import multiprocessing, random, tempfile; generator = random.Random(); tempfile.mkdtemp()", "", ""},

@@ -2,6 +2,7 @@
 
 Values that were drawn and kept cannot be replaced. The deploy refuses those of top-level code, and discards a warm-up.
 """
+import functools
 import itertools
 import os
 import random
@@ -26,6 +27,9 @@ RANDOM_MODULES = 'random', 'secrets', 'uuid'
 
 original_urandom = os.urandom
 position = random.getstate()[1][-1]  # It advances with each number that the functions of random draw.
+has_fixed_seed = False  # whether the program has given those functions a seed of its own
+first_number_caller = ''  # FILE:LINE; direct calls of random and getrandbits are not seen
+NUMBER_METHODS = 'random', 'getrandbits'  # The other methods of a generator call these.
 
 # A draw is identified by its innermost callers, so that the users of one helper function are told apart.
 CALLERS = 4
@@ -64,6 +68,32 @@ def tracking_seed(self: random.Random, a: Any = None, version: int = 2) -> None:
         unpredictable.pop(id(self), None)
 
 
+def tracking_module_seed(a: Any = None, version: int = 2) -> None:
+    """Replaces random.seed during startup. The numbers that follow a fixed seed are the same on every host."""
+    global has_fixed_seed, position
+    note_numbers()
+    original_seed(generators[0], a, version)
+    has_fixed_seed = a is not None and not is_current_time(a)
+    position = random.getstate()[1][-1]
+
+
+def tracking_number(name: str, *args: int) -> Any:
+    """Replaces one of NUMBER_METHODS during startup, for the generator behind the functions of random."""
+    global first_number_caller
+    if not first_number_caller and not has_fixed_seed:
+        frames = traceback.walk_stack(sys._getframe(1))
+        first_number_caller = next((f'{f.f_code.co_filename}:{line}' for f, line in frames if not f.f_code.co_filename.startswith('<')), '')
+    return getattr(random.Random, name)(generators[0], *args)
+
+
+def note_numbers() -> None:
+    """Records a draw if the functions of random have returned unpredictable numbers since the last call."""
+    global position
+    previous, position = position, random.getstate()[1][-1]
+    if position != previous and not has_fixed_seed and draws is not None:
+        draws.add(Draw('random', (first_number_caller or 'a caller of the module random',)))
+
+
 def tracking_urandom(size: int, /) -> bytes:
     """Replaces os.urandom during startup. Modules that import it by name keep it."""
     value = original_urandom(size)
@@ -83,16 +113,16 @@ def tracking_urandom(size: int, /) -> bytes:
 
 def install() -> None:
     setattr(random.Random, 'seed', tracking_seed)
+    vars(random)['seed'] = tracking_module_seed
+    vars(generators[0]).update({name: functools.partial(tracking_number, name) for name in NUMBER_METHODS})
     vars(os)['urandom'] = vars(random)['_urandom'] = tracking_urandom
 
 
 def take_draws() -> set[Draw]:
     """Returns and forgets the draws so far, except those of modules that renew their values after a fork."""
-    global draws, position
-    taken, draws = {draw for draw in draws or () if draw.module not in fork.aware_modules}, set()
-    previous, position = position, random.getstate()[1][-1]
-    if position != previous:
-        taken.add(Draw('random', ('a caller of the module random',)))
+    global draws
+    note_numbers()
+    taken, draws = {draw for draw in draws or () if draw.module == 'random' or draw.module not in fork.aware_modules}, set()
     return taken
 
 
@@ -132,6 +162,9 @@ def before_snapshot() -> None:
     draws = drawn_values = None
     vars(os)['urandom'] = vars(random)['_urandom'] = original_urandom
     setattr(random.Random, 'seed', original_seed)
+    vars(random)['seed'] = generators[0].seed
+    for name in NUMBER_METHODS:
+        vars(generators[0]).pop(name, None)
     generators.extend(unpredictable.values())
 
 
