@@ -51,7 +51,7 @@ func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer 
 // If the revision is already live, this is a placement change. It is then not loaded until the new rules are recorded,
 // because peers do not share its secrets with a node that the old rules exclude.
 func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, archive io.Reader) (probeResult *admin.DeployEvent, err error) {
-	var migrations, pageWarning, memoryWarning string
+	var migrations, pageWarning, randomWarning, memoryWarning string
 	defer func() { probeResult, err = d.withMigrationReport(migrations, fn, probeResult, err) }()
 	err = d.withPendingDeploy(fn, func() (err error) {
 		began := time.Now()
@@ -84,7 +84,7 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		if err := d.replicator.Ensure(ctx, fn.Live, to, ""); err != nil {
 			return err
 		}
-		if err := d.checkSharesNoRandomness(fn.Live); err != nil {
+		if randomWarning, err = d.checkSharesNoRandomness(fn.Live); err != nil {
 			return err
 		}
 		if memoryWarning, err = d.checkStartupFitsIsolation(fn.Live); err != nil {
@@ -102,6 +102,7 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		return nil, err
 	}
 	probeResult = d.withWarning(probeResult, fn.Live.ID, pageWarning)
+	probeResult = d.withWarning(probeResult, fn.Live.ID, randomWarning)
 	probeResult = d.withWarning(probeResult, fn.Live.ID, memoryWarning)
 	return d.withWarning(probeResult, fn.Live.ID, d.replicator.StartWarning(fn.Live.ID)), nil
 }
