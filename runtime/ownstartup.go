@@ -1,9 +1,11 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
@@ -40,11 +42,24 @@ func (r *Runtime) SharedRandomness() map[perigee.RevisionID]string {
 	return modules
 }
 
+// warnOfSharedNumbers names the modules whose results of Math.random are in the image. They are not refused, because a
+// package's harmless label cannot be told from the seed of a generator.
+func (q *invocation) warnOfSharedNumbers() {
+	draws := q.rev.topLevelDraws
+	if len(draws.Modules) == 0 || draws.Secure || q.rev.keepsInstances() {
+		return
+	}
+
+	modules := cmp.Or(strings.Trim(strings.Join(draws.Modules, ", "), ", "), "the program")
+	q.addStartupWarnings([]string{"Math.random is called while loading " + modules + ", so a generator that it seeds repeats its IDs in every request: " +
+		`create the generator in the handler, or set isolation = "shared", or "image" if all requests may share the numbers`})
+}
+
 // needsOwnStartup reports whether the instance must not start from the revision's image.
 func (q *invocation) needsOwnStartup() bool {
 	draws := q.rev.topLevelDraws
 	if q.rev.keepsInstances() && q.rev.command == nil { // A command has an image of its own.
-		return draws.Any && !q.instance.Used()
+		return len(draws.Modules) > 0 && !q.instance.Used()
 	}
 	return draws.Secure && q.resident != nil && q.resident.object != nil
 }

@@ -218,6 +218,7 @@ func (q *invocation) checkProgramRandomness() error {
 		q.addStartupWarnings([]string{warning})
 	}
 	q.rev.topLevelDraws = startup.TopLevel
+	q.warnOfSharedNumbers()
 	return nil
 }
 

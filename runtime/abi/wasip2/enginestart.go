@@ -2,6 +2,7 @@ package wasip2
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
@@ -33,10 +34,12 @@ type Startup struct {
 
 // TopLevelDraws describes the random values that a program's top-level code has drawn.
 type TopLevelDraws struct {
-	Any    bool
-	Secure bool   // some are not from Math.random, with which many packages label their private properties
-	Module string // the source file that was running at the first of those, if it is known
+	Modules []string // the first source files that were running at a draw; "" stands for unknown ones
+	Secure  bool     // some are not from Math.random, with which many packages label their private properties
+	Module  string   // the source file that was running at the first of those, if it is known
 }
+
+const maxDrawingModules = 8
 
 // Startup returns the startup properties that the program has reported so far.
 func (c *Call) Startup() Startup {
@@ -100,7 +103,11 @@ func addStartWarning(c *Call, call *hostcall.Call) (any, error) {
 func (c *Call) recordRandomUse() {
 	c.Draws.Others++
 	c.usedRandom = true
-	c.startup.TopLevel.Any = c.startup.TopLevel.Any || c.inTopLevel
+
+	draws, module := &c.startup.TopLevel, c.startup.PendingModule
+	if c.inTopLevel && len(draws.Modules) < maxDrawingModules && !slices.Contains(draws.Modules, module) {
+		draws.Modules = append(draws.Modules, module)
+	}
 }
 
 // recordSecureDraw records a draw of bytes. Math.random takes a number instead.
