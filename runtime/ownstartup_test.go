@@ -107,14 +107,14 @@ func TestObjectsDrawTheirOwnRandomBytes(t *testing.T) {
 	}
 }
 
-func TestOnlyUUIDsOfPythonPackagesCountAsLabels(t *testing.T) {
+func TestOnlyUUIDsAndProbesOfPythonPackagesAreAccepted(t *testing.T) {
 	e := enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
-	for value, shared := range map[string]bool{"uuid.uuid4()": false, "os.urandom(16)": true} {
+	for value, shared := range map[string]bool{"uuid.uuid4()": false, "os.urandom(1)": false, "os.urandom(16)": true, "secrets.choice('ab')": true} {
 		dir := t.TempDir()
 		if err := os.CopyFS(dir, fstest.MapFS{
 			"app.py":      {Data: []byte("import keys\ndef handler(request): return ''")},
-			"lib/keys.py": {Data: []byte("import os, uuid\nkey = " + value)},
+			"lib/keys.py": {Data: []byte("import os, secrets, uuid\nkey = " + value)},
 		}); err != nil {
 			t.Fatal(err)
 		}

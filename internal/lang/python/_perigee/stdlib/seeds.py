@@ -39,11 +39,12 @@ class Draw(NamedTuple):
     module: str
     callers: tuple[str, ...]  # FILE:LINE, innermost first
     is_uuid: bool = False
+    is_probe: bool = False  # a direct call for one byte, with which passlib tests that os.urandom works
 
     @property
-    def is_label(self) -> bool:
+    def is_harmless(self) -> bool:
         """Packages name their private keys with UUIDs, as OpenTelemetry does in FastAPI. Pools and secrets take plain bytes."""
-        return self.is_uuid and self.callers[0].startswith('lib/')
+        return (self.is_uuid or self.is_probe) and self.callers[0].startswith('lib/')
 
 
 draws: set[Draw] | None = set()  # the draws since the last call of take_draws; None after startup
@@ -99,13 +100,13 @@ def tracking_urandom(size: int, /) -> bytes:
     value = original_urandom(size)
     if draws is not None:
         frame: FrameType | None = sys._getframe(1)
-        is_uuid = sys._getframe(1).f_globals.get('__name__') == 'uuid'
+        caller = sys._getframe(1).f_globals.get('__name__')
         while frame and frame.f_globals.get('__name__') in RANDOM_MODULES:
             frame = frame.f_back
         if frame and not frame.f_code.co_filename.startswith(('<python>', '<perigee>')):
             stack = itertools.islice(traceback.walk_stack(frame), CALLERS)
             callers = tuple(f'{f.f_code.co_filename}:{line}' for f, line in stack if not f.f_code.co_filename.startswith('<perigee>'))
-            draws.add(draw := Draw(frame.f_globals.get('__name__', ''), callers, is_uuid))
+            draws.add(draw := Draw(frame.f_globals.get('__name__', ''), callers, caller == 'uuid', size == 1 and caller not in RANDOM_MODULES))
             if drawn_values is not None and size >= MIN_SEARCHED_BYTES and draw.module not in fork.aware_modules:
                 drawn_values[value[:survivors.PREFIX_BYTES][::-1]] = draw
     return value
@@ -148,7 +149,7 @@ def report_kept_values(path: str, unrepeated: set[Draw]) -> None:
 
 def report_shared_values() -> None:
     """Tells the host if top-level code has drawn random values."""
-    if taken := [draw for draw in take_draws() if not draw.is_label]:
+    if taken := [draw for draw in take_draws() if not draw.is_harmless]:
         # The host attributes a draw within this phase to the top-level code of the module.
         host.call('start.phase', 'runtime')
         host.call('start.module', min(draw.callers[0] for draw in taken))
