@@ -27,6 +27,14 @@ const (
 	zoneBuffersOffset             = 48 // the counter of the memory that they own
 	zoneBufferLimitOffset         = 60
 
+	blobClassAddress  = 2164568
+	fileClassAddress  = 2165600
+	classFlagsOffset  = 4
+	classHooksOffset  = 8
+	classHasFinalizer = 1 << 23
+	blobClassFlags    = 4<<8 | classHasFinalizer // with the number of slots
+	fileClassFlags    = 6 << 8
+
 	maxZones = 8 // A program needs fewer.
 
 	noReason           = 99
@@ -121,6 +129,16 @@ func (h guestHeap) requestCollection() {
 	interrupts := h.word(engineContextAddress) + contextInterruptsOffset
 	h.setWord(runtime+runtimeCollectionReasonOffset, reasonBuffers)
 	h.setWord(interrupts, h.word(interrupts)|interruptToCollect)
+}
+
+// addFileFinalizer gives the engine's class File the finalizer of Blob, whose layout it extends. Without one, the contents of
+// a File are never freed. It must precede the first File.
+func (h guestHeap) addFileFinalizer() {
+	if h.word(blobClassAddress+classFlagsOffset) != blobClassFlags || h.word(fileClassAddress+classFlagsOffset) != fileClassFlags {
+		return
+	}
+	h.setWord(fileClassAddress+classFlagsOffset, fileClassFlags|classHasFinalizer)
+	h.setWord(fileClassAddress+classHooksOffset, h.word(blobClassAddress+classHooksOffset))
 }
 
 // limitNursery sets the size up to which the nursery grows to a share of room, but to no more than limit.

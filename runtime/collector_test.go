@@ -32,6 +32,12 @@ func TestJavaScriptGarbageDoesNotExhaustMemory(t *testing.T) {
 			blobs: () => churn(40, 300, () => new Blob([buffer()])),
 			unreadBlobs: (part = buffer()) => churn(40, 400, () => new Blob([part])),
 			unreadFiles: (part = buffer(8)) => churn(40, 50, () => new File([part], 'a')),
+			async forms() {
+				const form = new FormData();
+				form.append('a', new Blob([buffer()]));
+				for (let i = 0; i < 200; i++) new FormData().append('a', new File([form.get('a')], 'a'));
+				return new Uint8Array(await form.get('a').arrayBuffer()).at(-1) === 1;
+			},
 			blobClasses() {
 				class Upload extends File {}
 				const upload = new Upload(['ab'], 'a'), part = upload.slice(1);
@@ -47,7 +53,7 @@ func TestJavaScriptGarbageDoesNotExhaustMemory(t *testing.T) {
 		};`, perigee.Limits{})
 	for _, name := range []string{
 		"buffers", "nearlyFull", "largeBuffers", "strings", "keys", "objects", "arrays",
-		"blobs", "unreadBlobs", "unreadFiles", "blobClasses", "afterFailure",
+		"blobs", "unreadBlobs", "unreadFiles", "forms", "blobClasses", "afterFailure",
 	} {
 		w, _, err := invoke(t, r, "js", get("/"+name))
 		if err != nil || w.Body.String() != "true" {

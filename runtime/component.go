@@ -218,6 +218,8 @@ func startComponent(ctx context.Context, q *invocation) error {
 		config.SkipWarmUp, config.DiscardedPreload = true, skipAllPreloading
 	}
 	if q.rev.runsJavaScript {
+		guestHeap(q.memory()).addFileFinalizer()
+
 		// The JavaScript engine reads the list of its imports from the environment. Programs get theirs from a file.
 		config.Input = "-i /app/init.js " + engineArguments
 		config.Env = map[string]string{"IMPORT_CNT": "1", "IMPORT0_NAME": "call", "IMPORT0_ARGCNT": "3"}
