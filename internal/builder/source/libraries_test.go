@@ -147,7 +147,7 @@ func TestWarningsApplyToSourceBundledAndMinifiedCode(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, want := range []string{"Hono matches none", "Next.js matches none", "build of bcryptjs", "Argon2", sessionsLostWarning, broadcastWarning} {
-			if !strings.Contains(strings.Join(p.Notes, "\n"), want) {
+			if !strings.Contains(strings.Join(append(p.Notes, p.MemoryStores...), "\n"), want) {
 				t.Errorf("no warning with %q for\n%s", want, text)
 			}
 		}
