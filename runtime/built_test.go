@@ -77,11 +77,12 @@ func TestBuiltComponentPassesNoPartForTheWhole(t *testing.T) {
 			if (fails) throw new Error('the source has failed');
 		}
 		export default async ({ url }) => {
-			if (!url.endsWith('/gzip')) return new Response(ReadableStream.from(parts(url.endsWith('/fails'))));
-			const whole = await through('hello '.repeat(100), new CompressionStream('gzip'));
+			const format = /gzip$|deflate$/.exec(url)?.[0];
+			if (!format) return new Response(ReadableStream.from(parts(url.endsWith('/fails'))));
+			const whole = await through('hello '.repeat(100), new CompressionStream(format));
 			const accepted = [];
 			for (let end = 0; end <= whole.length; end++) {
-				await through(whole.slice(0, end), new DecompressionStream('gzip')).then(() => accepted.push(whole.length - end), () => {});
+				await through(whole.slice(0, end), new DecompressionStream(format)).then(() => accepted.push(whole.length - end), () => {});
 			}
 			return new Response(accepted.join());
 		};`, source.Options{})
@@ -92,7 +93,7 @@ func TestBuiltComponentPassesNoPartForTheWhole(t *testing.T) {
 
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	load(t, r, "built", wasm, perigee.Limits{Fuel: 1e11})
-	for path, want := range map[string]string{"/gzip": "0", "/ends": "\x00\x00\x00"} {
+	for path, want := range map[string]string{"/gzip": "0", "/deflate": "0", "/ends": "\x00\x00\x00"} {
 		if w, _, err := invoke(t, r, "built", get(path)); err != nil || w.Body.String() != want {
 			t.Errorf("%s: got %q, %v, want %q", path, w.Body, err, want)
 		}

@@ -1,9 +1,9 @@
 // The transport of a component made by `perigee build`. It uses wasi:http through the engine, which cannot cancel
 // a request. Request bodies are buffered.
 import { state } from '../web/define.ts';
-import { GzipTrailer } from '../web/gzip-trailer.ts';
 import { HeaderList, Headers } from '../web/headers.ts';
 import { isSource, readAll, readText, streamSource, toStream, type Source } from '../web/source.ts';
+import { Trailer } from '../web/trailer.ts';
 import { logException } from './console.ts';
 import { engineFetch, EngineResponse, EngineStream, instance } from './engine.ts';
 import { decodeHeader, encodeHeader } from './header-text.ts';
@@ -48,7 +48,7 @@ function trappingOnFailure(body: Source): Source {
 }
 
 function gunzip(compressed: Source): Source {
-  const trailer = new GzipTrailer();
+  const trailer = new Trailer('gzip');
   const read: Source['read'] = async () => {
     const chunk = await compressed.read();
     if (chunk) trailer.noteInput(chunk);

@@ -3,8 +3,8 @@
 import './streams.ts';
 import { hasHost, isBytes } from '../host.ts';
 import { defineInterfaces } from './define.ts';
-import { GzipTrailer } from './gzip-trailer.ts';
 import { streamSource, toStream } from './source.ts';
+import { Trailer } from './trailer.ts';
 
 function adapt(EngineCodec: typeof CompressionStream) {
   const decompresses = EngineCodec === DecompressionStream;
@@ -15,7 +15,7 @@ function adapt(EngineCodec: typeof CompressionStream) {
     constructor(format: CompressionFormat) {
       const codec = new EngineCodec(format);
       const writer = codec.writable.getWriter();
-      const trailer = decompresses && format === 'gzip' ? new GzipTrailer() : undefined;
+      const trailer = decompresses && (format === 'gzip' || format === 'deflate') ? new Trailer(format) : undefined;
       const write = (chunk: BufferSource): Promise<void> => {
         if (isBytes(chunk)) trailer?.noteInput(chunk);
         return writer.write(chunk);
