@@ -161,11 +161,11 @@ export abstract class OutgoingMessage extends Stream {
     send(this, chunk || '', encoding as BufferEncoding | undefined, true);
     this.finished = true;
     if (callback) this.once('finish', callback);
-    queueMicrotask(() => {
+    process.nextTick(() => {
       drain(this);
       this.writableFinished = true;
       this.emit('prefinish');
-      if (this[observer]) queueMicrotask(() => close(this));
+      if (this[observer]) process.nextTick(close, this);
       this.emit('finish');
     });
     return this;

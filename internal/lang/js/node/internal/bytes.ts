@@ -27,6 +27,13 @@ export function integer(value: unknown, name: string, min = 0, max = 2 ** 31 - 1
   throw codedError('ERR_OUT_OF_RANGE', `The value of "${name}" is out of range. It must be an integer >= ${min} && <= ${max}. Received ${value}`);
 }
 
+type Later = (...args: unknown[]) => void;
+
+/** Stands for a task of Node.js: the tick of a job follows the caller's ticks and jobs, and its own ticks precede its jobs. */
+function callLater(callback: Later, ...args: unknown[]): void {
+  queueMicrotask(() => process.nextTick(callback, ...args));
+}
+
 /** Returns the variant of a function that takes a callback as its last argument. As in Node.js, invalid arguments throw. */
 export function withCallback(run: (...args: never[]) => unknown): (...args: unknown[]) => void {
   return (...args) => {
@@ -34,10 +41,10 @@ export function withCallback(run: (...args: never[]) => unknown): (...args: unkn
     if (typeof callback !== 'function') throw invalidType('callback', 'of type function');
     try {
       const result = run(...(args as never[]));
-      queueMicrotask(() => callback(null, result));
+      callLater(callback as Later, null, result);
     } catch (error) {
       if (/^ERR_(INVALID_ARG|OUT_OF_RANGE|CRYPTO_INVALID)/.test((error as { code: string }).code)) throw error;
-      queueMicrotask(() => callback(error));
+      callLater(callback as Later, error);
     }
   };
 }
