@@ -45,14 +45,25 @@ const ticksScript = `
 			await new Promise((resolve) => req.on('close', () => log.push('close')).on('end', resolve).resume());
 			log.push('awaited end');
 		},
+		callback(log) {
+			require('node:zlib').gzip('text', () => mix(log));
+			queueMicrotask(() => log.push('job of caller'));
+		},
 		chain(log) {
 			const next = (n) => (n < 3000 ? process.nextTick(next, n + 1) : log.push(n));
 			queueMicrotask(() => log.push('job'));
 			next(0);
 		},
 	};
+	function watchEnd(res) {
+		const log = [];
+		res.on('finish', () => log.push('finish')).on('close', () => log.push('close')).end();
+		process.nextTick(() => log.push('tick'));
+		queueMicrotask(() => console.log(log.join(', ')));
+	}
 	http.createServer((req, res) => {
 		const log = [];
+		if (req.url === '/end') return watchEnd(res);
 		const end = () => setTimeout(() => res.end(log.join(', ')), 5);
 		Promise.resolve(routes[req.url.slice(1)](log, req)).then(end);
 	}).listen(process.env.PORT);`
@@ -64,19 +75,27 @@ func TestTicksRunInTheOrderOfNode(t *testing.T) {
 
 	const afterTask = "tick, tick of tick, job, job of tick, later job, tick of job"
 	for route, want := range map[string]string{
-		"top":     afterTask,
-		"request": afterTask,
-		"timer":   afterTask,
-		"job":     "job, later job, tick, tick of job, tick of tick, job of tick",
-		"stream":  "close, awaited end",
-		"body":    "close, awaited end",
-		"chain":   "3000, job",
+		"top":      afterTask,
+		"request":  afterTask,
+		"timer":    afterTask,
+		"job":      "job, later job, tick, tick of job, tick of tick, job of tick",
+		"stream":   "close, awaited end",
+		"body":     "close, awaited end",
+		"chain":    "3000, job",
+		"callback": "job of caller, " + afterTask,
 	} {
 		w, _, err := invoke(t, r, "f", httptest.NewRequest(http.MethodPost, "/"+route, strings.NewReader("sent")))
 		if err != nil || w.Body.String() != want {
 			t.Errorf("%s: got %q, %v, want %q", route, w.Body, err, want)
 		}
 	}
+}
+
+func TestResponseFinishesAndClosesInTicks(t *testing.T) {
+	f := newResidentFixture(t, 0)
+	f.loadSpec("a", javaScriptSpec(t, ticksScript, source.Options{}))
+	f.expect("a", "", "/end", "")
+	f.awaitLine("finish, tick, close")
 }
 
 // The property test in package lang runs on V8, whose queue of jobs it can only estimate.
@@ -133,5 +152,59 @@ func TestJobsOfAWorkflowKeepTheirFrames(t *testing.T) {
 	w, _, err := invoke(t, r, "f", get("/"))
 	if err != nil || w.Code != http.StatusOK || w.Body.Len() > 0 {
 		t.Errorf("got %d, %v, and another frame after: %s", w.Code, err, w.Body)
+	}
+}
+
+func TestPromiseLibraryOfAWorkflowKeepsTheFrames(t *testing.T) {
+	t.Parallel()
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	spec := javaScriptProjectSpec(t, "app.js", map[string]string{
+		"node_modules/later/index.js": `
+			const reactions = [];
+			function Later() {}
+			Later.prototype.then = function (react) {
+				if (reactions.push(react) === 1) setTimeout(() => reactions.splice(0).forEach((each) => each()));
+			};
+			module.exports = Later;`,
+		"node_modules/p-limit/index.js": `
+			const jobs = [];
+			const enqueue = (fn, resolve) => jobs.push(() => resolve(fn())) === 1 && setTimeout(() => jobs.splice(0).forEach((job) => job()));
+			export default (fn) => new Promise((resolve) => enqueue(fn, resolve));`,
+		"node_modules/p-queue/index.js": `
+			const jobs = [];
+			export default class {
+				async add(fn, options = {}) {
+					return new Promise((resolve) => jobs.push(() => resolve(fn())) === 1 && setTimeout(() => jobs.splice(0).forEach((job) => job())));
+				}
+			}`,
+		"app.js": `
+			import { WorkflowEntrypoint } from 'cloudflare:workers';
+			import { asyncContext, runInFrame } from 'perigee:js/runtime/async-context.ts';
+			import { followJobs } from 'perigee:js/workflows/scope.ts';
+			import Later from 'later';
+			import limit from 'p-limit';
+			import Queue from 'p-queue';
+
+			export class Flow extends WorkflowEntrypoint {}
+
+			const owner = () => asyncContext.frame?.get(Flow) ?? 'run';
+			async function branch() {
+				const inReaction = await new Promise((resolve) => new Later().then(() => resolve(owner())));
+				await new Later();
+				return [inReaction, owner(), await limit(owner), await new Queue().add(owner)].join('/');
+			}
+			export default async () => {
+				followJobs();
+				const callbacks = ['a', 'b'].map((name) => runInFrame(new Map([[Flow, name]]), branch, undefined, []));
+				return new Response((await Promise.all([...callbacks, branch()])).join());
+			};`,
+	}, source.Options{})
+	if err := r.Load(t.Context(), "f", spec); err != nil {
+		t.Fatal(err)
+	}
+
+	w, _, err := invoke(t, r, "f", get("/"))
+	if want := "a/a/a/a,b/b/b/b,run/run/run/run"; err != nil || w.Body.String() != want {
+		t.Errorf("got %q, %v, want %q", w.Body, err, want)
 	}
 }

@@ -41,6 +41,10 @@ func TestWorkflowGoesOnAfterASleepThatAFinishedCallbackBegan(t *testing.T) {
 	checkWorkflows(t, "abandoned", *library)
 }
 
+func TestWorkflowTellsApartCallbacksThatUseAPromiseLibrary(t *testing.T) {
+	checkWorkflows(t, "library", *library)
+}
+
 // checkWorkflows runs a property of testdata/replay/replay.ts on Node.js.
 func checkWorkflows(t *testing.T, property, previousCommit string) {
 	need.Toolchain(t, "node")

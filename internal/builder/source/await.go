@@ -88,3 +88,33 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 	code = emptyAsyncPlaceholderPattern.ReplaceAllFunc(code, unmaskEmptyAsyncFunc)
 	return append(code, "await perigeeStarted[0];\n"...), r.Map, nil
 }
+
+// promiseLibrariesModule defines the functions that promiseLibraryEdits insert. A program with a Workflow has it.
+const promiseLibrariesModule = "js/workflows/libraries.ts"
+
+// promiseLibraryEdits find where a package takes a function to call it later. They leave the project's own files alone,
+// whose templates may hold such code for browsers. restoreNames may have put spaces after a name.
+var promiseLibraryEdits = []struct {
+	path, marker string // a module's path and text must contain these
+	pattern      *regexp.Regexp
+	replacement  string
+}{
+	{"node_modules/", ".prototype.then = ", regexp.MustCompile(`(?m)^( *)([\w$]+ *\.prototype)\.then = `), "${1}perigeeBindThen($2).then = "},
+	{"node_modules/p-limit/", "enqueue", regexp.MustCompile(`\b(enqueue\d* *)\(([\w$]+) *, resolve`), "$1(perigeeBindJob($2), resolve"},
+	{"node_modules/p-queue/", "async add(", regexp.MustCompile(`async add\(([\w$]+) *, options\d* *= \{\}\) \{`), "$0 $1 = perigeeBindJob($1);"},
+}
+
+// bindPromiseLibraries makes packages call each such function in the async context in which they have taken it.
+func bindPromiseLibraries(script []byte) []byte {
+	moduleStart := []byte("\n// ")
+	modules := bytes.Split(script, moduleStart)
+	for i, module := range modules {
+		path, _, _ := bytes.Cut(module, []byte("\n"))
+		for _, edit := range promiseLibraryEdits {
+			if bytes.Contains(path, []byte(edit.path)) && bytes.Contains(module, []byte(edit.marker)) {
+				modules[i] = edit.pattern.ReplaceAll(modules[i], []byte(edit.replacement))
+			}
+		}
+	}
+	return bytes.Join(modules, moduleStart)
+}

@@ -128,6 +128,7 @@ func TestSetOfPolyfillsBundledOnDemandMatchesExpectedList(t *testing.T) {
 		"js/web/timeout.ts",                       // changes the result of setTimeout
 		"js/web/webassembly.ts",                   // the bundler generates its word
 		"js/web/websocket.ts",                     // needs the mailbox
+		"js/workflows/libraries.ts",               // slows down promise libraries
 	}
 	if got := slices.Sorted(maps.Keys(optionalModules())); !slices.Equal(got, want) {
 		t.Errorf("optional modules: %q, want %q", got, want)

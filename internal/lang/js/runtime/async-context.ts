@@ -22,3 +22,12 @@ export function bindFrame<A extends unknown[], R>(callback: (...args: A) => R): 
     return runInFrame(frame, callback, this, args);
   };
 }
+
+/** The object of a Workflow follows each await and then, except the next one of this promise (workflows/scope.ts). */
+export const following: { isOn: boolean; exempt: unknown } = { isOn: false, exempt: undefined };
+
+/** Saves the cost of following a promise whose reaction can run in any frame. It gets the one in which the promise is settled. */
+export function unfollowed<T>(promise: T): T {
+  if (following.isOn) following.exempt = promise;
+  return promise;
+}

@@ -4,6 +4,7 @@ import { inheritNothing } from '../web/define.ts';
 import { HeaderList } from '../web/headers.ts';
 import { now } from '../web/performance.ts';
 import { free, ignore, readText, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { unfollowed } from './async-context.ts';
 import { engineSetTimeout, instance } from './engine.ts';
 import type { Incoming, Outgoing } from './transport.ts';
 
@@ -305,7 +306,7 @@ export abstract class Exchange implements Source {
 
   /** Waits for an event of the host, or until the exchange is closed. */
   private wait(event: string, when = whenReady): Promise<void> {
-    return new Promise((resolve) => {
+    const ended = new Promise<void>((resolve) => {
       if (this.closed) return resolve();
       const end = (): void => {
         stop();
@@ -317,6 +318,7 @@ export abstract class Exchange implements Source {
       }, event, this.handle);
       this.waits.push(end);
     });
+    return unfollowed(ended);
   }
 
   private async sendBody(source: Source): Promise<void> {

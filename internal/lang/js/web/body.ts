@@ -1,5 +1,6 @@
 // The methods that Request and Response share (https://fetch.spec.whatwg.org/#body-mixin).
 import { decodeText } from '../host.ts';
+import { unfollowed } from '../runtime/async-context.ts';
 import type { Content } from './content.ts';
 import { state } from './define.ts';
 import type { Headers } from './headers.ts';
@@ -44,10 +45,14 @@ export abstract class Body {
   }
 }
 
-async function consume<T>(message: Body, convert: (bytes: Bytes) => T, payload?: Payload): Promise<T> {
+async function consume<T>(message: Body, convert: (bytes: Bytes) => T, convertText?: (text: string) => T): Promise<T> {
+  const payload = message[state].content?.take() ?? '';
+  const text = convertText && textAtHand(payload);
+  if (typeof text === 'string') return convertText!(text);
+
   const caller = message[state].caller ?? currentCaller();
   try {
-    const bytes = await readAll(payload ?? message[state].content?.take() ?? '');
+    const bytes = await unfollowed(readAll(payload));
     const result = convert(bytes);
     if (bytes.length > largeBody && result !== bytes && result !== bytes.buffer) free(bytes);
     return result;
@@ -56,11 +61,14 @@ async function consume<T>(message: Body, convert: (bytes: Bytes) => T, payload?:
   }
 }
 
-async function consumeText<T>(message: Body, convert: (text: string) => T): Promise<T> {
-  const payload = message[state].content?.take() ?? '';
-  if (typeof payload === 'string') return convert((payload[0] === '\ufeff' ? payload.slice(1) : payload).toWellFormed());
-  const text = isSource(payload) ? payload.text?.() : null;
-  return typeof text === 'string' ? convert(text) : await consume(message, (bytes) => convert(decodeText(decoder, bytes)), payload);
+function consumeText<T>(message: Body, convert: (text: string) => T): Promise<T> {
+  return consume(message, (bytes) => convert(decodeText(decoder, bytes)), convert);
+}
+
+/** Returns the content if it needs no reading. */
+function textAtHand(payload: Payload): string | null | undefined {
+  if (typeof payload === 'string') return (payload[0] === '\ufeff' ? payload.slice(1) : payload).toWellFormed();
+  return isSource(payload) ? payload.text?.() : null;
 }
 
 /** Returns a copy of a message's content. The message keeps the other copy. */

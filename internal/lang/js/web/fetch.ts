@@ -1,6 +1,7 @@
 // fetch (https://fetch.spec.whatwg.org/#fetch-method): redirects, integrity and the options that become headers.
 import { hasHost } from '../host.ts';
 import { config } from '../platform/config.ts';
+import { unfollowed } from '../runtime/async-context.ts';
 import { engineTransport } from '../runtime/engine-transport.ts';
 import { instance } from '../runtime/engine.ts';
 import { sendDuringStartup } from '../runtime/startup-transport.ts';
@@ -53,7 +54,8 @@ async function send(input: unknown, init: Init | null, caller: Caller): Promise<
   const upgraded = fetchHooks.upgrade?.(outgoing);
   if (upgraded) return upgraded;
   for (let redirects = 0; ; redirects++) {
-    const { status, statusText, headers: fields, body } = await (instance.event ? (url.startsWith('blob:') ? engineTransport : transport).send(outgoing) : sendDuringStartup(outgoing));
+    const sent = instance.event ? (url.startsWith('blob:') ? engineTransport : transport).send(outgoing) : sendDuringStartup(outgoing);
+    const { status, statusText, headers: fields, body } = await unfollowed(sent);
     const headers = receivedHeaders(fields);
     const location = options.redirect !== 'manual' && isRedirect(status) ? headers.get('location') : null;
     if (location !== null) {

@@ -1,6 +1,7 @@
 // Sources are the runtime's internal byte streams. They cost a fraction of a ReadableStream, which is only created when
 // a program asks for one.
 import { decodeText, isBytes, viewOf } from '../host.ts';
+import { unfollowed } from '../runtime/async-context.ts';
 import { EngineStream } from '../runtime/engine.ts';
 
 export type Bytes = Uint8Array<ArrayBuffer>;
@@ -128,7 +129,7 @@ export async function readAll(payload: Payload): Promise<Bytes> {
   const source = toSource(payload);
   const chunks: Bytes[] = [];
   let size = 0;
-  for (let chunk = await source.read(); chunk; chunk = await source.read()) {
+  for (let chunk; (chunk = await unfollowed(source.read())); ) {
     chunks.push(chunk);
     size += chunk.length;
     const length = size > largeBody ? source.length : undefined;

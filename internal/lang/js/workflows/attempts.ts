@@ -1,9 +1,9 @@
 // The configuration of step.do, and the rules for its attempts.
 import { NonRetryableError } from '../cloudflare/workflows.ts';
-import type { Frame } from '../runtime/async-context.ts';
+import { unfollowed, type Frame } from '../runtime/async-context.ts';
 import { engineClearTimeout, engineSetTimeout } from '../runtime/engine.ts';
 import { milliseconds, namedError, type Failure } from './protocol.ts';
-import { startInFrame, unfollowed } from './scope.ts';
+import { startInFrame } from './scope.ts';
 
 type Duration = number | string;
 type DelayFunction = (input: { ctx: StepContext; error: Error }) => unknown;

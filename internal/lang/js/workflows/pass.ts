@@ -46,7 +46,9 @@ export class Pass {
 
   readonly #run: Run;
   readonly #needsAlarm: () => void;
-  /** The recorded steps by their order. They go before all others. */
+  /** The callbacks that wait to start. They go first. */
+  readonly #starts: (() => void)[] = [];
+  /** The recorded steps by their order. They end before all others. */
   readonly #replays: Turn[] = [];
   /** By the time at which they are due. */
   #waits: Turn[] = [];
@@ -100,6 +102,7 @@ export class Pass {
   end(): void {
     this.over = true;
     this.#cancelCheck();
+    for (const start of this.#starts.splice(0)) start();
     for (const { resolve } of this.#ready.splice(0)) resolve(); // the node counts these steps as running
     this.#endAlarm?.();
   }
@@ -123,6 +126,17 @@ export class Pass {
   /** Resolves in the turn of a step that has ended before. */
   replay(step: Step): Promise<void> {
     return this.#enqueue(this.#replays, step.order!, step);
+  }
+
+  /** Reports whether a callback can start without waiting: no other code is at work, and no other callback is ahead. */
+  mayStart(): boolean {
+    return this.over || (this.#starts.length === 0 && queuedJobs() === 0);
+  }
+
+  /** Resolves in a turn in which a callback can start. */
+  turnToStart(): Promise<void> {
+    this.checkSoon();
+    return new Promise((resolve) => this.#starts.push(resolve));
   }
 
   /** Resolves in a turn in which a running step can end. */
@@ -186,6 +200,12 @@ export class Pass {
   readonly #check = (): void => {
     this.#checkTimer = undefined;
     this.#isCheckImmediate = false;
+
+    const start = this.#starts.shift();
+    if (start) {
+      this.checkSoon();
+      return start();
+    }
 
     const now = Date.now();
     const isPaused = this.pausing && this.running === 0;

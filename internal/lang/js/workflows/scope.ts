@@ -8,8 +8,9 @@
 // - A job that awaits a promise goes on when anybody settles that. Like then, await reads the promise's constructor. The getter puts a
 //   reaction ahead of it that enters its frame, and the next change of the frame puts one behind it that returns to the mark's.
 //
-// While one frame is at work, no mark is needed.
-import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.ts';
+// While one frame is at work, no mark is needed. A promise library may run the reactions of several frames in one job, so a callback
+// starts only when the others have stopped (Pass.turnToStart). libraries.ts covers those that run them in a later task.
+import { asyncContext, following, runInFrame, unfollowed, type Frame } from '../runtime/async-context.ts';
 import { jobs, queuedJobs } from '../runtime/jobs.ts';
 import { define } from '../web/define.ts';
 import type { Step } from './history.ts';
@@ -40,7 +41,6 @@ export const scopeOf = (caller: Frame): Scope | undefined => caller?.get(Scope) 
 
 const { then, constructor } = Promise.prototype;
 const settled = Promise.resolve();
-let isFollowing = false;
 
 let frame: Frame;
 /** The frame of the last mark that has run. */
@@ -48,29 +48,22 @@ let marked: Frame;
 let queuedMarks = 0;
 /** The promises that have got a reaction since the frame last changed, and have not settled. */
 const awaited = new Set<Promise<unknown>>();
-let exempt: unknown;
-
-/** Saves the cost of following the next await or then of a promise. Its reaction gets the frame in which the promise is settled. */
-export function unfollowed<T>(promise: T): T {
-  exempt = promise;
-  return promise;
-}
 
 /** Changes the frame for the rest of a job. No other job may be queued, which is so in the turn of a step. */
 export function takeFrame(next: Frame): void {
-  if (isFollowing && next !== frame) changeFrame(next, false);
+  if (following.isOn && next !== frame) changeFrame(next, false);
 }
 
 /** Is like runInFrame, but may stay in the frame, which needs no marks. No code of the program may be on the stack. */
 export function startInFrame<T>(next: Frame, start: () => T): T {
-  if (!isFollowing || queuedJobs() > 0) return runInFrame(next, start, undefined, []);
+  if (!following.isOn || queuedJobs() > 0) return runInFrame(next, start, undefined, []);
   takeFrame(next);
   return start();
 }
 
 export function followJobs(): void {
-  if (isFollowing || 'perigeeBindThenable' in globalThis) return;
-  isFollowing = true;
+  if (following.isOn || 'perigeeBindThenable' in globalThis) return;
+  following.isOn = true;
 
   frame = marked = asyncContext.frame;
   Object.defineProperty(asyncContext, 'frame', {
@@ -90,7 +83,7 @@ export function followJobs(): void {
   define(Promise.prototype, {
     then(this: Promise<unknown>, onFulfilled: () => unknown, onRejected: () => unknown) {
       if (Object.getPrototypeOf(this) !== Promise.prototype) { // a subclass hides the getter
-        exempt = undefined;
+        following.exempt = undefined;
         follow.call(this);
       }
       return then.call(this, onFulfilled, onRejected);
@@ -99,8 +92,8 @@ export function followJobs(): void {
 }
 
 function follow(this: Promise<unknown>): unknown {
-  if (this === exempt) {
-    exempt = undefined;
+  if (this === following.exempt) {
+    following.exempt = undefined;
     return constructor;
   }
 
@@ -126,16 +119,16 @@ function returnToMark(): void {
 
 function changeFrame(next: Frame, needsMark: boolean): void {
   frame = next;
-  exempt = undefined;
+  following.exempt = undefined;
   if (awaited.size > 0) {
-    awaited.forEach((promise) => void then.call((exempt = promise), returnToMark, returnToMark));
+    awaited.forEach((promise) => void then.call(unfollowed(promise), returnToMark, returnToMark));
     awaited.clear();
   }
   if (!needsMark) return void (marked = next);
 
   queuedMarks++;
   jobs.repeating++;
-  void then.call((exempt = settled), () => {
+  void then.call(unfollowed(settled), () => {
     queuedMarks--;
     jobs.repeating--;
     marked = next;

@@ -3,14 +3,14 @@
 // A step inside another belongs to the outer step, whose next attempt finds its record. It goes on only while an attempt is running.
 import { NonRetryableError } from '../cloudflare/workflows.ts';
 import { decode, encode } from '../platform/clone.ts';
-import { asyncContext, type Frame } from '../runtime/async-context.ts';
+import { asyncContext, unfollowed, type Frame } from '../runtime/async-context.ts';
 import { completeConfig, errorOf, failureOf, fatalError, isRetryable, retryDelay, stepContext, timeoutError, timeoutOf, withTimeout, type StepConfig, type StepContext } from './attempts.ts';
 import { oldestEvent, outermost, readResult, readStep, remove, setResult, withoutOutcome, writeRun, writeStep, type Attempt, type Run, type Step } from './history.ts';
 import { crashIfOutOfMemory } from './memory.ts';
 import { Numbering } from './numbering.ts';
 import { checkpoint, forever, renew, type Pass } from './pass.ts';
 import { encodeValue, milliseconds, namedError, unsupported, type StepType } from './protocol.ts';
-import { followJobs, Scope, scopeOf, takeFrame, unfollowed } from './scope.ts';
+import { followJobs, Scope, scopeOf, takeFrame } from './scope.ts';
 
 type Callback = (ctx: StepContext) => unknown;
 type StepOptions = { rollback?: unknown } | undefined;
@@ -20,6 +20,7 @@ const controlCharacter = /[^ -\uffff]/;
 const maxWait = milliseconds('5 years');
 /** This many interruptions in a row count as a failed attempt, so that a step that takes its node down comes to an end. */
 const interruptionsPerAttempt = 5;
+const maxRoundsToStart = 3;
 const keptAttempts = 10;
 const maxAttemptMessage = 300;
 /** Each pass has a range of its own for Step.order, so that the end of a step need not store a counter. */
@@ -244,7 +245,11 @@ export class Steps {
         this.#save(step);
         renew(); // commits that record together with the result of the previous step
 
-        await undefined; // by then, the caller has usually stopped, and the callback's frame is the only one at work
+        // The caller usually stops within a few jobs, which are cheaper than a turn.
+        let rounds = 0;
+        do await undefined;
+        while (!pass.mayStart() && pass.running === 1 && ++rounds < maxRoundsToStart);
+        if (!pass.mayStart()) await unfollowed(pass.turnToStart());
         if (pass.running > 1) renew(); // the callbacks that were called together have started since
         const value = await unfollowed(withTimeout(scope.frame, callback, ctx, timeoutOf(config)));
         scope.over = true;

@@ -148,6 +148,35 @@ const properties: Record<string, (seed: number) => Promise<void>> = {
     expectSame('the instance has not completed', effects, ['{"status":"complete"}']);
   },
 
+  /** Like a promise library, later runs the reactions of all its callers in one job. */
+  async library(seed) {
+    const random = seeded(seed);
+    const reactions: (() => void)[] = [];
+    function drain(): void {
+      for (const react of reactions) react();
+      reactions.length = 0;
+    }
+    function later(hops: number, react: () => void): void {
+      if (reactions.push(hops > 0 ? () => later(hops - 1, react) : react) === 1) void Promise.resolve().then(drain);
+    }
+
+    const names = ['a', 'b', 'c'];
+    const ran: string[] = [];
+    const results: string[] = [];
+    const program: Program = async (step) => {
+      const callback = (name: string) => async ({ attempt }: { attempt: number }): Promise<string> => {
+        const inner = (): Promise<string> => step.do('inner', {}, async () => (ran.push(name), name));
+        const result = await new Promise<string>((resolve) => later(random(3), () => resolve(inner())));
+        if (attempt === 1) throw new Error('once more');
+        return result;
+      };
+      results.push(...(await Promise.all(names.map((name) => step.do(name, {}, callback(name))))));
+    };
+    await execute(seed, program, Present, () => false);
+    expectSame('steps have got wrong results', results, names);
+    expectSame('the effects differ', [ran.sort().join()], [names.join()]);
+  },
+
   /** The names are the labels, so the effects tell which steps have run. */
   async restart(seed) {
     const random = seeded(seed);
