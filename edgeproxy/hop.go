@@ -164,6 +164,12 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	}
 	w.mayCompress = !p.cfg.DisableCompression
 
+	if m.triggerKind != "" {
+		var end func()
+		ctx, end = p.withHandback(ctx, &fn.Live.Manifest)
+		defer end()
+	}
+
 	// For a WebSocket, the timeout covers only the handshake. For other requests, activity extends it.
 	switch {
 	case m.upgradeProtocol != "":
@@ -248,6 +254,10 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 		hop   *perigee.HopError
 		guest *GuestError
 	)
+
+	if errors.Is(context.Cause(ctx), errHandedBack) {
+		err = &perigee.HopError{Node: p.cfg.Self, Code: perigee.RefusedDraining}
+	}
 
 	// One invalid trailer of the function would make the link drop all, and the response would look complete.
 	clear(w.Header())

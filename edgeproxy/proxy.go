@@ -47,6 +47,9 @@ type Proxy struct {
 	lifetimeCtx         context.Context      // canceled when Run returns, which closes passthrough connections
 	cancelLifetime      context.CancelFunc
 
+	drainBegan, drainTimedOut context.Context // canceled by Drain
+	beginDrain, timeOutDrain  context.CancelFunc
+
 	clientRequestGate drainGate // tracks client requests in progress
 	peerRequestGate   drainGate // tracks requests that other nodes forwarded here
 	passthroughGate   drainGate // tracks TLS connections that this node passes through to other gateways
@@ -96,6 +99,8 @@ func New(cfg Config) (*Proxy, error) {
 
 	p.rejectionLog = conn.NewRefusals(p.log, p.metrics.refusedConns.Inc)
 	p.lifetimeCtx, p.cancelLifetime = context.WithCancel(context.Background())
+	p.drainBegan, p.beginDrain = context.WithCancel(context.Background())
+	p.drainTimedOut, p.timeOutDrain = context.WithCancel(context.Background())
 	if cfg.HTTPS != "" || cfg.OnHTTPS != nil {
 		p.certs = newCertManager(&p.cfg, func(host string) bool {
 			_, ok := p.mayTerminateTLS(p.cfg.View(), host)
@@ -262,6 +267,7 @@ func (p *Proxy) waitForHandlers() error {
 // is canceled before all requests finish. Run continues until its own context is canceled.
 func (p *Proxy) Drain(ctx context.Context) error {
 	p.draining.Store(true)
+	p.beginDrain()
 	p.tunnels.closeAllGracefully()
 	p.peerRequestGate.close()
 	var group errgroup.Group
@@ -295,6 +301,7 @@ func (p *Proxy) Drain(ctx context.Context) error {
 		err = errors.Join(p.clientRequestGate.wait(ctx), p.peerRequestGate.wait(ctx), p.passthroughGate.wait(ctx))
 	}
 	if err != nil {
+		p.timeOutDrain()
 		return fmt.Errorf("drain: %w", err)
 	}
 	return nil

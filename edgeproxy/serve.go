@@ -331,6 +331,10 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 	limit := time.Duration(v.fn.Live.Manifest.Limits.Timeout)
 	if v.isTrigger() {
 		limit = v.triggerTimeout()
+
+		var end func()
+		ctx, end = v.proxy.withHandback(ctx, &v.fn.Live.Manifest)
+		defer end()
 	}
 	if limit > 0 && v.isSignedURL() { // a limit for the function's code must not end a transfer that pauses
 		limit = max(limit, v.proxy.cfg.StallTimeout)

@@ -108,6 +108,8 @@ func errorResponseFor(err error, fn *perigee.Function) errorResponse {
 		return errorResponseForRefusal(refusal.Refusal, fn)
 	case errors.As(err, &guest):
 		return errorResponseForGuest(guest, fn)
+	case errors.Is(err, errHandedBack):
+		return errorResponseForHop(&perigee.HopError{Code: perigee.RefusedDraining}, fn)
 	case errors.Is(err, errOnlyIfCached):
 		return errorResponse{
 			status:     http.StatusGatewayTimeout,

@@ -1,12 +1,8 @@
 package worker
 
 import (
-	"context"
-	"errors"
 	"net/http"
-	"time"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 )
 
@@ -30,29 +26,4 @@ func (l *Local) refusesJob(h *localRevision, w http.ResponseWriter, r *http.Requ
 	signalAccepted(w)
 	http.Error(w, closedPathMessage, http.StatusForbidden)
 	return true
-}
-
-var errNodeStopping = errors.New("the node is stopping")
-
-// invokeJob runs the request of a trigger that may wait for jobs.MaxWait. A node that stops allows it only the default timeout,
-// and then refuses it, so that it is repeated without counting as a failure.
-//
-//go:noinline
-func (l *Local) invokeJob(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	overdue := time.AfterFunc(time.Duration(perigee.DefaultTimeout), func() {
-		select {
-		case <-l.replicator.servingCtx.Done():
-			cancel(errNodeStopping)
-		case <-ctx.Done():
-		}
-	})
-	defer overdue.Stop()
-
-	res, err := l.invoke(ctx, fn, rev, w, r, nil)
-	if err != nil && errors.Is(context.Cause(ctx), errNodeStopping) {
-		err = &perigee.HopError{Node: l.replicator.self().ID, Code: perigee.RefusedDraining}
-	}
-	return res, err
 }

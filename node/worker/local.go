@@ -56,9 +56,6 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if defaults.SharesInstance(&fn.Live.Manifest) {
 		rev = l.replicator.singleRevision(fn.Name, rev)
 	}
-	if r.Header.Get(edgeproxy.HeaderTrigger) != "" && defaults.IsPatient(&fn.Live.Manifest) {
-		return l.invokeJob(ctx, fn, rev, w, r)
-	}
 	other := l.otherRevisionFile(ctx, fn.Name, rev, w, r)
 	res, err := l.invoke(ctx, fn, rev, w, r, other)
 	if other != nil && other.found {

@@ -77,8 +77,6 @@ type Replicator struct {
 	layerDownloads  *semaphore.Weighted
 	requestRates    requestRates
 	lifetimeCtx     context.Context // canceled by Stop
-	servingCtx      context.Context // canceled by StopResidents
-	endServing      context.CancelFunc
 	cancelLifetime  context.CancelFunc
 
 	// Each queue has a twin for containers, so that a large image or a slow start holds up no WebAssembly function.
@@ -244,7 +242,6 @@ func NewReplicator(cfg Config) *Replicator {
 	r.containerLoads = map[*loadQueue]*loadQueue{r.foregroundLoads: newLoadQueue(minForegroundLoads), r.backgroundLoads: newLoadQueue(minForegroundLoads)}
 	r.dormant = dormantContainers(cfg.Gossip.View(), cfg.Usage, time.Now()) // a restart must not start every container at once
 	r.passes = r.canaries.earlierPasses(cfg.Gossip.View())                  // canary runs that passed before the restart are advertised again
-	r.servingCtx, r.endServing = context.WithCancel(context.Background())
 	r.lifetimeCtx, r.cancelLifetime = context.WithCancel(context.Background())
 
 	r.canaries.onChange, r.canaries.unanswered = r.publishStatus, r.unansweredRequests
