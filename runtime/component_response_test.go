@@ -142,6 +142,24 @@ func TestComponentSendsHeadersWhenItWaitsAndHasATimeoutAfterItsClientLeft(t *tes
 	})
 }
 
+// The next attempt of a canceled trigger must not find it running.
+func TestCanceledTriggerDoesNotRunOnForItsTimeout(t *testing.T) {
+	const timeout = time.Minute
+	spec := runtime.Spec{Patient: true, Limits: perigee.Limits{Timeout: perigee.Duration(timeout)}}
+	inBothWASIVersions(t, spec, []wasmtest.Step{wasmtest.Respond, wasmtest.Sleep}, func(t *testing.T, h *scriptedHandler) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		h.ResponseRecorder, h.onFlush = httptest.NewRecorder(), cancel
+		r := httptest.NewRequest(http.MethodPost, "/", nil)
+		r.Header.Set("Perigee-Trigger", perigee.TriggerQueue)
+
+		usage, err := h.runtime.Invoke(ctx, "script", h, r, nil)
+		if !errors.Is(err, context.Canceled) || usage.Wall > timeout/2 {
+			t.Errorf("it ended after %v: %v", usage.Wall, err)
+		}
+	})
+}
+
 func TestComponentRunsToItsEndAfterItsClientLeft(t *testing.T) {
 	var disconnect context.CancelFunc
 	var finishedCalls atomic.Int32

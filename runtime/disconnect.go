@@ -26,9 +26,10 @@ const watchesClientExport = "perigee_watches_client"
 func (q *invocation) detach(ctx context.Context) (_ context.Context, release func()) {
 	guestCtx, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	l := &backgroundWork{request: ctx, guest: guestCtx, end: end, timeout: q.rev.timeout}
+	isJob := isTrigger(q.exchange.Request)
 	l.client = abi.NewClient(func() {
 		q.scope.NoteInput()
-		l.abandon()
+		l.abandon(isJob)
 	})
 	q.background = l
 	if q.rev.survivesDisconnect {
@@ -52,14 +53,24 @@ func (q *invocation) detach(ctx context.Context) (_ context.Context, release fun
 	}
 }
 
-// maxAbandonedTime applies if limits.timeout is 0, because nothing else would end a handler that ignores the disconnect.
-const maxAbandonedTime = 15 * time.Minute
+const (
+	// maxAbandonedTime applies if limits.timeout is 0, because nothing else would end a handler that ignores the disconnect.
+	maxAbandonedTime = 15 * time.Minute
+
+	// maxAbandonedJobTime applies to a trigger that was canceled. It may be repeated when its lease ends, five seconds later.
+	maxAbandonedJobTime = 3 * time.Second
+)
 
 // abandon starts the timeout of a guest whose client has left.
-func (l *backgroundWork) abandon() {
+func (l *backgroundWork) abandon(isJob bool) {
 	l.startTimeout()
-	if l.timeout == 0 && !l.delivered.Load() {
-		late := time.AfterFunc(maxAbandonedTime, func() { l.end(errDeadline) })
+
+	limit := maxAbandonedTime
+	if isJob {
+		limit = maxAbandonedJobTime
+	}
+	if (isJob || l.timeout == 0) && !l.delivered.Load() {
+		late := time.AfterFunc(limit, func() { l.end(errDeadline) })
 		context.AfterFunc(l.guest, func() { late.Stop() })
 	}
 }
