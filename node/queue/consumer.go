@@ -98,6 +98,8 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 		})
 	}
 
+	c.awaitPreviousPrimary(ctx)
+
 	live, dead := queue.Prefix(c.queueName), queue.Prefix(queue.Dead(c.queueName))
 	from, lastErr, firstScan := uint64(1), "", true
 	var readUpTo <-chan struct{}               // the write notification channel from when the log was last read to its end

@@ -15,10 +15,22 @@ const (
 	firstLeaseDelay    = time.Second // most deliveries end sooner, and cost no write
 	leaseRenewalPeriod = 5 * time.Second
 
+	// A new primary waits this long, so that each delivery of the previous one has stored its result or its lease.
+	takeoverDelay = firstLeaseDelay + time.Second
+
 	// A delivery is canceled this long after it sent its last successful renewal. The rest of the lease is for the cancellation
 	// to reach the function, and for the difference between the nodes' clocks.
 	cancelUnleasedAfter = deliveryLease - 5*time.Second
 )
+
+// awaitPreviousPrimary returns once this node has been the primary for takeoverDelay. The record may still name the previous one.
+func (c *consumer) awaitPreviousPrimary(ctx context.Context) {
+	delay := takeoverDelay
+	if homes := c.cfg.View().Desired.Homes[c.function]; len(homes) > 0 && homes[0].Node == c.cfg.Self {
+		delay = min(delay, time.Until(homes[0].Since.Add(takeoverDelay)))
+	}
+	backoff.Sleep(ctx, delay)
+}
 
 // withLease returns the context of a delivery, which is canceled if another node may repeat it. end reports whether the stored
 // messages may have been postponed. It returns after the last renewal, which would otherwise overwrite the result.

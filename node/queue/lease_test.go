@@ -46,6 +46,28 @@ func TestNextConsumerLeavesARunningDeliveryAlone(t *testing.T) {
 	})
 }
 
+func TestNewPrimaryLeavesADeliveryAloneInItsFirstSecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var job longJob
+		w := newWorld(t, job.serve, perigee.Trigger{Queue: "mail"})
+		r, _ := w.start()
+		sendOne(t, r)
+		time.Sleep(firstLeaseDelay / 10)
+
+		moved := viewOf(perigee.Trigger{Queue: "mail"})
+		moved.Desired.Homes["digest"][0].Since = time.Now()
+		w.mu.Lock()
+		w.view = moved
+		w.mu.Unlock()
+
+		w.start()
+		time.Sleep(time.Hour)
+		if job.started.Load() != 1 || job.finished.Load() != 1 {
+			t.Errorf("%d runs started, and %d finished", job.started.Load(), job.finished.Load())
+		}
+	})
+}
+
 func TestMessageOfAStoppedNodeIsDueWithinItsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var job longJob

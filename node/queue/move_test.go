@@ -59,7 +59,8 @@ func newCluster(t testing.TB, serve http.HandlerFunc, on perigee.Trigger, ids ..
 				return perigee.NodeClaims{ID: from}, ok
 			},
 			Claim: func(_ context.Context, function string, number uint64, standby perigee.NodeID) error {
-				c.claim(function, &perigee.Home{Node: id, Number: number, Standby: standby, Since: time.Now()})
+				since := time.Now().Add(-takeoverDelay) // so that deliveries go on while the primary moves
+				c.claim(function, &perigee.Home{Node: id, Number: number, Standby: standby, Since: since})
 				return nil
 			},
 			Full: func() error { return nil },
