@@ -19,8 +19,13 @@ func (p *Project) raiseLimits(timeout time.Duration, memoryMiB int) {
 		limits.Timeout = perigee.Duration(timeout)
 		limits.RaisedTimeout = true
 	}
+
+	memory := perigee.Bytes(memoryMiB) * perigee.MiB
+	if p.Manifest.Container == nil {
+		memory = min(memory, maxRaisedMemory)
+	}
 	if !p.isWritten("limits.memory") {
-		limits.Memory = max(limits.Memory, min(perigee.Bytes(memoryMiB)*perigee.MiB, maxRaisedMemory))
+		limits.Memory = max(limits.Memory, memory)
 	}
 }
 

@@ -35,6 +35,34 @@ func TestHigherLimitsOfOtherPlatformsApply(t *testing.T) {
 	}
 }
 
+func TestMemoryOfFlyApplies(t *testing.T) {
+	for _, c := range []struct{ machines, manifest, want string }{
+		{"[[vm]]\nmemory = '1gb'", "", "1GiB"},
+		{"[vm]\nmemory = '1.5GB'", "", "1536MiB"},
+		{"[[vm]]\nmemory_mb = 2048", "", "2GiB"},
+		{"[[compute]]\nmemory = 768", "", "768MiB"},
+		{"[[vm]]\nmemory = '2gb'\nprocesses = ['worker']\n[[vm]]\nmemory = '640mb'\nprocesses = ['app']", "", "640MiB"},
+		{"[[vm]]\nmemory = '8gb'", "", "4GiB"},
+		{"[[vm]]\nmemory = '8gb'", "container.image = 'node:24'", "8GiB"},
+		{"[[vm]]\nmemory = '256mb'", "container.image = 'node:24'", "512MiB"},
+		{"[[vm]]\nmemory = '1gb'", "limits.memory = '64MiB'", "64MiB"},
+	} {
+		f := files{
+			"fly.toml":     "[http_service]\ninternal_port = 8080\n" + c.machines,
+			"perigee.toml": "name = 'shop'\n" + c.manifest,
+			"package.json": `{"scripts": {"start": "node server.js"}}`,
+			"server.js":    "require('node:http').createServer((_, response) => response.end()).listen(8080)",
+		}
+		p, err := Load(f.write(t), Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := p.Manifest.Limits.Memory.String(); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
+
 func TestFIFOQueueIsRefused(t *testing.T) {
 	event := func(queue string) string { return "Events: {A: {Type: SQS, Properties: {Queue: " + queue + "}}}" }
 	for _, f := range []files{

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/cluster/command"
@@ -27,6 +29,7 @@ type flyConfig struct {
 		GuestPath string `toml:"guest_path"`
 	}
 	Mounts, Statics, Checks any
+	VM, Compute             any // the same tables under two names
 }
 
 type flyService struct {
@@ -74,6 +77,7 @@ func (c *Config) readFly(dir string) error {
 			c.Processes = append(c.Processes, Command{Line: line, TakesRequests: isPublic})
 		}
 	}
+	c.MemoryMiB = f.memoryMiB(server)
 	c.offerRelease(Line{flyFile, "release_command", f.Deploy.ReleaseCommand})
 	if len(public) > 0 {
 		c.offerHealth(flyFile, f.healthPath(public[0]))
@@ -120,6 +124,31 @@ func flyCommand(value any) string {
 		words = append(words, fmt.Sprint(item))
 	}
 	return command.Join(words)
+}
+
+var flyMemoryPattern = regexp.MustCompile(`^([\d.]+) ?(?:([mg])(?:i?b)?)?$`)
+
+// memoryMiB returns the most memory that a process group's machines declare, or 0.
+func (f flyConfig) memoryMiB(process string) (most int) {
+	for _, item := range slices.Concat(listOf(f.VM), listOf(f.Compute)) {
+		vm, _ := item.(map[string]any)
+		if groups := listOf(vm["processes"]); len(groups) > 0 && !slices.Contains(groups, any(process)) {
+			continue
+		}
+
+		for _, key := range []string{"memory", "memory_mb"} {
+			match := flyMemoryPattern.FindStringSubmatch(strings.ToLower(fmt.Sprint(vm[key])))
+			if match == nil {
+				continue
+			}
+			size, _ := strconv.ParseFloat(match[1], 64) // Fly rejects what is no number
+			if match[2] == "g" {
+				size *= 1024
+			}
+			most = max(most, int(size))
+		}
+	}
+	return most
 }
 
 // healthPath returns the path of the first HTTP check on a service's port, or "".

@@ -24,6 +24,7 @@ type Config struct {
 	Image     *Image    // nil unless the platform runs the server from a container image
 	OtherDirs []string  // the directories below the project that have services of their own, with slashes
 	Volumes   []Volume
+	MemoryMiB int // of the server's machine; 0 = not declared
 
 	PublishDir string // the only directory that a static site publishes, relative to the project; "" = none
 	Dockerfile string // the one that builds the server's image, if it exists; "" = none applies
