@@ -88,7 +88,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		return res, nil
 	}
 
-	if l.refusesJob(h, w, r) {
+	if r = l.passJobGate(h, w, r); r == nil {
 		return res, nil
 	}
 

@@ -64,7 +64,7 @@ func (p *Project) recordJobs() error {
 			m.Jobs.Unprobed = true
 		case !isPrivate:
 			return fmt.Errorf("every visitor would run the %s trigger, because its path is /: set private = true at the top of perigee.toml, "+
-				"or give the trigger a path of its own, such as path = \"/job\"", t.Kind())
+				"or give the trigger a path of its own, such as path = \"/job\", and run the job only for requests to that path", t.Kind())
 		}
 		if t.Where() == m.Health || slices.Contains(m.WarmPaths(), t.Where()) {
 			return fmt.Errorf("each start would run the %s trigger, because health or warm has its path %s: name another path there", t.Kind(), t.Where())

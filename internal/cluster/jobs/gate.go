@@ -64,7 +64,15 @@ func (g *Gate) close(m *perigee.Manifest, relative string, allowsSafely bool) {
 func (g *Gate) IsOpen() bool { return len(g.paths) == 0 }
 
 // Refuses reports whether some router could take a request, as the function would see it, for that of a trigger.
-func (g *Gate) Refuses(r *http.Request) bool {
+func (g *Gate) Refuses(r *http.Request) bool { return g.covers(r, isSafe) }
+
+// RefusesBody reports whether a request that is not refused must lose its body, which a handler that ignores the method would
+// take for a message. It cannot be refused for that, because HTTP/3 does not say in advance whether there is one.
+func (g *Gate) RefusesBody(r *http.Request) bool {
+	return r.ContentLength != 0 && g.covers(r, func(*http.Request) bool { return false })
+}
+
+func (g *Gate) covers(r *http.Request, isSafe func(*http.Request) bool) bool {
 	var segments []string
 	for _, closed := range g.paths {
 		// Nearly all requests end here.

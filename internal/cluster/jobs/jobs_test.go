@@ -60,6 +60,13 @@ func TestWebhookKeepsItsPage(t *testing.T) {
 	g := NewGate(&perigee.Manifest{On: []perigee.Trigger{{Webhook: "github", Path: "/hub"}}, Jobs: &perigee.Jobs{}}, &bundle.Bundle{})
 	expect(t, g, true, "POST /HUB", "GET /hub?_method=POST", "GET /hub X-HTTP-Method-Override", "GET /hub X_Method_Override")
 	expect(t, g, false, "GET /hub", "OPTIONS /hub")
+
+	for path, want := range map[string]bool{"/hub": true, "/HUB/": true, "/search": false} {
+		r := httptest.NewRequest(http.MethodGet, path, strings.NewReader("{}"))
+		if g.Refuses(r) || g.RefusesBody(r) != want {
+			t.Errorf("GET %s with a body: refused is %t, and for the body %t", path, g.Refuses(r), g.RefusesBody(r))
+		}
+	}
 }
 
 func TestRevisionWithoutJobsIsClosedUnlessItsCodeTellsTriggersApart(t *testing.T) {
