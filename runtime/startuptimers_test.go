@@ -130,18 +130,34 @@ func TestPendingJavaScriptTimerIsReportedUnlessItIsUnreferenced(t *testing.T) {
 	}
 }
 
-func TestPendingPythonTimersAreReported(t *testing.T) {
+func TestPendingPythonTimersAreReportedUnlessOnlyPackagesNeedThem(t *testing.T) {
+	const library = `
+import asyncio, time
+def sweep(): pass
+def monitor(): time.sleep(3600)
+async def expire(): await asyncio.sleep(3600)
+`
 	e, r := enginetest.Python(t), open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	for startup, fault := range map[string]string{
-		"threading.Timer(3600, print).start()":            "leaves a timer",
-		"task = asyncio.create_task(asyncio.sleep(3600))": "leaves a timer",
+		"threading.Timer(3600, print).start()":                                  "leaves a timer",
+		"task = asyncio.create_task(asyncio.sleep(3600))":                       "leaves a timer",
+		"task = asyncio.create_task(cache.expire())":                            "",
+		"threading.Timer(3600, cache.sweep).start()":                            "",
+		"threading.Thread(target=cache.monitor, daemon=True).start()":           "",
+		"threading.Thread(target=lambda: cache.monitor(), daemon=True).start()": "leaves a timer",
+		"task = asyncio.create_task(refresh())":                                 "leaves a timer",
+		"task = asyncio.create_task(apscheduler.expire())":                      "leaves a timer",
 		"pass": "",
 	} {
 		dir, script := t.TempDir(), `
 import asyncio, threading
+import apscheduler, cache
+async def refresh():
+    await cache.expire()
 async def app(scope, receive, send):
     await receive()
     `+startup+`
+    await asyncio.sleep(0)
     await send({'type': 'lifespan.startup.complete'})
     await receive()
 `
@@ -152,6 +168,8 @@ async def app(scope, receive, send):
 		if err != nil {
 			t.Fatal(err)
 		}
+		p.Files["lib/cache.py"] = []byte(library)
+		p.Files["lib/apscheduler.py"] = []byte(library)
 
 		expectResetFault(t, r, runtime.Spec{Program: &runtime.Program{
 			Engine:    e.Digest,

@@ -1,7 +1,8 @@
 """Runs asynchronous handlers, and lets the tasks that they create finish after the response."""
 import asyncio
 import contextlib
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterator
+from types import CodeType
 from typing import Any
 
 from . import host, scheduler, wasi
@@ -49,8 +50,21 @@ class Runner:
 
     def report_timers(self) -> None:
         """Reports the timers of the startup, which stand still in the snapshot."""
-        if not host.shared and not host.single and any(not timer.cancelled() for timer in self.loop._scheduled):
-            scheduler.report_timer()
+        for timer in self.loop._scheduled:
+            if not timer.cancelled():
+                scheduler.report_timer(self.waiting_code(timer))
+
+    def waiting_code(self, timer: Any) -> Iterator[CodeType | None]:
+        """Yields a timer's callback, and the coroutines of the task whose sleep or timeout it ends."""
+        yield getattr(timer._callback, '__code__', None)
+        timed_out = getattr(getattr(timer._callback, '__self__', None), '_task', None)
+        tasks: set[Any] = asyncio.all_tasks(self.loop)
+        for task in tasks:
+            if task is timed_out or any(argument is task._fut_waiter for argument in timer._args if argument is not None):
+                coroutine = task.get_coro()
+                while hasattr(coroutine, 'cr_code'):
+                    yield coroutine.cr_code
+                    coroutine = coroutine.cr_await
 
     def cancel_tasks(self) -> None:
         if tasks := asyncio.all_tasks(self.loop):

@@ -9,7 +9,9 @@ import math
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+import traceback
+from collections.abc import Callable, Iterable, Iterator
+from types import CodeType
 from typing import Any, NoReturn
 
 from . import events, host
@@ -18,6 +20,9 @@ from . import events, host
 # threads are limited, to GRACE, because many of them loop forever.
 GRACE = 10
 DAEMON_GRACE = 1
+
+# The timers of these packages run the app's own jobs.
+SCHEDULERS = tuple(f'lib/{name}' for name in ('aiocron', 'apscheduler', 'fastapi_util', 'flask_apscheduler', 'rocketry', 'schedule', 'timeloop'))
 
 LIMITATION = 'threads run one at a time in a function and cannot take turns (docs/write/python.md)'
 sleep = time.sleep
@@ -100,7 +105,7 @@ def run(job: Job, wait: Wait, quiet: bool = False, starting: bool = False) -> bo
         if not (stop.idle and quiet):
             print(f'Thread {job.thread.name!r} was stopped while it waited: {LIMITATION}', file=sys.stderr)
         if starting and not stop.idle:
-            report_timer()
+            report_timer(frame.f_code for frame, _ in traceback.walk_tb(stop.__traceback__))
         if stop.idle and keeps_workers and job.restartable:
             vars(job.thread).update(attributes)
             idle_workers.append(job)
@@ -171,12 +176,19 @@ def finish_startup() -> None:
         if run(job, Wait(lambda: True, time.monotonic() - grace), quiet=True, starting=True):
             vars(job.thread).update(attributes)
             workers.append(job)
-    if pending:
-        report_timer()
+    for job in pending:
+        report_timer([getattr(getattr(job.thread, 'function', None), '__code__', None)])
     pending[:] = workers
 
 
-def report_timer() -> None:
+def report_timer(work: Iterable[CodeType | None]) -> None:
+    """Reports a timer of the startup, given the code that waits for it. An app does not rely on a package's housekeeping."""
+    files = [code.co_filename for code in work if code and not code.co_filename.startswith('<')]
+    if files and all(file.startswith('lib/') and not file.startswith(SCHEDULERS) for file in files):
+        if not host.shared and not host.single:
+            host.warn(f'{files[0]} leaves a timer at startup, which does not run between requests')
+        return
+
     with contextlib.suppress(host.HostError):  # The previous release does not ask.
         host.call('start.timer')
 
