@@ -132,6 +132,20 @@ func TestNothingFailsSilentlyIfMemoryIsReset(t *testing.T) {
 		s.get("/signup")
 		s.awaitCalls("/mail", 1)
 	})
+
+	t.Run("Vercel", func(t *testing.T) {
+		const program = `export const config = { runtime: 'edge' };
+		export default async (request) => {
+			if (!request.url.endsWith('/pay')) return new Response('ok');
+			await fetch(process.env.ORIGIN + '/charge');
+			await new Promise((resolve) => setTimeout(resolve, 200));
+			return fetch(process.env.ORIGIN + '/record');
+		};`
+		s, dir := &server{t: t, cluster: cluster, origin: startOrigin(t)}, t.TempDir()
+		s.must(os.WriteFile(filepath.Join(dir, "main.js"), []byte(program), 0o600))
+		s.deploy(dir, `source = "main.js"`)
+		s.checkDepartingClient()
+	})
 }
 
 func (s *server) expectLogins(counts ...int) {

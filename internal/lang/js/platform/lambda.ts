@@ -3,7 +3,7 @@
 import { host } from '../host.ts';
 import { logException } from '../runtime/console.ts';
 import type { Handler } from '../runtime/dispatch.ts';
-import { nodeSettings } from '../runtime/engine.ts';
+import { outliveClients } from '../runtime/disconnect.ts';
 import { createResponse, splitHead } from './bytes.ts';
 import { config, triggerOf, type LambdaRoute, type Target } from './config.ts';
 import { adapters, type Program } from './entry.ts';
@@ -54,11 +54,6 @@ adapters.lambda = (program) => {
 };
 if (settings?.handler) adapters.router = (program) => serveOne(required(program, settings.handler!));
 if (settings?.routes) adapters.router = (program) => serveRoutes(program, settings.routes!);
-
-/** A Lambda handler runs to its end, and does not learn that its client has left. */
-function outliveClients(): void {
-  if (nodeSettings) host('start.outlives');
-}
 
 function serveOne(handler: LambdaHandler): Handler {
   outliveClients();

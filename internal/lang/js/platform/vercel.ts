@@ -1,5 +1,6 @@
 // Routes the requests of a Vercel project: redirects, headers, middleware, files and functions, and then rewrites.
 import '../web/streams.ts';
+import { outliveClients } from '../runtime/disconnect.ts';
 import { currentContext, type Handler } from '../runtime/dispatch.ts';
 import { env } from '../runtime/env.ts';
 import { fetchDefaults, runtimeFetch } from '../web/fetch.ts';
@@ -41,6 +42,7 @@ const hasFiles = config.bindings?.some((binding) => binding.type === 'assets');
 const redirect = (location: string, status = 308) => new Response(null, { status, headers: { location } });
 
 adapters.router = (program) => {
+  outliveClients(); // as on Vercel
   const filesystem = filesystemStep(program);
   const app = routing.app && functionHandler(program[routing.app] as Program, routing.app);
   const steps: Step[] = [

@@ -20,6 +20,13 @@ let stopWatching: (() => void) | undefined;
 
 const openHandles = (): number[] => instance.handles?.open() ?? [];
 
+/** Lets the program's handlers run on when their client leaves. Only top-level code may call it. */
+export function outliveClients(): void {
+  if (!nodeSettings) return;
+  instance.outlives = true;
+  host('start.outlives');
+}
+
 export function newClient(): Client | undefined {
   return (client = canWatch ? Client.create(watch) : undefined);
 }

@@ -26,7 +26,7 @@ export const instance: {
   missed?: string;
   /** Set if the program is expected to call waitUntil (linger.ts). */
   lingers?: boolean;
-  /** Set if the program's handlers run on when their client leaves (process-handler.ts). */
+  /** Set if the program's handlers run on when their client leaves (disconnect.ts). */
   outlives?: boolean;
   /** Set while the seeds of a library are those of the snapshot (seeds.ts). */
   seeded?: boolean;

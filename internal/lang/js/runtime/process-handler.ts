@@ -1,10 +1,10 @@
 //perigee:provides perigeeServe
 // The fetch handler of a Deno or Bun server expects a process. Unlike that of a Worker, it runs on when its client leaves, and
 // may leave work behind without announcing it.
-import { host } from '../host.ts';
 import { adapters } from '../platform/entry.ts';
 import { hasReferencedTimer, lastTimerId } from '../web/timers.ts';
 import { waitUntil } from './background.ts';
+import { outliveClients } from './disconnect.ts';
 import type { Handler } from './dispatch.ts';
 import { instance, nodeSettings } from './engine.ts';
 import { isBusy, reportLostTimers, whenIdle } from './idle.ts';
@@ -16,8 +16,7 @@ function finishLeftovers(earlierTimer: number): void {
 
 adapters.process = (handler: Handler): Handler => {
   if (!nodeSettings) return handler;
-  instance.outlives = true;
-  host('start.outlives');
+  outliveClients();
   return (request, env, ctx) => {
     const earlierTimer = lastTimerId();
     const result = handler(request, env, ctx);
