@@ -19,6 +19,9 @@ func TestStandardLibraryPatchesApplyToInstalledGoVersion(t *testing.T) {
 	if err := b.addStdlibHooks(); err != nil {
 		t.Errorf("update hooks for %s: %v", b.goVersion, err)
 	}
+	if err := b.addHook(afterFuncHook); err != nil {
+		t.Errorf("update afterFuncHook for %s: %v", b.goVersion, err)
+	}
 	if !b.reseedGenerators() {
 		t.Errorf("update generatorPatches for %s", b.goVersion)
 	}
