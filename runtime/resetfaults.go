@@ -55,6 +55,19 @@ func (r *Runtime) ResetFault(id perigee.RevisionID) string {
 	return ""
 }
 
+// RepeatedStartups returns the loaded revisions whose startup connects, and so continues, in every request.
+func (r *Runtime) RepeatedStartups() map[perigee.RevisionID]bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	ids := map[perigee.RevisionID]bool{}
+	for id, rev := range r.revisions {
+		if rev.resetFault == repeatedStartupFault {
+			ids[id] = true
+		}
+	}
+	return ids
+}
+
 // logLostTimers is called by a program whose request ends before its timers.
 func (q *invocation) logLostTimers() {
 	now, last := time.Now().UnixNano(), q.rev.lostTimersLoggedAt.Load()

@@ -11,7 +11,8 @@ import (
 // isolation. A development cluster only warns, and a revision that returns is not checked.
 func (d *Deployer) checkStartupFitsIsolation(rev *perigee.Revision) (warning string, err error) {
 	fault := d.replicator.ResetFault(rev.ID)
-	if fault == "" || !rev.Manifest.ExpectsMemory || d.returns(rev) {
+	expectsMemory := rev.Manifest.ExpectsMemory != nil && *rev.Manifest.ExpectsMemory
+	if fault == "" || !expectsMemory || d.returns(rev) {
 		return "", nil
 	}
 

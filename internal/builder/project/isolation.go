@@ -60,8 +60,8 @@ func (p *Project) IsolationNotice() string { return p.isolationNote }
 // for more in its startup.
 func (p *Project) expectMemory(faults ...string) error {
 	m := p.Manifest
-	m.ExpectsMemory = !p.choosesIsolation && m.Isolation == "request"
-	if !m.ExpectsMemory || len(faults) == 0 {
+	m.ExpectsMemory = new(!p.choosesIsolation && m.Isolation == "request")
+	if !*m.ExpectsMemory || len(faults) == 0 {
 		return nil
 	}
 
@@ -118,6 +118,7 @@ func (p *Project) checkJavaScriptIsolation(program *source.Program) error {
 	if isServer && !p.isWrittenForManyInstances() {
 		return p.expectMemory(program.MemoryStores...)
 	}
+	p.Manifest.ExpectsMemory = new(false)
 	program.Notes = append(program.Notes, program.MemoryStores...)
 	return nil
 }
@@ -139,6 +140,7 @@ var (
 // checkPythonIsolation is checkJavaScriptIsolation for a Python program, whose own modules are in code.
 func (p *Project) checkPythonIsolation(code map[string][]byte) error {
 	if p.isPythonLambda() || p.jsRuntimeConfig.Vercel != nil {
+		p.Manifest.ExpectsMemory = new(false)
 		return nil
 	}
 

@@ -57,6 +57,14 @@ var replicaDeployReasons = []deployReason{
 		fault:  "draws random bytes in top-level code, so all of its requests get the same ones",
 		remedy: "draw them in the handler, or accept that with `isolation = \"image\"` in perigee.toml",
 	},
+	{
+		applies: func(s *Snapshot, fn *perigee.Function) bool {
+			m := &fn.Live.Manifest
+			return s.RepeatedStartups[fn.Live.ID] && m.Source != "" && m.ExpectsMemory == nil
+		},
+		fault:  "uses the network while it starts, so the rest of its startup runs again in every request",
+		remedy: "set `isolation = \"server\"` in perigee.toml to run the startup once, or `isolation = \"request\"` to accept this",
+	},
 }
 
 func (s *Snapshot) needsDeployWarnings() []admin.Problem { return s.deployWarnings(deployReasons) }

@@ -67,3 +67,21 @@ func TestStatusNamesTheWorkflowsWhoseReplaysKeepNoOrder(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestStatusNamesARepeatedStartupUntilABuildHasExaminedIt(t *testing.T) {
+	s := Snapshot{View: viewOfManifests(
+		perigee.Manifest{Name: "chosen", Source: "app.js", ExpectsMemory: new(false)},
+		perigee.Manifest{Name: "offline", Source: "app.js"},
+		perigee.Manifest{Name: "shop", Source: "app.js"},
+	)}
+	s.RepeatedStartups = map[perigee.RevisionID]bool{}
+	for name, fn := range s.View.Desired.Functions {
+		fn.Live.ID = perigee.RevisionID(name)
+		s.RepeatedStartups[fn.Live.ID] = name != "offline"
+	}
+
+	got := s.deployWarnings(replicaDeployReasons)
+	if len(got) != 1 || got[0].Subject.Function != "shop" || !strings.Contains(got[0].Message, `isolation = "server"`) {
+		t.Errorf("got %v", got)
+	}
+}
