@@ -60,7 +60,7 @@ func (p *Project) workerRestriction() string {
 	if !p.isOnlyOnWranglerRoutes {
 		return ""
 	}
-	return "workers_dev is false, so the Worker is reachable only through its routes, which Cloudflare Access or a firewall may protect: " +
+	return "workers_dev is false, which is its default with routes, so the Worker is reachable only through its routes, which Cloudflare Access or a firewall may protect: " +
 		"to serve it on hosts of your choice, add [[route]] to perigee.toml"
 }
 

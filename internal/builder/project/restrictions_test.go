@@ -41,6 +41,7 @@ func TestProtectedProjectNeedsADecision(t *testing.T) {
 		"Netlify password":     {netlify("[[headers]]\nvalues.Basic-Auth = 'a:b'"), "Basic-Auth"},
 		"Netlify 404 page":     {netlify("[[redirects]]\nfrom = '/*'\nstatus = 404"), ""},
 		"Worker":               {routed("workers_dev = false"), "workers_dev is false"},
+		"Worker by default":    {routed(""), "workers_dev is false"},
 		"Worker on both":       {routed("workers_dev = true"), ""},
 		"Worker with a route":  {routed("workers_dev = false").withManifest("[[route]]\nhost = 'a.example.com'"), ""},
 		"Google":               {python(googleFunction, ""), "IAM"},
