@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/exposure"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/host/zoneinfo"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
@@ -275,6 +276,11 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	r.bindings.secrets.FetchKeys(ctx, &rev.Manifest)
 
 	h := &localRevision{rev: rev, replicaState: to, secretVersions: values}
+	if old != nil {
+		h.exposure = old.exposure // a request may be waiting, so the program is not searched again
+	} else {
+		h.exposure = exposure.Unchecked(&rev.Manifest, b.Source)
+	}
 	h.lastRequestUnixNanos.Store(start.UnixNano())
 	if reloadsSecrets {
 		h.server.isHere.Store(old.server.isHere.Load())

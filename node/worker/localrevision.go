@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/exposure"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -22,6 +23,8 @@ type localRevision struct {
 	shortIdlePeriodCount atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
 
 	server serverState
+
+	exposure exposure.Signs // those that the build has not seen
 
 	trial trialInstance // gets the probes instead of the loaded revision; set only by TrySecrets
 
@@ -75,6 +78,15 @@ func (h *localRevision) servesFile(asked *http.Request) bool {
 func (r *Replicator) HasPublicFile(id perigee.RevisionID, urlPath string) bool {
 	h := r.lookup(id)
 	return h != nil && h.transports.staticFiles != nil && h.transports.staticFiles.hasPath(urlPath)
+}
+
+// Exposures returns the signs of exposure that no build has seen, for the revisions on this node.
+func (r *Replicator) Exposures() map[perigee.RevisionID]exposure.Signs {
+	signs := map[perigee.RevisionID]exposure.Signs{}
+	for id, h := range r.revisions.all() {
+		signs[id] = h.exposure
+	}
+	return signs
 }
 
 // recordDuration records the duration of a request that reached the guest. Failed requests stay out of the median, so

@@ -2,9 +2,9 @@ package project
 
 import (
 	"bytes"
-	"regexp"
-	"slices"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/cluster/exposure"
 )
 
 // Django's DEBUG shows a request's variables, and so the app's secrets, on each error page. The runtime refuses it once the
@@ -14,31 +14,13 @@ import (
 const (
 	djangoDebugProblem = "DEBUG is on, so error pages show secrets to every visitor (django_debug = true in perigee.toml accepts that)"
 	djangoDebugRemedy  = "DEBUG = False"
-
-	djangoSettingsVariable = "DJANGO_SETTINGS_MODULE"
-)
-
-var (
-	djangoDebugPattern           = regexp.MustCompile(`(?m)^DEBUG\s*=\s*True\s*(#.*)?$`)
-	djangoDebugAssignmentPattern = regexp.MustCompile(`\bDEBUG\s*(:[^=\n]*)?=[^=]`)
-	djangoSettingsModulePattern  = regexp.MustCompile(djangoSettingsVariable + `["']\s*(?:,|\]\s*=)\s*["']?([\w.]+)`)
 )
 
 func (p *Project) acceptsDjangoDebug() bool { return p.options.Dev || p.Manifest.DjangoDebug }
 
 // hasUnacceptedDjangoDebug reports whether DEBUG is certain to be on. code is the text of the project's own modules.
 func (p *Project) hasUnacceptedDjangoDebug(settingsFile string, code []byte) bool {
-	if p.acceptsDjangoDebug() || p.hasVariable(djangoSettingsVariable) {
-		return false
-	}
-
-	module := strings.ReplaceAll(strings.TrimSuffix(settingsFile, ".py"), "/", ".")
-	selected := djangoSettingsModulePattern.FindAllSubmatch(code, -1)
-	isOtherModule := func(match [][]byte) bool { return !strings.HasSuffix("."+module, "."+string(match[1])) }
-	if len(selected) == 0 || slices.ContainsFunc(selected, isOtherModule) {
-		return false
-	}
-	return djangoDebugPattern.Match(p.readOptional(settingsFile)) && len(djangoDebugAssignmentPattern.FindAll(code, 2)) == 1
+	return !p.acceptsDjangoDebug() && exposure.EnablesDjangoDebug(p.Manifest, settingsFile, p.readOptional(settingsFile), code)
 }
 
 func (p *Project) checkDjangoDebugInContainer() {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/jobs"
 	"github.com/perigee-edge/perigee/internal/ops/preupgrade"
@@ -65,6 +66,35 @@ var replicaDeployReasons = []deployReason{
 		fault:  "uses the network while it starts, so the rest of its startup runs again in every request",
 		remedy: "set `isolation = \"server\"` in perigee.toml to run the startup once, or `isolation = \"request\"` to accept this",
 	},
+	{
+		applies: func(s *Snapshot, fn *perigee.Function) bool {
+			return s.Exposures[fn.Live.ID].DjangoDebug && isPublic(fn)
+		},
+		fault:  "has Django's DEBUG on, so its error pages show secrets to every visitor",
+		remedy: "set `DEBUG = False` in its settings, replace its secrets",
+	},
+	{
+		applies: func(s *Snapshot, fn *perigee.Function) bool {
+			m := &fn.Live.Manifest
+			hasSeveralCounts := len(s.View.Observed.Nodes) > 1 && !defaults.SharesInstance(m)
+			return s.Exposures[fn.Live.ID].RateLimit && m.Steer != "off" && hasSeveralCounts && isPublic(fn)
+		},
+		fault:  "has a rate limit binding, but a client can get another quota by asking for a region",
+		remedy: "set `steer = \"off\"` in perigee.toml",
+	},
+	{
+		applies: func(s *Snapshot, fn *perigee.Function) bool {
+			return s.Exposures[fn.Live.ID].PlatformAuth && isPublic(fn)
+		},
+		fault:  "is public, but may rely on Supabase or Google to check its callers",
+		remedy: "set `password_secret` or `private = true` in perigee.toml (`private = false` if anyone may call it)",
+	},
+}
+
+// isPublic reports whether every visitor reaches a function's code.
+func isPublic(fn *perigee.Function) bool {
+	m := &fn.Live.Manifest
+	return !m.Private && !m.Unpublished && m.PasswordSecret == ""
 }
 
 func (s *Snapshot) needsDeployWarnings() []admin.Problem { return s.deployWarnings(deployReasons) }

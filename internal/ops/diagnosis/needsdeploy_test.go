@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/exposure"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -83,5 +84,36 @@ func TestStatusNamesARepeatedStartupUntilABuildHasExaminedIt(t *testing.T) {
 	got := s.deployWarnings(replicaDeployReasons)
 	if len(got) != 1 || got[0].Subject.Function != "shop" || !strings.Contains(got[0].Message, `isolation = "server"`) {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestStatusNamesTheExposedFunctionsThatVisitorsReach(t *testing.T) {
+	all := exposure.Signs{DjangoDebug: true, RateLimit: true, PlatformAuth: true}
+	limited := exposure.Signs{RateLimit: true}
+	for name, c := range map[string]struct {
+		manifest perigee.Manifest
+		signs    exposure.Signs
+		nodes    []perigee.NodeID
+		want     int
+	}{
+		"public":       {perigee.Manifest{}, all, []perigee.NodeID{"a", "b"}, 3},
+		"checked":      {perigee.Manifest{}, exposure.Signs{}, []perigee.NodeID{"a", "b"}, 0},
+		"private":      {perigee.Manifest{Private: true}, all, []perigee.NodeID{"a", "b"}, 0},
+		"password":     {perigee.Manifest{PasswordSecret: "P"}, all, []perigee.NodeID{"a", "b"}, 0},
+		"no steering":  {perigee.Manifest{Steer: "off"}, limited, []perigee.NodeID{"a", "b"}, 0},
+		"one instance": {perigee.Manifest{Isolation: "single"}, limited, []perigee.NodeID{"a", "b"}, 0},
+		"one node":     {perigee.Manifest{}, limited, []perigee.NodeID{"a"}, 0},
+	} {
+		c.manifest.Name = "shop"
+		s := Snapshot{View: viewOfManifests(c.manifest)}
+		s.View.Observed = &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}
+		for _, id := range c.nodes {
+			s.View.Observed.Nodes[id] = &perigee.Peer{}
+		}
+		s.Exposures = map[perigee.RevisionID]exposure.Signs{s.View.Desired.Functions["shop"].Live.ID: c.signs}
+
+		if got := s.deployWarnings(replicaDeployReasons); len(got) != c.want {
+			t.Errorf("%s: got %v, want %d warnings", name, got, c.want)
+		}
 	}
 }
