@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/textforms"
 )
 
 // write creates the files of a project and returns its directory.
@@ -49,6 +51,19 @@ func TestBundleOmitsTypesCommentsAndLocalPaths(t *testing.T) {
 	}
 	if len(p.Inputs) != 3 || len(p.Files) != 2 {
 		t.Errorf("made of %q: %d files", p.Inputs, len(p.Files))
+	}
+}
+
+func TestImportedJSONMayHaveAnyEncoding(t *testing.T) {
+	project := map[string]string{
+		"app.js": "import a from './a.json'\nimport b from './b.json' with { type: 'json' }\nexport default () => Response.json([a, b])\n",
+	}
+	for form, b := range textforms.Of(`{"word": "good day"}` + "\n") {
+		project["a.json"], project["b.json"] = string(b), string(b)
+		p, err := Bundle(write(t, project), "app.js", Options{})
+		if err != nil || strings.Count(string(p.Files[scriptName]), "good day") != 2 {
+			t.Errorf("%s: the script lacks the data: %v", form, err)
+		}
 	}
 }
 
