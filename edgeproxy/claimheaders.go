@@ -25,7 +25,7 @@ var claimPrefixes = []string{
 	// Google
 	"X-Goog-Authenticated-User-", "X-Appengine-", "X-Google-", "X-Apigateway-Api-Userinfo", "X-Endpoint-Api-Userinfo",
 	// AWS
-	"X-Amzn-Oidc-Identity", "X-Amzn-Mtls-", "X-Amzn-Request-Context", "Cloudfront-Viewer-",
+	"X-Amzn-Oidc-Identity", "X-Amzn-Mtls-", "X-Amzn-Request-Context", "X-Amzn-Lambda-Context", "Cloudfront-Viewer-",
 	// Fly, Fastly, DigitalOcean, Netlify and Replit
 	"Fly-Client-Ip", "Fastly-Client-Ip", "Do-Connecting-Ip", "X-Nf-Client-Connection-Ip", "X-Nf-Geo", "X-Replit-User-",
 	// Other names that libraries try when they look for the client's address

@@ -29,7 +29,7 @@ func TestClaimsOfClientsAreRemovedAndTokensPass(t *testing.T) {
 	}
 
 	claims := strings.Fields(accessUser + ` X-MS-CLIENT-PRINCIPAL X-MS-CLIENT-PRINCIPAL-NAME X-Goog-Authenticated-User-Email
-		X-Amzn-Oidc-Identity X-Appengine-Cron Fly-Client-IP CF-IPCity CloudFront-Viewer-Address`)
+		X-Amzn-Oidc-Identity X-Amzn-Lambda-Context X-Appengine-Cron Fly-Client-IP CF-IPCity CloudFront-Viewer-Address`)
 	for _, name := range append(claims, claimPrefixes...) {
 		for _, separator := range []string{"-", "_", "."} {
 			spelling := strings.ReplaceAll(name, "-", separator)
