@@ -13,7 +13,7 @@ import (
 )
 
 func TestSaturatedNodeNamesResourceAndHoldersButNoVictim(t *testing.T) {
-	s := &Snapshot{Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
+	s := &Snapshot{View: viewOfManifests(), Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
 	s.CPU.Contention, s.CPU.ByFunction = 1, map[string]time.Duration{"render": 3 * time.Second, "victim": time.Second}
 	s.Memory = []runtime.MemoryUse{
 		{Function: "proxy", BytesAtShortage: 200 * perigee.MiB},
@@ -43,7 +43,7 @@ func TestSaturatedNodeNamesResourceAndHoldersButNoVictim(t *testing.T) {
 }
 
 func TestRefusedCallsAndConnectionsAreReportedForAMinute(t *testing.T) {
-	s := &Snapshot{Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
+	s := &Snapshot{View: viewOfManifests(), Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
 	s.ClientCrowdedAt = s.Now
 	if p := s.localWarnings(); len(p) != 1 || p[0].Severity != admin.SeverityInfo || !strings.Contains(p[0].Message, "max_connections_per_ip") {
 		t.Errorf("one client at its limit: %v", p)
@@ -67,7 +67,7 @@ func TestRefusedCallsAndConnectionsAreReportedForAMinute(t *testing.T) {
 }
 
 func TestGatewayWithoutHTTP2LimitsIsReported(t *testing.T) {
-	s := &Snapshot{Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
+	s := &Snapshot{View: viewOfManifests(), Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
 	s.LacksHTTP2Limits = true
 	if p := s.localWarnings(); len(p) != 1 || p[0].Kind != admin.ProblemHTTP2Unlimited || p[0].Subject.Node != "fra-1" {
 		t.Errorf("got %v", p)
@@ -75,7 +75,7 @@ func TestGatewayWithoutHTTP2LimitsIsReported(t *testing.T) {
 }
 
 func TestUnsupportedCPUIsReported(t *testing.T) {
-	s := &Snapshot{Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
+	s := &Snapshot{View: viewOfManifests(), Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
 	s.CPUError = errors.New("the CPU lacks SSE4.1")
 	if p := s.localWarnings(); len(p) != 1 || p[0].Kind != admin.ProblemCPUUnsupported || p[0].Message != "on fra-1, the CPU lacks SSE4.1" {
 		t.Errorf("got %v", p)
@@ -84,7 +84,7 @@ func TestUnsupportedCPUIsReported(t *testing.T) {
 
 func TestSimulatedNodeGetsNoAdviceAboutMachines(t *testing.T) {
 	for simulated, want := range map[bool]int{false: 4, true: 0} {
-		s := &Snapshot{Now: time.Now(), Simulated: simulated}
+		s := &Snapshot{View: viewOfManifests(), Now: time.Now(), Simulated: simulated}
 		s.CPU.Contention, s.CPU.ByFunction = 1, map[string]time.Duration{"f": time.Second}
 		s.Memory = []runtime.MemoryUse{{Function: "f", BytesAtShortage: perigee.MiB, LastRefusal: s.Now}}
 		s.OutboundRefusedAt, s.OutboundCalls = s.Now, map[string]int{"f": 9}
