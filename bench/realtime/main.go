@@ -29,7 +29,7 @@ type bench struct {
 	program, host string
 	seed          uint64
 	scale         float64
-	codeDir       string // for withCluster; default sharedCodeDir
+	codeDir       string // compiled code; default sharedCodeDir
 }
 
 func main() {

@@ -21,18 +21,31 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// measureWorkflowSteps compares three nodes with `wrangler dev`, in alternating turns.
+// measureWorkflowSteps compares three nodes with `wrangler dev`, or with three nodes of the binary in BASELINE, in alternating turns.
 func (b *bench) measureWorkflowSteps(ctx context.Context, dir string) error {
 	return b.withObserver(func(o *observer) error {
-		return b.withWrangler(ctx, filepath.Join(dir, "wrangler"), o, func(wrangler flowServer) error {
-			return b.withFlowCluster(ctx, filepath.Join(dir, "perigee"), voters, o, func(c *flowCluster) error {
-				return b.compareSteps(ctx, [2]flowServer{c.gateway(0), wrangler})
+		return b.withFlowCluster(ctx, filepath.Join(dir, "perigee"), voters, o, func(c *flowCluster) error {
+			if program := os.Getenv("BASELINE"); program != "" {
+				return b.withProgram(program, dir).withFlowCluster(ctx, filepath.Join(dir, "baseline"), voters, o, func(baseline *flowCluster) error {
+					return b.compareSteps(ctx, "baseline", [2]flowServer{c.gateway(0), baseline.gateway(0)})
+				})
+			}
+			return b.withWrangler(ctx, filepath.Join(dir, "wrangler"), o, func(wrangler flowServer) error {
+				return b.compareSteps(ctx, "wrangler", [2]flowServer{c.gateway(0), wrangler})
 			})
 		})
 	})
 }
 
-func (b *bench) compareSteps(ctx context.Context, servers [2]flowServer) error {
+// withProgram returns the settings for another binary. It gets its own compiled code in dir, because releases evict each other's.
+func (b *bench) withProgram(program, dir string) *bench {
+	other := *b
+	other.program = program
+	other.codeDir = filepath.Join(dir, "code")
+	return &other
+}
+
+func (b *bench) compareSteps(ctx context.Context, peer string, servers [2]flowServer) error {
 	var times, rates [2][]float64
 	var timeRatios, rateRatios []float64
 	for turn := range b.scaled(5) {
@@ -50,12 +63,12 @@ func (b *bench) compareSteps(ctx context.Context, servers [2]flowServer) error {
 		rateRatios = append(rateRatios, rates[0][turn]/rates[1][turn])
 	}
 
-	for i, prefix := range []string{"workflow_", "wrangler_workflow_"} {
+	for i, prefix := range []string{"workflow_", peer + "_workflow_"} {
 		printFigure(prefix+"step_ms", stats.Median(times[i]))
 		printFigure(prefix+"steps_per_s", stats.Median(rates[i]))
 	}
-	printFigure("workflow_step_vs_wrangler", stats.Median(timeRatios))
-	printFigure("workflow_rate_vs_wrangler", stats.Median(rateRatios))
+	printFigure("workflow_step_vs_"+peer, stats.Median(timeRatios))
+	printFigure("workflow_rate_vs_"+peer, stats.Median(rateRatios))
 	return nil
 }
 
@@ -202,8 +215,7 @@ const releaseWithoutWorkflows = "90ff3b7b"
 
 // measureWorkflowUnused compares the costs of a function that has no Workflow with those on releaseWithoutWorkflows.
 func (b *bench) measureWorkflowUnused(ctx context.Context, dir string) error {
-	earlier := *b
-	earlier.program = os.Getenv("BASELINE")
+	earlier := b.withProgram(os.Getenv("BASELINE"), dir)
 	if earlier.program == "" {
 		build := exec.CommandContext(ctx, "internal/test/compat/build-release.sh", releaseWithoutWorkflows)
 		build.Stderr = os.Stderr
@@ -213,7 +225,6 @@ func (b *bench) measureWorkflowUnused(ctx context.Context, dir string) error {
 		}
 		earlier.program = strings.TrimSpace(string(program))
 	}
-	earlier.codeDir = filepath.Join(dir, "code") // releases evict each other's code
 
 	return b.withCluster(ctx, filepath.Join(dir, "present"), 1, func(present *survive.Cluster) error {
 		return earlier.withCluster(ctx, filepath.Join(dir, "earlier"), 1, func(baseline *survive.Cluster) error {

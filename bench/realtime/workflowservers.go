@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -199,7 +200,8 @@ func (c *flowCluster) deploy(ctx context.Context) error {
 func (b *bench) withFlowCluster(ctx context.Context, dir string, nodes int, o *observer, use func(*flowCluster) error) error {
 	c := &flowCluster{app: filepath.Join(dir, "app"), observer: o}
 	code, err := sharedCodeDir()
-	if err := errors.Join(err, os.CopyFS(c.app, os.DirFS(flowSource))); err != nil {
+	code = cmp.Or(b.codeDir, code)
+	if err := errors.Join(err, os.MkdirAll(code, 0o700), os.CopyFS(c.app, os.DirFS(flowSource))); err != nil {
 		return err
 	}
 	log, err := os.Create(filepath.Join(dir, "log"))
