@@ -136,6 +136,9 @@ export function bindFrame<A extends unknown[], R>(callback: (...args: A) => R): 
   };
 }
 
+/** V8 carries the frame across each await, so nothing follows promises here. */
+export const unfollowed = <T>(promise: T): T => promise;
+
 /** Returns undefined in top-level code, and in the few callbacks for which workerd keeps no async context. */
 export const currentRun = (): Run | undefined => frames.getStore()?.get(Run) as Run | undefined;
 
