@@ -13,6 +13,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
 // obeyed lists the policy's keys in the order of the manual.
@@ -71,6 +72,9 @@ func decode(t *testing.T, name string, b []byte) perigee.Manifest {
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&m); err != nil {
 		t.Fatalf("%s: %v", name, err)
+	}
+	if bundle.ResolvePolicy(&m.Placement, nil) {
+		t.Errorf("%s: a new function cannot have this residency", name)
 	}
 	if err := Check(m.Name, &m.Placement, perigee.BuiltinRegions()); err != nil {
 		t.Errorf("%s: %v", name, err)

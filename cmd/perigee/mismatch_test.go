@@ -228,7 +228,10 @@ func TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled(t *testing.T) {
 		); err != nil {
 			t.Fatal(err)
 		}
-		b.must("deploy", name, "--wait", "1m")
+		// A first revision that fails its visitors goes live, but its deploy exits with 1.
+		if _, err := b.perigee("deploy", name, "--wait", "1m"); (err != nil) != strings.HasSuffix(name, "traps") {
+			t.Fatalf("deploy %s: %v", name, err)
+		}
 	}
 
 	for i := range quiet {
