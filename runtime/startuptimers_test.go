@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"context"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -161,15 +161,17 @@ async def app(scope, receive, send):
     await send({'type': 'lifespan.startup.complete'})
     await receive()
 `
-		if err := os.WriteFile(filepath.Join(dir, "app.py"), []byte(script), 0o600); err != nil {
+		if err := os.CopyFS(dir, fstest.MapFS{
+			"app.py":             {Data: []byte(script)},
+			"lib/cache.py":       {Data: []byte(library)},
+			"lib/apscheduler.py": {Data: []byte(library)},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		p, err := source.Bundle(dir, "app.py", source.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.Files["lib/cache.py"] = []byte(library)
-		p.Files["lib/apscheduler.py"] = []byte(library)
 
 		expectResetFault(t, r, runtime.Spec{Program: &runtime.Program{
 			Engine:    e.Digest,

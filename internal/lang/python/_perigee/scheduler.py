@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from types import CodeType
 from typing import Any, NoReturn
 
-from . import events, host
+from . import events, host, stdlib
 
 # How many seconds a sleeping thread may hold up code that is ready to continue. After the response, only daemon
 # threads are limited, to GRACE, because many of them loop forever.
@@ -93,7 +93,7 @@ def next_due(allowed: Callable[[Job], bool] = bool) -> float:
     return min((job.due() for job in pending if allowed(job)), default=math.inf)
 
 
-def run(job: Job, wait: Wait, quiet: bool = False, starting: bool = False) -> bool:
+def run(job: Job, wait: Wait, quiet: bool = False) -> bool:
     """Runs a job and reports whether it was stopped while idle."""
     pending.remove(job)
     waits.append(wait)
@@ -104,7 +104,7 @@ def run(job: Job, wait: Wait, quiet: bool = False, starting: bool = False) -> bo
     except Stopped as stop:
         if not (stop.idle and quiet):
             print(f'Thread {job.thread.name!r} was stopped while it waited: {LIMITATION}', file=sys.stderr)
-        if starting and not stop.idle:
+        if stdlib.starting and not stop.idle:
             report_timer(frame.f_code for frame, _ in traceback.walk_tb(stop.__traceback__))
         if stop.idle and keeps_workers and job.restartable:
             vars(job.thread).update(attributes)
@@ -173,7 +173,7 @@ def finish_startup() -> None:
     while job := next_job():
         attributes = vars(job.thread).copy()  # Thread.run deletes its target.
         grace = 0 if job.thread.daemon else GRACE - DAEMON_GRACE  # The start has a time limit, so all count as daemons.
-        if run(job, Wait(lambda: True, time.monotonic() - grace), quiet=True, starting=True):
+        if run(job, Wait(lambda: True, time.monotonic() - grace), quiet=True):
             vars(job.thread).update(attributes)
             workers.append(job)
     for job in pending:
