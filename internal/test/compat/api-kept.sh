@@ -56,6 +56,9 @@ done
 for m in ${COMMIT[0.2]}/{stateful,site,source} ${COMMIT[0.3]}/{private,assets,lambda,worker} ${COMMIT[0.4]}/{module,source} ${COMMIT[0.5]}/{container,source} \
 	${COMMIT[0.6]}/{container,background,source} ${COMMIT[0.7]}/source ${COMMIT[0.8]}/{module,site,source} ${COMMIT[0.9]}/source ${COMMIT[0.10]}/source; do
 	mkdir -p "$D/$m/public"; cp "$HERE/testdata/fn/env.wasm" "$D/$m/f.wasm"; cp "$HERE/testdata/fn/keeper.ts" "$D/$m/"; echo . > "$D/$m/public/index.html"; cp "$HERE/testdata/fn/$m.toml" "$D/$m/perigee.toml"
+	case $m in # the changelog's step for a public function whose trigger has the path /
+	${COMMIT[0.4]}/module | ${COMMIT[0.7]}/source) sed -i '/^queue /a path = "/job"' "$D/$m/perigee.toml" ;;
+	esac
 	case $m in
 	*/lambda) cp "$HERE/testdata/fn/${COMMIT[0.3]}/lambda.js" "$D/$m/" ;;
 	${COMMIT[0.4]}/source | ${COMMIT[0.5]}/source | ${COMMIT[0.6]}/source | ${COMMIT[0.8]}/source) cp -r "$HERE/testdata/fn/${COMMIT[0.4]}/shop/"{*.js,migrations} "$D/$m/" ;;

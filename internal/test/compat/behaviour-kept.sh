@@ -105,6 +105,8 @@ step "the answers of $RELEASE are kept after the node's upgrade"
 upgrade_after TERM ams; compare upgraded
 if [ "$RELEASE" = "$LATEST" ]; then
 	step "the answers of $RELEASE are kept after a redeploy"
+	# Like CPython's, urllib now closes its connections.
+	sed -i '/^> wsgi \/outbound/,/^> wsgi \/state/s/^accept-encoding: .*/&\nconnection: close/' released/wsgi
 	deploy_all again; compare redeployed
 fi
 finish

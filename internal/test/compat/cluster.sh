@@ -86,9 +86,18 @@ upgrade_sandbox() {
 	end sandbox; start_sandbox "$NEW" || fail "the new sandbox service does not start: $(tail -3 sandbox/log)"
 }
 
+# give_triggers_paths DIRECTORY… takes the changelog's step for a public function whose trigger has the path /.
+give_triggers_paths() {
+	local project
+	for project in "$@"; do
+		[ ! -e "$project/perigee.toml" ] || sed -Ei 's/(\{ (queue|event) = "[a-z]+")(, retry| \})/\1, path = "\/job"\3/' "$project/perigee.toml"
+	done
+}
+
 # accept_defaults DIRECTORY… lets the new release deploy projects over the revisions of a release before 0.10.
 accept_defaults() {
 	local project
+	give_triggers_paths "$@"
 	for project in "$@"; do
 		grep -qs '^compatibility' "$project/perigee.toml" && continue
 		{ echo 'compatibility = "0.10"'; cat "$project/perigee.toml" 2> /dev/null || true; } > accepted.toml

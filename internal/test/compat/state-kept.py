@@ -585,7 +585,9 @@ class Story:
         fra.kill()
         wdc.kill()
         with self.step("the new binary restores the old backup: all data is readable, and can be changed"):
-            run(NEW, "restore", "--check", WORK / "backup")
+            checked = subprocess.run([NEW, "restore", "--check", WORK / "backup"], capture_output=True, text=True, check=False)
+            said = checked.stdout + checked.stderr
+            same(f"the check of a backup without wdc-alone ({said})", [checked.returncode, "is valid" in said, "wdc-alone" in said], [1, True, True])
             run(NEW, "restore", WORK / "backup", "--region", "fra", "--key", fra.dir / "operator.key", "--dir", restored.dir, *restored.flags)
             restored.start(NEW)
             for k in saved:

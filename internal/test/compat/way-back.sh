@@ -26,7 +26,7 @@ check_on lon d
 
 step "the new release deploys each project again, and a new one"
 for function in "${FUNCTIONS[@]}"; do printf '[env]\nDEPLOY = "second"\n' >> "$function/perigee.toml"; done
-deploy_all; check_on ams e; await_backup
+give_triggers_paths "${FUNCTIONS[@]}"; deploy_all; check_on ams e; await_backup
 mkdir newcomer; cp broken/env.wasm newcomer/
 printf 'name = "newcomer"\nwasm = "env.wasm"\n' > newcomer/perigee.toml; deploy newcomer
 cli ams secret set broken KEY --dir broken <<< value > out 2>&1 || fail "secret set: $(cat out)"
