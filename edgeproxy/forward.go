@@ -81,8 +81,17 @@ const serverNodeWait = 3 * time.Second
 // mayRetryServerNode reports whether a request should try the node of a server's instance again after a failed attempt. A lost
 // connection must not start a second instance, which would lack the sessions.
 func (v *requestState) mayRetryServerNode(err error) bool {
-	isOnlyInstance := defaults.IsServer(&v.fn.Live.Manifest) && defaults.HasOneInstance(v.fn)
-	return isOnlyInstance && !isExplicitRejection(err) && time.Since(v.startedAt) < serverNodeWait
+	return v.isForOneServer() && !isExplicitRejection(err) && time.Since(v.startedAt) < serverNodeWait
+}
+
+func (v *requestState) isForOneServer() bool {
+	return defaults.IsServer(&v.fn.Live.Manifest) && defaults.HasOneInstance(v.fn)
+}
+
+// waitsForSlowNode reports whether giving up on the current attempt would fail the request. A server's node gets a second
+// attempt, and a new connection finds out twice as soon as an open one that the node is gone.
+func (v *requestState) waitsForSlowNode() bool {
+	return v.isLastCandidate && (v.attempts > 1 || !v.isForOneServer())
 }
 
 // allowFailover reports whether another node may be tried after a failed attempt, and charges the retry budget for it.
@@ -95,9 +104,11 @@ func (v *requestState) allowFailover(err error, outage bool) bool {
 		return false
 	}
 
-	// The budget limits the load that retries add. An attempt that cannot have started has added none.
+	// The budget limits the load that retries add. An attempt that cannot have started has added none, and the second one at a
+	// server's node only replaces a wait.
 	unstarted := isExplicitRejection(err) || (outage && !isUnresponsive(err))
-	if !unstarted && !v.functionRouting.allowRetry() {
+	replacesWait := isUnresponsive(err) && v.attempts == 1 && v.isForOneServer()
+	if !unstarted && !replacesWait && !v.functionRouting.allowRetry() {
 		v.proxy.metrics.retryBudgetExhausted.Inc()
 		return false
 	}

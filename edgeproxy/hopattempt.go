@@ -65,8 +65,8 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 			v.body.endEarlyUpload() // returns the extra buffer space of beginEarlyUpload
 		})
 	}
-	if v.isLastCandidate && cfg.WithPatience != nil {
-		ctx = cfg.WithPatience(ctx) // giving up on a slow node would now fail the request
+	if v.waitsForSlowNode() && cfg.WithPatience != nil {
+		ctx = cfg.WithPatience(ctx)
 	}
 
 	attempt.request = v.outRequest.WithContext(withEarlyHints(ctx, &v.response))

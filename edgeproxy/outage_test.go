@@ -1,6 +1,7 @@
 package edgeproxy
 
 import (
+	"context"
 	"net/http"
 	"strings"
 	"sync"
@@ -123,4 +124,54 @@ func TestEjectedNodeIsNotProbedWithoutConnection(t *testing.T) {
 		connected = true
 		expect("near", 2)
 	})
+}
+
+func TestServerKeepsItsNodeThroughASilenceAndLeavesADeadOneQuickly(t *testing.T) {
+	type patienceKey struct{}
+	const acceptTimeout, dialTimeout, idleTimeout = 300 * time.Millisecond, 1500 * time.Millisecond, 7 * time.Second
+
+	for _, silence := range []time.Duration{time.Second, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			w, hops := newWorld("wdc-1:absent", "fra-1", "lhr-1"), newHops()
+			w.change(func(m *perigee.Manifest) {
+				m.Isolation = "server"
+				m.Placement.Forbid = []string{"wdc"}
+			})
+			p := newProxy(t, w, "wdc-1", failing(nil), hops, withoutLog, func(cfg *Config) {
+				cfg.Gone = func(perigee.NodeID) bool { return false }
+				cfg.WithPatience = func(ctx context.Context) context.Context { return context.WithValue(ctx, patienceKey{}, true) }
+			})
+			hops.on("fra-1", answers("fra-1"))
+			hops.on("lhr-1", answers("lhr-1"))
+			rec, _ := send(p, request("GET", "/", nil))
+			serving, began := rec.Body.String(), time.Now()
+
+			hops.on(perigee.NodeID(serving), func(r *http.Request) (*http.Response, perigee.Load, error) {
+				wait, code := dialTimeout, perigee.RefusedUnreachable
+				if time.Since(began) == 0 { // the connection is still open
+					wait, code = acceptTimeout, perigee.RefusedSilent
+					if r.Context().Value(patienceKey{}) != nil {
+						wait = idleTimeout
+					}
+				}
+				time.Sleep(min(wait, silence-time.Since(began)))
+				if time.Since(began) < silence {
+					return refuses(perigee.NodeID(serving), code)(r)
+				}
+				return answers(serving)(r)
+			})
+
+			var all sync.WaitGroup
+			for range 2 * initialRetryBudget {
+				all.Go(func() {
+					rec, _ := send(p, request("GET", "/", nil))
+					stays := rec.Body.String() == serving
+					if rec.Code != 200 || stays != (silence == time.Second) || time.Since(began) > 5*time.Second {
+						t.Errorf("a silence of %v on %s: got %d %q after %v", silence, serving, rec.Code, rec.Body, time.Since(began))
+					}
+				})
+			}
+			all.Wait()
+		})
+	}
 }
