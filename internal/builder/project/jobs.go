@@ -15,8 +15,9 @@ type jobState struct {
 	// inactive are the triggers of production that the selected environment leaves out. It has their code all the same.
 	inactive []perigee.Trigger
 
-	ownCode  map[string][]byte // after bundling JavaScript: see source.Program.OwnCode
-	isLambda bool              // after packing: the program is one Lambda handler
+	ownCode   map[string][]byte // after bundling JavaScript: see source.Program.OwnCode
+	isLambda  bool              // after packing: the program is one Lambda handler
+	isGuessed bool              // isLambda follows from the text of the entry file, and the program's exports may disagree
 }
 
 // noteInactiveTriggers must be called before another platform's triggers are added.
@@ -36,7 +37,7 @@ func (p *Project) recordJobs() error {
 	}
 
 	m.Jobs = &perigee.Jobs{LambdaOff: p.jobs.isLambda && p.defaultsToNoHTTP()}
-	if m.IsBackgroundWorker() || (p.jobs.isLambda && p.lambdaHTTP() == "off") {
+	if m.IsBackgroundWorker() || (p.jobs.isLambda && !p.jobs.isGuessed && p.lambdaHTTP() == "off") {
 		return nil
 	}
 
@@ -63,8 +64,7 @@ func (p *Project) recordJobs() error {
 		case p.options.Dev:
 			m.Jobs.Unprobed = true
 		case !isPrivate:
-			return fmt.Errorf("every visitor would run the %s trigger, because its path is /: set private = true at the top of perigee.toml, "+
-				"or give the trigger a path of its own, such as path = \"/job\", and run the job only for requests to that path", t.Kind())
+			return openRootError(t)
 		}
 		if t.Where() == m.Health || slices.Contains(m.WarmPaths(), t.Where()) {
 			return fmt.Errorf("each start would run the %s trigger, because health or warm has its path %s: name another path there", t.Kind(), t.Where())
@@ -76,6 +76,11 @@ func (p *Project) recordJobs() error {
 	return nil
 }
 
+func openRootError(t perigee.Trigger) error {
+	return fmt.Errorf("every visitor would run the %s trigger, because its path is /: set private = true at the top of perigee.toml, "+
+		"or give the trigger a path of its own, such as path = \"/job\", and run the job only for requests to that path", t.Kind())
+}
+
 func isAtRoot(t perigee.Trigger) bool { return strings.Trim(t.Path, "/") == "" }
 
 // hasOwnHandler reports whether another platform's configuration gives Manifest.On[index] a handler that no request reaches.
@@ -84,12 +89,13 @@ func (p *Project) hasOwnHandler(index int) bool {
 	return details != nil && (details.isSeparate || details.Workflow != "")
 }
 
-// sharesRootWithClients reports whether the program expects both clients and Manifest.On[index] at the root. A Lambda handler
-// gets different events from them, and a cron job of Vercel is a visit of its path.
+// sharesRootWithClients reports whether clients may reach the root although Manifest.On[index] is there. A Lambda handler
+// gets different events from them or none, and a cron job of Vercel is a visit of its path.
 func (p *Project) sharesRootWithClients(index int) bool {
 	details := p.triggerAt(index)
 	isVisit := details != nil && details.Input != ""
-	return isVisit || (p.jobs.isLambda && workerHandlerName(p.Manifest.On[index]) != "")
+	hasOwnEvents := workerHandlerName(p.Manifest.On[index]) != "" || p.lambdaHTTP() == "off"
+	return isVisit || (p.jobs.isLambda && hasOwnEvents)
 }
 
 // workerHandlerName returns the method of a Worker that receives a trigger, or "".
@@ -141,7 +147,7 @@ func (p *Project) requireRootHandlers() {
 
 var (
 	handlerExportPattern = regexp.MustCompile(`(\bexports\.|\bexport (const|let|var|(async )?function) |(\bexports =|\bexport( const| default)?)\s*\{[^}]*\b)(handler|lambdaHandler)\b`)
-	otherProgramPattern  = regexp.MustCompile(`\.listen\(|\b(Deno|Bun)\.serve\(|\bexport default\s*(\{[^}]*\bfetch\b|(async )?(function|\())`)
+	otherProgramPattern  = regexp.MustCompile(`\.listen\(|\b(Deno|Bun)\.serve\(|\bexport default\s*(\{[^}]*\bfetch\b|[^{\s])`)
 
 	// The Functions Framework gives a function with this decorator only events.
 	cloudEventPattern = regexp.MustCompile(`(?m)^@(functions_framework\.)?cloud_event\b`)
@@ -154,14 +160,34 @@ func (p *Project) classifyProgram() {
 	case p.jsRuntimeConfig.Lambda.Routes != nil || p.jsRuntimeConfig.Vercel != nil || p.platform.HasWranglerConfig || p.isFrameworkServer:
 	case !source.IsPython(p.entryFile):
 		p.jobs.isLambda = p.Manifest.Lambda.Handler != "" || (handlerExportPattern.Match(code) && !otherProgramPattern.Match(code))
+		p.jobs.isGuessed = p.Manifest.Lambda.Handler == ""
 	case cloudEventPattern.Match(code):
 		for i := range p.jsRuntimeConfig.Triggers {
 			p.jsRuntimeConfig.Triggers[i].isSeparate = true
 		}
 	default:
 		p.jobs.isLambda = p.isPythonLambda()
+		p.jobs.isGuessed = p.Manifest.Lambda.Handler == ""
 	}
 	p.requireRootHandlers()
+	p.requireGuessedKind()
+}
+
+// requireGuessedKind makes a program fail to start if a wrong guess about its kind would let visitors run a job.
+func (p *Project) requireGuessedKind() {
+	m, lambda := p.Manifest, &p.jsRuntimeConfig.Lambda
+	if !p.jobs.isGuessed || m.Private || m.Unpublished || p.options.Dev {
+		return
+	}
+
+	if !p.jobs.isLambda && p.defaultsToNoHTTP() {
+		lambda.ErrorIfLambda = "the program is a Lambda handler with triggers, " + lambdaHTTPAdvice
+	}
+	for _, t := range m.On {
+		if p.jobs.isLambda && isAtRoot(t) && t.Webhook == "" {
+			lambda.ErrorUnlessLambda = openRootError(t).Error()
+		}
+	}
 }
 
 // lambdaHTTP returns lambda.http with its default, for a program that is one Lambda handler.
@@ -192,6 +218,8 @@ func (p *Project) CheckLambdaHTTP(live *perigee.Manifest) error {
 	if !p.jobs.isLambda || p.saysWhetherLambdaServes() || wasOff == p.defaultsToNoHTTP() {
 		return nil
 	}
-	return fmt.Errorf("%s is a live Lambda handler, and must say whether clients may call it: set lambda.http = \"off\" in perigee.toml "+
-		"if only triggers should run it, or the format of its HTTP events, such as lambda.http = \"2.0\"", live.Name)
+	return fmt.Errorf("%s is a live Lambda handler, %s", live.Name, lambdaHTTPAdvice)
 }
+
+const lambdaHTTPAdvice = `and must say whether clients may call it: set lambda.http = "off" in perigee.toml ` +
+	`if only triggers should run it, or the format of its HTTP events, such as lambda.http = "2.0"`

@@ -27,6 +27,7 @@ func TestOnlyItsTriggerRunsAJob(t *testing.T) {
 	js := func(manifest, code string) files { return files{"perigee.toml": manifest, "index.js": code} }
 	python := func(manifest, code string) files { return files{"perigee.toml": manifest, "app.py": code} }
 	const withScheduled = "export default {\n  fetch() {},\n  async scheduled() {},\n}"
+	const flaskWithLambda = "def app(environ, start_response): pass\ndef lambda_handler(event, context): pass"
 	const refused, closed, open = "every visitor would run", `{"paths":["/nightly"]}`, "{}"
 	preview := Options{Environment: perigee.Environment{Name: perigee.PreviewEnvironment, Branch: "a"}}
 
@@ -35,26 +36,32 @@ func TestOnlyItsTriggerRunsAJob(t *testing.T) {
 		options Options
 		want    string
 	}{
-		"no triggers":         {files: js("", worker), want: "null"},
-		"path":                {files: js(dailyAtPath, worker), want: closed},
-		"path in a preview":   {files: js(dailyAtPath, worker), options: preview, want: closed},
-		"root":                {files: js(dailyAtRoot, "export default () => console.log('scheduled for today')"), want: refused},
-		"root in Python":      {files: python(dailyAtRoot, "def handler(request): pass"), want: refused},
-		"root in development": {files: js(dailyAtRoot, worker), options: Options{Dev: true}, want: `{"unprobed":true}`},
-		"private root":        {files: js("private = true\n"+dailyAtRoot, worker), want: `{"unprobed":true}`},
-		"private path":        {files: js("private = true\n"+dailyAtPath, worker), want: `{"paths":["/nightly"],"unprobed":true}`},
-		"health":              {files: js("health = '/nightly'\n"+dailyAtPath, worker), want: "each start would run"},
-		"warm":                {files: js("private = true\nwarm = '/'\n"+dailyAtRoot, worker), want: "each start would run"},
-		"webhook":             {files: js("[[on]]\nwebhook = 'github'\nsecret = 'S'", worker), want: open},
-		"Worker at the root":  {files: js(dailyAtRoot, withScheduled), want: open},
-		"Worker with a path":  {files: js(dailyAtPath, withScheduled), want: open},
-		"unrelated method":    {files: js(dailyAtPath, "class A { scheduled() {} }; export default () => new A()"), want: closed},
-		"Deno.cron":           {files: js(dailyAtRoot, "Deno.cron('a', '@daily', () => {}); Deno.serve(() => {})"), want: open},
-		"Lambda":              {files: js(dailyAtRoot, lambdaHandler), want: `{"lambda_off":true}`},
-		"Lambda in a preview": {files: js(dailyAtRoot, lambdaHandler), options: preview, want: `{"lambda_off":true}`},
-		"Lambda in CommonJS":  {files: js(dailyAtPath, "function handler() {}; module.exports = { handler }"), want: `{"lambda_off":true}`},
-		"Lambda in Python":    {files: python(dailyAtRoot, "def lambda_handler(event, context): pass"), want: `{"lambda_off":true}`},
-		"Lambda with HTTP":    {files: js("lambda.http = '2.0'\n"+dailyAtRoot+"[[on]]\nqueue = 'a'\npath = '/nightly'", lambdaHandler), want: closed},
+		"no triggers":          {files: js("", worker), want: "null"},
+		"path":                 {files: js(dailyAtPath, worker), want: closed},
+		"path in a preview":    {files: js(dailyAtPath, worker), options: preview, want: closed},
+		"root":                 {files: js(dailyAtRoot, "export default () => console.log('scheduled for today')"), want: refused},
+		"root in Python":       {files: python(dailyAtRoot, "def handler(request): pass"), want: refused},
+		"root in development":  {files: js(dailyAtRoot, worker), options: Options{Dev: true}, want: `{"unprobed":true}`},
+		"private root":         {files: js("private = true\n"+dailyAtRoot, worker), want: `{"unprobed":true}`},
+		"private path":         {files: js("private = true\n"+dailyAtPath, worker), want: `{"paths":["/nightly"],"unprobed":true}`},
+		"health":               {files: js("health = '/nightly'\n"+dailyAtPath, worker), want: "each start would run"},
+		"warm":                 {files: js("private = true\nwarm = '/'\n"+dailyAtRoot, worker), want: "each start would run"},
+		"webhook":              {files: js("[[on]]\nwebhook = 'github'\nsecret = 'S'", worker), want: open},
+		"Worker at the root":   {files: js(dailyAtRoot, withScheduled), want: open},
+		"Worker with a path":   {files: js(dailyAtPath, withScheduled), want: open},
+		"unrelated method":     {files: js(dailyAtPath, "class A { scheduled() {} }; export default () => new A()"), want: closed},
+		"Deno.cron":            {files: js(dailyAtRoot, "Deno.cron('a', '@daily', () => {}); Deno.serve(() => {})"), want: open},
+		"Lambda":               {files: js(dailyAtRoot, lambdaHandler), want: `{"lambda_off":true}`},
+		"Lambda in a preview":  {files: js(dailyAtRoot, lambdaHandler), options: preview, want: `{"lambda_off":true}`},
+		"Lambda in CommonJS":   {files: js(dailyAtPath, "function handler() {}; module.exports = { handler }"), want: `{"paths":["/nightly"],"lambda_off":true}`},
+		"Lambda in Python":     {files: python(dailyAtRoot, "def lambda_handler(event, context): pass"), want: `{"lambda_off":true}`},
+		"Lambda with HTTP":     {files: js("lambda.http = '2.0'\n"+dailyAtRoot+"[[on]]\nqueue = 'a'\npath = '/nightly'", lambdaHandler), want: closed},
+		"named default export": {files: js(dailyAtRoot, "export function handler() {}; export default handler"), want: refused},
+		"private app that is also a Lambda handler": {
+			files: python("private = true\n"+dailyAtRoot, flaskWithLambda),
+			want:  `{"unprobed":true,"lambda_off":true}`,
+		},
+		"app that is also a Lambda handler": {files: python(dailyAtPath, flaskWithLambda), want: `{"paths":["/nightly"],"lambda_off":true}`},
 		"Wrangler": {want: open, files: files{
 			"wrangler.toml": "name = 'a'\nmain = 'index.js'\ntriggers.crons = ['0 6 * * *', '0 7 * * *']",
 			"index.js":      withScheduled,

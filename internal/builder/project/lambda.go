@@ -25,6 +25,10 @@ type lambdaConfig struct {
 	MemoryMiB       int           `json:"memory"`
 	Routes          []lambdaRoute `json:"routes,omitzero"`
 	HeaderSpellings []string      `json:"headerSpellings,omitempty"`
+
+	// The startup fails with one of these messages, depending on what the program turns out to be.
+	ErrorIfLambda     string `json:"errorIfLambda,omitempty"`
+	ErrorUnlessLambda string `json:"errorUnlessLambda,omitempty"`
 }
 
 type lambdaRoute struct {

@@ -27,6 +27,9 @@ export interface Config {
     routes?: LambdaRoute[];
     /** The header names in the project's code that are neither canonical nor in lower case. */
     headerSpellings?: string[];
+    /** The startup fails with one of these messages, depending on what the program turns out to be. */
+    errorIfLambda?: string;
+    errorUnlessLambda?: string;
   };
   vercel?: unknown;
   /** Promises record no stacks (runtime/untraced.ts). */

@@ -3,6 +3,7 @@ import '../runtime/dispatch.ts'; // registers with the engine before addEventLis
 import type { Context, Handler } from '../runtime/dispatch.ts';
 import { instance } from '../runtime/engine.ts';
 import type { Env } from '../runtime/env.ts';
+import { config } from './config.ts';
 
 /** The exports of the program's entry module. */
 export type Program = Record<string, unknown>;
@@ -37,6 +38,7 @@ const advice = 'write export default { fetch(request, env, ctx) { return new Res
 const startupTicks = 100_000;
 
 let served: Handler | undefined;
+let lambda: Handler | undefined;
 const serving = Promise.withResolvers<Handler>();
 const listeners: Record<string, EventListener[] | undefined> = {};
 
@@ -52,6 +54,8 @@ export async function findHandler(program: Program, file: string): Promise<Handl
   let handler = adapters.router?.(program) ?? exportedHandler(program) ?? (await serverHandler());
   if (!handler && program.default === undefined) throw new TypeError(`${file} exports nothing that answers requests: ${advice}`);
   if (!handler) throw new TypeError(`the default export of ${file} is not a function and has no fetch method: ${advice}`);
+  const refusal = lambda ? config.lambda?.errorIfLambda : config.lambda?.errorUnlessLambda;
+  if (refusal) throw new TypeError(refusal);
   for (const wrap of [adapters.triggers, adapters.callee, adapters.email, adapters.objects, adapters.workflows]) handler = wrap?.(handler, program) ?? handler;
   return handler;
 }
@@ -75,7 +79,9 @@ function exportedHandler(program: Program): Handler | undefined {
   if (typeof program.fetch === 'function') return program.fetch as Handler;
   if (listeners.fetch) return callFetchListeners;
   const withoutFetch = eventTypes.some((type) => eventHandler(program, type)) || Object.values(program).some(isEntrypoint) || adapters.objects;
-  return served ?? adapters.lambda?.(program) ?? (withoutFetch ? notFound : undefined);
+  if (served) return served;
+  lambda = adapters.lambda?.(program);
+  return lambda ?? (withoutFetch ? notFound : undefined);
 }
 
 export function notFound(): Response {

@@ -65,7 +65,11 @@ def load_handler(file: str, attribute: str) -> Handler:
         from .platforms import aws
         aws.define_environment()
     module = importlib.import_module(settings.get('module') or file.removesuffix('.py').replace('/', '.'))
-    return adapt_module(module, attribute)
+    handler = adapt_module(module, attribute)
+    is_lambda = getattr(handler, '__module__', '') == f'{__package__}.platforms.aws'
+    if refusal := settings.get('lambda', {}).get('errorIfLambda' if is_lambda else 'errorUnlessLambda'):
+        raise TypeError(refusal)
+    return handler
 
 
 def adapt_module(module: ModuleType, attribute: str = '') -> Handler:
