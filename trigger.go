@@ -142,6 +142,10 @@ func (m *Manifest) SecretNames() []string {
 // Where returns the path to which the trigger's requests are sent.
 func (t *Trigger) Where() string { return cmp.Or(t.Path, "/") }
 
+// IsWebhookWithoutPath reports whether a webhook is at the root only by default. Its handler may then take every request
+// for a verified event.
+func (t *Trigger) IsWebhookWithoutPath() bool { return t.Webhook != "" && t.Path == "" }
+
 // KeepsState reports whether the function stores data on the nodes, in its own buckets, databases or blob stores, or for
 // its triggers. A function that runs at its primary needs one even if it stores nothing.
 func (m *Manifest) KeepsState() bool {

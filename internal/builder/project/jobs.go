@@ -1,6 +1,7 @@
 package project
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -44,6 +45,10 @@ func (p *Project) recordJobs() error {
 	isPrivate := m.Private || m.Unpublished
 	for i, t := range slices.Concat(m.On, p.jobs.inactive) {
 		isActive := i < len(m.On)
+		isClosedLambda := p.jobs.isLambda && p.lambdaHTTP() == "off"
+		if isActive && t.IsWebhookWithoutPath() && !isClosedLambda && !p.options.Dev {
+			return openRootError(t)
+		}
 		if t.Webhook != "" || (isActive && p.hasOwnHandler(i)) {
 			continue
 		}
@@ -77,6 +82,10 @@ func (p *Project) recordJobs() error {
 }
 
 func openRootError(t perigee.Trigger) error {
+	if t.Webhook != "" { // it cannot be private, and its sender may already know the address
+		return errors.New(`every visitor could forge the webhook, because it has no path: give it one, such as path = "/hook", ` +
+			`and take only requests to that path for events; or set path = "/" if the handler checks the header Perigee-Trigger`)
+	}
 	return fmt.Errorf("every visitor would run the %s trigger, because its path is /: set private = true at the top of perigee.toml, "+
 		"or give the trigger a path of its own, such as path = \"/job\", and run the job only for requests to that path", t.Kind())
 }
@@ -184,7 +193,7 @@ func (p *Project) requireGuessedKind() {
 		lambda.ErrorIfLambda = "the program is a Lambda handler with triggers, " + lambdaHTTPAdvice
 	}
 	for _, t := range m.On {
-		if p.jobs.isLambda && isAtRoot(t) && t.Webhook == "" {
+		if p.jobs.isLambda && (t.IsWebhookWithoutPath() || (t.Webhook == "" && isAtRoot(t))) {
 			lambda.ErrorUnlessLambda = openRootError(t).Error()
 		}
 	}

@@ -97,15 +97,16 @@ func TestProbesAndStatusOfARevision(t *testing.T) {
 		m                   manifest
 		mayProbe, mayBeOpen bool
 	}{
-		"no triggers":      {manifest{Source: "a.js"}, true, false},
-		"recorded":         {manifest{On: root, Jobs: &perigee.Jobs{}}, true, false},
-		"recorded private": {manifest{On: root, Jobs: &perigee.Jobs{Unprobed: true}}, false, false},
-		"at the root":      {manifest{On: root}, false, true},
-		"private":          {manifest{On: nightly, Private: true}, false, false},
-		"module":           {manifest{On: nightly}, true, true},
-		"perhaps Lambda":   {manifest{On: nightly, Source: "a.js"}, false, true},
-		"Worker":           {manifest{On: root, Source: "a.js", RPCSessions: true}, true, false},
-		"webhook":          {manifest{On: []perigee.Trigger{{Webhook: "github"}}}, true, false},
+		"no triggers":            {manifest{Source: "a.js"}, true, false},
+		"recorded":               {manifest{On: root, Jobs: &perigee.Jobs{}}, true, false},
+		"recorded private":       {manifest{On: root, Jobs: &perigee.Jobs{Unprobed: true}}, false, false},
+		"at the root":            {manifest{On: root}, false, true},
+		"private":                {manifest{On: nightly, Private: true}, false, false},
+		"module":                 {manifest{On: nightly}, true, true},
+		"perhaps Lambda":         {manifest{On: nightly, Source: "a.js"}, false, true},
+		"Worker":                 {manifest{On: root, Source: "a.js", RPCSessions: true}, true, false},
+		"webhook":                {manifest{On: []perigee.Trigger{{Webhook: "github", Path: "/hook"}}}, true, false},
+		"webhook without a path": {manifest{On: []perigee.Trigger{{Webhook: "github"}}}, true, true},
 	} {
 		if MayProbe(&c.m) != c.mayProbe || MayBeOpen(&c.m) != c.mayBeOpen {
 			t.Errorf("%s: MayProbe is %t, and MayBeOpen %t", name, MayProbe(&c.m), MayBeOpen(&c.m))
