@@ -10,15 +10,10 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// printPrivateAccess says who can reach a private function, or one that has or was meant to have a password.
+// printPrivateAccess says who can reach a private function, or one that has a password.
 func printPrivateAccess(w io.Writer, m *perigee.Manifest) {
 	if m.PasswordSecret != "" && !m.Private {
 		fmt.Fprintf(w, "  protected: visitors log in with any user name and the password in the secret %s\n", m.PasswordSecret)
-	}
-
-	// A line that is appended to perigee.toml belongs to the last table, and a table of variables accepts any key.
-	if m.Env["password_secret"] != "" && m.PasswordSecret == "" && !m.Private {
-		fmt.Fprintln(w, "  warning: anyone can open this function, because password_secret is among its variables: move that line to the top of perigee.toml, or directly below [environments.NAME]")
 	}
 
 	if !m.Private || m.IsBackgroundWorker() {

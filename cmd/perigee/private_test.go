@@ -24,11 +24,3 @@ func TestDeployWarnsIfStagingFunctionAcceptsCallsOnlyFromProduction(t *testing.T
 		}
 	}
 }
-
-func TestPasswordAmongVariablesIsReported(t *testing.T) {
-	var out strings.Builder
-	printPrivateAccess(&out, &perigee.Manifest{Env: map[string]string{"password_secret": "PASSWORD"}})
-	if !strings.Contains(out.String(), "anyone can open") {
-		t.Errorf("got %q", out.String())
-	}
-}

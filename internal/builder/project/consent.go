@@ -13,3 +13,12 @@ func (p *Project) Decides(key string) bool {
 	}
 	return p.isWritten(key)
 }
+
+// checkMisplacedPassword refuses password_secret among the variables. A line that is appended to perigee.toml belongs to the last
+// table, and a table of variables accepts any key.
+func (p *Project) checkMisplacedPassword() {
+	if m := p.Manifest; m.Env["password_secret"] != "" && m.PasswordSecret == "" && !m.Private {
+		p.refuseDeploy("anyone could open this function, because password_secret is among its variables: " +
+			"move that line to the top of perigee.toml, or directly below [environments.NAME]")
+	}
+}

@@ -64,6 +64,13 @@ func TestAWSOrVercelConfigWithUnsupportedAccessRestrictionIsRejected(t *testing.
 	}
 }
 
+func TestPasswordAmongVariablesIsRefused(t *testing.T) {
+	_, err := packed(t, files{"perigee.toml": "[env]\npassword_secret = 'PASSWORD'", "index.js": worker}, Options{})
+	if err == nil || !strings.Contains(err.Error(), "move that line") {
+		t.Errorf("got error %v", err)
+	}
+}
+
 func TestIgnoredKeysOfAWSOrVercelConfigAreListedInWarning(t *testing.T) {
 	for _, tt := range []struct {
 		project files
