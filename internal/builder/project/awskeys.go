@@ -14,6 +14,7 @@ const (
 	restrictsAccess strict.Rejected = "is not supported, and the handler would be public without it: check credentials in the handler and remove the key"
 	changesEvents   strict.Rejected = "is not supported: move its logic into the handler"
 	conditional     strict.Rejected = "is not supported, because AWS decides during a deploy whether the resource exists: remove the key, or the resource if it must not be deployed"
+	undecidedEvent  strict.Rejected = "is decided during a deploy to AWS, and may turn the event off: write true or false, or ENABLED or DISABLED for State"
 	computedTable   strict.Rejected = "is computed during a deploy to AWS, and may restrict access: write its keys into this file"
 
 	noCORS       strict.Ignored = "answer OPTIONS requests and set CORS headers in the handler"
@@ -52,7 +53,7 @@ func eventSettings(own strict.Table) strict.Choice {
 			return strict.Accepted
 		}
 		return gatewaySettings(own.With(strict.Table{
-			"Enabled enabled State": unless(strict.Ignored("the event is enabled unless the value is false or DISABLED"), "true", "ENABLED"),
+			"Enabled enabled State": unless(undecidedEvent, "true", "True", "ENABLED"),
 		}))
 	}
 }

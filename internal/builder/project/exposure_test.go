@@ -38,6 +38,7 @@ func TestAWSOrVercelConfigWithUnsupportedAccessRestrictionIsRejected(t *testing.
 		"Resources.F.Condition is":                  samProject("Condition: IsTest", "", "", ""),
 		"Resources.A.Condition is":                  samProject("", "", "", "A: {Type: 'AWS::Serverless::HttpApi', Condition: IsTest}"),
 		"E.Properties.Auth is":                      samProject("", "", "~: 1, Auth: {ApiKeyRequired: true}", ""),
+		"E.Properties.Enabled is decided":           samProject("", "", "Enabled: !If [IsProduction, true, false]", ""),
 		"FunctionUrlConfig.AuthType is":             samProject("", "FunctionUrlConfig: {AuthType: AWS_IAM}", "", ""),
 		"FunctionUrlConfig is computed":             samProject("", "FunctionUrlConfig: !If [A, {AuthType: NONE}, {AuthType: AWS_IAM}]", "", ""),
 		"ReservedConcurrentExecutions is 0":         samProject("", "ReservedConcurrentExecutions: 0", "", ""),
