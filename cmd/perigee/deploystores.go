@@ -51,7 +51,12 @@ func checkWranglerStores(ctx context.Context, stderr io.Writer, p *admin.UserCli
 	if err != nil && len(built.OwnerResidency()) > 0 { // otherwise the deploy reports a lasting failure
 		return fmt.Errorf("check the jurisdiction of the shared stores: %w", err)
 	}
-	warnings := storechange.UnsharedBuckets(built.Manifest, built.R2Stores(), functions)
+
+	undecided := slices.DeleteFunc(slices.Clone(built.R2Stores()), func(name string) bool { return built.Decides("blob." + name) })
+	warnings, err := storechange.UnsharedBuckets(built.Manifest, undecided, functions)
+	if err != nil {
+		return err
+	}
 	for _, warning := range append(warnings, storechange.UnsharedNamespaces(built.Manifest, functions)...) {
 		fmt.Fprintf(stderr, "warning: %s\n", warning)
 	}

@@ -1,6 +1,7 @@
 package storechange
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,9 +12,11 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// UnsharedBuckets warns about those of a Worker's R2 buckets of which other functions own one too. R2 would share them. It
-// ignores environments, whose data is meant to be separate.
-func UnsharedBuckets(m *perigee.Manifest, r2 []string, functions []admin.FunctionStatus) (warnings []string) {
+// UnsharedBuckets finds those of a Worker's R2 buckets of which other functions own one too. R2 would share them. It refuses
+// a new one, which would lack the others' files, and warns about one that may have files of its own by now. It ignores
+// environments, whose data is meant to be separate.
+func UnsharedBuckets(m *perigee.Manifest, r2 []string, functions []admin.FunctionStatus) (warnings []string, refusal error) {
+	live := liveManifest(m.Name, functions)
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(r2))) {
 		if m.Blobs[name].Function != "" {
 			continue
@@ -24,13 +27,31 @@ func UnsharedBuckets(m *perigee.Manifest, r2 []string, functions []admin.Functio
 				others = append(others, fn.Name)
 			}
 		}
-		if len(others) > 0 {
-			s, _ := storekind.Blob.Named(m, name)
-			warnings = append(warnings, fmt.Sprintf("the R2 bucket %s is not shared with %s: each function has a separate blob store of that name; to use the files of %s, %s",
-				name, strings.Join(others, ", "), others[0], storekind.SharingAdvice(m, s, &perigee.Manifest{Name: others[0]}, s)))
+		if len(others) == 0 {
+			continue
+		}
+
+		s, _ := storekind.Blob.Named(m, name)
+		problem := fmt.Errorf("the R2 bucket %s is not shared with %s: each function has a separate blob store of that name; to use the files of %s, %s; "+
+			"to keep them separate, set %s = {}",
+			name, strings.Join(others, ", "), others[0], storekind.SharingAdvice(m, s, &perigee.Manifest{Name: others[0]}, s), s.Key())
+		if _, exists := live.Blobs[name]; exists {
+			warnings = append(warnings, problem.Error())
+		} else {
+			refusal = errors.Join(refusal, problem)
 		}
 	}
-	return warnings
+	return warnings, refusal
+}
+
+// liveManifest returns an empty manifest for a function that is not deployed.
+func liveManifest(name string, functions []admin.FunctionStatus) *perigee.Manifest {
+	for _, fn := range functions {
+		if fn.Name == name {
+			return &fn.Live.Manifest
+		}
+	}
+	return &perigee.Manifest{}
 }
 
 // CheckJurisdiction returns an error if the function that owns a store may keep it outside a group of regions.

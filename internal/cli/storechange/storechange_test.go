@@ -132,20 +132,27 @@ func TestStoresOfUnknownSizeAreAnnounced(t *testing.T) {
 	}
 }
 
-func TestWorkersWithOneBucketNameAreWarned(t *testing.T) {
+func TestWorkersWithOneBucketNameAreRefusedOrWarned(t *testing.T) {
 	var functions []admin.FunctionStatus
 	for name, environment := range map[string]string{"shop": "", "shop-staging": "staging", "thumbs": ""} {
 		m := newManifest()
 		m.Environment.Name = environment
 		functions = append(functions, admin.FunctionStatus{Function: &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: *m}}})
 	}
-	if got := UnsharedBuckets(newManifest(), []string{"a", "b", "a"}, functions); len(got) != 1 || !strings.Contains(got[0], "a is not shared with thumbs:") {
-		t.Errorf("warnings: %q", got)
+	got, err := UnsharedBuckets(newManifest(), []string{"a", "b", "a"}, functions)
+	if err != nil || len(got) != 1 || !strings.Contains(got[0], "a is not shared with thumbs:") {
+		t.Errorf("warnings %q, error %v", got, err)
 	}
+
 	m := newManifest()
+	m.Name = "new"
+	if _, err := UnsharedBuckets(m, []string{"a"}, functions); err == nil || !strings.Contains(err.Error(), "blob.a = {}") {
+		t.Errorf("a new Worker: %v", err)
+	}
+
 	m.Blobs["a"] = perigee.BlobStore{Function: "thumbs"}
-	if got := UnsharedBuckets(m, []string{"a"}, functions); len(got) != 0 {
-		t.Errorf("warnings about a shared store: %q", got)
+	if got, err := UnsharedBuckets(m, []string{"a"}, functions); err != nil || len(got) != 0 {
+		t.Errorf("a shared store: warnings %q, error %v", got, err)
 	}
 }
 
