@@ -156,7 +156,7 @@ func (p *Project) requireRootHandlers() {
 
 var (
 	handlerExportPattern = regexp.MustCompile(`(\bexports\.|\bexport (const|let|var|(async )?function) |(\bexports =|\bexport( const| default)?)\s*\{[^}]*\b)(handler|lambdaHandler)\b`)
-	otherProgramPattern  = regexp.MustCompile(`\.listen\(|\b(Deno|Bun)\.serve\(|\bexport default\s*(\{[^}]*\bfetch\b|[^{\s])`)
+	otherProgramPattern  = regexp.MustCompile(`\.listen\(|\b(Deno|Bun)\.serve\(|\bas default\b|\bexport default\s*(\{[^}]*\b(fetch|scheduled|queue)\b|[^{\s])`)
 
 	// The Functions Framework gives a function with this decorator only events.
 	cloudEventPattern = regexp.MustCompile(`(?m)^@(functions_framework\.)?cloud_event\b`)
