@@ -309,6 +309,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 		Mailbox:     q.openMailbox,
 		Object:      object,
 		Single:      q.rev.single,
+		Server:      q.rev.spec.Isolation == "server",
 		OnOpen:      q.resident.watchHandles("sockets and compression streams", leakedAfter),
 		ExtraOpen:   q.resident.extraConnections(),
 		Command:     q.rev.command.args(),

@@ -1,10 +1,12 @@
 package runtime_test
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/runtime"
 )
 
 func TestResidentServerGivesUpItsMemoryOnlyWithoutReferencedTimers(t *testing.T) {
@@ -42,4 +44,53 @@ func TestPendingTimerOfAFinishedRequestIsLogged(t *testing.T) {
 	f.loadSpec("a", javaScriptSpec(t, script, source.Options{}))
 	f.expect("a", "", "/", "1")
 	f.awaitLine("has ended before its timers were due")
+}
+
+// serverSpec returns a Node.js program with isolation = "server". Its script may use createServer and connect.
+func serverSpec(t *testing.T, script string) runtime.Spec {
+	const imports = "import { createServer } from 'node:http'; import { connect } from 'node:net';"
+	spec := javaScriptSpec(t, imports+script, source.Options{Single: true})
+	spec.Isolation = "server"
+	return spec
+}
+
+func TestServerThatExitsIsReplaced(t *testing.T) {
+	f := newResidentFixture(t, 0)
+	f.loadSpec("a", serverSpec(t, `
+		let count = 0;
+		createServer((request, response) => {
+			response.end(String(++count));
+			if (request.url === '/exit') setTimeout(() => process.exit(1));
+		}).listen(80)`))
+
+	f.expect("a", "key", "/exit", "1")
+	poll.Until(f, "the instance to end", func() bool { return f.instances.Load() == 0 && f.failures.Load() == 1 })
+	f.expect("a", "key", "/", "1")
+}
+
+func TestServerWhoseStartupGivesUpFailsItsRequests(t *testing.T) {
+	const prelude = `
+		setInterval(() => {}, 1000).unref();
+		const database = () => new Promise((resolve, reject) => connect(5432, 'db.example', resolve).on('error', reject));
+		const listen = () => createServer((_, response) => response.end('1')).listen(80);`
+	for name, script := range map[string]string{
+		"exit":  "database().then(listen, () => process.exit(1))",
+		"log":   "database().then(listen, console.error)",
+		"throw": "await database(); listen()",
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newResidentFixture(t, 0)
+			f.loadSpec("a", serverSpec(t, prelude+script))
+			_, _, err := f.invoke(t.Context(), "a", "key", get("/"))
+			if guest, ok := errors.AsType[*runtime.GuestError](err); !ok || guest.Kind == runtime.GuestDeadline {
+				t.Errorf("got %v, want the failure of the instance", err)
+			}
+		})
+	}
+
+	t.Run("retry", func(t *testing.T) {
+		f := newResidentFixture(t, 0)
+		f.loadSpec("a", serverSpec(t, prelude+"database().catch(() => setTimeout(listen, 500))"))
+		f.expect("a", "key", "/", "1")
+	})
 }

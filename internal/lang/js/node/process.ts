@@ -1,6 +1,8 @@
 // node:process completes the global from js/runtime/process.ts. Like workerd, it describes itself as Node.js on Linux,
 // because packages such as hono/adapter use that to decide whether to read process.env.
 import EventEmitter from 'node:events';
+import { host } from '../host.ts';
+import { instance, nodeSettings } from '../runtime/engine.ts';
 import { codedError, unsupported } from './internal/errors.ts';
 
 const nodeVersion = '22.19.0';
@@ -51,6 +53,7 @@ export = Object.assign(process, unsupported('process', ['abort', 'binding', 'chd
   uptime: () => (Date.now() - startTime) / 1000,
   umask: () => 0o22,
   exit(code = 0): never {
+    if (nodeSettings?.server && instance.event) host('command.exit', Number(code) & 0xff); // the node starts another instance
     throw codedError('ERR_PROCESS_EXIT', `the program called process.exit(${code})`);
   },
 });

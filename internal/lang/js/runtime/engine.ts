@@ -44,7 +44,7 @@ export const instance: {
   started: boolean;
 } = { event: undefined, method: '', requests: 0, started: false };
 
-function readSettings(): { shared: boolean; single?: boolean; command?: string[]; modified?: number } | undefined {
+function readSettings(): { shared: boolean; single?: boolean; server?: boolean; command?: string[]; modified?: number } | undefined {
   try {
     return host('start.settings');
   } catch {

@@ -26,8 +26,9 @@ export const unreferencedSockets = new Set<unknown>();
 export const openSockets = new Set<unknown>();
 
 /** Reports whether anything but its server would keep a Node.js process running. */
-export function hasReferencedWork(): boolean {
-  return hasReferencedTimer() || isBusy() || openSockets.size > unreferencedSockets.size || (instance.handles?.open().length ?? 0) > 0;
+export function hasReferencedWork(ignoredHandles?: Set<number>): boolean {
+  if (hasReferencedTimer() || isBusy() || openSockets.size > unreferencedSockets.size) return true;
+  return instance.handles?.open().some((handle) => !ignoredHandles?.has(handle)) ?? false;
 }
 
 /**

@@ -9,7 +9,7 @@ import { decoder, toSource, type Bytes, type Payload, type Source } from '../web
 import { asyncContext } from './async-context.ts';
 import { logException } from './console.ts';
 import { callHandler, dispatch, residency, type Handler, type Responder } from './dispatch.ts';
-import { instance } from './engine.ts';
+import { engineSetTimeout, instance, nodeSettings } from './engine.ts';
 import { eventScopes, holdEvent, withNewEvent } from './event-scope.ts';
 import { chunkSize, fitsOneChunk, networkError } from './exchange.ts';
 import { binaryString, decodeHeader, encodeHeader, isASCII } from './header-text.ts';
@@ -29,10 +29,12 @@ residency.serve = (event) => {
   const stopped = Promise.withResolvers<void>();
   event.waitUntil(stopped.promise);
   instance.resident = { onDisconnect: (ctx, callback) => requestOf(ctx)?.onDisconnect(callback) };
+  if (nodeSettings?.server && !instance.started) engineSetTimeout(exitIfStartupHasGivenUp, startupPollInterval);
   eventScopes.several = true;
   eventScopes.concurrent = true;
   asyncContext.frame = withNewEvent(asyncContext.frame); // for the constructor of an object
   listenToRest(residency.serveObject?.() ?? ((kind, data, handle) => {
+    if (kind === Kind.Request && !instance.started) earlyRequests.add(handle);
     if (kind === Kind.Request) new ResidentRequest(handle).serve(data as Bytes);
     if (kind === Kind.Idle) host('mailbox.idle', !hasReferencedWork());
     if (kind !== Kind.Stop) return;
@@ -42,6 +44,18 @@ residency.serve = (event) => {
   }));
   return true;
 };
+
+const startupPollInterval = 100;
+/** The handles of the requests that have arrived before the program had a handler. */
+const earlyRequests = new Set<number>();
+
+/** Node.js exits if a server's startup ends without listening, as after a failed connection. Its requests would wait forever. */
+function exitIfStartupHasGivenUp(): void {
+  if (instance.started) return earlyRequests.clear();
+  if (hasReferencedWork(earlyRequests)) return void engineSetTimeout(exitIfStartupHasGivenUp, startupPollInterval);
+  console.error('the program has ended without starting its server');
+  host('command.exit', 1);
+}
 
 function warnOfLostTimeouts(): void {
   console.warn('the instance is ending before its pending timeouts are due: use a queue for work that must happen, and clear the other timeouts');

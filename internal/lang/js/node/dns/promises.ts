@@ -2,15 +2,21 @@
 import { codedError, host, whenReady } from '../../host.ts';
 import { isIP, rememberName } from '../../net/ip.ts';
 import { inRequest } from '../../runtime/deferred.ts';
+import { busyChecks } from '../../runtime/idle.ts';
+
+let pendingQueries = 0;
+busyChecks.push(() => pendingQueries > 0);
 
 const query = (type: 'IP' | 'SRV' | 'TXT', name: string) => inRequest(() => askHost(type, name));
 
 async function askHost(type: string, name: string): Promise<string[]> {
   const handle = host<number>('dns.query', type, name);
+  pendingQueries++;
   try {
     await new Promise<void>((done) => whenReady(done, 'dns.wait', handle));
     return host('dns.result', handle);
   } finally {
+    pendingQueries--;
     host('close', handle);
   }
 }
