@@ -2,6 +2,11 @@ package runtime_test
 
 import (
 	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
@@ -93,4 +98,27 @@ func TestServerWhoseStartupGivesUpFailsItsRequests(t *testing.T) {
 		f.loadSpec("a", serverSpec(t, prelude+"database().catch(() => setTimeout(listen, 500))"))
 		f.expect("a", "key", "/", "1")
 	})
+}
+
+func TestServerMayFetchAndWaitBeforeItListens(t *testing.T) {
+	const prelude = `
+		const load = () => fetch('https://flags.example/').then((response) => response.text());
+		const listen = (text) => createServer(async (_, response) => response.end(await text)).listen(80);`
+	for name, script := range map[string]string{
+		"awaited":    "listen(await load())",
+		"in main":    "load().then(listen)",
+		"background": "listen(load().catch(() => 'default'))",
+		"delayed":    "setTimeout(() => load().then(listen), 2100)",
+	} {
+		t.Run(name, func(t *testing.T) {
+			var calls atomic.Int32
+			f, spec := newResidentFixture(t, 0), serverSpec(t, prelude+script)
+			spec.Outbound = roundTripperFunc(func(*http.Request) (*http.Response, error) {
+				body := fmt.Sprint("call ", calls.Add(1))
+				return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(body))}, nil
+			})
+			f.loadSpec("a", spec)
+			f.expect("a", "key", "/", "call 1")
+		})
+	}
 }

@@ -1,7 +1,7 @@
 // Finds the request handler among the exports and registrations of a program.
 import '../runtime/dispatch.ts'; // registers with the engine before addEventListener is replaced below
 import type { Context, Handler } from '../runtime/dispatch.ts';
-import { instance } from '../runtime/engine.ts';
+import { instance, nodeSettings } from '../runtime/engine.ts';
 import type { Env } from '../runtime/env.ts';
 import { config } from './config.ts';
 
@@ -20,6 +20,8 @@ export const adapters: {
   lambda?: (program: Program) => Handler | undefined;
   /** Wraps the handler of Deno.serve or Bun.serve. */
   process?: (handler: Handler) => Handler;
+  /** Lets the startup continue later if the program may still start its server, and reports whether it does. */
+  deferListening?: () => boolean;
   triggers?: Middleware;
   callee?: Middleware;
   email?: Middleware;
@@ -67,7 +69,7 @@ export async function serverHandler(): Promise<Handler | undefined> {
     if (instance.deferred) return serving.promise; // it may listen once it has connected to its database
     await Promise.resolve();
   }
-  return served;
+  return served ?? (adapters.deferListening?.() ? serving.promise : undefined);
 }
 
 function exportedHandler(program: Program): Handler | undefined {

@@ -16,7 +16,8 @@ export async function inRequest<T>(operation: () => Promise<T>): Promise<T> {
   }
 }
 
-function untilRequest(): Promise<void> {
+/** Resolves when the first request arrives, or when a long-lived instance starts. */
+export function untilRequest(): Promise<void> {
   if (instance.warming) {
     instance.missed = 'the network';
     throw new Error('the warm-up request cannot open connections: choose a path for "warm" that needs no database');

@@ -2,12 +2,19 @@
 import '../web/index.ts';
 import './process.ts';
 import './console.ts';
-import { findHandler, warnOfUnusedEmailHandler, type Program } from '../platform/entry.ts';
-import { settleTimers } from '../web/timers.ts';
+import { adapters, findHandler, warnOfUnusedEmailHandler, type Program } from '../platform/entry.ts';
+import { hasTimeoutBefore, settleTimers } from '../web/timers.ts';
+import { untilRequest } from './deferred.ts';
 import { setHandler } from './dispatch.ts';
-import { instance } from './engine.ts';
+import { instance, nodeSettings } from './engine.ts';
 import { finishStartup, noteLoading, warn } from './startup.ts';
 import { runTicks } from './ticks.ts';
+
+adapters.deferListening = () => {
+  if (!nodeSettings?.server || !hasTimeoutBefore(Infinity)) return false;
+  void untilRequest();
+  return true;
+};
 
 /** Connects the program's handler to the engine. The handler serves the paths in warm during startup. */
 export async function run(program: Program, file: string, warm: string[]): Promise<void> {

@@ -2,10 +2,11 @@
 import { hasHost } from '../host.ts';
 import { config } from '../platform/config.ts';
 import { unfollowed } from '../runtime/async-context.ts';
+import { inRequest } from '../runtime/deferred.ts';
 import { engineTransport } from '../runtime/engine-transport.ts';
-import { instance } from '../runtime/engine.ts';
+import { instance, nodeSettings } from '../runtime/engine.ts';
 import { sendDuringStartup } from '../runtime/startup-transport.ts';
-import { transport, type Outgoing } from '../runtime/transport.ts';
+import { transport, type Incoming, type Outgoing } from '../runtime/transport.ts';
 import { Content } from './content.ts';
 import { state } from './define.ts';
 import { receivedHeaders } from './headers.ts';
@@ -54,7 +55,7 @@ async function send(input: unknown, init: Init | null, caller: Caller): Promise<
   const upgraded = fetchHooks.upgrade?.(outgoing);
   if (upgraded) return upgraded;
   for (let redirects = 0; ; redirects++) {
-    const sent = instance.event ? (url.startsWith('blob:') ? engineTransport : transport).send(outgoing) : sendDuringStartup(outgoing);
+    const sent = instance.event ? (url.startsWith('blob:') ? engineTransport : transport).send(outgoing) : sendBeforeSnapshot(outgoing);
     const { status, statusText, headers: fields, body } = await unfollowed(sent);
     const headers = receivedHeaders(fields);
     const location = options.redirect !== 'manual' && isRedirect(status) ? headers.get('location') : null;
@@ -71,6 +72,11 @@ async function send(input: unknown, init: Init | null, caller: Caller): Promise<
     if (bodyless) body?.cancel();
     return immutableResponse({ status, statusText, headers, content: bodyless ? null : new Content(payload), url: outgoing.url, redirected: redirects > 0, caller });
   }
+}
+
+/** The startup of a server continues once, in its instance. In any other program, each request would repeat the call. */
+function sendBeforeSnapshot(request: Outgoing): Incoming | Promise<Incoming> {
+  return nodeSettings?.server && !instance.warming ? inRequest(() => transport.send(request)) : sendDuringStartup(request);
 }
 
 /** Changes a request into the one that a redirect asks for. The host applies the outbound policy to it again. */
