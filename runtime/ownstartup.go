@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
@@ -15,6 +16,10 @@ import (
 // Random values that a program's top-level code has drawn are part of its memory image, as is any pool or generator that
 // a library has filled with them. A long-lived instance of such a program therefore runs that code itself. A request cannot:
 // it would be slow, and a key from the top level would differ in each. The deploy refuses such a program instead.
+
+// maxTimerLag is the age up to which a server may start from an image with timers. They stand still in the image, so after a
+// failover or a crash, a job that was scheduled for midnight would be late by that age.
+const maxTimerLag = time.Second
 
 // startupResources is the host's part of a component that has started.
 type startupResources struct {
@@ -59,7 +64,8 @@ func (q *invocation) warnOfSharedNumbers() {
 func (q *invocation) needsOwnStartup() bool {
 	draws := q.rev.topLevelDraws
 	if q.rev.keepsInstances() && q.rev.command == nil { // A command has an image of its own.
-		return len(draws.Modules) > 0 && !q.instance.Used()
+		hasStaleTimers := !q.rev.timersSetAt.IsZero() && time.Since(q.rev.timersSetAt) > maxTimerLag
+		return (len(draws.Modules) > 0 || hasStaleTimers) && !q.instance.Used()
 	}
 	return draws.Secure && q.resident != nil && q.resident.object != nil
 }

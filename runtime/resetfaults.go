@@ -36,6 +36,8 @@ func (q *invocation) noteResetFault(ctx context.Context) error {
 	}
 
 	switch {
+	case leavesTimer && q.rev.spec.Isolation == "server":
+		q.rev.timersSetAt = time.Now()
 	case !q.rev.resetsTimers() || q.rev.command != nil:
 	case deferred:
 		q.rev.resetFault = repeatedStartupFault

@@ -132,6 +132,7 @@ type revision struct {
 	spec    Spec // without Wasm
 	advisor warmAdvisor
 
+	timersSetAt    time.Time            // when the startup of a server left timers in its image; zero = it left none
 	topLevelDraws  wasip2.TopLevelDraws // those in the image of a program, unless isolation = "image" accepts them
 	runsJavaScript bool
 	lengthUse      cgi.LengthUse // only for ABICGI

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/test/poll"
@@ -120,5 +122,21 @@ func TestServerMayFetchAndWaitBeforeItListens(t *testing.T) {
 			f.loadSpec("a", spec)
 			f.expect("a", "key", "/", "call 1")
 		})
+	}
+}
+
+func TestServerThatStartsLongAfterItsLoadSchedulesItsJobsAgain(t *testing.T) {
+	f := newResidentFixture(t, 0)
+	f.loadSpec("a", serverSpec(t, `
+		const scheduledAt = Date.now();
+		setTimeout(() => {}, 3600_000);
+		await new Promise((resolve) => connect(5432, 'db.example').on('error', resolve));
+		createServer((_, response) => response.end(String(scheduledAt))).listen(80)`))
+
+	time.Sleep(1100 * time.Millisecond) // as on a standby
+	started := time.Now().UnixMilli()
+	w, _, err := f.invoke(t.Context(), "a", "key", get("/"))
+	if scheduledAt, _ := strconv.ParseInt(w.Body.String(), 10, 64); err != nil || scheduledAt < started {
+		t.Errorf("the job was scheduled at %q, %v, before the instance started at %d", w.Body, err, started)
 	}
 }

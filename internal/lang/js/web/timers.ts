@@ -1,9 +1,10 @@
 // Timers. The engine's own fire in the order of their creation when several are due, end the request if a callback
 // throws, and do not exist during startup. This queue keeps one engine timer set for its earliest entry.
+import { host } from '../host.ts';
 import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.ts';
 import { timerFrame } from '../runtime/event-scope.ts';
 import { uncaught } from '../runtime/console.ts';
-import { engineClearTimeout, engineQueueMicrotask, engineSetTimeout, instance } from '../runtime/engine.ts';
+import { engineClearTimeout, engineQueueMicrotask, engineSetTimeout, instance, nodeSettings } from '../runtime/engine.ts';
 import { jobs } from '../runtime/jobs.ts';
 import { runTicks, ticks } from '../runtime/ticks.ts';
 import { untraced } from '../runtime/untraced.ts';
@@ -54,6 +55,7 @@ export function schedule(timer: Timer): void {
   }
   queue.splice(at, 0, timer);
   active.set(timer.id, timer);
+  if (!instance.event && nodeSettings?.server && !timer.repeats && timer.delay > maxStartupDelay) host('start.timer'); // runtime/ownstartup.go
   if (!instance.event) startup ??= runDuringStartup();
   else if (at === 0 || lastHeldId) arm();
 }
