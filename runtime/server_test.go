@@ -140,3 +140,18 @@ func TestServerThatStartsLongAfterItsLoadSchedulesItsJobsAgain(t *testing.T) {
 		t.Errorf("the job was scheduled at %q, %v, before the instance started at %d", w.Body, err, started)
 	}
 }
+
+func TestServerOnPortIsPublicAndTheOtherIsNamed(t *testing.T) {
+	spec := serverSpec(t, `
+		process.env.PORT = '8080';
+		createServer((_, response) => response.end('metrics')).listen(9090, '127.0.0.1');
+		createServer((_, response) => response.end('shop')).listen(process.env.PORT);
+		createServer((_, response) => response.end('admin')).listen(9091)`)
+
+	f := newResidentFixture(t, 0)
+	f.loadSpec("a", spec)
+	f.expect("a", "key", "/", "shop")
+	if got := f.runtime.StartWarning("a"); !strings.Contains(got, "port 8080, not to the one on port 9090") {
+		t.Errorf("got the warning %q", got)
+	}
+}

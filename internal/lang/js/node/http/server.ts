@@ -1,7 +1,9 @@
 import EventEmitter from 'node:events';
 import { serve } from '../../platform/entry.ts';
+import { instance, nodeSettings } from '../../runtime/engine.ts';
+import { warn } from '../../runtime/startup.ts';
 import { codedError } from '../internal/errors.ts';
-import { type RequestListener, toFetchHandler, upgrades } from './bridge.ts';
+import { type RequestListener, serveRequest, upgrades } from './bridge.ts';
 import type { IncomingMessage } from './incoming.ts';
 import type { ServerResponse } from './response.ts';
 
@@ -15,7 +17,27 @@ export const listening = new Map<Server, number>();
 
 const firstEphemeralPort = 49152;
 
-/** An HTTP server. The first one that listens gets the function's requests. */
+let publicServer: Server;
+
+/** The first server gets the requests. With isolation = "server", the one on PORT replaces it, since the first may be for metrics. */
+function choosePublicServer(server: Server, port: number): void {
+  const earlierPort = listening.get(publicServer);
+  if (earlierPort === undefined) {
+    publicServer = server;
+    return serve((request, _env, ctx) => serveRequest(publicServer, request, ctx));
+  }
+
+  if (earlierPort === port) return;
+
+  const takesOver = nodeSettings?.server && port === Number(process.env.PORT);
+  if (takesOver) publicServer = server;
+  const [served, unserved] = takesOver ? [port, earlierPort] : [earlierPort, port];
+  const remedy = nodeSettings?.server ? 'set PORT under [env] in perigee.toml to its port' : 'start it first';
+  const report = nodeSettings?.server && !instance.event ? warn : console.warn;
+  report(`requests go to the server on port ${served}, not to the one on port ${unserved}: to serve that one instead, ${remedy}`);
+}
+
+/** An HTTP server. */
 export class Server extends EventEmitter {
   readonly options: ServerOptions;
   timeout = 0;
@@ -40,9 +62,7 @@ export class Server extends EventEmitter {
     const options: { port?: unknown; host?: unknown } = args[0] && typeof args[0] === 'object' ? args[0] : { port: args[0], host: args[1] };
     const port = Number(options.port) || firstEphemeralPort + listening.size;
     if (typeof options.host === 'string') this.#host = options.host === 'localhost' ? '127.0.0.1' : options.host;
-    const [servedPort] = listening.values();
-    if (servedPort === undefined) serve(toFetchHandler(this));
-    else if (servedPort !== port) console.warn(`node:http: requests go to the first server (port ${servedPort}), not to the one on port ${port}`);
+    choosePublicServer(this, port);
     listening.set(this, port);
     const callback = args.at(-1);
     if (typeof callback === 'function') this.once('listening', callback as () => void);
