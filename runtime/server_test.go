@@ -141,6 +141,15 @@ func TestServerThatStartsLongAfterItsLoadSchedulesItsJobsAgain(t *testing.T) {
 	}
 }
 
+func TestServerMayAskForTheUtilizationOfItsEventLoop(t *testing.T) {
+	f := newResidentFixture(t, 0)
+	f.loadSpec("a", serverSpec(t, `
+		import { performance } from 'node:perf_hooks';
+		const { utilization } = performance.eventLoopUtilization();
+		createServer((_, response) => response.end(String(utilization))).listen(80)`))
+	f.expect("a", "key", "/", "0")
+}
+
 func TestServerOnPortIsPublicAndTheOtherIsNamed(t *testing.T) {
 	spec := serverSpec(t, `
 		process.env.PORT = '8080';
