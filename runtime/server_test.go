@@ -150,6 +150,19 @@ func TestServerMayAskForTheUtilizationOfItsEventLoop(t *testing.T) {
 	f.expect("a", "key", "/", "0")
 }
 
+func TestServerWhoseMainFailsIsRefusedWithTheCause(t *testing.T) {
+	spec := serverSpec(t, `
+		async function main() {
+			if (!process.env.KEY) throw new Error('KEY is missing');
+			createServer().listen(80);
+		}
+		main()`)
+	err := newResidentFixture(t, 0).runtime.Reload(t.Context(), "a", spec)
+	if err == nil || !strings.Contains(err.Error(), "without starting its server") || !strings.Contains(err.Error(), "KEY is missing") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestServerOnPortIsPublicAndTheOtherIsNamed(t *testing.T) {
 	spec := serverSpec(t, `
 		process.env.PORT = '8080';

@@ -77,7 +77,11 @@ func (q *invocation) startupError(err error, output []string) error {
 	detail := guest.Detail
 	var places []string
 	if again := slices.IndexFunc(output, func(line string) bool { return strings.HasPrefix(line, "Additionally, some promises") }); again > 0 {
-		output, places = output[:again], describeRejection(output[again-1], output[again+1:])
+		report := output[again+1:]
+		output, places = output[:again], describeRejection(output[again-1], report)
+		if strings.HasSuffix(output[again-1], neverListened) {
+			places = describeFirstRejection(report)
+		}
 	}
 	if limit := q.rev.startupLimit(); guest.Kind == GuestDeadline {
 		detail += fmt.Sprintf("; its CPU time and its own waits may add up to %g s: do less in top-level code", limit.Seconds())
@@ -115,11 +119,32 @@ const (
 
 func isFrame(line string) bool { return strings.HasPrefix(line, framePrefix) }
 
+// neverListened ends the error of a server whose top-level code has not failed itself (internal/lang/js/platform/entry.ts).
+const neverListened = "has ended without starting its server"
+
+const rejectionPrefix = "Promise rejected but never handled: "
+
+// describeFirstRejection returns the error that has ended an asynchronous main function, if the engine's report has one.
+func describeFirstRejection(report []string) []string {
+	isRejection := func(line string) bool { return strings.HasPrefix(line, rejectionPrefix) }
+	first := slices.IndexFunc(report, isRejection)
+	if first < 0 {
+		return nil
+	}
+	length := slices.IndexFunc(report[first+1:], isRejection)
+	if length < 0 { // the last one is the startup's own
+		return nil
+	}
+
+	cause := "unhandled rejection: " + strings.TrimPrefix(report[first], rejectionPrefix)
+	return append([]string{cause}, describeRejection("", report[first+1:][:length])...)
+}
+
 // describeRejection returns what the JavaScript engine's summary of a startup error lacks: the program's stack frames, and
 // the contents of a thrown object. The engine prints those when it repeats the error as an unhandled rejection.
 func describeRejection(summary string, report []string) (lines []string) {
 	for _, line := range report {
-		if value, ok := strings.CutPrefix(line, "Promise rejected but never handled: "); ok {
+		if value, ok := strings.CutPrefix(line, rejectionPrefix); ok {
 			lines = nil // The program may have left other rejections. The one that ends its start is the last.
 			if strings.HasSuffix(summary, "[object Object]") {
 				lines = []string{"the thrown value is " + value}

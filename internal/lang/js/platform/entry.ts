@@ -54,6 +54,7 @@ export const serveAsProcess = (handler: Handler): void => serve(adapters.process
 
 export async function findHandler(program: Program, file: string): Promise<Handler> {
   let handler = adapters.router?.(program) ?? exportedHandler(program) ?? (await serverHandler());
+  if (!handler && nodeSettings?.server) throw new Error(`${file} has ended without starting its server`);
   if (!handler && program.default === undefined) throw new TypeError(`${file} exports nothing that answers requests: ${advice}`);
   if (!handler) throw new TypeError(`the default export of ${file} is not a function and has no fetch method: ${advice}`);
   const refusal = lambda ? config.lambda?.errorIfLambda : config.lambda?.errorUnlessLambda;
