@@ -212,3 +212,13 @@ http_service.processes = ["shop"]
 services = [{processes = ["admin"], ports = [{port = 8443}]}]`})
 	expectStartup(t, fly, "the service admin is not part", "!--name", "!queue")
 }
+
+func TestFolderOfTheConfigPackageIsDeployed(t *testing.T) {
+	project := files{
+		"index.js":                     "import 'config';" + listeningServer,
+		"node_modules/config/index.js": "require('node:fs').readdirSync(process.env.NODE_CONFIG_DIR ?? 'config')",
+		"config/production.json":       `{"signup": "closed"}`,
+	}
+	expectPacked(t, project, "config/production.json")
+	expectPacked(t, project.withManifest("include = []"), "not under include")
+}
