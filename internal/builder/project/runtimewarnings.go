@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/advice"
 )
 
@@ -14,11 +15,20 @@ import (
 var (
 	goProcessPattern     = regexp.MustCompile(`\bexec\.Command(Context)?\(`)
 	pythonProcessPattern = regexp.MustCompile(`\b(subprocess\.(run|call|check_call|check_output|Popen)|os\.system|create_subprocess_(exec|shell))\(`)
+	fileWritePattern     = regexp.MustCompile(`\b((write|append)File(Sync)?\d*|createWriteStream\d*|diskStorage\d*)\)?\(|\b(os\.(WriteFile|Create)|SaveUploadedFile)\(`)
+	temporaryFilePattern = regexp.MustCompile(`/tmp\b|tmpdir|TempDir`)
 	pythonToolingPattern = regexp.MustCompile(`(^|/)(tests?/|scripts?/|docs/|test_|(setup|conftest|noxfile|fabfile)\.py)`)
 )
 
 func (p *Project) warnAboutProcesses(where string) {
 	p.warn("%s starts other programs, which fails in WebAssembly: if requests need that, %s", where, advice.Container)
+}
+
+// warnAboutFileWrites inspects the own code of a Node.js or Go server, which has had a disk on its own platform.
+func (p *Project) warnAboutFileWrites(where string, code []byte) {
+	if !p.Manifest.Declines(perigee.AdoptDisk) && fileWritePattern.Match(code) && !temporaryFilePattern.Match(code) {
+		p.warn("%s writes files, which fails outside /tmp: keep records in [sql] and uploads in [blob] (see docs/data/storage.md); %s", where, noDiskAdvice)
+	}
 }
 
 // warnAboutPythonCode inspects the project's own modules, which are given by their relative paths. sqliteFiles are the
