@@ -163,6 +163,15 @@ func TestServerWhoseMainFailsIsRefusedWithTheCause(t *testing.T) {
 	}
 }
 
+func TestServerMayTestForWindowsPaths(t *testing.T) {
+	f := newResidentFixture(t, 0)
+	f.loadSpec("a", serverSpec(t, `
+		import path from 'node:path';
+		const results = ['/a', '\\a', 'C:\\a', 'c:/a', 'c:a', 'a/b', ''].map((name) => path.win32.isAbsolute(name));
+		createServer((_, response) => response.end(results.join())).listen(80)`))
+	f.expect("a", "key", "/", "true,true,true,true,false,false,false")
+}
+
 func TestServerOnPortIsPublicAndTheOtherIsNamed(t *testing.T) {
 	spec := serverSpec(t, `
 		process.env.PORT = '8080';
