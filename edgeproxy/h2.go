@@ -19,12 +19,12 @@ const unencryptedHTTP2 = "unencrypted_http2"
 
 // limitHTTP2 puts the server's HTTP/2 connections under the frame budget and the budget for upload windows.
 func (p *Proxy) limitHTTP2(server *http.Server) {
-	h2, baseConfig := newHTTP2Server(server)
+	h2 := newHTTP2Server(server)
 	serve := func(c net.Conn, h http.Handler, prefaced bool) {
 		ctx := h.(interface{ BaseContext() context.Context }).BaseContext() // as in http2.ConfigureServer
 		limited := conn.NewBudgetConn(c, p.cfg.StallTimeout, &conn.SessionOf(ctx).Budget, p.metrics.connsClosedForFrameFlood.Inc, prefaced)
 		limited = flow.NewHTTP2Conn(limited, p.flowWindowMemory.Open(), prefaced)
-		h2.ServeConn(limited, &http2.ServeConnOpts{Context: ctx, Handler: h, BaseConfig: baseConfig, SawClientPreface: prefaced})
+		h2.ServeConn(limited, &http2.ServeConnOpts{Context: ctx, Handler: h, SawClientPreface: prefaced})
 	}
 
 	server.TLSNextProto = map[string]func(*http.Server, *tls.Conn, http.Handler){
@@ -35,32 +35,25 @@ func (p *Proxy) limitHTTP2(server *http.Server) {
 	}
 }
 
-// newHTTP2Server returns an HTTP/2 server that has the settings of server and shuts down with it, and the BaseConfig for
-// its connections.
-func newHTTP2Server(server *http.Server) (h2 *http2.Server, baseConfig *http.Server) {
-	// Since Go 1.27, a server that was passed to ConfigureServer ignores its TLSNextProto hooks. A second server, which
-	// has no listener, therefore takes that role.
+// newHTTP2Server returns an HTTP/2 server that has the settings of server and shuts down with it. Its connections must
+// get no BaseConfig, which would put each on a copy of the server that Shutdown does not reach.
+func newHTTP2Server(server *http.Server) *http2.Server {
+	// A server that was passed to ConfigureServer ignores its TLSNextProto hooks. A second server, which has no listener,
+	// therefore takes that role.
 	owner := &http.Server{
 		MaxHeaderBytes: server.MaxHeaderBytes,
 		IdleTimeout:    server.IdleTimeout,
 		HTTP2:          server.HTTP2,
 		ErrorLog:       server.ErrorLog,
 	}
-	h2 = &http2.Server{}
+	h2 := &http2.Server{}
 	if err := http2.ConfigureServer(owner, h2); err != nil {
 		panic(err) // only an invalid TLS configuration fails, and owner has none
 	}
 
 	// This only sends GOAWAY, and cannot fail. The first server waits for the connections.
 	server.RegisterOnShutdown(func() { _ = owner.Shutdown(context.Background()) })
-
-	// Before Go 1.27, package http2 has its own implementation, which reads its settings only from BaseConfig. Later it wraps
-	// net/http, and a BaseConfig would put each connection on a copy of the server that Shutdown does not reach.
-	hasOwnImplementation := owner.TLSNextProto[unencryptedHTTP2] != nil
-	if hasOwnImplementation {
-		return h2, owner
-	}
-	return h2, nil
+	return h2
 }
 
 // checkHTTP2Limits notices an HTTP/2 request whose connection did not pass through the hooks of limitHTTP2.

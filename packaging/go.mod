@@ -1,6 +1,6 @@
 module github.com/perigee-edge/perigee/packaging
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/CycloneDX/cyclonedx-go v0.9.3

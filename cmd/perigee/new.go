@@ -30,7 +30,7 @@ var templates embed.FS
 
 // templateRequirements lists the templates of `perigee new` and their build requirements.
 var templateRequirements = map[string]string{
-	"go":       "Go functions need Go 1.26",
+	"go":       "Go functions need Go 1.27",
 	"c":        "C functions need clang with wasi-libc: apt install clang lld wasi-libc libclang-rt-dev-wasm32",
 	"rust":     "Rust functions need cargo and `rustup target add wasm32-wasip2`",
 	"js":       "JavaScript needs no build tools",

@@ -1,6 +1,6 @@
 module example.com/middleware
 
-go 1.26
+go 1.27
 
 require github.com/perigee-edge/perigee/guest v0.0.0
 

@@ -6,8 +6,8 @@ import (
 	"net/http/httptrace"
 )
 
-// WithProtocol returns a copy of a CONNECT request with the pseudo-header of extended CONNECT (RFC 8441). Since Go 1.27,
-// every transport refuses that field's name, so it is added once the request has been validated and has its connection.
+// WithProtocol returns a copy of a CONNECT request with the pseudo-header of extended CONNECT (RFC 8441). Every
+// transport refuses that field's name, so it is added once the request has been validated and has its connection.
 func WithProtocol(r *http.Request, protocol string) *http.Request {
 	trace := &httptrace.ClientTrace{}
 	r = r.Clone(httptrace.WithClientTrace(r.Context(), trace))
