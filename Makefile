@@ -120,7 +120,7 @@ bin/dotnet:
 
 # The projects are kept outside the repository, whose ignore files and modules would apply to them.
 .PHONY: test-starters
-test-starters: $(if $(BINARY),,bin/perigee bin/v8/workerd) node24 ## deploy the starters of frameworks and use them in Chromium (Debian; needs runc, tini and micromamba; ONLY, WORK, BINARY)
+test-starters: $(if $(BINARY),,bin/perigee bin/v8/workerd) ## deploy the starters of frameworks and use them in Chromium (Debian; needs runc, tini and micromamba; ONLY, WORK, BINARY)
 	PATH="$(CURDIR)/bin/v8:$(REFERENCE_PATH)" PERIGEE_STARTERS=$(abspath $(or $(BINARY),bin/perigee)) \
 		go test -vet=off ./internal/test/starters -v -count 1 -timeout 2h -run '/^($(or $(ONLY),.*))$$' \
 		-projects $(abspath $(or $(WORK),$(HOME)/.cache/perigee-starters))
@@ -131,7 +131,7 @@ test-protocols: bin/perigee bin/seaweedfs/bin/weed bin/clients/package.json ## r
 		go test -vet=off -v -count 1 $(TESTFLAGS) ./internal/test/protocols
 
 bin/clients/package.json: internal/test/protocols/testdata/package.json
-	[ -x $(@D)/tools/bin/rclone ] || micromamba create -y -q -p $(CURDIR)/$(@D)/tools -c conda-forge rclone=1.73 boto3=1.43 nodejs=24
+	[ -x $(@D)/tools/bin/rclone ] || micromamba create -y -q -p $(CURDIR)/$(@D)/tools -c conda-forge rclone=1.73 boto3=1.43
 	cp $< $@
 	cd $(@D) && PATH="$$PWD/tools/bin:$$PATH" npm install --ignore-scripts --no-audit --no-fund || { rm $(CURDIR)/$@; false; }
 

@@ -136,8 +136,7 @@ $(addprefix realtime-part-,$(REALTIME_PROGRAM)): realtime-part-%: bin/realtime/n
 $(addprefix realtime-part-,$(REALTIME_PLACED) $(REALTIME_WORKFLOW)): realtime-part-%:
 	$(call benchmark,realtime) $*
 realtime-part-workflows: $(addprefix realtime-part-,$(REALTIME_WORKFLOW))
-realtime-part-workflow-steps: export PATH := $(CURDIR)/bin/node24/bin:$(PATH)
-realtime-part-workflow-steps: node24 bin/realtime/wrangler/node_modules/wrangler
+realtime-part-workflow-steps: bin/realtime/wrangler/node_modules/wrangler
 bin/realtime/wrangler/node_modules/wrangler:
 	mkdir -p bin/realtime/wrangler && echo '{}' >bin/realtime/wrangler/package.json
 	npm install --prefix bin/realtime/wrangler --no-audit --no-fund $(WRANGLER) >&2
@@ -202,15 +201,15 @@ bench-disk: bin/perigee ## failed writes while history and old code would fill a
 	cd bench && go build -o ../bin/benchmarks/disk ./disk && unshare -rm ../bin/benchmarks/disk $(BENCH)
 
 .PHONY: bench-python-pages
-bench-python-pages: ## request times of Flask, Django and FastAPI compared with CPython (needs Node.js 24 and Python 3.12 or later)
+bench-python-pages: ## request times of Flask, Django and FastAPI compared with CPython (needs Node.js 26 and Python 3.12 or later)
 	PERIGEE_FIGURES=1 $(MAKE) -s test-apps APP=python-page V=1 | sed -n -e 's/^FIGURE //p' -e '/FAIL/p'
 
 .PHONY: bench-passwords
-bench-passwords: ## a bcryptjs login at cost 10 compared with Node.js (needs Node.js 24)
+bench-passwords: ## a bcryptjs login at cost 10 compared with Node.js (needs Node.js 26)
 	PERIGEE_FIGURES=1 $(MAKE) -s test-apps APP=passwords/GET V=1 | awk '/FAIL/; /^FIGURE / { print $$2, $$3; ms[n++] = $$3 } END { if (n == 2) printf "bcryptjs_login_vs_node %.2f\n", ms[1] / ms[0] }'
 
 .PHONY: bench-shared
-bench-shared: bin/perigee node24 ## a PostgreSQL query over TLS with and without isolation = "shared" (needs Node.js 24 and PostgreSQL's server)
+bench-shared: bin/perigee ## a PostgreSQL query over TLS with and without isolation = "shared" (needs Node.js 26 and PostgreSQL's server)
 	PATH="$(REFERENCE_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestMeasuresPostgresQueryRateWithSharedAndPerRequestInstances$$' -v ./internal/test/apps \
 		| sed -n -e 's/^FIGURE //p' -e '/FAIL\|_test.go/p'
 
@@ -266,7 +265,7 @@ bench-runtime: ## the runtime compared with other engines (Linux; needs a C comp
 		CGO_LDFLAGS="-L$$lib/linux-$$(uname -m) -lwasmtime -lm -ldl -pthread" go build -o ../bin/bench . && ../bin/bench $(BENCH)
 
 .PHONY: bench-http
-bench-http: bin/perigee $(if $(findstring caddy,$(BENCH)),,bin/caddy) node24 ## real programs compared with workerd, Node.js, gunicorn, native code and wasmtime serve (needs wrk, runc, tini, Node.js 24 or micromamba, pip and cargo); BENCH="-only NAME -rounds 3" selects
+bench-http: bin/perigee $(if $(findstring caddy,$(BENCH)),,bin/caddy) ## real programs compared with workerd, Node.js, gunicorn, native code and wasmtime serve (needs wrk, runc, tini, Node.js 26, pip and cargo); BENCH="-only NAME -rounds 3" selects
 	-$(if $(findstring -baseline,$(BENCH))$(findstring wasmtime,$(BENCH)),,$(MAKE) bin/wasmtime)
 	mkdir -p bin/http && echo '{}' >bin/http/package.json
 	npm install --prefix bin/http --no-audit --no-fund $(WORKERD) $(HTTPAPPS)

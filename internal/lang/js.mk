@@ -1,4 +1,4 @@
-# Targets for the JavaScript layer, included by the Makefile. They need Node.js 20.19 or later and npm.
+# Targets for the JavaScript layer, included by the Makefile. They need Node.js 26 and npm.
 
 JSTOOLS := internal/lang/node_modules
 
@@ -12,15 +12,8 @@ lint-js: $(JSTOOLS)/.package-lock.json ## lint JavaScript and TypeScript, and ty
 	$(JSTOOLS)/.bin/tsc --project internal/lang/engine
 	$(JSTOOLS)/.bin/tsc --project internal/container/workerd
 
-# The differential suite compares with Node.js 24, because older versions lack APIs that it tests, and with the
-# engine's version of Python.
-REFERENCE_PATH := $(CURDIR)/bin/node24/bin:$(PATH):$(CURDIR)/bin/python314/bin
-
-.PHONY: node24
-node24: ## install Node.js 24 in bin/, unless it is on PATH (needs micromamba)
-	@PATH="$(REFERENCE_PATH)" node --version 2>/dev/null | grep -q '^v24\.' || \
-		micromamba create -y -q -p $(CURDIR)/bin/node24 -c conda-forge nodejs=24.16.0 || \
-		{ echo "this target needs Node.js 24 on PATH, or micromamba to install it"; exit 1; }
+# The differential suite compares with the engine's version of Python.
+REFERENCE_PATH := $(PATH):$(CURDIR)/bin/python314/bin
 
 .PHONY: python314
 python314: ## install Python 3.14 in bin/, unless it is on PATH (needs micromamba)
@@ -29,7 +22,7 @@ python314: ## install Python 3.14 in bin/, unless it is on PATH (needs micromamb
 		{ echo "make test-apps needs python3.14 on PATH, or micromamba to install it"; exit 1; }
 
 .PHONY: test-apps
-test-apps: bin/perigee node24 python314 ## compare apps with workerd, Node.js, Deno and CPython (needs Node.js 24 and Python 3.14, or micromamba); QUICK=1 for a subset, APP=NAME for one, HOOKS=off or both for startup_hooks = false
+test-apps: bin/perigee python314 ## compare apps with workerd, Node.js, Deno and CPython (needs Node.js 26, and Python 3.14 or micromamba); QUICK=1 for a subset, APP=NAME for one, HOOKS=off or both for startup_hooks = false
 	PATH="$(REFERENCE_PATH)" PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) PERIGEE_APPS_HOOKS=$(HOOKS) go test -count=1 -timeout 2h -run '^TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
 
 .PHONY: js-modules

@@ -1,4 +1,4 @@
-# Targets for the dashboard, included by the Makefile. They need Node.js 20 or later and npm.
+# Targets for the dashboard, included by the Makefile. They need Node.js 26 and npm.
 
 DASHBOARDTOOLS := internal/cli/dashboard/node_modules/.package-lock.json
 

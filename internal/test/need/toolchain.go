@@ -13,7 +13,7 @@ import (
 var toolchains = map[string]struct{ description, probe string }{
 	"rust": {"cargo with the wasm32-wasip2 target", "cargo --version && rustc --target wasm32-wasip2 probe.rs && rustc probe.rs"},
 	"c":    {"clang with wasi-libc and lld", "clang --target=wasm32-wasi -o probe.wasm probe.c && cc -o probe probe.c"},
-	"node": {"Node.js 20 or later with npm", "npm --version && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'"},
+	"node": {"Node.js 26 or later with npm", "npm --version && node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'"},
 	"java": {"Maven and a JDK", "mvn --version && javac --version"},
 
 	"componentize-py": {"componentize-py", "componentize-py --version"},
