@@ -114,7 +114,7 @@ func (p *Project) newestFileTime(name string) (newest time.Time) {
 
 // findNewerSource returns a source file of a package that has changed after a time, or "".
 func (p *Project) findNewerSource(pkg string, after time.Time, outputs []string) string {
-	for _, e := range selection.Find(pkg, ".") {
+	for _, e := range selection.ForLayout(pkg, p.files).Find(".") {
 		file := filepath.Join(pkg, e.Name)
 		info, err := os.Stat(file)
 		isNewer := err == nil && info.ModTime().After(after)

@@ -55,7 +55,8 @@ func (p *Project) checkLoadedFiles(entries []selection.Entry) error {
 
 // filesLoadedBy returns the project's files that a page names as scripts, styles or images.
 func (p *Project) filesLoadedBy(page string) (files []string) {
-	for _, m := range loadedFilePattern.FindAllSubmatch(p.readOptional(page), -1) {
+	text, _ := p.readStatic(page) // an unreadable page loads nothing
+	for _, m := range loadedFilePattern.FindAllSubmatch(text, -1) {
 		switch target := string(m[1]); {
 		case target == "": // a comment
 		case path.IsAbs(target):

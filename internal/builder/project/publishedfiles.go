@@ -183,7 +183,8 @@ func (p *Project) followNames(queue []string, resolve func(from, target string) 
 		found[name] = true
 
 		if pagePattern.MatchString(name) || source.IsJavaScript(name) || path.Ext(name) == ".css" {
-			for _, match := range namedFilePattern.FindAllSubmatch(p.readOptional(name), -1) {
+			text, _ := p.readStatic(name) // an unreadable file names nothing
+			for _, match := range namedFilePattern.FindAllSubmatch(text, -1) {
 				queue = append(queue, resolve(name, string(match[1]))...)
 			}
 		}

@@ -5,7 +5,6 @@ import (
 	"path"
 	"path/filepath"
 
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
 
@@ -31,7 +30,7 @@ func (p *Project) findSchema(database string) (file, text string) {
 	}
 
 	for _, dir := range dirs {
-		entries := selection.Find(p.realDir, path.Join(dir, sqlapi.SchemaFile))
+		entries := p.layoutSelector().Find(path.Join(dir, sqlapi.SchemaFile))
 		if len(entries) != 1 || entries[0].Reason != "" || entries[0].Size > maxSchemaBytes {
 			continue
 		}

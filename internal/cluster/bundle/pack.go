@@ -109,7 +109,7 @@ type sourceFile struct {
 	path    string // relative to the root; "" if the file is in memory
 	name    string // entry name in the archive
 	size    int64
-	content []byte // only without a path
+	content []byte // nil if the file has yet to be read
 }
 
 func inMemory(name string, content []byte) sourceFile {
@@ -251,7 +251,8 @@ func (p *packer) selectStaticFiles(m *perigee.Manifest) (list []sourceFile, _ er
 		case isRuleFile:
 			list = append(list, inMemory(filesPrefix+name, text))
 		default:
-			list = append(list, sourceFile{path: path.Join(dir, name), name: filesPrefix + norm.NFC.String(name), size: e.Size})
+			content := selector.CheckedContents(e)
+			list = append(list, sourceFile{path: path.Join(dir, name), name: filesPrefix + norm.NFC.String(name), size: e.Size, content: content})
 		}
 	}
 	return list, nil
@@ -288,7 +289,7 @@ func (p *packer) writeEntry(s sourceFile) error {
 		return err
 	}
 	p.out.Write(h)
-	if s.path == "" {
+	if s.path == "" || s.content != nil {
 		p.out.Write(s.content)
 		p.writeZeros(int(roundUpToBlock(s.size) - s.size))
 		return nil

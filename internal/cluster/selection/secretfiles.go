@@ -36,9 +36,9 @@ var (
 const minWordlessBytes = 32
 
 // isSecretFile applies IsSecret to a file.
-func isSecretFile(file string) bool {
-	content, ok := readRegular(file, maxKeyFileBytes)
-	return ok && IsSecret(file, content)
+func isSecretFile(f *candidate) bool {
+	content, ok := f.read(maxKeyFileBytes)
+	return ok && IsSecret(f.path, content)
 }
 
 // IsSecret reports whether a file holds a private JWK, or credentials that Perigee uses: a token, a CI credential, the keys
