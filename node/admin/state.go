@@ -167,16 +167,24 @@ func (c *Client) asGuest(ctx context.Context, path string, r *http.Request) (*ht
 	}
 	message := cmp.Or(strings.TrimSpace(string(text)), resp.Status)
 	if resp.StatusCode == http.StatusNotFound && e.Error == "" {
-		return nil, missingError(message)
+		return nil, storeError{message, fs.ErrNotExist}
+	}
+	switch resp.StatusCode {
+	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusInsufficientStorage:
+		return nil, storeError{message, fs.ErrInvalid}
 	}
 	return nil, errors.New(message)
 }
 
-// missingError is a store's answer for a key that has no value. It matches fs.ErrNotExist.
-type missingError string
+// storeError is a store's answer. Its kind is fs.ErrNotExist for a key that has no value, and fs.ErrInvalid for a request that
+// is invalid or does not fit.
+type storeError struct {
+	message string
+	kind    error
+}
 
-func (e missingError) Error() string        { return string(e) }
-func (e missingError) Is(target error) bool { return target == fs.ErrNotExist }
+func (e storeError) Error() string        { return e.message }
+func (e storeError) Is(target error) bool { return target == e.kind }
 
 // ExportBucket streams one node's copy of a bucket, with one JSON line (state.Exported) per key.
 func (c *Client) ExportBucket(ctx context.Context, k state.Kept) (io.ReadCloser, error) {

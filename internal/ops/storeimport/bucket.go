@@ -58,7 +58,7 @@ func (b *Bucket) Import(in io.Reader) error {
 			return err
 		}
 		for _, selects := range passes {
-			if err := b.run(open(), selects, b.apply); err != nil {
+			if err := b.write(open(), selects); err != nil {
 				return err
 			}
 		}
@@ -69,12 +69,15 @@ func (b *Bucket) Import(in io.Reader) error {
 func (b *Bucket) plan(writes []write, open func() io.Reader) ([]pass, error) {
 	var equal sync.Map // only with a history does it matter which writes are skipped
 	if b.KeepsHistory && b.SkipEqual && b.Space.Limit > 0 {
-		err := b.run(open(), func(int) bool { return true }, func(e importRecord) error {
-			present, err := b.read(e.Key)
-			equal.Store(e.Key, present.sameValue(e))
-			return err
+		var reads keyedbatch.Batch
+		err := b.each(open(), func(_ int, e importRecord) error {
+			return reads.Start(e.Key, func() error {
+				present, err := b.read(e.Key)
+				equal.Store(e.Key, present.sameValue(e))
+				return err
+			})
 		})
-		if err != nil {
+		if err := cmp.Or(err, reads.Wait()); err != nil {
 			return nil, err
 		}
 	}
@@ -111,45 +114,35 @@ func (b *Bucket) each(from io.Reader, f func(index int, e importRecord) error) e
 	}
 }
 
-// run is like each, but concurrent.
-func (b *Bucket) run(from io.Reader, selects pass, f func(importRecord) error) error {
-	var requests keyedbatch.Batch
-	err := b.each(from, func(i int, e importRecord) error {
-		if !selects(i) {
-			return nil
-		}
-		return requests.Start(e.Key, func() error { return f(e) })
-	})
-	return cmp.Or(err, requests.Wait())
-}
-
-func (b *Bucket) apply(e importRecord) error {
-	if b.Undo != nil || b.SkipEqual {
-		present, err := b.read(e.Key)
-		if err != nil || (b.SkipEqual && present.sameValue(e)) {
-			return err
-		}
-		if err := b.save(present); err != nil {
-			return fmt.Errorf("save the earlier value of %q: %w", e.Key, err)
-		}
-	}
-	r, count := keyRequest(http.MethodPut, e.Key, bytes.NewReader(e.Data())), &b.Written
+// send writes one record in a request of its own.
+func (b *Bucket) send(e importRecord) error {
+	r := keyRequest(http.MethodPut, e.Key, bytes.NewReader(e.Data()))
 	if e.Deleted {
-		r, count = keyRequest(http.MethodDelete, e.Key, nil), &b.Deleted
+		r = keyRequest(http.MethodDelete, e.Key, nil)
 	} else if e.Type != "" {
 		r.Header.Set("Content-Type", e.Type)
 	}
+
 	resp, err := b.Send(r)
 	if err != nil {
 		return fmt.Errorf("write %q: %w", e.Key, err)
 	}
+	b.count(e)
+	return resp.Body.Close()
+}
+
+// count reports a record that has been applied.
+func (b *Bucket) count(e importRecord) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	*count++
+	if e.Deleted {
+		b.Deleted++
+	} else {
+		b.Written++
+	}
 	if b.Progress != nil {
 		b.Progress(b.Written + b.Deleted)
 	}
-	return resp.Body.Close()
 }
 
 // save records a value, unless an earlier one is recorded. It leaves out the modification time, because an import would skip an

@@ -13,7 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
 )
 
-// Sender sends a request in the guest protocol to a store. An unsuccessful status is an error, and 404 is fs.ErrNotExist.
+// Sender sends a request in the guest protocol to a store. An unsuccessful status is an error: 404 is fs.ErrNotExist,
+// and the refusal of a request that is invalid or does not fit is fs.ErrInvalid.
 type Sender = func(*http.Request) (*http.Response, error)
 
 // Space describes the size limit of a store, in bytes.

@@ -29,9 +29,12 @@ func (w *world) store(name string) restore.StoreOptions {
 
 func TestFailedRestoreOfABucketCanBeUndone(t *testing.T) {
 	w := newWorld(t, devcluster.Config{})
+	w.deploy("")
+	w.bucket("PUT", "large", strings.Repeat("x", 100_000)) // it is not written in a batch
 	s, _, second := w.twoRevisions()
 	w.bucket("PUT", "added", "later")
-	for _, request := range []string{"GET /v1/state", "GET .*order", "GET .*carts.*(/|%2F)k$", "DELETE ", "PUT "} {
+	w.bucket("PUT", "large", "shrunk")
+	for _, request := range []string{"GET /v1/state", "GET .*order", "GET .*carts.*(/|%2F)k$", "POST .*batch", "PUT "} {
 		var result restore.RestoredItems
 		w.failing(fault{request: request, late: true}, func() (err error) {
 			result, err = w.RestoreItems(w.ctx, s, w.store("carts"))
@@ -43,6 +46,7 @@ func TestFailedRestoreOfABucketCanBeUndone(t *testing.T) {
 		}
 		w.expect(second, "new")
 		w.contains(w.bucket("GET", "added", ""), "later")
+		w.contains(w.bucket("GET", "large", ""), "shrunk")
 	}
 	w.contains(w.warnings, "expire after 1h")
 }
