@@ -36,6 +36,13 @@ func (r *Runtime) HandshakeWaits(id perigee.RevisionID) bool {
 // ResidentBytes returns the memory that is counted for resident instances.
 func (r *Runtime) ResidentBytes() int64 { return r.residents.bytes.Load() }
 
+// ModuleBytes returns the memory that a revision's module and its instances hold.
+func (r *Runtime) ModuleBytes(id perigee.RevisionID) int64 {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.revisions[id].module.Reserved()
+}
+
 // DropIdleResident frees memory as for a new instance.
 func (r *Runtime) DropIdleResident() bool {
 	return r.dropIdleResident(func(*resident) bool { return true })

@@ -179,25 +179,42 @@ func (s *resident) run() {
 		s.rev.connectionInstances.Add(1)
 		defer s.rev.connectionInstances.Add(-1)
 	}
-	if err := s.q.run(s.ctx, nil); s.object != nil {
+	err := s.q.run(s.ctx, nil)
+	if s.object != nil {
 		s.result = s.objectResult(err)
 	} else {
 		s.closeMailbox(err)
 	}
 	s.logLostWork()
+	s.q.instanceReusable = s.isReusable(err)
 	s.kill(nil)
 	s.publishUsage()
-	s.q.instanceReusable = s.isReusable()
+
+	// The next object would be charged for the pages that this one has collected, for as long as it lives. Those of Workflows
+	// are all alike, and often end within milliseconds.
+	if s.object != nil && s.object.Workflow == nil {
+		s.q.instance.ReleasePagesAtEnd()
+	}
 	s.q.finishAndRelease()
 	s.countMemory(0)
 	s.runtime.residents.remove(s)
 	close(s.ended)
 }
 
-// isReusable reports whether an instance that has ended may be reset and used again. That pays for Workflows, which start an
-// object for each of their instances and often end it within milliseconds. A shared instance would not be reset.
-func (s *resident) isReusable() bool {
-	return s.object != nil && s.object.Workflow != nil && errors.Is(s.result, mailbox.ErrAsleep) && !s.q.instance.Shared()
+// isReusable reports whether an instance whose guest has ended with err may be reset and used again. Creating one costs more
+// than a handshake or the start of an object.
+func (s *resident) isReusable(err error) bool {
+	switch {
+	case s.q.instance.Shared(): // it would not be reset
+		return false
+	case s.object != nil:
+		return errors.Is(s.result, mailbox.ErrAsleep)
+	}
+
+	// Returning without a response is the guest's normal end.
+	failure, failed := errors.AsType[*GuestError](err)
+	returned := err == nil || (failed && gaveUp(failure))
+	return s.key == "" && returned && s.ctx.Err() == nil
 }
 
 // closeMailbox fails the requests that are left when the guest has ended with err.

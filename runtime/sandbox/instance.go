@@ -288,6 +288,9 @@ func (i *Instance) restoreFromImage(t *dirtyPageTracker) bool {
 // release, the next request pays a page fault for each page that it uses.
 const resetsPerRelease = 256
 
+// ReleasePagesAtEnd makes the next reset release the instance's private pages, so that its next user starts without any.
+func (i *Instance) ReleasePagesAtEnd() { i.resets = resetsPerRelease - 1 }
+
 // restoreMemory resets the instance's memory, b, to the image.
 func (i *Instance) restoreMemory(t *dirtyPageTracker, b []byte) (err error) {
 	i.resets++
