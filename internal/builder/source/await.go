@@ -52,6 +52,9 @@ var loweredClassPattern = regexp.MustCompile(`^ *(?:(?:var|let|const) )?([\w$]+)
 func restoreLoweredClassNames(code []byte) []byte {
 	lines := bytes.Split(code, []byte("\n"))
 	for i, line := range lines {
+		if !bytes.Contains(line, []byte(" = class _this")) {
+			continue
+		}
 		if m := loweredClassPattern.FindSubmatch(line); m != nil {
 			lines[i] = renameClass(line, string(m[2]), string(m[1]))
 		}

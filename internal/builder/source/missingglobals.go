@@ -51,7 +51,7 @@ func (p *Program) FileThatNeedsTemporal() string {
 
 // testsForDenoKV reports whether a script checks that Deno.openKv exists.
 func testsForDenoKV(script []byte) bool {
-	return bytes.Contains(script, []byte("openKv")) && denoKVTestPattern.Match(programText(script))
+	return bytes.Contains(script, []byte("openKv")) && matchesNear(programText(script), denoKVTestPattern, "openkv")
 }
 
 func (p *Program) denoKVWarnings() []string {

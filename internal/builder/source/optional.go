@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"unicode"
 
 	"github.com/perigee-edge/perigee/internal/lang"
 )
@@ -76,13 +77,33 @@ var ownModulePattern = regexp.MustCompile(`^(perigee[\w-]*|require|import|absent
 // programText returns a bundled script without Perigee's own modules, which import their dependencies explicitly.
 // esbuild starts the code of each module with an unindented comment that holds its path.
 func programText(script []byte) []byte {
-	var text []byte
+	text := make([]byte, 0, len(script))
 	for section := range bytes.SplitSeq(append([]byte("\n"), script...), []byte("\n// ")) {
 		if !ownModulePattern.Match(section) {
 			text = append(append(text, section...), '\n')
 		}
 	}
 	return text
+}
+
+// matchesNear is pattern.Match for a whole bundle, for which a pattern without a literal prefix takes as long as the build. Each
+// match must have one of the lower-case words in its first line, in any case, and must end with the next line that is not blank.
+func matchesNear(text []byte, pattern *regexp.Regexp, words ...string) bool {
+	end := 0
+	for line := range bytes.Lines(text) {
+		start := end
+		end += len(line)
+
+		lower := bytes.ToLower(line)
+		if !slices.ContainsFunc(words, func(word string) bool { return bytes.Contains(lower, []byte(word)) }) {
+			continue
+		}
+		_, rest, _ := bytes.Cut(bytes.TrimLeftFunc(text[end:], unicode.IsSpace), []byte("\n"))
+		if pattern.Match(text[start : len(text)-len(rest)]) {
+			return true
+		}
+	}
+	return false
 }
 
 // containsWord reports whether word occurs in text other than as a part of a longer identifier.
