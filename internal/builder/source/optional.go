@@ -45,7 +45,7 @@ var optionalModules = sync.OnceValue(func() map[string][]string {
 const processHandlerModule = "js/runtime/process-handler.ts"
 
 // neededModules adds the optional modules that a bundled script refers to, and returns the sorted list.
-func neededModules(script []byte, included []string) []string {
+func (p *Program) neededModules(script []byte, included []string, o Options) []string {
 	text := programText(script)
 	mentioned := func(word string) bool { return containsWord(text, word) }
 	needed := slices.Clone(included)
@@ -59,6 +59,9 @@ func neededModules(script []byte, included []string) []string {
 	}
 	if !slices.Contains(needed, processHandlerModule) && bytes.Contains(script, []byte(embeddedNamespace+":js/platform/deno.ts\n")) && mentioned("serve") {
 		needed = append(needed, processHandlerModule)
+	}
+	if !slices.Contains(needed, eventTrackingModule) && p.sharesDatabase(o) && hasConnectionState(text) {
+		needed = append(needed, eventTrackingModule)
 	}
 	sortModules(needed)
 	return needed
@@ -108,13 +111,7 @@ func matchesNear(text []byte, pattern *regexp.Regexp, words ...string) bool {
 
 // containsWord reports whether word occurs in text other than as a part of a longer identifier.
 func containsWord(text []byte, word string) bool {
-	inIdentifier := func(i int) bool {
-		if i < 0 || i >= len(text) {
-			return false
-		}
-		c := text[i]
-		return c == '_' || c == '$' || ('0' <= c && c <= '9') || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
-	}
+	inIdentifier := func(i int) bool { return i >= 0 && i < len(text) && isIdentifierByte(text[i]) }
 	for at := 0; ; at += len(word) {
 		i := bytes.Index(text[at:], []byte(word))
 		if i < 0 {
@@ -125,4 +122,8 @@ func containsWord(text []byte, word string) bool {
 			return true
 		}
 	}
+}
+
+func isIdentifierByte(c byte) bool {
+	return c == '_' || c == '$' || ('0' <= c && c <= '9') || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
 }

@@ -140,7 +140,9 @@ func (f *function) build(ctx context.Context) (*project.Project, *bundle.Archive
 		f.sources.beginBuild(f.project)
 	}
 
-	p, archive, err := pipeline.Build(ctx, f.Dir, d.projectOptions(), !d.NoBuild, d.Stderr)
+	o := d.projectOptions()
+	o.History = &f.history
+	p, archive, err := pipeline.Build(ctx, f.Dir, o, !d.NoBuild, d.Stderr)
 	if f.sources != nil {
 		f.sources.endBuild(cmp.Or(p, f.project), err, d.Stderr)
 	}

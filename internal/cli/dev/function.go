@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cli/needs"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 )
@@ -33,6 +34,7 @@ type function struct {
 	interruptions int // the deploys in a row that an edit has interrupted
 
 	project           *project.Project     // as it was last loaded
+	history           source.History       // spares a save all builds but one
 	sources           *buildSources        // nil if file events decide when to deploy
 	inputModTimes     map[string]time.Time // modification times of the files in the last bundle
 	awaitingSecrets   *perigee.Manifest    // the function, while it waits for its secrets to be set
