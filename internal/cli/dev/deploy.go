@@ -72,6 +72,7 @@ func (f *function) deploy(ctx context.Context) {
 func (f *function) tryDeploy(ctx context.Context) error {
 	d, start := f.session, time.Now()
 	f.awaitingSecrets, f.awaitingFunctions = nil, nil
+	f.isCurrent = false
 	p, archive, err := f.build(ctx)
 	if err != nil {
 		return err
@@ -121,6 +122,7 @@ func (f *function) tryDeploy(ctx context.Context) error {
 		f.stores.load(ctx, p)
 	}
 	f.wasLive, f.awaitingFunctions = true, absentOwners
+	f.isCurrent = true
 	fmt.Fprintf(d.Stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, remote.ReplicaReadiness(s), time.Since(start).Seconds())
 	f.proxy.setDeployResult(nil)
 	if d.addressesPrinted && !d.examplePrinted && d.PrintJSON == nil {

@@ -30,6 +30,7 @@ type function struct {
 	variables localSecrets
 	stores    *keptStores
 	wasLive   bool // a deploy has succeeded, so its notes have been printed
+	isCurrent bool // the last deploy has succeeded
 
 	interruptions int // the deploys in a row that an edit has interrupted
 

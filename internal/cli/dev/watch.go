@@ -40,8 +40,11 @@ func (f *function) redeployOnChange(ctx context.Context) {
 	if source.IsSupportedFile(f.Dir) || source.IsPython(f.project.Manifest.Source) {
 		pause = sourceFileDebounceDelay
 	}
-	record := func(file string) {
-		changed[filepath.Clean(file)] = true
+	record := func(file string, wasCreated bool) {
+		file = filepath.Clean(file)
+		if _, isRecorded := changed[file]; !isRecorded {
+			changed[file] = wasCreated
+		}
 		quiet.Reset(pause)
 		if len(changed) == 1 {
 			quiet.Reset(sourceFileDebounceDelay)
@@ -67,12 +70,12 @@ func (f *function) redeployOnChange(ctx context.Context) {
 		case e := <-events:
 			if e.Op != fsnotify.Chmod && f.mayBeEdit(e.Name) {
 				w.follow(e)
-				record(e.Name)
+				record(e.Name, e.Has(fsnotify.Create))
 			}
 		case changes := <-w.polled:
 			for _, c := range changes {
 				if w.isNews(c) && f.mayBeEdit(c.file) {
-					record(c.file)
+					record(c.file, false)
 				}
 			}
 		case err := <-errs:
@@ -84,8 +87,9 @@ func (f *function) redeployOnChange(ctx context.Context) {
 			} else {
 				names = seen.changedFiles(changed)
 			}
+			areUnused := f.areUnused(changed)
 			clear(changed)
-			if len(names) > 0 {
+			if len(names) > 0 && !areUnused {
 				fmt.Fprintf(f.session.Stderr, "\n%s%s changed\n", f.session.label(f.name), strings.Join(names, ", "))
 				f.deploy(ctx)
 			}

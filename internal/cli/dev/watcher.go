@@ -28,6 +28,7 @@ type watcher struct {
 	poller   *poller
 	polled   chan []polledChange
 	stopPoll func()
+	files    fileSet // see function.areUnused
 
 	// A directory that is created, moved or deleted has one event, but the next poll finds each of its files.
 	replacedAt map[string]time.Time
@@ -35,7 +36,10 @@ type watcher struct {
 
 func startWatcher(dir string, stderr io.Writer) *watcher {
 	w := &watcher{dir: dir, stderr: stderr, polled: make(chan []polledChange), replacedAt: map[string]time.Time{}}
-	w.poller = newPoller(dir)
+	w.poller, w.files = newPoller(dir), fileSet{}
+	for file := range w.poller.files {
+		w.files[file] = true
+	}
 
 	// On Windows, nobody could rename a directory that has a watched one below it.
 	hasTooManyFiles := runtime.GOOS == "darwin" && len(w.poller.files) > maxOpenWatches
