@@ -84,7 +84,11 @@ func serveFakeStores(r *http.Request) (*http.Response, error) {
 	case strings.Contains(text, "large"):
 		body = strings.Repeat("é", 50_000)
 	}
-	return &http.Response{StatusCode: status, Header: http.Header{}, ContentLength: int64(len(body)), Body: io.NopCloser(strings.NewReader(body))}, nil
+	header := http.Header{}
+	if r.URL.Host == "main.blob.internal" {
+		header.Set("Perigee-Blob", `{"key":"a"}`)
+	}
+	return &http.Response{StatusCode: status, Header: header, ContentLength: int64(len(body)), Body: io.NopCloser(strings.NewReader(body))}, nil
 }
 
 // Each limit is about a tenth above the cost of the whole request, in thousands. Fuel does not depend on the machine.
@@ -109,6 +113,11 @@ func TestCommonAPIsStayWithinTheirFuel(t *testing.T) {
 		{"encode", `() => Response.json(new TextEncoder().encode('a'.repeat(1e5)).length)`, "100000", 2600},
 		{"d1", `async (_, { DB }) => Response.json(await DB.prepare('SELECT * FROM users WHERE id = ?').bind(1).first())`, `{"name":"Ann"}`, 580},
 		{"kv", `async (_, { KV }) => Response.json((await KV.get('a', 'json')).results.length)`, "1", 505},
+		{"put", `async (_, { KV }) => Response.json(await KV.put('a', 'b') ?? 1)`, "1", 505},
+		{"metadata", `async (_, { KV }) => Response.json((await KV.getWithMetadata('a', 'json')).metadata)`, "null", 600},
+		{"bulk", `async (_, { KV }) => Response.json((await KV.get([...'abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWX'])).size)`, "50", 15300},
+		{"download", `async (_, { R2 }) => Response.json((await (await R2.get('a')).json()).results.length)`, "1", 710},
+		{"upload", `async (_, { R2 }) => Response.json((await R2.put('a', 'b')).storageClass)`, `"Standard"`, 620},
 		{"fetch", `async () => Response.json((await (await fetch('http://origin/')).json()).results.length)`, "1", 1800},
 	}
 	script := "const routes = {};\nexport default (request, env) => routes[request.url](request, env);\n"
@@ -149,7 +158,8 @@ func TestErrorsOfBindingsNameTheirCallerWithShortStacks(t *testing.T) {
 		`fetch('http://unreachable/')`, `fetch('ftp://a/')`, `(await fetch('http://empty/')).json()`,
 		`DB.prepare('refused').all()`, `DB.prepare('unreachable').raw()`, `DB.prepare('a').first('b')`, `DB.batch([DB.prepare('refused')])`, `DB.exec('refused')`,
 		`KV.get('refused')`, `KV.get('empty', 'json')`, `KV.get(['unreachable'])`, `KV.put('refused', new Blob([]).stream())`, `KV.atomic().delete('refused').commit()`,
-		`R2.get('refused')`, `JOBS.send(1)`,
+		`KV.put('unreachable', 'a')`, `KV.put('refused', 'a'.repeat(1e5))`, `KV.getWithMetadata('large', 'json')`, `KV.delete('refused')`,
+		`R2.get('refused')`, `R2.put('unreachable', 'a')`, `R2.delete('refused')`, `(await R2.get('empty')).json()`, `JOBS.send(1)`,
 	}
 	script := `const calls = [];
 		async function outer(call, env) { await call(env) }

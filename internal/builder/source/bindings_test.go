@@ -23,8 +23,7 @@ func TestJavaScriptBucketBindingsReadAndWriteThroughFakeFetch(t *testing.T) {
 		{"name": "LEGACY", "type": "queue", "resource": "legacy", "delay": 5, "props": map[string]any{"contentType": "v8"}},
 	}}}}
 	fakes := map[string]string{ // these modules need the engine
-		"web/fetch":         "export const runtimeFetch = (...args) => globalThis.fetch(...args), refusal = (response, message) => new Error(message);",
-		"web/source":        "export const decoder = new TextDecoder(), readAll = undefined;",
+		"web/fetch":         "export const runtimeFetch = (...args) => globalThis.fetch(...args);",
 		"web/stack-trace":   "export const currentCaller = () => {}, namingCaller = (promise) => promise, withCaller = (error) => error;",
 		"runtime/transport": "export const transport = {};",
 	}

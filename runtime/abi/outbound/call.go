@@ -137,7 +137,7 @@ func (c *Call) countRequest(r *http.Request) error {
 }
 
 // addExchange starts an outbound request and leaves its handle in c.lastHandle.
-func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *http.Request, body *io.PipeWriter) *exchange {
+func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *http.Request, body *io.PipeWriter, received ResponseHook) *exchange {
 	if c.exchanges == nil {
 		c.exchanges = map[uint32]*exchange{}
 	}
@@ -148,7 +148,7 @@ func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *ht
 	if c.Trace != nil {
 		ctx = tracing.With(ctx, c.Trace)
 	}
-	x := startExchange(ctx, cancel, c.sender, r, body)
+	x := startExchange(ctx, cancel, c.sender, r, body, received)
 	x.isSession = isSession
 	c.exchanges[c.nextHandle()] = x
 	return x
@@ -180,6 +180,14 @@ type Sent struct {
 // Send lets other ABIs send a request under this package's limits and rules. Closing the request body must unblock its
 // Read method. Use Code to classify errors from both Send and Sent.Result.
 func (c *Call) Send(ctx context.Context, r *http.Request) (*Sent, error) {
+	return c.SendThen(ctx, r, nil)
+}
+
+// ResponseHook runs in the goroutine of a request that has got a response. It must return when the request's context is done.
+type ResponseHook func(*http.Request, *http.Response)
+
+// SendThen is Send with a hook, which may be nil. Sent.Done is closed after it has returned.
+func (c *Call) SendThen(ctx context.Context, r *http.Request, received ResponseHook) (*Sent, error) {
 	if c.Phase == abi.Starting {
 		return nil, errSendDuringStartup
 	}
@@ -193,7 +201,7 @@ func (c *Call) Send(ctx context.Context, r *http.Request) (*Sent, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	x := c.addExchange(ctx, cancel, r, nil)
+	x := c.addExchange(ctx, cancel, r, nil, received)
 	handle := c.lastHandle
 	return &Sent{
 		Done:   x.done,
@@ -272,7 +280,7 @@ type exchange struct {
 }
 
 // startExchange sends a request in a goroutine.
-func startExchange(ctx context.Context, cancel context.CancelFunc, s Sender, r *http.Request, body *io.PipeWriter) *exchange {
+func startExchange(ctx context.Context, cancel context.CancelFunc, s Sender, r *http.Request, body *io.PipeWriter, received ResponseHook) *exchange {
 	x := &exchange{
 		cancel:         cancel,
 		bodyReader:     r.Body,
@@ -289,7 +297,7 @@ func startExchange(ctx context.Context, cancel context.CancelFunc, s Sender, r *
 	}
 	go func() {
 		defer close(x.done)
-		x.resp, x.err = roundTrip(s, r)
+		x.resp, x.err = roundTrip(s, r, received)
 		if x.err != nil && r.Body != nil {
 			r.Body.Close() // unblocks a pending write
 		}
@@ -297,9 +305,13 @@ func startExchange(ctx context.Context, cancel context.CancelFunc, s Sender, r *
 	return x
 }
 
-func roundTrip(s Sender, r *http.Request) (_ *http.Response, err error) {
+func roundTrip(s Sender, r *http.Request, received ResponseHook) (resp *http.Response, err error) {
 	defer panics.Recover(&err)
-	return s.RoundTrip(r)
+	resp, err = s.RoundTrip(r)
+	if err == nil && received != nil {
+		received(r, resp)
+	}
+	return resp, err
 }
 
 func (x *exchange) isDone() bool {

@@ -102,7 +102,7 @@ func (c *Call) openRequest(ctx context.Context, text string, flags uint32, timeo
 	} else {
 		ctx, cancel = context.WithCancel(ctx)
 	}
-	if x := c.addExchange(ctx, cancel, r, pw); flags&flagNonblocking != 0 && c.Wake != nil {
+	if x := c.addExchange(ctx, cancel, r, pw, nil); flags&flagNonblocking != 0 && c.Wake != nil {
 		return c.makeNonblocking(x), 0
 	}
 	return c.lastHandle, 0

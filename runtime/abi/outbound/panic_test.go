@@ -15,7 +15,7 @@ func TestPanicOfAServiceFailsOnlyItsRequest(t *testing.T) {
 		"body": func(*http.Request) (*http.Response, error) { return &http.Response{Body: panickingBody{}}, nil },
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
-		x := startExchange(ctx, cancel, service, &http.Request{}, nil)
+		x := startExchange(ctx, cancel, service, &http.Request{}, nil, nil)
 		if _, err := x.read(make([]byte, 1)); !errors.Is(err, panics.ErrInternal) {
 			t.Errorf("%s: %v", name, err)
 		}

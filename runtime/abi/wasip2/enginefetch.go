@@ -2,11 +2,9 @@ package wasip2
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"io"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
@@ -24,6 +22,7 @@ type jsFetch struct {
 	upload        *requestBodyPipe
 	body          *asyncBodyReader // the response body; nil until the response has arrived
 	reservedBytes int64            // memory for decoding the response
+	service       *serviceCall     // nil unless http.call has started the request
 }
 
 func (c *Call) fetchByHandle(call *hostcall.Call) *jsFetch {
@@ -51,34 +50,6 @@ func startFetch(c *Call, call *hostcall.Call) (any, error) {
 	return c.sendFetch(f, r)
 }
 
-// postText implements http.postText(message), a cheaper form of http.fetch with raw, followed by http.answered. The
-// message consists of a line with the URL, and the body.
-func postText(c *Call, call *hostcall.Call) (any, error) {
-	target, body, _ := bytes.Cut(call.Bytes(0), []byte("\n"))
-	return c.callService(call, http.MethodPost, string(target), body)
-}
-
-// getValue implements http.getValue(url), which is http.postText for a GET.
-func getValue(c *Call, call *hostcall.Call) (any, error) {
-	return c.callService(call, http.MethodGet, call.String(0), nil)
-}
-
-func (c *Call) callService(call *hostcall.Call, method, target string, body []byte) (any, error) {
-	f, r, err := c.newFetch(method, target, "")
-	if err != nil {
-		return nil, err
-	}
-	f.skipDecoding = true
-	if err := c.setBody(r, body); err != nil {
-		return nil, err
-	}
-	handle, err := c.sendFetch(f, r)
-	if err == nil {
-		call.Announce(f.answered())
-	}
-	return handle, err
-}
-
 func (c *Call) newFetch(method, target, headers string) (*jsFetch, *http.Request, error) {
 	if !abi.Token(method) || len(method)+len(target) > c.Limits.HeaderBytes {
 		return nil, nil, hostcall.Errorf(hostcall.CodeType, "the method is invalid or the URL is longer than %d bytes", c.Limits.HeaderBytes)
@@ -104,7 +75,11 @@ func (c *Call) newFetch(method, target, headers string) (*jsFetch, *http.Request
 }
 
 func (c *Call) sendFetch(f *jsFetch, r *http.Request) (handle int, err error) {
-	if f.request, err = c.config.Outbound.Send(c.ctx, r); err != nil {
+	var received outbound.ResponseHook
+	if f.service != nil {
+		received = f.service.readStart
+	}
+	if f.request, err = c.config.Outbound.SendThen(c.ctx, r, received); err != nil {
 		return 0, hostcall.NetworkError(c.logOutboundError(err))
 	}
 	return int(c.addResource(f)), nil
@@ -158,54 +133,6 @@ func (f *jsFetch) response(c *Call) (*http.Response, error) {
 		return nil, hostcall.NetworkError(c.logOutboundError(err))
 	}
 	return resp, nil
-}
-
-// takeResponseText implements http.takeText(handle), whose argument is a string. It returns a body of at most one chunk
-// and closes the exchange. If the body is larger or of unknown length, it does nothing and returns null. It blocks the
-// program while it reads, so it suits services whose responses are already in memory.
-func takeResponseText(c *Call, call *hostcall.Call) (any, error) {
-	handle, err := strconv.ParseUint(call.String(0), 10, 32)
-	if err != nil {
-		return nil, err
-	}
-	f := getResource[*jsFetch](c, handle)
-	resp, err := f.response(c)
-	if err != nil || resp.ContentLength <= 0 || resp.ContentLength > maxChunkBytes {
-		return nil, err
-	}
-	body := make([]byte, resp.ContentLength)
-	c.Await(func() {
-		_, err = io.ReadFull(resp.Body, body)
-		f.request.Close()
-	})
-	if err = cmp.Or(err, c.config.Outbound.Count(len(body))); err != nil {
-		return nil, hostcall.NetworkError(err) // the program closes the handle
-	}
-	takeResource[*jsFetch](c, handle)
-	return string(body), nil
-}
-
-// takeValue implements http.takeValue(handle), whose argument is a string. If a short body has arrived, it closes the
-// exchange and returns the body for status 200, or null for 404. Otherwise it is http.response.
-func takeValue(c *Call, call *hostcall.Call) (any, error) {
-	handle, err := strconv.ParseUint(call.String(0), 10, 32)
-	if err != nil {
-		return nil, err
-	}
-	f := getResource[*jsFetch](c, handle)
-	head, err := f.openResponse(c)
-	if err != nil || (head.Status != http.StatusOK && head.Status != http.StatusNotFound) {
-		return head, err
-	}
-	text, err := c.readSmallText(f.body, head.Length)
-	if err != nil || text == nil {
-		return head, err
-	}
-	takeResource[*jsFetch](c, handle).release(c)
-	if head.Status == http.StatusNotFound {
-		return nil, nil
-	}
-	return text, nil
 }
 
 // responseHead is the result of http.response.

@@ -40,6 +40,8 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.writable":     uploadWritable,
 	"http.answered":     fetchResponseReady,
 	"http.response":     fetchResponse,
+	"http.call":         startServiceCall,
+	"http.reply":        takeServiceReply,
 	"http.postText":     postText,
 	"http.takeText":     takeResponseText,
 	"http.getValue":     getValue,

@@ -1,8 +1,9 @@
 // Atomic batches of checks, writes and queue messages (docs/data/state.md).
 import { isBytes, viewOf } from '../host.ts';
-import { refusal, runtimeFetch } from '../web/fetch.ts';
+import { currentCaller, withCaller } from '../web/stack-trace.ts';
 import { toBase64 } from './bytes.ts';
 import { encodeAttributes, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
+import { callService } from './node-service.ts';
 
 /** The bucket name of each KV binding. */
 export const bucketNames = new WeakMap<object, string>();
@@ -55,10 +56,10 @@ export class AtomicBatch implements Perigee.AtomicBatch {
   async commit(): Promise<Perigee.CommitResult> {
     if (!this.#operations.length) return { ok: true, results: [] };
     const body = JSON.stringify({ operations: this.#operations });
-    const response = await runtimeFetch(`${this.#origin}?batch`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
-    const text = await response.text();
-    if (response.status === 412) return { ok: false };
-    if (!response.ok) throw refusal(response, `KV batch failed: ${response.status} ${text.trim()}`);
+    const caller = currentCaller();
+    const { status, text } = await callService({ caller, method: 'POST', url: `${this.#origin}?batch`, headers: [['content-type', 'application/json']], body });
+    if (status === 412) return { ok: false };
+    if (status >= 300) throw withCaller(new Error(`KV batch failed: ${status} ${text.trim()}`), caller);
     const { results }: BatchResponse = JSON.parse(text);
     return { ok: true, results: results.map(({ value, ...rest }) => (value === undefined ? rest : { ...rest, sum: Number(value) })) };
   }

@@ -1,9 +1,10 @@
 // The Cache API, with the rules of Cloudflare Workers. Each node stores responses in memory (internal/host/guestcache).
 import { concatBytes } from '../host.ts';
 import { extractContent } from '../web/content.ts';
-import { runtimeFetch } from '../web/fetch.ts';
 import { isSource, toSource, type Bytes, type Source } from '../web/source.ts';
+import { currentCaller } from '../web/stack-trace.ts';
 import { splitHead, utf8 } from './bytes.ts';
+import { callService } from './node-service.ts';
 
 /** Precedes the body in a stored entry. */
 interface Head {
@@ -57,8 +58,7 @@ class NamedCache {
     const head: Head = { status: response.status, headers: [...headers], varied: vary.map((name) => [name, request.headers.get(name)]), stored: Date.now() };
     const body = concatBytes([utf8(JSON.stringify(head) + '\n')].concat(chunks)) as Bytes;
     // A cache may decline to store a response, so the status does not matter.
-    const stored = await runtimeFetch(`${this.#address(request)}&ttl=${ttl}`, { method: 'PUT', body });
-    await stored.arrayBuffer();
+    await callService({ caller: currentCaller(), method: 'PUT', url: `${this.#address(request)}&ttl=${ttl}`, body });
   }
 
   async delete(input: RequestInfo | URL, options?: CacheQueryOptions): Promise<boolean> {
@@ -68,9 +68,8 @@ class NamedCache {
   async #lookup(method: string, request: Request, options?: CacheQueryOptions): Promise<ArrayBuffer | undefined> {
     if (options?.ignoreSearch || options?.ignoreVary) throw new Error('The cache options ignoreSearch and ignoreVary are not implemented.');
     if (request.method !== 'GET' && !options?.ignoreMethod) return undefined;
-    const response = await runtimeFetch(this.#address(request), { method });
-    const entry = await response.arrayBuffer();
-    return response.ok ? entry : undefined;
+    const { response } = await callService({ caller: currentCaller(), method, url: this.#address(request), streams: true });
+    return response?.arrayBuffer();
   }
 
   #address(request: Request): string {

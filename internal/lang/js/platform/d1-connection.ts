@@ -1,8 +1,9 @@
 // Orders the calls to one database, and gives each session and each event its own connection in the host (docs/reference/sql-api.md).
 import { engineClearTimeout, engineSetTimeout, instance } from '../runtime/engine.ts';
 import { currentEvent, eventScopes, type EventScope } from '../runtime/event-scope.ts';
-import { transport } from '../runtime/transport.ts';
+import type { Reply } from '../runtime/reply.ts';
 import { ignore } from '../web/source.ts';
+import { callService } from './node-service.ts';
 
 export type Parameter = null | number | string | number[] | { blob: string };
 
@@ -58,6 +59,8 @@ const abandonedAfter = 1000;
 
 let lastSession = 0;
 
+const postJSON = (url: string, request: object): Promise<Reply> => callService({ method: 'POST', url, body: JSON.stringify(request) });
+
 export class Connection {
   readonly #url: string;
   /**
@@ -82,15 +85,15 @@ export class Connection {
    * Is send for the commonest call: a read outside a session, in an instance with one event, with no write to wait for. It returns
    * undefined for any other. The caller passes the result to endRead when it has settled.
    */
-  beginRead(statements: Statement[], objects: boolean): Promise<string> | undefined {
+  beginRead(statements: Statement[], objects: boolean): Promise<Reply> | undefined {
     const queue = this.#queue;
     if (statements.length !== 1 || eventScopes.several || !instance.event || queue.lastWrite || !isPlainRead(statements[0].sql)) return undefined;
-    const read = transport.callService(this.#url, JSON.stringify({ statements, d1: true, atomic: true, objects }));
+    const read = postJSON(this.#url, { statements, d1: true, atomic: true, objects });
     queue.reads.add(read);
     return read;
   }
 
-  endRead(read: Promise<string>): void {
+  endRead(read: Promise<Reply>): void {
     this.#queue.reads.delete(read);
   }
 
@@ -113,14 +116,14 @@ export class Connection {
     // The async context says who started a promise, not who waits for it, so it cannot tell whose writes a rollback undoes.
     const isShared = eventScopes.concurrent && !inSession;
     if (isShared && statements.length === 1 && onlyBegins.test(statements[0].sql)) throw sharedTransactionError();
-    const call = (request: object): Promise<string> => transport.callService(this.#url, JSON.stringify(own ? own.describe(request) : request));
+    const call = (request: object): Promise<Reply> => postJSON(this.#url, own ? own.describe(request) : request);
     const rollBack = async (answer: Answer): Promise<Answer> => {
       await call({ statements: [{ sql: 'ROLLBACK' }] });
       if (!answer.error) throw sharedTransactionError();
       answer.transaction = false;
       return finish(answer);
     };
-    const post = (): Promise<Answer> => call(body()).then((text) => {
+    const post = (): Promise<Answer> => call(body()).then(({ text }) => {
       const answer: Answer = JSON.parse(text);
       // A script has left the transaction open, and no other call has had its turn since.
       return isShared && answer.transaction ? rollBack(answer) : finish(answer);
@@ -218,7 +221,7 @@ export class NamedConnection {
     if (this.inTransaction) console.warn('a database transaction was still open after its request had ended, so it was rolled back: commit it first, or pass its work to ctx.waitUntil');
     this.closed = true;
     this.hasTemporary = false;
-    const close = (): Promise<string> => transport.callService(this.url, JSON.stringify(this.describe({ close: true })));
+    const close = (): Promise<Reply> => postJSON(this.url, this.describe({ close: true }));
     (this.queue ??= new Queue()).add(false, close).catch(ignore); // the host's time limits end it too
   }
 }

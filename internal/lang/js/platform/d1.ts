@@ -1,6 +1,7 @@
 // D1 on a replicated database. docs/reference/sql-api.md describes the requests. The host converts values and builds the rows, so a
 // result costs one JSON.parse. The texts of errors are those of workerd, because libraries match them.
 import { preparations } from '../runtime/rehearsal.ts';
+import type { Reply } from '../runtime/reply.ts';
 import { currentCaller, namingCaller, withCaller, type Caller } from '../web/stack-trace.ts';
 import { toBase64 } from './bytes.ts';
 import { bind } from './config.ts';
@@ -61,10 +62,10 @@ class D1DatabaseSession {
   }
 
   async _query<T>(statements: Statement[], objects: boolean, caller: Caller, convert: (answer: Answer) => T): Promise<T> {
-    let read: Promise<string> | undefined;
+    let read: Promise<Reply> | undefined;
     try {
       if (this.#position === undefined) read = this.#connection.beginRead(statements, objects);
-      const answer: Answer = read ? JSON.parse(await read) : await this._send(statements, objects);
+      const answer: Answer = read ? JSON.parse((await read).text) : await this._send(statements, objects);
       if (answer.error) throw d1Error('D1_ERROR', describe(answer.error));
       return convert(answer);
     } catch (error) {

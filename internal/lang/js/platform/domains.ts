@@ -1,21 +1,23 @@
 // The binding for the domains of a function's customers. The host's side is internal/ops/customdomain/guest.go.
-import { refusal, runtimeFetch } from '../web/fetch.ts';
+import { currentCaller, withCaller } from '../web/stack-trace.ts';
 import { bind } from './config.ts';
+import { callService } from './node-service.ts';
 
 /** The node refuses a text of this length with a message. A much longer one would not fit into a URL. */
 const maxHostLength = 2000;
 
 /** Returns the service's answer, or null if the function has no such domain. */
 async function call<T>(method: string, path: string, query: Record<string, string>): Promise<T | null> {
-  const response = await runtimeFetch(`http://api.domains.internal/${path}?${new URLSearchParams(query)}`, { method });
-  const text = await response.text();
-  if (response.ok) return JSON.parse(text) as T;
+  const caller = currentCaller();
+  const url = `http://api.domains.internal/${path}?${new URLSearchParams(query)}`;
+  const { status, headers, text } = await callService({ caller, method, url, wanted: 'content-type' });
+  if (status < 300) return JSON.parse(text) as T;
 
   // The message has no prefix, so that the program can show it to its customer.
-  const isRefusal = response.headers.get('content-type') === 'application/json';
+  const isRefusal = headers['content-type'] === 'application/json';
   const { code, message } = isRefusal ? JSON.parse(text) : { code: 'unavailable', message: text.trim() };
   if (code === 'not_found') return null;
-  throw Object.assign(refusal(response, message), { code });
+  throw Object.assign(withCaller(new Error(message), caller), { code });
 }
 
 bind('domains', ({ name }): Perigee.Domains => {

@@ -1,8 +1,9 @@
 // Queue messages as CloudEvents in the JSON format (docs/write/triggers.md).
 import { isBytes, viewOf } from '../host.ts';
-import { refusal, runtimeFetch } from '../web/fetch.ts';
+import { currentCaller, withCaller } from '../web/stack-trace.ts';
 import { fromBase64, fromUTF8, toBase64 } from './bytes.ts';
 import { deserialize, serialize } from './clone.ts';
+import { callService } from './node-service.ts';
 
 const batchType = 'application/cloudevents-batch+json';
 const cloneType = 'application/vnd.perigee.clone+json';
@@ -52,9 +53,10 @@ export function decodeBody(payload: Payload): unknown {
 /** Sends messages with one write. The address is QUEUE or QUEUE.FUNCTION. */
 export async function sendMessages(address: string, messages: Payload[], delaySeconds = 0): Promise<void> {
   const body = JSON.stringify(messages.map((message) => ({ id: crypto.randomUUID(), ...message })));
-  const response = await runtimeFetch(`http://${address}.queue.internal/?delay=${delaySeconds}s`, { method: 'POST', headers: { 'content-type': batchType }, body });
-  const reason = (await response.text()).trim();
-  if (!response.ok) throw refusal(response, `Queue send failed: ${response.status} ${reason}`);
+  const caller = currentCaller();
+  const url = `http://${address}.queue.internal/?delay=${encodeURIComponent(delaySeconds)}s`;
+  const { status, text } = await callService({ caller, method: 'POST', url, headers: [['content-type', batchType]], body });
+  if (status >= 300) throw withCaller(new Error(`Queue send failed: ${status} ${text.trim()}`), caller);
 }
 
 /** Returns the messages of a queue's request. */

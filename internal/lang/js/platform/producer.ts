@@ -17,7 +17,11 @@ bind('queue', ({ resource, delay = 0, props }): Perigee.Queue => {
     if (!byDelay.size) throw new TypeError('sendBatch() requires at least one message');
     await Promise.all(Array.from(byDelay, ([seconds, payloads]) => sendMessages(resource, payloads, seconds)));
   };
-  const queue: Perigee.Queue = { send: (body, options) => sendBatch([{ ...options, body }]), sendBatch };
+  const send: Perigee.Queue['send'] = async (body, options) => {
+    const { contentType, delaySeconds = delay } = options ?? {};
+    await sendMessages(resource, [encode(body, contentType, delaySeconds)], delaySeconds);
+  };
+  const queue: Perigee.Queue = { send, sendBatch };
   messageEncoders.set(queue, (body, options) => {
     const seconds = options?.delaySeconds ?? delay;
     return { queue: resource, ...toBatchContent(encode(body, options?.contentType, seconds)), delay: seconds ? `${seconds}s` : undefined };

@@ -1,6 +1,6 @@
 // cache.purge of Workers, which removes the function's responses from the gateways' caches. The node's side is internal/ops/purge.
 import { instance } from '../runtime/engine.ts';
-import { transport } from '../runtime/transport.ts';
+import { callService } from './node-service.ts';
 
 interface PurgeOptions {
   tags?: string[];
@@ -31,8 +31,8 @@ async function purge(options: PurgeOptions): Promise<PurgeResult> {
   }
 
   try {
-    const result = await transport.callService('http://purge.cache.internal/', JSON.stringify(all ? {} : { tags }));
-    return result === 'ok' ? { success: true, errors: [] } : failure(502, result.trim());
+    const { text } = await callService({ method: 'POST', url: 'http://purge.cache.internal/', body: JSON.stringify(all ? {} : { tags }) });
+    return text === 'ok' ? { success: true, errors: [] } : failure(502, text.trim());
   } catch (error) {
     return failure(502, `${error}`);
   }

@@ -1,17 +1,21 @@
 // R2 on a blob store (docs/data/blobs.md). A body that the program passes on unread never becomes a JavaScript stream.
 import { isBytes, viewOf } from '../host.ts';
-import { refusal, runtimeFetch } from '../web/fetch.ts';
+import type { Reply, ServiceRequest } from '../runtime/reply.ts';
+import type { Entry } from '../web/headers.ts';
+import { currentCaller, withCaller } from '../web/stack-trace.ts';
 import { bind } from './config.ts';
+import { callService } from './node-service.ts';
 import { checksumNames, httpFields, R2Object, R2ObjectBody, type Description } from './r2-object.ts';
 
 const optionsHeader = 'perigee-blob';
 const errorHeader = 'perigee-blob-error';
+const errorTextHeader = 'perigee-blob-error-text';
+const wanted = [optionsHeader, errorHeader, errorTextHeader].join();
 // The store checks the limit of 8 KiB, but never sees a request whose headers exceed 48 KiB.
 const maxOptionsBytes = 44 << 10;
 const conditionHeaders = ['if-match', 'if-none-match', 'if-modified-since', 'if-unmodified-since'];
 
 type Query = Record<string, string | number | boolean | undefined>;
-type Init = RequestInit & { headers?: Record<string, string> };
 type Value = Perigee.R2Value | null | undefined;
 
 class R2Bucket implements Perigee.R2Bucket {
@@ -22,46 +26,53 @@ class R2Bucket implements Perigee.R2Bucket {
   }
 
   async head(key: string): Promise<Perigee.R2Object | null> {
-    const response = await send(this.#origin, 'head', { key: `${key}` }, { method: 'HEAD' }, [404]);
-    return response.ok ? new R2Object(descriptionOf(response)) : null;
+    const request = prepare('head', 'HEAD', this.#urlOf(key));
+    const reply = await callService(request);
+    return reply.status === 404 ? null : new R2Object(descriptionOf(checked(reply, request)));
   }
 
   get(key: string, options: Perigee.R2GetOptions & { onlyIf: Perigee.R2Conditional | Headers }): Promise<Perigee.R2ObjectBody | Perigee.R2Object | null>;
   get(key: string, options?: Perigee.R2GetOptions): Promise<Perigee.R2ObjectBody | null>;
   async get(key: string, options?: Perigee.R2GetOptions): Promise<Perigee.R2Object | null> {
-    const headers = headersOf({ onlyIf: options?.onlyIf, ssecKey: options?.ssecKey });
+    const headers = headersOf(options && { onlyIf: options.onlyIf, ssecKey: options.ssecKey });
     const range = options?.range;
     const fromClient = range instanceof Headers;
-    const wanted = fromClient ? range.get('range') : range && rangeHeader(range);
-    if (wanted) headers.range = wanted;
-    const response = await send(this.#origin, 'get', { key: `${key}` }, { headers }, fromClient ? [304, 404, 412, 416] : [304, 404, 412]);
-    if (response.status === 404) return null;
-    if (response.status === 416) return this.get(key, { ...options, range: undefined }); // as Miniflare does
-    return response.ok ? new R2ObjectBody(descriptionOf(response), response) : new R2Object(descriptionOf(response));
+    const part = fromClient ? range.get('range') : range && rangeHeader(range);
+    if (part) headers.push(['range', part]);
+
+    const request = prepare('get', 'GET', this.#urlOf(key), headers);
+    request.streams = true;
+    const reply = await callService(request);
+    const { status } = reply;
+    if (status === 404) return null;
+    if (status === 416 && fromClient) return this.get(key, { ...options, range: undefined }); // as Miniflare does
+    if (status === 304 || status === 412) return new R2Object(descriptionOf(reply));
+    return new R2ObjectBody(descriptionOf(checked(reply, request)), reply.response!);
   }
 
   put(key: string, value: Value, options: Perigee.R2PutOptions & { onlyIf: Perigee.R2Conditional | Headers }): Promise<Perigee.R2Object | null>;
   put(key: string, value: Value, options?: Perigee.R2PutOptions): Promise<Perigee.R2Object>;
   async put(key: string, value: Value, options?: Perigee.R2PutOptions): Promise<Perigee.R2Object | null> {
-    const response = await send(this.#origin, 'put', { key: `${key}` }, { method: 'PUT', headers: headersOf(options ?? {}), body: bodyOf(value) }, [412]);
-    return response.ok ? new R2Object(await response.json(), false) : null;
+    const request = prepare('put', 'PUT', this.#urlOf(key), headersOf(options), bodyOf(value));
+    const reply = await callService(request);
+    return reply.status === 412 ? null : new R2Object(JSON.parse(checked(reply, request).text), false);
   }
 
   async delete(keys: string | string[]): Promise<void> {
-    await send(this.#origin, 'delete', { delete: '' }, { method: 'POST', body: JSON.stringify([keys].flat().map(String)) });
+    await send(prepare('delete', 'POST', `${this.#origin}delete=`, undefined, JSON.stringify([keys].flat().map(String))));
   }
 
   async list(options?: Perigee.R2ListOptions): Promise<Perigee.R2Objects> {
     const { prefix, delimiter, cursor, startAfter, limit, include } = options ?? {};
     const query = { prefix, delimiter, cursor, startAfter, limit: limit == null || limit < 0 ? undefined : Math.trunc(limit), include: include?.join() };
-    const page: { objects: Description[]; prefixes: string[]; cursor?: string } = await (await send(this.#origin, 'list', query, {})).json();
+    const page = await send<{ objects: Description[]; prefixes: string[]; cursor?: string }>(prepare('list', 'GET', this.#origin + encodeQuery(query)));
     return { objects: page.objects.map((o) => new R2Object(o, false)), truncated: !!page.cursor, cursor: page.cursor, delimitedPrefixes: page.prefixes };
   }
 
   async createMultipartUpload(key: string, options?: Perigee.R2MultipartOptions): Promise<Perigee.R2MultipartUpload> {
     const headers = headersOf({ httpMetadata: options?.httpMetadata, customMetadata: options?.customMetadata, ssecKey: options?.ssecKey });
-    const response = await send(this.#origin, 'createMultipartUpload', { key: `${key}`, uploads: '' }, { method: 'POST', headers });
-    return this.resumeMultipartUpload(key, (await response.json()).uploadId);
+    const { uploadId } = await send<{ uploadId: string }>(prepare('createMultipartUpload', 'POST', `${this.#urlOf(key)}&uploads=`, headers));
+    return this.resumeMultipartUpload(key, uploadId);
   }
 
   resumeMultipartUpload(key: string, uploadId: string): Perigee.R2MultipartUpload {
@@ -69,8 +80,13 @@ class R2Bucket implements Perigee.R2Bucket {
   }
 
   async sign(key: string, options?: Perigee.SignOptions): Promise<Perigee.SignedUrl> {
-    const { url, path, expires } = await (await send(this.#origin, 'sign', { ...options, key: `${key}`, sign: '' }, { method: 'POST' })).json();
+    const request = prepare('sign', 'POST', this.#origin + encodeQuery({ ...options, key: `${key}`, sign: '' }));
+    const { url, path, expires } = await send<Omit<Perigee.SignedUrl, 'expires'> & { expires: number }>(request);
     return { url, path, expires: new Date(expires) };
+  }
+
+  #urlOf(key: string): string {
+    return this.#origin + 'key=' + encodeURIComponent(key);
   }
 }
 
@@ -82,39 +98,54 @@ class R2MultipartUpload implements Perigee.R2MultipartUpload {
   }
 
   async uploadPart(partNumber: number, value: Perigee.R2Value): Promise<Perigee.R2UploadedPart> {
-    return (await this.#send('uploadPart', { method: 'PUT', body: bodyOf(value) }, checkPartNumber(partNumber))).json();
+    return await this.#send('uploadPart', 'PUT', bodyOf(value), checkPartNumber(partNumber));
   }
 
   async complete(parts: Perigee.R2UploadedPart[]): Promise<Perigee.R2Object> {
     const body = JSON.stringify(parts.map(({ partNumber, etag }) => ({ partNumber: checkPartNumber(partNumber), etag })));
-    return new R2Object(await (await this.#send('completeMultipartUpload', { method: 'POST', body })).json(), false);
+    return new R2Object(await this.#send('completeMultipartUpload', 'POST', body), false);
   }
 
   async abort(): Promise<void> {
-    await this.#send('abortMultipartUpload', { method: 'DELETE' });
+    await this.#send('abortMultipartUpload', 'DELETE');
   }
 
-  #send(action: string, init: Init, partNumber?: number): Promise<Response> {
-    return send(this.#origin, action, { key: this.key, uploadId: this.uploadId, partNumber }, init);
+  #send<T>(action: string, method: string, body?: BodyInit | null, partNumber?: number): Promise<T> {
+    return send(prepare(action, method, this.#origin + encodeQuery({ key: this.key, uploadId: this.uploadId, partNumber }), undefined, body));
   }
 }
 
-/** Throws unless the response is successful or has an expected status. The body of the latter is discarded. */
-async function send(origin: string, action: string, query: Query, init: Init, expected: number[] = []): Promise<Response> {
-  const size = init.headers?.[optionsHeader]?.length ?? 0;
+/** The action is the name of the method, which errors begin with. */
+type BlobRequest = ServiceRequest & { action: string };
+
+/** The first header has the options. */
+function prepare(action: string, method: string, url: string, headers?: Entry[], body?: BodyInit | null): BlobRequest {
+  const size = headers ? headers[0][1].length : 0;
   if (size > maxOptionsBytes) {
     throw new Error(`${action}: the metadata has ${size} bytes when encoded, but the limit is 8192 bytes, and ${maxOptionsBytes} when encoded: store large values in an object (10012)`);
   }
-  const parameters = Object.entries(query).flatMap(([name, value]) => (value == null ? [] : `${name}=${encodeURIComponent(value)}`));
-  const response = await runtimeFetch(origin + parameters.join('&'), init);
-  if (response.ok) return response;
-  const reason = (await response.text()).trim() || decodeURIComponent(response.headers.get(`${errorHeader}-text`) ?? '');
-  if (expected.includes(response.status)) return response;
-  throw refusal(response, `${action}: ${reason} (${response.headers.get(errorHeader) ?? 10001})`);
+  return { action, caller: currentCaller(), method, url, headers, body, wanted, streams: false };
 }
 
-function descriptionOf(response: Response): Description {
-  return JSON.parse(decodeURIComponent(response.headers.get(optionsHeader)!));
+function encodeQuery(query: Query): string {
+  return Object.entries(query).flatMap(([name, value]) => (value == null ? [] : `${encodeURIComponent(name)}=${encodeURIComponent(value)}`)).join('&');
+}
+
+/** Returns the JSON of a successful reply, or undefined if it has none. */
+async function send<T>(request: BlobRequest): Promise<T> {
+  const { text } = checked(await callService(request), request);
+  return text ? JSON.parse(text) : (undefined as T);
+}
+
+/** Throws unless the reply is successful. */
+function checked(reply: Reply, request: BlobRequest): Reply {
+  if (reply.status < 300) return reply;
+  const reason = reply.text.trim() || decodeURIComponent(reply.headers[errorTextHeader] ?? '');
+  throw withCaller(new Error(`${request.action}: ${reason} (${reply.headers[errorHeader] ?? 10001})`), request.caller);
+}
+
+function descriptionOf(reply: Reply): Description {
+  return JSON.parse(decodeURIComponent(reply.headers[optionsHeader]!));
 }
 
 function bodyOf(value: Value): BodyInit | null {
@@ -138,22 +169,29 @@ function rangeHeader({ offset, length, suffix }: Perigee.R2Range): string | unde
   return offset === undefined ? undefined : `bytes=${offset}-`;
 }
 
-function headersOf(options: Perigee.R2PutOptions): Record<string, string> {
+const noOptions = encodeURIComponent(JSON.stringify({ httpMetadata: {}, checksums: {} }));
+
+function headersOf(options: Perigee.R2PutOptions | undefined): Entry[] {
+  if (options == null) return [[optionsHeader, noOptions]];
   if (options.ssecKey !== undefined) throw new TypeError('ssecKey is not supported: encrypt the data with crypto.subtle');
-  const headers: Record<string, string> = {};
+
   const { onlyIf, customMetadata } = options;
-  if (onlyIf instanceof Headers) {
-    for (const name of conditionHeaders) if (onlyIf.has(name)) headers[name] = onlyIf.get(name)!;
-  }
-  const checksums = checksumNames.flatMap((name) => (options[name] === undefined ? [] : [[name, hexOf(options[name])]]));
-  if (checksums.length > 1) throw new TypeError('You cannot specify multiple hashing algorithms.');
-  headers[optionsHeader] = encodeURIComponent(JSON.stringify({
+  const headers: Entry[] = [[optionsHeader, encodeURIComponent(JSON.stringify({
+    checksums: checksumsOf(options),
     httpMetadata: httpMetadataOf(options.httpMetadata),
     customMetadata: customMetadata && Object.fromEntries(Object.entries(customMetadata).map(([name, value]) => [name, `${value}`])),
-    checksums: Object.fromEntries(checksums),
     onlyIf: onlyIf && !(onlyIf instanceof Headers) ? conditionsOf(onlyIf) : undefined,
-  }));
+  }))]];
+  if (onlyIf instanceof Headers) {
+    for (const name of conditionHeaders) if (onlyIf.has(name)) headers.push([name, onlyIf.get(name)!]);
+  }
   return headers;
+}
+
+function checksumsOf(options: Perigee.R2PutOptions): Description['checksums'] {
+  const names = checksumNames.filter((name) => options[name] !== undefined);
+  if (names.length > 1) throw new TypeError('You cannot specify multiple hashing algorithms.');
+  return names.length === 0 ? {} : { [names[0]]: hexOf(options[names[0]]!) };
 }
 
 function hexOf(checksum: string | ArrayBuffer | ArrayBufferView): string {
@@ -162,8 +200,9 @@ function hexOf(checksum: string | ArrayBuffer | ArrayBufferView): string {
 
 function httpMetadataOf(given: Perigee.R2HTTPMetadata | Headers | undefined): Description['httpMetadata'] {
   const metadata: NonNullable<Description['httpMetadata']> = {};
-  for (const [field, header] of httpFields) {
-    const value = given instanceof Headers ? given.get(header) : given?.[field];
+  for (let i = 0; given && i < httpFields.length; i++) { // Iterators are slow in the engine.
+    const { 0: field, 1: header } = httpFields[i];
+    const value = given instanceof Headers ? given.get(header) : given[field];
     if (value != null) metadata[field] = `${value}`;
   }
   const expiry = given instanceof Headers ? given.get('expires') : given?.cacheExpiry;

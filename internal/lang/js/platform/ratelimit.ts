@@ -1,8 +1,8 @@
 // The rate limit binding of Workers. The host's side is internal/host/guestlimit.
 import { instance } from '../runtime/engine.ts';
-import { transport } from '../runtime/transport.ts';
-import { currentCaller, namingCaller, withCaller } from '../web/stack-trace.ts';
+import { currentCaller, withCaller } from '../web/stack-trace.ts';
 import { bind } from './config.ts';
+import { callService } from './node-service.ts';
 
 bind('ratelimit', ({ name, resource }): Perigee.RateLimit => ({
   async limit(options) {
@@ -16,8 +16,8 @@ bind('ratelimit', ({ name, resource }): Perigee.RateLimit => ({
       throw new TypeError(`${name}.limit() cannot be used while the function starts or warms up: call it in a client's request`);
     }
     const caller = currentCaller();
-    const result = await namingCaller(transport.callService(resource, key), caller);
-    if (result !== 'true' && result !== 'false') throw withCaller(new Error(`${name}.limit() failed: ${result.trim()}`), caller);
-    return { success: result === 'true' };
+    const { text } = await callService({ caller, method: 'POST', url: resource, body: key });
+    if (text !== 'true' && text !== 'false') throw withCaller(new Error(`${name}.limit() failed: ${text.trim()}`), caller);
+    return { success: text === 'true' };
   },
 }));

@@ -2,7 +2,7 @@
 // a request. Request bodies are buffered.
 import { state } from '../web/define.ts';
 import { HeaderList, Headers } from '../web/headers.ts';
-import { isSource, readAll, readText, streamSource, toStream, type Source } from '../web/source.ts';
+import { isSource, readAll, streamSource, toStream, type Source } from '../web/source.ts';
 import { Trailer } from '../web/trailer.ts';
 import { logException } from './console.ts';
 import { engineFetch, EngineResponse, EngineStream, instance } from './engine.ts';
@@ -31,10 +31,6 @@ export const engineTransport: Transport = {
 
   send(request) {
     return unlessAborted(send(request), request.signal);
-  },
-
-  async callService(url, body) {
-    return readText((await send({ method: 'POST', url, headers: new HeaderList(), payload: body, signal: undefined, raw: true })).body);
   },
 };
 

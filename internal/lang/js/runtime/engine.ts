@@ -44,7 +44,17 @@ export const instance: {
   started: boolean;
 } = { event: undefined, method: '', requests: 0, started: false };
 
-function readSettings(): { shared: boolean; single?: boolean; server?: boolean; command?: string[]; modified?: number } | undefined {
+interface NodeSettings {
+  shared: boolean;
+  single?: boolean;
+  server?: boolean;
+  command?: string[];
+  modified?: number;
+  /** Whether the node has http.call and http.reply. Those of 0.10 do not. */
+  call?: boolean;
+}
+
+function readSettings(): NodeSettings | undefined {
   try {
     return host('start.settings');
   } catch {

@@ -1,11 +1,15 @@
-// An outgoing request and its response. The host's side is runtime/abi/wasip2/enginefetch.go.
+// An outgoing request and its response. The host's side is runtime/abi/wasip2/enginefetch.go and engineservice.go.
 import { host, prepare, whenAnnounced, whenReady } from '../host.ts';
+import { Content } from '../web/content.ts';
 import { inheritNothing } from '../web/define.ts';
-import { HeaderList } from '../web/headers.ts';
+import { receivedLengths } from '../web/headers.ts';
 import { now } from '../web/performance.ts';
-import { free, ignore, readText, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { fromState } from '../web/response.ts';
+import { free, ignore, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { withCaller } from '../web/stack-trace.ts';
 import { unfollowed } from './async-context.ts';
 import { engineSetTimeout, instance } from './engine.ts';
+import { withBody, type Reply, type ServiceRequest } from './reply.ts';
 import type { Incoming, Outgoing } from './transport.ts';
 
 /** The most bytes in one host operation. It leaves room in the host call's window for the other arguments. */
@@ -50,10 +54,9 @@ const unplacedSessions = (): Exchange[] => open.filter((exchange) => exchange.is
 /** Matches the URLs of buckets, databases and the other services of the node, but not those of functions. */
 const nodeServicePattern = /^http:\/\/[^/]+\.[a-z]+\.internal\//;
 
-const postText = prepare<number>('http.postText');
-const takeText = prepare<string | null>('http.takeText');
-const getValue = prepare<number>('http.getValue');
-const takeValue = prepare<string | null | Head>('http.takeValue');
+const startCall = prepare<number>('http.call');
+/** The result has a length if its body is still to be read. */
+const takeReply = prepare<string | (Reply & { length?: number })>('http.reply');
 
 type Head = Incoming & { length: number };
 
@@ -72,8 +75,9 @@ function sparePlaces(): number {
 }
 
 function admitQueued(): void {
-  for (const [next, admit] of queue) {
-    if (!hasPlace()) return;
+  while (queue.size > 0 && hasPlace()) {
+    const next = queue.keys().next().value!;
+    const admit = queue.get(next)!;
     queue.delete(next);
     open.push(next);
     admit();
@@ -92,6 +96,19 @@ export function networkError(action: string, cause: unknown): TypeError {
 /** A literal costs a fraction of a constructor. */
 export function newExchange(signal: AbortSignal | undefined): Exchange {
   return { __proto__: Exchange.prototype, signal, phase: 'sending', handle: undefined, closed: false, buffered: [], bufferedBytes: 0, waits: [] } as unknown as Exchange;
+}
+
+/** Returns the part of the message of http.call between the URL and the body. */
+function headerLines({ headers, wanted = '', streams }: ServiceRequest): string {
+  let lines = (streams ? '\ncontent-length,' : '\n') + wanted;
+  for (let i = 0; headers && i < headers.length; i++) lines += '\n' + headers[i][0] + ':' + headers[i][1];
+  return lines + '\n\n';
+}
+
+function withPayload(reply: Reply, payload: Payload, request: ServiceRequest): Reply | Promise<Reply> {
+  if (request.streams) receivedLengths.add(reply.headers['content-length']);
+  const response = fromState({ status: reply.status, statusText: '', headers: undefined, content: new Content(payload), caller: request.caller });
+  return withBody(reply, response as unknown as Response, request);
 }
 
 /** Reports whether the list had the item. */
@@ -167,58 +184,60 @@ export abstract class Exchange implements Source {
     return this.isDropped ? new Promise(ignore) : this.receiveHead();
   }
 
-  /** Implements Transport.callService. */
-  callService(url: string, body: string): Promise<string> {
-    const message = url + '\n' + body;
-    if (message.length * 3 > chunkSize) {
-      return this.send({ method: 'POST', url, headers: new HeaderList(), payload: body, signal: undefined, raw: true }).then((head) => readText(head.body));
-    }
-    return this.sendShort(postText, message, () => {
-      const text = this.call(takeText, '' + this.handle);
-      return text === null ? readText(this.receiveHead().body) : this.closedWith(text);
-    });
-  }
-
-  /** Implements Transport.getValue. */
-  getValue(url: string): Promise<string | null | Incoming> {
-    return this.sendShort(getValue, url, () => {
-      const value = this.call(takeValue, '' + this.handle);
-      return value === null || typeof value === 'string' ? this.closedWith(value) : this.receiveHead(value);
-    });
-  }
-
-  /** Is send with two prepared operations, one promise and one turn of the event loop. */
-  private sendShort<T>(start: (message: string) => number, message: string, take: () => T | Promise<T>): Promise<T> {
-    const run = (resolve: (result: T | Promise<T>) => void, reject: (error: unknown) => void): void => {
-      this.handle = this.call(start, message);
-      const stop = whenAnnounced(() => {
+  /** Is send without a Request and Headers. A short text takes two prepared operations, one promise and one turn of the event loop. */
+  callService(request: ServiceRequest, body: string | Bytes): Promise<Reply> {
+    const head = request.method + '\n' + request.url + (request.headers || request.wanted || request.streams ? headerLines(request) : '\n\n\n');
+    return new Promise((resolve, reject) => {
+      const fail = (error: unknown): void => reject(withCaller(error, request.caller));
+      const receive = (): void => {
         this.waits = [];
         try {
-          resolve(take());
+          resolve(this.receiveReply(request));
         } catch (error) {
-          reject(error);
+          fail(error);
         }
-      }, 'http.answered', this.handle);
-      this.waits = [() => (stop(), reject(this.failure?.reason))];
-    };
-    if (!hasPlace()) return this.waitInQueue().then(() => new Promise(run));
-    open.push(this);
-    return new Promise(run);
+      };
+      const start = (): void => {
+        try {
+          this.handle = typeof body === 'string' ? this.call(startCall, head + body) : this.call(host<number>, 'http.call', head, body);
+          const stop = whenAnnounced(receive, 'http.answered', this.handle);
+          this.waits = [() => (stop(), fail(this.failure?.reason))];
+        } catch (error) {
+          fail(error);
+        }
+      };
+
+      if (hasPlace()) {
+        open.push(this);
+        return start();
+      }
+      if (typeof body !== 'string') body = new Uint8Array(body); // the program may reuse its buffer
+      void unfollowed(this.waitInQueue()).then(start);
+    });
   }
 
-  /** Ends an exchange that the host has closed. */
-  private closedWith<T>(result: T): T {
-    this.closed = true;
+  private receiveReply(request: ServiceRequest): Reply | Promise<Reply> {
+    const reply = this.call(takeReply, '' + this.handle);
+    if (typeof reply !== 'string' && reply.length !== undefined) return withPayload(reply, this.openBody(reply.length) ?? '', request);
+
+    this.closed = true; // by the host
     this.leavePlace();
-    return result;
+    if (typeof reply === 'string') return { status: 200, text: reply } as Reply;
+    return request.streams && reply.status < 300 ? withPayload(reply, reply.text, request) : reply;
   }
 
-  private receiveHead(head = this.call(host<Head>, 'http.response', this.handle)): Incoming {
-    if (head.length >= 0) this.length = head.length;
-    head.body = head.length === 0 ? null : this;
-    if (head.length === 0) this.cancel();
-    this.enter('unread');
+  private receiveHead(): Incoming {
+    const head = this.call(host<Head>, 'http.response', this.handle);
+    head.body = this.openBody(head.length);
     return head;
+  }
+
+  /** The length is negative if it is unknown. */
+  private openBody(length: number): Source | null {
+    if (length >= 0) this.length = length;
+    if (length === 0) this.cancel();
+    this.enter('unread');
+    return length === 0 ? null : this;
   }
 
   private enter(phase: Exchange['phase']): void {
@@ -352,7 +371,11 @@ export abstract class Exchange implements Source {
     return new Promise((admit) => {
       queue.set(this, admit);
       if (instance.resident) lastQueuedAt = now();
-      for (const exchange of open.slice()) exchange.startBuffering(); // one may close meanwhile
+
+      // While there is a queue, enter starts the buffering. It has to be resumed only if the budget may have stopped it.
+      if (queue.size === 1 || (instance.resident && totalBuffered > 0)) {
+        for (const exchange of open.slice()) exchange.startBuffering(); // one may close meanwhile
+      }
       if (instance.resident) Exchange.scheduleReclaim();
     });
   }

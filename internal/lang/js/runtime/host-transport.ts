@@ -1,9 +1,9 @@
 // The transport on Perigee. The host's side is runtime/abi/wasip2/enginehttp.go.
-import { host, prepare, whenReady } from '../host.ts';
+import { host, isBytes, prepare, viewOf, whenReady } from '../host.ts';
 import { config } from '../platform/config.ts';
 import { textType } from '../web/content.ts';
 import { HeaderList, receivedLengths, type Entry } from '../web/headers.ts';
-import { toSource, type Bytes, type Source } from '../web/source.ts';
+import { toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
 import { responseSent } from './background.ts';
 import { logException } from './console.ts';
 import { checkClient, forgetClient, newClient, noteDownload } from './disconnect.ts';
@@ -79,8 +79,13 @@ export const hostTransport: Transport = {
   },
 
   send: (request) => newExchange(request.signal).send(request),
-  callService: (url, body) => newExchange(undefined).callService(url, body),
-  getValue: (url) => newExchange(undefined).getValue(url),
+
+  callService(request) {
+    if (!nodeSettings?.call || !instance.event) return undefined;
+    let body = request.body ?? '';
+    if (typeof body !== 'string' && isBytes(body)) body = viewOf(body) as Bytes;
+    return body === '' || fitsOneChunk(body as Payload) ? newExchange(undefined).callService(request, body as string | Bytes) : undefined;
+  },
 };
 
 async function respondInChunks(status: number, given: HeaderList | undefined, source: Source): Promise<Response> {

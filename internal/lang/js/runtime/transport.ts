@@ -5,6 +5,7 @@ import type { Entry, HeaderList } from '../web/headers.ts';
 import type { Bytes, Payload, Source } from '../web/source.ts';
 import { engineTransport } from './engine-transport.ts';
 import { hostTransport } from './host-transport.ts';
+import type { Reply, ServiceRequest } from './reply.ts';
 
 export interface Outgoing {
   method: string;
@@ -34,10 +35,8 @@ export interface Transport {
   respond(status: number, headers: HeaderList | undefined, payload: Payload): Response | Promise<Response>;
   /** Sends one request without following redirects. */
   send(request: Outgoing): Promise<Incoming>;
-  /** Posts a text to a service of the node, and returns the text of its response, whatever the status is. */
-  callService(url: string, body: string): Promise<string>;
-  /** Sends a GET to a service of the node. A short response may arrive as its text for status 200, or as null for 404. */
-  getValue?(url: string): Promise<string | null | Incoming>;
+  /** Is a cheaper way than fetch to call a service of the node. It returns undefined for a request that needs fetch. */
+  callService?(request: ServiceRequest): Promise<Reply> | undefined;
 }
 
 export const transport: Transport = hasHost ? hostTransport : engineTransport;

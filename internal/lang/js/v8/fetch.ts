@@ -1,4 +1,5 @@
 // Stands for web/fetch.ts, runtime/transport.ts and runtime/exchange.ts. Every request goes to the node with the token of its Run.
+import { replyOf } from '../runtime/reply.ts';
 import type { Incoming, Transport } from '../runtime/transport.ts';
 import { ignore, streamSource, type Payload, type Source } from '../web/source.ts';
 import { callSignal } from './client-signal.ts';
@@ -8,6 +9,7 @@ import { callHeader, currentRun } from './run.ts';
 
 const workerdFetch = globalThis.fetch;
 const cacheURL = 'http://local.cache.internal/';
+const bucketOrQueue = /^\w+:\/\/[^/]*\.(state|queue)\.internal\//;
 
 export const fetchDefaults = { userAgent: '' };
 export const chunkSize = 64 << 10;
@@ -16,9 +18,6 @@ export const chunkSize = 64 << 10;
 let hasSeenCacheEntry = false;
 
 export async function runtimeFetch(input: RequestInfo | URL, init?: RequestInit): Promise<Response> {
-  const isLookup = typeof input === 'string' && input.startsWith(cacheURL) && init?.method === 'GET';
-  if (isLookup && !hasSeenCacheEntry && currentRun()?.isCacheEmpty) return new Response(null, { status: 404 });
-
   const request = new Request(input, init);
   const { url, headers } = request;
   if (!url.startsWith('http')) return workerdFetch(request);
@@ -42,41 +41,38 @@ export async function runtimeFetch(input: RequestInfo | URL, init?: RequestInit)
 
   // workerd copies the request, and forgets this option.
   const raw = isRaw ? ({ encodeResponseBody: 'manual' } as RequestInit) : undefined;
-  const response = node.fetch(callSignal(request) ? request : new Request(request, { signal: null }), raw);
-  if (request.method !== 'GET' && /\.(state|queue)\.internal$/.test(host)) currentRun()?.trackWrite(response);
-  const answer = await checked(await response);
-  if (url.startsWith(cacheURL) && answer.ok) hasSeenCacheEntry = true;
-  return answer;
+  return await receive(request.method, url, node.fetch(callSignal(request) ? request : new Request(request, { signal: null }), raw));
 }
 
 globalThis.fetch = runtimeFetch;
 
 /** Is a cheaper runtimeFetch for the services of the node. */
-export async function callNode(url: string, method: string, body?: BodyInit, headers: Record<string, string> = {}): Promise<Response> {
+export async function callNode(url: string, method: string, body?: BodyInit | null, headers: Record<string, string> = {}): Promise<Response> {
   headers[callHeader] = currentRun()?.token ?? '-';
-  return await checked(await node.fetch(url, { method, body, headers, redirect: 'manual' }));
+  return await receive(method, url, node.fetch(url, { method, body, headers, redirect: 'manual' }));
 }
 
-/** Throws if the node has got no response. */
-async function checked(response: Response): Promise<Response> {
+/** Waits for the response to a request that has just been sent. It throws if the node has got none. */
+async function receive(method: string, url: string, sent: Promise<Response>): Promise<Response> {
+  if (method !== 'GET' && bucketOrQueue.test(url)) currentRun()?.trackWrite(sent);
+
+  const response = await sent;
   if (response.status === 502 && response.headers.has(callHeader)) throw new TypeError(`fetch failed: ${(await response.text()).trim()}`);
+  if (url.startsWith(cacheURL) && response.ok) hasSeenCacheEntry = true;
   return response;
 }
-
-export const refusal = (_response: Response, message: string): Error => new Error(message);
 
 function incoming({ status, statusText, headers, body }: Response): Incoming {
   return { status, statusText, headers, body: body && streamSource(body) };
 }
 
-const keepingBOM = new TextDecoder('utf-8', { ignoreBOM: true });
+export const transport: Pick<Transport, 'callService'> = {
+  async callService(request) {
+    const { method, url, headers, body } = request;
+    const isLookup = method === 'GET' && url.startsWith(cacheURL);
+    if (isLookup && !hasSeenCacheEntry && currentRun()?.isCacheEmpty) return { status: 404, headers: {}, text: '' };
 
-export const transport: Pick<Transport, 'callService' | 'getValue'> = {
-  callService: async (url, body) => (await callNode(url, 'POST', body)).text(),
-
-  async getValue(url) {
-    const response = await callNode(url, 'GET');
-    return response.status === 200 ? keepingBOM.decode(await response.arrayBuffer()) : incoming(response);
+    return await replyOf(await callNode(url, method, body, headers && Object.fromEntries(headers)), request);
   },
 };
 

@@ -13,7 +13,7 @@ import { receivedHeaders } from './headers.ts';
 import { Request, type Init } from './request.ts';
 import { immutableResponse, isBodyless, isRedirect, type Response } from './response.ts';
 import { isSource, readAll, type Bytes, type Payload } from './source.ts';
-import { currentCaller, namingCaller, withCaller, type Caller } from './stack-trace.ts';
+import { currentCaller, namingCaller, type Caller } from './stack-trace.ts';
 
 const maxRedirects = 20;
 const bodyHeaders = ['content-encoding', 'content-language', 'content-length', 'content-location', 'content-type'];
@@ -32,11 +32,6 @@ export const runtimeFetch = fetch as unknown as typeof globalThis.fetch;
 export function fetch(input: unknown, init: Init | null = null): Promise<Response> {
   const caller = currentCaller();
   return namingCaller(send(input, init, caller), caller);
-}
-
-/** Returns the error of a binding whose service has refused a request. Its stack names the caller of runtimeFetch. */
-export function refusal(response: globalThis.Response, message: string): Error {
-  return withCaller(new Error(message), (response as unknown as Response)[state].caller);
 }
 
 async function send(input: unknown, init: Init | null, caller: Caller): Promise<Response> {

@@ -1,0 +1,209 @@
+package wasip2
+
+import (
+	"bytes"
+	"cmp"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
+)
+
+// The bindings of JavaScript call the node's services with http.call and http.reply. Each takes one string, because
+// that is cheapest for the program. The other side is callService in internal/lang/js/runtime/exchange.ts.
+
+// serviceCall is the part of a jsFetch that http.call has started.
+type serviceCall struct {
+	wantedHeaders string // lowercase names, separated by commas
+
+	// The request's goroutine sets these before the response counts as arrived.
+	start    []byte // the beginning of the body
+	startErr error  // io.EOF if that is the whole body
+}
+
+// A reply with headers has its text within JSON, which is dearer for each byte than reading a longer body in chunks.
+const maxTextBesideHeaders = 4 << 10
+
+// startServiceCall implements http.call(message, body), which is http.fetch with raw, followed by http.answered. The message
+// has a line each for the method, the URL and the wanted headers of the response. Then come the lines of the request's
+// headers, an empty line, and the body unless that is the second argument.
+func startServiceCall(c *Call, call *hostcall.Call) (any, error) {
+	method, rest, _ := bytes.Cut(call.Bytes(0), []byte("\n"))
+	target, rest, _ := bytes.Cut(rest, []byte("\n"))
+	head, body, _ := bytes.Cut(rest, []byte("\n\n"))
+	wanted, headers, _ := strings.Cut(string(head), "\n")
+	if call.Has(1) {
+		body = call.Bytes(1)
+	}
+
+	f, r, err := c.newFetch(string(method), string(target), headers)
+	if err != nil {
+		return nil, err
+	}
+	f.service = &serviceCall{wantedHeaders: wanted}
+	return c.sendShort(call, f, r, body)
+}
+
+func (c *Call) sendShort(call *hostcall.Call, f *jsFetch, r *http.Request, body []byte) (any, error) {
+	f.skipDecoding = true
+	if err := c.setBody(r, body); err != nil {
+		return nil, err
+	}
+
+	handle, err := c.sendFetch(f, r)
+	if err == nil {
+		call.Announce(f.answered())
+	}
+	return handle, err
+}
+
+// readStart reads a short body ahead, so that the program waits only once, and other work goes on meanwhile.
+func (s *serviceCall) readStart(r *http.Request, resp *http.Response) {
+	limit := int64(maxChunkBytes)
+	if s.wantedHeaders != "" {
+		limit = maxTextBesideHeaders
+	}
+
+	switch {
+	case r.Method == http.MethodHead:
+		s.startErr = io.EOF
+	case resp.ContentLength <= limit && resp.StatusCode != http.StatusSwitchingProtocols:
+		start := bytes.NewBuffer(make([]byte, 0, max(resp.ContentLength, 0)+bytes.MinRead))
+		n, err := start.ReadFrom(io.LimitReader(resp.Body, limit+1))
+		s.start, s.startErr = start.Bytes(), err
+		if n <= limit {
+			s.startErr = cmp.Or(err, io.EOF)
+		}
+	}
+}
+
+// serviceReply is a result of http.reply.
+type serviceReply struct {
+	Status  int               `json:"status"`
+	Headers map[string]string `json:"headers"`
+	Text    string            `json:"text"`
+	Length  *int64            `json:"length,omitempty"` // set if the body is left to http.read; -1 if unknown
+}
+
+// takeServiceReply implements http.reply(handle). If the body is a short text, it closes the exchange. The result is then
+// only that text if the status is 200 and no headers are wanted. Any other result is a serviceReply.
+func takeServiceReply(c *Call, call *hostcall.Call) (any, error) {
+	handle, err := strconv.ParseUint(call.String(0), 10, 32)
+	if err != nil {
+		return nil, err
+	}
+	f := getResource[*jsFetch](c, handle)
+	if f.service == nil {
+		return nil, hostcall.Errorf(hostcall.CodeType, "the request was not started by http.call")
+	}
+	resp, err := f.response(c)
+	if err != nil {
+		return nil, err
+	}
+
+	s := f.service
+	reply := serviceReply{Status: resp.StatusCode, Headers: c.namedHeaders(resp.Header, s.wantedHeaders)}
+	if s.startErr != io.EOF || !utf8.Valid(s.start) {
+		head, err := f.openResponse(c)
+		if err != nil {
+			return nil, err
+		}
+		f.body.buf, f.body.err = s.start, s.startErr
+		f.service = nil
+		reply.Length = &head.Length
+		return reply, nil
+	}
+
+	if err := c.config.Outbound.Count(len(s.start)); err != nil {
+		return nil, hostcall.NetworkError(err) // the program closes the handle
+	}
+	takeResource[*jsFetch](c, handle).release(c)
+	reply.Text = string(s.start)
+	if reply.Status == http.StatusOK && s.wantedHeaders == "" {
+		return reply.Text, nil
+	}
+	return reply, nil
+}
+
+func (c *Call) namedHeaders(h http.Header, names string) map[string]string {
+	found := map[string]string{}
+	for name := range strings.SplitSeq(names, ",") {
+		if values := h.Values(name); len(values) > 0 {
+			found[name] = c.decodeHeaderValue(strings.Join(values, ", "))
+		}
+	}
+	return found
+}
+
+// Bundles that were built before release 0.11 call the following operations instead.
+
+// postText implements http.postText(message), a cheaper form of http.fetch with raw, followed by http.answered. The
+// message consists of a line with the URL, and the body.
+func postText(c *Call, call *hostcall.Call) (any, error) {
+	target, body, _ := bytes.Cut(call.Bytes(0), []byte("\n"))
+	return c.callService(call, http.MethodPost, string(target), body)
+}
+
+// getValue implements http.getValue(url), which is http.postText for a GET.
+func getValue(c *Call, call *hostcall.Call) (any, error) {
+	return c.callService(call, http.MethodGet, call.String(0), nil)
+}
+
+func (c *Call) callService(call *hostcall.Call, method, target string, body []byte) (any, error) {
+	f, r, err := c.newFetch(method, target, "")
+	if err != nil {
+		return nil, err
+	}
+	return c.sendShort(call, f, r, body)
+}
+
+// takeResponseText implements http.takeText(handle), whose argument is a string. It returns a body of at most one chunk
+// and closes the exchange. If the body is larger or of unknown length, it does nothing and returns null. It blocks the
+// program while it reads, so it suits services whose responses are already in memory.
+func takeResponseText(c *Call, call *hostcall.Call) (any, error) {
+	handle, err := strconv.ParseUint(call.String(0), 10, 32)
+	if err != nil {
+		return nil, err
+	}
+	f := getResource[*jsFetch](c, handle)
+	resp, err := f.response(c)
+	if err != nil || resp.ContentLength <= 0 || resp.ContentLength > maxChunkBytes {
+		return nil, err
+	}
+	body := make([]byte, resp.ContentLength)
+	c.Await(func() {
+		_, err = io.ReadFull(resp.Body, body)
+		f.request.Close()
+	})
+	if err = cmp.Or(err, c.config.Outbound.Count(len(body))); err != nil {
+		return nil, hostcall.NetworkError(err) // the program closes the handle
+	}
+	takeResource[*jsFetch](c, handle)
+	return string(body), nil
+}
+
+// takeValue implements http.takeValue(handle), whose argument is a string. If a short body has arrived, it closes the
+// exchange and returns the body for status 200, or null for 404. Otherwise it is http.response.
+func takeValue(c *Call, call *hostcall.Call) (any, error) {
+	handle, err := strconv.ParseUint(call.String(0), 10, 32)
+	if err != nil {
+		return nil, err
+	}
+	f := getResource[*jsFetch](c, handle)
+	head, err := f.openResponse(c)
+	if err != nil || (head.Status != http.StatusOK && head.Status != http.StatusNotFound) {
+		return head, err
+	}
+	text, err := c.readSmallText(f.body, head.Length)
+	if err != nil || text == nil {
+		return head, err
+	}
+	takeResource[*jsFetch](c, handle).release(c)
+	if head.Status == http.StatusNotFound {
+		return nil, nil
+	}
+	return text, nil
+}
