@@ -1,14 +1,22 @@
 package runtime_test
 
 import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/runtime"
 )
 
 // flushWatcher reports the length of the body at each flush.
@@ -52,5 +60,70 @@ func TestRelayedFileIsFlushedOnlyIfItStalls(t *testing.T) {
 		if _, err := f.runtime.Invoke(t.Context(), id, w, get("/"+host), nil); err != nil || w.Body.String() != text {
 			t.Errorf("%s: got %d bytes and %v", host, w.Body.Len(), err)
 		}
+	}
+}
+
+// The program passes the upload on by itself if the node is of release 0.10.
+func TestForwardedUploadEndsLikeOneThatTheProgramCopies(t *testing.T) {
+	t.Parallel()
+	spec := javaScriptSpec(t, `import { nodeSettings } from 'perigee:js/runtime/engine.ts';
+		export default async (request) => {
+			const [way, host] = request.url.split('/').slice(-2);
+			if (way === 'program') nodeSettings.forward = false;
+			const signal = host === 'stalled' ? AbortSignal.timeout(20) : undefined;
+			const outcome = fetch('http://' + host, { method: 'POST', body: request.body, signal }).then((response) => response.text());
+			return new Response(await outcome.catch((error) => error.name + ': ' + error.message));
+		}`, source.Options{})
+	spec.Outbound = roundTripperFunc(func(r *http.Request) (*http.Response, error) {
+		defer r.Body.Close()
+		text := "early"
+		switch r.URL.Host {
+		case "stalled":
+			<-r.Context().Done()
+			return nil, r.Context().Err()
+		case "early":
+		default:
+			body, err := io.ReadAll(r.Body)
+			if err != nil {
+				return nil, err
+			}
+			text = fmt.Sprintf("%d %x", r.ContentLength, sha256.Sum256(body))
+		}
+		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(text))}, nil
+	})
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	if err := r.Load(t.Context(), "js", spec); err != nil {
+		t.Fatal(err)
+	}
+
+	data := make([]byte, 3<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
+	fuel := map[string]uint64{}
+	for _, way := range []string{"host", "program"} {
+		for host, want := range map[string]string{
+			"whole":   fmt.Sprintf("%d %x", len(data), sha256.Sum256(data)),
+			"chunked": fmt.Sprintf("-1 %x", sha256.Sum256(data)),
+			"broken":  "TypeError: reading the request body failed: EIO: cut off",
+			"early":   "early",
+			"stalled": "TimeoutError",
+		} {
+			body := io.Reader(bytes.NewReader(data))
+			switch host {
+			case "chunked":
+				body = iotest.HalfReader(body)
+			case "broken":
+				body = io.MultiReader(body, iotest.ErrReader(errors.New("cut off")))
+			}
+			w, usage, err := invoke(t, r, "js", httptest.NewRequest(http.MethodPost, "/"+way+"/"+host, body))
+			if err != nil || !strings.HasPrefix(w.Body.String(), want) {
+				t.Errorf("%s by the %s: got %q, %v; want %q", host, way, w.Body, err, want)
+			}
+			if host == "whole" {
+				fuel[way] = usage.Fuel
+			}
+		}
+	}
+	if fuel["host"] > fuel["program"]/2 {
+		t.Errorf("forwarding saves too little fuel: %v", fuel)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
@@ -27,6 +28,12 @@ type jsFetch struct {
 
 func (c *Call) fetchByHandle(call *hostcall.Call) *jsFetch {
 	return getResource[*jsFetch](c, uint64(call.Int(0)))
+}
+
+// fetchByTextHandle is fetchByHandle for an operation that the program has prepared, whose argument must be a string.
+func (c *Call) fetchByTextHandle(call *hostcall.Call) (f *jsFetch, handle uint64) {
+	handle, _ = strconv.ParseUint(call.String(0), 10, 32) // 0 is rejected as a handle
+	return getResource[*jsFetch](c, handle), handle
 }
 
 var errChunkSize = errors.New("the chunk does not fit into the upload buffer")
@@ -112,6 +119,33 @@ func (f *jsFetch) write(c *Call, b []byte) (more bool, err error) {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// forwardRequestBody implements http.forward(handle). It moves a chunk of the client's body to an upload without entering the
+// guest's memory, and announces the event after which the next can follow. It returns false once either side has ended or
+// failed, which http.read and http.write then report.
+func forwardRequestBody(c *Call, call *hostcall.Call) (any, error) {
+	f, _ := c.fetchByTextHandle(call)
+	body := c.requestBody()
+	ready := func() pollEvent {
+		if e := f.upload.ready(); !e.isReady() {
+			return e
+		}
+		return body.ready()
+	}
+
+	if ready().isReady() {
+		chunk, err := body.read(c, maxChunkBytes)
+		if err != nil {
+			return false, nil
+		}
+		c.Pay(len(chunk))
+		if more, err := f.write(c, chunk); !more {
+			return false, err
+		}
+	}
+	call.Announce(hostEventOf(ready))
+	return true, nil
 }
 
 // fetchResponseReady implements the event http.answered(handle).

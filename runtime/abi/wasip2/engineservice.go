@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"io"
 	"net/http"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -91,11 +90,7 @@ type serviceReply struct {
 // takeServiceReply implements http.reply(handle). If the body is a short text, it closes the exchange. The result is then
 // only that text if the status is 200 and no headers are wanted. Any other result is a serviceReply.
 func takeServiceReply(c *Call, call *hostcall.Call) (any, error) {
-	handle, err := strconv.ParseUint(call.String(0), 10, 32)
-	if err != nil {
-		return nil, err
-	}
-	f := getResource[*jsFetch](c, handle)
+	f, handle := c.fetchByTextHandle(call)
 	if f.service == nil {
 		return nil, hostcall.Errorf(hostcall.CodeType, "the request was not started by http.call")
 	}
@@ -164,11 +159,7 @@ func (c *Call) callService(call *hostcall.Call, method, target string, body []by
 // and closes the exchange. If the body is larger or of unknown length, it does nothing and returns null. It blocks the
 // program while it reads, so it suits services whose responses are already in memory.
 func takeResponseText(c *Call, call *hostcall.Call) (any, error) {
-	handle, err := strconv.ParseUint(call.String(0), 10, 32)
-	if err != nil {
-		return nil, err
-	}
-	f := getResource[*jsFetch](c, handle)
+	f, handle := c.fetchByTextHandle(call)
 	resp, err := f.response(c)
 	if err != nil || resp.ContentLength <= 0 || resp.ContentLength > maxChunkBytes {
 		return nil, err
@@ -188,11 +179,7 @@ func takeResponseText(c *Call, call *hostcall.Call) (any, error) {
 // takeValue implements http.takeValue(handle), whose argument is a string. If a short body has arrived, it closes the
 // exchange and returns the body for status 200, or null for 404. Otherwise it is http.response.
 func takeValue(c *Call, call *hostcall.Call) (any, error) {
-	handle, err := strconv.ParseUint(call.String(0), 10, 32)
-	if err != nil {
-		return nil, err
-	}
-	f := getResource[*jsFetch](c, handle)
+	f, handle := c.fetchByTextHandle(call)
 	head, err := f.openResponse(c)
 	if err != nil || (head.Status != http.StatusOK && head.Status != http.StatusNotFound) {
 		return head, err

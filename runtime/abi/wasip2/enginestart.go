@@ -128,12 +128,13 @@ func startSettings(c *Call, _ *hostcall.Call) (any, error) {
 		Stop    bool     `json:"stop"`  // the node has start.watches and http.stop
 		Single  bool     `json:"single,omitempty"`
 		Server  bool     `json:"server,omitempty"`
-		Peek    bool     `json:"peek"` // the node has http.hasHeader and http.headerFields
-		Text    bool     `json:"text"` // the node has http.headerText, http.getValue, http.takeValue and start.utf8Headers
-		Call    bool     `json:"call"` // the node has http.call and http.reply
+		Peek    bool     `json:"peek"`    // the node has http.hasHeader and http.headerFields
+		Text    bool     `json:"text"`    // the node has http.headerText, http.getValue, http.takeValue and start.utf8Headers
+		Call    bool     `json:"call"`    // the node has http.call and http.reply
+		Forward bool     `json:"forward"` // the node has http.forward
 
 		Modified int64 `json:"modified,omitempty"` // Config.Modified in Unix milliseconds
-	}{c.config.Shared, c.config.Command, true, true, c.config.Single, c.config.Server, true, true, true, max(0, c.config.Modified.UnixMilli())}, nil
+	}{c.config.Shared, c.config.Command, true, true, c.config.Single, c.config.Server, true, true, true, true, max(0, c.config.Modified.UnixMilli())}, nil
 }
 
 // requestPriming implements start.prime(), after which the first fetch event that the program gets is that of Prime.

@@ -38,6 +38,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.linger":       continueInBackground,
 	"http.fetch":        startFetch,
 	"http.writable":     uploadWritable,
+	"http.forward":      forwardRequestBody,
 	"http.answered":     fetchResponseReady,
 	"http.response":     fetchResponse,
 	"http.call":         startServiceCall,

@@ -50,8 +50,10 @@ interface NodeSettings {
   server?: boolean;
   command?: string[];
   modified?: number;
-  /** Whether the node has http.call and http.reply. Those of 0.10 do not. */
+
+  // These name the host operations that nodes of 0.10 lack.
   call?: boolean;
+  forward?: boolean;
 }
 
 function readSettings(): NodeSettings | undefined {

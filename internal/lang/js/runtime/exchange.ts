@@ -57,6 +57,7 @@ const nodeServicePattern = /^http:\/\/[^/]+\.[a-z]+\.internal\//;
 const startCall = prepare<number>('http.call');
 /** The result has a length if its body is still to be read. */
 const takeReply = prepare<string | (Reply & { length?: number })>('http.reply');
+const forward = prepare<boolean>('http.forward');
 
 type Head = Incoming & { length: number };
 
@@ -341,6 +342,9 @@ export abstract class Exchange implements Source {
   }
 
   private async sendBody(source: Source): Promise<void> {
+    // The host passes the client's chunks on, and leaves the end of the body or its error to the next read.
+    while (source.hostCanForward && !this.closed && this.call(forward, '' + this.handle)) await this.wait('http.forward', whenAnnounced);
+
     for (let chunk = await source.read(); chunk; chunk = await source.read()) {
       for (let at = 0; at < chunk.length; at += chunkSize) {
         await this.wait('http.writable');

@@ -40,6 +40,10 @@ class RequestBody implements Source {
     return true;
   }
 
+  get hostCanForward(): boolean {
+    return this.request === instance.requests && nodeSettings?.forward === true;
+  }
+
   async read(): Promise<Bytes | null> {
     try {
       while (this.request === instance.requests) {

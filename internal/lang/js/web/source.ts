@@ -11,6 +11,8 @@ export interface Source {
   readonly length?: number;
   /** Whether each chunk is a new buffer that the reader may detach. Otherwise the reader must not modify it. */
   readonly givesChunks?: boolean;
+  /** Whether it is the body of the current request, and the node has http.forward. */
+  readonly hostCanForward?: boolean;
   /** Returns the next chunk, or null at the end. Calls must not overlap. */
   read(): Promise<Bytes | null>;
   cancel(reason?: unknown): void;
