@@ -7,7 +7,12 @@ var StandardOps = Ops{
 	"hash.names":  hashNames,
 	"hash.update": hashUpdate,
 	"hash.digest": hashDigest,
-	"bytes.equal": bytesEqual,
+
+	"bytes.equal":    bytesEqual,
+	"bytes.compare":  bytesCompare,
+	"bytes.index":    bytesIndex,
+	"bytes.toText":   bytesToText,
+	"bytes.fromText": bytesFromText,
 
 	"kdf.pbkdf2":     kdfPBKDF2,
 	"kdf.hkdf":       kdfHKDF,

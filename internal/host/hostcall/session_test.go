@@ -124,6 +124,7 @@ func validCalls(g *guest) [][]any {
 	rsa, ec, ed := g.must("key.generate", "RSA", 1024, 65537), g.must("key.generate", "P-256"), g.must("key.generate", "Ed25519")
 	calls := [][]any{
 		{"close", 0}, {"hash.names"}, {"bytes.equal", key, key},
+		{"bytes.index", key, iv, true}, {"bytes.compare", key, iv}, {"bytes.toText", "é", 0xff}, {"bytes.fromText", "é😀", true},
 		{"hash.digest", "sha3-256", "data", key, g.must("hash.update", "sha3-256", "data", key)},
 		{"hash.update", "sha512", "data", nil, g.must("hash.update", "sha512", "data")},
 		{"kdf.pbkdf2", "sha1", "password", "salt", 2, 30}, {"kdf.hkdf", "sha256", key, "salt", "info", 40},

@@ -132,9 +132,10 @@ func startSettings(c *Call, _ *hostcall.Call) (any, error) {
 		Text    bool     `json:"text"`    // the node has http.headerText, http.getValue, http.takeValue and start.utf8Headers
 		Call    bool     `json:"call"`    // the node has http.call and http.reply
 		Forward bool     `json:"forward"` // the node has http.forward
+		Bytes   bool     `json:"bytes"`   // the node has bytes.index, bytes.compare, bytes.toText and bytes.fromText
 
 		Modified int64 `json:"modified,omitempty"` // Config.Modified in Unix milliseconds
-	}{c.config.Shared, c.config.Command, true, true, c.config.Single, c.config.Server, true, true, true, true, max(0, c.config.Modified.UnixMilli())}, nil
+	}{c.config.Shared, c.config.Command, true, true, c.config.Single, c.config.Server, true, true, true, true, true, max(0, c.config.Modified.UnixMilli())}, nil
 }
 
 // requestPriming implements start.prime(), after which the first fetch event that the program gets is that of Prime.

@@ -1,6 +1,10 @@
-// node:buffer is the buffer package, plus base64url and the methods that Node.js has added since. The package converts
-// text one byte at a time, which is slow in an interpreter, so the common encodings use the engine's own codecs.
+// node:buffer is the buffer package, plus base64url and the methods that Node.js has added since. The package works on one
+// byte at a time, which is slow in an interpreter, so it is left with short or unusual arguments, and with reporting errors.
 import base from '../../modules/npm/buffer.js';
+import { host } from '../host.ts';
+import { nodeSettings } from '../runtime/engine.ts';
+import { partOf, search } from '../web/search.ts';
+import { bytesOf, normalize, shortLength, textOf } from './internal/encodings.ts';
 import { unsupported } from './internal/errors.ts';
 
 export const { Buffer, SlowBuffer, INSPECT_MAX_BYTES, kMaxLength } = base;
@@ -13,41 +17,50 @@ type Method = (this: Uint8Array, ...args: unknown[]) => unknown;
 
 const prototype: Record<string, Method> = Buffer.prototype;
 const inherited = { ...prototype };
-const { from, byteLength, isEncoding } = Buffer;
+const { from, byteLength, compare, isEncoding } = Buffer;
+const { fill: fillBytes } = Uint8Array.prototype;
 const encoder = new TextEncoder();
-const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 
-/** Stays below the engine's limit on arguments. */
-const maxSearchBytes = 8192;
-
-function normalize(encoding: unknown): string {
-  if (encoding === undefined || encoding === 'utf8') return 'utf8';
-  const name = typeof encoding === 'string' ? encoding.toLowerCase() : '';
-  return name === '' || name === 'utf-8' ? 'utf8' : name;
-}
+/** Two parts of this size fit into the window of a host call. */
+const comparedBytes = 32_000;
 
 /** The package's base64 decoder accepts both alphabets. */
 const forDecoding = (encoding: unknown) => (normalize(encoding) === 'base64url' ? 'base64' : encoding);
 const adopt = (bytes: Uint8Array): Buffer => Object.setPrototypeOf(bytes, prototype);
 const asBuffer = (value: unknown) => (value instanceof Uint8Array && !Buffer.isBuffer(value) ? from(value.buffer, value.byteOffset, value.length) : value);
+const isRange = (start: unknown, end: unknown, length: number): boolean =>
+  Number.isInteger(start) && Number.isInteger(end) && (start as number) >= 0 && (start as number) <= (end as number) && (end as number) <= length;
 
-function fromString(text: string, encoding: string): Buffer {
-  if (encoding === 'utf8') return adopt(encoder.encode(text));
-  try {
-    if (encoding === 'hex') return adopt(Uint8Array.fromHex(text));
-    if (encoding === 'base64' || encoding === 'base64url') return adopt(Uint8Array.fromBase64(text, { alphabet: encoding }));
-  } catch {
-    // Node.js tolerates malformed input. It decodes hex up to the first invalid pair, and base64 as the package does.
-    if (encoding === 'hex') text = text.slice(0, text.search(/[^\da-f]|$/i));
+function fromString(text: string, encoding: unknown): Buffer {
+  const name = normalize(encoding);
+  const bytes = bytesOf(text, name);
+  return bytes ? adopt(bytes) : from(text, (name === 'base64url' ? 'base64' : name) as BufferEncoding);
+}
+
+function compareBytes(a: Uint8Array, b: Uint8Array): number {
+  const common = Math.min(a.length, b.length);
+  const looped = nodeSettings?.bytes ? Math.min(common, shortLength) : common;
+  for (let at = 0; at < looped; at++) if (a[at] !== b[at]) return a[at] < b[at] ? -1 : 1;
+
+  for (let at = looped; at < common; at += comparedBytes) {
+    const length = Math.min(comparedBytes, common - at);
+    const order = host<number>('bytes.compare', partOf(a, at, length), partOf(b, at, length));
+    if (order !== 0) return order;
   }
-  return from(text, forDecoding(encoding) as BufferEncoding);
+  return Math.sign(a.length - b.length);
 }
 
 Object.assign(Buffer, {
-  from: (value: unknown, encodingOrOffset?: unknown, length?: number) =>
-    typeof value === 'string' ? fromString(value, normalize(encodingOrOffset)) : from(value as ArrayBuffer, encodingOrOffset as number, length),
-  byteLength: (value: string | ArrayBuffer, encoding?: string) =>
-    typeof value === 'string' && normalize(encoding) === 'utf8' ? encoder.encode(value).length : byteLength(value, forDecoding(encoding) as BufferEncoding),
+  from(value: unknown, encodingOrOffset?: unknown, length?: number) {
+    if (typeof value === 'string') return fromString(value, encodingOrOffset);
+    return Array.isArray(value) ? adopt(new Uint8Array(value)) : from(value as ArrayBuffer, encodingOrOffset as number, length);
+  },
+  byteLength(value: string | ArrayBuffer, encoding?: string) {
+    const name = normalize(encoding);
+    const needsEncoding = typeof value === 'string' && (name === 'utf8' || name.startsWith('base64'));
+    return needsEncoding ? (bytesOf(value, name)?.length ?? byteLength(value, 'base64')) : byteLength(value, encoding as BufferEncoding);
+  },
+  compare: (a: Uint8Array, b: Uint8Array) => (a instanceof Uint8Array && b instanceof Uint8Array ? compareBytes(a, b) : compare(a, b)),
   isEncoding: (encoding: string) => isEncoding(forDecoding(encoding) as string),
   copyBytesFrom: (view: Uint8Array, offset = 0, length = view.length) => from(Uint8Array.prototype.slice.call(view, offset, offset + length).buffer),
 });
@@ -56,54 +69,84 @@ Object.assign(prototype, {
   toString(this: Buffer, encoding?: string, start = 0, end = this.length) {
     start = Math.min(Math.max(Math.trunc(start) || 0, 0), this.length);
     end = Math.min(Math.max(Math.trunc(end) || 0, start), this.length);
-    const bytes = new Uint8Array(this.buffer, this.byteOffset + start, end - start);
-    switch (normalize(encoding)) {
-      case 'utf8':
-        return decoder.decode(bytes);
-      case 'hex':
-        return bytes.toHex();
-      case 'base64':
-        return bytes.toBase64();
-      case 'base64url':
-        return bytes.toBase64({ alphabet: 'base64url', omitPadding: true });
-      default:
-        return (inherited.toString as Method).call(this, encoding, start, end);
-    }
+    return textOf(partOf(this, start, end - start), normalize(encoding)) ?? (inherited.toString as Method).call(this, encoding, start, end);
   },
+
   write(this: Buffer, text: string, ...args: unknown[]) {
     const encoding = normalize(args.find((arg) => typeof arg === 'string'));
     const [offset = 0, length = this.length] = args.map((arg) => (typeof arg === 'number' ? arg : undefined));
-    if (encoding !== 'utf8' || offset < 0 || offset > this.length) return inherited.write.call(this, text, offset, length, forDecoding(encoding));
-    return encoder.encodeInto(text, new Uint8Array(this.buffer, this.byteOffset + offset, Math.min(length, this.length - offset))).written;
+    const isInside = offset >= 0 && offset <= this.length;
+    if (isInside && encoding === 'utf8') return encoder.encodeInto(text, partOf(this, offset, Math.min(length, this.length - offset))).written;
+
+    let room = Math.min(length, this.length - offset);
+    if (encoding === 'utf16le') room -= room % 2;
+    const bytes = typeof text === 'string' ? bytesOf(text, encoding) : undefined;
+    if (!bytes || !isRange(offset, offset + room, this.length)) return inherited.write.call(this, text, offset, isInside ? room : length, forDecoding(encoding));
+
+    const written = Math.min(bytes.length, room);
+    this.set(partOf(bytes, 0, written), offset);
+    return written;
+  },
+
+  fill(this: Buffer, value: unknown, ...args: unknown[]) {
+    if (typeof value === 'number' && args.length === 0) return fillBytes.call(this, value);
+    if (this.length <= shortLength) return inherited.fill.call(this, value, ...args);
+
+    const encodingAt = typeof value === 'string' ? args.findIndex((arg) => typeof arg === 'string') : -1;
+    const [start = 0, end = this.length, other] = (encodingAt < 0 ? args : args.slice(0, encodingAt)) as number[];
+    const isPlain = other === undefined && isRange(start, end, this.length);
+    if (isPlain && typeof value === 'number') return fillBytes.call(this, value, start, end);
+
+    const pattern = typeof value === 'string' && isPlain ? fromString(value, args[encodingAt]) : value;
+    if (!isPlain || !(pattern instanceof Uint8Array) || pattern.length === 0) return inherited.fill.call(this, value, ...args);
+
+    const target = partOf(this, start, end - start);
+    target.set(partOf(pattern, 0, Math.min(pattern.length, target.length)));
+    for (let filled = pattern.length; filled < target.length; filled *= 2) target.copyWithin(filled, 0, filled);
+    return this;
+  },
+
+  compare(this: Buffer, other: Uint8Array, start = 0, end = other?.length, ownStart = 0, ownEnd = this.length) {
+    const isPlain = other instanceof Uint8Array && isRange(start, end, other.length) && isRange(ownStart, ownEnd, this.length);
+    if (!isPlain) return inherited.compare.call(this, other, start, end, ownStart, ownEnd);
+    return compareBytes(partOf(this, ownStart, ownEnd - ownStart), partOf(other, start, end - start));
   },
 });
 
 // Node.js accepts any Uint8Array where the package needs a Buffer.
-for (const name of ['copy', 'equals', 'indexOf', 'lastIndexOf']) {
+for (const name of ['copy', 'equals']) {
   prototype[name] = function (other, ...args) {
     return inherited[name].call(this, asBuffer(other), ...args);
   };
 }
 
-/** The package compares one byte at a time. The engine searches a string with one character per byte much faster. */
-function search(haystack: Uint8Array, needle: Uint8Array, start: number): number {
-  const characters = (bytes: Uint8Array, at: number, length: number): string => Reflect.apply(String.fromCharCode, null, new Uint8Array(bytes.buffer, bytes.byteOffset + at, length));
-  const wanted = characters(needle, 0, needle.length);
-  // The window grows, so that an early match is cheap too.
-  for (let at = start, step = 256; at + needle.length <= haystack.length; at += step, step = Math.min(2 * step, maxSearchBytes)) {
-    const found = characters(haystack, at, Math.min(step + needle.length - 1, haystack.length - at)).indexOf(wanted);
-    if (found >= 0) return at + found;
-  }
-  return -1;
+for (const [name, backward] of [['indexOf', false], ['lastIndexOf', true]] as const) {
+  prototype[name] = function (value, offset, given) {
+    const encoding = normalize(typeof offset === 'string' ? offset : given);
+    const needle = typeof value === 'string' ? (bytesOf(value, encoding) ?? fromString(value, encoding)) : value;
+    // A match in UTF-16 must begin at a character.
+    if (!(needle instanceof Uint8Array) || encoding === 'utf16le') return inherited[name].call(this, asBuffer(value), offset, given);
+
+    let start = typeof offset === 'string' ? NaN : Math.trunc(offset as number);
+    if (Number.isNaN(start)) start = backward ? this.length : 0;
+    if (start < 0) start += this.length;
+    if (start < 0 && backward && needle.length > 0) return -1;
+    return search(this, needle, Math.min(Math.max(start, 0), this.length), backward);
+  };
 }
 
-const { indexOf } = prototype;
-prototype.indexOf = function (value, ...args) {
-  const start = args[0] ?? 0;
-  const needle = args[1] !== undefined || !Number.isInteger(start) ? undefined : typeof value === 'string' ? encoder.encode(value) : value;
-  if (!(needle instanceof Uint8Array) || needle.length > maxSearchBytes) return indexOf.call(this, value, ...args);
-  return search(this, needle, (start as number) < 0 ? Math.max(this.length + (start as number), 0) : Math.min(start as number, this.length));
-};
+// Reversing all bytes and then the order of the words reverses the bytes of each word.
+for (const [name, Words] of [['swap16', Uint16Array], ['swap32', Uint32Array], ['swap64', BigUint64Array]] as const) {
+  prototype[name] = function () {
+    if (this.length <= shortLength || this.length % Words.BYTES_PER_ELEMENT !== 0) return inherited[name].call(this);
+    const reversed = new Uint8Array(this).reverse();
+    new Words(reversed.buffer).reverse();
+    this.set(reversed);
+    return this;
+  };
+}
+
+Object.assign(prototype, { toLocaleString: prototype.toString });
 
 for (const name of Object.keys(inherited)) {
   if (name.includes('BigUInt')) prototype[name.replace('UInt', 'Uint')] = inherited[name];
@@ -129,7 +172,7 @@ export function isUtf8(input: BufferSource): boolean {
 }
 
 export function isAscii(input: BufferSource): boolean {
-  return !/[^\0-\x7f]/.test(decoder.decode(input));
+  return isUtf8(input) && new TextDecoder('utf-8', { ignoreBOM: true }).decode(input).length === input.byteLength;
 }
 
 globalThis.Buffer = Buffer;

@@ -54,6 +54,7 @@ interface NodeSettings {
   // These name the host operations that nodes of 0.10 lack.
   call?: boolean;
   forward?: boolean;
+  bytes?: boolean;
 }
 
 function readSettings(): NodeSettings | undefined {

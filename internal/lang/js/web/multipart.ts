@@ -1,5 +1,6 @@
 // Encodes and parses forms (RFC 7578 and https://html.spec.whatwg.org/#multipart-form-data).
-import type { Bytes } from './source.ts';
+import { characters, search } from './search.ts';
+import { encoder, type Bytes } from './source.ts';
 
 const normalizeLines = (text: string): string => text.replace(/\r\n?|\n/g, '\r\n');
 const escapeName = (name: string): string => name.replace(/["\r\n]/g, encodeURIComponent);
@@ -60,24 +61,26 @@ function* splitParts(body: Bytes, boundary: string): Generator<[head: Bytes, con
   }
 }
 
-/**
- * Returns a function that finds ASCII text in a body. Searching a string is native code and far faster than a loop over
- * bytes. Only a window is decoded at a time, so that a large upload does not need several times its size in memory.
- */
+/** Returns a function that finds a text in a body. One decoded window serves many short fields, and search skips the long ones. */
 function finder(body: Bytes): (text: string, from: number) => number {
-  const windowSize = 1 << 17; // longer than any header, and so than any boundary
-  const latin1 = new TextDecoder('latin1');
+  const windowSize = 4096;
   let start = 0;
-  let window = latin1.decode(body.subarray(0, windowSize));
+  let window = characters.decode(body.subarray(0, windowSize));
   return (text, from) => {
-    for (;;) {
-      const index = window.indexOf(text, from - start);
-      if (index >= 0) return start + index;
-      if (start + window.length >= body.length || text.length >= windowSize) throw invalid('it ends before its final boundary');
-      start += window.length - text.length;
-      window = latin1.decode(body.subarray(start, start + windowSize));
-    }
+    const near = window.indexOf(text, from - start);
+    if (near >= 0) return start + near;
+
+    start = search(body, headerBytes(text), from);
+    if (start < 0) throw invalid('it ends before its final boundary');
+    window = characters.decode(body.subarray(start, start + windowSize));
+    return start;
   };
+}
+
+/** Each character of a header is one byte. The encoder is much faster, but gives that result only for ASCII. */
+function headerBytes(text: string): Uint8Array {
+  const bytes = encoder.encode(text);
+  return bytes.length === text.length ? bytes : Uint8Array.from(text, (character) => character.charCodeAt(0));
 }
 
 /** Parses the parameters of a header. Browsers do not escape backslashes, but other clients escape quotes with them. */

@@ -20,6 +20,11 @@ export default {
     const files = (await new Response(form).formData()).getAll('f');
     return Promise.all(files.map(async (file) => [...new Uint8Array(await crypto.subtle.digest('SHA-1', await file.arrayBuffer()))]));
   },
+  async 'boundaries at the edges of the search'() {
+    const sizes = [4040, 4608, 37376, 97376].flatMap((edge) => Array.from({ length: 10 }, (_, i) => edge - 8 + i));
+    const parts = sizes.map((size) => `--b\r\nContent-Disposition: form-data; name="f"\r\n\r\n${'\r\n-'.repeat(size).slice(0, size)}\r\n`);
+    return (await parse(parts.join('') + '--b--\r\n')).map(([, value]) => value.length);
+  },
   'an empty file input': () => parse('--b\r\ncontent-disposition: form-data; name="f"; filename=""\r\nCONTENT-TYPE: application/octet-stream\r\n\r\n\r\n--b--\r\n'),
   'invalid forms': () => outcomes(() => parse('--b\r\nContent-Disposition: form-data; name="a"\r\n\r\ncut'), () => parse(''), () => parse('a', 'text/plain'), () => parse('a', 'multipart/form-data')),
   urlencoded: () => parse('a=%C3%A9+x&b=&a=2&c=%ff&d', 'Application/X-WWW-Form-Urlencoded; charset=UTF-8'),
