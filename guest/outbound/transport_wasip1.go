@@ -62,7 +62,10 @@ const (
 
 func init() {
 	http.DefaultTransport = transport{}
-	host.Deadline, host.Exchange = httpDeadline, exchangeBuffered
+	host.Deadline = httpDeadline
+	host.Exchange = func(ctx context.Context, head string, body []byte) (string, []byte, error) {
+		return transport{}.Exchange(ctx, head, body, true)
+	}
 }
 
 // transport is an http.RoundTripper that sends requests through the host.
@@ -109,19 +112,23 @@ func (transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return b.response, nil
 }
 
-// exchangeBuffered implements host.Exchange.
-func exchangeBuffered(ctx context.Context, head string, body []byte) (string, []byte, error) {
+// Exchange implements host.Exchange, and offers it to package sql, which cannot import that. A blocking exchange is cheaper, but
+// no other goroutine runs meanwhile.
+func (transport) Exchange(ctx context.Context, head string, body []byte, blocking bool) (string, []byte, error) {
 	flags := uint32(0)
+	if !blocking {
+		flags |= flagNonblocking
+	}
 	if len(body) > 0 {
-		flags = flagHasBody
+		flags |= flagHasBody
 	}
 	b, err := startRequest(ctx, head, flags)
 	if err != nil {
 		return "", nil, err
 	}
 	defer b.Close()
-	if len(body) > 0 && httpWrite(b.handle, unsafe.Pointer(unsafe.SliceData(body)), uint32(len(body))) >= 0 { // readHead reports a write error
-		httpFinish(b.handle)
+	if len(body) > 0 && b.write(body) { // readHead reports a write error
+		b.finishRequestBody()
 	}
 	if head, err = b.readHead(); err != nil {
 		return "", nil, err
@@ -196,20 +203,33 @@ func (b *responseBody) sendRequestBody(body io.Reader) error {
 	buf := make([]byte, 16<<10)
 	for {
 		n, readErr := body.Read(buf)
-		for p := buf[:n]; len(p) > 0; p = p[n:] {
-			var err error
-			if n, err = b.call(syscall.RawConn.Write, func() int32 { return httpWrite(b.handle, unsafe.Pointer(unsafe.SliceData(p)), uint32(len(p))) }); err != nil {
-				return nil
-			}
+		if !b.write(buf[:n]) {
+			return nil
 		}
 		if readErr == io.EOF {
-			_, _ = b.call(syscall.RawConn.Write, func() int32 { return httpFinish(b.handle) })
+			b.finishRequestBody()
 			return nil
 		}
 		if readErr != nil {
 			return readErr
 		}
 	}
+}
+
+// write sends a part of the request body, and reports whether the host has accepted all of it.
+func (b *responseBody) write(p []byte) bool {
+	for len(p) > 0 {
+		n, err := b.call(syscall.RawConn.Write, func() int32 { return httpWrite(b.handle, unsafe.Pointer(unsafe.SliceData(p)), uint32(len(p))) })
+		if err != nil {
+			return false
+		}
+		p = p[n:]
+	}
+	return true
+}
+
+func (b *responseBody) finishRequestBody() {
+	_, _ = b.call(syscall.RawConn.Write, func() int32 { return httpFinish(b.handle) }) // readHead reports an error
 }
 
 // Read implements io.Reader. It releases the request at the end of the body.
@@ -242,7 +262,7 @@ func (b *responseBody) receive(p []byte) (int, error) {
 	if n > 0 {
 		return n, nil
 	}
-	if err == nil && b.response != nil { // exchangeBuffered does not use trailers
+	if err == nil && b.response != nil { // Exchange does not use trailers
 		trailers := readHostString(func(buf unsafe.Pointer, limit uint32) uint32 { return uint32(httpTrailers(b.handle, buf, limit)) })
 		parseHeaderLines(trailers, b.response.Trailer)
 	}

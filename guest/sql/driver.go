@@ -109,7 +109,7 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	if err != nil {
 		return nil, err
 	}
-	return &rows{result: r, options: &c.options}, nil
+	return newRows(r, &c.options), nil
 }
 
 // Ping implements driver.Pinger.
@@ -217,7 +217,7 @@ func (c *conn) run(ctx context.Context, query string, args []driver.NamedValue, 
 	}
 	defer release()
 	answer, reached, err := post(ctx, c.database, request{
-		Statements:  []boundStatement{s},
+		Statement:   s,
 		Connection:  c.name,
 		Transaction: c.inTransaction,
 		Pragmas:     c.pragmas,

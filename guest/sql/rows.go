@@ -15,6 +15,16 @@ type rows struct {
 	result  *result
 	options *options
 	read    int // number of rows that Next has returned
+
+	declared []string // the types of the columns, in upper case
+}
+
+func newRows(res *result, o *options) *rows {
+	declared := make([]string, len(res.Types))
+	for i, name := range res.Types {
+		declared[i] = strings.ToUpper(name)
+	}
+	return &rows{result: res, options: o, declared: declared}
 }
 
 func (r *rows) Columns() []string { return r.result.Columns }
@@ -29,19 +39,17 @@ func (r *rows) Next(values []driver.Value) error {
 		if err != nil {
 			return err
 		}
-		values[i] = r.options.convert(value, r.declaredType(i))
+		values[i] = r.options.convert(value, r.declared[i])
 	}
 	r.read++
 	return nil
 }
 
-func (r *rows) declaredType(i int) string { return strings.ToUpper(r.result.Types[i]) }
-
 func (r *rows) ColumnTypeDatabaseTypeName(i int) string {
 	if r.options.dialect == Mattn {
 		return r.result.Types[i]
 	}
-	return r.declaredType(i)
+	return r.declared[i]
 }
 
 // ColumnTypeNullable reports that any column may be null, since outer joins override the table's constraint.
@@ -67,7 +75,7 @@ func (r *rows) current(i int) driver.Value {
 }
 
 func (r *rows) ColumnTypeScanType(i int) reflect.Type {
-	declared := r.declaredType(i)
+	declared := r.declared[i]
 	if r.options.dialect != Modernc {
 		return reflect.TypeOf(nullableType(declared))
 	}

@@ -8,39 +8,40 @@ import (
 	"io"
 	"net/http"
 	"path"
+	"strconv"
 	"strings"
 	"sync/atomic"
 )
 
 // request is the body of POST /run. docs/reference/sql-api.md describes the API.
 type request struct {
-	Statements  []boundStatement `json:"statements"`
-	Connection  string           `json:"connection"`
-	Transaction bool             `json:"transaction,omitempty"`
-	Pragmas     map[string]int   `json:"pragmas,omitempty"`
-	Types       bool             `json:"types,omitempty"`
+	Statement   boundStatement
+	Connection  string
+	Transaction bool
+	Pragmas     map[string]int
+	Types       bool
 }
 
 type boundStatement struct {
-	SQL    string                     `json:"sql"`
-	Params []json.RawMessage          `json:"params,omitempty"`
-	Named  map[string]json.RawMessage `json:"named,omitempty"`
+	SQL    string
+	Params []json.RawMessage
+	Named  map[string]json.RawMessage
 }
 
 type response struct {
-	Results     []result       `json:"results"`
-	Error       *Error         `json:"error"`
-	Transaction bool           `json:"transaction"`
-	Snapshot    bool           `json:"snapshot"`
-	Pragmas     map[string]int `json:"pragmas"`
+	Results     []result
+	Error       *Error
+	Transaction bool
+	Snapshot    bool
+	Pragmas     map[string]int
 }
 
 type result struct {
-	Columns   []string            `json:"columns"`
-	Types     []string            `json:"types"`
-	Rows      [][]json.RawMessage `json:"rows"`
-	Changes   int64               `json:"changes"`
-	LastRowID int64               `json:"last_row_id"`
+	Columns   []string
+	Types     []string
+	Rows      [][]json.RawMessage
+	Changes   int64
+	LastRowID int64
 }
 
 func (r *result) LastInsertId() (int64, error) { return r.LastRowID, nil }
@@ -48,18 +49,33 @@ func (r *result) RowsAffected() (int64, error) { return r.Changes, nil }
 
 // post sends statements to a database. reached reports whether the answer describes the state of the connection.
 func post(ctx context.Context, database string, r request) (answer response, reached bool, err error) {
-	body, err := json.Marshal(r)
+	status, body, err := send(ctx, http.MethodPost, "http://"+database+".sql.internal/run", r.appendJSON(make([]byte, 0, 256)))
 	if err != nil {
 		return answer, false, err
 	}
-	status, body, err := send(ctx, http.MethodPost, "http://"+database+".sql.internal/run", body)
-	if err == nil && (json.Unmarshal(body, &answer) != nil || (status != http.StatusOK && answer.Error == nil)) {
+
+	answer, err = parseResponse(body)
+	if err != nil || (status != http.StatusOK && answer.Error == nil) {
 		err = fmt.Errorf("unexpected response with status %d: %.200s", status, bytes.TrimSpace(body))
 	}
 	return answer, status == http.StatusOK, err
 }
 
+// exchanger is the transport of package outbound, unless the program has replaced that or has an earlier version of it.
+type exchanger interface {
+	Exchange(ctx context.Context, head string, body []byte, blocking bool) (string, []byte, error)
+}
+
 func send(ctx context.Context, method, address string, body []byte) (status int, answer []byte, err error) {
+	if t, ok := http.DefaultTransport.(exchanger); ok {
+		// A statement may wait for another goroutine's transaction. The node has the list of databases at hand.
+		blocking := method == http.MethodGet
+		head, answer, err := t.Exchange(ctx, method+" "+address+"\ncontent-length: "+strconv.Itoa(len(body))+"\n", body, blocking)
+		code, _, _ := strings.Cut(head, " ")
+		status, _ = strconv.Atoi(code) // there is none after an error
+		return status, answer, err
+	}
+
 	r, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
 	if err != nil {
 		return 0, nil, err
@@ -80,20 +96,20 @@ var declarations atomic.Pointer[[]declaration]
 
 // findDatabase returns the name of the database that has a name or a file. The working directory is the root.
 func findDatabase(name string) (string, error) {
-	advice := fmt.Sprintf("add [sql.main] with file = %q to perigee.toml", path.Clean(name))
+	declare := func() string { return fmt.Sprintf("add [sql.main] with file = %q to perigee.toml", path.Clean(name)) }
 	if declarations.Load() == nil {
 		var list []declaration
 		status, body, err := send(context.Background(), http.MethodGet, "http://list.sql.internal/databases", nil)
 		if err == nil && status != http.StatusNotFound {
-			err = json.Unmarshal(body, &list)
+			list, err = parseDeclarations(body)
 		}
 
 		// The host refuses every request of a function that has neither stores nor outbound rules.
 		if err != nil && strings.Contains(err.Error(), "outbound is not allowed") {
-			return "", fmt.Errorf("sql: the function has no database %q: %s", name, advice)
+			return "", fmt.Errorf("sql: the function has no database %q: %s", name, declare())
 		}
 		if err != nil {
-			return "", fmt.Errorf("sql: cannot list the function's databases; if it has none, %s: %w", advice, err)
+			return "", fmt.Errorf("sql: cannot list the function's databases; if it has none, %s: %w", declare(), err)
 		}
 		declarations.Store(&list)
 	}
@@ -104,6 +120,8 @@ func findDatabase(name string) (string, error) {
 		}
 		known = append(known, strings.TrimSuffix(d.Name+" at "+d.File, " at "))
 	}
+
+	advice := declare()
 	if len(known) > 0 {
 		advice = fmt.Sprintf("open one of its databases (%s), or set file = %q in a [sql.NAME] table of perigee.toml", strings.Join(known, ", "), path.Clean(name))
 	}

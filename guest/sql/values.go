@@ -100,7 +100,7 @@ func (o *options) encode(value driver.Value) (json.RawMessage, error) {
 		if !utf8.ValidString(v) {
 			return encodeBytes("text", []byte(v)), nil
 		}
-		return json.Marshal(v)
+		return appendString(make([]byte, 0, len(v)+2), v), nil
 	case []byte:
 		if v == nil {
 			return o.encode(nil)
@@ -134,19 +134,15 @@ func decode(raw json.RawMessage) (driver.Value, error) {
 	switch {
 	case raw[0] == 'n':
 		return nil, nil
-	case raw[0] == '"' && bytes.IndexByte(raw, '\\') < 0:
-		return string(raw[1 : len(raw)-1]), nil
 	case raw[0] == '"':
-		var s string
-		err := json.Unmarshal(raw, &s)
-		return s, err
+		return decodeString(raw)
 	case raw[0] == '{':
 		var v struct{ Blob, Text []byte }
 		if err := json.Unmarshal(raw, &v); err != nil || v.Blob != nil {
 			return v.Blob, err
 		}
 		return string(v.Text), nil
-	case bytes.ContainsAny(raw, ".eE"):
+	case isReal(raw):
 		f, err := strconv.ParseFloat(string(raw), 64)
 		if math.IsInf(f, 0) {
 			err = nil
@@ -154,6 +150,24 @@ func decode(raw json.RawMessage) (driver.Value, error) {
 		return f, err
 	}
 	return strconv.ParseInt(string(raw), 10, 64)
+}
+
+func decodeString(raw json.RawMessage) (string, error) {
+	if bytes.IndexByte(raw, '\\') < 0 {
+		return string(raw[1 : len(raw)-1]), nil
+	}
+	var s string
+	err := json.Unmarshal(raw, &s)
+	return s, err
+}
+
+func isReal(number json.RawMessage) bool {
+	for _, c := range number {
+		if c == '.' || c == 'e' || c == 'E' {
+			return true
+		}
+	}
+	return false
 }
 
 func isTimeType(declared string) bool {
