@@ -234,6 +234,15 @@ func TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled(t *testing.T) {
 		}
 	}
 
+	// Each of those two deploys has made one request, whose receipt only it has seen.
+	visits, visitsFuel := b.usage()
+	if visits != 2 {
+		t.Fatalf("the deploys were counted as %d requests", visits)
+	}
+	b.asked.Add(visits)
+	b.whole.Add(visits)
+	b.fuel.Add(visitsFuel)
+
 	for i := range quiet {
 		b.asks(requests*7/10/quiet, func() {})
 		name := [quiet]string{"fra", "wdc", "fra", "fra"}[i]
