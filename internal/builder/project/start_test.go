@@ -53,13 +53,13 @@ func TestVariablesOfAnEnvFileAreRequired(t *testing.T) {
 	expectPacked(t, startedWith("node --env-file-if-exists=.env.live server.js").with(values), "is not applied")
 }
 
-func TestVariablesThatDotenvWouldLoadAreNamed(t *testing.T) {
+func TestVariablesThatDotenvWouldLoadAreRequired(t *testing.T) {
 	project := files{
 		"index.js":                     "import 'dotenv'; globalThis.key = process.env.SESSION_KEY ?? 'dev';" + listeningServer,
 		"node_modules/dotenv/index.js": "globalThis.loaded = true",
 		".env":                         "PORT=3000\nSESSION_KEY=x\nUNUSED_KEY=y",
 	}
-	expectPacked(t, project, `secrets = ["SESSION_KEY"]`)
+	expectPacked(t, project, "refused", `secrets = ["SESSION_KEY"]`)
 	expectPacked(t, project.withManifest("env.SESSION_KEY = 'z'"), "!reads no .env")
 	expectPacked(t, project.withManifest("secrets = []"), "!reads no .env")
 }
