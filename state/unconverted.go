@@ -31,7 +31,6 @@ func (s *Service) newLegacyReader(groups *group.Service) group.Legacy {
 		View:      s.cfg.View,
 		Control:   s.cfg.Control,
 		Full:      s.cfg.Full,
-		Stuck:     s.cfg.Stuck,
 		Logger:    s.log,
 		Kind:      s.kind,
 		Converted: s.databaseBucketIDs,

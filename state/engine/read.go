@@ -110,7 +110,7 @@ func (b *Bucket) listFromIndex(filter string, from uint64, limit int) (list []*E
 		return nil, 0, fmt.Errorf("list keys: %w", err)
 	}
 	for {
-		m, err := answers.NextMsg(defaultRequestTimeout)
+		m, err := answers.NextMsg(requestTimeout)
 		if err != nil {
 			return nil, 0, fmt.Errorf("list keys: %w", err)
 		}

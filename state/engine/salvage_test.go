@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -163,29 +162,14 @@ func TestCorruptionWhileOpenIsRepaired(t *testing.T) {
 	}
 }
 
-// The embedded server loops forever. The process must report that and be able to exit, and the next process must have
-// the bucket.
-func TestHungNATSServerIsReportedAndBucketSurvivesRestart(t *testing.T) {
-	need.Long(t)
-	if dir := os.Getenv("PERIGEE_STATE_DIR"); dir != "" {
-		stuck := make(chan struct{})
-		b := damagedWhileOpen(t, Config{Dir: dir, Stuck: func() { close(stuck) }, requestTimeout: 5 * time.Second}, 1, 13)
-		must(b.Put(&Entry{Key: "key0", Value: []byte("n")}))
-		if _, err := b.Put(&Entry{Key: "key1", Value: []byte("n")}); !errors.Is(err, ErrFault) {
-			t.Fatalf("the server copes, so that Config.Stuck can go: %v", err)
-		}
-		<-stuck
-		return
-	}
-	if testing.Short() {
-		t.Skip("not in -short: a child process spins until two timeouts have passed")
-	}
+// Before version 2.15.4, the embedded server looped forever on this damage.
+func TestWritesAfterACorruptTimestampSurviveARestart(t *testing.T) {
 	dir := t.TempDir()
-	c := exec.Command(os.Args[0], "-test.run=^TestHungNATSServerIsReportedAndBucketSurvivesRestart$", "-test.timeout=2m")
-	c.Env = append(os.Environ(), "PERIGEE_STATE_DIR="+dir)
-	if out, err := c.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	b := damagedWhileOpen(t, Config{Dir: dir}, 1, 13)
+	must(b.Put(&Entry{Key: "key0", Value: []byte("n")}))
+	must(b.Put(&Entry{Key: "key1", Value: []byte("n")}))
+	b.engine.Close()
+
 	if got := values(open(t, dir).Buckets()[0]); got != "nnvvvvvvv" {
 		t.Errorf("has %s", got)
 	}

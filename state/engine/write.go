@@ -83,9 +83,9 @@ func (b *Bucket) runWrite(send func(context.Context, *nats.Conn) error) error {
 	}
 	ctx, cancel := context.WithCancelCause(healthy)
 	defer cancel(nil)
-	defer time.AfterFunc(b.engine.cfg.requestTimeout, func() {
+	defer time.AfterFunc(requestTimeout, func() {
 		b.health.needsScrub.Store(true)
-		cancel(fmt.Errorf("%w: no answer within %v", ErrFault, b.engine.cfg.requestTimeout))
+		cancel(fmt.Errorf("%w: no answer within %v", ErrFault, requestTimeout))
 	}).Stop()
 	if err := send(ctx, conn); err != nil {
 		return cmp.Or(context.Cause(ctx), err)

@@ -62,7 +62,6 @@ type Config struct {
 	View    func() *perigee.View
 	Control func(perigee.NodeID) http.RoundTripper // reaches another node
 	Full    func() error                           // returns an error while the disk is too full for new data
-	Stuck   func()                                 // requests a new process, because the embedded server hangs; optional
 	Logger  *slog.Logger
 
 	// Kind identifies calls to buckets, and Read answers such a call from an old bucket.
@@ -141,7 +140,7 @@ func (s *Reader) Buckets(function string) (list []*engine.Bucket, err error) {
 	case !s.hasUnconvertedData.Load():
 		return nil, nil
 	case s.engine == nil:
-		if s.engine, err = engine.Open(engine.Config{Dir: s.dir, Logger: s.cfg.Logger, Stuck: s.cfg.Stuck}); err != nil {
+		if s.engine, err = engine.Open(engine.Config{Dir: s.dir, Logger: s.cfg.Logger}); err != nil {
 			return nil, err
 		}
 	}
