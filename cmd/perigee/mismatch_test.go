@@ -277,7 +277,7 @@ func TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled(t *testing.T) {
 		}
 	}
 	fmt.Printf("usage_mismatch %d\nusage_mismatch_trials %d\nusage_mismatch_kills %d\nusage_receipts_fuel %d\n", mismatch, b.asked.Load(), quiet+busy, b.fuel.Load())
-	if mismatch != 0 || b.asked.Load() != requests || b.fuel.Load() == 0 {
+	if mismatch != 0 || b.asked.Load() != requests+visits || b.fuel.Load() == 0 {
 		t.Errorf("receipts say %d fuel for %d requests; they differ by %d from usage", b.fuel.Load(), b.asked.Load(), mismatch)
 	}
 }

@@ -18,7 +18,7 @@ func TestResidentInstanceKeepsHandlesThatAreInUse(t *testing.T) {
 	dir := filepath.Join(inputs.Copy(t, "..", "js", "modules/testdata", "tsconfig.json"), "modules", "testdata")
 	fake := filepath.Join(dir, "fakehost.js")
 	useFake := func(b api.PluginBuild) {
-		b.OnResolve(api.OnResolveOptions{Filter: `/(host|engine|mailbox|performance|headers|source)\.ts$`}, func(api.OnResolveArgs) (api.OnResolveResult, error) {
+		b.OnResolve(api.OnResolveOptions{Filter: `/(host|engine|mailbox|performance|headers|source|content|response|stack-trace|reply)\.ts$`}, func(api.OnResolveArgs) (api.OnResolveResult, error) {
 			return api.OnResolveResult{Path: fake}, nil
 		})
 	}

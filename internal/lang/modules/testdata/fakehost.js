@@ -40,3 +40,4 @@ export const Kind = {};
 export const Written = {};
 export function ignore() {}
 export { ignore as free, ignore as readText, ignore as toSource, ignore as HeaderList, whenReady as whenAnnounced };
+export { ignore as Content, ignore as fromState, ignore as receivedLengths, ignore as withBody, ignore as withCaller };

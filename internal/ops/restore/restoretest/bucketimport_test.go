@@ -96,17 +96,22 @@ func TestImportWritesSinglyIfABatchIsRefused(t *testing.T) {
 	w := newWorld(t, devcluster.Config{})
 	w.deploy("size = '1MiB'")
 
-	// Like a bucket in NATS, those of the gateway take no batches.
-	_, err := w.importInto("_cron", &storeimport.Bucket{}, `{"key": "a", "value": "1"} {"key": "b", "value": "2"} {"key": "b", "deleted": true}`)
-	w.must(err)
-	w.expectValues("_cron", map[string]string{"a": untyped + "1", "b": ""})
+	// The node refuses a batch with a condition as it does one for a bucket in NATS.
+	refusing := &storeimport.Bucket{Send: func(r *http.Request) (*http.Response, error) {
+		if r.Method == http.MethodPost {
+			r.Header.Set("If-Match", "*")
+		}
+		return w.operator.Bucket(w.ctx, "shop", "carts", r)
+	}}
+	w.must(refusing.Import(strings.NewReader(`{"key": "a", "value": "1"} {"key": "b", "value": "2"} {"key": "b", "deleted": true}`)))
+	w.expectValues("carts", map[string]string{"a": untyped + "1", "b": ""})
 
 	var records strings.Builder
 	for n := range 200 {
 		fmt.Fprintf(&records, `{"key": "n/%d", "value": %q}`, n, strings.Repeat("x", 8000))
 	}
 	b := &storeimport.Bucket{}
-	_, err = w.importInto("carts", b, records.String())
+	_, err := w.importInto("carts", b, records.String())
 	w.contains(fmt.Sprint(err), `write "n/`)
 	w.contains(fmt.Sprint(err), "is full")
 	if stored := strings.Count(w.bucket("GET", "", ""), `"n/`); stored == 0 || stored != b.Written {
