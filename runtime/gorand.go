@@ -57,15 +57,23 @@ func isGoSeed(memory []byte, seed uint32) bool {
 	return seed != 0 && state+chachaStateSize <= len(memory) && isChaCha8State(memory[state:])
 }
 
-// selectState returns the word from which select statements choose their case, if it follows the generator at the given
-// address, and otherwise nil. Unlike a pointer, a counter or a flag, it has random bits in both halves.
+// selectState returns the words from which select statements choose their case, if they follow the generator at the given
+// address, and otherwise nil. Go 1.26 has one word. Go 1.27 has a padded half of one, and then a whole word.
 func selectState(memory []byte, generator uint32) []byte {
-	word := memory[int(generator)+chachaStateSize:]
-	if len(word) < 8 || littleEndian.Uint32(word) < 1<<8 || littleEndian.Uint32(word[4:]) < 1<<8 {
+	b := memory[int(generator)+chachaStateSize:]
+	switch {
+	case len(b) < 16 || !looksRandom(b):
 		return nil
+	case looksRandom(b[4:]):
+		return b[:8]
+	case littleEndian.Uint32(b[4:]) == 0 && looksRandom(b[8:]) && looksRandom(b[12:]):
+		return b[:16]
 	}
-	return word[:8]
+	return nil
 }
+
+// looksRandom tests four bytes. Unlike a pointer, a counter or a flag, a random word passes with both halves.
+func looksRandom(b []byte) bool { return littleEndian.Uint32(b) >= 1<<8 }
 
 // isChaCha8State reports whether b starts with a generator state, by recomputing the block from its seed.
 func isChaCha8State(b []byte) bool {
@@ -107,8 +115,10 @@ func (s goRandStateAddrs) reseed(memory []byte) {
 		littleEndian.PutUint32(b[chachaCountOffset:], 32)
 		littleEndian.PutUint32(b[chachaBlockOffset:], 0)
 
-		if word := selectState(memory, at); word != nil {
-			littleEndian.PutUint64(word, rand.Uint64()|1) // 0 would never change
+		for half := range slices.Chunk(selectState(memory, at), 4) {
+			if looksRandom(half) { // which leaves the padding
+				littleEndian.PutUint32(half, rand.Uint32()|1<<8)
+			}
 		}
 	}
 }
