@@ -163,6 +163,18 @@ func TestServerWhoseMainFailsIsRefusedWithTheCause(t *testing.T) {
 	}
 }
 
+// Fastify loads its plugins in this way.
+func TestServerMayListenAfterTicksAndJobs(t *testing.T) {
+	f := newResidentFixture(t, 0)
+	f.loadSpec("a", serverSpec(t, `
+		async function main() {
+			for (let i = 0; i < 50; i++) await new Promise(process.nextTick);
+			createServer((_, response) => response.end('up')).listen(80);
+		}
+		main()`))
+	f.expect("a", "key", "/", "up")
+}
+
 func TestServerMayTestForWindowsPaths(t *testing.T) {
 	f := newResidentFixture(t, 0)
 	f.loadSpec("a", serverSpec(t, `

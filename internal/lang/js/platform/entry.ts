@@ -1,7 +1,7 @@
 // Finds the request handler among the exports and registrations of a program.
 import '../runtime/dispatch.ts'; // registers with the engine before addEventListener is replaced below
 import type { Context, Handler } from '../runtime/dispatch.ts';
-import { instance, nodeSettings } from '../runtime/engine.ts';
+import { instance, jobs, nodeSettings } from '../runtime/engine.ts';
 import type { Env } from '../runtime/env.ts';
 import { config } from './config.ts';
 
@@ -63,14 +63,16 @@ export async function findHandler(program: Program, file: string): Promise<Handl
   return handler;
 }
 
+const isDecided = (): boolean => served !== undefined || Boolean(instance.deferred);
+
 /** Returns the handler of the server that the program starts, if it starts one. */
 export async function serverHandler(): Promise<Handler | undefined> {
-  for (let i = 0; i < startupTicks; i++) {
-    if (served) break;
-    if (instance.deferred) return serving.promise; // it may listen once it has connected to its database
-    await Promise.resolve();
-  }
-  return served ?? (adapters.deferListening?.() ? serving.promise : undefined);
+  jobs.repeating++; // otherwise process.nextTick would wait for this loop
+  for (let i = 0; i < startupTicks && !isDecided(); i++) await Promise.resolve();
+  jobs.repeating--;
+
+  // It may still listen once it has connected to its database.
+  return served ?? (instance.deferred || adapters.deferListening?.() ? serving.promise : undefined);
 }
 
 function exportedHandler(program: Program): Handler | undefined {

@@ -44,6 +44,9 @@ export const instance: {
   started: boolean;
 } = { event: undefined, method: '', requests: 0, started: false };
 
+/** The number of queued jobs that repeat until the others have run (jobs.ts). They must not wait for each other. */
+export const jobs = { repeating: 0 };
+
 interface NodeSettings {
   shared: boolean;
   single?: boolean;

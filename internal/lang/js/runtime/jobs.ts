@@ -21,6 +21,3 @@ const queue = findQueue();
 
 /** Does not count the job that is running. */
 export const queuedJobs = (): number => queue[Word.FrontLength] + queue[Word.RearLength];
-
-/** The number of queued jobs that repeat until the others have run. They must not wait for each other. */
-export const jobs = { repeating: 0 };

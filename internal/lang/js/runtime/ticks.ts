@@ -1,8 +1,8 @@
 // process.nextTick. As in Node.js, ticks run at the end of a task, before its promise jobs. Those of a job run when no job is left.
 import { asyncContext, type Frame } from './async-context.ts';
 import { uncaught } from './console.ts';
-import { engineQueueMicrotask } from './engine.ts';
-import { jobs, queuedJobs } from './jobs.ts';
+import { engineQueueMicrotask, jobs } from './engine.ts';
+import { queuedJobs } from './jobs.ts';
 import { untraced } from './untraced.ts';
 
 type Callback = (...args: unknown[]) => void;

@@ -11,7 +11,8 @@
 // While one frame is at work, no mark is needed. A promise library may run the reactions of several frames in one job, so a callback
 // starts only when the others have stopped (Pass.turnToStart). libraries.ts covers those that run them in a later task.
 import { asyncContext, following, runInFrame, unfollowed, type Frame } from '../runtime/async-context.ts';
-import { jobs, queuedJobs } from '../runtime/jobs.ts';
+import { jobs } from '../runtime/engine.ts';
+import { queuedJobs } from '../runtime/jobs.ts';
 import { define } from '../web/define.ts';
 import type { Step } from './history.ts';
 
