@@ -69,6 +69,13 @@ var hookSamples = []struct {
 		"perigeeBcrypt(", `function play(board, players, rounds, done, progress) { var copy = board.slice(); if (rounds < 4) throw Error("Illegal number of rounds"); }`,
 	},
 	{
+		"bcryptjs 2", "/node_modules/bcryptjs/dist/bcrypt.js",
+		`function random(n) { use(self.msCrypto, "Illegal number of rounds (4-31)"); if (!fallback) throw Error("Neither WebCryptoAPI nor a crypto module is available. Use bcrypt.setRandomFallback"); return fallback(n); }
+		try { random(1); } catch (e) {}
+		export function _crypt(b, salt, rounds, callback, progress) { var data = C.slice(); if (rounds < 4) throw Error("Illegal number of rounds (4-31): " + rounds); return data; }`,
+		"void 0", `function pick(n) { if (!source) throw Error("no source"); return source(n); } try { pick(1); } catch (e) {}`,
+	},
+	{
 		"scrypt", "/node_modules/@noble/hashes/scrypt.js",
 		`export function scrypt(password, salt, options) { const { blockSize32, blockMixCb } = init(password, salt, options); return blockMixCb(blockSize32); }`,
 		"perigeeScrypt(", `function mix(left, right, options) { const { blockSize32 } = options; }`,

@@ -30,6 +30,7 @@ var (
 		signature: signature{"Illegal number of rounds (4-31)"},
 		warning:   "this build of bcryptjs" + interpretedHashWarning + "leave the package out of your build, or turn minification off",
 	}
+	bcryptjs2Library   = &library{name: "bcryptjs", signature: signature{"setRandomFallback", "msCrypto", "Illegal number of rounds (4-31)"}}
 	nobleScryptLibrary = &library{
 		signature: signature{"blockMixCb", "blockSize32"},
 		warning:   "this build of scrypt of @noble/hashes" + interpretedHashWarning + "use scrypt of node:crypto",
@@ -47,6 +48,11 @@ var passwordHooks = []libraryHook{
 			`(function[\s\w$]*\(((?:[\w$]+,\s*){3}([\w$]+),\s*[\w$]+)\)\s*\{)(\s*(?:const|let|var) [^{};]*\.slice\(\)[^}]{0,300}Illegal number of rounds \(4-31\))`,
 			`${1} var perigeeHash = perigeeBcrypt(${2}); if (perigeeHash) return ${3} ? undefined : perigeeHash; ${4}`,
 		)},
+		"",
+	},
+	{ // Version 2 tests its source of randomness with one byte, for which a deploy would be refused. It never uses the result.
+		bcryptjs2Library, inCopy,
+		[]edit{replace(`(Error\(.Neither WebCryptoAPI[^()]*\);?\s*return [\w$]+\([\w$]+\);?\s*\}[^{}]{0,150}try\s*\{\s*)[\w$]+\(1\)`, "${1}void 0")},
 		"",
 	},
 	{ // Matches scrypt and scryptAsync.
