@@ -25,6 +25,9 @@ generators: list[random.Random] = [vars(random)['_inst']]
 # These modules of the standard library draw random bytes on behalf of their callers.
 RANDOM_MODULES = 'random', 'secrets', 'uuid'
 
+# These modules draw a key only to compare values within their process.
+PRIVATE_KEY_MODULES = ('openai.lib.bedrock',)
+
 original_urandom = os.urandom
 position = random.getstate()[1][-1]  # It advances with each number that the functions of random draw.
 has_fixed_seed = False  # whether the program has given those functions a seed of its own
@@ -44,7 +47,7 @@ class Draw(NamedTuple):
     @property
     def is_harmless(self) -> bool:
         """Packages name their private keys with UUIDs, as OpenTelemetry does in FastAPI. Pools and secrets take plain bytes."""
-        return (self.is_uuid or self.is_probe) and self.callers[0].startswith('lib/')
+        return (self.is_uuid or self.is_probe or self.module in PRIVATE_KEY_MODULES) and self.callers[0].startswith('lib/')
 
 
 draws: set[Draw] | None = set()  # the draws since the last call of take_draws; None after startup
