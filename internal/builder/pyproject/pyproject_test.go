@@ -229,3 +229,23 @@ func TestInstallsDependenciesOnceFromLocalWheels(t *testing.T) {
 		}
 	}
 }
+
+func TestDependenciesAreSelectedForTheEnginesVersionOfPython(t *testing.T) {
+	need.Long(t)
+	if _, err := exec.LookPath("uv"); err != nil {
+		need.Tool(t, "pip3")
+	}
+	wheels := write(t, files{
+		"shop-1-py3-none-any.whl":     wheel(t, "shop", "1", "Requires-Dist: backport; python_version == '3.14'\nRequires-Dist: missing; python_version != '3.14'"),
+		"backport-1-py3-none-any.whl": wheel(t, "backport", "1", ""),
+	})
+	for name, value := range map[string]string{"XDG_CACHE_HOME": t.TempDir(), "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": wheels, "UV_OFFLINE": "1", "UV_FIND_LINKS": wheels} {
+		t.Setenv(name, value)
+	}
+
+	c, err := Collect(t.Context(), Config{Dir: write(t, files{"app.py": "", requirementsFile: "shop"}), Entry: "app.py", Engine: testEngine})
+	must(t, err)
+	if c.Files["lib/backport/__init__.py"] == nil {
+		t.Error("the bundle lacks a dependency that the engine's version needs")
+	}
+}
