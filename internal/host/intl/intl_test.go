@@ -119,7 +119,7 @@ func TestFuelCostGrowsWithInputSize(t *testing.T) {
 	}
 }
 
-// The expected values are those of Node.js 24.
+// The expected values are those of Node.js 26.
 func TestTextAndLanguageTagOperationsMatchNodeJS(t *testing.T) {
 	property := func(result any, name string) any { return result.(map[string]any)[name] }
 	for want, got := range map[string]any{

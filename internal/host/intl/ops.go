@@ -70,19 +70,22 @@ func formatDate(f *dateFormat, c *hostcall.Call) (formatParts, error) {
 	if !valid(2) || (c.Has(3) && !valid(3)) {
 		return nil, rangeError("Invalid time value")
 	}
+
+	var out formatParts
 	if c.Has(3) {
 		c.Charge(buildFormatterFuel)
-		if out := f.formatRange(at(2), at(3)); out != nil {
-			return out, nil
+		out = f.formatRange(at(2), at(3))
+	}
+	if out == nil {
+		out = f.format(at(2))
+		if c.Has(3) {
+			out.withSource("shared")
 		}
 	}
-	out := f.format(at(2))
-	if c.Has(3) {
-		out.withSource("shared")
-	}
-	if !c.Bool(1) {
-		// CLDR puts a narrow no-break space before "PM". V8 replaces it in strings, which many programs parse.
-		return singlePart(literalPartType, strings.ReplaceAll(out.String(), "\u202f", " ")), nil
+
+	// CLDR puts a narrow no-break space before "PM". V8 replaces it, because many programs parse these texts.
+	for i := range out {
+		out[i].Value = strings.ReplaceAll(out[i].Value, "\u202f", " ")
 	}
 	return out, nil
 }

@@ -16,7 +16,7 @@ type pluralRules struct {
 
 func newPluralRules(l *locale, o *optionReader) *pluralRules {
 	p := &pluralRules{rules: loadPlurals(l.tag, o.resolveEnumOption("type", "cardinal", "cardinal", "ordinal"))}
-	if notation := o.enumOption("notation", "standard", notations...); notation != "standard" {
+	if notation := o.resolveEnumOption("notation", "standard", notations...); notation != "standard" {
 		o.recordError(rangeError("Intl.PluralRules: the notation %q is not supported", notation))
 	}
 	p.precision = readDigitOptions(o, 0, 3, false)

@@ -1,5 +1,5 @@
 // Records the results of Node.js for a matrix of locales, options and values. TestIntlAPIOutputMatchesOutputRecordedFromNodeJS compares with them.
-// It needs Node.js 24 with the same major CLDR version as package cldr.
+// It needs Node.js 26 with the same major CLDR version as package cldr.
 //
 //   node reference.mjs reference.jsonl.gz     the sample that is checked in
 //   node reference.mjs FILE all               every option in every locale, for: go test -run RecordedFromNodeJS -reference FILE
