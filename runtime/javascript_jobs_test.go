@@ -91,6 +91,20 @@ func TestTicksRunInTheOrderOfNode(t *testing.T) {
 	}
 }
 
+// The order decides which title the error page of Next.js has.
+func TestTicksOfAWorkerRunInTheOrderOfWorkerd(t *testing.T) {
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	data := map[string]any{"config": map[string]bool{"ticksAreJobs": true}}
+	if err := r.Reload(t.Context(), "f", javaScriptSpec(t, ticksScript+"// a Worker", source.Options{Platform: source.Platform{Data: data}})); err != nil {
+		t.Fatal(err)
+	}
+
+	w, _, err := invoke(t, r, "f", get("/job"))
+	if want := "job, tick, tick of job, job of tick, tick of tick, later job"; err != nil || w.Body.String() != want {
+		t.Errorf("got %q, %v, want %q", w.Body, err, want)
+	}
+}
+
 func TestResponseFinishesAndClosesInTicks(t *testing.T) {
 	f := newResidentFixture(t, 0)
 	f.loadSpec("a", javaScriptSpec(t, ticksScript, source.Options{}))

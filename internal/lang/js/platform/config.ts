@@ -36,6 +36,8 @@ export interface Config {
   shortStacks?: boolean;
   /** Header values are UTF-8 (runtime/header-text.ts). */
   utf8Headers?: boolean;
+  /** process.nextTick queues a promise job, as on workerd. */
+  ticksAreJobs?: boolean;
   /** The namespace of each class of Durable Objects that the program implements. */
   namespaces?: Record<string, string>;
   workflows?: Record<string, WorkflowConfig>;

@@ -1,4 +1,5 @@
 // process.nextTick. As in Node.js, ticks run at the end of a task, before its promise jobs. Those of a job run when no job is left.
+import { config } from '../platform/config.ts';
 import { asyncContext, type Frame } from './async-context.ts';
 import { uncaught } from './console.ts';
 import { engineQueueMicrotask, jobs } from './engine.ts';
@@ -15,6 +16,7 @@ let isAwaitingJobs = false;
 
 export function nextTick(callback: Callback, ...args: unknown[]): void {
   if (typeof callback !== 'function') throw new TypeError('the callback of process.nextTick must be a function');
+  if (config.ticksAreJobs) return queueMicrotask(() => Reflect.apply(callback, undefined, args));
   if (ticks.push({ callback, args, frame: asyncContext.frame }) > 1 || isAwaitingJobs) return;
   isAwaitingJobs = true;
   untraced(engineQueueMicrotask, runAfterJobs);
