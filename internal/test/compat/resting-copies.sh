@@ -82,7 +82,7 @@ check_reads
 
 step "a narrowed residency erases the resting copy"
 await_replicas; rest_again
-deploy 'residency = ["eu27"]'
+deploy 'residency = ["europe"]'
 retry lacks_on_disk checked-value-
 write; sleep 5
 lacks_on_disk checked-value- || fail "wdc has received a value"
