@@ -25,8 +25,8 @@ generators: list[random.Random] = [vars(random)['_inst']]
 # These modules of the standard library draw random bytes on behalf of their callers.
 RANDOM_MODULES = 'random', 'secrets', 'uuid'
 
-# These modules draw a key only to compare values within their process.
-PRIVATE_KEY_MODULES = ('openai.lib.bedrock',)
+# These modules draw a key only to compare or seal their own values, so the requests of one process would share it too.
+PRIVATE_KEY_MODULES = 'mcp.server.request_state', 'openai.lib.bedrock'
 
 original_urandom = os.urandom
 position = random.getstate()[1][-1]  # It advances with each number that the functions of random draw.
