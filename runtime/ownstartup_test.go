@@ -135,3 +135,33 @@ func TestOnlyUUIDsAndProbesOfPythonPackagesAreAccepted(t *testing.T) {
 		}
 	}
 }
+
+func TestPrivateValuesOfKnownPythonPackagesAreAccepted(t *testing.T) {
+	e := enginetest.Python(t)
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	for module, shared := range map[string]bool{"rich.style": false, "openai.lib.bedrock": false, "rich.other": true} {
+		for _, code := range []string{"from random import getrandbits\nkey = getrandbits(24)", "import os\nkey = os.urandom(32)"} {
+			dir := t.TempDir()
+			if err := os.CopyFS(dir, fstest.MapFS{
+				"app.py": {Data: []byte("import " + module + "\ndef handler(request): return ''")},
+				"lib/" + strings.ReplaceAll(module, ".", "/") + ".py": {Data: []byte(code)},
+			}); err != nil {
+				t.Fatal(err)
+			}
+			p, err := source.Bundle(dir, "app.py", source.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := r.Reload(t.Context(), "py", runtime.Spec{Function: "py", Program: &runtime.Program{
+				Engine:    e.Digest,
+				Component: func(context.Context) ([]byte, error) { return e.Component() },
+				Files:     engine.WithGeneratedFiles(engine.InMemoryFS(p.Files), nil),
+			}}); err != nil {
+				t.Fatal(err)
+			}
+			if _, got := r.SharedRandomness()["py"]; got != shared {
+				t.Errorf("%s with %q: reported = %v", module, code, got)
+			}
+		}
+	}
+}

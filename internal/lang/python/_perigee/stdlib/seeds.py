@@ -25,13 +25,13 @@ generators: list[random.Random] = [vars(random)['_inst']]
 # These modules of the standard library draw random bytes on behalf of their callers.
 RANDOM_MODULES = 'random', 'secrets', 'uuid'
 
-# These modules draw a key only to compare or seal their own values, so the requests of one process would share it too.
-PRIVATE_KEY_MODULES = 'mcp.server.request_state', 'openai.lib.bedrock'
+# These modules draw a value only to compare, number or seal their own data, so the requests of one process would share it too.
+PRIVATE_KEY_MODULES = 'mcp.server.request_state', 'openai.lib.bedrock', 'rich.style'
 
 original_urandom = os.urandom
 position = random.getstate()[1][-1]  # It advances with each number that the functions of random draw.
 has_fixed_seed = False  # whether the program has given those functions a seed of its own
-first_number_caller = ''  # FILE:LINE; direct calls of random and getrandbits are not seen
+first_number_caller = ''  # FILE:LINE; direct calls of random are not seen
 NUMBER_METHODS = 'random', 'getrandbits'  # The other methods of a generator call these.
 
 # A draw is identified by its innermost callers, so that the users of one helper function are told apart.
@@ -83,11 +83,21 @@ def tracking_module_seed(a: Any = None, version: int = 2) -> None:
 
 def tracking_number(name: str, *args: int) -> Any:
     """Replaces one of NUMBER_METHODS during startup, for the generator behind the functions of random."""
-    global first_number_caller
+    global first_number_caller, position
+    draw = getattr(random.Random, name)
+    if draws is None:  # A module has imported this function by name.
+        return draw(generators[0], *args)
+
+    if sys._getframe(1).f_globals.get('__name__') in PRIVATE_KEY_MODULES:
+        note_numbers()
+        number = draw(generators[0], *args)
+        position = random.getstate()[1][-1]
+        return number
+
     if not first_number_caller and not has_fixed_seed:
         frames = traceback.walk_stack(sys._getframe(1))
         first_number_caller = next((f'{f.f_code.co_filename}:{line}' for f, line in frames if not f.f_code.co_filename.startswith('<')), '')
-    return getattr(random.Random, name)(generators[0], *args)
+    return draw(generators[0], *args)
 
 
 def note_numbers() -> None:
@@ -119,6 +129,7 @@ def install() -> None:
     setattr(random.Random, 'seed', tracking_seed)
     vars(random)['seed'] = tracking_module_seed
     vars(generators[0]).update({name: functools.partial(tracking_number, name) for name in NUMBER_METHODS})
+    vars(random)['getrandbits'] = generators[0].getrandbits
     vars(os)['urandom'] = vars(random)['_urandom'] = tracking_urandom
 
 
@@ -169,6 +180,7 @@ def before_snapshot() -> None:
     vars(random)['seed'] = generators[0].seed
     for name in NUMBER_METHODS:
         vars(generators[0]).pop(name, None)
+    vars(random)['getrandbits'] = generators[0].getrandbits
     generators.extend(unpredictable.values())
 
 
