@@ -133,7 +133,7 @@ func TestServerThatStartsLongAfterItsLoadSchedulesItsJobsAgain(t *testing.T) {
 		await new Promise((resolve) => connect(5432, 'db.example').on('error', resolve));
 		createServer((_, response) => response.end(String(scheduledAt))).listen(80)`))
 
-	time.Sleep(1100 * time.Millisecond) // as on a standby
+	time.Sleep(1100 * time.Millisecond) // the image's timers must become stale, as on a standby
 	started := time.Now().UnixMilli()
 	w, _, err := f.invoke(t.Context(), "a", "key", get("/"))
 	if scheduledAt, _ := strconv.ParseInt(w.Body.String(), 10, 64); err != nil || scheduledAt < started {

@@ -24,7 +24,8 @@ func (f *function) areUnused(changed map[string]bool) bool {
 		isTemporary := wasCreated && !existed && isAbsent(file)
 
 		name, err := filepath.Rel(p.Dir, file)
-		unused = unused && (isEdit || isTemporary) && err == nil && !p.MayUse(filepath.Join(p.RealDir(), name))
+		isCandidate := unused && (isEdit || isTemporary)
+		unused = isCandidate && err == nil && !p.MayUse(filepath.Join(p.RealDir(), name))
 	}
 	return unused
 }

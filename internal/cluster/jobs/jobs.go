@@ -38,7 +38,8 @@ func MayProbe(m *perigee.Manifest) bool {
 // MayBeOpen reports whether clients may still be able to run a job of a revision.
 func MayBeOpen(m *perigee.Manifest) bool {
 	hasOpenWebhook := slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.IsWebhookWithoutPath() })
-	return m.Jobs == nil && !m.Private && !m.Unpublished && (len(assumedPaths(m)) > 0 || hasOpenWebhook)
+	isPublic := !m.Private && !m.Unpublished
+	return m.Jobs == nil && isPublic && (len(assumedPaths(m)) > 0 || hasOpenWebhook)
 }
 
 // assumedPaths stands in for perigee.Jobs.Paths in a revision that lacks them.

@@ -68,7 +68,7 @@ func (s Selector) CheckedContents(e Entry) []byte {
 // candidate is a file or a directory that is being checked.
 type candidate struct {
 	path  string
-	info  fs.FileInfo // of a link's target; nil if there is none
+	info  fs.FileInfo // describes the file, or a link's target; nil if that is missing
 	cache *Cache      // nil unless it holds the candidate
 
 	content     []byte       // nil until a check has read it
