@@ -1,5 +1,8 @@
 // Command generate writes data.zip and LICENSE for package cldr into the current directory. It downloads the Unicode
 // Consortium's JSON releases of CLDR with npm. The same releases always produce the same tables.
+//
+// After changing the CLDR versions or the list of languages, run `go generate ./internal/host/intl/cldr`. Then record new
+// reference results as described in internal/host/intl/testdata/reference.mjs.
 package main
 
 import (
