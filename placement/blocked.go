@@ -11,6 +11,7 @@ import (
 
 // A node is blocked from a host if it cannot connect while other nodes can, usually because of a firewall. Routes that call
 // the host rank that node last. They never exclude it, and their function's primary does not move because of it.
+// Repeating a failed request elsewhere could repeat its effects, and relaying its connection would bypass the firewall.
 
 // blockedFor returns the nodes that are blocked from one of a route's destinations, or nil.
 func (p *Profile) blockedFor(r *RouteProfile) (nodes map[perigee.NodeID]bool) {

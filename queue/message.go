@@ -119,7 +119,7 @@ const (
 // is the delay that the function requested or 0, and retry is the maximum number of retries.
 //
 // The statuses 429 and 503 mean that the function was busy or unavailable. They do not count as attempts until
-// the message is a week old.
+// the message is a week old, or throttling a function would dead-letter its messages.
 func (m *Message) After(status int, after time.Duration, retry int, now time.Time) Outcome {
 	m.Status = status
 	if status/100 == 2 {

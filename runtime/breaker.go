@@ -26,6 +26,9 @@ const (
 
 // crashLoopBreaker prevents crash loops by recording on disk which modules were being loaded when the process died. A
 // module has a file only while it is being loaded or has recorded crashes.
+//
+// The guards for canaries (node/worker/canaries.go) and records (gossip/quarantine.go) are separate. This one is shared
+// between processes, the second stores states and checksums, and the third must work on a simulated disk.
 type crashLoopBreaker struct {
 	dir string
 

@@ -9,6 +9,7 @@ import (
 // The JavaScript engine collects garbage when one of its counters reaches a threshold of up to three times the live data,
 // whatever limits.memory is, and it does not collect when an allocation fails. The host therefore lowers the thresholds to
 // a share of the memory that is left: after each collection, and whenever the memory grows or is denied.
+// A patch of the engine would reach only new deploys.
 //
 // The engine has no API for them. If an update changes these offsets, the tests in collector_test.go fail.
 const (

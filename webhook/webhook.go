@@ -1,6 +1,8 @@
 // Package webhook verifies the signatures of Standard Webhooks, GitHub and Stripe. It does no I/O and keeps no
 // state, so the caller must detect duplicate events.
 //
+// The providers' libraries include clients for their entire APIs, and respond only after the handler has run.
+//
 // This package is a part of a node, and not meant for other programs.
 package webhook
 

@@ -42,6 +42,10 @@ func (s *Issuer) namesNeedingCerts(view *perigee.View) []string {
 }
 
 // wildcardPlan says whether a wildcard certificate is ordered, and where it cannot be used.
+//
+// A residency restricts the wildcard's key, and the other hosts get their own certificates. Giving one only to the restricted
+// host would take fewer orders. But any holder of the wildcard could impersonate that host, and browsers would send its
+// requests over connections that they opened for the others.
 type wildcardPlan struct {
 	ordered  bool
 	excluded []perigee.NodeClaims // the nodes from which a residency keeps the key

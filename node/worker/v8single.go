@@ -7,6 +7,7 @@ import (
 )
 
 // With isolation = "single", a function's V8 process serves only on its primary, under the lease of a resident instance.
+// The key then has the same routing and failover as in WebAssembly.
 
 func isSingleOnV8(m *perigee.Manifest) bool { return isSingle(m) && m.RunsOnV8() }
 

@@ -10,6 +10,9 @@ import (
 
 // Each data frame is compressed by itself. A stream therefore holds no encoder or decoder between two frames, however
 // long it stays open, and the requester reads the same bytes in the same pieces as without compression.
+//
+// Letting the worker choose the client's content coding would save one compression, but the gateway's cache, lengths,
+// validators and usage counts would then depend on where a request ran.
 
 // minCompressedFrameBytes is the size below which a frame has too little repetition to be worth compressing.
 const minCompressedFrameBytes = 256

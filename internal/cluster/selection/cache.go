@@ -99,6 +99,7 @@ func (f *candidate) read(limit int64) (content []byte, ok bool) {
 }
 
 // isBackup reads only the beginning of a file that no other check has needed.
+// It goes by content, because the dangerous backup is the one with an unexpected name.
 func (f *candidate) isBackup() bool {
 	switch {
 	case f.backup != nil:

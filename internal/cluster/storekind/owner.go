@@ -71,6 +71,7 @@ func projectOf(m *perigee.Manifest) string { return cmp.Or(m.Environment.Of, m.N
 
 // NeedsUniqueID reports whether a deploy is refused if another function owns a store with the ID of s. live is the function's
 // current manifest, or nil. Releases before 0.6 gave each Worker its own bucket, and such Workers must remain deployable.
+// The store is not shared instead, because an ID is no secret: any deploy key could then read any bucket.
 func (s Store) NeedsUniqueID(live *perigee.Manifest) bool {
 	if !s.IsOwn() || s.ID == "" {
 		return false

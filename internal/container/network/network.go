@@ -6,6 +6,9 @@
 //   - TLS is relayed if https:// rules allow both the destination and the server name in the handshake.
 //   - Plain HTTP is proxied request by request, like that of a WebAssembly guest. This includes the hosts under .internal.
 //
+// pasta and slirp would connect onwards by themselves, past the guard, and an embedded TCP stack would process every
+// packet twice.
+//
 // A Network owns its goroutines from Attach to Close.
 package network
 

@@ -1,4 +1,5 @@
 // Package guestlimit serves the rate limit binding of Workers. Each node counts in its own memory, so a call makes no round trip.
+// Functions do not share a namespace, because most projects copy the same ID from an example.
 //
 // A guest posts a key to http://local.ratelimit.internal/?namespace=ID&limit=N&period=SECONDS. The response is "true" if the
 // call is within the limit, and "false" otherwise.

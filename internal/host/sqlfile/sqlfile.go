@@ -12,6 +12,7 @@
 //
 // SQLite reports the failure of each step except the last. Settings that would commit in any other way are refused.
 // Journals stay in the node's memory, and count towards the guest's limit.
+// A VFS in C would avoid these conventions, but would need a new engine and depend on SQLite's private layout.
 //
 // The guest's side is internal/lang/python/_perigee/stdlib/database.py. The package starts no goroutines.
 package sqlfile

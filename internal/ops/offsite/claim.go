@@ -18,6 +18,8 @@ import (
 //  3. A segment is saved once a listing after its upload shows no later claim. Every later writer will find it in step 1.
 //
 // This needs no clock, only listings that include all finished uploads. A claim is TERM-RANDOM, and the latest sorts first.
+// The term alone would not do, because a node with an old disk can repeat it. Claims would work on every service, but they
+// double the requests.
 
 const (
 	claimsDir      = "claims/"

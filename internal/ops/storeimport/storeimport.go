@@ -2,6 +2,7 @@
 //
 // Such an import is many writes. It therefore reads its input twice: first to refuse it if it exceeds a limit of the store, and
 // then to write it. Before each write, it can save the earlier value in an undo file, which has the format of the input.
+// Staging the input on the nodes instead would need twice the store's space on every replica.
 // No goroutine outlives an import.
 package storeimport
 

@@ -17,6 +17,8 @@ import (
 // A primary asks a node for room before it sends a copy or a large upload. If that does not fit, the node counts as full for
 // this group alone: it gets no data, and the plan prefers another node. The primary remembers that for its term, and asks
 // again in the background.
+//
+// Marking the whole disk as full would stop the writes of all other functions.
 
 // An upload may fail, so a refusal keeps its size only while uploads are pending, and within these times. After that, it is
 // enough that the data fits which the node has missed.

@@ -3,6 +3,7 @@
 //
 // Package group sees a Reader only as its Legacy interface, and runs the conversions as background jobs. The embedded
 // server starts only if the state directory has old data, and stops when the last bucket is converted.
+// Writes wait during a conversion, because accepting them would need the old replication code.
 package legacy
 
 import (

@@ -15,6 +15,9 @@ import (
 
 // This file converts HTTP headers to and from the text that JavaScript programs see. The other side is
 // internal/lang/js/web/headers.ts, and runtime/header-text.ts there applies the same rules in resident instances.
+//
+// Most programs read only a few headers, and parsing all costs more than a short request, so they search the text. A host
+// call for each header could not answer for a request that a shared instance has kept.
 
 // declareUTF8Headers implements start.utf8Headers().
 func declareUTF8Headers(c *Call, _ *hostcall.Call) (any, error) {
