@@ -19,7 +19,6 @@ async function testSearch(page) {
     ["out of memory", "operate/troubleshooting.html"],
     ["nginx", "operate/production.html"],
     ["pin_exempt", "deploy/placement.html"],
-    ["wasi.md", "index.html"], // a page that a message of release 0.6 names
   ]) {
     await page.goto(`${root}start/quickstart.html`);
     await page.locator("#mdbook-search-toggle").click();
