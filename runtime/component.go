@@ -231,7 +231,7 @@ func startComponent(ctx context.Context, q *invocation) error {
 	case err != nil:
 		return err
 	case config.Shared && !startup.Resumable:
-		return &ErrRefused{Rule: "isolation", Detail: `the program cannot serve several requests: deploy it with this release's perigee command and engine, or remove isolation = "shared"`}
+		return &ErrRefused{Rule: "isolation", Detail: `the program cannot serve several requests: deploy it with this release's perigee command and engine, or set isolation = "request"`}
 	case startup.NeedsPriming:
 		q.exchange.Request.Host = "localhost"
 		return q.component.Prime(ctx)

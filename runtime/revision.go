@@ -219,7 +219,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 			Detail: fmt.Sprintf("the module starts with %s of memory, but limits.memory is %s; raise the limit", rec.Report.MemoryMin, spec.Limits.Memory)}
 	}
 	if rec.Report.ABI == ABIComponent && spec.Program == nil && spec.Isolation == "shared" {
-		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
+		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; set isolation = "request"`}
 	}
 	if rec.Report.ABI == ABICGI && len(spec.Warm) > 0 {
 		return nil, &ErrRefused{Rule: "warm", Detail: "the function is a CGI program, which restarts for each request; remove the key warm"}

@@ -64,7 +64,7 @@ func (p *Project) detectVercelPython() error {
 		return p.applyVercelSettings(c)
 	}
 	if defaults.SharesInstance(p.Manifest) {
-		p.lacksPart(`with isolation = %q, one app receives all requests, without Vercel's routing: remove that key, or set source in perigee.toml to the app`, p.Manifest.Isolation)
+		p.lacksPart(`with isolation = %q, one app receives all requests, without Vercel's routing: in perigee.toml, set isolation = "request", or set source to the app`, p.Manifest.Isolation)
 	}
 	routing["app"] = code.app
 	routing["functions"] = append([]string{}, code.functions...)
