@@ -174,3 +174,22 @@ func TestContainerIsCheckedWithoutItsImage(t *testing.T) {
 		}
 	}
 }
+
+func TestMigrationInThePlatformsBuildIsRefused(t *testing.T) {
+	for name, layout := range map[string]string{
+		"render.yaml":  "services: [{type: web, startCommand: node demo.js, buildCommand: 'BUILD'}]",
+		"railway.json": `{"build": {"buildCommand": "BUILD"}}`,
+		"package.json": `{"scripts": {"start": "node demo.js", "heroku-postbuild": "BUILD"}}`,
+	} {
+		builtWith := func(line string) files {
+			return twoServers.with(files{name: strings.Replace(layout, "BUILD", line, 1)})
+		}
+
+		project := builtWith("npm ci && node migrate.js")
+		expectPacked(t, project, "refused", name, `release = "node migrate.js"`)
+		expectPacked(t, project.withManifest("release = 'node migrate.js'"), `"release":"node migrate.js"`)
+		expectPacked(t, project.withManifest("release = ''"), `"source":"demo.js"`)
+		expectPacked(t, builtWith("npx prisma db push"), "refused", "prisma db push")
+		expectPacked(t, builtWith("npm install db-migrate && npm run build:migrations && cp -r migrations dist"), `"source":"demo.js"`)
+	}
+}

@@ -12,7 +12,7 @@ import (
 )
 
 type railwaySettings struct {
-	Build  struct{ Builder, DockerfilePath string }
+	Build  struct{ Builder, BuildCommand, DockerfilePath string }
 	Deploy struct {
 		StartCommand, HealthcheckPath, RequiredMountPath, CronSchedule string
 
@@ -47,6 +47,7 @@ func (c *Config) readRailway(dir string) error {
 	}
 	c.offerStart(Line{file, "startCommand", r.Deploy.StartCommand})
 	c.offerRelease(Line{file, "preDeployCommand", joinTexts(r.Deploy.PreDeployCommand, " && ")})
+	c.addBuild(Line{file, "buildCommand", r.Build.BuildCommand})
 	c.offerHealth(file, r.Deploy.HealthcheckPath)
 	if r.Deploy.RequiredMountPath != "" {
 		c.Volumes = append(c.Volumes, Volume{file, r.Deploy.RequiredMountPath})

@@ -29,6 +29,7 @@ type renderService struct {
 	Type, Name        string
 	Runtime, Env      string           // Env is the former name of Runtime
 	RootDir           string           `yaml:"rootDir"`
+	BuildCommand      string           `yaml:"buildCommand"`
 	StartCommand      string           `yaml:"startCommand"`
 	PreDeployCommand  string           `yaml:"preDeployCommand"`
 	InitialDeployHook string           `yaml:"initialDeployHook"`
@@ -151,6 +152,7 @@ func (c *Config) addBlueprint(b blueprint, root, dir, name string) {
 		c.refuseRivals(rivals)
 	} else {
 		c.offerRelease(Line{RenderFile, "preDeployCommand", s.PreDeployCommand})
+		c.addBuild(Line{RenderFile, "buildCommand", s.BuildCommand})
 		c.offerHealth(RenderFile, s.HealthCheckPath)
 	}
 

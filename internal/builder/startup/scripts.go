@@ -11,6 +11,9 @@ import (
 
 const packageFile = "package.json"
 
+// herokuBuildScript is the script that Heroku runs instead of build.
+const herokuBuildScript = "heroku-postbuild"
+
 // scripts are those of package.json and the tasks of deno.json.
 type scripts struct {
 	byName map[string]Line

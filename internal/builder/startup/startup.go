@@ -19,6 +19,7 @@ import (
 type Config struct {
 	Start     Command   // the command of the public server; zero = none
 	Release   Line      // the command that runs before a new version serves; zero = none
+	Build     []Line    // the commands of the platform's build, one in each
 	Processes []Command // workers, scheduled jobs and further servers
 	Health    Line      // the path of the health check; zero = none
 	Image     *Image    // nil unless the platform runs the server from a container image
@@ -94,6 +95,7 @@ func Read(dir string, o Options) *Config {
 	c.Err = errors.Join(c.readProcfile(dir), c.readRender(dir, o), c.readFly(dir))
 	c.readAppJSON(dir)
 	c.readOptionalCommands(dir, o)
+	c.addBuild(c.scripts.byName[herokuBuildScript])
 
 	c.Script.Line = c.scripts.startLine()
 	c.offerStart(c.Script.Line)
@@ -127,6 +129,12 @@ func (c *Config) offerStart(line Line) {
 func (c *Config) offerRelease(line Line) {
 	if c.Release.Text == "" && line.Text != "" {
 		c.Release = line
+	}
+}
+
+func (c *Config) addBuild(line Line) {
+	for _, s := range splitSteps(line.Text, "") {
+		c.Build = append(c.Build, Line{line.File, line.Name, s.text})
 	}
 }
 
