@@ -89,6 +89,11 @@ func (d *Deployer) checkProject(ctx context.Context, p *proposal) error {
 		}
 	}
 
+	// A server must stay one until its manifest chooses otherwise. `perigee dev` follows the program instead.
+	if err := checkKeepsServer(p.view.Desired.Functions[m.Name], m); err != nil && !d.disposable {
+		return err
+	}
+
 	// The manifest must expect blobs where they are, and a new S3 service must work.
 	if d.blobs == nil {
 		return nil

@@ -19,6 +19,10 @@ import (
 // keepLiveIsolation applies Options.LiveIsolation, unless the manifest chooses a way to run that lacks it.
 func (p *Project) keepLiveIsolation() {
 	m, live := p.Manifest, p.options.LiveIsolation
+	if live == "server" && p.choosesIsolation && !defaults.IsServer(m) {
+		m.ExpectsMemory = new(false) // tells the node that the change is deliberate
+	}
+
 	switch {
 	case p.choosesIsolation || live == "" || m.Container != nil || p.isSite():
 	case m.RunsOnV8() && live != "single":

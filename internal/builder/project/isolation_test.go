@@ -95,3 +95,14 @@ func TestServerThatItsIsolationWouldBreakIsRefusedUntilItChooses(t *testing.T) {
 		}
 	}
 }
+
+func TestModuleThatStopsBeingAServerRecordsTheChoice(t *testing.T) {
+	project := files{"perigee.toml": "name = 'shop'\nwasm = 'f.wasm'\nisolation = 'request'", "f.wasm": "\x00asm\x01\x00\x00\x00"}
+	p := loadOrFail(t, project.write(t), Options{LiveIsolation: "server"})
+	if _, err := p.Pack(nil); err != nil {
+		t.Fatal(err)
+	}
+	if p.Manifest.ExpectsMemory == nil {
+		t.Error("a node would take the revision for one from a command of 0.10")
+	}
+}
