@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
@@ -104,5 +105,21 @@ func TestModuleThatStopsBeingAServerRecordsTheChoice(t *testing.T) {
 	}
 	if p.Manifest.ExpectsMemory == nil {
 		t.Error("a node would take the revision for one from a command of 0.10")
+	}
+}
+
+func TestUnchangedGoServerKeepsItsBundleInTheSecondDeploy(t *testing.T) {
+	const program = "package main\n\nimport \"net/http\"\n\nfunc main() { http.ListenAndServe(\":8080\", nil) }\n"
+	dir := files{"go.mod": "module shop\n\ngo 1.27\n", "main.go": program}.write(t)
+	pack := func(live string) *bundle.Archive {
+		archive, err := loadOrFail(t, dir, Options{LiveIsolation: live}).Pack(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return archive
+	}
+
+	if first, second := pack(""), pack("server"); first.Digest != second.Digest {
+		t.Error("the bundle has changed, so the deploy would restart the server")
 	}
 }
