@@ -24,10 +24,25 @@ func liveIsolation(ctx context.Context, p *admin.UserClient, m *perigee.Manifest
 		}
 	}
 
-	if live == nil || live.Live.Manifest.Container != nil || live.Live.Manifest.Wasm == bundle.SiteWasm { // these have none
+	if live == nil {
 		return "", nil
 	}
-	return cmp.Or(live.Live.Manifest.Isolation, "request"), nil
+	return isolationOf(&live.Live.Manifest), nil
+}
+
+// isolationOf returns "" for a container or a site, which have none.
+func isolationOf(m *perigee.Manifest) string {
+	if m.Container != nil || m.Wasm == bundle.SiteWasm {
+		return ""
+	}
+	return cmp.Or(m.Isolation, "request")
+}
+
+// warnOfIsolationChange is for a rollback or a promotion, which brings back the isolation of its revision.
+func warnOfIsolationChange(w io.Writer, live, next *perigee.Manifest) {
+	if from, to := isolationOf(live), isolationOf(next); from != to && from != "" && to != "" {
+		fmt.Fprintf(w, "warning: the isolation changes from %q to %q, and later deploys keep that unless perigee.toml sets isolation\n", from, to)
+	}
 }
 
 // printInstances says whether a server or a container runs once or several times, and what that means for the app.
