@@ -170,14 +170,14 @@ func (c *Client) asGuest(ctx context.Context, path string, r *http.Request) (*ht
 		return nil, storeError{message, fs.ErrNotExist}
 	}
 	switch resp.StatusCode {
-	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusInsufficientStorage:
+	case http.StatusBadRequest, http.StatusPreconditionFailed, http.StatusRequestEntityTooLarge, http.StatusInsufficientStorage:
 		return nil, storeError{message, fs.ErrInvalid}
 	}
 	return nil, errors.New(message)
 }
 
 // storeError is a store's answer. Its kind is fs.ErrNotExist for a key that has no value, and fs.ErrInvalid for a request that
-// is invalid or does not fit.
+// is invalid, does not fit or fails a condition.
 type storeError struct {
 	message string
 	kind    error

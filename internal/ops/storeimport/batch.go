@@ -2,6 +2,7 @@ package storeimport
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,10 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
 )
 
-// A group is a run of records with different keys. Its earlier values are saved before any of it is written, and its small
-// records share one request and one commit.
+// A group is a run of records with different keys. Its small records share one request and one commit.
 const (
-	maxGroupRecords = 1000 // the limit of a batch
+	maxGroupRecords = 500 // with a check for each, the limit of a batch
 	maxGroupBytes   = 1 << 20
 
 	// maxBatchedBytes is about the size from which a value costs more as JSON than in a request of its own.
@@ -57,51 +57,91 @@ func (b *Bucket) write(from io.Reader, selects pass) error {
 }
 
 func (b *Bucket) writeGroup(group []importRecord) error {
-	group, err := b.saveEarlierValues(group)
+	if !b.writesSingly {
+		err := b.writeBatch(slices.DeleteFunc(slices.Clone(group), needsOwnRequest))
+		switch {
+		case err == nil:
+			group = slices.DeleteFunc(group, func(e importRecord) bool { return !needsOwnRequest(e) })
+		case errors.Is(err, fs.ErrInvalid):
+			// Buckets in NATS and the gateway's own take no batches, a full disk takes only single deletions, and an app
+			// may be writing the same keys. Single writes either succeed or name the key at fault.
+			b.writesSingly = true
+		default:
+			return err
+		}
+	}
+	return concurrently(group, func(_ int, e importRecord) error { return b.apply(e) })
+}
+
+// operation is an element of a batch (docs/reference/state-api.md).
+type operation struct {
+	Op     string          `json:"op"`
+	Key    string          `json:"key"`
+	ETag   json.RawMessage `json:"etag,omitempty"`
+	Type   string          `json:"type,omitempty"`
+	Base64 []byte          `json:"base64,omitzero"`
+}
+
+// writeBatch writes records together. If the store refuses them, neither the bucket nor the undo file has changed.
+func (b *Bucket) writeBatch(records []importRecord) error {
+	changes, earlier, err := b.findChanges(records)
+	if err != nil || len(changes) == 0 {
+		return err
+	}
+	if b.Undo == nil {
+		return b.sendBatch(nil, changes)
+	}
+
+	undoSize, err := b.Undo.Seek(0, io.SeekCurrent)
 	if err != nil {
 		return err
 	}
 
-	// Buckets in NATS and the gateway's own take no batches, and a full disk takes only single deletions. A refused batch has
-	// changed nothing, so single writes either succeed or name the key at fault.
-	err = b.sendBatch(slices.DeleteFunc(slices.Clone(group), needsOwnRequest))
-	if err == nil {
-		group = slices.DeleteFunc(group, func(e importRecord) bool { return !needsOwnRequest(e) })
-	} else if !errors.Is(err, fs.ErrInvalid) {
+	// Reading a group takes many round trips. Without the checks, a value that an app has written since then would be lost
+	// for good.
+	var checks []operation
+	for _, value := range earlier {
+		if b.saved[value.Key] {
+			continue
+		}
+		if err := b.save(value.importRecord); err != nil {
+			return fmt.Errorf("save the earlier value of %q: %w", value.Key, err)
+		}
+		etag, _ := json.Marshal(value.etag) // a string always encodes
+		checks = append(checks, operation{Op: "check", Key: value.Key, ETag: etag})
+	}
+
+	err = b.sendBatch(checks, changes)
+	if !errors.Is(err, fs.ErrInvalid) {
 		return err
 	}
-	return concurrently(group, func(_ int, e importRecord) error { return b.send(e) })
+
+	for _, check := range checks {
+		delete(b.saved, check.Key)
+	}
+	_, seekErr := b.Undo.Seek(undoSize, io.SeekStart)
+	return cmp.Or(seekErr, b.Undo.Truncate(undoSize), err)
 }
 
-// saveEarlierValues adds a group to the undo file, and returns the records that have to be written.
-func (b *Bucket) saveEarlierValues(group []importRecord) (changes []importRecord, _ error) {
+// findChanges returns the records that have to be written, and the values that they replace if it had to read those.
+func (b *Bucket) findChanges(records []importRecord) (changes []importRecord, earlier []storedValue, _ error) {
 	if b.Undo == nil && !b.SkipEqual {
-		return group, nil
+		return records, nil, nil
 	}
 
-	isSkipped := make([]bool, len(group))
-	err := concurrently(group, func(i int, e importRecord) error {
-		present, err := b.read(e.Key)
-		if err != nil {
-			return err
-		}
-
-		isSkipped[i] = b.SkipEqual && present.sameValue(e)
-		if isSkipped[i] {
-			return nil
-		}
-		if err := b.save(present); err != nil {
-			return fmt.Errorf("save the earlier value of %q: %w", e.Key, err)
-		}
-		return nil
+	present := make([]storedValue, len(records))
+	err := concurrently(records, func(i int, e importRecord) (err error) {
+		present[i], err = b.read(e.Key)
+		return err
 	})
 
-	for i, e := range group {
-		if !isSkipped[i] {
+	for i, e := range records {
+		if !b.SkipEqual || !present[i].sameValue(e) {
 			changes = append(changes, e)
+			earlier = append(earlier, present[i])
 		}
 	}
-	return changes, err
+	return changes, earlier, err
 }
 
 // needsOwnRequest is also true of a type with surrounding spaces, which a batch would store with them.
@@ -109,23 +149,14 @@ func needsOwnRequest(e importRecord) bool {
 	return len(e.Data()) > maxBatchedBytes || strings.TrimSpace(e.Type) != e.Type
 }
 
-func (b *Bucket) sendBatch(records []importRecord) error {
-	if len(records) == 0 {
-		return nil
-	}
-
-	type operation struct {
-		Op     string `json:"op"`
-		Key    string `json:"key"`
-		Type   string `json:"type,omitempty"`
-		Base64 []byte `json:"base64,omitzero"`
-	}
-	operations := make([]operation, len(records))
-	for i, e := range records {
-		operations[i] = operation{Op: "put", Key: e.Key, Type: e.Type, Base64: append([]byte{}, e.Data()...)}
+func (b *Bucket) sendBatch(checks []operation, records []importRecord) error {
+	operations := slices.Clone(checks)
+	for _, e := range records {
+		o := operation{Op: "put", Key: e.Key, Type: e.Type, Base64: append([]byte{}, e.Data()...)}
 		if e.Deleted {
-			operations[i] = operation{Op: "delete", Key: e.Key}
+			o = operation{Op: "delete", Key: e.Key}
 		}
+		operations = append(operations, o)
 	}
 	body, _ := json.Marshal(map[string]any{"operations": operations}) // strings and bytes always encode
 

@@ -30,6 +30,8 @@ type Bucket struct {
 	SkipEqual bool
 	Progress  func(changed int) // optional
 
+	writesSingly bool // the store has refused a batch
+
 	mu                        sync.Mutex // guards Undo, Progress and the fields below
 	Written, Deleted, Expired int
 	saved                     map[string]bool
@@ -114,8 +116,18 @@ func (b *Bucket) each(from io.Reader, f func(index int, e importRecord) error) e
 	}
 }
 
-// send writes one record in a request of its own.
-func (b *Bucket) send(e importRecord) error {
+// apply writes one record in a request of its own.
+func (b *Bucket) apply(e importRecord) error {
+	if b.Undo != nil || b.SkipEqual {
+		present, err := b.read(e.Key)
+		if err != nil || (b.SkipEqual && present.sameValue(e)) {
+			return err
+		}
+		if err := b.save(present.importRecord); err != nil {
+			return fmt.Errorf("save the earlier value of %q: %w", e.Key, err)
+		}
+	}
+
 	r := keyRequest(http.MethodPut, e.Key, bytes.NewReader(e.Data()))
 	if e.Deleted {
 		r = keyRequest(http.MethodDelete, e.Key, nil)
@@ -176,8 +188,13 @@ func (b *Bucket) save(e importRecord) error {
 	return json.NewEncoder(b.Undo).Encode(record)
 }
 
-// read returns the present value of a key, or its absence.
-func (b *Bucket) read(key string) (e importRecord, err error) {
+// storedValue is the present value of a key, or its absence.
+type storedValue struct {
+	importRecord
+	etag *string // nil if the key has no value
+}
+
+func (b *Bucket) read(key string) (e storedValue, err error) {
 	resp, err := b.Send(keyRequest(http.MethodGet, key, nil))
 	e.Key, e.Deleted = key, errors.Is(err, fs.ErrNotExist)
 	if e.Deleted {
@@ -187,6 +204,7 @@ func (b *Bucket) read(key string) (e importRecord, err error) {
 	}
 	defer resp.Body.Close()
 	e.Type = resp.Header.Get("Content-Type")
+	e.etag = new(resp.Header.Get("ETag"))
 	e.Base64, err = io.ReadAll(resp.Body)
 	return e, err
 }

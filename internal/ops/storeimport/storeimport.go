@@ -15,7 +15,7 @@ import (
 )
 
 // Sender sends a request in the guest protocol to a store. An unsuccessful status is an error: 404 is fs.ErrNotExist,
-// and the refusal of a request that is invalid or does not fit is fs.ErrInvalid.
+// and the refusal of a request that is invalid, does not fit or fails a condition is fs.ErrInvalid.
 type Sender = func(*http.Request) (*http.Response, error)
 
 // Space describes the size limit of a store, in bytes.

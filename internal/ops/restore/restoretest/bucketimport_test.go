@@ -68,7 +68,7 @@ func TestImportSharesRequestsAndCanBeUndone(t *testing.T) {
 	b := &storeimport.Bucket{Undo: undo, SkipEqual: true}
 	requests, err := w.importInto("carts", b, records.String())
 	w.must(err)
-	if requests["POST"] != 3 || requests["PUT"] != 1 || requests["DELETE"] != 0 || b.Written != 1204 || b.Deleted != 1 {
+	if requests["POST"] != 4 || requests["PUT"] != 1 || requests["DELETE"] != 0 || b.Written != 1204 || b.Deleted != 1 {
 		t.Errorf("%d keys written and %d deleted with %v", b.Written, b.Deleted, requests)
 	}
 	w.expectValues("carts", map[string]string{
@@ -90,6 +90,39 @@ func TestImportSharesRequestsAndCanBeUndone(t *testing.T) {
 		"gone":   untyped + "before",
 		"/ä ?<":  "",
 	})
+}
+
+func TestUndoFileHasWhatAnAppWroteWhileAGroupWasRead(t *testing.T) {
+	for _, key := range []string{"changed", "added", "large"} {
+		t.Run(key, func(t *testing.T) {
+			w := newWorld(t, devcluster.Config{})
+			w.deploy("")
+			w.bucket("PUT", "changed", "before")
+
+			undo, err := storeimport.CreateUndoFile(filepath.Join(t.TempDir(), "undo"))
+			w.must(err)
+			defer undo.Close()
+			b := &storeimport.Bucket{Undo: undo, Send: func(r *http.Request) (*http.Response, error) {
+				if r.Method == http.MethodPost {
+					w.bucket("PUT", key, "from the app")
+				}
+				return w.operator.Bucket(w.ctx, "shop", "carts", r)
+			}}
+			large := strings.Repeat("x", 100_000)
+			w.must(b.Import(strings.NewReader(`{"key": "changed", "value": "1"} {"key": "added", "value": "2"} {"key": "large", "value": "` + large + `"}`)))
+			w.expectValues("carts", map[string]string{"changed": untyped + "1", "added": untyped + "2", "large": untyped + large})
+
+			records := w.read(os.Open(undo.Name()))
+			if strings.Count(records, "\n") != 3 {
+				t.Errorf("want one record for each key:\n%s", records)
+			}
+			_, err = w.importInto("carts", &storeimport.Bucket{}, records)
+			w.must(err)
+			want := map[string]string{"changed": untyped + "before", "added": "", "large": ""}
+			want[key] = untyped + "from the app"
+			w.expectValues("carts", want)
+		})
+	}
 }
 
 func TestImportWritesSinglyIfABatchIsRefused(t *testing.T) {
