@@ -120,18 +120,28 @@ for (const name of ['copy', 'equals']) {
   };
 }
 
+/** Is search for UTF-16, where only whole code units count. */
+function searchWide(haystack: Uint8Array, needle: Uint8Array, start: number, backward: boolean): number {
+  if (needle.length < 2) return -1;
+
+  const units = partOf(needle, 0, needle.length & ~1);
+  let at = search(haystack, units, start & ~1, backward);
+  while (at % 2 === 1) at = search(haystack, units, backward ? at - 1 : at + 1, backward);
+  return at;
+}
+
 for (const [name, backward] of [['indexOf', false], ['lastIndexOf', true]] as const) {
   prototype[name] = function (value, offset, given) {
     const encoding = normalize(typeof offset === 'string' ? offset : given);
     const needle = typeof value === 'string' ? (bytesOf(value, encoding) ?? fromString(value, encoding)) : value;
-    // A match in UTF-16 must begin at a character.
-    if (!(needle instanceof Uint8Array) || encoding === 'utf16le') return inherited[name].call(this, asBuffer(value), offset, given);
+    if (!(needle instanceof Uint8Array)) return inherited[name].call(this, value, typeof offset === 'string' ? undefined : offset);
 
     let start = typeof offset === 'string' ? NaN : Math.trunc(offset as number);
     if (Number.isNaN(start)) start = backward ? this.length : 0;
     if (start < 0) start += this.length;
     if (start < 0 && backward && needle.length > 0) return -1;
-    return search(this, needle, Math.min(Math.max(start, 0), this.length), backward);
+    start = Math.min(Math.max(start, 0), this.length);
+    return encoding === 'utf16le' && needle.length > 0 ? searchWide(this, needle, start, backward) : search(this, needle, start, backward);
   };
 }
 

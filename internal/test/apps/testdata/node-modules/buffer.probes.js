@@ -76,6 +76,11 @@ export default {
     const edges = [undefined, null, 1.5, -2, -9, 9, NaN, 'latin1'].map((from) => ['', 'ab', 'ababa'].flatMap((needle) => [Buffer.from('abab').indexOf(needle, from), Buffer.from('abab').lastIndexOf(needle, from)]));
     return [found, edges, sample(70000).indexOf(sample(70000).subarray(60000)), Buffer.from('\u6100a', 'utf16le').lastIndexOf('\u6100', 'utf16le')];
   },
+  'search in UTF-16, and with an encoding in place of the offset'() {
+    const wide = Buffer.from('abab', 'utf16le');
+    return [['b', 'utf16le'], ['ab', 'ucs2'], [97, 'latin1'], ['\u6200', 'utf16le'], ['a', 2, 'utf16le'], ['b', -4, 'utf16le'], ['', 'utf16le'], [Buffer.from('b\0'), 'utf16le']]
+      .flatMap((args) => [wide.indexOf(...args), wide.lastIndexOf(...args)]);
+  },
   swap: () => [8, 64, 66].map((n) => ['swap16', 'swap32', 'swap64'].map((name) => outcome(() => sample(n)[name]().toString('hex')))),
   'newer methods': () => [String(Buffer.alloc(8, 1).readBigUint64BE()), Buffer.copyBytesFrom(Uint16Array.of(1, 2, 3), 1, 1), Buffer.from('abc').latin1Slice(1, 2)],
   validation: () => [[], [65], [0xc3, 0xa9], [0xc3], [0xef, 0xbb, 0xbf]].map((bytes) => [isUtf8(Buffer.from(bytes)), isAscii(Buffer.from(bytes))]),
