@@ -15,8 +15,9 @@ import (
 // Promise.prototype.then.
 const asyncContextModuleMarker = "// " + embeddedNamespace + ":js/web/async-promises.ts\n"
 
-// envImportPattern matches the only import statements that remain in a bundled script.
-var envImportPattern = regexp.MustCompile(`(?m)^import [\w$]+ from "\./env\.js";$`)
+// envImportPattern matches the only import statements that remain in a bundled script, whose first line is never one. With ^
+// in place of the line break, the pattern would have no literal prefix, and a search would take a hundred times as long.
+var envImportPattern = regexp.MustCompile(`(?m)\nimport [\w$]+ from "\./env\.js";$`)
 
 // asyncReturnPattern matches the place where esbuild's helper resolves the promise of an async function.
 var asyncReturnPattern = regexp.MustCompile(`(var step\d* = \(x\d*\) => x\d*\.done \? resolve\d*\()(x\d*\.value)`)
@@ -74,7 +75,7 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 	// The prefix shares its line with a helper or a comment, so the positions of the program's code stay valid.
 	// With an assignment instead of push, the engine would put the name of the variable into every stack frame.
 	wrapped := fmt.Sprintf("var perigeeStarted = []; perigeeStarted.push((async () => {%s\n})());\n%s\n//# sourceMappingURL=data:application/json;base64,%s\n",
-		envImportPattern.ReplaceAll(script, nil), imports, base64.StdEncoding.EncodeToString(sourceMap))
+		envImportPattern.ReplaceAll(script, []byte("\n")), imports, base64.StdEncoding.EncodeToString(sourceMap))
 	r := esbuild.Transform(wrapped, esbuild.TransformOptions{
 		Target:         esbuild.ES2022,
 		Supported:      map[string]bool{"async-await": false},

@@ -13,7 +13,7 @@ import (
 var localDeclarationPattern = regexp.MustCompile(`^ +(?:const|let) ([\w$]+\d) = (?:async |function|class|\(.*=>)|.\b(?:function\*?|class) ([\w$]+\d)[( ]`)
 
 // restoreLocalNames gives renamed local functions and classes their identifiers back, padded to the same length.
-func restoreLocalNames(lines [][]byte, mappings []map[int]nameMapping) {
+func restoreLocalNames(lines [][]byte, mappings []lineMappings) {
 	// A file is a run of lines that starts with the comment that holds its path.
 	start := 0
 	for i := 1; i <= len(lines); i++ {
@@ -25,7 +25,7 @@ func restoreLocalNames(lines [][]byte, mappings []map[int]nameMapping) {
 }
 
 // startsNewSource tells the comment before a file from one in a template literal: different files precede and follow it.
-func startsNewSource(mappings []map[int]nameMapping, start, at int) bool {
+func startsNewSource(mappings []lineMappings, start, at int) bool {
 	before, after := "", ""
 	for i := at - 1; i >= start && before == ""; i-- {
 		before = sourceOf(mappings[i])
@@ -36,14 +36,14 @@ func startsNewSource(mappings []map[int]nameMapping, start, at int) bool {
 	return before == "" || before != after
 }
 
-func sourceOf(byColumn map[int]nameMapping) string {
-	for _, m := range byColumn {
-		return m.source
+func sourceOf(byColumn lineMappings) string {
+	if len(byColumn) == 0 {
+		return ""
 	}
-	return ""
+	return byColumn[0].source
 }
 
-func restoreLocalNamesInFile(lines [][]byte, mappings []map[int]nameMapping) {
+func restoreLocalNamesInFile(lines [][]byte, mappings []lineMappings) {
 	originals := renamedLocals(lines, mappings)
 	if len(originals) == 0 {
 		return
@@ -53,7 +53,7 @@ func restoreLocalNamesInFile(lines [][]byte, mappings []map[int]nameMapping) {
 	unsafe := map[string]bool{} // by original name
 	for i, line := range lines {
 		for _, at := range identifierPattern.FindAllIndex(line, -1) {
-			word, mapped := string(line[at[0]:at[1]]), mappings[i][at[0]].name
+			word, mapped := string(line[at[0]:at[1]]), mappings[i].at(at[0]).name
 			if original, ok := originals[word]; ok {
 				uses[word] = append(uses[word], use{i, at[0]})
 				// Either esbuild has generated this use, or it has split a function in a block into two variables.
@@ -82,15 +82,15 @@ func mayBeVariable(before, after []byte) bool {
 }
 
 // renamedLocals maps the bundle's names of a file's local functions and classes to their original names.
-func renamedLocals(lines [][]byte, mappings []map[int]nameMapping) map[string]string {
+func renamedLocals(lines [][]byte, mappings []lineMappings) map[string]string {
 	originals := map[string]string{}
 	for i, line := range lines {
-		if mappings[i] == nil || bytes.HasPrefix(line, []byte("async function")) || !hasRenamed(mappings[i]) {
+		if !hasRenamed(mappings[i]) || !mayDeclareLocal(line) {
 			continue
 		}
 		for _, at := range localDeclarationPattern.FindAllSubmatchIndex(line, -1) {
 			from, to := max(at[2], at[4]), max(at[3], at[5])
-			word, original := string(line[from:to]), mappings[i][from].name
+			word, original := string(line[from:to]), mappings[i].at(from).name
 			if suffix, ok := strings.CutPrefix(word, original); ok && original != "" && strings.Trim(suffix, "0123456789") == "" && isPlainName(original) {
 				originals[word] = original
 			}
@@ -99,7 +99,14 @@ func renamedLocals(lines [][]byte, mappings []map[int]nameMapping) map[string]st
 	return originals
 }
 
-func hasRenamed(byColumn map[int]nameMapping) bool {
+// mayDeclareLocal spares most lines the search for localDeclarationPattern.
+func mayDeclareLocal(line []byte) bool {
+	has := func(word string) bool { return bytes.Contains(line, []byte(word)) }
+	isTopLevel := bytes.HasPrefix(line, []byte("async function"))
+	return !isTopLevel && (has("function") || has("class") || has("= async ") || has("= ("))
+}
+
+func hasRenamed(byColumn lineMappings) bool {
 	for _, m := range byColumn {
 		if m.name != "" {
 			return true

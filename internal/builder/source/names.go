@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/lang/engine"
@@ -26,9 +27,23 @@ var (
 
 // nameMapping is a segment of a source map. name is empty unless the bundler has renamed the identifier.
 type nameMapping struct {
+	column   int // in the bundle
 	source   string
 	position int64 // orders the places in the source file
 	name     string
+}
+
+// lineMappings holds the segments of one line of a bundle.
+type lineMappings []nameMapping
+
+// at returns the segment that starts at a column. Its source is "" if there is none.
+func (l lineMappings) at(column int) nameMapping {
+	for _, m := range slices.Backward(l) {
+		if m.column == column {
+			return m
+		}
+	}
+	return nameMapping{}
 }
 
 // restoreNames gives the program's renamed classes and functions their original name property. It adds no
@@ -45,27 +60,31 @@ func restoreNames(script, sourceMap []byte) ([]byte, error) {
 	lines := bytes.Split(script, []byte("\n"))
 	var source, line, column, name int
 	var hoisted []byte // a function can be used before its declaration
-	mappings := make([]map[int]nameMapping, len(lines))
+	mappings := make([]lineMappings, len(lines))
+	var d []int
 	for i, segments := range strings.Split(m.Mappings, ";") {
-		byColumn := map[int]nameMapping{}
+		if i >= len(lines) {
+			break
+		}
+		mayStartClass := bytes.Contains(lines[i], []byte(" = class"))
 		generatedColumn := 0
 		for segment := range strings.SplitSeq(segments, ",") {
-			d := engine.DecodeVLQ(segment)
+			d = engine.DecodeVLQ(d[:0], segment)
 			if len(d) < 4 {
 				continue
 			}
 			generatedColumn, source, line, column = generatedColumn+d[0], source+d[1], line+d[2], column+d[3]
-			mapping := nameMapping{source: m.Sources[source], position: int64(line)<<32 + int64(column)}
+			mapping := nameMapping{column: generatedColumn, source: m.Sources[source], position: int64(line)<<32 + int64(column)}
 			if len(d) > 4 {
 				name += d[4]
 				mapping.name = m.Names[name]
 			}
-			if !strings.HasPrefix(mapping.source, embeddedNamespace+":") {
-				byColumn[generatedColumn] = mapping
+
+			// Most segments are never read. The first one says which file the line is from.
+			isNeeded := mapping.name != "" || mayStartClass || mappings[i] == nil || d[0] == 0
+			if isNeeded && !strings.HasPrefix(mapping.source, embeddedNamespace+":") {
+				mappings[i] = append(mappings[i], mapping)
 			}
-		}
-		if len(byColumn) > 0 && i < len(lines) {
-			mappings[i] = byColumn
 		}
 	}
 	restoreLocalNames(lines, mappings)
@@ -86,30 +105,30 @@ func restoreNames(script, sourceMap []byte) ([]byte, error) {
 const namingHelper = `function perigeeNamed(value) { return { set to(f) { if (f?.name === "") globalThis.Object.defineProperty(f, "name", { value }); } }; }`
 
 // restoreVariableName names an anonymous function, if the line assigns one to a renamed top-level variable.
-func restoreVariableName(line []byte, byColumn map[int]nameMapping, declared map[string]bool) []byte {
+func restoreVariableName(line []byte, byColumn lineMappings, declared map[string]bool) []byte {
 	if !bytes.Contains(line, []byte(" = ")) {
 		return line
 	}
 	at := functionVariablePattern.FindSubmatchIndex(line)
-	if at == nil || !declared[string(line[at[2]:at[3]])] || byColumn[at[2]].name == "" {
+	if at == nil || !declared[string(line[at[2]:at[3]])] || byColumn.at(at[2]).name == "" {
 		return line
 	}
-	return fmt.Appendf(nil, "%sperigeeNamed(%s).to = %s", line[:at[4]], quoteJS(byColumn[at[2]].name), line[at[4]:])
+	return fmt.Appendf(nil, "%sperigeeNamed(%s).to = %s", line[:at[4]], quoteJS(byColumn.at(at[2]).name), line[at[4]:])
 }
 
 const defineName = `globalThis.Object.defineProperty(%s, "name", { value: %s });`
 
 // functionNameStatement returns the statement that names a function, if the line declares one that was renamed.
-func functionNameStatement(line []byte, byColumn map[int]nameMapping) string {
+func functionNameStatement(line []byte, byColumn lineMappings) string {
 	at := functionHeadPattern.FindSubmatchIndex(line)
-	if at == nil || byColumn[at[2]].name == "" {
+	if at == nil || byColumn.at(at[2]).name == "" {
 		return ""
 	}
-	return fmt.Sprintf(defineName, line[at[2]:at[3]], quoteJS(byColumn[at[2]].name))
+	return fmt.Sprintf(defineName, line[at[2]:at[3]], quoteJS(byColumn.at(at[2]).name))
 }
 
 // restoreClassName adds a static block to a line that starts a renamed class.
-func restoreClassName(line []byte, byColumn map[int]nameMapping) []byte {
+func restoreClassName(line []byte, byColumn lineMappings) []byte {
 	if !bytes.Contains(line, []byte(" = class")) {
 		return line
 	}
@@ -117,19 +136,19 @@ func restoreClassName(line []byte, byColumn map[int]nameMapping) []byte {
 	if at == nil {
 		return line
 	}
-	variable, isMapped := byColumn[at[2]]
+	variable := byColumn.at(at[2])
 	current, name := string(line[at[2]:at[3]]), variable.name
 	if name == "" {
 		name = current
 	}
 	if at[6] >= 0 {
 		// In a declaration, the keyword precedes the name. Otherwise the program has chosen the inner name itself.
-		if keyword, ok := byColumn[at[4]]; !ok || keyword.position > variable.position {
+		if keyword := byColumn.at(at[4]); keyword.source == "" || keyword.position > variable.position {
 			return line
 		}
 		current = string(line[at[6]:at[7]])
 	}
-	if !isMapped || name == current {
+	if variable.source == "" || name == current {
 		return line
 	}
 	return renameClass(line, current, name)

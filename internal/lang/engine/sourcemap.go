@@ -71,7 +71,7 @@ func parseSourceMap(b []byte) *sourceMap {
 		var list []sourceMapping
 		now.generatedColumn = 0
 		for segment := range strings.SplitSeq(line, ",") {
-			d := DecodeVLQ(segment)
+			d := DecodeVLQ(nil, segment)
 			if len(d) == 0 {
 				continue
 			}
@@ -91,7 +91,8 @@ func parseSourceMap(b []byte) *sourceMap {
 const base64Alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 
 // DecodeVLQ decodes a base64 VLQ segment: 5 bits per digit, least significant first, with the sign in the lowest bit.
-func DecodeVLQ(s string) (out []int) {
+// It appends the numbers to out, and returns nil if the segment is malformed.
+func DecodeVLQ(out []int, s string) []int {
 	n, shift := 0, 0
 	for i := range len(s) {
 		digit := strings.IndexByte(base64Alphabet, s[i])
