@@ -1,4 +1,4 @@
-// Package heap tunes how Go manages a node's memory: the frequency of garbage collection and the growth of stacks.
+// Package heap tunes how Go manages the memory of a node or a command: the frequency of garbage collection and the growth of stacks.
 package heap
 
 import (
@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 )
 
 // defaultGCPercent is the runtime's default GOGC, which lets the heap double between collections.
@@ -34,9 +35,35 @@ func TuneForStreaming() {
 	}
 }
 
+// burstGrowthBytes lets the bundler build a program of 4 MiB with three collections.
+const burstGrowthBytes = 256 << 20
+
+// TuneForBurst allows 256 MiB of allocation between collections until stop is called. It is for short work whose heap grows
+// quickly and is full of pointers, such as syntax trees, which every collection on the way would scan again. It does nothing
+// if GOGC is set. A process that calls it must not use the other tunings.
+func TuneForBurst() (stop func()) {
+	if os.Getenv("GOGC") != "" {
+		return func() {}
+	}
+
+	f := &gcTuner{minGrowthBytes: burstGrowthBytes, gcPercent: defaultGCPercent}
+	adjustGCPercent(f)
+	return f.stop
+}
+
 type gcTuner struct {
 	minGrowthBytes uint64
-	gcPercent      int
+
+	mu        sync.Mutex // guards the fields below
+	gcPercent int
+	isStopped bool
+}
+
+func (f *gcTuner) stop() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.isStopped = true
+	debug.SetGCPercent(defaultGCPercent)
 }
 
 // gcSentinel is allocated and immediately dropped, so that its cleanup runs after the next collection. It contains a
@@ -45,6 +72,12 @@ type gcSentinel struct{ _ *gcSentinel }
 
 // adjustGCPercent adapts GOGC to the live heap size, now and after every collection.
 func adjustGCPercent(f *gcTuner) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.isStopped {
+		return
+	}
+
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
 	if p := gcPercentFor(f.minGrowthBytes, live[0].Value.Uint64()); gcPercentDiffers(p, f.gcPercent) {

@@ -2,8 +2,8 @@ package heap
 
 import (
 	"runtime"
+	"runtime/debug"
 	"runtime/metrics"
-	"sync"
 	"testing"
 	"time"
 )
@@ -27,16 +27,12 @@ func TestGOGCIsRaisedOnlyWhileHeapIsSmall(t *testing.T) {
 
 var kept []byte
 
-// begin returns the heap goal without a floor, and then sets one. The floor lasts for the rest of the process.
-var begin = sync.OnceValue(func() uint64 {
-	goal := heapGoal()
-	adjustGCPercent(&gcTuner{minGrowthBytes: 64 << 20, gcPercent: defaultGCPercent})
-	return goal
-})
-
 // A large heap must still be collected when it has doubled.
 func TestMinimumHeapSizeReducesGarbageCollections(t *testing.T) {
-	before := begin()
+	before := heapGoal()
+	f := &gcTuner{minGrowthBytes: 64 << 20, gcPercent: defaultGCPercent}
+	adjustGCPercent(f)
+	defer f.stop()
 	settle(t, 1000)
 	if after := heapGoal(); after < 3*before {
 		t.Errorf("the heap grows to %d bytes with a floor, and to %d without", after, before)
@@ -44,6 +40,29 @@ func TestMinimumHeapSizeReducesGarbageCollections(t *testing.T) {
 	kept = make([]byte, 128<<20)
 	defer func() { kept = nil }()
 	settle(t, defaultGCPercent)
+}
+
+func TestBurstEndsWithTheDefaultSetting(t *testing.T) {
+	t.Setenv("GOGC", "")
+	stop := TuneForBurst()
+	kept = make([]byte, burstGrowthBytes/4)
+	settle(t, 400)
+	stop()
+
+	// A tuner that went on would raise the percentage for this smaller heap.
+	kept = nil
+	for range 20 {
+		settle(t, defaultGCPercent)
+	}
+}
+
+func TestBurstKeepsTheUsersSetting(t *testing.T) {
+	t.Setenv("GOGC", "50")
+	defer debug.SetGCPercent(debug.SetGCPercent(50))
+	stop := TuneForBurst()
+	settle(t, 50)
+	stop()
+	settle(t, 50)
 }
 
 // settle runs collections until the GC percentage has the expected value, within the tolerance of gcPercentDiffers.
