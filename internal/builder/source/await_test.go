@@ -22,6 +22,22 @@ func TestUsingAsyncLocalStorageAddsNoUnusedPolyfillsToBundle(t *testing.T) {
 	}
 }
 
+func TestLoweringMovesEachImportOutOfTheWrapper(t *testing.T) {
+	script := asyncContextModuleMarker + `import env from "./env.js";
+import env2 from "./env.js";
+console.log(await env, env2, 'import env3 from "./env.js";');
+`
+	code, _, err := lowerAwait([]byte(script), []byte(`{"version": 3, "sources": [], "mappings": ""}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"\nimport env from", "\nimport env2 from", `yield env, env2, 'import env3 from "./env.js";'`} {
+		if !strings.Contains(string(code), want) {
+			t.Errorf("%q is missing from:\n%s", want, code)
+		}
+	}
+}
+
 func TestClassThatAwaitsSuperKeepsItsName(t *testing.T) {
 	dir := write(t, map[string]string{"app.js": `
 		import { AsyncLocalStorage } from 'node:async_hooks';
