@@ -219,8 +219,12 @@ bench-components: bin/perigee bin/wasmtime ## components compared with wasmtime 
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestThirdPartyComponentsRespondAsOnOtherRuntimes|TestMeasuresComponentRequestCostAndCompilerMemory)$$' -v ./runtime | sed -n -e 's/^FIGURE //p' -e 's/.*\(outside_failed [0-9]*\).*/\1/p'
 
 .PHONY: bench-source
-bench-source: bin/perigee ## startup, reload and deploy times of JavaScript and Python (needs uv or pip)
+bench-source: bin/perigee ## startup, reload and deploy times of JavaScript and Python (Linux; needs npm, and uv or pip)
 	$(call benchmark,source) bin/perigee
+
+.PHONY: bench-save
+bench-save: bin/perigee ## CPU time of a save in perigee dev compared with esbuild, for an app with Hono, Drizzle, Zod and better-auth (Linux; needs npm)
+	@$(call benchmark,source) bin/perigee save
 
 .PHONY: bench-python-dev
 bench-python-dev: bin/perigee ## time from saving a FastAPI app to its new response (needs uv or pip)

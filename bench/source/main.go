@@ -17,13 +17,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: source PERIGEE [start] [deploy] [python] [fastapi]")
+		fmt.Fprintln(os.Stderr, "usage: source PERIGEE [start] [deploy] [python] [fastapi] [save]")
 		os.Exit(2)
 	}
 	if err := run(os.Args[1], os.Args[2:]); err != nil {
@@ -50,7 +51,7 @@ func run(perigee string, only []string) (err error) {
 	for _, f := range []struct {
 		name string
 		take func() error
-	}{{"start", b.measureStarts}, {"deploy", b.measureDeploys}, {"python", b.measurePython}, {"fastapi", b.measureFastAPIReload}} {
+	}{{"start", b.measureStarts}, {"deploy", b.measureDeploys}, {"python", b.measurePython}, {"fastapi", b.measureFastAPIReload}, {"save", b.measureSaveCost}} {
 		if len(only) > 0 && !slices.Contains(only, f.name) {
 			continue
 		}
@@ -70,7 +71,25 @@ type devProcess struct {
 	cmd       *exec.Cmd
 	httpURL   string // http://localhost:PORT
 	httpsPort string // the port for HTTPS
-	stderr    *strings.Builder
+	stderr    *output
+}
+
+// output collects what a process prints. It is safe for concurrent use.
+type output struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (o *output) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.Write(p)
+}
+
+func (o *output) String() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.String()
 }
 
 var (
@@ -80,7 +99,7 @@ var (
 
 // startDev starts `perigee dev` and waits until it has printed its URLs.
 func (b *benchEnv) startDev(args ...string) (*devProcess, error) {
-	s := &devProcess{cmd: exec.Command(b.perigeeBinary, append([]string{"dev", "--port", "0"}, args...)...), stderr: &strings.Builder{}}
+	s := &devProcess{cmd: exec.Command(b.perigeeBinary, append([]string{"dev", "--port", "0"}, args...)...), stderr: &output{}}
 	s.cmd.Env = append(os.Environ(), "PERIGEE_HOME="+filepath.Join(b.dir, "home"), "XDG_CACHE_HOME="+b.codeCacheDir)
 	out, err := s.cmd.StdoutPipe()
 	if err != nil {

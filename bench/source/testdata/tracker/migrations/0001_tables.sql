@@ -1,0 +1,10 @@
+CREATE TABLE user (id TEXT PRIMARY KEY, name TEXT NOT NULL, email TEXT NOT NULL UNIQUE, emailVerified INTEGER NOT NULL, image TEXT,
+  createdAt INTEGER NOT NULL, updatedAt INTEGER NOT NULL);
+CREATE TABLE session (id TEXT PRIMARY KEY, userId TEXT NOT NULL REFERENCES user, token TEXT NOT NULL UNIQUE, expiresAt INTEGER NOT NULL,
+  ipAddress TEXT, userAgent TEXT, createdAt INTEGER NOT NULL, updatedAt INTEGER NOT NULL);
+CREATE TABLE account (id TEXT PRIMARY KEY, userId TEXT NOT NULL REFERENCES user, accountId TEXT NOT NULL, providerId TEXT NOT NULL,
+  accessToken TEXT, refreshToken TEXT, idToken TEXT, accessTokenExpiresAt INTEGER, refreshTokenExpiresAt INTEGER, scope TEXT, password TEXT,
+  createdAt INTEGER NOT NULL, updatedAt INTEGER NOT NULL);
+CREATE TABLE verification (id TEXT PRIMARY KEY, identifier TEXT NOT NULL, value TEXT NOT NULL, expiresAt INTEGER NOT NULL,
+  createdAt INTEGER NOT NULL, updatedAt INTEGER NOT NULL);
+CREATE TABLE task (id INTEGER PRIMARY KEY, userId TEXT NOT NULL REFERENCES user, title TEXT NOT NULL, priority INTEGER NOT NULL);
