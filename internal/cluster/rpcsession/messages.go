@@ -8,6 +8,34 @@ import (
 // messageHeadBytes is a byte of flags, and the length of the content as a little-endian uint32.
 const messageHeadBytes = 5
 
+const (
+	flagText = 1 << iota
+	flagLast
+)
+
+// TextMessage returns the bytes of a text message. last says that its sender has no further ones.
+func TextMessage(text []byte, last bool) []byte {
+	message := append(make([]byte, 0, messageHeadBytes+len(text)), flagText)
+	if last {
+		message[0] |= flagLast
+	}
+	return append(binary.LittleEndian.AppendUint32(message, uint32(len(text))), text...)
+}
+
+// CutText splits the first message off a body. ok is false unless that message is a complete text.
+func CutText(body []byte) (text, rest []byte, last, ok bool) {
+	if len(body) < messageHeadBytes || body[0]&flagText == 0 {
+		return nil, body, false, false
+	}
+
+	content := body[messageHeadBytes:]
+	length := binary.LittleEndian.Uint32(body[1:])
+	if uint64(length) > uint64(len(content)) {
+		return nil, body, false, false
+	}
+	return content[:length], content[length:], body[0]&flagLast != 0, true
+}
+
 // WatchLaterMessages wraps either body of a session. It calls arrived before it returns data that follows the first message.
 // A call that passes only data has one message in each direction, so the later ones are those of stubs and streams.
 func WatchLaterMessages(body io.ReadCloser, arrived func()) io.ReadCloser {

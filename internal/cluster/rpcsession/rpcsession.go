@@ -10,6 +10,9 @@ const (
 	serviceHeader = "X-Perigee-Service" // gateways strip it from the requests of clients
 )
 
+// ResponseHeaders has the header lines of a response that accepts a session.
+const ResponseHeaders = "Content-Type:" + mediaType + "\n" + serviceHeader + ":session"
+
 // Is reports whether the headers are those of a session.
 func Is(h http.Header) bool { return h[serviceHeader] != nil && h.Get("Content-Type") == mediaType }
 

@@ -60,6 +60,17 @@ func hasRequestHeader(c *Call, call *hostcall.Call) (any, error) {
 	return false, nil
 }
 
+// findRequestHeader implements http.header(name), which returns one value of http.headers, or null.
+func findRequestHeader(c *Call, call *hostcall.Call) (any, error) {
+	wanted := call.String(0)
+	for name, values := range c.Request.Header {
+		if strings.EqualFold(name, wanted) && len(values) > 0 {
+			return c.headerList(http.Header{name: values})[0][1], nil
+		}
+	}
+	return nil, nil
+}
+
 // requestHeaderText implements http.headerText(). It returns the result of http.headers as JSON text, sorted and with each
 // header on its own line, so that a program can find one header without parsing the others. The result is a byte
 // string, which a program that never reads a header need not decode.

@@ -6,8 +6,10 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"time"
 	"unicode/utf8"
 
+	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 )
 
@@ -17,18 +19,26 @@ import (
 // serviceCall is the part of a jsFetch that http.call has started.
 type serviceCall struct {
 	wantedHeaders string // lowercase names, separated by commas
+	isSession     bool
 
 	// The request's goroutine sets these before the response counts as arrived.
 	start    []byte // the beginning of the body
 	startErr error  // io.EOF if that is the whole body
 }
 
+// The other uses of http.call. A header's name cannot have a colon.
+const (
+	fetchMode   = ":fetch"   // the request is that of http.fetch without raw, and http.reply is http.response
+	sessionMode = ":session" // see enginesession.go
+)
+
 // A reply with headers has its text within JSON, which is dearer for each byte than reading a longer body in chunks.
 const maxTextBesideHeaders = 4 << 10
 
 // startServiceCall implements http.call(message, body), which is http.fetch with raw, followed by http.answered. The message
 // has a line each for the method, the URL and the wanted headers of the response. Then come the lines of the request's
-// headers, an empty line, and the body unless that is the second argument.
+// headers, an empty line, and the body unless that is the second argument. fetchMode or sessionMode may replace the wanted
+// headers.
 func startServiceCall(c *Call, call *hostcall.Call) (any, error) {
 	method, rest, _ := bytes.Cut(call.Bytes(0), []byte("\n"))
 	target, rest, _ := bytes.Cut(rest, []byte("\n"))
@@ -42,16 +52,25 @@ func startServiceCall(c *Call, call *hostcall.Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.service = &serviceCall{wantedHeaders: wanted}
+	switch wanted {
+	case fetchMode:
+		hostcall.PreferGzip(r.Header)
+		return c.sendShort(call, f, r, body)
+	case sessionMode:
+		return c.openSession(call, f, r, body)
+	}
+	f.service, f.skipDecoding = &serviceCall{wantedHeaders: wanted}, true
 	return c.sendShort(call, f, r, body)
 }
 
 func (c *Call) sendShort(call *hostcall.Call, f *jsFetch, r *http.Request, body []byte) (any, error) {
-	f.skipDecoding = true
 	if err := c.setBody(r, body); err != nil {
 		return nil, err
 	}
+	return c.sendAndAnnounce(call, f, r)
+}
 
+func (c *Call) sendAndAnnounce(call *hostcall.Call, f *jsFetch, r *http.Request) (any, error) {
 	handle, err := c.sendFetch(f, r)
 	if err == nil {
 		call.Announce(f.answered())
@@ -67,6 +86,7 @@ func (s *serviceCall) readStart(r *http.Request, resp *http.Response) {
 	}
 
 	switch {
+	case s.isSession && (resp.ContentLength < 0 || !rpcsession.Is(resp.Header)): // the callee may be waiting for the caller
 	case r.Method == http.MethodHead:
 		s.startErr = io.EOF
 	case resp.ContentLength <= limit && resp.StatusCode != http.StatusSwitchingProtocols:
@@ -92,7 +112,7 @@ type serviceReply struct {
 func takeServiceReply(c *Call, call *hostcall.Call) (any, error) {
 	f, handle := c.fetchByTextHandle(call)
 	if f.service == nil {
-		return nil, hostcall.Errorf(hostcall.CodeType, "the request was not started by http.call")
+		return f.openResponse(c)
 	}
 	resp, err := f.response(c)
 	if err != nil {
@@ -100,14 +120,16 @@ func takeServiceReply(c *Call, call *hostcall.Call) (any, error) {
 	}
 
 	s := f.service
+	if s.isSession {
+		return c.takeAnswer(f, handle)
+	}
+
 	reply := serviceReply{Status: resp.StatusCode, Headers: c.namedHeaders(resp.Header, s.wantedHeaders)}
 	if s.startErr != io.EOF || !utf8.Valid(s.start) {
-		head, err := f.openResponse(c)
+		head, err := f.openAfterStart(c)
 		if err != nil {
 			return nil, err
 		}
-		f.body.buf, f.body.err = s.start, s.startErr
-		f.service = nil
 		reply.Length = &head.Length
 		return reply, nil
 	}
@@ -121,6 +143,54 @@ func takeServiceReply(c *Call, call *hostcall.Call) (any, error) {
 		return reply.Text, nil
 	}
 	return reply, nil
+}
+
+// openAfterStart is openResponse for a body whose start has been read ahead.
+func (f *jsFetch) openAfterStart(c *Call) (*responseHead, error) {
+	head, err := f.openResponse(c)
+	if err != nil {
+		return nil, err
+	}
+	f.body.buf, f.body.err = f.service.start, f.service.startErr
+	f.service = nil
+	return head, nil
+}
+
+// takeReplyText implements http.replyText(handle), which is http.text for a short, unread response of a known length. With
+// the text, it closes the exchange. If the result is null, http.read returns the body or its error.
+func takeReplyText(c *Call, call *hostcall.Call) (any, error) {
+	f, handle := c.fetchByTextHandle(call)
+	s := f.body
+	if s == nil || s.readDone != nil {
+		return nil, nil
+	}
+
+	// The end of the body has to be seen too: closing the exchange before it would cut the callee off.
+	resp, _ := f.request.Result()
+	s.in, s.nextReadSize = fullReader{s.in}, int(min(max(resp.ContentLength, 0), maxChunkBytes))+1
+	if !c.waitReadable(s, time.Now().Add(smallBodyReadTimeout)) || s.err != io.EOF {
+		return nil, nil
+	}
+
+	text := s.buf
+	s.buf = nil
+	if s.err = s.countBytes(len(text)); s.err != nil {
+		return nil, nil
+	}
+	takeResource[*jsFetch](c, handle).release(c)
+	return strings.TrimPrefix(string(text), "\ufeff"), nil
+}
+
+// fullReader fills each buffer, unless the body ends or fails first.
+type fullReader struct{ io.Reader }
+
+func (r fullReader) Read(p []byte) (total int, err error) {
+	for total < len(p) && err == nil {
+		var n int
+		n, err = r.Reader.Read(p[total:])
+		total += n
+	}
+	return total, err
 }
 
 func (c *Call) namedHeaders(h http.Header, names string) map[string]string {
@@ -152,6 +222,7 @@ func (c *Call) callService(call *hostcall.Call, method, target string, body []by
 	if err != nil {
 		return nil, err
 	}
+	f.skipDecoding = true
 	return c.sendShort(call, f, r, body)
 }
 

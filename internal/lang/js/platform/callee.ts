@@ -2,6 +2,8 @@
 import { loopback } from '../rpc/classes.ts';
 import { logException } from '../runtime/console.ts';
 import { rareHeader } from '../runtime/dispatch.ts';
+import type { Headers } from '../web/headers.ts';
+import { readdress, type Request as WebRequest } from '../web/request.ts';
 import { config } from './config.ts';
 import { adapters, notFound } from './entry.ts';
 import { entrypointCallee, exportEntrypoints, fetchHandlerOf } from './entrypoints.ts';
@@ -30,16 +32,17 @@ adapters.callee = (next, program) => {
 
 /** Returns the request as the caller has made it. */
 function callerRequest(request: Request, { origin, addresses, cf }: ServiceCall): Request {
-  const restored = new Request(origin + callerPath(new URL(request.url)), request);
-  const { headers } = restored;
-  headers.delete(serviceHeader);
-  if (!addresses) return restored;
-  headers.delete('x-forwarded-host');
-  headers.delete('x-forwarded-proto');
-  if (headers.get('user-agent') === '') headers.delete('user-agent'); // see fetchDefaults
-  headers.set('host', new URL(restored.url).host);
-  for (const [name, value] of addresses) if (isAddressHeader(name)) headers.set(name, value);
-  return cf ? new Request(restored, { cf } as RequestInit) : restored;
+  const restoreHeaders = (headers: Headers, url: string): void => {
+    headers.delete(serviceHeader);
+    if (!addresses) return;
+    headers.delete('x-forwarded-host');
+    headers.delete('x-forwarded-proto');
+    if (headers.get('user-agent') === '') headers.delete('user-agent'); // see fetchDefaults
+    headers.set('host', new URL(url).host);
+    for (const [name, value] of addresses) if (isAddressHeader(name)) headers.set(name, value);
+  };
+  const url = origin + callerPath(new URL(request.url));
+  return readdress(request as unknown as WebRequest, url, (addresses && cf) || undefined, restoreHeaders) as unknown as Request;
 }
 
 /** Removes the path of the function's first route, which the gateway puts before the path of every internal call. */

@@ -17,7 +17,7 @@ import { holdEvent, withNewEvent } from '../runtime/event-scope.ts';
 import { callSignal } from '../web/client-signal.ts';
 import { ignore } from '../web/source.ts';
 import { decode, encode } from './clone.ts';
-import { namingCaller } from '../web/stack-trace.ts';
+import { currentCaller, withCaller, type Caller } from '../web/stack-trace.ts';
 import { isEntrypoint, methodOf, type Program } from './entry.ts';
 import { followRedirects } from './redirect.ts';
 import { describeError, remoteError } from './remote-error.ts';
@@ -65,8 +65,17 @@ function connect(): never {
 }
 
 /** Turns an object or a function into a stub, on which every unknown name is a remote member. */
-export function serviceStub(base: object, send: (request: Request) => Promise<Response>, member: (name: string) => unknown): object {
-  const fetcher: Perigee.Fetcher = { fetch: async (input, init) => namingCaller(followRedirects(new Request(input, init), send)) };
+export function serviceStub(base: object, send: (request: Request, caller: Caller) => Promise<Response>, member: (name: string) => unknown): object {
+  const fetcher: Perigee.Fetcher = {
+    async fetch(input, init) {
+      const caller = currentCaller();
+      try {
+        return await followRedirects(new Request(input, init), (request) => send(request, caller));
+      } catch (error) {
+        throw withCaller(error, caller);
+      }
+    },
+  };
   Object.setPrototypeOf(Object.defineProperty(Object.assign(base, fetcher), 'connect', { value: connect }), ServiceStub.prototype);
   for (const name of ['name', 'length']) Reflect.deleteProperty(base, name);
   return new Proxy(base, {

@@ -23,7 +23,12 @@ export interface ServiceCall {
 export const encodeHeader = (value: unknown): string => encodeURIComponent(JSON.stringify(value));
 export const decodeHeader = (text: string): unknown => JSON.parse(decodeURIComponent(text));
 
-export const describeCall = ({ entrypoint, props }: Binding, call: ServiceCall): string => encodeHeader({ entrypoint, props, ...call });
+/** Completes call with the binding's part. */
+export function describeCall(binding: Binding, call: ServiceCall): string {
+  call.entrypoint = binding.entrypoint;
+  call.props = binding.props;
+  return encodeHeader(call);
+}
 
 const addressHeaders = ['host', 'forwarded', 'x-real-ip', 'x-client-ip', 'x-cluster-client-ip', 'true-client-ip'];
 

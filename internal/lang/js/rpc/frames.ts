@@ -13,6 +13,8 @@ const enum Flags { Text = 1, Last = 2 }
 const headSize = 5;
 /** A longer message follows its head in a chunk of its own, which saves a copy. */
 const maxCopiedBytes = 32 << 10;
+/** A text of this length is never longer than that in UTF-8. */
+export const maxShortText = 10 << 10;
 
 /** Returns the chunks for a message. */
 export function frame(message: Message, last: boolean): Bytes[] {

@@ -128,6 +128,7 @@ addEventListener('fetch', (event) => {
 const requestHeaders = (): Headers => clientHeaders(transport.requestHeaders());
 
 const hasHeader = prepare<boolean>('http.hasHeader');
+const findHeader = prepare<string | null>('http.header');
 const headerFields = prepare<Record<string, string>>('http.headerFields');
 
 /** Reports whether a request is the client's, and the host can be asked for its headers because they are not loaded yet. */
@@ -137,7 +138,8 @@ function canPeek(request: Request): boolean {
 
 /** Is like request.headers.get, for a header that clients' requests rarely have. It does not load the others then. */
 export function rareHeader(request: Request, name: string): string | null {
-  return canPeek(request) && !hasHeader(name) ? null : request.headers.get(name);
+  if (!canPeek(request)) return request.headers.get(name);
+  return nodeSettings!.call ? findHeader(name) : hasHeader(name) ? request.headers.get(name) : null;
 }
 
 /** Returns the headers of a request as a new object, if the host can supply that. It costs a third of loading them. */
@@ -166,7 +168,7 @@ function sendLater(result: unknown, to: Responder): Promise<Response> {
   const failed = (error: unknown): Response | Promise<Response> => sendError(error, to);
   const settled = (value: unknown): Response | Promise<Response> => {
     try {
-      return send(value, to);
+      return value === placeholder ? placeholder : send(value, to); // see Source.answerWith
     } catch (error) {
       return failed(error);
     }

@@ -2,13 +2,13 @@
 import { host, prepare, whenAnnounced, whenReady } from '../host.ts';
 import { Content } from '../web/content.ts';
 import { inheritNothing } from '../web/define.ts';
-import { receivedLengths } from '../web/headers.ts';
+import { receivedLengths, type HeaderList } from '../web/headers.ts';
 import { now } from '../web/performance.ts';
 import { fromState } from '../web/response.ts';
 import { free, ignore, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
-import { withCaller } from '../web/stack-trace.ts';
+import { withCaller, type Caller } from '../web/stack-trace.ts';
 import { unfollowed } from './async-context.ts';
-import { engineSetTimeout, instance } from './engine.ts';
+import { engineSetTimeout, instance, nodeSettings } from './engine.ts';
 import { withBody, type Reply, type ServiceRequest } from './reply.ts';
 import type { Incoming, Outgoing } from './transport.ts';
 
@@ -57,6 +57,9 @@ const nodeServicePattern = /^http:\/\/[^/]+\.[a-z]+\.internal\//;
 const startCall = prepare<number>('http.call');
 /** The result has a length if its body is still to be read. */
 const takeReply = prepare<string | (Reply & { length?: number })>('http.reply');
+const takeHead = prepare<Head>('http.reply');
+const takeAnswer = prepare<string | Head>('http.reply');
+const takeText = prepare<string | null>('http.replyText');
 const forward = prepare<boolean>('http.forward');
 
 type Head = Incoming & { length: number };
@@ -98,6 +101,9 @@ export function networkError(action: string, cause: unknown): TypeError {
 export function newExchange(signal: AbortSignal | undefined): Exchange {
   return { __proto__: Exchange.prototype, signal, phase: 'sending', handle: undefined, closed: false, buffered: [], bufferedBytes: 0, waits: [] } as unknown as Exchange;
 }
+
+/** Returns the part of the message of http.call before the first message of an RPC session. */
+export const sessionHead = (url: string, headers: HeaderList): string => 'POST\n' + url + '\n:session\n' + headers.serialize() + '\n';
 
 /** Returns the part of the message of http.call between the URL and the body. */
 function headerLines({ headers, wanted = '', streams }: ServiceRequest): string {
@@ -168,67 +174,123 @@ export abstract class Exchange implements Source {
     for (const exchange of [...queue.keys(), ...open, ...sessions]) exchange.fail(reason);
   }
 
-  async send({ method, url, headers, payload, raw }: Outgoing): Promise<Incoming> {
-    this.url = url;
-    if (this.signal?.aborted) throw this.signal.reason;
-    this.signal?.addEventListener('abort', (this.abort = () => this.fail(this.signal?.reason)));
-    if (hasPlace()) open.push(this);
-    else await this.waitInQueue();
+  send(request: Outgoing): Promise<Incoming> {
+    const { signal } = this;
+    this.url = request.url;
+    if (signal?.aborted) return Promise.reject(signal.reason);
 
+    signal?.addEventListener('abort', (this.abort = () => this.fail(signal.reason)));
+    return this.run(() => this.startFetch(request), () => this.receiveHead());
+  }
+
+  private startFetch({ method, url, headers, payload, raw }: Outgoing): void {
     payload ??= '';
-    if (!fitsOneChunk(payload)) this.upload = toSource(payload);
-    if (this.upload?.length !== undefined) headers.values.set('content-length', `${this.upload.length}`);
-    this.handle = this.call(host<number>, 'http.fetch', method, url, headers.serialize(), this.upload ? null : payload, raw);
-    if (this.upload) this.sendBody(this.upload).catch((error) => this.closed || this.fail(error));
+    if (!fitsOneChunk(payload)) {
+      this.upload = toSource(payload);
+      if (this.upload.length !== undefined) headers.values.set('content-length', `${this.upload.length}`);
+    } else if (nodeSettings?.call && !raw) {
+      return this.startCall(method + '\n' + url + '\n:fetch\n' + headers.serialize() + '\n', payload);
+    }
 
-    await this.wait('http.answered');
-    return this.isDropped ? new Promise(ignore) : this.receiveHead();
+    this.handle = this.call(host<number>, 'http.fetch', method, url, headers.serialize(), this.upload ? null : payload, raw);
+    host('http.answered', this.handle);
   }
 
   /** Is send without a Request and Headers. A short text takes two prepared operations, one promise and one turn of the event loop. */
   callService(request: ServiceRequest, body: string | Bytes): Promise<Reply> {
     const head = request.method + '\n' + request.url + (request.headers || request.wanted || request.streams ? headerLines(request) : '\n\n\n');
+    if (typeof body !== 'string' && !hasPlace()) body = new Uint8Array(body); // the program may reuse its buffer
+    return this.run(() => this.startCall(head, body), () => this.receiveReply(request), request.caller);
+  }
+
+  /**
+   * Begins an RPC session with a short text, and keeps the request open for sendLater. If the callee's first message is a short
+   * text and its last, the result is that text, and the exchange has ended. It returns undefined if the node cannot do this.
+   */
+  openSession(url: string, head: string, first: string): Promise<string | Incoming> | undefined {
+    if (!nodeSettings?.call) return undefined;
+    this.url = url;
+    return this.run(() => this.startCall(head, first), () => {
+      const answer = this.call(takeAnswer, '' + this.handle);
+      return typeof answer === 'string' ? this.endWith(answer) : this.withBody(answer);
+    });
+  }
+
+  /** Continues the request of openSession. */
+  sendLater(rest: Source): void {
+    this.upload = rest;
+    if (this.closed) rest.cancel();
+    else if (this.handle !== undefined) this.startUpload(rest);
+  }
+
+  /** Calls start once there is a place, and take once there is a response. start must set the handle and announce http.answered. */
+  private run<T>(start: () => void, take: () => T | Promise<T>, caller?: Caller): Promise<T> {
     return new Promise((resolve, reject) => {
-      const fail = (error: unknown): void => reject(withCaller(error, request.caller));
+      let stop: () => void;
+      const fail = (error: unknown): void => reject(withCaller(error, caller));
+      const end = (): void => {
+        stop();
+        if (!this.isDropped) fail(this.failure?.reason);
+      };
       const receive = (): void => {
-        this.waits = [];
+        this.waits = this.waits.length === 1 ? [] : this.waits.filter((wait) => wait !== end);
         try {
-          resolve(this.receiveReply(request));
+          resolve(take());
         } catch (error) {
           fail(error);
         }
       };
-      const start = (): void => {
+      const begin = (): void => {
         try {
-          this.handle = typeof body === 'string' ? this.call(startCall, head + body) : this.call(host<number>, 'http.call', head, body);
-          const stop = whenAnnounced(receive, 'http.answered', this.handle);
-          this.waits = [() => (stop(), fail(this.failure?.reason))];
+          start();
+          stop = whenAnnounced(receive, 'http.answered', this.handle);
+          this.waits = [end];
+          if (this.upload) this.startUpload(this.upload);
         } catch (error) {
           fail(error);
         }
       };
 
-      if (hasPlace()) {
-        open.push(this);
-        return start();
-      }
-      if (typeof body !== 'string') body = new Uint8Array(body); // the program may reuse its buffer
-      void unfollowed(this.waitInQueue()).then(start);
+      if (!hasPlace()) return void unfollowed(this.waitInQueue()).then(begin);
+      open.push(this);
+      begin();
     });
+  }
+
+  private startCall(head: string, body: string | Bytes): void {
+    this.handle = typeof body === 'string' ? this.call(startCall, head + body) : this.call(host<number>, 'http.call', head, body);
+  }
+
+  private startUpload(source: Source): void {
+    this.sendBody(source).catch((error) => this.closed || this.fail(error));
   }
 
   private receiveReply(request: ServiceRequest): Reply | Promise<Reply> {
     const reply = this.call(takeReply, '' + this.handle);
     if (typeof reply !== 'string' && reply.length !== undefined) return withPayload(reply, this.openBody(reply.length) ?? '', request);
 
-    this.closed = true; // by the host
-    this.leavePlace();
+    this.endWith(reply);
     if (typeof reply === 'string') return { status: 200, text: reply } as Reply;
     return request.streams && reply.status < 300 ? withPayload(reply, reply.text, request) : reply;
   }
 
+  /** Follows an operation that has closed the handle, and returns its result. */
+  private endWith<T>(result: T): T {
+    this.handle = undefined;
+    if (this.upload || this.signal) {
+      this.cancel();
+    } else {
+      this.closed = true;
+      this.leavePlace();
+    }
+    return result;
+  }
+
   private receiveHead(): Incoming {
-    const head = this.call(host<Head>, 'http.response', this.handle);
+    return this.withBody(nodeSettings?.call ? this.call(takeHead, '' + this.handle) : this.call(host<Head>, 'http.response', this.handle));
+  }
+
+  private withBody(head: Head): Incoming {
     head.body = this.openBody(head.length);
     return head;
   }
@@ -249,6 +311,15 @@ export abstract class Exchange implements Source {
 
   get givesChunks(): boolean {
     return true;
+  }
+
+  /** The host may block for a moment, which would hold up the other clients of a resident instance. */
+  text(): string | null {
+    const isUntouched = this.phase === 'unread' && !this.closed && !this.buffering && this.buffered.length === 0;
+    if (!isUntouched || this.length === undefined || this.length > chunkSize || instance.resident || !nodeSettings?.call) return null;
+
+    const text = takeText('' + this.handle);
+    return text === null ? null : this.endWith(text);
   }
 
   /** With relay, the host sends the chunks that are not yet buffered straight to the client. */

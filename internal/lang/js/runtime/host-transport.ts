@@ -21,6 +21,8 @@ if (config.utf8Headers && nodeSettings) host('start.utf8Headers');
 
 const requestHeaders = prepare<Bytes | Entry[]>('http.headerText');
 const requestText = prepare<string | null>('http.text');
+const requestMessage = prepare<string | null>('http.message');
+const respondMessage = prepare('http.respondMessage', false);
 const respondText = prepare('http.respondText', false);
 const textHeaders = `content-type:${textType}\n`;
 
@@ -61,7 +63,23 @@ class RequestBody implements Source {
     return this.request === instance.requests ? requestText('') : null;
   }
 
+  firstMessage(): string | null {
+    return this.request === instance.requests && nodeSettings?.call ? requestMessage('') : null;
+  }
+
+  answerWith(text: string): Response | undefined {
+    if (this.request !== instance.requests || !nodeSettings?.call) return undefined;
+    respondMessage(text);
+    return responded();
+  }
+
   cancel(): void {}
+}
+
+function responded(): Response {
+  forgetClient();
+  responseSent();
+  return placeholder;
 }
 
 export const hostTransport: Transport = {
@@ -77,9 +95,7 @@ export const hostTransport: Transport = {
     } else {
       return respondInChunks(status, headers, toSource(payload));
     }
-    forgetClient();
-    responseSent();
-    return placeholder;
+    return responded();
   },
 
   send: (request) => newExchange(request.signal).send(request),
@@ -111,9 +127,7 @@ async function respondInChunks(status: number, given: HeaderList | undefined, so
   }
   checkClient();
   host('http.end', client);
-  forgetClient();
-  responseSent();
-  return placeholder;
+  return responded();
 }
 
 async function copyToClient(source: Source): Promise<void> {

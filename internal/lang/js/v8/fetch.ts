@@ -46,6 +46,13 @@ export async function runtimeFetch(input: RequestInfo | URL, init?: RequestInit)
 
 globalThis.fetch = runtimeFetch;
 
+/** See web/fetch.ts. */
+export function fetchAt(url: string, request: Request, name: string, value: string): Promise<Response> {
+  const moved = new Request(url, request);
+  moved.headers.set(name, value);
+  return runtimeFetch(moved, request.redirect === 'follow' ? { redirect: 'manual' } : {});
+}
+
 /** Is a cheaper runtimeFetch for the services of the node. */
 export async function callNode(url: string, method: string, body?: BodyInit | null, headers: Record<string, string> = {}): Promise<Response> {
   headers[callHeader] = currentRun()?.token ?? '-';
@@ -80,7 +87,11 @@ export const transport: Pick<Transport, 'callService'> = {
 interface SessionExchange extends Source {
   send(request: { url: string; method: string; headers: Headers; payload: Payload }): Promise<Incoming>;
   keepAsSession(): void;
+  /** The node frames no messages for V8. */
+  openSession(): undefined;
 }
+
+export const sessionHead = (): string => '';
 
 export function newExchange(): SessionExchange {
   let response: Incoming | undefined;
@@ -92,5 +103,6 @@ export function newExchange(): SessionExchange {
     read: async () => response?.body?.read() ?? null,
     cancel: () => response?.body?.cancel(),
     keepAsSession: ignore,
+    openSession: () => undefined,
   };
 }

@@ -19,6 +19,13 @@ export function withContent(message: Request | Response, content: Content | null
   return message instanceof Request ? new Request(message, { body }) : new Response(body, message);
 }
 
+/** See web/request.ts. */
+export function readdress(request: Request, url: string, cf: unknown, edit: (headers: Headers, url: string) => void): Request {
+  const moved = new Request(url, request);
+  edit(moved.headers, moved.url);
+  return cf ? new Request(moved, { cf } as RequestInit) : moved;
+}
+
 /** See platform/redirect.ts. workerd does not say whether a body is a stream, so each is kept until its response arrives. */
 export async function followRedirects(request: Request, send: (request: Request) => Promise<Response>): Promise<Response> {
   for (let redirects = 0; ; redirects++) {

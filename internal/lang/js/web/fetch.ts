@@ -9,8 +9,8 @@ import { sendDuringStartup } from '../runtime/startup-transport.ts';
 import { transport, type Incoming, type Outgoing } from '../runtime/transport.ts';
 import { Content } from './content.ts';
 import { state } from './define.ts';
-import { receivedHeaders } from './headers.ts';
-import { Request, type Init } from './request.ts';
+import { Headers, receivedHeaders } from './headers.ts';
+import { headersOf, Request, type Init, type RequestState } from './request.ts';
 import { immutableResponse, isBodyless, isRedirect, type Response } from './response.ts';
 import { isSource, readAll, type Bytes, type Payload } from './source.ts';
 import { currentCaller, namingCaller, type Caller } from './stack-trace.ts';
@@ -31,19 +31,31 @@ export const runtimeFetch = fetch as unknown as typeof globalThis.fetch;
 
 export function fetch(input: unknown, init: Init | null = null): Promise<Response> {
   const caller = currentCaller();
-  return namingCaller(send(input, init, caller), caller);
+  return namingCaller(send(() => new Request(input, init)[state], caller), caller);
 }
 
-async function send(input: unknown, init: Init | null, caller: Caller): Promise<Response> {
-  const request = new Request(input, init);
+/** Sends a request to another, normalized URL with one more header, and follows no redirect. It uses up only the request's body. */
+export function fetchAt(url: string, given: globalThis.Request, name: string, value: string, caller: Caller): Promise<globalThis.Response> {
+  const request = given as unknown as Request;
   const { method, content, signal, options } = request[state];
-  const url = request.url.split('#', 1)[0];
+  const headers = new Headers(request.headers);
+  headers[state].values.set(name, value);
+  const fields = { url, method, headers, content, signal, options, cf: request.cf };
+  return send(() => fields, caller, false) as unknown as Promise<globalThis.Response>;
+}
+
+/** An exception of describe rejects the result. */
+async function send(describe: () => RequestState, caller: Caller, mayFollow = true): Promise<Response> {
+  const request = describe();
+  const { method, content, signal, options } = request;
+  const url = request.url.includes('#') ? request.url.split('#', 1)[0] : request.url;
   if (signal?.aborted) throw signal.reason;
   if (url.startsWith('data:')) return dataResponse(url);
-  if (!/^(https?|h2c|blob):/.test(url)) throw new TypeError(`fetch does not support the scheme of ${url}`);
-  checkCloudflareOptions(request[state].cf);
+  if (!url.startsWith('http:') && !/^(https|h2c|blob):/.test(url)) throw new TypeError(`fetch does not support the scheme of ${url}`);
+  checkCloudflareOptions(request.cf);
 
-  const outgoing: Outgoing = { method, url, headers: request.headers[state], payload: content && content.take(), signal, raw: options.encodeResponseBody === 'manual' };
+  const outgoing: Outgoing = { method, url, headers: headersOf(request)[state], payload: content && content.take(), signal, raw: options.encodeResponseBody === 'manual' };
+  const handlesRedirects = options.redirect === 'error' || (mayFollow && options.redirect === 'follow');
   applyCacheMode(options.cache, outgoing.headers.values);
   dropAddedAddress(outgoing);
   if (hasHost && !outgoing.headers.values.has('user-agent')) outgoing.headers.values.set('user-agent', fetchDefaults.userAgent);
@@ -53,7 +65,7 @@ async function send(input: unknown, init: Init | null, caller: Caller): Promise<
     const sent = instance.event ? (url.startsWith('blob:') ? engineTransport : transport).send(outgoing) : sendBeforeSnapshot(outgoing);
     const { status, statusText, headers: fields, body } = await unfollowed(sent);
     const headers = receivedHeaders(fields);
-    const location = options.redirect !== 'manual' && isRedirect(status) ? headers.get('location') : null;
+    const location = handlesRedirects && isRedirect(status) ? headers.get('location') : null;
     if (location !== null) {
       body?.cancel();
       if (options.redirect === 'error') throw new TypeError('fetch failed: the response is a redirect, and the redirect option is "error"');

@@ -37,6 +37,7 @@ export class HeaderList {
     if (this.sorted) return this.sorted;
     const entries: Entry[] = [];
     const { values } = this;
+    if (values.size === 0) return entries;
     const names: string[] = [];
     values.forEach((_, name) => (names[names.length] = name));
     names.sort();

@@ -42,7 +42,7 @@ export interface Init extends Partial<Options> {
   cf?: unknown;
 }
 
-interface RequestState {
+export interface RequestState {
   url: string;
   method: string;
   /** The headers of the incoming request are loaded when they are first used. */
@@ -151,6 +151,21 @@ export function incomingRequest(url: string, method: string, headers: () => Head
   return { __proto__: Request.prototype, [state]: fields } as unknown as Request; // cheaper than fromState
 }
 
+/** Returns an incoming request with another URL, and with another cf unless that is undefined. Its headers are edited on their first use. */
+export function readdress(request: Request, target: string, cf: unknown, edit: (headers: Headers, url: string) => void): Request {
+  const original = request[state];
+  const { method, content, options } = original;
+  const { signal, client } = signalsOf(noInit, request);
+  const url = absoluteURL(target);
+  const headers = (): Headers => {
+    const copy = new Headers(headersOf(original));
+    edit(copy, url);
+    return copy;
+  };
+  const fields: RequestState = { url, method, headers, content, signal, client, options, cf, incoming: cf ? undefined : original.incoming };
+  return { __proto__: Request.prototype, [state]: fields } as unknown as Request;
+}
+
 function fromState(fields: RequestState): Request {
   const request = Object.create(Request.prototype) as Request;
   request[state] = fields;
@@ -177,7 +192,7 @@ function signalsOf(init: Init, base: Request | undefined): Pick<RequestState, 's
   return { signal: client ? undefined : signal, client };
 }
 
-function headersOf(fields: RequestState): Headers {
+export function headersOf(fields: RequestState): Headers {
   return typeof fields.headers === 'function' ? (fields.headers = fields.headers()) : fields.headers;
 }
 

@@ -18,6 +18,10 @@ export interface Source {
   cancel(reason?: unknown): void;
   /** Returns the whole content as text if it is available at once, and otherwise null. */
   text?(): string | null;
+  /** Takes the first message of an RPC session if it is a text that is available at once, and otherwise returns null. */
+  firstMessage?(): string | null;
+  /** Responds to such a session with a short text as the only message, if the host can. The handler's promise must resolve with the result. */
+  answerWith?(text: string): Response | undefined;
 }
 
 /** The content of a message. All forms except a Source can be sent more than once. */
