@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/consent"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/panics"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
@@ -113,6 +114,7 @@ func (t *Transport) runFunction(name string, w http.ResponseWriter, r *http.Requ
 			}
 		}
 	}()
+	heap.GrowStackForCallee()
 	t.egress.serveFunction(t.function, &t.Environment, name, w, r)
 	return nil
 }
