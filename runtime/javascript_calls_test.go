@@ -168,6 +168,29 @@ func TestCallsBetweenFunctions(t *testing.T) {
 	}
 }
 
+func TestLateEndOfAShortTextHoldsNoOtherCallUp(t *testing.T) {
+	t.Parallel()
+	spec := productionSpec(t, `export default async () => {
+		const slow = (await fetch('http://origin/slow')).text();
+		await fetch('http://origin/release');
+		return new Response(await slow);
+	}`)
+	body, rest := io.Pipe()
+	defer rest.Close()
+	spec.Outbound = roundTripperFunc(func(r *http.Request) (*http.Response, error) {
+		if r.URL.Path == "/slow" {
+			whole := io.NopCloser(io.MultiReader(strings.NewReader("too "), body))
+			return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, ContentLength: 8, Body: whole}, nil
+		}
+		_, _ = io.WriteString(rest, "late")
+		rest.Close()
+		return serveFakeStores(r)
+	})
+	if got := respondOnce(t, spec); got != "too late" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestShortResponseIsCompleteOnlyAtTheEndOfItsBody(t *testing.T) {
 	t.Parallel()
 	binding := map[string]string{"name": "S", "type": "service", "resource": "callee"}

@@ -157,18 +157,24 @@ func (f *jsFetch) openAfterStart(c *Call) (*responseHead, error) {
 }
 
 // takeReplyText implements http.replyText(handle), which is http.text for a short, unread response of a known length. With
-// the text, it closes the exchange. If the result is null, http.read returns the body or its error.
+// the text, it closes the exchange. The result is false if the program has to ask again after http.readable, and null if
+// http.read has the body or its error.
 func takeReplyText(c *Call, call *hostcall.Call) (any, error) {
 	f, handle := c.fetchByTextHandle(call)
 	s := f.body
-	if s == nil || s.readDone != nil {
+	if s == nil {
 		return nil, nil
 	}
 
 	// The end of the body has to be seen too: closing the exchange before it would cut the callee off.
-	resp, _ := f.request.Result()
-	s.in, s.nextReadSize = fullReader{s.in}, int(min(max(resp.ContentLength, 0), maxChunkBytes))+1
-	if !c.waitReadable(s, time.Now().Add(smallBodyReadTimeout)) || s.err != io.EOF {
+	if s.readDone == nil {
+		resp, _ := f.request.Result() // the body shows that it has no error
+		s.in, s.nextReadSize = fullReader{s.in}, int(min(max(resp.ContentLength, 0), maxChunkBytes))+1
+	}
+	if !c.waitReadable(s, time.Now().Add(smallBodyReadTimeout)) {
+		return false, nil
+	}
+	if s.err != io.EOF {
 		return nil, nil
 	}
 

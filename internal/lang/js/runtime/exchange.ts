@@ -59,7 +59,7 @@ const startCall = prepare<number>('http.call');
 const takeReply = prepare<string | (Reply & { length?: number })>('http.reply');
 const takeHead = prepare<Head>('http.reply');
 const takeAnswer = prepare<string | Head>('http.reply');
-const takeText = prepare<string | null>('http.replyText');
+const takeText = prepare<string | null | false>('http.replyText');
 const forward = prepare<boolean>('http.forward');
 
 type Head = Incoming & { length: number };
@@ -314,11 +314,17 @@ export abstract class Exchange implements Source {
   }
 
   /** The host may block for a moment, which would hold up the other clients of a resident instance. */
-  text(): string | null {
+  text(): string | null | Promise<string | null> {
     const isUntouched = this.phase === 'unread' && !this.closed && !this.buffering && this.buffered.length === 0;
     if (!isUntouched || this.length === undefined || this.length > chunkSize || instance.resident || !nodeSettings?.call) return null;
 
-    const text = takeText('' + this.handle);
+    this.enter('reading');
+    return this.takeText();
+  }
+
+  private takeText(): string | null | Promise<string | null> {
+    const text = this.closed ? null : takeText('' + this.handle);
+    if (text === false) return this.wait('http.readable').then(() => this.takeText());
     return text === null ? null : this.endWith(text);
   }
 

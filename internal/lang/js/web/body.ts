@@ -52,6 +52,9 @@ async function consume<T>(message: Body, convert: (bytes: Bytes) => T, convertTe
 
   const caller = message[state].caller ?? currentCaller();
   try {
+    const lateText = text && (await unfollowed(text));
+    if (typeof lateText === 'string') return convertText!(lateText);
+
     const bytes = await unfollowed(readAll(payload));
     const result = convert(bytes);
     if (bytes.length > largeBody && result !== bytes && result !== bytes.buffer) free(bytes);
@@ -65,8 +68,8 @@ function consumeText<T>(message: Body, convert: (text: string) => T): Promise<T>
   return consume(message, (bytes) => convert(decodeText(decoder, bytes)), convert);
 }
 
-/** Returns the content if it needs no reading. */
-function textAtHand(payload: Payload): string | null | undefined {
+/** Returns the content if it needs no reading in chunks. */
+function textAtHand(payload: Payload): string | null | undefined | Promise<string | null> {
   if (typeof payload === 'string') return (payload[0] === '\ufeff' ? payload.slice(1) : payload).toWellFormed();
   return isSource(payload) ? payload.text?.() : null;
 }

@@ -16,8 +16,8 @@ export interface Source {
   /** Returns the next chunk, or null at the end. Calls must not overlap. */
   read(): Promise<Bytes | null>;
   cancel(reason?: unknown): void;
-  /** Returns the whole content as text if it is available at once, and otherwise null. */
-  text?(): string | null;
+  /** Is a cheaper way to read a short content as text. With null, read has to be used instead. */
+  text?(): string | null | Promise<string | null>;
   /** Takes the first message of an RPC session if it is a text that is available at once, and otherwise returns null. */
   firstMessage?(): string | null;
   /** Responds to such a session with a short text as the only message, if the host can. The handler's promise must resolve with the result. */
