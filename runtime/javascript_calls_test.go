@@ -88,7 +88,7 @@ type callPair struct {
 	calleeFuel chan uint64
 }
 
-// newCallPair loads each program twice. With the suffix "-general", it behaves as on a node of 0.10, which frames no messages.
+// newCallPair loads the programs. With the suffix "-general", one behaves as on a node of 0.10, which frames no messages.
 func newCallPair(t *testing.T) *callPair {
 	p := &callPair{t: t, runtime: open(t, runtime.Config{Dir: enginetest.CodeDir(t), Lines: func(runtime.Line) {}}), calleeFuel: make(chan uint64, 1)}
 	callerScript := `const calls = {};
@@ -111,6 +111,12 @@ func newCallPair(t *testing.T) *callPair {
 		if err != nil {
 			t.Fatal(err)
 		}
+	}
+
+	shared := javaScriptSpec(t, calleeScript, options)
+	shared.Isolation = "shared"
+	if err := p.runtime.Load(t.Context(), "callee-shared", shared); err != nil {
+		t.Fatal(err)
 	}
 	return p
 }
@@ -160,7 +166,7 @@ func TestCallsBetweenFunctions(t *testing.T) {
 	}
 
 	for _, caller := range []perigee.RevisionID{"caller", "caller-general"} {
-		for _, callee := range []perigee.RevisionID{"callee", "callee-general"} {
+		for _, callee := range []perigee.RevisionID{"callee", "callee-general", "callee-shared"} {
 			for i := range serviceCalls {
 				p.call(caller, callee, i)
 			}

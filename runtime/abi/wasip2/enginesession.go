@@ -40,7 +40,7 @@ func (c *Call) takeAnswer(f *jsFetch, handle uint64) (any, error) {
 	return string(text), nil
 }
 
-// readFirstMessage implements http.message(), which is http.text for the first message of a session.
+// readFirstMessage implements http.firstMessage(), which is http.text for the first message of a session.
 func readFirstMessage(c *Call, _ *hostcall.Call) (any, error) {
 	s := c.requestBody()
 	if !c.waitReadable(s, time.Now().Add(smallBodyReadTimeout)) || len(s.readAhead) > 0 {
@@ -55,7 +55,7 @@ func readFirstMessage(c *Call, _ *hostcall.Call) (any, error) {
 	return string(text), nil
 }
 
-// respondWithMessage implements http.respondMessage(text), which responds to a session with its last message.
+// respondWithMessage implements http.lastMessage(text), which responds to a session with its last message.
 func respondWithMessage(c *Call, call *hostcall.Call) (any, error) {
 	c.beginResponse(http.StatusOK, rpcsession.ResponseHeaders, rpcsession.TextMessage(call.Bytes(0), true), false)
 	return nil, nil

@@ -21,8 +21,8 @@ if (config.utf8Headers && nodeSettings) host('start.utf8Headers');
 
 const requestHeaders = prepare<Bytes | Entry[]>('http.headerText');
 const requestText = prepare<string | null>('http.text');
-const requestMessage = prepare<string | null>('http.message');
-const respondMessage = prepare('http.respondMessage', false);
+const requestMessage = prepare<string | null>('http.firstMessage');
+const respondMessage = prepare('http.lastMessage', false);
 const respondText = prepare('http.respondText', false);
 const textHeaders = `content-type:${textType}\n`;
 
