@@ -118,7 +118,7 @@ func TestCommonAPIsStayWithinTheirFuel(t *testing.T) {
 		{"bulk", `async (_, { KV }) => Response.json((await KV.get([...'abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWX'])).size)`, "50", 15300},
 		{"download", `async (_, { R2 }) => Response.json((await (await R2.get('a')).json()).results.length)`, "1", 710},
 		{"upload", `async (_, { R2 }) => Response.json((await R2.put('a', 'b')).storageClass)`, `"Standard"`, 620},
-		{"fetch", `async () => Response.json((await (await fetch('http://origin/')).json()).results.length)`, "1", 1800},
+		{"fetch", `async () => Response.json((await (await fetch('http://origin/')).json()).results.length)`, "1", 770},
 	}
 	script := "const routes = {};\nexport default (request, env) => routes[request.url](request, env);\n"
 	for _, c := range cases {
