@@ -275,6 +275,15 @@ bench-http: bin/perigee $(if $(findstring caddy,$(BENCH)),,bin/caddy) ## real pr
 	npm install --prefix bin/http --no-audit --no-fund $(WORKERD) $(HTTPAPPS)
 	cd bench && go build -o ../bin/benchmarks/http ./http && PATH="$(REFERENCE_PATH)" ../bin/benchmarks/http $(BENCH)
 
+.PHONY: bench-breadth
+bench-breadth: bin/perigee bin/v8/workerd bin/breadth/node_modules/miniflare bin/breadth/lib ## each kind of store, call and body, compared with Miniflare and native programs (Linux; needs npm, pip and libsqlite3-dev, and runc and tini for V8); ONLY=kv_get,small_go selects rows
+	cd bench && go build -o ../bin/benchmarks/breadth ./breadth && ../bin/benchmarks/breadth -only '$(ONLY)' $(BENCH)
+bin/breadth/node_modules/miniflare:
+	mkdir -p bin/breadth && echo '{}' >bin/breadth/package.json
+	npm install --prefix bin/breadth --no-audit --no-fund $(MINIFLARE) >&2
+bin/breadth/lib:
+	python3 -m pip install --no-compile --target $@ flask==3.1.3 gunicorn==27.0.1 >&2
+
 .PHONY: bench-containers
 bench-containers: bin/perigee bin/caddy ## containers compared with Caddy, and their lifecycle (needs Debian, runc, tini, wrk, npm, pip and micromamba); BENCH="-only express,start" selects
 	cd bench && CGO_ENABLED=0 go build -o ../bin/benchmarks/containers ./containers && ../bin/benchmarks/containers $(BENCH)

@@ -32,6 +32,9 @@ type Binary struct {
 	Path  string
 	Cache string // its XDG_CACHE_HOME, since releases evict each other's compiled engines; "" = the user's
 
+	Admin    string // the address of the node's /metrics; "" = none
+	Settings string // further top-level keys of node.toml, each with its line end
+
 	// A node needs both of these for runtime = "v8".
 	Workerd string // the path of the program
 	Sandbox string // the socket of the service
@@ -61,13 +64,11 @@ func StartNodeWithCode(ctx context.Context, binary Binary, dir, addr, codeDir st
 	if err != nil {
 		return nil, err
 	}
-	if err := n.cli.Init(ctx, "fra", launch.Listeners{Mesh: mesh, HTTP: addr}.Flags()...); err != nil {
+	if err := n.cli.Init(ctx, "fra", launch.Listeners{Mesh: mesh, HTTP: addr, Admin: binary.Admin}.Flags()...); err != nil {
 		return nil, err
 	}
-	if binary.Workerd != "" {
-		if err := n.enableV8(binary); err != nil {
-			return nil, err
-		}
+	if err := n.configure(binary); err != nil {
+		return nil, err
 	}
 	if _, err := os.Stat(codeDir); err == nil {
 		if err := os.CopyFS(filepath.Join(dir, "data", "code"), os.DirFS(codeDir)); err != nil {
@@ -81,20 +82,30 @@ func StartNodeWithCode(ctx context.Context, binary Binary, dir, addr, codeDir st
 	return n, awaitListener(addr)
 }
 
-func (n *Node) enableV8(binary Binary) error {
-	n.cli.Env = append(n.cli.Env, "PERIGEE_WORKERD="+binary.Workerd)
+func (n *Node) configure(binary Binary) error {
+	added := binary.Settings
+	if binary.Workerd != "" {
+		n.cli.Env = append(n.cli.Env, "PERIGEE_WORKERD="+binary.Workerd)
+		added += fmt.Sprintf("containers.socket = %q\n", binary.Sandbox)
+	}
 
 	file := filepath.Join(n.cli.Dir, "node.toml")
 	settings, err := os.ReadFile(file)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(file, fmt.Appendf(nil, "containers.socket = %q\n%s", binary.Sandbox, settings), 0o600)
+	return os.WriteFile(file, append([]byte(added), settings...), 0o600)
 }
 
 // SaveCode replaces codeDir with a copy of the node's compiled code.
 func (n *Node) SaveCode(codeDir string) error {
 	return errors.Join(os.RemoveAll(codeDir), os.CopyFS(codeDir, os.DirFS(filepath.Join(n.cli.Dir, "data", "code"))))
+}
+
+// Run runs a command of perigee against the node.
+func (n *Node) Run(ctx context.Context, args ...string) error {
+	_, err := n.cli.Run(ctx, args...)
+	return err
 }
 
 // Deploy deploys a module at http://NAME.test and waits until it is warm.
