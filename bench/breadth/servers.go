@@ -37,7 +37,8 @@ state.kv = {}
 blob.files = {}
 sql.main.file = "main.db"
 [[on]]
-queue = "jobs"`
+queue = "jobs"
+path = "/job"`
 
 var languages = []language{
 	{"js", "js", "", nil},
