@@ -1,6 +1,7 @@
 package wasip2
 
 import (
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,7 +34,10 @@ func requestHead(c *Call, _ *hostcall.Call) (any, error) {
 	}
 	b := make([]byte, 0, 1024)
 	b = append(b, r.Method+scheme+r.Host+"\n"+requestURI(r)...)
-	header := requestHeader(r)
+	return appendHeaderLines(b, requestHeader(r)), nil
+}
+
+func appendHeaderLines(b []byte, header http.Header) []byte {
 	names := make([]string, 0, len(header))
 	for name := range header {
 		names = append(names, name)
@@ -45,7 +49,7 @@ func requestHead(c *Call, _ *hostcall.Call) (any, error) {
 			b = append(append(b, '\n'), strings.ReplaceAll(value, "\n", " ")...)
 		}
 	}
-	return b, nil
+	return b
 }
 
 // The flags of http.send.

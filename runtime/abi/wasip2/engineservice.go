@@ -5,12 +5,16 @@ import (
 	"cmp"
 	"io"
 	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
 // The bindings of JavaScript call the node's services with http.call and http.reply. Each takes one string, because
@@ -207,6 +211,45 @@ func (c *Call) namedHeaders(h http.Header, names string) map[string]string {
 		}
 	}
 	return found
+}
+
+// exchangeWithService implements http.exchange(head, body), which is Python's http.call and http.reply in one blocking step.
+// The head has a line each for the method, the authority and the target, and then the lines of the headers. The result is a
+// line with the status, one line each for the lowercase name and the value of every header, a zero byte, and the body.
+//
+// It returns null if it has not sent the request, so that the program can learn the reason from wasi:http. The code of a later
+// error is the name of its wasi:http error-code, or "incomplete" if the body has failed.
+func exchangeWithService(c *Call, call *hostcall.Call) (any, error) {
+	method, rest, _ := strings.Cut(call.String(0), "\n")
+	authority, rest, _ := strings.Cut(rest, "\n")
+	target, headers, _ := strings.Cut(rest, "\n")
+	u, err := url.Parse("http://" + authority + target)
+	header := abi.NewFields(nil, c.Limits)
+	isValid := err == nil && u.Host == authority && len(target) <= c.Limits.HeaderBytes && c.addHeaders(&header, headers) == nil
+	if !isValid || !abi.Token(method) {
+		return nil, nil
+	}
+
+	r := &http.Request{Method: method, URL: u, Header: header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
+	c.databaseFiles.BeforeOutput()
+	if c.setBody(r, call.Bytes(1)) != nil {
+		return nil, nil
+	}
+	sent, err := c.config.Outbound.Send(c.ctx, r)
+	if err != nil {
+		return nil, nil
+	}
+
+	resp, body, err := c.readStoreResponse(sent)
+	c.databaseFiles.AfterInput()
+	switch {
+	case resp == nil:
+		return nil, hostcall.Errorf(httpErrorOf(err).Error(), "%v", c.logOutboundError(err))
+	case err != nil:
+		return nil, hostcall.Errorf("incomplete", "%v", err)
+	}
+	head := appendHeaderLines(strconv.AppendInt(nil, int64(resp.StatusCode), 10), resp.Header)
+	return slices.Concat(head, []byte{0}, body), nil
 }
 
 // Bundles that were built before release 0.11 call the following operations instead.

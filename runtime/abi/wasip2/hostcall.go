@@ -47,6 +47,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.call":         startServiceCall,
 	"http.reply":        takeServiceReply,
 	"http.replyText":    takeReplyText,
+	"http.exchange":     exchangeWithService,
 	"http.postText":     postText,
 	"http.takeText":     takeResponseText,
 	"http.getValue":     getValue,

@@ -6,6 +6,7 @@ from unittest import mock
 
 host = sys.modules['_perigee'] = mock.Mock()
 host.wasi.block = lambda result: result
+host.outbound.exchange.return_value = None  # as on a node of 0.10
 
 from perigee import Bucket, ConflictError, Queue, Result, ServiceError  # noqa: E402
 

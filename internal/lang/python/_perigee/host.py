@@ -79,3 +79,4 @@ node_settings: dict[str, Any] = call('start.settings')  # runtime/abi/wasip2/eng
 command: list[str] | None = node_settings.get('command')
 shared = bool(node_settings['shared'])
 single = bool(node_settings.get('single'))
+has_exchange = bool(node_settings.get('call'))  # Nodes of 0.10 lack http.exchange.

@@ -2,6 +2,7 @@
 import contextlib
 import errno
 import gc
+import json
 import socket
 import sys
 import weakref
@@ -10,9 +11,10 @@ from time import monotonic
 from typing import Any
 
 from componentize_py_types import Err
+from wit_world import imports
 from wit_world.imports import outgoing_handler, types
 
-from . import wasi
+from . import host, transport, wasi
 
 METHODS = {name.upper(): getattr(types, 'Method_' + name) for name in 'Get Head Post Put Delete Connect Options Trace Patch'.split()}
 
@@ -155,26 +157,66 @@ class Call:
         self.stream = self.upload = self.future = None
 
     def error(self, code: object) -> OSError:
-        """Converts a wasi:http error code. The message omits the path and the query, which may contain secrets."""
         name = type(code).__name__.removeprefix('ErrorCode_') if code else 'InvalidRequest'
-        detail = getattr(code, 'value', None)
-        words = ''.join(' ' + c.lower() if c.isupper() else c for c in name).strip()
-        message = f'{self.method} {self.origin}: {detail if isinstance(detail, str) else words}'
-        if name.startswith('Tls') and (ssl := sys.modules.get('ssl')):
-            kind: type[OSError] = ssl.SSLCertVerificationError if name == 'TlsCertificateError' else ssl.SSLError
-            return kind(ssl.SSL_ERROR_SSL, message)
-        match name:
-            case 'HttpRequestDenied':
-                return ConnectError(f'{message}: check that outbound in perigee.toml lists "{self.origin}"')
-            case 'ConnectionRefused':
-                return Refused(errno.ECONNREFUSED, message)
-            case 'ConnectionTimeout':
-                return ConnectTimeout(message)
-            case 'DnsError':
-                return UnknownHost(message)
-            case 'ConnectionTerminated':
-                return ConnectionResetError(errno.ECONNRESET, message)
-        return TimeoutError(message) if name.endswith('Timeout') else ConnectError(message) if not self.future else ConnectionError(message)
+        return request_error(name, getattr(code, 'value', None), self.method, self.origin, was_sent=bool(self.future))
+
+
+def request_error(name: str, detail: object, method: str, origin: str, was_sent: bool) -> OSError:
+    """Converts a wasi:http error code. The message omits the path and the query, which may contain secrets."""
+    words = ''.join(' ' + c.lower() if c.isupper() else c for c in name).strip()
+    message = f'{method} {origin}: {detail if isinstance(detail, str) else words}'
+    if name.startswith('Tls') and (ssl := sys.modules.get('ssl')):
+        kind: type[OSError] = ssl.SSLCertVerificationError if name == 'TlsCertificateError' else ssl.SSLError
+        return kind(ssl.SSL_ERROR_SSL, message)
+    match name:
+        case 'HttpRequestDenied':
+            return ConnectError(f'{message}: check that outbound in perigee.toml lists "{origin}"')
+        case 'ConnectionRefused':
+            return Refused(errno.ECONNREFUSED, message)
+        case 'ConnectionTimeout':
+            return ConnectTimeout(message)
+        case 'DnsError':
+            return UnknownHost(message)
+        case 'ConnectionTerminated':
+            return ConnectionResetError(errno.ECONNRESET, message)
+    return TimeoutError(message) if name.endswith('Timeout') else ConnectionError(message) if was_sent else ConnectError(message)
+
+
+EXCHANGE_CALL = transport.frame('http.exchange')
+
+
+def exchange(method: str, service: str, target: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], bytes] | None:
+    """Calls a service of the node with one host operation, and returns the status, the headers by lower-case name, and the body.
+
+    The result is None if nothing was sent, because the request needs a Call, or because only a Call can explain its failure.
+    """
+    lines = [method, service, target]
+    for name, value in headers.items():
+        lines.append(name + ':' + value.strip(' \t'))
+    head = '\n'.join(lines)
+    is_plain = head.isascii() and head.count('\n') < len(lines)
+    if not host.has_exchange or not is_plain or len(body) > wasi.CHUNK:
+        return None
+
+    pack = host.HEADER.pack
+    reply = imports.host.exchange(b''.join((
+        EXCHANGE_CALL, pack(len(head) << host.TAG_BITS | host.STRING), head.encode(), pack(len(body) << host.TAG_BITS | host.BYTES), body)))
+    tag = reply[0] % (1 << host.TAG_BITS)
+    if tag == host.NULL:
+        return None
+    if tag == host.ERROR:
+        raise exchange_error(method, f'http://{service}', **json.loads(reply[host.HEADER.size:]))
+
+    end = reply.index(0, host.HEADER.size)
+    lines = reply[host.HEADER.size:end].decode('latin-1').split('\n')
+    return int(lines[0]), dict(zip(lines[1::2], lines[2::2])), reply[end + 1:]
+
+
+def exchange_error(method: str, origin: str, code: str, message: str) -> OSError:
+    if code == 'incomplete':
+        return ConnectionResetError(f'incomplete body: {message}')
+    name = code.title().replace('-', '')
+    return request_error(name, message if name == 'InternalError' else None, method, origin, was_sent=True)
 
 
 @contextlib.contextmanager

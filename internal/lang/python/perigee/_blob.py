@@ -7,7 +7,7 @@ from urllib.parse import quote, unquote, urlencode
 
 from _perigee import outbound, wasi
 
-from ._service import ConflictError, ServiceError
+from ._service import ServiceError, refusal, request
 
 Data = str | bytes | bytearray | memoryview | IO[bytes] | Iterable[bytes]
 
@@ -78,10 +78,13 @@ class BlobStore:
 
     def head(self, key: str) -> Blob | None:
         """Returns None for a missing key."""
-        if (download := self._read('HEAD', key, {})) is None:
-            return None
-        download.close()
-        return download.blob
+        try:
+            headers, _ = request('HEAD', self._host, '/?' + urlencode({'key': key}), {})
+        except ServiceError as e:
+            if e.status == 404:
+                return None
+            raise
+        return describe(json.loads(unquote(headers['perigee-blob'])))
 
     def get(self, key: str, *, offset: int = 0, length: int | None = None, if_match: str | None = None) -> Download | None:
         """Returns None for a missing key. A negative offset counts from the end."""
@@ -90,7 +93,12 @@ class BlobStore:
         headers = options(if_match=if_match)
         if offset or length:
             headers['range'] = f'bytes={offset:d}' if offset < 0 else f'bytes={offset:d}-{offset + length - 1 if length else ""}'
-        return self._read('GET', key, headers)
+        try:
+            return Download(send('GET', self._host, {'key': key}, headers))
+        except ServiceError as e:
+            if e.status == 404:
+                return None
+            raise
 
     def put(self, key: str, data: Data, *, size: int | None = None, content_type: str | None = None, headers: Mapping[str, str] | None = None,
             metadata: Mapping[str, str] | None = None, checksums: Mapping[str, str] | None = None, if_match: str | None = None, if_absent: bool = False) -> Blob:
@@ -133,14 +141,6 @@ class BlobStore:
                  'contentType': content_type, 'filename': filename}
         signed = exchange('POST', self._host, {name: value for name, value in query.items() if value is not None}, {})
         return SignedURL(signed['url'], signed['path'], signed['expires'] / 1000)
-
-    def _read(self, method: str, key: str, headers: dict[str, str]) -> Download | None:
-        try:
-            return Download(send(method, self._host, {'key': key}, headers))
-        except ServiceError as e:
-            if e.status == 404:
-                return None
-            raise
 
 
 class Upload:
@@ -213,8 +213,7 @@ def send(method: str, host: str, query: Mapping[str, object], headers: dict[str,
             raise ValueError(f'the data does not have the size of {size} bytes, so nothing was written')
         wasi.block(call.response())
         if call.status >= 300:
-            message = call.body.readall().decode(errors='replace').strip() or unquote(header(call, 'perigee-blob-error-text'))
-            raise (ConflictError if call.status == 412 else ServiceError)(call.status, message)
+            raise refusal(call.status, {name.lower(): value for name, value in call.headers}, call.body.readall())
     except BaseException:
         call.close()
         raise
@@ -223,6 +222,9 @@ def send(method: str, host: str, query: Mapping[str, object], headers: dict[str,
 
 def exchange(method: str, host: str, query: Mapping[str, object], headers: dict[str, str], data: Data = b'', size: int | None = None) -> Any:
     """Returns the JSON value of a successful response, or None if it has no body."""
+    if size is None and isinstance(data, (str, bytes)):
+        return json.loads(request(method, host, '/?' + urlencode(query), headers, data.encode() if isinstance(data, str) else data)[1] or b'null')
+
     call = send(method, host, query, headers, data, size)
     try:
         return json.loads(call.body.readall() or b'null')

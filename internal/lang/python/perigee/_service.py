@@ -1,6 +1,7 @@
-"""Requests to the HTTP APIs of buckets and queues."""
+"""Requests to the HTTP APIs of buckets, blob stores and queues."""
 import json
 import math
+from urllib.parse import unquote
 
 from _perigee import outbound, wasi
 
@@ -19,6 +20,13 @@ class ConflictError(ServiceError):
 
 def request(method: str, host: str, target: str, headers: dict[str, str], body: bytes = b'') -> tuple[dict[str, str], bytes]:
     """Returns the headers and the body of a successful response."""
+    status, fields, content = outbound.exchange(method, host, target, headers, body) or stream(method, host, target, headers, body)
+    if status >= 300:
+        raise refusal(status, fields, content)
+    return fields, content
+
+
+def stream(method: str, host: str, target: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str], bytes]:
     call = outbound.Call(method, False, host, target, [*headers.items(), ('content-length', str(len(body)))])
     try:
         wasi.block(call.write(body))
@@ -26,9 +34,13 @@ def request(method: str, host: str, target: str, headers: dict[str, str], body: 
         content = b''.join(iter(lambda: wasi.block(call.body.next_chunk()), b''))
     finally:
         call.close()
-    if call.status >= 300:
-        raise (ConflictError if call.status == 412 else ServiceError)(call.status, content.decode(errors='replace').strip())
-    return {name.lower(): value for name, value in call.headers}, content
+    return call.status, {name.lower(): value for name, value in call.headers}, content
+
+
+def refusal(status: int, headers: dict[str, str], body: bytes) -> ServiceError:
+    """A blob store's response to HEAD has its reason in a header."""
+    message = body.decode(errors='replace').strip() or unquote(headers.get('perigee-blob-error-text', ''))
+    return (ConflictError if status == 412 else ServiceError)(status, message)
 
 
 def encode(value: object) -> tuple[str, bytes]:
