@@ -127,3 +127,45 @@ func TestForwardedUploadEndsLikeOneThatTheProgramCopies(t *testing.T) {
 		t.Errorf("forwarding saves too little fuel: %v", fuel)
 	}
 }
+
+// A body that a program passes on takes the same few turns of its event loop, and the same memory, however long it is.
+func TestPassedOnBodiesCostLittleFuelAndMemory(t *testing.T) {
+	t.Parallel()
+	spec := javaScriptSpec(t, `export default (request) =>
+		fetch('http://origin' + new URL(request.url).pathname, { method: request.method, body: request.body });`, source.Options{})
+	const size = 128 << 20
+	data := func() io.Reader { return io.LimitReader(rand.NewChaCha8([32]byte{}), size) }
+	sumOf := func(r io.Reader) string {
+		hash := sha256.New()
+		_, err := io.Copy(hash, r)
+		return fmt.Sprintf("%x %v", hash.Sum(nil), err)
+	}
+	spec.Outbound = roundTripperFunc(func(r *http.Request) (*http.Response, error) {
+		body := data()
+		switch r.URL.Path {
+		case "/upload":
+			body = strings.NewReader(sumOf(r.Body))
+		case "/broken":
+			body = io.MultiReader(io.LimitReader(body, 1<<20), iotest.ErrReader(errors.New("cut off")))
+		}
+		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, ContentLength: -1, Body: io.NopCloser(body)}, nil
+	})
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t), MemoryBudget: size})
+	if err := r.Load(t.Context(), "js", spec); err != nil {
+		t.Fatal(err)
+	}
+
+	want := sumOf(data())
+	w, usage, err := invoke(t, r, "js", httptest.NewRequest(http.MethodPost, "/upload", data()))
+	if err != nil || w.Body.String() != want || usage.Fuel > size/2 {
+		t.Errorf("upload: got %.200q and %v for %d fuel, want %q", w.Body, err, usage.Fuel, want)
+	}
+	w, usage, err = invoke(t, r, "js", get("/download"))
+	if got := sumOf(w.Body); err != nil || got != want || usage.Fuel > size/2 {
+		t.Errorf("download: got %q and %v for %d fuel, want %q", got, err, usage.Fuel, want)
+	}
+	w, _, err = invoke(t, r, "js", get("/broken"))
+	if err == nil || !strings.Contains(err.Error(), "cut off") || w.Body.Len() != 1<<20 {
+		t.Errorf("broken download: got %d bytes and %v", w.Body.Len(), err)
+	}
+}

@@ -24,6 +24,8 @@ type jsFetch struct {
 	body          *asyncBodyReader // the response body; nil until the response has arrived
 	reservedBytes int64            // memory for decoding the response
 	service       *serviceCall     // nil unless http.call has started the request
+	forwardEnded  bool             // http.forward has nothing more to move
+	forwardErr    error            // the error with which the upload refused a forwarded chunk
 }
 
 func (c *Call) fetchByHandle(call *hostcall.Call) *jsFetch {
@@ -51,6 +53,7 @@ func startFetch(c *Call, call *hostcall.Call) (any, error) {
 	}
 	if !call.Has(3) {
 		f.upload.attachToRequest(r)
+		f.upload.sending = true
 	} else if err := c.setBody(r, call.Bytes(3)); err != nil {
 		return nil, err
 	}
@@ -121,31 +124,48 @@ func (f *jsFetch) write(c *Call, b []byte) (more bool, err error) {
 	return err == nil, err
 }
 
-// forwardRequestBody implements http.forward(handle). It moves a chunk of the client's body to an upload without entering the
-// guest's memory, and announces the event after which the next can follow. It returns false once either side has ended or
-// failed, which http.read and http.write then report.
+// forwardRequestBody implements http.forward(handle). It announces an event that moves the client's body to an upload while the
+// program waits, without entering the guest's memory. It returns false once either side has ended or failed, which http.read
+// and http.write then report.
 func forwardRequestBody(c *Call, call *hostcall.Call) (any, error) {
 	f, _ := c.fetchByTextHandle(call)
+	if f.forwardEnded {
+		return false, f.forwardErr
+	}
+
 	body := c.requestBody()
-	ready := func() pollEvent {
+	movable := hostEventOf(func() pollEvent {
 		if e := f.upload.ready(); !e.isReady() {
 			return e
 		}
 		return body.ready()
-	}
+	})
+	call.Announce(func() <-chan struct{} {
+		if f.forwardEnded {
+			return nil
+		}
+		if wake := movable(); wake != nil {
+			return wake
+		}
 
-	if ready().isReady() {
-		chunk, err := body.read(c, maxChunkBytes)
-		if err != nil {
-			return false, nil
+		f.forwardChunk(c, body)
+		if f.forwardEnded {
+			return nil
 		}
-		c.Pay(len(chunk))
-		if more, err := f.write(c, chunk); !more {
-			return false, err
-		}
-	}
-	call.Announce(hostEventOf(ready))
+		return movable()
+	})
 	return true, nil
+}
+
+func (f *jsFetch) forwardChunk(c *Call, body *asyncBodyReader) {
+	chunk, err := body.read(c, maxChunkBytes)
+	more := err == nil
+	if more {
+		c.Pay(len(chunk))
+		more, f.forwardErr = f.write(c, chunk)
+		body.recycle(chunk)
+	}
+	f.forwardEnded = !more
 }
 
 // fetchResponseReady implements the event http.answered(handle).

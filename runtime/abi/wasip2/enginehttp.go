@@ -181,7 +181,7 @@ func (c *Call) awaitRead(e pollEvent, deadline time.Time) {
 
 // bodyReadable implements the event http.readable(handle).
 func bodyReadable(c *Call, call *hostcall.Call) (any, error) {
-	return hostEventOf(c.incomingBodyReader(call).ready), nil
+	return c.relayUntilEnd(c.incomingBodyReader(call)), nil
 }
 
 func hostEventOf(p pollable) hostcall.Event {
@@ -197,6 +197,7 @@ func hostEventOf(p pollable) hostcall.Event {
 // has to wait. With relay, the chunk goes to the client without entering the guest's memory, and the result is false.
 func readBody(c *Call, call *hostcall.Call) (any, error) {
 	s := c.incomingBodyReader(call)
+	s.relays = call.Bool(1)
 	if !s.ready().isReady() {
 		return false, nil
 	}
@@ -206,7 +207,7 @@ func readBody(c *Call, call *hostcall.Call) (any, error) {
 		return nil, nil
 	case err != nil:
 		return nil, hostcall.NetworkError(err)
-	case !call.Bool(1):
+	case !s.relays:
 		return b, nil
 	case c.responseBody.isComplete() || c.Answer.Left():
 		return nil, nil

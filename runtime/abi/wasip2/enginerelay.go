@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
 )
 
 // A program that returns a fetched response waits for each chunk, and waiting normally flushes. A gateway takes a flushed body for
@@ -32,8 +34,31 @@ func looksLikeFile(resp *http.Response) bool {
 func (c *Call) relayChunk(s *asyncBodyReader, chunk []byte) {
 	c.Pay(len(chunk))
 	c.writeResponse(chunk)
+	s.recycle(chunk)
 	if s.flushDelay > 0 {
 		c.jsClientExchange.flushAt = time.Now().Add(s.flushDelay)
+	}
+}
+
+// relayUntilEnd returns the event of a program that waits to relay the next chunk. The event relays the chunks itself, because a
+// turn of the program's event loop costs more than a chunk. It occurs when http.read has something else to report.
+func (c *Call) relayUntilEnd(s *asyncBodyReader) hostcall.Event {
+	readable := hostEventOf(s.ready)
+	return func() <-chan struct{} {
+		if wake := readable(); wake != nil {
+			return wake
+		}
+		if !s.relays || len(s.buf) == 0 || c.responseBody.isComplete() || c.Answer.Left() {
+			return nil
+		}
+
+		chunk, err := s.read(c, maxChunkBytes)
+		if err != nil {
+			s.buf, s.err = nil, err
+			return nil
+		}
+		c.relayChunk(s, chunk)
+		return readable()
 	}
 }
 

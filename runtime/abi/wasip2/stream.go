@@ -202,6 +202,8 @@ type asyncBodyReader struct {
 	buf          []byte            // data that the guest has not consumed yet
 	err          error             // returned once buf is drained
 	flushDelay   time.Duration     // see enginerelay.go
+	relays       bool              // see enginerelay.go
+	spare        []byte            // see recycle
 	readGrace    time.Duration     // what is left of maxReadGrace
 	nextReadSize int               // buffer size for the next read
 	readDone     chan struct{}     // closed once the background read has set buf and err; nil if idle
@@ -258,7 +260,8 @@ func (s *asyncBodyReader) fill() pollEvent {
 	if len(s.buf) > 0 || s.err != nil {
 		return pollEvent{}
 	}
-	b, pending := make([]byte, s.nextReadSize), make(chan struct{})
+	b, pending := slices.Grow(s.spare, s.nextReadSize)[:s.nextReadSize], make(chan struct{})
+	s.spare = nil
 	s.nextReadSize = min(2*s.nextReadSize, maxChunkBytes)
 	s.readDone = pending
 	go func() {
@@ -272,6 +275,9 @@ func (s *asyncBodyReader) fill() pollEvent {
 	}()
 	return pollEvent{done: pending}
 }
+
+// recycle lets the next background read overwrite a chunk that nothing refers to any more.
+func (s *asyncBodyReader) recycle(chunk []byte) { s.spare = chunk[:0] }
 
 // readInProgress reports whether a background read has not finished yet.
 func (s *asyncBodyReader) readInProgress() bool {
