@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -167,5 +168,46 @@ func TestPassedOnBodiesCostLittleFuelAndMemory(t *testing.T) {
 	w, _, err = invoke(t, r, "js", get("/broken"))
 	if err == nil || !strings.Contains(err.Error(), "cut off") || w.Body.Len() != 1<<20 {
 		t.Errorf("broken download: got %d bytes and %v", w.Body.Len(), err)
+	}
+}
+
+func TestCollectedBodyArrivesWholeInLargeChunks(t *testing.T) {
+	t.Parallel()
+	spec := javaScriptSpec(t, `export default async (request) => {
+		const message = request.method === 'POST' ? request : await fetch('http://origin/?' + request.url.split('?')[1]);
+		if (request.url.includes('/stream')) return new Response('' + (await message.body.getReader().read()).value.length);
+		return new Response(new Uint8Array(await crypto.subtle.digest('SHA-256', await message.arrayBuffer())).toHex());
+	}`, source.Options{})
+	data := make([]byte, 3<<20+1)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
+	spec.Outbound = roundTripperFunc(func(r *http.Request) (*http.Response, error) {
+		length, _ := strconv.ParseInt(r.URL.RawQuery, 10, 64)
+		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, ContentLength: length, Body: io.NopCloser(bytes.NewReader(data))}, nil
+	})
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	if err := r.Load(t.Context(), "js", spec); err != nil {
+		t.Fatal(err)
+	}
+
+	fuel := map[string]uint64{}
+	for name, request := range map[string]*http.Request{
+		"request":          httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(data)),
+		"declared length":  get(fmt.Sprint("/?", len(data))),
+		"unknown length":   get("/?-1"),
+		"too small length": get("/?100"),
+	} {
+		w, usage, err := invoke(t, r, "js", request)
+		if want := fmt.Sprintf("%x", sha256.Sum256(data)); err != nil || w.Body.String() != want {
+			t.Errorf("%s: got %q and %v, want %q", name, w.Body, err, want)
+		}
+		fuel[name] = usage.Fuel
+	}
+	if max(fuel["request"], fuel["declared length"]) > fuel["unknown length"]*3/4 {
+		t.Errorf("large chunks save too little fuel: %v", fuel)
+	}
+
+	// A program that streams may abandon the body, so it keeps getting small chunks.
+	if w, _, err := invoke(t, r, "js", get(fmt.Sprint("/stream?", len(data)))); err != nil || w.Body.String() != "4096" {
+		t.Errorf("the first chunk of a stream has %s bytes: %v", w.Body, err)
 	}
 }

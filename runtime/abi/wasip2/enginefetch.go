@@ -232,6 +232,7 @@ func (f *jsFetch) openResponse(c *Call) (*responseHead, error) {
 		c.Pay(n * fuelPerByte * bytesPerFuel)
 		return c.config.Outbound.Count(n)
 	})
+	f.body.unreadBytes = head.Length
 	f.body.flushDelay = relayFlushDelay(f.host, resp)
 	head.Headers = c.headerList(header)
 	return head, nil

@@ -132,6 +132,7 @@ func (c *Call) incomingBodyReader(call *hostcall.Call) *asyncBodyReader {
 func (c *Call) requestBody() *asyncBodyReader {
 	if c.jsClientExchange.requestBody == nil {
 		c.jsClientExchange.requestBody = c.newClientReader()
+		c.jsClientExchange.requestBody.unreadBytes = c.Request.ContentLength
 	}
 	return c.jsClientExchange.requestBody
 }
@@ -193,15 +194,17 @@ func hostEventOf(p pollable) hostcall.Event {
 	}
 }
 
-// readBody implements http.read(handle, relay). It returns the next chunk, null at the end, or false if the program
+// readBody implements http.read(handle, relay, toEnd). It returns the next chunk, null at the end, or false if the program
 // has to wait. With relay, the chunk goes to the client without entering the guest's memory, and the result is false.
+// With toEnd, the program collects the whole body, and accepts larger chunks.
 func readBody(c *Call, call *hostcall.Call) (any, error) {
 	s := c.incomingBodyReader(call)
 	s.relays = call.Bool(1)
+	s.readsToEnd = call.Bool(2)
 	if !s.ready().isReady() {
 		return false, nil
 	}
-	b, err := s.read(c, maxChunkBytes)
+	b, err := s.read(c, maxBulkBytes)
 	switch {
 	case err == io.EOF:
 		return nil, nil

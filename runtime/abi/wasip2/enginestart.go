@@ -130,7 +130,7 @@ func startSettings(c *Call, _ *hostcall.Call) (any, error) {
 		Server  bool     `json:"server,omitempty"`
 		Peek    bool     `json:"peek"`    // the node has http.hasHeader and http.headerFields
 		Text    bool     `json:"text"`    // the node has http.headerText, http.getValue, http.takeValue and start.utf8Headers
-		Call    bool     `json:"call"`    // the node has http.call, http.reply, http.replyText, http.header, http.firstMessage and http.lastMessage
+		Call    bool     `json:"call"`    // the node has http.call, http.reply, http.replyText, http.exchange, http.header, http.firstMessage and http.lastMessage
 		Forward bool     `json:"forward"` // the node has http.forward
 		Bytes   bool     `json:"bytes"`   // the node has bytes.index, bytes.compare, bytes.toText and bytes.fromText
 

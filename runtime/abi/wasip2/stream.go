@@ -44,6 +44,9 @@ var streamFunctions = []hostFunction{
 // maxChunkBytes is the maximum number of bytes in one transfer.
 const maxChunkBytes = 64 << 10
 
+// maxBulkBytes replaces maxChunkBytes for a JavaScript program that collects a body. Each chunk takes a turn of its event loop.
+const maxBulkBytes = 512 << 10
+
 // inputStream is the input-stream resource of wasi:io.
 type inputStream interface {
 	ready() pollEvent // ready when data or EOF is available
@@ -203,6 +206,8 @@ type asyncBodyReader struct {
 	err          error             // returned once buf is drained
 	flushDelay   time.Duration     // see enginerelay.go
 	relays       bool              // see enginerelay.go
+	readsToEnd   bool              // the guest collects the whole body, so it gains from chunks of up to maxBulkBytes
+	unreadBytes  int64             // what in has left of a declared length; not positive if there is none
 	spare        []byte            // see recycle
 	readGrace    time.Duration     // what is left of maxReadGrace
 	nextReadSize int               // buffer size for the next read
@@ -260,9 +265,15 @@ func (s *asyncBodyReader) fill() pollEvent {
 	if len(s.buf) > 0 || s.err != nil {
 		return pollEvent{}
 	}
-	b, pending := slices.Grow(s.spare, s.nextReadSize)[:s.nextReadSize], make(chan struct{})
+	size := s.nextReadSize
+	if s.readsToEnd && s.unreadBytes > 0 {
+		size = int(min(s.unreadBytes, maxBulkBytes))
+	} else {
+		s.nextReadSize = min(2*size, maxChunkBytes)
+	}
+
+	b, pending := slices.Grow(s.spare, size)[:size], make(chan struct{})
 	s.spare = nil
-	s.nextReadSize = min(2*s.nextReadSize, maxChunkBytes)
 	s.readDone = pending
 	go func() {
 		defer close(pending)
@@ -272,6 +283,7 @@ func (s *asyncBodyReader) fill() pollEvent {
 			n, err = s.in.Read(b)
 		}
 		s.buf, s.err = b[:n], err
+		s.unreadBytes -= int64(n)
 	}()
 	return pollEvent{done: pending}
 }

@@ -329,14 +329,14 @@ export abstract class Exchange implements Source {
   }
 
   /** With relay, the host sends the chunks that are not yet buffered straight to the client. */
-  async read(relay = false): Promise<Bytes | null> {
+  async read(toEnd = false, relay = false): Promise<Bytes | null> {
     this.enter('reading');
     if (this.buffering && this.buffered.length === 0) await this.buffering;
     if (this.signal?.aborted) throw this.signal.reason;
 
     let chunk: Bytes | null | false | undefined = this.buffered.shift();
     if (chunk) this.countBuffered(-chunk.length);
-    else while ((chunk = this.poll(relay)) === false) await this.wait('http.readable'); // cheaper than receive
+    else while ((chunk = this.poll(relay, toEnd)) === false) await this.wait('http.readable'); // cheaper than receive
     this.enter('paused');
     return chunk;
   }
@@ -435,13 +435,13 @@ export abstract class Exchange implements Source {
 
   private async receive(): Promise<Bytes | null> {
     let chunk: Bytes | null | false;
-    while ((chunk = this.poll(false)) === false) await this.wait('http.readable');
+    while ((chunk = this.poll(false, false)) === false) await this.wait('http.readable');
     return chunk;
   }
 
   /** Returns the next chunk, null at the end, or false if none has arrived. */
-  private poll(relay: boolean): Bytes | null | false {
-    const chunk = this.closed ? null : this.call(host<Bytes | null | false>, 'http.read', this.handle, relay);
+  private poll(relay: boolean, toEnd: boolean): Bytes | null | false {
+    const chunk = this.closed ? null : this.call(host<Bytes | null | false>, 'http.read', this.handle, relay, toEnd);
     if (chunk !== null) return chunk;
     this.cancel();
     if (this.failure) throw this.failure.reason;

@@ -46,10 +46,10 @@ class RequestBody implements Source {
     return this.request === instance.requests && nodeSettings?.forward === true;
   }
 
-  async read(): Promise<Bytes | null> {
+  async read(toEnd = false): Promise<Bytes | null> {
     try {
       while (this.request === instance.requests) {
-        const chunk = host<Bytes | null | false>('http.read', client);
+        const chunk = host<Bytes | null | false>('http.read', client, false, toEnd);
         if (chunk !== false) return chunk;
         await new Promise<void>((resolve) => whenReady(resolve, 'http.readable', client));
       }
@@ -132,7 +132,7 @@ async function respondInChunks(status: number, given: HeaderList | undefined, so
 
 async function copyToClient(source: Source): Promise<void> {
   for (;;) {
-    const chunk = await (source instanceof Exchange ? source.read(true) : source.read());
+    const chunk = await (source instanceof Exchange ? source.read(false, true) : source.read());
     if (!chunk) return;
     for (let at = 0; at < chunk.length; at += chunkSize) {
       const more = host<boolean>('http.write', client, chunk.length > chunkSize ? chunk.subarray(at, at + chunkSize) : chunk);

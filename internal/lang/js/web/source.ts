@@ -13,8 +13,8 @@ export interface Source {
   readonly givesChunks?: boolean;
   /** Whether it is the body of the current request, and the node has http.forward. */
   readonly hostCanForward?: boolean;
-  /** Returns the next chunk, or null at the end. Calls must not overlap. */
-  read(): Promise<Bytes | null>;
+  /** Returns the next chunk, or null at the end. Calls must not overlap. With toEnd, the caller collects all chunks, so they may be large. */
+  read(toEnd?: boolean): Promise<Bytes | null>;
   cancel(reason?: unknown): void;
   /** Is a cheaper way to read a short content as text. With null, read has to be used instead. */
   text?(): string | null | Promise<string | null>;
@@ -135,7 +135,7 @@ export async function readAll(payload: Payload): Promise<Bytes> {
   const source = toSource(payload);
   const chunks: Bytes[] = [];
   let size = 0;
-  for (let chunk; (chunk = await unfollowed(source.read())); ) {
+  for (let chunk; (chunk = await unfollowed(source.read(true))); ) {
     chunks.push(chunk);
     size += chunk.length;
     const length = size > largeBody ? source.length : undefined;
@@ -157,7 +157,7 @@ function join(source: Source, chunks: Bytes[], size: number, capacity: number): 
 
 /** Continues to fill a buffer that has size bytes already. The result is complete even if the declared length was wrong. */
 async function readRest(source: Source, all: Bytes, size: number): Promise<Bytes> {
-  for (let chunk = await source.read(); chunk; chunk = await source.read()) {
+  for (let chunk = await source.read(true); chunk; chunk = await source.read(true)) {
     if (size + chunk.length > all.length) all = new Uint8Array(all.buffer.transfer(2 * size + chunk.length));
     all.set(chunk, size);
     size += chunk.length;
