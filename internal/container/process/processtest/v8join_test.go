@@ -2,6 +2,7 @@ package processtest
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -66,5 +67,26 @@ func TestHandshakeRunsOnV8AndItsSocketEndsAtTheObject(t *testing.T) {
 	for range 8 {
 		_ = joined.Write(ctx, websocket.MessageText, []byte(large))
 		expect(joined, large)
+	}
+}
+
+func TestUploadFromV8ReachesAnObjectWholeAndInOrder(t *testing.T) {
+	needWorkerd(t)
+	c := cluster{Cluster: clustertest.Start(t, devcluster.Config{Regions: []perigee.Region{"fra"}}), t: t, project: "testdata/rooms"}
+	c.deployWorker("chat", onV8, `objects.Room.bindings = ["ROOM"]`)
+
+	var numbers strings.Builder
+	for i := range 100_000 {
+		fmt.Fprintf(&numbers, "%9d ", i)
+	}
+	long, short := numbers.String(), numbers.String()[:100_000]
+
+	for path, body := range map[string]string{"forwarded": long, "reused": short} {
+		if got := c.request("fra-1", http.MethodPost, "chat/"+path, body); got.body != body {
+			t.Errorf("%s: got status %d and %d bytes: %.200q", path, got.status, len(got.body), got.body)
+		}
+	}
+	if got := c.request("fra-1", http.MethodPost, "chat/broken", short); !strings.Contains(got.body, "cut off") {
+		t.Errorf("a failed upload gave status %d and %.200q", got.status, got.body)
 	}
 }

@@ -1,4 +1,5 @@
 // Stands for the caller's side of platform/object-fetch.ts.
+import { Buffer } from 'node:buffer';
 import { IncomingBody, sendBody, type RequestHead, type ResponseHead } from '../platform/object-body.ts';
 import { remoteError } from '../platform/remote-error.ts';
 import type { Message, Target } from '../runtime/channel.ts';
@@ -9,6 +10,9 @@ import { detach, type ObjectSocket } from './handover.ts';
 import { Response, toBody } from './messages.ts';
 
 declare const WebSocketPair: new () => Record<0 | 1, ObjectSocket>;
+
+/** The bytes of an upload that may wait for the next frame. */
+const batchSize = 64 << 10;
 
 export function fetchObject(target: Target, request: Request): Promise<Response> {
   return new Promise((resolve, reject) => {
@@ -57,8 +61,44 @@ export function fetchObject(target: Target, request: Request): Promise<Response>
     const head: RequestHead = [method, url, [...request.headers], upload && -1, Reflect.get(request, 'cf')];
     const channel = openChannel(target, JSON.stringify(head), { message, close }, true);
     signal?.addEventListener('abort', abort);
-    if (upload) void sendBody(channel, upload, false);
+    if (upload) void sendBody(batching(channel), upload, false);
   });
+}
+
+/** workerd reads a body in pieces of 4 KiB, and each frame costs a request. So the pieces that arrive during one frame share the next. */
+function batching(channel: Channel): Pick<Channel, 'open' | 'send' | 'writable'> {
+  const pieces: Uint8Array[] = [];
+  let size = 0;
+  let sending: Promise<void> | undefined;
+
+  const flush = (): void => {
+    if (size > 0) channel.send(Buffer.concat(pieces.splice(0)));
+    size = 0;
+  };
+  const drain = async (): Promise<void> => {
+    while (size > 0) {
+      flush();
+      await channel.writable();
+    }
+    sending = undefined;
+  };
+
+  return {
+    get open() {
+      return channel.open;
+    },
+    send(data, last) {
+      if (!(data instanceof Uint8Array) || data.length === 0) { // the end of the body, or its failure
+        flush();
+        return channel.send(data, last);
+      }
+      pieces.push(new Uint8Array(data)); // the program may reuse its buffer
+      size += data.length;
+      sending ??= drain();
+      return size < batchSize;
+    },
+    writable: async () => sending,
+  };
 }
 
 /** Returns one end of a pair, whose other end is joined to the channel. */

@@ -10,6 +10,8 @@ interface Env {
 
 export class Room extends DurableObject {
   fetch(request: Request): Response {
+    if (request.method === 'POST') return new Response(request.body);
+
     const { 0: client, 1: server } = new WebSocketPair();
     this.ctx.acceptWebSocket(server);
     server.send(multiline);
@@ -35,9 +37,30 @@ function relay(upstream: Socket): Response {
   return new Response(null, { status: 101, webSocket: client } as ResponseInit);
 }
 
+/** Returns what the object echoes: the client's body, the same from one reused buffer, or the failure of a stream. */
+async function upload(request: Request, env: Env): Promise<Response> {
+  let body = request.body;
+  if (!request.url.endsWith('/forwarded')) {
+    const bytes = new Uint8Array(await request.arrayBuffer());
+    const piece = new Uint8Array(1000);
+    let at = 0;
+    const pull = async (controller: ReadableStreamDefaultController): Promise<void> => {
+      await new Promise((resolve) => setTimeout(resolve));
+      if (at === bytes.length) return request.url.endsWith('/broken') ? controller.error(new Error('cut off')) : controller.close();
+      piece.set(bytes.subarray(at, (at += piece.length)));
+      controller.enqueue(piece);
+    };
+    body = new ReadableStream({ pull }, { highWaterMark: 0 });
+  }
+
+  const echo = env.ROOM.getByName('echo').fetch(new Request(request.url, { method: 'POST', body }));
+  return new Response(await echo.then((response) => response.text()).catch(String));
+}
+
 export default {
   async fetch(request: Request, env: Env): Promise<Response> {
     if (request.url.endsWith('/crash')) for (const all = []; ; ) all.push(new Array(1 << 20).fill(0.5));
+    if (request.method === 'POST') return upload(request, env);
     if (!request.headers.has('upgrade')) return new Response('ok');
 
     const response = await env.ROOM.getByName(engine.name).fetch(request);
