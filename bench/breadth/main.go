@@ -43,7 +43,7 @@ const (
 type result struct {
 	name, peer        string
 	ratio, ms, peerMS float64
-	fuel              float64 // 0 on V8
+	fuel              float64 // 0 if it is unknown
 }
 
 func main() {
@@ -82,7 +82,7 @@ func run(ctx context.Context) (results []result, err error) {
 	var failures []error
 	for _, r := range allRows() {
 		pairs, err := f.pairsFor(ctx, r)
-		if err != nil {
+		if err := cmp.Or(ctx.Err(), err); err != nil {
 			return results, errors.Join(append(failures, err)...)
 		}
 
@@ -186,25 +186,29 @@ func (s *server) takeTurn(ctx context.Context, r row) (float64, error) {
 
 var fuelMetric = regexp.MustCompile(`(?m)^perigee_usage_fuel_total (\S+)$`)
 
-// fuelPerCall includes the fuel of the functions and objects that the program calls.
+// fuelPerCall includes the fuel of a function that the program calls. The node counts an object's fuel at intervals, so
+// the rows with objects have no figure, and the others take the lesser of two requests.
 func (s *server) fuelPerCall(ctx context.Context, r row) (float64, error) {
-	if s.name == "v8" {
+	callsObject := strings.HasPrefix(r.name, "object_") || r.sends == socketHandshake
+	if s.name == "v8" || callsObject {
 		return 0, nil
 	}
 
-	before, err := s.node.fuelSoFar(ctx)
-	if err == nil {
-		err = s.ask(ctx, r)
+	var totals [3]float64
+	for i := range totals {
+		err := s.ask(ctx, r)
+		if err == nil {
+			totals[i], err = s.node.fuelSoFar(ctx)
+		}
+		if err != nil {
+			return 0, err
+		}
 	}
-	if err != nil {
-		return 0, err
-	}
-	after, err := s.node.fuelSoFar(ctx)
-	return (after - before) / float64(r.calls), err
+	return min(totals[1]-totals[0], totals[2]-totals[1]) / float64(r.calls), nil
 }
 
 func (n *node) fuelSoFar(ctx context.Context) (float64, error) {
-	time.Sleep(5 * settleTime) // A request is counted after its response.
+	time.Sleep(2 * settleTime) // A request is counted after its response.
 	metrics, err := serve.AwaitBody(ctx, n.admin, n.admin, "/metrics")
 	if err != nil {
 		return 0, err

@@ -4,7 +4,6 @@ import { DurableObject } from 'cloudflare:workers';
 const create = 'CREATE TABLE IF NOT EXISTS users (id INTEGER PRIMARY KEY, name TEXT, email TEXT, score REAL)';
 const insert = 'INSERT OR REPLACE INTO users VALUES (?, ?, ?, random() / 1e9)';
 const select = 'SELECT * FROM users LIMIT ?';
-const user = (id) => [id, `Name ${id}`, `user${id}@example.com`];
 
 export class Room extends DurableObject {
   async fetch(request) {
@@ -37,7 +36,7 @@ export class Room extends DurableObject {
   insert(size) {
     const { sql } = this.ctx.storage;
     sql.exec(create);
-    for (let id = 0; id < size; id++) sql.exec(insert, ...user(id));
+    for (let id = 0; id < size; id++) sql.exec(insert, id, `Name ${id}`, `user${id}@example.com`);
     return size;
   }
 
@@ -57,8 +56,8 @@ const calls = {
   sql_create: ({ env }) => env.DB.exec(create).then(() => 0),
   async sql_insert({ env, size }) {
     const statement = env.DB.prepare(insert);
-    if (size === 1) return (await statement.bind(...user(0)).run()).meta.changes;
-    return (await env.DB.batch(Array.from({ length: size }, (_, id) => statement.bind(...user(id))))).length;
+    const inserts = Array.from({ length: size }, (_, id) => statement.bind(id, `Name ${id}`, `user${id}@example.com`));
+    return size === 1 ? (await inserts[0].run()).meta.changes : (await env.DB.batch(inserts)).length;
   },
   sql_select: async ({ env, size }) => (await env.DB.prepare(select).bind(size).all()).results.length,
   r2_put: async ({ env, text }, key) => (await env.FILES.put(key, text)).size,
