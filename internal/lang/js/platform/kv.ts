@@ -12,6 +12,8 @@ import { callService } from './node-service.ts';
 const maxListed = 1000;
 const maxBulk = 100;
 
+const noOptions = { query: '', attributes: '' };
+
 type Format = 'text' | 'json' | 'arrayBuffer' | 'stream';
 
 interface BucketList {
@@ -52,8 +54,8 @@ class KvNamespace {
   async put(key: string, value: unknown, options?: Perigee.KVPutOptions): Promise<void> {
     const path = pathOf('PUT', key);
     if (value instanceof ReadableStream) return namingCaller(new Response(value).arrayBuffer().then((bytes) => this.put(key, bytes, options)));
-    const [body, type] = encodeValue(value);
-    const { query, attributes } = encodePutOptions(options ?? {});
+    const { 0: body, 1: type } = encodeValue(value); // Iterators are slow in the engine.
+    const { query, attributes } = options == null ? noOptions : encodePutOptions(options);
     await this.#send('PUT', path + query, body, [['content-type', type + attributes]]);
   }
 
