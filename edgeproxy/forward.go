@@ -39,6 +39,12 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 			return cmp.Or(search.lost, error(&placementRefusalError{refusal}))
 		}
 
+		if first := candidates[0].Node; v.isServerNodeLost(first, now) {
+			search.noteFailure(first, nil)
+			search.metOutage = search.metOutage || v.proxy.mayReturn(first)
+			continue
+		}
+
 		v.warmUpLocally(candidates)
 		v.wakeNearer(candidates)
 		candidates, v.staysAtPrimary = v.orderCandidates(candidates, search.demand, now)
@@ -64,7 +70,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		v.response.discardHeaders()
 		v.resetReceipt()
 		search.metOutage = search.metOutage || outage
-		if v.mayRetryServerNode(err) {
+		if v.mayRetryServerNode(node, err) {
 			search.metOutage = true
 			v.awaitUnreachable(ctx, &search) // if it declines, the standby is next
 		}
@@ -80,8 +86,16 @@ const serverNodeWait = 3 * time.Second
 
 // mayRetryServerNode reports whether a request should try the node of a server's instance again after a failed attempt. A lost
 // connection must not start a second instance, which would lack the sessions.
-func (v *requestState) mayRetryServerNode(err error) bool {
-	return v.isForOneServer() && !isExplicitRejection(err) && time.Since(v.startedAt) < serverNodeWait
+func (v *requestState) mayRetryServerNode(node perigee.NodeID, err error) bool {
+	now := time.Now()
+	hasTime := now.Sub(v.startedAt) < serverNodeWait
+	return v.isForOneServer() && !isExplicitRejection(err) && hasTime && !v.isServerNodeLost(node, now)
+}
+
+// isServerNodeLost reports whether requests have already waited serverNodeWait for the node of a server's instance. Later
+// ones then go to the standby at once, until a dial in the background succeeds.
+func (v *requestState) isServerNodeLost(node perigee.NodeID, now time.Time) bool {
+	return v.isForOneServer() && v.proxy.peers.silence(node, now) >= serverNodeWait && !v.proxy.reconnect(node)
 }
 
 func (v *requestState) isForOneServer() bool {

@@ -175,3 +175,44 @@ func TestServerKeepsItsNodeThroughASilenceAndLeavesADeadOneQuickly(t *testing.T)
 		})
 	}
 }
+
+func TestRequestsShareOneWaitForTheNodeOfAServer(t *testing.T) {
+	const dialTimeout, outage, failoverLimit = 1400 * time.Millisecond, 8 * time.Second, 5 * time.Second
+
+	synctest.Test(t, func(t *testing.T) {
+		w, hops, began := newWorld("wdc-1:absent", "fra-1", "lhr-1"), newHops(), time.Now()
+		w.change(func(m *perigee.Manifest) {
+			m.Isolation = "server"
+			m.Placement.Forbid = []string{"wdc"}
+		})
+		p := newProxy(t, w, "wdc-1", failing(nil), hops, withoutLog, func(cfg *Config) {
+			cfg.Gone = func(perigee.NodeID) bool { return false }
+			cfg.Reconnect = func(perigee.NodeID) bool { return time.Since(began) >= outage }
+		})
+		hops.on("fra-1", answers("fra-1"))
+		hops.on("lhr-1", answers("lhr-1"))
+		rec, _ := send(p, request("GET", "/", nil))
+		serving := rec.Body.String()
+
+		hops.on(perigee.NodeID(serving), func(r *http.Request) (*http.Response, perigee.Load, error) {
+			if time.Since(began) >= outage {
+				return answers(serving)(r)
+			}
+			time.Sleep(dialTimeout - time.Since(began)%dialTimeout) // requests share a dial
+			return refuses(perigee.NodeID(serving), perigee.RefusedUnreachable)(r)
+		})
+
+		var all sync.WaitGroup
+		for sent := time.Duration(0); sent < outage+time.Second; sent = time.Since(began) {
+			all.Go(func() {
+				rec, _ := send(p, request("GET", "/", nil))
+				ended, stays := time.Since(began), rec.Body.String() == serving
+				if rec.Code != 200 || stays != (sent >= outage) || ended < serverNodeWait || ended > max(sent, failoverLimit) {
+					t.Errorf("a request after %v got %d %q after %v", sent, rec.Code, rec.Body, ended)
+				}
+			})
+			time.Sleep(250 * time.Millisecond)
+		}
+		all.Wait()
+	})
+}

@@ -68,6 +68,17 @@ func (t *peerStatsTable) fillStats(f *placement.Fact, id perigee.NodeID, rev per
 	}
 }
 
+// silence returns placement.Ejection.Silence for a node.
+func (t *peerStatsTable) silence(id perigee.NodeID, now time.Time) time.Duration {
+	p := (*t.table.Load())[id]
+	if p == nil {
+		return 0
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.circuitBreaker.Silence(now)
+}
+
 func (r *peerRevisionStats) decayedPenalty(now time.Time) time.Duration {
 	if r.routingPenalty == 0 {
 		return 0

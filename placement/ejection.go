@@ -5,6 +5,11 @@ import "time"
 const (
 	initialEjectionTime = time.Second
 	maxEjectionTime     = 30 * time.Second
+
+	// maxSilenceGap is the longest pause between the failed requests of one silence. The node may have been back in a longer one.
+	maxSilenceGap = time.Second
+	// silenceMemory is how long a silence counts after its last failure. By then the cluster has declared a failed node dead.
+	silenceMemory = 10 * time.Second
 )
 
 // Ejection is a circuit breaker for requests from an entry node to one peer. An unresponsive peer is ejected for 1 s,
@@ -14,6 +19,7 @@ const (
 type Ejection struct {
 	consecutiveFailures int
 	lastFailureAt       time.Time // time of the last failure
+	silentSince         time.Time // when the first request of the latest silence was sent
 	ejectedUntil        time.Time
 	probing             bool // a probe is in flight
 }
@@ -45,12 +51,24 @@ func (e *Ejection) Tried() { e.probing = false }
 // Silent records that the node did not accept a request sent at the given time. Requests sent before the last recorded
 // failure do not count again.
 func (e *Ejection) Silent(sent, now time.Time) {
+	beginsSilence := e.consecutiveFailures == 0 || sent.Sub(e.lastFailureAt) > maxSilenceGap
+	if beginsSilence || sent.Before(e.silentSince) {
+		e.silentSince = sent
+	}
 	if sent.Before(e.lastFailureAt) {
 		return
 	}
 	e.ejectedUntil = now.Add(min(maxEjectionTime, initialEjectionTime<<min(e.consecutiveFailures, 8)))
 	e.consecutiveFailures++
 	e.lastFailureAt, e.probing = now, false
+}
+
+// Silence returns for how long requests have recently found the node unresponsive, or 0 if it has responded since.
+func (e *Ejection) Silence(now time.Time) time.Duration {
+	if e.consecutiveFailures == 0 || now.Sub(e.lastFailureAt) > silenceMemory {
+		return 0
+	}
+	return e.lastFailureAt.Sub(e.silentSince)
 }
 
 // Lives records that the node responded, which clears the ejection.

@@ -59,3 +59,34 @@ func TestUnresponsiveNodeIsSkippedWithBackoffThenGetsOneRequestAtATime(t *testin
 	e.Leaves(now)
 	away("draining", true)
 }
+
+func TestSilenceSpansOnlyFailuresThatFollowEachOther(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	var e Ejection
+	failAfter := func(pause time.Duration) {
+		sent := now.Add(pause)
+		now = sent.Add(time.Second)
+		e.Silent(sent, now)
+	}
+	expect := func(what string, want time.Duration) {
+		t.Helper()
+		if got := e.Silence(now); got != want {
+			t.Errorf("%s: silent for %v, want %v", what, got, want)
+		}
+	}
+
+	expect("without a failure", 0)
+	failAfter(0)
+	failAfter(maxSilenceGap)
+	expect("after two failures", 2*time.Second+maxSilenceGap)
+	failAfter(2 * maxSilenceGap)
+	expect("after a long pause", time.Second)
+	e.Silent(now.Add(-2*time.Second), now)
+	expect("after an earlier request has failed too", 2*time.Second)
+	e.Lives()
+	expect("after a response", 0)
+	failAfter(0)
+	expect("after a response and a failure", time.Second)
+	now = now.Add(2 * silenceMemory)
+	expect("much later", 0)
+}
