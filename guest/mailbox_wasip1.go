@@ -1,10 +1,13 @@
 package guest
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"math"
 	"os"
+	"slices"
+	"sync"
 	"syscall"
 )
 
@@ -42,14 +45,22 @@ const (
 	tagError  = 6
 	tagBits   = 3
 
+	headerBytes   = 4 // of a value: its size and its tag
 	maxChunkBytes = 64 << 10
 )
 
-// callBuffer is shared, because a module has one thread and a call does not yield.
-var callBuffer []byte
+// The host handles one call at a time. A call never waits, but an allocation in it may yield to the garbage collector, and
+// so to any other goroutine.
+var (
+	callMu     sync.Mutex
+	callBuffer []byte // holds the request, and then the reply
+)
 
 // callHost runs an operation and returns the payload of its reply.
 func callHost(values ...any) ([]byte, error) {
+	callMu.Lock()
+	defer callMu.Unlock()
+
 	b := callBuffer[:0]
 	header := func(tag, size int) []byte { return binary.LittleEndian.AppendUint32(b, uint32(size<<tagBits|tag)) }
 	for _, v := range values {
@@ -68,19 +79,35 @@ func callHost(values ...any) ([]byte, error) {
 		}
 	}
 	callBuffer = b
-	var head [4]byte
-	if err := errors.Join(transfer(syscall.Write, b), transfer(syscall.Read, head[:])); err != nil {
+	if err := transfer(syscall.Write, b); err != nil {
 		return nil, err
 	}
-	sizeAndTag := binary.LittleEndian.Uint32(head[:])
-	reply := make([]byte, sizeAndTag>>tagBits)
-	if err := transfer(syscall.Read, reply); err != nil {
+	return readReply()
+}
+
+// readReply needs only one read if the reply fits into callBuffer.
+func readReply() ([]byte, error) {
+	b := callBuffer[:cap(callBuffer)]
+	received, err := syscall.Read(callFD, b)
+	if err != nil {
 		return nil, err
 	}
+
+	sizeAndTag := binary.LittleEndian.Uint32(b)
+	size := headerBytes + int(sizeAndTag>>tagBits)
+	if received < size {
+		b = slices.Grow(b[:received], size-received)
+		callBuffer = b
+		if err := transfer(syscall.Read, b[received:size]); err != nil {
+			return nil, err
+		}
+	}
+
+	reply := b[headerBytes:size]
 	if sizeAndTag%(1<<tagBits) == tagError {
 		return nil, errors.New("guest: " + string(reply))
 	}
-	return reply, nil
+	return bytes.Clone(reply), nil
 }
 
 func transfer(move func(int, []byte) (int, error), b []byte) error {
@@ -107,11 +134,12 @@ func callHostForNumber(values ...any) (int, error) {
 // goroutines which the previous event has woken run first, and other connections are not starved.
 func takeEvents(deliver func(kind, handle int, data []byte)) {
 	mailbox, err := os.NewFile(mailboxFD, "mailbox").SyscallConn()
+	woken := false
+	waitOnce := func(uintptr) bool { woken = !woken; return !woken }
 	for err == nil {
 		var event int
 		var data []byte
-		woken := false
-		if err = mailbox.Read(func(uintptr) bool { woken = !woken; return !woken }); err == nil {
+		if err = mailbox.Read(waitOnce); err == nil {
 			event, err = callHostForNumber("mailbox.next")
 		}
 		if err == nil && event != 0 {

@@ -2,13 +2,11 @@ package guest
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"runtime/debug"
-	"strings"
 	"sync"
 
 	"github.com/perigee-edge/perigee/guest/internal/host"
@@ -42,16 +40,29 @@ func serveResident() {
 		case kind == eventStop:
 			close(stopped)
 		case kind == eventRequest:
-			s = &stream{handle: handle, changed: make(chan struct{})}
+			s := &stream{handle: handle, changed: sync.Cond{L: noLock{}}}
 			s.ctx, s.cancel = context.WithCancel(context.Background())
 			streams[handle] = s
-			residentWork.Go(func() { s.serve(data) })
+			residentWork.Go(func() {
+				growHandlerStack(0)
+				s.serve(data)
+			})
 		case s != nil:
 			s.deliver(kind, data)
 		}
 	})
 	<-stopped
 	residentWork.Wait()
+}
+
+// growHandlerStack gives a new goroutine a stack of 16 KiB while it has few frames to copy. Otherwise a handler's stack
+// would double several times. Goroutines cannot be reused instead, because package sql tells requests apart by them.
+//
+//go:noinline
+func growHandlerStack(i int) byte {
+	var frame [10 << 10]byte
+	frame[i] = 1
+	return frame[len(frame)-1-i]
 }
 
 // stream is one request of a resident instance. It is the request's body and the sink of its response.
@@ -62,10 +73,10 @@ type stream struct {
 	remoteAddr string
 	isUpgrade  bool
 
-	changed chan struct{} // closed and replaced by each event
-	inbox   [][]byte      // what the host has sent; an empty element ends a body
-	full    bool          // the host has no room for more output
-	closed  bool          // the client has left, or the request has ended
+	changed sync.Cond // signaled by each event
+	inbox   [][]byte  // what the host has sent; an empty element ends a body
+	full    bool      // the host has no room for more output
+	closed  bool      // the client has left, or the request has ended
 	readErr error
 
 	status    int
@@ -90,13 +101,17 @@ func (s *stream) deliver(kind int, data []byte) {
 			s.cancel()
 		}
 	}
-	close(s.changed)
-	s.changed = make(chan struct{})
+	s.changed.Broadcast()
 }
+
+// noLock is the lock of a sync.Cond in a module, where no other goroutine runs between a check and the call of Wait.
+type noLock struct{}
+
+func (noLock) Lock()   {}
+func (noLock) Unlock() {}
 
 func (s *stream) serve(head []byte) {
 	defer s.cancel()
-	x := newExchange(s, s, nil)
 	defer func() {
 		v := recover()
 		if v != nil && v != http.ErrAbortHandler {
@@ -113,37 +128,26 @@ func (s *stream) serve(head []byte) {
 		}
 		s.deliver(eventClose, nil)
 	}()
-	if err := x.parseRequest(s.requestList(string(head))); err != nil {
+
+	x := &exchange{
+		request:  (&http.Request{}).WithContext(s.ctx),
+		body:     s,
+		response: response{sink: s, header: http.Header{}},
+	}
+	if err := x.parseMailboxHead(head); err != nil {
 		panic(err)
 	}
+	s.remoteAddr = x.request.RemoteAddr
+	_, s.isUpgrade = x.header["Upgrade"]
+
 	if isMiddleware && !s.isUpgrade {
 		panic(`guest.Middleware cannot be combined with isolation = "server" or "single": use guest.Serve`)
 	}
-	registeredHandler.ServeHTTP(&x.response, x.request.WithContext(s.ctx))
+	registeredHandler.ServeHTTP(&x.response, x.request)
 	if !s.hijacked {
 		x.response.finish()
 		s.send(nil, true)
 	}
-}
-
-// requestList converts the head of a request from the mailbox to the form that parseRequest reads.
-func (s *stream) requestList(head string) string {
-	lines := strings.Split(head, "\n")
-	method, authority, target, proto, length := lines[0], lines[2], lines[3], lines[4], lines[6]
-	s.remoteAddr = lines[5]
-	fields := append(lines[7:], "host", authority)
-	if length == "-1" {
-		fields = append(fields, "transfer-encoding", "chunked")
-	}
-	for i := 0; i < len(fields); i += 2 {
-		fields[i] = http.CanonicalHeaderKey(fields[i])
-		s.isUpgrade = s.isUpgrade || fields[i] == "Upgrade"
-	}
-	var b []byte
-	for _, text := range append([]string{method, target, proto, s.remoteAddr}, fields...) {
-		b = append(binary.LittleEndian.AppendUint32(b, uint32(len(text))), text...)
-	}
-	return string(b)
 }
 
 // receive returns the next part of the input, or nothing at its end.
@@ -152,7 +156,7 @@ func (s *stream) receive() []byte {
 		_, s.readErr = callHost("stream.read", s.handle)
 	}
 	for len(s.inbox) == 0 && !s.closed && s.readErr == nil {
-		<-s.changed
+		s.changed.Wait()
 	}
 	if len(s.inbox) == 0 {
 		return nil
@@ -191,11 +195,15 @@ func (s *stream) clientGone() bool { return s.closed }
 
 func (s *stream) writeStatus(status int) { s.status = status }
 
-var lineBreaks = strings.NewReplacer("\n", " ", "\r", " ")
+// typicalHeadBytes is enough for the headers of most responses.
+const typicalHeadBytes = 256
 
 func (s *stream) writeHeader(name string, values []string) {
+	if s.head == nil {
+		s.head = make([]byte, 0, typicalHeadBytes)
+	}
 	for _, value := range values {
-		s.head = append(s.head, lineBreaks.Replace(name+":"+value)+"\n"...)
+		s.head = appendMailboxHeader(s.head, name, value)
 	}
 }
 
@@ -239,12 +247,13 @@ func (s *stream) send(p []byte, last bool) {
 
 // write runs an operation that writes, and waits until the host has room for more. An error fails the response.
 func (s *stream) write(values ...any) {
+	s.full = true // the event that clears it may be delivered before the call has returned
 	result, err := callHostForNumber(values...)
 	if err != nil {
 		_, _ = callHost("stream.close", s.handle, closeInternalError, err.Error())
 		s.deliver(eventClose, nil)
 	}
-	for s.full = result == streamFull; (s.full || (result == streamClosed && !s.hijacked)) && !s.closed; {
-		<-s.changed
+	for s.full = s.full && result == streamFull; (s.full || (result == streamClosed && !s.hijacked)) && !s.closed; {
+		s.changed.Wait()
 	}
 }
