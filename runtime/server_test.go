@@ -7,10 +7,12 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/runtime"
@@ -197,4 +199,66 @@ func TestServerOnPortIsPublicAndTheOtherIsNamed(t *testing.T) {
 	if got := f.runtime.StartWarning("a"); !strings.Contains(got, "port 8080, not to the one on port 9090") {
 		t.Errorf("got the warning %q", got)
 	}
+}
+
+func TestServerSeesTheSameHeadersAsAnIsolatedRequest(t *testing.T) {
+	const script = `
+		import { createServer } from 'node:http';
+		createServer((request, response) => {
+			const body = JSON.stringify([Object.entries(request.headers).sort(), request.rawHeaders]);
+			response.setHeader('x-text', request.headers['x-text'] ?? '');
+			response.setHeader('content-length', request.url === '/wrong' ? 1 : Buffer.byteLength(body));
+			response.end(body);
+		}).listen(80)`
+	f, server := newResidentFixture(t, 0), javaScriptSpec(t, script, source.Options{Single: true})
+	server.Isolation = "server"
+	f.loadSpec("server", server)
+	f.loadSpec("request", javaScriptSpec(t, script, source.Options{}))
+
+	for name, header := range map[string]http.Header{
+		"none":       {},
+		"repeated":   {"Accept": {"a", "b"}, "Cookie": {"c=1", "d=2"}, "X-Empty": {""}},
+		"set-cookie": {"Set-Cookie": {"c=1", "d=2"}},
+		"inherited":  {"Constructor": {"a"}},
+		"UTF-8":      {"X-Text": {"café"}},
+		"Latin-1":    {"X-Text": {"caf\xe9"}},
+		"client":     {"X-Forwarded-For": {"192.0.2.1"}, "Perigee-Client-Country": {"DE"}, "X-Real-Ip": {"forged"}},
+		"location":   {"X-Forwarded-For": {"192.0.2.1"}, "X-Vercel-Ip-City": {"forged"}},
+	} {
+		respond := func(id perigee.RevisionID, key, path string) string {
+			req := get(path)
+			req.Header = header.Clone()
+			w, _, err := f.invoke(t.Context(), id, key, req)
+			if err != nil {
+				t.Fatalf("%s: %v", name, err)
+			}
+			return fmt.Sprintf("%q %q %s", w.Header()["X-Text"], w.Header()["Content-Length"], w.Body)
+		}
+		for _, path := range []string{"/", "/wrong"} {
+			if got, want := respond("server", "key", path), respond("request", "", path); got != want || strings.Contains(got, "forged") {
+				t.Errorf("%s at %s:\n got %s\nwant %s", name, path, got, want)
+			}
+		}
+	}
+}
+
+func TestStoppedServerEndsAfterItsLastResponseHasClosed(t *testing.T) {
+	f := newResidentFixture(t, 0)
+	f.loadSpec("a", serverSpec(t, `
+		createServer((_, response) => {
+			response.on('close', () => setTimeout(() => console.log('closed'), 50));
+			console.log('begun');
+			setTimeout(() => response.end('1'), 300);
+		}).listen(80)`))
+
+	f.loadSpec("b", serverSpec(t, "createServer((_, response) => response.end('2')).listen(80)"))
+
+	var client sync.WaitGroup
+	client.Go(func() { f.expect("a", "key", "/", "1") })
+	f.awaitLine("begun")
+	f.expect("b", "key", "/", "2")
+
+	client.Wait()
+	f.awaitLine("closed")
+	poll.Within(t, 10*time.Second, "the old instance to end", func() bool { return f.instances.Load() == 1 })
 }

@@ -143,7 +143,8 @@ export function rareHeader(request: Request, name: string): string | null {
 }
 
 /** Returns the headers of a request as a new object, if the host can supply that. It costs a third of loading them. */
-export function headerObject(request: Request): Record<string, string> | undefined {
+export function headerObject(request: Request, ctx: Context): Record<string, string> | undefined {
+  if (instance.resident) return instance.resident.requestOf(ctx)?.headerObject(request);
   return canPeek(request) ? clientFields(headerFields('')) : undefined;
 }
 

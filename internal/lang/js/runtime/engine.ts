@@ -1,5 +1,6 @@
 // The engine's own implementations of the globals that the runtime replaces.
 import { host } from '../host.ts'; // captures the engine's timers too
+import type { ResidentRequest } from './resident.ts';
 
 export const {
   Response: EngineResponse,
@@ -30,8 +31,8 @@ export const instance: {
   outlives?: boolean;
   /** Set while the seeds of a library are those of the snapshot (seeds.ts). */
   seeded?: boolean;
-  /** Set while the instance takes concurrent requests (resident.ts). The result of onDisconnect cancels the callback. */
-  resident?: { onDisconnect(ctx: object, callback: () => void): (() => void) | undefined };
+  /** Set while the instance takes concurrent requests (resident.ts). */
+  resident?: { requestOf(ctx: object): ResidentRequest | undefined; hold(): (() => void) | undefined };
   /** Replaces waitUntil in a Durable Object, and after a disconnect (disconnect.ts). */
   keepRunning?: (promise: unknown) => void;
   /** Returns the sockets and channels of the request, and closes one. Only a program with mailbox.ts has any. */

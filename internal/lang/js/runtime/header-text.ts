@@ -5,7 +5,6 @@ import { encoder } from '../web/source.ts';
 
 const nonASCII = /[^\0-\x7f]/;
 
-export const isASCII = (text: string): boolean => !nonASCII.test(text);
 export const binaryString = (bytes: Uint8Array): string => Array.from(bytes, (byte) => String.fromCharCode(byte)).join('');
 
 /** Returns the text of a binary string. A value that is not UTF-8 is read as Latin-1. */

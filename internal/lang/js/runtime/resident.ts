@@ -1,18 +1,20 @@
 // A resident instance takes concurrent requests from its mailbox. The host starts one for each WebSocket, or one for all
 // requests with isolation = "server" or "single" (runtime/resident.go).
 import { host } from '../host.ts';
-import { clientHeaders } from '../platform/client-headers.ts';
+import { clientFields, clientHeaders } from '../platform/client-headers.ts';
 import { Client } from '../web/client-signal.ts';
 import { textType } from '../web/content.ts';
-import { HeaderList, receivedLengths } from '../web/headers.ts';
-import { decoder, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { inheritNothing, state } from '../web/define.ts';
+import { HeaderList, receivedLengths, type Headers } from '../web/headers.ts';
+import type { Request as WebRequest } from '../web/request.ts';
+import { decoder, encoder, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
 import { asyncContext } from './async-context.ts';
 import { logException } from './console.ts';
 import { callHandler, dispatch, residency, type Handler, type Responder } from './dispatch.ts';
 import { engineSetTimeout, instance, nodeSettings } from './engine.ts';
 import { eventScopes, holdEvent, withNewEvent } from './event-scope.ts';
 import { chunkSize, fitsOneChunk, networkError } from './exchange.ts';
-import { binaryString, decodeHeader, encodeHeader, isASCII } from './header-text.ts';
+import { binaryString, decodeHeader, encodeHeader } from './header-text.ts';
 import { placeholder } from './host-transport.ts';
 import { hasReferencedWork, keepAliveUntilIdle } from './idle.ts';
 import './linger.ts';
@@ -28,22 +30,40 @@ residency.serve = (event) => {
   if (!isResident()) return false;
   const stopped = Promise.withResolvers<void>();
   event.waitUntil(stopped.promise);
-  instance.resident = { onDisconnect: (ctx, callback) => requestOf(ctx)?.onDisconnect(callback) };
+  instance.resident = { requestOf, hold };
   if (nodeSettings?.server && !instance.started) engineSetTimeout(exitIfStartupHasGivenUp, startupPollInterval);
   eventScopes.several = true;
   eventScopes.concurrent = true;
   asyncContext.frame = withNewEvent(asyncContext.frame); // for the constructor of an object
   listenToRest(residency.serveObject?.() ?? ((kind, data, handle) => {
     if (kind === Kind.Request && !instance.started) earlyRequests.add(handle);
-    if (kind === Kind.Request) new ResidentRequest(handle).serve(data as Bytes);
+    if (kind === Kind.Request) ResidentRequest.create(handle, data as Bytes).serve();
     if (kind === Kind.Idle) host('mailbox.idle', !hasReferencedWork());
     if (kind !== Kind.Stop) return;
     instance.resident = undefined;
     keepAliveUntilIdle(owesCloseEvent, warnOfLostTimeouts); // also for the work that close listeners have begun
-    stopped.resolve();
+    if (holds > 0) onLastRelease = stopped.resolve;
+    else stopped.resolve();
   }));
   return true;
 };
+
+let holds = 0;
+let onLastRelease: (() => void) | undefined;
+
+/**
+ * Keeps a stopping instance running until the result is called, at a fraction of the cost of waitUntil. Returns undefined if
+ * waitUntil has more to do: in a Durable Object, and in a program that tracks events.
+ */
+function hold(): (() => void) | undefined {
+  if (instance.keepRunning || eventScopes.startup) return undefined;
+  holds++;
+  return release;
+}
+
+function release(): void {
+  if (--holds === 0) onLastRelease?.();
+}
 
 const startupPollInterval = 100;
 /** The handles of the requests that have arrived before the program had a handler. */
@@ -82,48 +102,86 @@ const abandonedHandshakes = new Set<number>();
 /** The socket of such a handler gets its close event when the handler returns it. */
 const owesCloseEvent = (): boolean => residency.hasSockets === true && abandonedHandshakes.size > 0;
 
-const requests = new WeakMap<object, ResidentRequest>();
+/** A subclass adds its private fields to the given object. */
+class Extension {
+  constructor(target: object) {
+    return target;
+  }
+}
+
+/** Links a context to its request, unseen by the program. An entry in a WeakMap would outlast the collections of the nursery. */
+class RequestLink extends Extension {
+  readonly #request: ResidentRequest;
+
+  constructor(ctx: object, request: ResidentRequest) {
+    super(ctx);
+    this.#request = request;
+  }
+
+  static requestOf(this: void, ctx: object): ResidentRequest | undefined {
+    return #request in ctx ? ctx.#request : undefined;
+  }
+}
 
 /** Returns the request that a handler was called for. */
-export const requestOf = (ctx: object): ResidentRequest | undefined => requests.get(ctx);
+export const { requestOf } = RequestLink;
 
 /** The set of received lengths is otherwise cleared for each request. */
 const maxReceivedLengths = 1000;
 
+/** The lines of a request's head (encodeHead in internal/host/mailbox). Each header has one for its name and one for its value. */
+const enum Line { Method, Scheme, Host, Target, Length = 6, Headers }
+
 export class ResidentRequest implements Responder, Source {
-  length: number | undefined;
-  isUpgrade = false;
-  private method = '';
-  private gone = false;
-  private answered = false;
-  private client: Client | undefined;
-  private chunk: PromiseWithResolvers<Bytes | null> | undefined;
-  private resume: (() => void) | undefined;
-  private readonly watchers = new Set<() => void>();
+  declare readonly handle: number;
+  declare length: number | undefined;
+  declare isUpgrade: boolean;
+  declare private readonly lines: string[];
+  declare private loadHeaders: () => Headers;
+  declare private gone: boolean;
+  declare private answered: boolean | undefined;
+  declare private client: Client | undefined;
+  declare private chunk: PromiseWithResolvers<Bytes | null> | undefined;
+  declare private resume: (() => void) | undefined;
+  declare private watchers: Set<() => void> | undefined;
   /** Called after the response, and not when the client leaves, because the handler runs on. */
-  private readonly releaseEvent = holdEvent();
+  declare private readonly releaseEvent: (() => void) | undefined;
 
-  constructor(readonly handle: number) {}
-
-  serve(head: Bytes): void {
+  /** A literal costs a fraction of a constructor. */
+  static create(handle: number, head: Bytes): ResidentRequest {
     const lines = headLines(head);
-    const [method, scheme, authority, target, , , length] = lines;
-    const fields = new Map([['host', authority]]);
-    for (let i = 7; i < lines.length; i += 2) {
-      const name = lines[i];
-      const earlier = fields.get(name);
-      fields.set(name, earlier === undefined ? lines[i + 1] : earlier + (name === 'set-cookie' ? '\n' : name === 'cookie' ? '; ' : ', ') + lines[i + 1]);
+    const length = lines[Line.Length] === '-1' ? undefined : +lines[Line.Length];
+    return { __proto__: ResidentRequest.prototype, handle, lines, length, isUpgrade: false, gone: false, releaseEvent: holdEvent() } as unknown as ResidentRequest;
+  }
+
+  serve(): void {
+    const { lines } = this;
+    if (lines.includes('sec-websocket-key')) {
+      const fields = headerMap(lines);
+      this.isUpgrade = fields.has('sec-websocket-key') && fields.get('upgrade') === 'websocket';
     }
-    this.method = method;
-    this.isUpgrade = fields.has('sec-websocket-key') && fields.get('upgrade') === 'websocket';
-    if (length !== '-1') this.length = Number(length);
     if (receivedLengths.size > maxReceivedLengths) receivedLengths.clear();
     listen(this.handle, (kind, data) => this.receive(kind, data));
     const serve: Handler = (request, env, ctx) => {
-      requests.set(ctx, this);
+      new RequestLink(ctx, this);
       return callHandler(request, env, ctx);
     };
-    void dispatch(serve, `${scheme}://${authority}${target}`, method, () => clientHeaders(fields), this);
+    this.loadHeaders = () => clientHeaders(headerMap(lines));
+    void dispatch(serve, `${lines[Line.Scheme]}://${lines[Line.Host]}${lines[Line.Target]}`, lines[Line.Method], this.loadHeaders, this);
+  }
+
+  /** Is headerObject for this request. Returns undefined for any other, and once the program may have changed the headers. */
+  headerObject(request: Request): Record<string, string> | undefined {
+    if ((request as unknown as WebRequest)[state]?.headers !== this.loadHeaders) return undefined;
+    const { lines } = this;
+    const fields: Record<string, string> = { host: lines[Line.Host] };
+    for (let i: number = Line.Headers, previous = '', end = lines.length; i < end; i += 2) {
+      const name = lines[i];
+      if (name > 'x-v' && name.startsWith('x-vercel-ip-')) return undefined; // only clientHeaders removes these
+      fields[name] = name === previous ? fields[name] + separatorOf(name) + lines[i + 1] : lines[i + 1];
+      previous = name;
+    }
+    return clientFields(fields);
   }
 
   private receive(kind: number, data: string | Bytes): void {
@@ -134,7 +192,7 @@ export class ResidentRequest implements Responder, Source {
       if (this.isUpgrade && !this.answered) abandonedHandshakes.add(this.handle);
       this.end();
       this.client?.leave();
-      this.watchers.forEach((watcher) => watcher());
+      this.watchers?.forEach((watcher) => watcher());
     }
   }
 
@@ -147,8 +205,8 @@ export class ResidentRequest implements Responder, Source {
 
   /** Calls back if the client leaves before it has the response. The result cancels that. */
   onDisconnect(callback: () => void): () => void {
-    this.watchers.add(callback);
-    return () => void this.watchers.delete(callback);
+    const watchers = (this.watchers ??= new Set()).add(callback);
+    return () => void watchers.delete(callback);
   }
 
   newClient(): Client | undefined {
@@ -181,20 +239,28 @@ export class ResidentRequest implements Responder, Source {
 
   respond(status: number, given: HeaderList | undefined, payload: Payload): Response | Promise<Response> {
     if (this.isUpgrade) this.markAnswered();
+    if (!fitsOneChunk(payload) || given?.values.has('content-encoding')) {
+      const source = toSource(payload);
+      void this.stream(status, this.copyWithLength(given, source.length), source);
+      return placeholder;
+    }
+
+    const body = typeof payload === 'string' ? encoder.encode(payload) : payload;
+    const { length } = body;
+    const headers = length > 0 && given?.values.get('content-length') === `${length}` ? given : this.copyWithLength(given, length);
+    host<number>('request.respond', this.handle, status, headerBytes(headers), body, true);
+    this.end();
+    this.releaseEvent?.();
+    return placeholder;
+  }
+
+  private copyWithLength(given: HeaderList | undefined, length: number | undefined): HeaderList {
     const headers = new HeaderList(given?.values);
     const { values } = headers;
     if (!given) values.set('content-type', textType);
-    const source = toSource(payload);
     if (receivedLengths.has(values.get('content-length'))) values.delete('content-length');
-    if (source.length !== undefined && (source.length > 0 || this.method !== 'HEAD')) values.set('content-length', `${source.length}`);
-    if (fitsOneChunk(payload) && !values.has('content-encoding')) {
-      host<number>('request.respond', this.handle, status, headerBytes(headers), payload, true);
-      this.end();
-      this.releaseEvent?.();
-    } else {
-      void this.stream(status, headers, source);
-    }
-    return placeholder;
+    if (length !== undefined && (length > 0 || this.lines[Line.Method] !== 'HEAD')) values.set('content-length', `${length}`);
+    return headers;
   }
 
   private markAnswered(): void {
@@ -209,7 +275,7 @@ export class ResidentRequest implements Responder, Source {
       const coding = headers.values.get('content-encoding') ?? '';
       let chunk = compressions.includes(coding) && status !== 206 ? await source.read() : undefined;
       if (chunk?.length && lacksCoding(coding, chunk.subarray(0, chunkSize), source.length)) headers.values.delete('content-encoding');
-      const isHead = this.method === 'HEAD';
+      const isHead = this.lines[Line.Method] === 'HEAD';
       const hasLeft = host<number>('request.respond', this.handle, status, headerBytes(headers), '', isHead) === Written.Closed;
       if (hasLeft) this.client?.leave();
       if (hasLeft || isHead) return cancel();
@@ -231,14 +297,30 @@ export class ResidentRequest implements Responder, Source {
   }
 }
 
+inheritNothing(ResidentRequest);
+
 const bodyGone = (): TypeError => networkError('reading the request body', new Error('its request has ended'));
 
 function headLines(bytes: Bytes): string[] {
   const text = decoder.decode(bytes);
-  return isASCII(text) ? text.split('\n') : binaryString(bytes).split('\n').map(decodeHeader);
+  const isPlain = text.length === bytes.length && !text.includes('\ufffd'); // a regular expression costs far more
+  return isPlain ? text.split('\n') : binaryString(bytes).split('\n').map(decodeHeader);
 }
 
-function headerBytes(headers: HeaderList): string | Bytes {
+const separatorOf = (name: string): string => (name === 'set-cookie' ? '\n' : name === 'cookie' ? '; ' : ', ');
+
+function headerMap(lines: string[]): Map<string, string> {
+  const fields = new Map([['host', lines[Line.Host]]]);
+  for (let i: number = Line.Headers; i < lines.length; i += 2) {
+    const name = lines[i];
+    const earlier = fields.get(name);
+    fields.set(name, earlier === undefined ? lines[i + 1] : earlier + separatorOf(name) + lines[i + 1]);
+  }
+  return fields;
+}
+
+function headerBytes(headers: HeaderList): Bytes {
   const lines = headers.serialize();
-  return isASCII(lines) ? lines : Uint8Array.from(lines.split('\n').map(encodeHeader).join('\n'), (c) => c.charCodeAt(0));
+  const bytes = encoder.encode(lines);
+  return bytes.length === lines.length ? bytes : Uint8Array.from(lines.split('\n').map(encodeHeader).join('\n'), (c) => c.charCodeAt(0));
 }

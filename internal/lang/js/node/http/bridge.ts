@@ -36,7 +36,7 @@ export function serveRequest(target: RequestListener | Server, request: Request,
   const { url } = request;
   const socket = Socket.create(url.startsWith('https:'));
   const req = new (server?.options.IncomingMessage ?? IncomingMessage)(socket);
-  readRequest(req, request, url);
+  readRequest(req, request, url, ctx);
   const addresses = req.headers['x-forwarded-for'] as string | undefined;
   socket.remoteAddress = addresses?.slice(addresses.lastIndexOf(',') + 1).trim(); // The gateway puts its client last.
   const upgrade = upgrades.takeOver && server?.listenerCount('upgrade') ? upgrades.takeOver(ctx, socket) : undefined;
@@ -64,13 +64,13 @@ export function serveRequest(target: RequestListener | Server, request: Request,
   return reply.result();
 }
 
-function readRequest(req: IncomingMessage, request: Request, url: string): void {
+function readRequest(req: IncomingMessage, request: Request, url: string, ctx: Context): void {
   const hostStart = url.indexOf('//') + 2;
   const pathStart = url.indexOf('/', hostStart);
   const hostEnd = pathStart < 0 ? url.length : pathStart;
   req.method = request.method;
   req.url = url.slice(hostEnd);
-  receive(req, request, headerObject(request));
+  receive(req, request, headerObject(request, ctx));
   if (!req.headers.host) addHeader(req, 'host', url.slice(hostStart, hostEnd));
   // Body parsers skip a request that has neither of these headers, which HTTP/2 does not require.
   if (!req.complete && !req.headers['content-length'] && !req.headers['transfer-encoding']) addHeader(req, 'transfer-encoding', 'chunked');

@@ -1,5 +1,6 @@
 // Turns what a program writes to a ServerResponse into a Response, and ends the exchange.
 import { watchRejections, whenReady } from '../../host.ts';
+import { waitUntil } from '../../runtime/background.ts';
 import type { Context } from '../../runtime/dispatch.ts';
 import { instance, nodeSettings } from '../../runtime/engine.ts';
 import { reportLostTimers, whenIdle } from '../../runtime/idle.ts';
@@ -36,8 +37,12 @@ export class Reply implements MessageObserver, SocketObserver {
 
   /** Takes over a response, and holds the request until the response has closed and the program is idle. */
   static begin(req: IncomingMessage, res: ServerResponse, socket: Socket, server: Server | undefined, ctx: Context): Reply {
-    const { promise, resolve: release } = newResolvers<void>();
-    ctx.waitUntil(promise);
+    let release = instance.resident && ctx.waitUntil === waitUntil ? instance.resident.hold() : undefined;
+    if (!release) {
+      const { promise, resolve } = newResolvers<void>();
+      ctx.waitUntil(promise);
+      release = resolve;
+    }
     // A literal costs a fraction of a constructor.
     const reply = { __proto__: Reply.prototype, req, res, socket, server, release, earlierTimer: lastTimerId(), response: undefined } as unknown as Reply;
     return (res[observer] = socket[observer] = reply);
@@ -50,7 +55,7 @@ export class Reply implements MessageObserver, SocketObserver {
       this.clientGone = true;
       this.socket.destroy();
     };
-    this.stopWatching = instance.resident?.onDisconnect(ctx, disconnect) ?? whenReady(disconnect, 'http.watch');
+    this.stopWatching = instance.resident?.requestOf(ctx)?.onDisconnect(disconnect) ?? whenReady(disconnect, 'http.watch');
     if (!instance.resident) this.stopLogging = watchRejections(); // one may be the reason why the client keeps waiting
   }
 
