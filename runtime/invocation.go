@@ -363,6 +363,9 @@ func (q *invocation) finishAndRelease() Usage {
 	return u
 }
 
+// endlessSleep is the length from which a sleep needs no timer. A server begins such a sleep after each request.
+const endlessSleep = 200 * 365 * 24 * time.Hour
+
 // sleep blocks until d has elapsed, wake fires or the request is canceled. It flushes the response first, so that
 // streamed events reach the client promptly.
 func (q *invocation) sleep(d time.Duration, wake <-chan struct{}) {
@@ -374,8 +377,12 @@ func (q *invocation) sleep(d time.Duration, wake <-chan struct{}) {
 	x := q.exchange
 	x.Await(func() {
 		q.flushResponse()
-		t := time.NewTimer(d)
-		defer t.Stop()
+		var due <-chan time.Time
+		if d < endlessSleep {
+			t := time.NewTimer(d)
+			defer t.Stop()
+			due = t.C
+		}
 		var gone <-chan struct{}
 		if wake != nil && !q.sawDisconnect {
 			gone = x.Answer.Client.Gone()
@@ -383,7 +390,7 @@ func (q *invocation) sleep(d time.Duration, wake <-chan struct{}) {
 		select {
 		case <-gone:
 			q.sawDisconnect = true
-		case <-t.C:
+		case <-due:
 			q.timeline.Slept()
 			q.scope.NoteInput()
 		case <-wake:

@@ -21,6 +21,8 @@ const (
 	maxQueuedOutput = 4 * chunkBytes
 	// socketBytes is the memory of a socket's goroutines and fixed buffers.
 	socketBytes = 48 << 10
+	// typicalHeadBytes is enough for the head of most requests.
+	typicalHeadBytes = 1 << 10
 )
 
 // Request is a request in a mailbox, as seen by the goroutine that serves its client.
@@ -96,18 +98,18 @@ func (m *Mailbox) Post(r *http.Request, target, id string) (*Request, error) {
 // length of the body, which is -1 if it is unknown. One line each for the lowercase name and the value of every header
 // follows.
 func encodeHead(r *http.Request, target string, q *Request) []byte {
-	header, scheme, length := maps.Clone(r.Header), "http", r.ContentLength
-	if header == nil {
-		header = http.Header{}
-	}
+	header, scheme, length := r.Header, "http", r.ContentLength
 	if proto := header.Get("X-Forwarded-Proto"); proto == "https" || (proto == "" && r.TLS != nil) {
 		scheme = "https"
 	}
-	delete(header, "Host")
 	if q.body == nil {
 		length = 0
 	} else if length == 0 {
 		length = -1
+	}
+	if length > 0 || q.upgrade {
+		header = make(http.Header, len(r.Header))
+		maps.Copy(header, r.Header)
 	}
 	if length > 0 {
 		header["Content-Length"] = []string{strconv.FormatInt(length, 10)}
@@ -116,12 +118,34 @@ func encodeHead(r *http.Request, target string, q *Request) []byte {
 		maps.Copy(header, socket.HandshakeHeader())
 		delete(header, "Sec-Websocket-Extensions") // The host negotiates none, so the guest must not either.
 	}
-	b := []byte(strings.Join([]string{r.Method, scheme, r.Host, target, r.Proto, r.RemoteAddr, strconv.FormatInt(length, 10)}, "\n"))
-	for _, name := range slices.Sorted(maps.Keys(header)) {
-		for _, value := range header[name] {
-			b = append(append(b, '\n'), strings.ToLower(name)...)
-			b = append(append(b, '\n'), strings.ReplaceAll(value, "\n", " ")...)
+
+	names := slices.AppendSeq(make([]string, 0, len(header)), maps.Keys(header))
+	slices.Sort(names)
+
+	b := append(make([]byte, 0, typicalHeadBytes), r.Method...)
+	addLine := func(text string) { b = append(append(b, '\n'), text...) }
+	for _, text := range []string{scheme, r.Host, target, r.Proto, r.RemoteAddr, strconv.FormatInt(length, 10)} {
+		addLine(text)
+	}
+	for _, name := range names {
+		if name == "Host" {
+			continue
 		}
+		for _, value := range header[name] {
+			b = appendLower(append(b, '\n'), name)
+			addLine(strings.ReplaceAll(value, "\n", " "))
+		}
+	}
+	return b
+}
+
+// appendLower appends the name of a header, which is ASCII, in lowercase.
+func appendLower(b []byte, name string) []byte {
+	for _, c := range []byte(name) {
+		if 'A' <= c && c <= 'Z' {
+			c += 'a' - 'A'
+		}
+		b = append(b, c)
 	}
 	return b
 }

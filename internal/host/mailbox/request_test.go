@@ -3,6 +3,7 @@ package mailbox
 import (
 	"errors"
 	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -53,4 +54,16 @@ func TestRequestsThatGiveUpDoNotHideAStuckGuest(t *testing.T) {
 			expectWait("long after "+name, 2*time.Second)
 		}
 	})
+}
+
+func TestHeadHasSortedLowercaseHeadersAndLeavesTheRequestAlone(t *testing.T) {
+	header := http.Header{"X-Zz": {"a\nb", "C"}, "Host": {"other.test"}, "Accept": {"*/*"}}
+	r := &http.Request{Method: "POST", Host: "h.test", Proto: "HTTP/1.1", RemoteAddr: "[::1]:80", Header: header, ContentLength: 4}
+	const want = "POST\nhttp\nh.test\n/a\nHTTP/1.1\n[::1]:80\n4\naccept\n*/*\ncontent-length\n4\nx-zz\na b\nx-zz\nC"
+	if got := encodeHead(r, "/a", &Request{body: strings.NewReader("body")}); string(got) != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if len(header) != 3 {
+		t.Errorf("the request's headers have become %q", header)
+	}
 }
