@@ -75,6 +75,14 @@ var serviceCalls = []struct{ name, call, want string }{
 	{"text", `(await S.fetch('http://a/body', { method: 'POST', body: Uint8Array.of(0xef, 0xbb, 0xbf, 97, 0xff) })).text()`, "\"a\ufffd\""},
 	{"texts", `every([1, 64512, 64513, 70000], async (n) => (await (await S.fetch('http://a/body', { method: 'POST', body: 'a'.repeat(n) })).text()).length === n)`, `true`},
 	{"aborted", `(async (c) => { const r = await S.fetch('http://a/hello', { signal: c.signal }); c.abort('stop'); return r.text().catch(String) })(new AbortController())`, `"stop"`},
+	{"aborted while reading", `(async (c) => {
+		const r = await S.fetch('http://a/hello', { signal: c.signal });
+		await S.slowEcho(); // lets the body arrive
+		const text = r.text();
+		c.abort('stop');
+		return text.catch(String);
+	})(new AbortController())`, `"stop"`},
+	{"not aborted", `(await S.fetch('http://a/hello', { signal: new AbortController().signal })).text()`, `"hello"`},
 	{"places", `every(Array(40).fill(), async () => await (await S.fetch('http://a/hello')).text() === 'hello' && await S.echo(true))`, `true`},
 
 	{"cheap RPC", `S.echo(1)`, `1`},

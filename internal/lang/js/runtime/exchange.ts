@@ -319,7 +319,9 @@ export abstract class Exchange implements Source {
     if (!isUntouched || this.length === undefined || this.length > chunkSize || instance.resident || !nodeSettings?.call) return null;
 
     this.enter('reading');
-    return this.takeText();
+
+    // The program may abort right after it has begun to read. The event has occurred already, so this waits for one turn.
+    return this.signal ? this.wait('http.answered').then(() => this.takeText()) : this.takeText();
   }
 
   private takeText(): string | null | Promise<string | null> {
