@@ -20,6 +20,9 @@ const (
 // resumeExport, which is optional, continues a startup that waits for the network.
 const resumeExport = "perigee_resume"
 
+// finishExport, which is optional, lets a stopping server finish the work that its requests have left running.
+const finishExport = "perigee_finish"
+
 // openMailbox returns the instance's mailbox, or nil during startup. In an ordinary request, it carries only the events
 // of the sockets and channels that the guest opens.
 func (q *invocation) openMailbox() *mailbox.Mailbox {
@@ -55,7 +58,11 @@ func serveHTTPWasmResident(ctx context.Context, q *invocation) error {
 	call := httpwasm.NewCall(q.exchange)
 	q.exchange.Phase = abi.Requesting
 	q.wasiPreview1.SetCalls(q.newMailboxCalls())
-	return q.callExports(q.outbound.Context(call.Context(ctx)), resumeExport, residentExport)
+	exports := []string{resumeExport, residentExport}
+	if q.resident.key != "" { // not the instance of one WebSocket
+		exports = append(exports, finishExport)
+	}
+	return q.callExports(q.outbound.Context(call.Context(ctx)), exports...)
 }
 
 // mailboxCalls carries the host calls of an http-wasm guest as a stream of bytes. A read executes the request that the
