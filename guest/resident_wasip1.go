@@ -112,8 +112,12 @@ func (noLock) Unlock() {}
 
 func (s *stream) serve(head []byte) {
 	defer s.cancel()
+	returned := false
 	defer func() {
 		v := recover()
+		if v == nil && !returned { // runtime.Goexit
+			v = http.ErrAbortHandler
+		}
 		if v != nil && v != http.ErrAbortHandler {
 			if s.hijacked { // No response reveals the panic, so the status counts this heading.
 				fmt.Fprintln(os.Stderr, "Uncaught (in a WebSocket handler):")
@@ -144,6 +148,7 @@ func (s *stream) serve(head []byte) {
 		panic(`guest.Middleware cannot be combined with isolation = "server" or "single": use guest.Serve`)
 	}
 	registeredHandler.ServeHTTP(&x.response, x.request)
+	returned = true
 	if !s.hijacked {
 		x.response.finish()
 		s.send(nil, true)

@@ -1,6 +1,7 @@
 package runtime_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -47,4 +48,19 @@ func TestStoppedGoServerWaitsForTheGoroutinesOfRequests(t *testing.T) {
 			t.Errorf("%s: the log has %q, want %q", path, got, want)
 		}
 	}
+}
+
+func TestGoexitInAGoServerFailsOnlyItsRequest(t *testing.T) {
+	spec := goServerSpec(t)
+	f := newResidentFixture(t, 0)
+	f.loadSpec("a", spec)
+	f.expect("a", "key", "/", "")
+
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	_, _, err := f.invoke(ctx, "a", "key", get("/goexit"))
+	if err == nil || !strings.Contains(err.Error(), "abort Handler") {
+		t.Errorf("got %v, want an aborted request", err)
+	}
+	f.expect("a", "key", "/", "")
 }

@@ -4,6 +4,7 @@ package main
 import (
 	"fmt"
 	"net/http"
+	"runtime"
 	"time"
 )
 
@@ -33,5 +34,6 @@ func main() {
 	http.HandleFunc("/", func(http.ResponseWriter, *http.Request) {})
 	http.HandleFunc("/later", later)
 	http.HandleFunc("/forever", forever)
+	http.HandleFunc("/goexit", func(http.ResponseWriter, *http.Request) { runtime.Goexit() })
 	panic(http.ListenAndServe(":8080", nil))
 }
