@@ -11,7 +11,7 @@ import (
 	"syscall"
 )
 
-// A resident instance takes events from a mailbox in the host (internal/host/mailbox in the main module). It makes host
+// A resident instance takes events from a mailbox in the host (package mailbox in the main module). It makes host
 // calls by writing a request to one descriptor and reading the reply, and polls another for events.
 const (
 	callFD    = 0xfffe

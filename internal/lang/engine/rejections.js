@@ -1,7 +1,7 @@
 // @ts-check
 // Logs the unhandled rejections after each turn of the event loop: in a resident instance, and while a program asks for it. This
 // is a part of the initializer script (program.go), so it also applies to bundles of earlier releases. The host's side is
-// runtime/abi/wasip2/enginerejections.go.
+// enginerejections.go.
 //
 // The engine collects rejected promises in a private Set, and reports them only when its request ends. A resident instance
 // has one request for its whole life. The engine has no hook for this, so the script takes the Set from the engine's memory.
@@ -38,7 +38,7 @@
   }
 
   /**
-   * Prepares a host operation. The result runs it, and reports whether it has returned true. internal/host/hostcall describes the frames.
+   * Prepares a host operation. The result runs it, and reports whether it has returned true. Package hostcall describes the frames.
    * @param {string} op
    * @param {number[]} args
    */

@@ -1,4 +1,4 @@
-"""Runs a one-off command as the python program would. The host's side is runtime/abi/wasip2/enginecommand.go."""
+"""Runs a one-off command as the python program would. The host's side is enginecommand.go."""
 import atexit
 import builtins
 import importlib.metadata

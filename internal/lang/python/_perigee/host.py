@@ -1,6 +1,6 @@
 """The host call: synchronous access to the services that Perigee implements in Go.
 
-Package internal/host/hostcall describes the operations and the frame format.
+Package hostcall describes the operations and the frame format.
 """
 import json
 import struct
@@ -75,7 +75,7 @@ def warn(message: str) -> None:
     call('start.warn', message)
 
 
-node_settings: dict[str, Any] = call('start.settings')  # runtime/abi/wasip2/enginestart.go
+node_settings: dict[str, Any] = call('start.settings')  # enginestart.go
 command: list[str] | None = node_settings.get('command')
 shared = bool(node_settings['shared'])
 single = bool(node_settings.get('single'))

@@ -18,7 +18,7 @@ from . import host, transport, wasi
 
 METHODS = {name.upper(): getattr(types, 'Method_' + name) for name in 'Get Head Post Put Delete Connect Options Trace Patch'.split()}
 
-SPARE_PLACES = 64  # See internal/host/mailbox/places.go.
+SPARE_PLACES = 64  # See places.go in package mailbox.
 ABANDONED_AFTER = 5  # seconds without a read
 
 

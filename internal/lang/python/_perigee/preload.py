@@ -2,7 +2,7 @@
 
 The work must be invisible. It may import modules and compile templates, but never calls a handler or evaluates a lazy
 object. An import cannot be undone, so if the work has used something that a request would see differently, the host
-discards the instance and starts the program again without it (runtime/abi/wasip2/enginepreload.go).
+discards the instance and starts the program again without it (enginepreload.go).
 """
 import contextlib
 import importlib

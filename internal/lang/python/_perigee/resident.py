@@ -1,6 +1,6 @@
 """Serves an ASGI application in a resident instance, which takes concurrent requests and WebSockets from its mailbox.
 
-The host starts one for each WebSocket, or one for all requests with isolation = "single" (internal/host/mailbox).
+The host starts one for each WebSocket, or one for all requests with isolation = "single" (package mailbox).
 """
 import asyncio
 import collections

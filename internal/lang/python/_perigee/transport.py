@@ -22,7 +22,7 @@ FLAGS = [frame(flags) for flags in range(4)]
 
 
 class Transport:
-    """Uses two host operations (runtime/abi/wasip2/enginepython.go), which cost a fraction of the calls of wasi:http."""
+    """Uses two host operations (enginepython.go), which cost a fraction of the calls of wasi:http."""
     head = b''  # the status and the headers, until they are sent
 
     def __init__(self, request: Any, outparam: Any) -> None:

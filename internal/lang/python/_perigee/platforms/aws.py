@@ -1,4 +1,4 @@
-"""AWS Lambda handlers. The host converts between HTTP and Lambda's events (internal/host/lambda)."""
+"""AWS Lambda handlers. The host converts between HTTP and Lambda's events (package lambda)."""
 import decimal
 import inspect
 import io

@@ -1,4 +1,4 @@
-"""Connects sqlite3 to the function's replicated databases. The host's side is package internal/host/sqlfile.
+"""Connects sqlite3 to the function's replicated databases. The host's side is package sqlfile.
 
 SQLite runs unchanged, on files that the host serves. This module gives each connection its own path, tells the host
 which statements will write, keeps the pragmas that the host relies on, and puts the host's reasons into exceptions.
