@@ -3,11 +3,8 @@ package perigee_test
 import (
 	"encoding/json"
 	"errors"
-	"go/parser"
-	"go/token"
 	"io"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -213,22 +210,6 @@ func TestPackagesImportOnlyAllowedPackageGroups(t *testing.T) {
 			} else if host, _, _ := strings.Cut(imp, "/"); strings.Contains(host, ".") && imp != module {
 				checkLibraryUser(t, pkg, imp)
 			}
-		}
-	}
-}
-
-func TestPublicPackagesSayWhetherProgramsShouldUseThem(t *testing.T) {
-	for _, p := range list(t) {
-		if p.Name == "main" || strings.Contains(p.ImportPath+"/", "/internal/") {
-			continue
-		}
-		files, _ := filepath.Glob(filepath.Join("."+strings.TrimPrefix(p.ImportPath, module), "*.go"))
-		isMarked := slices.ContainsFunc(files, func(name string) bool {
-			f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.PackageClauseOnly|parser.ParseComments)
-			return err == nil && strings.Contains(f.Doc.Text(), "meant for other programs")
-		})
-		if !isMarked {
-			t.Errorf("the comment of %s does not say whether it is meant for other programs", p.ImportPath)
 		}
 	}
 }

@@ -1,7 +1,5 @@
 // Package bill applies a tariff to usage records. All arithmetic is exact, and values are rounded only for
 // printing. The package does no I/O except to the writers that it is given.
-//
-// This package is a part of a node, and not meant for other programs.
 package bill
 
 import (

@@ -6,8 +6,6 @@
 // when it runs out.
 //
 // The package does no I/O, and only Allowance.Take blocks. Package node/billing carries the messages between nodes.
-//
-// This package is a part of a node, and not meant for other programs.
 package budget
 
 import (

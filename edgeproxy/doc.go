@@ -7,8 +7,6 @@
 // only web certificates and an in-memory response cache. It knows the cluster through the View, which it reads once per
 // request, and a small table of peer statistics (peers.go).
 //
-// This package is a part of a node, and not meant for other programs.
-//
 // # Request lifecycle
 //
 //  1. serve.go canonicalizes the host, strips reserved headers and reads steering options. validate.go checks the

@@ -7,8 +7,6 @@
 // SWIM membership (memberlist) and from this node's own calls. Membership data does not authenticate a node, so names,
 // locations and addresses come from rows, which are verified by certificate.
 //
-// This package is a part of a node, and not meant for other programs.
-//
 // # Reducing records
 //
 // Records are ordered by hybrid logical clock (HLC) timestamp, then by ID. Authorization records (genesis, token,

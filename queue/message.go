@@ -2,8 +2,6 @@
 // I/O; package node/queue stores and delivers the messages.
 //
 // A parameter named line is the name of a queue.
-//
-// This package is a part of a node, and not meant for other programs.
 package queue
 
 import (

@@ -31,8 +31,6 @@
 // recorded at compilation. New starts no goroutines. Admit waits for its child process and goroutines before it
 // returns. So does Invoke, unless the guest continues in the background (see BackgroundAccounter) or is a resident instance, which
 // outlives its requests (see resident.go).
-//
-// This package is a part of a node, and not meant for other programs.
 package runtime
 
 import (

@@ -5,8 +5,6 @@
 // occurs when the wall clock first shows its time or a later one. A time that is skipped in spring therefore
 // occurs at the transition, and a time that repeats in autumn occurs once. Schedules that match every hour
 // follow elapsed time instead, so a transition neither adds nor removes a run.
-//
-// This package is a part of a node, and not meant for other programs.
 package schedule
 
 import (

@@ -32,8 +32,6 @@
 //
 // Integers use the machine's byte order. The first row is the overflow row, for keys that have no row of their own (see
 // Row.Other). The only format version is 1.
-//
-// This package is a part of a node, and not meant for other programs.
 package usage
 
 import (

@@ -2,8 +2,6 @@
 // state, so the caller must detect duplicate events.
 //
 // The providers' libraries include clients for their entire APIs, and respond only after the handler has run.
-//
-// This package is a part of a node, and not meant for other programs.
 package webhook
 
 import (

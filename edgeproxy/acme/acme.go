@@ -1,8 +1,6 @@
 // Package acme obtains web certificates from a public CA using ACME (RFC 8555). It registers an account, runs one order
 // at a time per name, and tracks pending challenges so that any node in the cluster can respond to them. The caller
 // decides when to order and renew certificates, and stores them. The package starts no goroutines.
-//
-// This package is a part of a node, and not meant for other programs.
 package acme
 
 import (

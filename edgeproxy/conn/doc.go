@@ -4,6 +4,4 @@
 //
 // The only goroutine that it starts is the writer of each HTTP/2 connection (batchwriter.go), which exits when the
 // connection closes.
-//
-// This package is a part of a node, and not meant for other programs.
 package conn

@@ -13,8 +13,6 @@
 // stores nothing and does not support DNSSEC.
 //
 // Run owns all goroutines.
-//
-// This package is a part of a node, and not meant for other programs.
 package dns
 
 import (

@@ -3,8 +3,6 @@
 // answers and for directing clients to a nearer gateway. The package does no I/O and starts no goroutines.
 //
 // Clients may pick any address in a DNS answer, so all returned gateways must be about equally near.
-//
-// This package is a part of a node, and not meant for other programs.
 package gateways
 
 import (

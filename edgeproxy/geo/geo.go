@@ -7,8 +7,6 @@
 //
 // Geolocation is approximate. Databases are wrong for a few percent of addresses. The package makes no routing
 // decisions and no network requests.
-//
-// This package is a part of a node, and not meant for other programs.
 package geo
 
 import (

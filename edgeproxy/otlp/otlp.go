@@ -2,8 +2,6 @@
 // is bounded: if the collector is slow or down, spans are dropped and requests are never delayed.
 //
 // [Exporter.Run] owns the sending goroutine.
-//
-// This package is a part of a node, and not meant for other programs.
 package otlp
 
 import (

@@ -1,7 +1,5 @@
 // Package sfv parses and serializes the subset of Structured Field Values (RFC 9651) that the gateway needs:
 // dictionaries of tokens, strings, numbers and booleans. It is independent of any particular header.
-//
-// This package is a part of a node, and not meant for other programs.
 package sfv
 
 import (

@@ -2,8 +2,6 @@
 // WebSockets. net/http reads the setting from GODEBUG only during its initialization (Go issue 71128). Packages whose
 // imports are ready are initialized in import path order (The Go Programming Language Specification, "Program
 // initialization"), so this package, which has almost no dependencies, runs before net/http.
-//
-// This package is a part of a node, and not meant for other programs.
 package xconnect
 
 import (

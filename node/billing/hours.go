@@ -1,7 +1,5 @@
 // Package billing replicates hourly usage so that it survives the loss of a node, aggregates it across the cluster,
 // and enforces budgets.
-//
-// This package is a part of a node, and not meant for other programs.
 package billing
 
 import (

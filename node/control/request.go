@@ -1,8 +1,6 @@
 // Package control has helpers for requests between nodes over the mesh's control connections, for bodies with idle
 // timeouts, and for waiting on changes of the View. The endpoints are defined by the packages that use them. No
 // goroutine outlives the call that started it.
-//
-// This package is a part of a node, and not meant for other programs.
 package control
 
 import (

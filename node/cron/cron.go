@@ -4,8 +4,6 @@
 // The primary node of a function's state runs its schedules. Each slot is claimed by a conditional write of a
 // key named after the slot, and holds a lease that it renews while it runs. A run that cannot renew its lease is canceled
 // before another node may repeat it. Both nodes measure the lease in elapsed time. Run owns all goroutines.
-//
-// This package is a part of a node, and not meant for other programs.
 package cron
 
 import (

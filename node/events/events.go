@@ -5,8 +5,6 @@
 // The cursor is written after the messages. If the node fails in between, the next primary produces the same
 // message IDs and the queue discards the duplicates. Run owns all goroutines. Webhooks are accepted by any node
 // that may run the function.
-//
-// This package is a part of a node, and not meant for other programs.
 package events
 
 import (

@@ -1,8 +1,6 @@
 // Package join manages cluster membership: the node's identity files, cluster creation, both sides of the join
 // protocol, certificate renewal, and detecting that a node was removed. It neither runs the node nor stores cluster
 // metadata. The protocol is described in wire.go and the data directory in dir.go.
-//
-// This package is a part of a node, and not meant for other programs.
 package join
 
 import (

@@ -1,7 +1,5 @@
 // Package logs buffers recent function logs in memory and merges or streams them across nodes. It writes no files,
 // because residency rules may restrict where logs are stored. Callers are responsible for authorization.
-//
-// This package is a part of a node, and not meant for other programs.
 package logs
 
 import (

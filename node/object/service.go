@@ -17,8 +17,6 @@
 //
 // The mailbox keeps sockets, tags and attachments, so hibernation only drops the instance. An awake object is charged for
 // its private pages, and the least recently used idle one sleeps first when memory is short.
-//
-// This package is a part of a node, and not meant for other programs.
 package object
 
 import (

@@ -4,8 +4,6 @@
 // The primary node of a function's state delivers its messages. It tails the write log of the message bucket, so
 // there is no separate index that could become inconsistent, and a new primary resumes from the stored messages.
 // A message whose outcome was not yet stored is delivered again. Run owns all goroutines.
-//
-// This package is a part of a node, and not meant for other programs.
 package queue
 
 import (

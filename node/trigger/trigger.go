@@ -1,7 +1,5 @@
 // Package trigger contains the code that schedules, queues and events share: supervising one goroutine per
 // trigger, and sending a trigger's request to its function.
-//
-// This package is a part of a node, and not meant for other programs.
 package trigger
 
 import (

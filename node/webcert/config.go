@@ -1,8 +1,6 @@
 // Package webcert manages HTTPS certificates and TLS session ticket keys. One node orders each certificate from a
 // public CA and encrypts it for the nodes that may use it. Hosts without a public name use the cluster's own CA.
 // Package edgeproxy serves the certificates to clients, and package acme implements the ACME protocol.
-//
-// This package is a part of a node, and not meant for other programs.
 package webcert
 
 import (

@@ -1,8 +1,6 @@
 // Package worker replicates and runs the functions that the placement plan assigns to a node. It downloads, compiles
 // and loads revisions, performs canary runs, supplies secrets, advertises the local revisions and removes unneeded
 // ones. Planning is in package placement, deploys are in package deploy, and guest execution is in package runtime.
-//
-// This package is a part of a node, and not meant for other programs.
 package worker
 
 import (

@@ -3,8 +3,6 @@
 //
 // The objects of a Workflow write the data: internal/lang/js/workflows/history.ts has the format of an instance, and
 // listing.ts that of the index. Package object sends the commands that change an instance.
-//
-// This package is a part of a node, and not meant for other programs.
 package workflow
 
 import (

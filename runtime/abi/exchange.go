@@ -6,8 +6,6 @@
 // types, and package runtime creates an Exchange for each request.
 //
 // The package starts no goroutines. Its types must be used from the goroutine that runs the request.
-//
-// This package is a part of a node, and not meant for other programs.
 package abi
 
 import (

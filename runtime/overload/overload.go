@@ -19,8 +19,6 @@
 // far longer than the flow can work off within Burst.
 //
 // The package uses no clock, lock or goroutine. Callers must serialize access to a Limiter and pass in the time.
-//
-// This package is a part of a node, and not meant for other programs.
 package overload
 
 import (

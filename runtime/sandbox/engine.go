@@ -17,8 +17,6 @@
 //
 // The package starts no goroutines apart from timers that release memory, and a short one that moves a busy
 // module's code to huge pages.
-//
-// This package is a part of a node, and not meant for other programs.
 package sandbox
 
 import (

@@ -3,8 +3,6 @@
 // the developer's machine and uses wazero's interpreter, to avoid compiling code that runs only once.
 //
 // The program is initialized with an empty environment, and any values that it reads then are frozen in the component.
-//
-// This package is a part of a node, and not meant for other programs.
 package snapshot
 
 import (

@@ -1,8 +1,6 @@
 // Package acmetest provides a minimal ACME CA (RFC 8555) and a DNS zone that accepts signed updates (RFC 2136, RFC
 // 8945). Both run in the test process on loopback. The CA verifies every signature but does not check nonces or enforce
 // its own rate limits. Tests against Pebble cover those (make test-acme).
-//
-// This package is a part of a node, and not meant for other programs.
 package acmetest
 
 import (

@@ -10,8 +10,6 @@
 //
 // The package does not implement WASI. It only supplies the environment and streams and calls "_start". It starts no
 // goroutines.
-//
-// This package is a part of a node, and not meant for other programs.
 package cgi
 
 import (

@@ -1,6 +1,4 @@
 // Package hostmodule builds the wazero modules from which guests import host functions.
-//
-// This package is a part of a node, and not meant for other programs.
 package hostmodule
 
 import (

@@ -8,8 +8,6 @@
 //
 // Host functions get their request from the context (see Call.Context), so all guests share one host module instance.
 // The package starts no goroutines.
-//
-// This package is a part of a node, and not meant for other programs.
 package httpwasm
 
 import (

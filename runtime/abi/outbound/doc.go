@@ -47,6 +47,4 @@
 // Host functions get their state from the context (see Call.Context), so all guests share one host module instance.
 // Each outbound request has up to three goroutines, which exit before Call.Close returns. This package enforces per-invocation
 // limits, and the Sender enforces allowed destinations and per-node limits.
-//
-// This package is a part of a node, and not meant for other programs.
 package outbound

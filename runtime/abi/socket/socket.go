@@ -3,8 +3,6 @@
 //
 // All sockets of a request, or of an instance that serves several requests, belong to a Set and end with it. The Dialer
 // enforces the outbound policy. Each socket owns two goroutines, which have ended when Set.Close returns.
-//
-// This package is a part of a node, and not meant for other programs.
 package socket
 
 import (

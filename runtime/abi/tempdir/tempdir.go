@@ -1,7 +1,5 @@
 // Package tempdir implements a guest's in-memory /tmp directory, which lasts for one request. It is independent of the
 // ABI, returns syscall errors and starts no goroutines.
-//
-// This package is a part of a node, and not meant for other programs.
 package tempdir
 
 import (

@@ -12,8 +12,6 @@
 //
 // Behavior follows https://github.com/WebAssembly/WASI/blob/snapshot-01/phases/snapshot/docs.md, and POSIX where that
 // leaves it unspecified. Integers in memory are little-endian. The package starts no goroutines.
-//
-// This package is a part of a node, and not meant for other programs.
 package wasip1
 
 import (
