@@ -202,7 +202,7 @@ test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed bin/pebble bin/v8
 		go test -vet=off -exec 'nice -n -10' ./internal/test/life -v -count 1 -timeout 0 -run '^TestProductOutlivesMaintenanceAndFaults$$' $(lifeflags)
 
 # These packages are slow under the race detector, and have no concurrent code.
-sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|internal/builder/(project|pyproject)|placement|schedule
+sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|builder/(project|pyproject)|placement|schedule
 # QUICK=1 selects the request path and the core of Raft. The slowest start first.
 quickrace = ./node ./internal/cluster/peerlink ./internal/storage/replica ./edgeproxy/... ./runtime/... ./node/worker
 racepackages = go list $(if $(QUICK),$(quickrace),$(PACKAGES)) | grep -Ev '/perigee/($(sequential))$$'
@@ -238,8 +238,8 @@ guesttests = -run ^TestObjectsKeepTheirGuaranteesOnCluster|^TestObjectsAreFoundI
 .PHONY: race-guests
 race-guests: ## run Durable Objects in JavaScript on a cluster under the race detector (needs a C compiler)
 	@# An engine compiles in minutes under the race detector, so a run without it fills the cache first.
-	PERIGEE_LONG=1 $(call gotest,$(guesttests)) ./internal/builder/project
-	CGO_ENABLED=1 PERIGEE_LONG=1 $(call gotest,$(raceflags) $(guesttests)) ./internal/builder/project
+	PERIGEE_LONG=1 $(call gotest,$(guesttests)) ./builder/project
+	CGO_ENABLED=1 PERIGEE_LONG=1 $(call gotest,$(raceflags) $(guesttests)) ./builder/project
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME
@@ -295,7 +295,7 @@ cross: ## build for every supported system
 	done
 
 # The other tests start Unix programs or whole nodes.
-windowstests = ./internal/builder/... ./internal/cli/dev ./internal/cluster/selection \
+windowstests = ./builder/... ./internal/cli/dev ./internal/cluster/selection \
 	$(addprefix ./internal/sys/,atomicfile osfile strict vfs)
 
 .PHONY: typecheck

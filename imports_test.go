@@ -77,9 +77,9 @@ var groups = map[string][]string{
 	"internal/ops/offsite": {"internal/sys", "internal/cluster", "internal/storage", "gossip", "placement", "node/admin"},
 
 	// These run on the user's machine.
-	"internal/builder": {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "internal/storage/sqlapi", "internal/wasm/component", "edgeproxy/geo", "schedule"},
-	"internal/cli":     commandImports,
-	"cmd":              commandImports,
+	"builder":      {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "internal/storage/sqlapi", "internal/wasm/component", "edgeproxy/geo", "schedule"},
+	"internal/cli": commandImports,
+	"cmd":          commandImports,
 
 	// The rules of a site depend on its defaults, and a deploy checks them with the code that nodes run.
 	"internal/host/assets": {"internal/sys", "internal/cluster/selection"},
@@ -109,7 +109,7 @@ var groups = map[string][]string{
 	"internal/cluster/ingress": {"internal/sys/sockerr", "internal/cluster/feature", "internal/cluster/routehost", "placement"},
 
 	// The pipeline runs guest code to compile Python and to take snapshots.
-	"internal/builder/pipeline": {"internal/sys", "internal/builder", "internal/cluster", "internal/lang", "runtime"},
+	"builder/pipeline": {"internal/sys", "builder", "internal/cluster", "internal/lang", "runtime"},
 
 	// This tool reads the engine's code.
 	"internal/lang/engine/findaddresses": {"internal/lang", "internal/wasm/wasmbin"},
@@ -121,7 +121,7 @@ var groups = map[string][]string{
 }
 
 var commandImports = []string{
-	"internal/sys", "internal/builder", "internal/cli", "internal/cluster", "internal/container", "internal/host", "internal/lang", "internal/ops", "internal/test/inputs", "internal/test/need",
+	"internal/sys", "builder", "internal/cli", "internal/cluster", "internal/container", "internal/host", "internal/lang", "internal/ops", "internal/test/inputs", "internal/test/need",
 	"internal/storage/blob", "internal/storage/objectarchive", "internal/storage/objectid", "internal/storage/sqlapi",
 	"internal/storage/hrana", "internal/storage/protocolenv", "internal/storage/s3api",
 	"internal/storage/group", // for the names of cells
@@ -136,14 +136,14 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/container/network", "internal/host", "internal/storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"internal/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
-	"github.com/klauspost/compress":        {"edgeproxy", "internal/container/sandbox", "internal/lang/engine", "internal/host", "internal/ops/offsite", "internal/builder/image", "internal/cluster/backupscan", "internal/cluster/delta", "internal/cluster/peerlink"},
+	"github.com/klauspost/compress":        {"edgeproxy", "internal/container/sandbox", "internal/lang/engine", "internal/host", "internal/ops/offsite", "builder/image", "internal/cluster/backupscan", "internal/cluster/delta", "internal/cluster/peerlink"},
 	"github.com/restic/chunker":            {"internal/cluster/delta"},
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
 	"github.com/ianlancetaylor/demangle":   {"internal/wasm"},
 	"github.com/andybalholm/brotli":        {"edgeproxy", "internal/host"},
 	"go.opentelemetry.io/otel":             {"edgeproxy"},
 	"github.com/miekg/dns":                 {"edgeproxy", "internal/sys/freshdns", "internal/container/network", "internal/ops/probe", "internal/test"},
-	"github.com/moby":                      {"internal/container/sandbox", "internal/builder/image"},
+	"github.com/moby":                      {"internal/container/sandbox", "builder/image"},
 	"github.com/opencontainers":            {"internal/container/sandbox"},
 	"github.com/google/nftables":           {"internal/container/sandbox"},
 	"github.com/mdlayher/netlink":          {"internal/container/sandbox"},
@@ -166,12 +166,12 @@ var libraryUsers = map[string][]string{
 	"google.golang.org/protobuf":           {"internal/storage/replica", "internal/ops/debugreport"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},
 	"lukechampine.com/blake3":              {"internal/cluster/digest"},
-	"github.com/pelletier/go-toml/v2":      {"cmd/perigee", "internal/cluster/bundle", "internal/builder", "internal/sys/strict"},
-	"github.com/Masterminds/semver/v3":     {"internal/builder"},
-	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "internal/builder", "internal/storage/sqlapi"},
+	"github.com/pelletier/go-toml/v2":      {"cmd/perigee", "internal/cluster/bundle", "builder", "internal/sys/strict"},
+	"github.com/Masterminds/semver/v3":     {"builder"},
+	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "builder", "internal/storage/sqlapi"},
 	"github.com/tailscale/hujson":          {"internal/sys/strict"},
-	"go.yaml.in/yaml/v3":                   {"internal/builder"},
-	"github.com/evanw/esbuild":             {"internal/builder/source", "internal/lang/modules"},
+	"go.yaml.in/yaml/v3":                   {"builder"},
+	"github.com/evanw/esbuild":             {"builder/source", "internal/lang/modules"},
 	"github.com/spf13":                     {"cmd"},
 	"github.com/fsnotify/fsnotify":         {"cmd", "internal/cli"},
 	"golang.org/x/crypto":                  {"internal/host/hostcall", "internal/ops/offsite"},
@@ -184,7 +184,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/sync":                    nil,
 	"github.com/prometheus/client_golang":  nil,
 
-	"github.com/google/go-containerregistry": {"internal/builder/image", "internal/test"},
+	"github.com/google/go-containerregistry": {"builder/image", "internal/test"},
 }
 
 type listed struct {

@@ -313,4 +313,4 @@ bench-workflow: ## cost of the metrics per function, accuracy of traffic splits,
 
 .PHONY: bench-dashboard
 bench-dashboard: ## load time, size and accessibility of the dashboard, and its cost to nodes (Linux; needs chromium and npm)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -vet=off -p 1 -count=1 -timeout 20m -v -run '^(TestMeasuresDashboardPerformanceWithLargeCluster|TestMeasuresNodeCPUCostOfOpenDashboard|TestMeasuresPartsOfSlowRequests)$$' ./internal/cli/dashboard ./cmd/perigee ./internal/builder/project | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -vet=off -p 1 -count=1 -timeout 20m -v -run '^(TestMeasuresDashboardPerformanceWithLargeCluster|TestMeasuresNodeCPUCostOfOpenDashboard|TestMeasuresPartsOfSlowRequests)$$' ./internal/cli/dashboard ./cmd/perigee ./builder/project | $(FIGURES)

@@ -3,7 +3,7 @@ package runtime_test
 import (
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/builder/source"
 )
 
 func TestImportMetaIsAnOrdinaryObject(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 

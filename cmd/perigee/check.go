@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/builder/pipeline"
-	"github.com/perigee-edge/perigee/internal/builder/project"
-	"github.com/perigee-edge/perigee/internal/builder/pyproject"
+	"github.com/perigee-edge/perigee/builder/pipeline"
+	"github.com/perigee-edge/perigee/builder/project"
+	"github.com/perigee-edge/perigee/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/needs"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/builder/project"
 )
 
 func TestFirstDeployRecordsTheAnswerAboutTheNetwork(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/perigee-edge/perigee/internal/builder/release"
-	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/builder/release"
+	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/cli/dashboard"
 	"github.com/perigee-edge/perigee/internal/host/intl/cldr"
 	"github.com/perigee-edge/perigee/internal/lang/engine"

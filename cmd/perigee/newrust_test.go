@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/builder/project"
 )
 
 // enterNewRustProject creates a project, makes it the working directory and returns the output of `perigee new`.

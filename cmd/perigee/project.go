@@ -2,7 +2,7 @@ package main
 
 import (
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/builder/project"
 )
 
 // loadProject returns the manifest of the function at path.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/perigee-edge/perigee/internal/builder/project"
-	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/builder/project"
+	"github.com/perigee-edge/perigee/builder/source"
 )
 
 const (

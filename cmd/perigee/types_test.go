@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/builder/project"
-	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/builder/project"
+	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/builder/project"
 )
 
 // builtProject imitates the builds of a session.

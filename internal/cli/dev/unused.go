@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/builder/source"
 )
 
 // areUnused reports whether changes cannot affect the live function, as with an edit to a test. changed says of each file whether

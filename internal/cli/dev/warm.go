@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/builder/pipeline"
-	"github.com/perigee-edge/perigee/internal/builder/project"
-	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/builder/pipeline"
+	"github.com/perigee-edge/perigee/builder/project"
+	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/lang/engine"

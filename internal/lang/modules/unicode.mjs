@@ -1,4 +1,4 @@
-// Generates unicode.txt.gz, the Unicode properties for regular expressions (see ../../builder/source/regexp.go). Each line has three
+// Generates unicode.txt.gz, the Unicode properties for regular expressions (see ../../../builder/source/regexp.go). Each line has three
 // fields, separated by tabs: all spellings of a property, its code point ranges, and its multi-character strings.
 import { writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';

@@ -1,5 +1,5 @@
 // Hono compiles its routes in the first request. This module compiles them before the snapshot. The bundler makes Hono
-// create its default router through precompiledRouter (internal/builder/source/libraries.go).
+// create its default router through precompiledRouter (builder/source/libraries.go).
 //perigee:provides perigeeHonoRouter
 import { preparations, timeBudget } from '../runtime/rehearsal.ts';
 import { define } from '../web/define.ts';

@@ -1,6 +1,6 @@
 // Next.js, as OpenNext builds it for Workers, imports its server and each page in the first request that needs them.
 // This module imports them before the snapshot. The bundler makes the build's files call it
-// (internal/builder/source/libraries.go).
+// (builder/source/libraries.go).
 import { newContext, type Context } from '../runtime/dispatch.ts';
 import { instance } from '../runtime/engine.ts';
 import { env, type Env } from '../runtime/env.ts';

@@ -1,5 +1,5 @@
 // TanStack Start gets a router from the app for each request, which draws random keys for itself and for its location.
-// A warm-up request does without them (internal/builder/source/libraries.go).
+// A warm-up request does without them (builder/source/libraries.go).
 import { instance } from '../runtime/engine.ts';
 
 interface Router {

@@ -1,4 +1,4 @@
-// Replaces the native addon of the package argon2 (internal/builder/source/passwords.go).
+// Replaces the native addon of the package argon2 (builder/source/passwords.go).
 import { Buffer } from 'node:buffer';
 import { host } from '../host.ts';
 

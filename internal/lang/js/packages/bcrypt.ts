@@ -1,4 +1,4 @@
-// Replaces the native addon of the package bcrypt (internal/builder/source/passwords.go).
+// Replaces the native addon of the package bcrypt (builder/source/passwords.go).
 import { Buffer } from 'node:buffer';
 import { host } from '../host.ts';
 import { bcrypt } from './bcrypt-hash.ts';

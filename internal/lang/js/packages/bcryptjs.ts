@@ -1,4 +1,4 @@
-// Replaces the key expansion of bcryptjs (internal/builder/source/passwords.go).
+// Replaces the key expansion of bcryptjs (builder/source/passwords.go).
 //perigee:provides perigeeBcrypt
 import { hasHost } from '../host.ts';
 import { define } from '../web/define.ts';

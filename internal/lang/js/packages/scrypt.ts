@@ -1,4 +1,4 @@
-// Replaces the computation of scrypt in @noble/hashes (internal/builder/source/passwords.go).
+// Replaces the computation of scrypt in @noble/hashes (builder/source/passwords.go).
 //perigee:provides perigeeScrypt
 import { hasHost, host } from '../host.ts';
 import { define } from '../web/define.ts';

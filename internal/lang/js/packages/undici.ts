@@ -1,5 +1,5 @@
 // The transport of the package undici, versions 5 to 8, whose own one needs sockets and a parser in WebAssembly. Only
-// Client is changed (internal/builder/source/undici.go), so agents, pools, interceptors and mocks work as on Node.js.
+// Client is changed (builder/source/undici.go), so agents, pools, interceptors and mocks work as on Node.js.
 import { Buffer } from 'node:buffer';
 import { notSupported } from '../node/internal/errors.ts';
 import { runtimeFetch } from '../web/fetch.ts';

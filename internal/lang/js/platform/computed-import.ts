@@ -1,4 +1,4 @@
-// import() with a computed name (internal/builder/source/computedimport.go).
+// import() with a computed name (builder/source/computedimport.go).
 import loaders from 'perigee-imports:';
 import { define } from '../web/define.ts';
 

@@ -1,4 +1,4 @@
-// The project's configuration, as internal/builder/project compiles it into the program.
+// The project's configuration, as builder/project compiles it into the program.
 import data from 'perigee:data/config';
 import { env } from '../runtime/env.ts';
 

@@ -1,4 +1,4 @@
-// Bindings that the project's own modules supply (internal/builder/source/supplied.go).
+// Bindings that the project's own modules supply (builder/source/supplied.go).
 import { config, setBinding } from './config.ts';
 import { restrictSender, type Restrictions, type Sender } from './email-sender.ts';
 

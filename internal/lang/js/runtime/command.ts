@@ -86,7 +86,7 @@ function exitUnsettled(): never {
 
 /**
  * The engine reports unhandled rejections only after a request, which an open connection would delay forever. The bundler
- * turns await into calls of then (internal/builder/source/await.go), so every promise of the program passes through here.
+ * turns await into calls of then (builder/source/await.go), so every promise of the program passes through here.
  */
 function trackRejections(): void {
   const { then } = Promise.prototype;

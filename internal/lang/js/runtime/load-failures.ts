@@ -1,5 +1,5 @@
 // A program on V8 also loads in WebAssembly, for its Durable Objects. Top-level code that fails only here must not stop the
-// objects that never use its results. The bundler catches such errors (internal/builder/source/loadfailures.go).
+// objects that never use its results. The bundler catches such errors (builder/source/loadfailures.go).
 import type { Program } from '../platform/entry.ts';
 import { define } from '../web/define.ts';
 import { instance } from './engine.ts';

@@ -10,7 +10,7 @@ import { nodeSettings } from './engine.ts';
 import { newExchange } from './exchange.ts';
 import { growFullHeap, growFullTables } from './tables.ts';
 
-/** The source and the flags of the regular expressions in the bundle (internal/builder/source/patterns.go). */
+/** The source and the flags of the regular expressions in the bundle (builder/source/patterns.go). */
 declare function perigeePatterns(): [source: string, flags: string][];
 
 const { Response: WebResponse, RegExp: EngineRegExp, URL: WebURL } = globalThis; // the program may replace the globals

@@ -1,5 +1,5 @@
 // Some libraries seed their ID generators when they are loaded, so every instance would continue the same sequence. The
-// bundler makes those that it knows register a function that draws new seeds (internal/builder/source/seeds.go).
+// bundler makes those that it knows register a function that draws new seeds (builder/source/seeds.go).
 import { define } from '../web/define.ts';
 import { instance } from './engine.ts';
 

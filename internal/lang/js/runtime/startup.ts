@@ -18,12 +18,12 @@ endPhase('runtime');
 
 // A warm-up that draws random values is discarded, because any of them could remain in the snapshot. Some frameworks draw
 // one for every request, and use it only for that request. Others check the host of a request, or cache its response. The
-// bundler makes them ask here first (internal/builder/source/libraries.go).
+// bundler makes them ask here first (builder/source/libraries.go).
 define(globalThis, { perigeeIsWarmUp: (): boolean => instance.warming === true });
 
 const announceModule = hasHost ? prepare('start.module', false) : undefined;
 
-/** The bundler calls this before the top-level code of each file (internal/builder/source/loading.go). "" follows the last. */
+/** The bundler calls this before the top-level code of each file (builder/source/loading.go). "" follows the last. */
 export function noteLoading(file: string): void {
   instance.loading = file;
   announceModule?.(file);

@@ -1,6 +1,6 @@
 //perigee:provides AsyncLocalStorage
 // Carries the async context through promises. The engine has no hook for await, so the bundler turns await into calls
-// of then in programs that include this module (internal/builder/source/await.go). It must be evaluated before streams.ts,
+// of then in programs that include this module (builder/source/await.go). It must be evaluated before streams.ts,
 // which captures then.
 import { asyncContext, bindFrame, type Frame } from '../runtime/async-context.ts';
 import { define } from './define.ts';

@@ -1,4 +1,4 @@
-// Adds Unicode property escapes to RegExp. internal/builder/source/regexp.go compiles this file on its own and puts it before
+// Adds Unicode property escapes to RegExp. builder/source/regexp.go compiles this file on its own and puts it before
 // all other modules, so it cannot import any.
 
 /** The contents of a character class for each escape, such as \p{L}, that occurs in the program. */

@@ -1,7 +1,7 @@
 //perigee:provides WorkflowEntrypoint
 // A promise library, such as Bluebird or Q, has one queue for all its reactions. They would run in the frame of whoever filled it
 // first, and their steps would count as that caller's. So would the jobs of a queue such as p-limit.
-// The bundler passes both through this module (internal/builder/source/await.go).
+// The bundler passes both through this module (builder/source/await.go).
 import { bindFrame } from '../runtime/async-context.ts';
 import { define } from '../web/define.ts';
 

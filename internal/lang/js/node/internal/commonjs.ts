@@ -1,4 +1,4 @@
-// The CommonJS module system. The bundler defines each module with perigeeDefine (internal/builder/source/commonjs.go),
+// The CommonJS module system. The bundler defines each module with perigeeDefine (builder/source/commonjs.go),
 // and resolves calls of require with a literal name itself. The require functions here serve all other uses.
 import { define } from '../../web/define.ts';
 import { codedError, invalidType } from './errors.ts';

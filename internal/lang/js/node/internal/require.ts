@@ -1,5 +1,5 @@
 // Completes the setup of a Node.js program with what the bundler knows: its main file, and the modules that it may require
-// by a computed name (internal/builder/source/computed.go).
+// by a computed name (builder/source/computed.go).
 import process from 'node:process';
 import computed, { main } from 'perigee-modules:';
 import { fetchDefaults } from '../../web/fetch.ts';
