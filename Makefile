@@ -229,7 +229,7 @@ race: ## run the short tests under the race detector (needs a C compiler); QUICK
 	@# Package devcluster runs alone, because its cluster of ten nodes needs most of a core under the race detector.
 	$(racepackages) >/dev/null
 	for only in -v ''; do \
-		packages=$$($(racepackages) | grep $$only /internal/cli/devcluster) || continue; \
+		packages=$$($(racepackages) | grep $$only /node/devcluster) || continue; \
 		CGO_ENABLED=1 $(call gotest,$(raceflags) -short) $$packages || exit 1; \
 	done
 
@@ -295,7 +295,7 @@ cross: ## build for every supported system
 	done
 
 # The other tests start Unix programs or whole nodes.
-windowstests = ./builder/... ./internal/cli/dev ./internal/cluster/selection \
+windowstests = ./builder/... ./cmd/perigee/dev ./internal/cluster/selection \
 	$(addprefix ./internal/sys/,atomicfile osfile strict vfs)
 
 .PHONY: typecheck
@@ -418,4 +418,4 @@ new-python-engine: ## build a Python engine from source in bin/engine/python (ne
 clean: ## remove build outputs
 	rm -rf bin dist examples/*/*.wasm
 
--include bench/bench.mk internal/lang/js.mk internal/cli/dashboard/dashboard.mk packaging/site/site.mk
+-include bench/bench.mk internal/lang/js.mk cmd/perigee/dashboard/dashboard.mk packaging/site/site.mk

@@ -115,7 +115,7 @@ var groups = map[string][]string{
 	"internal/lang/engine/findaddresses": {"internal/lang", "internal/wasm/wasmbin"},
 
 	// The tour assembles its own small function, so that it needs no compiler.
-	"internal/cli/tour": append([]string{"internal/wasm/wasmbin/wasmtest"}, commandImports...),
+	"cmd/perigee/tour": append([]string{"internal/wasm/wasmbin/wasmtest"}, commandImports...),
 
 	"internal/test": append([]string{"gossip", "internal/storage", "internal/wasm"}, commandImports...),
 }
@@ -161,7 +161,7 @@ var libraryUsers = map[string][]string{
 	"github.com/mholt/acmez":               {"node/webcert", "edgeproxy"},
 	"github.com/libdns":                    {"edgeproxy"},
 	"github.com/fxamacker/cbor/v2":         {"internal/cluster", "internal/storage"},
-	"github.com/ncruces/go-sqlite3":        {"internal/storage/store", "internal/cli/sqltool", "internal/storage/sqlrun", "internal/test"},
+	"github.com/ncruces/go-sqlite3":        {"internal/storage/store", "cmd/perigee/sqltool", "internal/storage/sqlrun", "internal/test"},
 	"go.etcd.io/raft/v3":                   {"internal/storage/replica"},
 	"google.golang.org/protobuf":           {"internal/storage/replica", "internal/ops/debugreport"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},

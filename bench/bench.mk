@@ -90,7 +90,7 @@ state-part-forbidden:
 state-part-move:
 	$(call state_test,TestStateMovesToNewRegionWhileWritesContinue,./internal/test/lab/cluster)
 state-part-guest:
-	$(call state_test,TestMeasuresBucketLatencyOnPrimary,./internal/cli/devcluster)
+	$(call state_test,TestMeasuresBucketLatencyOnPrimary,./node/devcluster)
 
 SQL_BACKUP  := backup-loss backup-rate backup-idle backup-size backup-leaks backup-requests backup-garage
 SQL_PROGRAM := kills power upgrades latency throughput query runaway blobs $(SQL_BACKUP)
@@ -167,7 +167,7 @@ bench-grpc: bin/perigee ## grpc-go's interoperability tests through gateways
 .PHONY: bench-triggers
 bench-triggers: ## cron, queues, bills and budgets with killed nodes
 	PERIGEE_LONG=1 go test -count=1 -run '^TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestEachScheduledRunHappensOnceDespiteFailovers|TestSpendingAcrossNodesStaysWithinMonthlyBudget|TestNewPrimaryRunsMissedScheduleOnce|TestAcknowledgedMessagesSurviveKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestEachScheduledRunHappensOnceDespiteFailovers|TestSpendingAcrossNodesStaysWithinMonthlyBudget|TestNewPrimaryRunsMissedScheduleOnce|TestAcknowledgedMessagesSurviveKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./node/devcluster | $(FIGURES)
 
 .PHONY: bench-cases
 bench-cases: bin/perigee ## run the fault reproduction scripts in the directory CASES (Linux, root)
@@ -313,4 +313,4 @@ bench-workflow: ## cost of the metrics per function, accuracy of traffic splits,
 
 .PHONY: bench-dashboard
 bench-dashboard: ## load time, size and accessibility of the dashboard, and its cost to nodes (Linux; needs chromium and npm)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -vet=off -p 1 -count=1 -timeout 20m -v -run '^(TestMeasuresDashboardPerformanceWithLargeCluster|TestMeasuresNodeCPUCostOfOpenDashboard|TestMeasuresPartsOfSlowRequests)$$' ./internal/cli/dashboard ./cmd/perigee ./builder/project | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -vet=off -p 1 -count=1 -timeout 20m -v -run '^(TestMeasuresDashboardPerformanceWithLargeCluster|TestMeasuresNodeCPUCostOfOpenDashboard|TestMeasuresPartsOfSlowRequests)$$' ./cmd/perigee/dashboard ./cmd/perigee ./builder/project | $(FIGURES)

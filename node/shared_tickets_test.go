@@ -11,8 +11,8 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // A TLS session from one node is resumed at another, over TCP and QUIC. The ticket keys of a host with a residency stay

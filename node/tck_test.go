@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // question is one case of http-wasm's compatibility kit. The kit's guest checks the request and passes it on, and the

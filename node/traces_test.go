@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // sent is a span and the node that sent it.

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // trafficFixture is a cluster of fra-1 and wdc-1 with the functions shop (pinned to wdc, throws at /), crash (pinned to

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // webSocketOrigin echoes every byte after the handshake, until the client sends "bye".

@@ -26,7 +26,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 func main() {

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // interopCases lists the tests that need neither a cloud account nor a direct connection to the server.

@@ -9,9 +9,9 @@ import (
 	"strconv"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/state"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cli/dashboard/browser"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/test/browser"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )

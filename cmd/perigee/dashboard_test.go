@@ -20,8 +20,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cli/dashboard/browser"
-	"github.com/perigee-edge/perigee/internal/cli/dev"
+	"github.com/perigee-edge/perigee/cmd/perigee/dev"
+	"github.com/perigee-edge/perigee/internal/test/browser"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 

@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cli/dashboard/browser"
+	"github.com/perigee-edge/perigee/internal/test/browser"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 

@@ -6,9 +6,9 @@ import (
 	"io"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/display"
-	"github.com/perigee-edge/perigee/internal/cli/remote"
-	"github.com/perigee-edge/perigee/internal/cli/storechange"
+	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/cmd/perigee/remote"
+	"github.com/perigee-edge/perigee/cmd/perigee/storechange"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/storage/group"

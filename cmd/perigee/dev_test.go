@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cli/dev"
+	"github.com/perigee-edge/perigee/cmd/perigee/dev"
 )
 
 // TestOnlyDirectoryWithManifestCountsAsProject covers the choice between one node and three in `perigee dev`.

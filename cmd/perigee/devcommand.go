@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/cli/dev"
+	"github.com/perigee-edge/perigee/cmd/perigee/dev"
 	"github.com/perigee-edge/perigee/node/join"
 )
 

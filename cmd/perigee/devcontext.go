@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/perigee-edge/perigee/internal/cli/dev"
+	"github.com/perigee-edge/perigee/cmd/perigee/dev"
 	"github.com/perigee-edge/perigee/internal/sys/filelock"
 	"github.com/perigee-edge/perigee/node/join"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee/builder/release"
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/cli/dashboard"
+	"github.com/perigee-edge/perigee/cmd/perigee/dashboard"
 	"github.com/perigee-edge/perigee/internal/host/intl/cldr"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 )

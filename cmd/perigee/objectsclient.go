@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cli/display"
-	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/internal/ops/objectapi"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"

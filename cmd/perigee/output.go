@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/cmd/perigee/display"
 )
 
 // printTable writes v as JSON if --json is set, and the table otherwise.

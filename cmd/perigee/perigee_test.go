@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/perigee-edge/perigee/internal/cli/dev"
+	"github.com/perigee-edge/perigee/cmd/perigee/dev"
 )
 
 // The exit status is 0 for success, 1 for failure and 2 for a usage error. The message must name the command.

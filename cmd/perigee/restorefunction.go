@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/display"
-	"github.com/perigee-edge/perigee/internal/cli/remote"
-	"github.com/perigee-edge/perigee/internal/cli/storechange"
+	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/cmd/perigee/remote"
+	"github.com/perigee-edge/perigee/cmd/perigee/storechange"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"

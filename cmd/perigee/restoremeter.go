@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 )
 

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/display"
-	"github.com/perigee-edge/perigee/internal/cli/sqltool"
+	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/state"
 )

@@ -20,8 +20,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/sqltool"
-	"github.com/perigee-edge/perigee/internal/cli/storeproxy"
+	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
+	"github.com/perigee-edge/perigee/cmd/perigee/storeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/protocolenv"
 	"github.com/perigee-edge/perigee/internal/sys/subprocess"

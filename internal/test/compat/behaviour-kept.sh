@@ -84,7 +84,7 @@ cp -r "$HERE/testdata/projects" .
 for release in "${RELEASES[@]}"; do # these projects need that release
 	if [ -d "$HERE/testdata/fn/$release/projects" ] && is_at_least "$RELEASE" "${VERSION[$release]}"; then cp -r "$HERE/testdata/fn/$release/projects" .; fi
 done
-cp "$SRC/internal/cli/devcluster/testdata/spin.wasm" projects/rust/; cp "$SRC/runtime/abi/cgi/testdata/upper.wasm" projects/cgi/
+cp "$SRC/node/devcluster/testdata/spin.wasm" projects/rust/; cp "$SRC/runtime/abi/cgi/testdata/upper.wasm" projects/cgi/
 if is_at_least "$RELEASE" 0.7; then add_v8; fi
 sed -i "s/ORIGIN/$ORIGIN/" projects/*/perigee.toml
 HOME=$REAL_HOME python3 "$HERE/testdata/origin.py" "${IP[ams]}" 9000 2>> origin.log & PIDS+=($!)

@@ -3,7 +3,7 @@
 // limits, NAT and partitions. The namespaces run the real binary with real sockets, files and the kernel's
 // network stack.
 //
-// Unlike internal/cli/devcluster, it can test process crashes, full disks, address changes and kernel queues. It
+// Unlike node/devcluster, it can test process crashes, full disks, address changes and kernel queues. It
 // avoids containers, which are too heavy a requirement for tests, and netem, which many kernels lack.
 //
 // The lab is for tests and benchmarks only. It needs Linux, the ip command, and either root or CAP_SYS_ADMIN

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/wan"
+	"github.com/perigee-edge/perigee/node/devcluster/wan"
 )
 
 // Config configures a Lab.

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // round is the visits that meet one mechanism. In a cluster, their gateway, their worker and the primary are different nodes.

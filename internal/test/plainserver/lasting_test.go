@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // The servers in testdata/lasting rely on being one process. They call /clear over TCP before they listen, and have these paths:

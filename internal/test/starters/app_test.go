@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cli/dashboard/browser"
+	"github.com/perigee-edge/perigee/internal/test/browser"
 )
 
 // app is a copy of a starter. It stays in the work directory until the next run.

@@ -18,7 +18,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // resources are the columns of the test, summed over all nodes.

@@ -11,9 +11,9 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 func TestCallsOnV8BelongToTheirRequests(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 func TestHandshakeRunsOnV8AndItsSocketEndsAtTheObject(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // The queue cannot warn of a message that has moved to another, so status must not take its last exception for a retried one.

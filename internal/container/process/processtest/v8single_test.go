@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 func TestSingleInstanceOnV8ServesEveryGatewayAndFailsOver(t *testing.T) {

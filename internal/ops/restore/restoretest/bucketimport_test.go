@@ -11,9 +11,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
-	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/internal/ops/storeimport"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // importInto imports records, and returns the number of requests by their method.

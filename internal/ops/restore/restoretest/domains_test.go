@@ -4,8 +4,8 @@ import (
 	"net"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // An operator's claim ignores the host's CNAME record, and no other function can take it over.

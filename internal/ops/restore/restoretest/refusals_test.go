@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 func TestRefusedRestoreChangesNothing(t *testing.T) {

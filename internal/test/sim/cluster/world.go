@@ -12,11 +12,11 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/cli/wan"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/node/devcluster/wan"
 )
 
-// Regions lists the regions in the latency table of internal/cli/wan.
+// Regions lists the regions in the latency table of node/devcluster/wan.
 var Regions = []perigee.Region{"dal", "tor", "wdc", "fra", "lon", "mad", "osa", "syd", "tok", "sao"}
 
 // Config describes a simulated cluster.

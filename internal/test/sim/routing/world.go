@@ -1,7 +1,7 @@
 // Package routing compares the production routing policy with other load balancing algorithms in a multi-region
 // cluster. It is a discrete-event simulation that is determined by its Config.
 //
-// There are six regions with the latencies of internal/cli/wan, each with three gateways and two workers. Almost
+// There are six regions with the latencies of node/devcluster/wan, each with three gateways and two workers. Almost
 // half of the requests enter in one region and must spill over. Each worker is three times slower for about a
 // fifth of the time. Workers queue requests in FIFO order and reject none. They report their load with each
 // acceptance and response, and twice a second by delayed gossip. Bandwidth, packet loss, cold starts and
@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/wan"
+	"github.com/perigee-edge/perigee/node/devcluster/wan"
 )
 
 const (

@@ -1,0 +1,93 @@
+package dev
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+
+	"github.com/perigee-edge/perigee/cmd/perigee/remote"
+	"github.com/perigee-edge/perigee/cmd/perigee/tour"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// savedBucketKey is one JSON line in the --keep file: a key with its function and bucket.
+type savedBucketKey struct {
+	Function string `json:"function"`
+	Bucket   string `json:"bucket"`
+	state.Exported
+}
+
+// tracksTriggerProgress reports whether a bucket tracks trigger progress. Such buckets are not saved, so events missed
+// between dev sessions are not replayed.
+func tracksTriggerProgress(bucket string) bool {
+	return bucket == state.Schedules || bucket == state.Events || bucket == state.Webhooks
+}
+
+// loadState restores the keys saved by an earlier session, skipping functions that are not deployed.
+func loadState(ctx context.Context, p *admin.UserClient, file string) error {
+	f, err := os.Open(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	for in := json.NewDecoder(f); ; {
+		var k savedBucketKey
+		if err := in.Decode(&k); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return fmt.Errorf("read %s: %w", file, err)
+		}
+		r := remote.KeyRequest(http.MethodPut, k.Key, "", bytes.NewReader(k.Data()))
+		r.Header.Set(state.HeaderQuiet, "1") // do not fire state triggers
+		if k.Type != "" {
+			r.Header.Set("Content-Type", k.Type)
+		}
+		resp, err := p.Bucket(ctx, k.Function, k.Bucket, r)
+		if err != nil {
+			return fmt.Errorf("restore %q of %s from %s: %w", k.Key, k.Function, file, err)
+		}
+		resp.Body.Close()
+	}
+}
+
+// saveState writes the buckets of all functions to a file, replacing its content.
+func saveState(ctx context.Context, p *admin.UserClient, file string) error {
+	s, err := p.State(ctx, "")
+	if err != nil {
+		return err
+	}
+	return atomicfile.WriteFunc(file, func(f *os.File) error {
+		out := json.NewEncoder(f)
+		for _, b := range s.Buckets {
+			if b.Role != state.KeptHome || tracksTriggerProgress(b.Bucket) || b.Function == tour.CounterFunction {
+				continue
+			}
+			lines, err := p.ExportBucket(ctx, b)
+			if err != nil {
+				return err
+			}
+			for in := json.NewDecoder(lines); err == nil; {
+				k := savedBucketKey{Function: b.Function, Bucket: b.Bucket}
+				if err = in.Decode(&k.Exported); err == nil {
+					err = out.Encode(k)
+				}
+			}
+			lines.Close()
+			if err != io.EOF {
+				return err
+			}
+		}
+		return nil
+	})
+}
