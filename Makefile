@@ -171,7 +171,7 @@ test-leases: ## read under leases during 1,000 seeded runs with drifting clocks,
 
 .PHONY: test-v8-memory
 test-v8-memory: bin/v8/workerd ## run 20 busy V8 functions beside a leak, and a burst of uploads, in 980 MiB (needs runc and tini)
-	PATH="$(CURDIR)/bin/v8:$$PATH" PERIGEE_LONG=1 PERIGEE_V8_MEMORY=1 go test -vet=off ./internal/container/process/processtest -v -count 1 -run '^TestSmallNode'
+	PATH="$(CURDIR)/bin/v8:$$PATH" PERIGEE_LONG=1 PERIGEE_V8_MEMORY=1 go test -vet=off ./runtime/container/process/processtest -v -count 1 -run '^TestSmallNode'
 
 .PHONY: test-moves
 test-moves: ## move Durable Objects during 1,000 seeded runs with kills and restores (SEEDS), and forget 100,000 deleted ones
@@ -202,13 +202,13 @@ test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed bin/pebble bin/v8
 		go test -vet=off -exec 'nice -n -10' ./internal/test/life -v -count 1 -timeout 0 -run '^TestProductOutlivesMaintenanceAndFaults$$' $(lifeflags)
 
 # These packages are slow under the race detector, and have no concurrent code.
-sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|builder/(project|pyproject)|placement|schedule
+sequential = internal/test/sim/.*|runtime/wasm/(wasmbin|component)|builder/(project|pyproject)|placement|schedule
 # QUICK=1 selects the request path and the core of Raft. The slowest start first.
-quickrace = ./node ./internal/cluster/peerlink ./internal/storage/replica ./edgeproxy/... ./runtime/... ./node/worker
+quickrace = ./node ./internal/cluster/peerlink ./internal/storage/replica ./edgeproxy/... ./runtime ./runtime/abi/... ./runtime/overload ./runtime/sandbox ./runtime/snapshot ./node/worker
 racepackages = go list $(if $(QUICK),$(quickrace),$(PACKAGES)) | grep -Ev '/perigee/($(sequential))$$'
 # These packages start no goroutines and only compute, and instrumenting them costs more than the tests themselves.
 # List none whose object file has generic code of package sync: the linker may keep that copy, which causes false reports.
-uninstrumented = ./internal/wasm/wasmbin crypto/internal/fips140/edwards25519/... \
+uninstrumented = ./runtime/wasm/wasmbin crypto/internal/fips140/edwards25519/... \
 	$(addprefix $(wazero)/internal/engine/wazevo/,backend/... frontend ssa) \
 	$(addprefix github.com/evanw/esbuild/internal/js_,ast lexer parser printer)
 # SQLite stays instrumented, or two goroutines could share a connection unnoticed. It checks its own bounds.
@@ -251,7 +251,7 @@ mutants: ## remove each safeguard listed in a mutants.txt and check that its tes
 
 .PHONY: bombs
 bombs: ## give the runtime hostile modules of every kind and size (Linux)
-	PERIGEE_BOMBS=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestResourceBombsAreRefusedQuickly|TestProcessKeepsServingWhileLoadingModulesBuiltToExhaustResources)$$' -v ./internal/wasm/wasmbin ./runtime
+	PERIGEE_BOMBS=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestResourceBombsAreRefusedQuickly|TestProcessKeepsServingWhileLoadingModulesBuiltToExhaustResources)$$' -v ./runtime/wasm/wasmbin ./runtime
 
 # Each version has its own directory, so that a new one is installed.
 staticcheck = bin/$(notdir $(STATICCHECK))/staticcheck
@@ -277,8 +277,8 @@ lint: $(staticcheck) ## run gofmt, go vet and staticcheck
 .PHONY: lint-python
 lint-python: bin/lint/bin/mypy ## lint Python files and type-check those that are not tests (needs python3)
 	bin/lint/bin/ruff check
-	bin/lint/bin/ruff check --show-files | awk '/\.py$$/ && !/\/(internal\/test|internal\/lang\/python|testdata)\//' | xargs -r -n 1 bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy
-	bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy internal/lang/python
+	bin/lint/bin/ruff check --show-files | awk '/\.py$$/ && !/\/(internal\/test|runtime\/lang\/python|testdata)\//' | xargs -r -n 1 bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy
+	bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy runtime/lang/python
 
 bin/lint/bin/mypy:
 	python3 -m venv bin/lint
@@ -370,7 +370,7 @@ bin/seaweedfs/bin/weed:
 	micromamba create -y -q -p $(CURDIR)/bin/seaweedfs -c conda-forge seaweedfs=4.18
 
 # npm downloads the package, so that its settings and its cache apply.
-bin/v8/workerd: internal/container/workerd/install.go | bin/perigee
+bin/v8/workerd: runtime/container/workerd/install.go | bin/perigee
 	mkdir -p $(@D)
 	package=@cloudflare/workerd-$$(go env GOHOSTOS)-$$(go env GOHOSTARCH | sed s/amd//)@$$(awk -F '"' '/PinnedVersion =/ { print $$2 }' $<) && \
 		PERIGEE_WORKERD=$@ bin/perigee workerd install --file $(@D)/$$(cd $(@D) && npm pack --silent $$package)
@@ -388,11 +388,11 @@ bin/pebble: # an ACME server for tests
 		install -m 600 $$certs/pebble.minica.pem bin/pebble/minica.pem && install -m 600 $$certs/localhost/*.pem bin/pebble/
 
 .PHONY: engine
-engine: ## rebuild the JavaScript engine in internal/lang/engine from its locked packages (needs npm and zstd)
-	mkdir -p bin/engine && cp internal/lang/engine/recipe/* bin/engine
-	cd bin/engine && npm ci --ignore-scripts --no-audit --no-fund && node build.mjs ../../examples/wit/http.wit ../../internal/lang/engine
-	go run ./internal/lang/engine/findaddresses bin/engine/javascript.wasm
-	go test -count=1 ./internal/lang/engine/...
+engine: ## rebuild the JavaScript engine in runtime/lang/engine from its locked packages (needs npm and zstd)
+	mkdir -p bin/engine && cp runtime/lang/engine/recipe/* bin/engine
+	cd bin/engine && npm ci --ignore-scripts --no-audit --no-fund && node build.mjs ../../examples/wit/http.wit ../../runtime/lang/engine
+	go run ./runtime/lang/engine/findaddresses bin/engine/javascript.wasm
+	go test -count=1 ./runtime/lang/engine/...
 
 GEOTABLE ?= https://github.com/sapics/ip-location-db/releases/download/latest/dbip-country.mmdb
 
@@ -408,14 +408,14 @@ geo-accuracy: ## count the EU networks that the embedded table sends overseas; R
 
 .PHONY: python-engine
 python-engine: ## copy the embedded Python engine to bin/perigee-python.wasm.zst, for use with PERIGEE_PYTHON
-	mkdir -p bin && cp internal/lang/engine/python.wasm.zst bin/perigee-python.wasm.zst
+	mkdir -p bin && cp runtime/lang/engine/python.wasm.zst bin/perigee-python.wasm.zst
 
 .PHONY: new-python-engine
 new-python-engine: ## build a Python engine from source in bin/engine/python (needs make toolchains, rust-src, curl and zstd)
-	mkdir -p bin/engine/python && cd bin/engine/python && ../../../internal/lang/engine/python/build.sh
+	mkdir -p bin/engine/python && cd bin/engine/python && ../../../runtime/lang/engine/python/build.sh
 
 .PHONY: clean
 clean: ## remove build outputs
 	rm -rf bin dist examples/*/*.wasm
 
--include bench/bench.mk internal/lang/js.mk cmd/perigee/dashboard/dashboard.mk packaging/site/site.mk
+-include bench/bench.mk runtime/lang/js.mk cmd/perigee/dashboard/dashboard.mk packaging/site/site.mk

@@ -40,16 +40,16 @@ var groups = map[string][]string{
 
 	// Foundations know nothing about gateways or nodes.
 	"internal/sys":     nil,
-	"internal/wasm":    nil,
+	"runtime/wasm":     nil,
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
-	"internal/lang":    {"internal/cluster/digest", "internal/test/need"},
-	"internal/host":    {"internal/sys", "internal/cluster/consent", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
+	"runtime/lang":     {"internal/cluster/digest", "internal/test/need"},
+	"runtime/host":     {"internal/sys", "internal/cluster/consent", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
 	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/ingress", "internal/cluster/objectaccess", "internal/cluster/routehost", "internal/cluster/signedurl", "internal/cluster/storekind", "internal/cluster/storename", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record", "placement"},
 	"edgeproxy": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/callgraph", "internal/cluster/clientregion", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/gatewayvote", "internal/cluster/ingress", "internal/cluster/jobs", "internal/cluster/outcome", "internal/cluster/password", "internal/cluster/redirect", "internal/cluster/replicastats", "internal/cluster/routehost", "internal/cluster/routestats", "internal/cluster/rpcsession", "internal/cluster/signedurl", "placement"},
-	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin", "internal/cluster/rpcsession", "internal/cluster/spin", "internal/storage/sqlapi"},
+	"runtime":   {"internal/sys", "runtime/wasm", "runtime/host", "internal/cluster/digest", "internal/cluster/origin", "internal/cluster/rpcsession", "internal/cluster/spin", "internal/storage/sqlapi"},
 	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/storekind", "internal/cluster/storename", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
 	"configs":   {"internal/sys", "internal/cluster/origin"},
@@ -57,14 +57,14 @@ var groups = map[string][]string{
 	// A node assembles the components. It never builds a function.
 	"internal/ops": {"internal/sys", "internal/cluster", "edgeproxy", "gossip", "placement", "node/admin", "node/control", "node/join"},
 	"node": {
-		"internal/sys", "internal/cluster", "internal/container", "internal/host", "internal/lang/engine", "internal/ops", "internal/storage",
+		"internal/sys", "internal/cluster", "runtime/container", "runtime/host", "runtime/lang/engine", "internal/ops", "internal/storage",
 		"budget", "edgeproxy", "gossip", "placement", "queue", "runtime", "schedule", "state", "usage", "webhook",
 	},
 
 	// These read the components of a node, and no component imports them. Diagnosis uses only their types and pure functions.
 	"internal/ops/access": {"internal/cluster", "internal/storage/group", "gossip", "placement", "node/control", "node/deploy"},
 	"internal/ops/diagnosis": {
-		"internal/cluster", "internal/lang/engine", "internal/ops/affinity", "internal/ops/certfault", "internal/ops/failures", "internal/ops/preupgrade", "internal/ops/problemkind", "internal/storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
+		"internal/cluster", "runtime/lang/engine", "internal/ops/affinity", "internal/ops/certfault", "internal/ops/failures", "internal/ops/preupgrade", "internal/ops/problemkind", "internal/storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
 		"node/admin", "node/billing", "node/control", "node/cron", "node/object", "node/queue", "node/webcert", "node/worker", "node/workflow",
 	},
 	"internal/ops/monitor": {"internal/cluster", "internal/ops", "internal/storage/group", "gossip", "node", "placement", "state"},
@@ -77,24 +77,24 @@ var groups = map[string][]string{
 	"internal/ops/offsite": {"internal/sys", "internal/cluster", "internal/storage", "gossip", "placement", "node/admin"},
 
 	// These run on the user's machine.
-	"builder":      {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "internal/storage/sqlapi", "internal/wasm/component", "edgeproxy/geo", "schedule"},
+	"builder":      {"internal/sys", "internal/cluster", "runtime/host", "runtime/lang", "internal/storage/sqlapi", "runtime/wasm/component", "edgeproxy/geo", "schedule"},
 	"internal/cli": commandImports,
 	"cmd":          commandImports,
 
 	// The rules of a site depend on its defaults, and a deploy checks them with the code that nodes run.
-	"internal/host/assets": {"internal/sys", "internal/cluster/selection"},
+	"runtime/host/assets": {"internal/sys", "internal/cluster/selection"},
 
 	// Containers are a second way to run a function, with the same host services.
-	"internal/container": {"internal/sys", "internal/cluster", "internal/host", "runtime"},
+	"runtime/container": {"internal/sys", "internal/cluster", "runtime/host", "runtime"},
 
 	// A call to a Durable Object is checked against its ID.
 	"internal/cluster/objectaccess": {"internal/cluster/consent", "internal/cluster/storekind", "internal/storage/objectid"},
 
 	// The storage of a Durable Object is a set of host operations.
-	"internal/storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "internal/storage", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/host/hostcall"},
+	"internal/storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "internal/storage", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "runtime/host/hostcall"},
 
 	// The place of a Durable Object depends on the calls that it makes.
-	"internal/storage/locality": {"internal/sys/backoff", "internal/cluster/defaults", "internal/storage", "internal/host/roundtrip", "placement"},
+	"internal/storage/locality": {"internal/sys/backoff", "internal/cluster/defaults", "internal/storage", "runtime/host/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
 	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/objectapi", "internal/ops/offsite", "internal/ops/storeimport", "internal/storage", "gossip", "placement", "state", "node/admin", "node/join"},
@@ -109,19 +109,19 @@ var groups = map[string][]string{
 	"internal/cluster/ingress": {"internal/sys/sockerr", "internal/cluster/feature", "internal/cluster/routehost", "placement"},
 
 	// The pipeline runs guest code to compile Python and to take snapshots.
-	"builder/pipeline": {"internal/sys", "builder", "internal/cluster", "internal/lang", "runtime"},
+	"builder/pipeline": {"internal/sys", "builder", "internal/cluster", "runtime/lang", "runtime"},
 
 	// This tool reads the engine's code.
-	"internal/lang/engine/findaddresses": {"internal/lang", "internal/wasm/wasmbin"},
+	"runtime/lang/engine/findaddresses": {"runtime/lang", "runtime/wasm/wasmbin"},
 
 	// The tour assembles its own small function, so that it needs no compiler.
-	"cmd/perigee/tour": append([]string{"internal/wasm/wasmbin/wasmtest"}, commandImports...),
+	"cmd/perigee/tour": append([]string{"runtime/wasm/wasmbin/wasmtest"}, commandImports...),
 
-	"internal/test": append([]string{"gossip", "internal/storage", "internal/wasm"}, commandImports...),
+	"internal/test": append([]string{"gossip", "internal/storage", "runtime/wasm"}, commandImports...),
 }
 
 var commandImports = []string{
-	"internal/sys", "builder", "internal/cli", "internal/cluster", "internal/container", "internal/host", "internal/lang", "internal/ops", "internal/test/inputs", "internal/test/need",
+	"internal/sys", "builder", "internal/cli", "internal/cluster", "runtime/container", "runtime/host", "runtime/lang", "internal/ops", "internal/test/inputs", "internal/test/need",
 	"internal/storage/blob", "internal/storage/objectarchive", "internal/storage/objectid", "internal/storage/sqlapi",
 	"internal/storage/hrana", "internal/storage/protocolenv", "internal/storage/s3api",
 	"internal/storage/group", // for the names of cells
@@ -130,23 +130,23 @@ var commandImports = []string{
 
 // libraryUsers confines each third-party module to the directories that may import it. Nil means any package with I/O.
 var libraryUsers = map[string][]string{
-	"github.com/tetratelabs/wazero":        {"runtime", "internal/lang/engine/enginetest"},
-	"github.com/coder/websocket":           {"internal/host/socket"},
+	"github.com/tetratelabs/wazero":        {"runtime", "runtime/lang/engine/enginetest"},
+	"github.com/coder/websocket":           {"runtime/host/socket"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
-	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/container/network", "internal/host", "internal/storage/blob"},
-	"github.com/clipperhouse/uax29/v2":     {"internal/host/intl"},
+	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "runtime/container/network", "runtime/host", "internal/storage/blob"},
+	"github.com/clipperhouse/uax29/v2":     {"runtime/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
-	"github.com/klauspost/compress":        {"edgeproxy", "internal/container/sandbox", "internal/lang/engine", "internal/host", "internal/ops/offsite", "builder/image", "internal/cluster/backupscan", "internal/cluster/delta", "internal/cluster/peerlink"},
+	"github.com/klauspost/compress":        {"edgeproxy", "runtime/container/sandbox", "runtime/lang/engine", "runtime/host", "internal/ops/offsite", "builder/image", "internal/cluster/backupscan", "internal/cluster/delta", "internal/cluster/peerlink"},
 	"github.com/restic/chunker":            {"internal/cluster/delta"},
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
-	"github.com/ianlancetaylor/demangle":   {"internal/wasm"},
-	"github.com/andybalholm/brotli":        {"edgeproxy", "internal/host"},
+	"github.com/ianlancetaylor/demangle":   {"runtime/wasm"},
+	"github.com/andybalholm/brotli":        {"edgeproxy", "runtime/host"},
 	"go.opentelemetry.io/otel":             {"edgeproxy"},
-	"github.com/miekg/dns":                 {"edgeproxy", "internal/sys/freshdns", "internal/container/network", "internal/ops/probe", "internal/test"},
-	"github.com/moby":                      {"internal/container/sandbox", "builder/image"},
-	"github.com/opencontainers":            {"internal/container/sandbox"},
-	"github.com/google/nftables":           {"internal/container/sandbox"},
-	"github.com/mdlayher/netlink":          {"internal/container/sandbox"},
+	"github.com/miekg/dns":                 {"edgeproxy", "internal/sys/freshdns", "runtime/container/network", "internal/ops/probe", "internal/test"},
+	"github.com/moby":                      {"runtime/container/sandbox", "builder/image"},
+	"github.com/opencontainers":            {"runtime/container/sandbox"},
+	"github.com/google/nftables":           {"runtime/container/sandbox"},
+	"github.com/mdlayher/netlink":          {"runtime/container/sandbox"},
 	"github.com/oschwald/geoip2-golang":    {"edgeproxy"},
 	"github.com/oschwald/maxminddb-golang": {"edgeproxy"},
 	"go.uber.org/zap":                      {"edgeproxy"},
@@ -171,14 +171,14 @@ var libraryUsers = map[string][]string{
 	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "builder", "internal/storage/sqlapi"},
 	"github.com/tailscale/hujson":          {"internal/sys/strict"},
 	"go.yaml.in/yaml/v3":                   {"builder"},
-	"github.com/evanw/esbuild":             {"builder/source", "internal/lang/modules"},
+	"github.com/evanw/esbuild":             {"builder/source", "runtime/lang/modules"},
 	"github.com/spf13":                     {"cmd"},
 	"github.com/fsnotify/fsnotify":         {"cmd", "internal/cli"},
-	"golang.org/x/crypto":                  {"internal/host/hostcall", "internal/ops/offsite"},
+	"golang.org/x/crypto":                  {"runtime/host/hostcall", "internal/ops/offsite"},
 	"filippo.io/age":                       {"internal/ops/offsite"},
 	"golang.org/x/term":                    {"cmd", "internal/cli"},
-	"golang.org/x/text":                    {"internal/cluster/bundle", "internal/host/intl", "internal/sys/gitignore", "internal/sys/strict"},
-	"golang.org/x/net":                     {"cmd", "edgeproxy", "internal/cluster", "internal/container", "internal/host", "internal/sys", "node"},
+	"golang.org/x/text":                    {"internal/cluster/bundle", "runtime/host/intl", "internal/sys/gitignore", "internal/sys/strict"},
+	"golang.org/x/net":                     {"cmd", "edgeproxy", "internal/cluster", "runtime/container", "runtime/host", "internal/sys", "node"},
 	"golang.org/x/sys":                     nil,
 	"golang.org/x/time":                    nil,
 	"golang.org/x/sync":                    nil,

@@ -3,10 +3,10 @@ package main
 import (
 	"context"
 
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // perigeeEngine runs a metered guest with Perigee's sandbox and WASI implementation.

@@ -22,9 +22,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/test/member"
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // echo is a guest that responds with the request: method, space, path and query, newline, body.

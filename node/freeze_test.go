@@ -21,10 +21,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/test/member"
 	"github.com/perigee-edge/perigee/internal/test/poll"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // files returns the files below a directory.

@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/dns"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
-	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/monitor"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
@@ -27,6 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/usage"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/stats"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 func TestMeasuresMetricSeriesCountAndOverhead(t *testing.T) {

@@ -34,7 +34,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
@@ -69,6 +68,7 @@ import (
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/node/workflow"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/usage"
 )

@@ -8,8 +8,8 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
-	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
+	"github.com/perigee-edge/perigee/runtime/host/egress"
 )
 
 // initEgress sets up outbound networking for functions, subject to the operator's allow and deny lists.

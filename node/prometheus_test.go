@@ -21,9 +21,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 const (

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // trapAtRoot is a guest that traps on "/" and responds on all other paths.

@@ -15,12 +15,12 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/state"
 )
 

@@ -19,7 +19,7 @@ var embeddedFiles = []struct {
 	licenses             *cdx.Licenses
 }{
 	{
-		pattern:     "internal/lang/engine/*.wasm.zst",
+		pattern:     "runtime/lang/engine/*.wasm.zst",
 		description: "Embedded language engine. `perigee licenses` lists the software in it.",
 	},
 	{

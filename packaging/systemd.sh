@@ -39,7 +39,7 @@ run_machine() {
 	mkdir "$root/test"
 	cp packaging/{systemd,checks}.sh bin/systemd/perigee_*_linux_amd64.deb "$root/test/"
 	if [ -n "$runtimes" ]; then
-		CGO_ENABLED=0 go test -c -trimpath -vet=off -o "$root/test/" ./internal/container/{sandbox,network}
+		CGO_ENABLED=0 go test -c -trimpath -vet=off -o "$root/test/" ./runtime/container/{sandbox,network}
 		CGO_ENABLED=0 go build -trimpath -ldflags=-s -o "$root/test/" ./internal/test/sandboxtest/testdata/probe
 	fi
 	cat >"$root/etc/systemd/system/test.service" <<-END

@@ -11,9 +11,9 @@ import (
 
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // checkAbandonedResponses needs a guest that answers /stream/KIND/NAME with whether it could read a piece of the response

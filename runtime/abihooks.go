@@ -5,11 +5,11 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // abiHooks holds the hooks that run the guests of one ABI.

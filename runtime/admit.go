@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
-	"github.com/perigee-edge/perigee/internal/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
 )
 
 // Limits of the child process that compiles a module.
@@ -39,7 +39,7 @@ const (
 )
 
 // ErrUnfinished means that this node aborted a compilation because it took too much time or memory. The module is not
-// at fault, since internal/wasm/wasmbin bounds its cost, so the caller should retry.
+// at fault, since runtime/wasm/wasmbin bounds its cost, so the caller should retry.
 var ErrUnfinished = errors.New("compilation was not finished on this node")
 
 // compilerCPUTimeLimit returns the CPU time after which the compiler process is considered stuck. It is many times

@@ -15,8 +15,8 @@ import (
 	"github.com/tetratelabs/wazero/experimental"
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // AdmitMain implements the hidden "admit" subcommand, which the node runs as a child process. Its last argument is a

@@ -10,7 +10,7 @@ import (
 	"github.com/tetratelabs/wazero"
 
 	"github.com/perigee-edge/perigee/internal/test/need"
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // fieldAccesses returns random loads and stores through locals 0 and 1. It mixes in everything that must keep the

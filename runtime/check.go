@@ -13,19 +13,19 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/wasm/component"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // ErrRefused explains why a module cannot run as a function. Every node rejects the same module, so its author has to
 // fix it.
 type ErrRefused struct {
-	Rule   string // stable identifier: a rule of internal/wasm/wasmbin, "abi", "imports", "max-module", "memory" or "compile"
+	Rule   string // stable identifier: a rule of runtime/wasm/wasmbin, "abi", "imports", "max-module", "memory" or "compile"
 	Offset int    // byte offset in the module, or 0 if the rule applies to the whole module
 	Detail string // the problem and how to fix it
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/tetratelabs/wazero/sys"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // Command is a program that runs to its end instead of serving a request, such as a database migration.

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/testprog"
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // command returns examples/cgi.

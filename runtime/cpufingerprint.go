@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/cpu"
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // compilerFingerprint identifies everything that compiled code depends on. Code compiled for a different CPU model must not be

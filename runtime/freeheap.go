@@ -3,7 +3,7 @@ package runtime
 import (
 	"encoding/binary"
 
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // The JavaScript engine's parser leaves megabytes of freed memory behind, which is half of a small function's memory

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 type closeCounter struct{ atomic.Int64 }

@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // loadJavaScript bundles a program with the JavaScript layer and loads it.
@@ -74,7 +74,7 @@ func loadRoutes(t testing.TB, r *runtime.Runtime, id perigee.RevisionID, script 
 		};`, limits)
 }
 
-// TestPatchedJavaScriptEngineHandlesLargeHeapsAndDeepRecursion checks the effect of each patch in internal/lang/engine/patches.go,
+// TestPatchedJavaScriptEngineHandlesLargeHeapsAndDeepRecursion checks the effect of each patch in runtime/lang/engine/patches.go,
 // and the allowance for deep calls.
 func TestPatchedJavaScriptEngineHandlesLargeHeapsAndDeepRecursion(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // residentExport is the function of an http-wasm guest that takes events from the mailbox until it is told to stop. The

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 func TestSpinningGuestDoesNotBlockGC(t *testing.T) {

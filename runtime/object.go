@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	websocket "github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	websocket "github.com/perigee-edge/perigee/runtime/host/socket"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 

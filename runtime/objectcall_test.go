@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 const callScript = `

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 var errLostRead = errors.New("the read was lost")

@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/builder/gobuild"
 	"github.com/perigee-edge/perigee/internal/test/inputs"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // startupCaller returns a guest that calls a WASI function at startup, and responds with the bytes that the call wrote.

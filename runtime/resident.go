@@ -11,13 +11,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	websocket "github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	websocket "github.com/perigee-edge/perigee/runtime/host/socket"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 

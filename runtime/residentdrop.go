@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // When memory is short, instances without pending work end first. After that, new instances are refused, because their

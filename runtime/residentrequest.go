@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // maxQueuedShare is the part of its time after which a request that a single instance has not taken is rejected as overload.

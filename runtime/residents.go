@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	websocket "github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	websocket "github.com/perigee-edge/perigee/runtime/host/socket"
 )
 
 // residents holds a Runtime's resident instances. The zero value is ready to use.

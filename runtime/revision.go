@@ -14,15 +14,15 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/host/sqlfile"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/sqlfile"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // Spec describes a revision to Load.

@@ -1,7 +1,7 @@
 // Package runtime validates, compiles and runs WebAssembly functions, isolating each request from the others. It knows
 // nothing about peers or routes. Only this package and its subpackages import wazero.
 //
-// Check validates a module offline. Admit validates it fully (see internal/wasm/wasmbin) and compiles it in a child process
+// Check validates a module offline. Admit validates it fully (see runtime/wasm/wasmbin) and compiles it in a child process
 // with memory and time limits, because the compiler is the easiest part to crash. The result is described by a
 // compileRecord. Load verifies the compiled code against that record and maps it. Invoke serves one request.
 //

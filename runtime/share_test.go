@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // swelling returns a guest that grows by the number of pages in the body's first four bytes, and then keeps reading.

@@ -12,8 +12,8 @@ import (
 	"weak"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // Program is source code that a language engine runs. The engine is a component that reads the program during
@@ -119,7 +119,7 @@ const (
 
 func isFrame(line string) bool { return strings.HasPrefix(line, framePrefix) }
 
-// neverListened ends the error of a server whose top-level code has not failed itself (internal/lang/js/platform/entry.ts).
+// neverListened ends the error of a server whose top-level code has not failed itself (runtime/lang/js/platform/entry.ts).
 const neverListened = "has ended without starting its server"
 
 const rejectionPrefix = "Promise rejected but never handled: "

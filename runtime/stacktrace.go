@@ -13,10 +13,10 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
-	"github.com/perigee-edge/perigee/internal/wasm/component"
-	"github.com/perigee-edge/perigee/internal/wasm/demangle"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/demangle"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // Compiled code has no function names, which would take memory for every loaded module. They are in a file of the code

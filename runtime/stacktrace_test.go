@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // failingGuest returns a module or component in which the function route calls shop::total, which has the given body.

@@ -9,15 +9,15 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/lang"
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/lang"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 func TestStreamShortcutsAreWrittenForTheEmbeddedPolyfill(t *testing.T) {
 	const reviewed = "web-streams-polyfill 4.5.1"
 	if !strings.Contains(source.Notices(), "\n"+reviewed+"\n") {
-		t.Errorf("internal/lang/js/web/stream-shortcuts.ts uses private fields of %s: compare them with the new version, and then change this test", reviewed)
+		t.Errorf("runtime/lang/js/web/stream-shortcuts.ts uses private fields of %s: compare them with the new version, and then change this test", reviewed)
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // expectStartup loads a guest as "f". It must warn with the given words, or not at all if there are none.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	wasm "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/devcluster"
+	wasm "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 const (

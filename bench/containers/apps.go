@@ -66,7 +66,7 @@ var (
 	small = &app{
 		name:    "small",
 		base:    "debian",
-		script:  `CGO_ENABLED=0 go build -C .. -trimpath -ldflags=-s -o "$OUT/server" ./internal/container/process/processtest/testdata/app`,
+		script:  `CGO_ENABLED=0 go build -C .. -trimpath -ldflags=-s -o "$OUT/server" ./runtime/container/process/processtest/testdata/app`,
 		command: []string{"./server"},
 	}
 )

@@ -15,10 +15,10 @@ import (
 
 	"github.com/perigee-edge/perigee/bench/serve"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/container/sandbox"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/runtime/container/sandbox"
 )
 
 // machine is a node and a sandbox service, each in its own process.

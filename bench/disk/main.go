@@ -18,7 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee/bench/serve"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 const (

@@ -13,11 +13,11 @@ import (
 	"testing/fstest"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine"
-	"github.com/perigee-edge/perigee/internal/wasm/component"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // interpreterRounds is the number of runs of each interpreter, with and without metering.

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/internal/test/stats"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 const (

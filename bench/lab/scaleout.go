@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/internal/test/stats"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // All nodes share this machine's CPUs, so capacity is modeled with a sleeping function and a concurrency limit.

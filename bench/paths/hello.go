@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/lab/paths"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 func init() { register("hello", measureHelloRate) }

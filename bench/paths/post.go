@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/test/lab/paths"
 	"github.com/perigee-edge/perigee/internal/test/stats"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 func init() { register("post", measurePost) }

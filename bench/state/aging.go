@@ -18,9 +18,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/devcluster"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/state"
 )
 

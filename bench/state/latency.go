@@ -10,8 +10,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/stats"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/devcluster"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/state"
 )
 

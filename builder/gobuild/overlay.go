@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/builder/release"
-	"github.com/perigee-edge/perigee/internal/host/lambda"
+	"github.com/perigee-edge/perigee/runtime/host/lambda"
 )
 
 // overlayFiles end in .txt because they only compile against the standard library with hooks.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 	"github.com/perigee-edge/perigee/runtime/snapshot"
 )
 

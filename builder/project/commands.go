@@ -15,7 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/command"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // databaseScriptPattern matches the package.json scripts whose files are bundled as commands by default.

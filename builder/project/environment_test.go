@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 const productionManifest = `name = "shop"

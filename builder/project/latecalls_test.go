@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // programOf returns the program in the bundle of a project.

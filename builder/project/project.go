@@ -26,8 +26,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/selection"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // Project is a function on the author's machine.

@@ -18,8 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/builder/startup"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // pythonEngine describes the embedded Python engine to the installer.

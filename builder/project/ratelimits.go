@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/builder/wrangler"
-	"github.com/perigee-edge/perigee/internal/host/guestlimit"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
+	"github.com/perigee-edge/perigee/runtime/host/guestlimit"
 )
 
 // applyManifestRateLimits adds a binding for each table [ratelimit.NAME].

@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/host/assets"
+	"github.com/perigee-edge/perigee/runtime/host/assets"
 )
 
 // prepareSiteRules returns the texts of _redirects and _headers for the bundle.

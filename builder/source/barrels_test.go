@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 func TestLazyModuleIsEvaluatedForThoseWhoImportItThroughExportStar(t *testing.T) {

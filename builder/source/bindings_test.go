@@ -57,9 +57,9 @@ func TestPythonBucketBindingsReadAndWriteThroughFakeHost(t *testing.T) {
 		t.Skip("needs Python 3.11 or later: install it as python3")
 	}
 	inputs.Files("testdata/buckets_test.py")
-	inputs.Tree(t, "../../internal/lang/python")
+	inputs.Tree(t, "../../runtime/lang/python")
 	cmd := exec.Command(python, "-B", "testdata/buckets_test.py")
-	cmd.Env = append(cmd.Environ(), "PYTHONPATH=../../internal/lang/python")
+	cmd.Env = append(cmd.Environ(), "PYTHONPATH=../../runtime/lang/python")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

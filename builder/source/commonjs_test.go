@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // The app node-commonjs in internal/test/apps compares the behaviour of such programs with Node.js.

@@ -12,7 +12,7 @@ import (
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
 
-	"github.com/perigee-edge/perigee/internal/lang"
+	"github.com/perigee-edge/perigee/runtime/lang"
 )
 
 // runtimeModule is evaluated first in every program. It exports run(program, file, warm).

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // All modules of a bundle share one scope, in which the runtime chooses its names first. esbuild therefore turns a

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"unicode"
 
-	"github.com/perigee-edge/perigee/internal/lang"
+	"github.com/perigee-edge/perigee/runtime/lang"
 )
 
 // providesDirective marks an embedded module as optional. A module with the line

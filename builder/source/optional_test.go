@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/lang"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 func TestOptionalModulesAreBundledOnlyIfUsed(t *testing.T) {

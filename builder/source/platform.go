@@ -15,7 +15,7 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 	esbuild "github.com/evanw/esbuild/pkg/api"
 
-	"github.com/perigee-edge/perigee/internal/lang"
+	"github.com/perigee-edge/perigee/runtime/lang"
 )
 
 // Platform adapts the bundler to a JavaScript project that was written for another platform.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/builder/pyproject"
-	"github.com/perigee-edge/perigee/internal/lang"
+	"github.com/perigee-edge/perigee/runtime/lang"
 )
 
 // IsPython reports whether a file name has the extension of Python source.

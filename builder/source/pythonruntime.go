@@ -6,7 +6,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/lang"
+	"github.com/perigee-edge/perigee/runtime/lang"
 )
 
 // pythonRuntime returns the files that every Python bundle contains, by their names in the bundle: runtime.py, which

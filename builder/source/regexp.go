@@ -15,7 +15,7 @@ import (
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
 
-	"github.com/perigee-edge/perigee/internal/lang"
+	"github.com/perigee-edge/perigee/runtime/lang"
 )
 
 // The engine has no tables of Unicode properties, so it rejects \p{L} in a regular expression. esbuild turns literals

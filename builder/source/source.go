@@ -18,8 +18,8 @@ import (
 	esbuild "github.com/evanw/esbuild/pkg/api"
 
 	"github.com/perigee-edge/perigee/internal/cluster/selection"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // Program is the input of an engine.

@@ -14,7 +14,7 @@ import (
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // replacedOnV8 maps the embedded modules that depend on the WebAssembly engine to their replacements in js/v8. A key of the form

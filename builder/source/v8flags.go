@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // Compatibility selects the behaviour of workerd, as the keys of a Wrangler configuration do.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // Command is a line that starts a server, after the scripts and wrappers in it have been followed.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 const packageFile = "package.json"

@@ -12,10 +12,10 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/s3test"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 func TestBackupFileRestoresObjectsThatWereMoving(t *testing.T) {

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/browser"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/survive"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // TestChatExampleLosesNoMessageWhenItsPrimaryIsKilled has two tabs in Chromium use the regions that are not the primary's.

@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/devcluster"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // hintReader follows the hints on a cluster in Frankfurt and Sydney, with their real latency. That latency is a lower bound

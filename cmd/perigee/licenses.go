@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/builder/release"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/cmd/perigee/dashboard"
-	"github.com/perigee-edge/perigee/internal/host/intl/cldr"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/host/intl/cldr"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 const countryTableNotice = `IP Geolocation by DB-IP (https://db-ip.com). The table of countries is DB-IP's IP to Country Lite, reduced to

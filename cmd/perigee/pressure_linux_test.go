@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // handle builds an http-wasm handler from the code that it runs for each request.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/perigee-edge/perigee/internal/container/sandbox"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
+	"github.com/perigee-edge/perigee/runtime/container/sandbox"
 )
 
 func newSandbox(t *clusterTarget) *cobra.Command {

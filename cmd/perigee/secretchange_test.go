@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // operatorShell runs commands without a terminal on the first node of a cluster.
@@ -168,9 +168,9 @@ func TestChangedSecretIsCheckedInEveryRuntime(t *testing.T) {
 // declaredRuntimes finds the executors, guest interfaces and languages in the source, because no package exports a list.
 func declaredRuntimes(t *testing.T) (names []string) {
 	for dir, pattern := range map[string]string{
-		"node/worker":          `(\w+Executor)\) Reload\(`,
-		"runtime":              `\t(ABI\w+) += "`,
-		"internal/lang/engine": `Language: +"(\w+)"`,
+		"node/worker":         `(\w+Executor)\) Reload\(`,
+		"runtime":             `\t(ABI\w+) += "`,
+		"runtime/lang/engine": `Language: +"(\w+)"`,
 	} {
 		files, _ := filepath.Glob(filepath.Join("../..", dir, "*.go")) // the pattern is valid
 		before := len(names)

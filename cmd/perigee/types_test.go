@@ -43,7 +43,7 @@ export async function mistakes(step: WorkflowStep) {
 func TestTemplatesAndObjectsPassTypeChecker(t *testing.T) {
 	need.Long(t)
 	need.Tool(t, "node")
-	tsc, _ := filepath.Abs("../../internal/lang/node_modules/.bin/tsc")
+	tsc, _ := filepath.Abs("../../runtime/lang/node_modules/.bin/tsc")
 	if !exists(tsc) {
 		t.Skip("needs the TypeScript compiler: run `make lint-js`")
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/perigee-edge/perigee/internal/container/workerd"
+	"github.com/perigee-edge/perigee/runtime/container/workerd"
 )
 
 func newWorkerd(t *clusterTarget) *cobra.Command {

@@ -5,10 +5,10 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/container/process"
 )
 
 // headerStartOutput carries the output of a program that failed to start from a replica to the deploying node.

@@ -28,13 +28,13 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/sys/listen"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster/wan"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/worker"
+	"github.com/perigee-edge/perigee/runtime/container/workerd"
 )
 
 // Config describes the cluster to start.

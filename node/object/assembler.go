@@ -5,8 +5,8 @@ import (
 	"io"
 	"sync"
 
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/socket"
 )
 
 // maxAssemblerBytes ends a link whose sender does not keep to maxPipeBytes.

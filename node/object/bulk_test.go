@@ -11,7 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // wire is one direction of a link, whose streams a test moves frame by frame.

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 func TestRunningCallFinishesBeforeAHandover(t *testing.T) {

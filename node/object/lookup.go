@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // A lookup normally has no messages of its own. The calls go to the first of these cells, which runs or redirects them:

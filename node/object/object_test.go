@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 func TestOutputOfASleepingObjectWaitsForASlowCommit(t *testing.T) {

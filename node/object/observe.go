@@ -16,10 +16,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/socket"
 )
 
 type eventKind int

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/socket"
 )
 
 type renamedClass struct{ Runner }

@@ -16,11 +16,11 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/socket"
 )
 
 var seeds = flag.Int("seeds", 3, "the number of runs of TestCallsRunInOrderAndAtMostOnce")

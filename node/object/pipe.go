@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // pipe is one direction of a link. Its senders never block. Within a process, a goroutine passes the frames to a receiver while

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 var cell1 = group.Key{Function: "chat", Cell: 1}

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // Two rules keep the calls to an object in order while its location changes:

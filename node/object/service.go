@@ -1,6 +1,6 @@
 // Package object runs Durable Objects at the leaders of their cells, and carries the calls to them from any node.
 //
-// A call is a channel of frames (internal/host/mailbox). A function's router finds the cell for it (lookup.go), and all
+// A call is a channel of frames (runtime/host/mailbox). A function's router finds the cell for it (lookup.go), and all
 // channels from one node to a cell share a link. At the cell's leader, a session receives them and passes them to the objects
 // of the present term. An object that the cell does not own redirects its calls (ownership.go). Between nodes,
 // a link is a full-duplex request that package group routes, and frame.go has its format. A second request carries the data of
@@ -32,10 +32,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // Config holds the dependencies of a Service. They are required unless stated otherwise.

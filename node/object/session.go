@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/socket"
 )
 
 // admissionRetry is how often a session tries again to admit calls during a handover, which may be abandoned.

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // A lack of the node's memory is not the fault of an object. An alarm that fails during one is repeated without using up a retry.

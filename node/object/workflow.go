@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/workflow"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/socket"
 )
 
-// The instances of a Workflow are objects, whose code is in internal/lang/js/workflows. Deployed programs contain their side of
+// The instances of a Workflow are objects, whose code is in runtime/lang/js/workflows. Deployed programs contain their side of
 // the names and formats in this file.
 
 const (

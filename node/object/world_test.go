@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
@@ -19,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/state"
 )
 

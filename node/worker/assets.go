@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/host/assets"
+	"github.com/perigee-edge/perigee/runtime/host/assets"
 )
 
 // hasAsset reports whether a request matches a static file, for a manifest with [assets]. Triggers and RPC calls always

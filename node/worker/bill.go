@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/usage"
 )
 

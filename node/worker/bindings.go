@@ -6,16 +6,16 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/host/egress"
-	"github.com/perigee-edge/perigee/internal/host/guestcache"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/purge"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/ratelimit"
+	"github.com/perigee-edge/perigee/runtime/host/egress"
+	"github.com/perigee-edge/perigee/runtime/host/guestcache"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 	"github.com/perigee-edge/perigee/state"
 )
 

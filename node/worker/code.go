@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // deleteUnusedCode deletes the compiled code whose last bundle is gone. This release's engines stay, because they are slow

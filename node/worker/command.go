@@ -7,11 +7,11 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/container/process"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/container/process"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 	"github.com/perigee-edge/perigee/usage"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/runtime/container/process"
 )
 
 // ContainerFailure describes the latest crash or failed start of a container.

@@ -3,7 +3,7 @@ package worker
 import (
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/runtime/container/process"
 )
 
 // ContainerFiles describes the files that the instances of a revision have written.

@@ -13,11 +13,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/exposure"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/host/zoneinfo"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/host/zoneinfo"
 )
 
 // errStopping is returned for work that is canceled by shutdown.

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
-	"github.com/perigee-edge/perigee/internal/host/assets"
+	"github.com/perigee-edge/perigee/runtime/host/assets"
 )
 
 // staticSite serves a revision's static files. It is the default next handler of an http-wasm guest. Cache validators are the

@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/host/assets"
+	"github.com/perigee-edge/perigee/runtime/host/assets"
 )
 
 var siteMade = time.Date(2026, 3, 4, 5, 6, 7, 89, time.UTC)

@@ -15,15 +15,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
-	"github.com/perigee-edge/perigee/internal/container/process"
-	"github.com/perigee-edge/perigee/internal/host/egress"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/sys/devorigin"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/container/process"
+	"github.com/perigee-edge/perigee/runtime/host/egress"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/usage"
 )
 

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/runtime/container/process"
 )
 
 // Metrics holds the replicator's metrics.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime/host/egress"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/socket"
 	"github.com/perigee-edge/perigee/usage"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // writingObjects makes local reads see what a Durable Object has written to its function's stores. The object writes outside

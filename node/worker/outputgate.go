@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/guestlimit"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/runtime/host/guestlimit"
 )
 
 // isUnfencedWrite reports whether a guest's request may change data outside its function's replicated storage. That storage

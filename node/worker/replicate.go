@@ -22,8 +22,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/host/egress"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/purge"
@@ -33,6 +31,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/host/egress"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/usage"
 )

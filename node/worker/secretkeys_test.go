@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/member"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // Only a current member that the current placement allows gets the key.

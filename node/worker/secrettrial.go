@@ -8,8 +8,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/container/process"
 )
 
 // TrySecrets starts and probes an instance of a function with secrets that are not stored yet, as a deploy would. During a

@@ -6,8 +6,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // With isolation = "server", every replica loads the revision, but only one runs an instance. The others list it in

@@ -5,9 +5,6 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/host/egress"
-	"github.com/perigee-edge/perigee/internal/host/guestlimit"
-	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/purge"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -16,6 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/runtime/host/egress"
+	"github.com/perigee-edge/perigee/runtime/host/guestlimit"
+	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
 )
 
 // guestService is a service that guests reach with HTTP requests to a host under .internal. The bindings of every

@@ -13,13 +13,13 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/host/egress"
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/internal/test/member"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/host/egress"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // TestMain lets the test binary act as the compiler process.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // logTranslator returns the function that rewrites a program's log lines. It applies the source map, and names the runtime that

@@ -6,11 +6,11 @@ import (
 	"io/fs"
 	"net/url"
 
-	"github.com/perigee-edge/perigee/internal/container/process"
-	"github.com/perigee-edge/perigee/internal/container/workerd"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/runtime/container/process"
+	"github.com/perigee-edge/perigee/runtime/container/workerd"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // attributeCalls completes the Spec of a program on V8, whose calls name their requests and may go to Durable Objects.

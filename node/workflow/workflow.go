@@ -1,7 +1,7 @@
 // Package workflow describes Workflows from their stored data, for commands, the dashboard and the status. It runs no code of a
 // function, so looking at a Workflow costs that function nothing, and works while its budget is spent.
 //
-// The objects of a Workflow write the data: internal/lang/js/workflows/history.ts has the format of an instance, and
+// The objects of a Workflow write the data: runtime/lang/js/workflows/history.ts has the format of an instance, and
 // listing.ts that of the index. Package object sends the commands that change an instance.
 package workflow
 

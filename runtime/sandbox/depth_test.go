@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
-	wt "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
+	wt "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // sixteens is the list of a call's 16 results, repeated as often as fits into a function's parameters.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // fuelPerRefill is the fuel added by each refill, enough for a few hundred microseconds. It bounds how long a guest can

@@ -6,7 +6,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // pageBytes is the WebAssembly page size. No supported OS has larger pages.

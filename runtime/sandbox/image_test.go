@@ -3,7 +3,7 @@ package sandbox
 import (
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // Systems have pages of 4, 16 or 64 KiB, and cannot map a partial page.

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // Instance is a module instance and its memory. It serves one caller at a time, from one goroutine, in this order:

@@ -4,8 +4,8 @@ import (
 	"math"
 	"testing"
 
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // TestGuestMemoryGrowsToOnePageBelow4GiBAndNoFurther grows a memory as far as possible, and then uses its last byte. The pages stay

@@ -12,7 +12,7 @@ import (
 	"github.com/tetratelabs/wazero/api"
 
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // Isolation controls whether a request can see the state left by earlier requests.

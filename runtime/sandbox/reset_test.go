@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // The image has all kinds of block: the language engine's data, the program's changes, and zeros.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tetratelabs/wazero"
 
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
 // refCounted holds values that several modules use, each for as long as any module does. The zero value is ready to use.

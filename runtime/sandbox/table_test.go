@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // tableModule exports "set", which sets a global, and "call", which calls an element of its second table. Element 0 is null, element 1

@@ -18,10 +18,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
-	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime/container/workerd"
 )
 
 // deployAll calls deploy for each function. Where functions use each other, the first one has to do without the second, so

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/cmd/perigee/needs"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/container/workerd"
+	"github.com/perigee-edge/perigee/runtime/container/workerd"
 )
 
 // warnOfLacks prints the warnings of a deploy about databases and services, unless the previous save has printed them.

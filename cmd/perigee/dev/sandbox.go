@@ -11,9 +11,9 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/container/sandbox"
-	"github.com/perigee-edge/perigee/internal/container/workerd"
 	"github.com/perigee-edge/perigee/node/worker"
+	"github.com/perigee-edge/perigee/runtime/container/sandbox"
+	"github.com/perigee-edge/perigee/runtime/container/workerd"
 )
 
 // lazySandbox starts a private sandbox service when the first container is deployed. Other projects need no OCI runtime.

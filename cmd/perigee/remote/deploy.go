@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // RecordVisibilityTimeout is how long a new record may take to appear in the View of the node that wrote it.

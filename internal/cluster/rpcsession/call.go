@@ -6,7 +6,7 @@ import (
 	"net/url"
 )
 
-// Call has the fields of a ServiceCall (internal/lang/js/platform/service-call.ts) that nodes need.
+// Call has the fields of a ServiceCall (runtime/lang/js/platform/service-call.ts) that nodes need.
 type Call struct {
 	Entrypoint string  `json:"entrypoint"`
 	Session    bool    `json:"session"`

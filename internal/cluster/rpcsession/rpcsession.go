@@ -1,6 +1,6 @@
 // Package rpcsession recognizes the requests that carry an RPC session of a service binding. The body of such a request stays
 // open for as long as the call and its stubs last, so no part of a node may wait for its end. The messages are described in
-// internal/lang/js/rpc/frames.ts.
+// runtime/lang/js/rpc/frames.ts.
 package rpcsession
 
 import "net/http"

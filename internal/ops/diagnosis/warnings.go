@@ -8,9 +8,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // clusterWarnings returns the warnings about the cluster's operators, members, functions and state.

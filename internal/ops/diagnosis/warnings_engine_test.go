@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // The JavaScript layer is part of a bundle, so functions deployed by an earlier release lack its security fixes.

@@ -3,7 +3,7 @@ package objectdb
 import (
 	"errors"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // guest charges the work of a Storage to its instance. The runtime shares the CPU whenever fuel is charged, so a long

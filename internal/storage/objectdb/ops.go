@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // Deployed programs contain their side of these operations, so they may be added to but never changed. The frequent ones take

@@ -12,10 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 var ctx = context.Background()

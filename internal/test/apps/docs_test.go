@@ -41,7 +41,7 @@ func TestEveryAPIInJavaScriptCompatibilityDocIsUsedByTestApp(t *testing.T) {
 			t.Errorf("no row of docs/reference/javascript-compat.md names the app %s", name)
 		}
 	}
-	modules, err := filepath.Glob("../../lang/js/node/*.ts")
+	modules, err := filepath.Glob("../../../runtime/lang/js/node/*.ts")
 	check(t, err)
 	for _, file := range modules {
 		if name := "node:" + strings.TrimSuffix(filepath.Base(file), ".ts"); !listed[name] {

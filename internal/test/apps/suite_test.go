@@ -17,9 +17,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/sys/filelock"
 	"github.com/perigee-edge/perigee/internal/test/launch"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // suite is the node and the tools that all apps share. Apps run one at a time, so they also share the ports.

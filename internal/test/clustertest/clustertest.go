@@ -14,10 +14,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // CodeDir is a code cache shared by all tests, so that each guest is compiled once. Main sets it.

@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/builder/pipeline"
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/internal/test/imagetest"
 	"github.com/perigee-edge/perigee/internal/test/poll"
@@ -25,6 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 func TestMain(m *testing.M) { clustertest.Main(m) }

@@ -10,12 +10,12 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/project"
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/internal/test/inputs"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/state"
 )
 

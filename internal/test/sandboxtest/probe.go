@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/container/sandbox"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/testprog"
+	"github.com/perigee-edge/perigee/runtime/container/sandbox"
 )
 
 // Timeout is how long tests wait for a container.

@@ -15,8 +15,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/container/sandbox"
 	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/runtime/container/sandbox"
 )
 
 // Need skips a test on a machine that cannot run containers. It does not ask the service, so that a fault in the service

@@ -22,9 +22,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/launch"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/usage"
 )
 

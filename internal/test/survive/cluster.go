@@ -12,8 +12,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/state"
 )
 

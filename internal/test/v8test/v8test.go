@@ -21,11 +21,11 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/container/process"
-	"github.com/perigee-edge/perigee/internal/container/workerd"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/container/process"
+	"github.com/perigee-edge/perigee/runtime/container/workerd"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 const (

@@ -12,9 +12,9 @@ import (
 
 	"github.com/tetratelabs/wazero"
 
-	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
+	. "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // FuzzHostFunctions calls two host functions with arbitrary arguments and memory, before and after the next handler.

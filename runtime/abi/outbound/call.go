@@ -29,7 +29,7 @@ type Limits struct {
 func defaultLimits() Limits { return Limits{Open: 16, Total: 1000, Bytes: 1 << 30} }
 
 // sessionsPerPlace times Limits.Open RPC sessions may be open beside the other requests, because programs rarely dispose their
-// stubs. internal/lang/js/runtime/exchange.ts has the same number.
+// stubs. runtime/lang/js/runtime/exchange.ts has the same number.
 const sessionsPerPlace = 2
 
 // The errors that functions return to the guest.

@@ -19,8 +19,8 @@ import (
 	"github.com/tetratelabs/wazero/api"
 	"go.uber.org/goleak"
 
-	wt "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	wt "github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -6,9 +6,9 @@ import (
 	"path"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
-	"github.com/perigee-edge/perigee/internal/host/sqlfile"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/sqlfile"
 )
 
 // Package sqlfile serves the files of replicated databases. Their descriptors and streams only hold a path and an offset,

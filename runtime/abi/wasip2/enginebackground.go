@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // continueInBackground implements http.linger(answered): the program has background work, which continues if the client

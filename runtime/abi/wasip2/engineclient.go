@@ -1,6 +1,6 @@
 package wasip2
 
-import "github.com/perigee-edge/perigee/internal/host/hostcall"
+import "github.com/perigee-edge/perigee/runtime/host/hostcall"
 
 // These operations let a program run on after its client has disconnected, and tell it when that happens.
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/tetratelabs/wazero/sys"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // A program finds Config.Command in the result of start.settings. It then skips the function's top-level code, and runs

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // jsFetch is an outgoing request of a JavaScript program.

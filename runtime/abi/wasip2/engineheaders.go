@@ -9,12 +9,12 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // This file converts HTTP headers to and from the text that JavaScript programs see. The other side is
-// internal/lang/js/web/headers.ts, and runtime/header-text.ts there applies the same rules in resident instances.
+// runtime/lang/js/web/headers.ts, and runtime/header-text.ts there applies the same rules in resident instances.
 //
 // Most programs read only a few headers, and parsing all costs more than a short request, so they search the text. A host
 // call for each header could not answer for a request that a shared instance has kept.

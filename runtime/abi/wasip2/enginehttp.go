@@ -8,13 +8,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // JavaScript programs exchange HTTP messages through the host operations in this file and in enginefetch.go. The
 // engine's own use of wasi:http cannot report a failed body, cancel a request or release a response. The other side is
-// internal/lang/js/runtime/host-transport.ts.
+// runtime/lang/js/runtime/host-transport.ts.
 
 // clientExchangeHandle is the handle of the client's request and its response. Other handles refer to a *jsFetch.
 const clientExchangeHandle = 0

@@ -3,8 +3,8 @@ package wasip2
 import (
 	"maps"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // outboundOps are the operations that hand data to a transport or a dialer, or close a connection. The value says whether they

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 func TestEveryOperationThatATCPPeerSeesPassesTheOutputGate(t *testing.T) {

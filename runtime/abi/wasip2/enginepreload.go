@@ -3,7 +3,7 @@ package wasip2
 import (
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // A program may do work during startup that its libraries would leave to the first request. It cannot undo that work,

@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // HostExchangeImport is the Python engine's form of HostCallImport. Python code cannot address linear memory, so it

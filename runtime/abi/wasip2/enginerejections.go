@@ -1,8 +1,8 @@
 package wasip2
 
-import "github.com/perigee-edge/perigee/internal/host/hostcall"
+import "github.com/perigee-edge/perigee/runtime/host/hostcall"
 
-// watchRejections implements instance.rejected(root, offset, always) for internal/lang/engine/rejections.js. It returns whether
+// watchRejections implements instance.rejected(root, offset, always) for runtime/lang/engine/rejections.js. It returns whether
 // always is 1 or the instance is resident. If so, the engine's next timer fires once its Set of unhandled rejections has an entry.
 // root is the address of the pointer to the Set, which the garbage collector may move, and offset locates the size within it.
 //

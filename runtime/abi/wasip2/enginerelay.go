@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // A program that returns a fetched response waits for each chunk, and waiting normally flushes. A gateway takes a flushed body for

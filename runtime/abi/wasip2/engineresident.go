@@ -4,13 +4,13 @@ import (
 	"context"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
-	"github.com/perigee-edge/perigee/internal/host/sqlfile"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/host/sqlfile"
 )
 
 // A resident instance gets one request with the method OPTIONS and no client, which mailbox.resident tells from a real
-// one. The program does not return from it, but takes events from its mailbox (internal/host/mailbox).
+// one. The program does not return from it, but takes events from its mailbox (runtime/host/mailbox).
 
 // declareResident implements start.resident(), with which a program says that it can do so.
 func declareResident(c *Call, _ *hostcall.Call) (any, error) {

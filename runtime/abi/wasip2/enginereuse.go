@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // With Config.Shared, one Call serves all requests of an instance, because the guest's memory keeps its handles. The

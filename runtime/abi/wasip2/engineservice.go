@@ -13,12 +13,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // The bindings of JavaScript call the node's services with http.call and http.reply. Each takes one string, because
-// that is cheapest for the program. The other side is callService in internal/lang/js/runtime/exchange.ts.
+// that is cheapest for the program. The other side is callService in runtime/lang/js/runtime/exchange.ts.
 
 // serviceCall is the part of a jsFetch that http.call has started.
 type serviceCall struct {

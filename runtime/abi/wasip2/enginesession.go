@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // Most RPC sessions between functions consist of one short text in each direction. The host frames those, so that a program
 // needs no streams for them. The bytes between the functions are the same either way, and either side can continue with
-// http.read and http.write. The other side is internal/lang/js/platform/service-session.ts.
+// http.read and http.write. The other side is runtime/lang/js/platform/service-session.ts.
 
 // openSession is http.call with sessionMode. The request's body begins with a text message, and stays open.
 func (c *Call) openSession(call *hostcall.Call, f *jsFetch, r *http.Request, first []byte) (any, error) {

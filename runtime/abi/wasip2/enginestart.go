@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // Startup holds the properties that a program reported during initialization.

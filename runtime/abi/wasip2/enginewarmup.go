@@ -8,8 +8,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // StaticFilesHost is the host at which a program requests its revision's static files.

@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/host/sqlfile"
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
+	"github.com/perigee-edge/perigee/runtime/host/sqlfile"
 )
 
 // fileErrors maps errors to wasi:filesystem error codes. The first match wins.

@@ -16,10 +16,10 @@ import (
 
 	"github.com/tetratelabs/wazero"
 
-	"github.com/perigee-edge/perigee/internal/wasm/component"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // Guests call host functions in random order with random arguments, many of which are valid handles and pointers. This

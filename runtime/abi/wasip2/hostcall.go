@@ -5,9 +5,9 @@ import (
 	"log/slog"
 	"sync"
 
-	"github.com/perigee-edge/perigee/internal/host/hostcall"
-	"github.com/perigee-edge/perigee/internal/host/intl"
-	"github.com/perigee-edge/perigee/internal/host/lambda"
+	"github.com/perigee-edge/perigee/runtime/host/hostcall"
+	"github.com/perigee-edge/perigee/runtime/host/intl"
+	"github.com/perigee-edge/perigee/runtime/host/lambda"
 )
 
 const hostCallInterface = "perigee:engine/host"

@@ -3,7 +3,7 @@ package wasip2
 import (
 	"io"
 
-	"github.com/perigee-edge/perigee/internal/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
 )
 
 // pipe is a stream or future that the guest writes. It has no buffer: the reader copies from the guest's memory while a

@@ -15,9 +15,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/spin"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // storeGuest calls host functions as a guest would, and plays the storage services. `make test-spin` uses real ones.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
 )
 
 // A guest imports an async function of WIT in either of two forms. The synchronous form blocks like any other function.

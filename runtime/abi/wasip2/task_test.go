@@ -20,10 +20,10 @@ import (
 
 	"github.com/tetratelabs/wazero"
 
-	"github.com/perigee-edge/perigee/internal/wasm/component"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // taskGuest lets a test act as a WASI 0.3 handler. Its module has only a memory and an allocator.

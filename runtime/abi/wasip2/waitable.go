@@ -5,7 +5,7 @@ import (
 
 	"github.com/tetratelabs/wazero/api"
 
-	"github.com/perigee-edge/perigee/internal/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
 )
 
 // waitable is a subtask, or one end of a stream or future. It has at most one operation at a time.

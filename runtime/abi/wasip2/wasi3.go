@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
 )
 
 // init adds WASI 0.3, most of whose functions are those of 0.2.

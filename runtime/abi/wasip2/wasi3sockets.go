@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/wasm/component"
+	"github.com/perigee-edge/perigee/runtime/wasm/component"
 )
 
 const tcpMethod = "[method]tcp-socket."

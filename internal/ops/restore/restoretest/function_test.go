@@ -15,8 +15,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/pipeline"
 	"github.com/perigee-edge/perigee/builder/project"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
-	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/need"
@@ -24,6 +22,8 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
+	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 const promotion = "POST /v1/records"

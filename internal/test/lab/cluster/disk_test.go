@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/worker"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // With a full disk, the node keeps running, reports the problem and accepts no new bundle. It accepts the bundle once

@@ -19,8 +19,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // shortStories are the tests that `make lab SHORT=1` runs.

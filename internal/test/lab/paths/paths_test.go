@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/internal/test/lab/paths"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // These tests count round trips. A busy machine only adds time, so each passes as soon as one attempt is fast enough,

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // The URLs of a Site, for both of its clients. The page compresses to about a fifth, and the image not at all.

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
 // StateFunction is the name of a StateCluster's function, whose bucket is kv.
