@@ -295,7 +295,7 @@ cross: ## build for every supported system
 	done
 
 # The other tests start Unix programs or whole nodes.
-windowstests = ./builder/... ./cmd/perigee/dev ./internal/cluster/selection \
+windowstests = ./builder/... ./cmd/perigee/dev ./internal/bundle/selection \
 	$(addprefix ./internal/sys/,atomicfile osfile strict vfs)
 
 .PHONY: typecheck

@@ -19,21 +19,21 @@ const module = "github.com/perigee-edge/perigee"
 // ARCHITECTURE.md describes the groups.
 var groups = map[string][]string{
 	// Pure packages make decisions and do no I/O.
-	"placement":                     {"internal/cluster/callgraph", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature"},
+	"placement":                     {"internal/manifest/callgraph", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature"},
 	"budget":                        nil,
 	"queue":                         nil,
 	"schedule":                      nil,
 	"webhook":                       nil,
 	"bill":                          {"usage", "internal/sys/strict"},
 	"internal/cluster/feature":      nil,
-	"internal/cluster/outcome":      nil,
-	"internal/cluster/routehost":    nil,
-	"internal/cluster/storekind":    nil,
-	"internal/cluster/defaults":     {"internal/cluster/storekind"},
-	"internal/cluster/callgraph":    {"internal/cluster/storekind"},
-	"internal/cluster/consent":      {"internal/cluster/storekind"},
-	"internal/cluster/opening":      {"internal/cluster/storekind", "placement"},
-	"internal/cluster/swarm":        nil,
+	"internal/reqctx/outcome":       nil,
+	"internal/manifest/routehost":   nil,
+	"internal/manifest/storekind":   nil,
+	"internal/manifest/defaults":    {"internal/manifest/storekind"},
+	"internal/manifest/callgraph":   {"internal/manifest/storekind"},
+	"internal/manifest/consent":     {"internal/manifest/storekind"},
+	"internal/cluster/opening":      {"internal/manifest/storekind", "placement"},
+	"internal/bundle/swarm":         nil,
 	"internal/cluster/replicastats": {"internal/sys/backoff", "placement"},
 	"internal/cluster/routestats":   {"placement"},
 	"internal/ops/triggerset":       {"internal/cluster/feature", "placement"},
@@ -43,16 +43,16 @@ var groups = map[string][]string{
 	"runtime/wasm":     nil,
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"runtime/lang":     {"internal/cluster/digest", "internal/test/need"},
-	"runtime/host":     {"internal/sys", "internal/cluster/consent", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
-	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/ingress", "internal/cluster/objectaccess", "internal/cluster/routehost", "internal/cluster/signedurl", "internal/cluster/storekind", "internal/cluster/storename", "placement", "state/engine"},
+	"runtime/host":     {"internal/sys", "internal/manifest/consent", "internal/manifest/origin", "internal/manifest/objectid", "queue", "runtime/abi/socket"},
+	"internal/storage": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "internal/cluster/ingress", "internal/manifest/objectaccess", "internal/manifest/routehost", "internal/cluster/signedurl", "internal/manifest/storekind", "internal/manifest/storename", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record", "placement"},
-	"edgeproxy": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/callgraph", "internal/cluster/clientregion", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/gatewayvote", "internal/cluster/ingress", "internal/cluster/jobs", "internal/cluster/outcome", "internal/cluster/password", "internal/cluster/redirect", "internal/cluster/replicastats", "internal/cluster/routehost", "internal/cluster/routestats", "internal/cluster/rpcsession", "internal/cluster/signedurl", "placement"},
-	"runtime":   {"internal/sys", "runtime/wasm", "runtime/host", "internal/cluster/digest", "internal/cluster/origin", "internal/cluster/rpcsession", "internal/cluster/spin", "internal/storage/sqlapi"},
-	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/storekind", "internal/cluster/storename", "placement", "queue"},
+	"edgeproxy": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/callgraph", "internal/cluster/clientregion", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "internal/reqctx/gatewayvote", "internal/cluster/ingress", "internal/bundle/jobs", "internal/reqctx/outcome", "internal/manifest/password", "internal/manifest/redirect", "internal/cluster/replicastats", "internal/manifest/routehost", "internal/cluster/routestats", "internal/reqctx/rpcsession", "internal/cluster/signedurl", "placement"},
+	"runtime":   {"internal/sys", "runtime/wasm", "runtime/host", "internal/cluster/digest", "internal/manifest/origin", "internal/reqctx/rpcsession", "internal/manifest/spin", "internal/storage/sqlapi"},
+	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "internal/manifest/storekind", "internal/manifest/storename", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
-	"configs":   {"internal/sys", "internal/cluster/origin"},
+	"configs":   {"internal/sys", "internal/manifest/origin"},
 
 	// A node assembles the components. It never builds a function.
 	"internal/ops": {"internal/sys", "internal/cluster", "edgeproxy", "gossip", "placement", "node/admin", "node/control", "node/join"},
@@ -82,31 +82,31 @@ var groups = map[string][]string{
 	"cmd":          commandImports,
 
 	// The rules of a site depend on its defaults, and a deploy checks them with the code that nodes run.
-	"runtime/host/assets": {"internal/sys", "internal/cluster/selection"},
+	"runtime/host/assets": {"internal/sys", "internal/bundle/selection"},
 
 	// Containers are a second way to run a function, with the same host services.
 	"runtime/container": {"internal/sys", "internal/cluster", "runtime/host", "runtime"},
 
 	// A call to a Durable Object is checked against its ID.
-	"internal/cluster/objectaccess": {"internal/cluster/consent", "internal/cluster/storekind", "internal/storage/objectid"},
+	"internal/manifest/objectaccess": {"internal/manifest/consent", "internal/manifest/storekind", "internal/manifest/objectid"},
 
 	// The storage of a Durable Object is a set of host operations.
-	"internal/storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "internal/storage", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "runtime/host/hostcall"},
+	"internal/storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "internal/storage", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "runtime/host/hostcall"},
 
 	// The place of a Durable Object depends on the calls that it makes.
-	"internal/storage/locality": {"internal/sys/backoff", "internal/cluster/defaults", "internal/storage", "runtime/host/roundtrip", "placement"},
+	"internal/storage/locality": {"internal/sys/backoff", "internal/manifest/defaults", "internal/storage", "internal/reqctx/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
 	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/objectapi", "internal/ops/offsite", "internal/ops/storeimport", "internal/storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
-	"internal/ops/storeimport": {"internal/sys", "internal/cluster/backupscan", "internal/cluster/storekind", "internal/cluster/storename", "internal/storage", "state", "node/admin"},
+	"internal/ops/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest/storekind", "internal/manifest/storename", "internal/storage", "state", "node/admin"},
 
 	// The region of a call depends on which callers rules apply.
-	"internal/cluster/clientregion": {"internal/cluster/callgraph", "placement"},
+	"internal/cluster/clientregion": {"internal/manifest/callgraph", "placement"},
 
 	// DNS challenges are subject to residency rules.
-	"internal/cluster/ingress": {"internal/sys/sockerr", "internal/cluster/feature", "internal/cluster/routehost", "placement"},
+	"internal/cluster/ingress": {"internal/sys/sockerr", "internal/cluster/feature", "internal/manifest/routehost", "placement"},
 
 	// The pipeline runs guest code to compile Python and to take snapshots.
 	"builder/pipeline": {"internal/sys", "builder", "internal/cluster", "runtime/lang", "runtime"},
@@ -122,7 +122,7 @@ var groups = map[string][]string{
 
 var commandImports = []string{
 	"internal/sys", "builder", "internal/cli", "internal/cluster", "runtime/container", "runtime/host", "runtime/lang", "internal/ops", "internal/test/inputs", "internal/test/need",
-	"internal/storage/blob", "internal/storage/objectarchive", "internal/storage/objectid", "internal/storage/sqlapi",
+	"internal/storage/blob", "internal/storage/objectarchive", "internal/manifest/objectid", "internal/storage/sqlapi",
 	"internal/storage/hrana", "internal/storage/protocolenv", "internal/storage/s3api",
 	"internal/storage/group", // for the names of cells
 	"bill", "configs", "edgeproxy", "node", "placement", "queue", "runtime", "schedule", "state", "usage",
@@ -136,8 +136,8 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "runtime/container/network", "runtime/host", "internal/storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"runtime/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
-	"github.com/klauspost/compress":        {"edgeproxy", "runtime/container/sandbox", "runtime/lang/engine", "runtime/host", "internal/ops/offsite", "builder/image", "internal/cluster/backupscan", "internal/cluster/delta", "internal/cluster/peerlink"},
-	"github.com/restic/chunker":            {"internal/cluster/delta"},
+	"github.com/klauspost/compress":        {"edgeproxy", "runtime/container/sandbox", "runtime/lang/engine", "runtime/host", "internal/ops/offsite", "builder/image", "internal/bundle/backupscan", "internal/bundle/delta", "internal/cluster/peerlink"},
+	"github.com/restic/chunker":            {"internal/bundle/delta"},
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
 	"github.com/ianlancetaylor/demangle":   {"runtime/wasm"},
 	"github.com/andybalholm/brotli":        {"edgeproxy", "runtime/host"},
@@ -166,7 +166,7 @@ var libraryUsers = map[string][]string{
 	"google.golang.org/protobuf":           {"internal/storage/replica", "internal/ops/debugreport"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},
 	"lukechampine.com/blake3":              {"internal/cluster/digest"},
-	"github.com/pelletier/go-toml/v2":      {"cmd/perigee", "internal/cluster/bundle", "builder", "internal/sys/strict"},
+	"github.com/pelletier/go-toml/v2":      {"cmd/perigee", "internal/bundle", "builder", "internal/sys/strict"},
 	"github.com/Masterminds/semver/v3":     {"builder"},
 	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "builder", "internal/storage/sqlapi"},
 	"github.com/tailscale/hujson":          {"internal/sys/strict"},
@@ -177,7 +177,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/crypto":                  {"runtime/host/hostcall", "internal/ops/offsite"},
 	"filippo.io/age":                       {"internal/ops/offsite"},
 	"golang.org/x/term":                    {"cmd", "internal/cli"},
-	"golang.org/x/text":                    {"internal/cluster/bundle", "runtime/host/intl", "internal/sys/gitignore", "internal/sys/strict"},
+	"golang.org/x/text":                    {"internal/bundle", "runtime/host/intl", "internal/sys/gitignore", "internal/sys/strict"},
 	"golang.org/x/net":                     {"cmd", "edgeproxy", "internal/cluster", "runtime/container", "runtime/host", "internal/sys", "node"},
 	"golang.org/x/sys":                     nil,
 	"golang.org/x/time":                    nil,

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 )
 
 // writeInBatches sends body as the server of static files does, and reports whether it could use batches.

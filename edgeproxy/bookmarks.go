@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
-	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
+	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 )
 
 // Local reads must see the writes that a request depends on, which the bookmark.Set in its context lists. This file carries

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 )
 
 // classify returns the outcome of a request, or of an attempt, that has ended with the root cause err. The result is the

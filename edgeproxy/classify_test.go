@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 )
 
 func TestOutcomeIsTheSameAcrossAHop(t *testing.T) {

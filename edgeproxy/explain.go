@@ -11,8 +11,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
-	"github.com/perigee-edge/perigee/internal/cluster/redirect"
 	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
+	"github.com/perigee-edge/perigee/internal/manifest/redirect"
 	"github.com/perigee-edge/perigee/placement"
 )
 

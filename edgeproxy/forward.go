@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/sys/idempotent"
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/placement"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 )
 
 // errHandedBack ends a trigger's request on a node that stops. The trigger gets 503, so it is repeated without counting as a

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
 )
 
 // earlyMesh sends copies of bodies, as peerlink does. The first gateway stays silent after it has got the ClientHello, and

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/password"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
+	"github.com/perigee-edge/perigee/internal/manifest/password"
 	"github.com/perigee-edge/perigee/placement"
 )
 

@@ -18,8 +18,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
-	"github.com/perigee-edge/perigee/internal/cluster/password"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
+	"github.com/perigee-edge/perigee/internal/manifest/password"
 	"github.com/perigee-edge/perigee/placement"
 )
 

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/cluster/jobs"
-	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
+	"github.com/perigee-edge/perigee/internal/bundle/jobs"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 )
 
 // A function with the default timeout may keep its client waiting, because the runtime stops runaway code by its CPU time. The

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 	"github.com/perigee-edge/perigee/placement"
 )
 

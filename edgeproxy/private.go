@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/consent"
+	"github.com/perigee-edge/perigee/internal/manifest/consent"
 )
 
 // A private function has no route, so clients cannot address it. The checks in this file cover the other ways to reach

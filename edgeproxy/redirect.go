@@ -2,7 +2,7 @@ package edgeproxy
 
 import (
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/redirect"
+	"github.com/perigee-edge/perigee/internal/manifest/redirect"
 )
 
 // serveRedirect responds if the request's route redirects, and reports whether it has. A redirect has none of the function's

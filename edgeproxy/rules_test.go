@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
 	"github.com/perigee-edge/perigee/placement"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
+	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
 )
 
 // sessionLocal echoes the messages of an RPC session, and reports the position that its reads must see after them.

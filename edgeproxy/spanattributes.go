@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 )
 
 // appendTotals appends the time and the number of calls of each kind of part. The destinations share one attribute,

@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 )
 
 // The gateway's timings are added to the function's own Server-Timing header. The test covers each protocol, for local

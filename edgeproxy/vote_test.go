@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
+	"github.com/perigee-edge/perigee/internal/reqctx/gatewayvote"
 )
 
 // votingLocal answers with the vote that the request has brought.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/node/admin"

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"net/netip"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
-	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
+	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 )

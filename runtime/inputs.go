@@ -5,7 +5,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 )
 

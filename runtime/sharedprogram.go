@@ -3,9 +3,9 @@ package runtime
 import (
 	"context"
 
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
 )
 
 // sharedProgram is the host state of a program's instance with isolation = "shared". It lasts from the instance's first

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/manifest/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 func TestOneProofServesARequestUntilItsNextInput(t *testing.T) {

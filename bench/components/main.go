@@ -23,7 +23,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/bench/serve"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 )
 

@@ -1,7 +1,7 @@
 // Package advice has the remedies that the builders of several languages suggest.
 package advice
 
-import "github.com/perigee-edge/perigee/internal/cluster/bundle"
+import "github.com/perigee-edge/perigee/internal/bundle"
 
 // Container is the remedy for code that cannot run as WebAssembly.
 const Container = bundle.ContainerAdvice

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/builder/dotenv"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 

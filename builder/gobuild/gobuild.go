@@ -26,7 +26,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/builder/advice"
-	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 )

@@ -20,8 +20,8 @@ import (
 	"github.com/klauspost/compress/gzip"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
 )
 
 // appendLayers completes the images with a folder, unless f is nil, and with their directories.

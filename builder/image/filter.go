@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 // filter applies the selector and .dockerignore to the added folder.

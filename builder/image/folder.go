@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/builder/wrangler"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 // checkoutDuration is how much later than a committed output a checkout may write its source.

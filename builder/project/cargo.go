@@ -15,7 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee/builder/advice"
 	"github.com/perigee-edge/perigee/builder/pyproject"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"

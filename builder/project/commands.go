@@ -14,7 +14,7 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/bundle/command"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 

@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
-	"github.com/perigee-edge/perigee/internal/cluster/jobs"
-	"github.com/perigee-edge/perigee/schedule"
+	"github.com/perigee-edge/perigee/internal/bundle/jobs"
+	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 )
 
 // runtimeConfig is compiled into a JavaScript program. js/platform/config.ts in package source documents its fields.

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/pyproject"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/builder/startup"
-	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/bundle/command"
 )
 
 // This file writes the lines of perigee.toml that run a project's server in a container.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/schedule"
+	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 )
 
 // weekdayNumberPattern matches a day in the day-of-week field, but not a step.

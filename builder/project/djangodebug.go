@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/exposure"
+	"github.com/perigee-edge/perigee/internal/bundle/exposure"
 )
 
 // Django's DEBUG shows a request's variables, and so the app's secrets, on each error page. The runtime refuses it once the

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/builder/wrangler"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
 // These must agree with js/platform/email.ts.

@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/builder/advice"
 	"github.com/perigee-edge/perigee/builder/gobuild"
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 )
 
 // goWasmFileName is the value of the manifest's wasm key for a Go program that is built from source. No such file is

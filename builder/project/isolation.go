@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 )
 
 // This file decides a function's isolation if its manifest does not. A live function keeps the one that it has. A new one gets

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 )
 
 func samFunction(properties, otherResources string) string {

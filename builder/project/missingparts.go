@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/pyproject"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/builder/wrangler"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
 // lacksPart records that the project would go live without one of its parts. Loading still succeeds, because a build

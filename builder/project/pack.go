@@ -12,10 +12,10 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/cluster/exposure"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle/exposure"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 )
 
 const buildFirstAdvice = "build the project first, for example with `npm run build`, or set build in perigee.toml"

@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 var (

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/builder/advice"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/builder/wrangler"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 // Nobody has sorted the files of a project whose whole directory is published into public and private ones. This file

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/advice"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/builder/startup"
-	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/bundle/command"
 )
 
 // applyRelease takes the release command from another platform's file. One that cannot run is refused,

@@ -19,7 +19,7 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/bundle/command"
 	"github.com/perigee-edge/perigee/internal/test/inputs"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node/admin"

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 // checkSpelling finds the paths in perigee.toml that only a file system without letter case accepts. Linux would refuse

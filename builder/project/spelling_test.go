@@ -13,7 +13,7 @@ import (
 	"testing/fstest"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/test/imagetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )

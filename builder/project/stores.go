@@ -2,7 +2,7 @@ package project
 
 import (
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/cluster/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 )
 
 // storeBindings has the type of binding for each kind of store that is on env by default.

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/builder/pyproject"
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 var (

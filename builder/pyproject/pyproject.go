@@ -18,8 +18,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/builder/advice"
-	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 // LibDir is the directory of Contents.Files that holds the dependencies.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 // NamedFiles says what happens to the project's files whose paths its own code spells out, as in

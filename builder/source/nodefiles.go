@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
-	"github.com/perigee-edge/perigee/internal/cluster/selection"
+	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 // MaxIncludedBytes bounds the files that node:fs can read, because they are held in the function's memory.

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/spin"
+	"github.com/perigee-edge/perigee/internal/manifest/spin"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 )
 
 // OutboundRules converts an entry of allowed_outbound_hosts to entries of outbound. exact is false if they allow other

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/spin"
+	"github.com/perigee-edge/perigee/internal/manifest/spin"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 

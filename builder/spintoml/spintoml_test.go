@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cluster/spin"
+	"github.com/perigee-edge/perigee/internal/manifest/spin"
 )
 
 const minimal = `spin_manifest_version = 2

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 )
 
 // openTerminal returns both ends of a pseudo-terminal.

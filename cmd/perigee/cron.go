@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/schedule"
+	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 )
 
 func newCron(t *clusterTarget) *cobra.Command {

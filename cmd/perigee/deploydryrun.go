@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/needs"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
 // bundleListing is the result of deploy --dry-run.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
-	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"

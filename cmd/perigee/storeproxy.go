@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/cmd/perigee/storeproxy"
-	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/manifest/storename"
 	"github.com/perigee-edge/perigee/internal/storage/protocolenv"
 	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/bundle/command"
 )
 
 // SignCommand completes a request with the cluster's ID and time, and signs it.

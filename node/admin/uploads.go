@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/delta"
+	"github.com/perigee-edge/perigee/internal/bundle/delta"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )

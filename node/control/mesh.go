@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
-	"github.com/perigee-edge/perigee/internal/sys/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
 )
 
 // Mesh adapts a peerlink.Link to gossip.Mesh.

@@ -16,11 +16,11 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/schedule"
 )
 
 // Config holds the dependencies of a Runner.

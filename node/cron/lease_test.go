@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/schedule"
+	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 )
 
 // record stores a run of the world's first schedule, as another node would.

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
-	"github.com/perigee-edge/perigee/schedule"
 	"github.com/perigee-edge/perigee/state"
 )
 

@@ -3,7 +3,7 @@ package cron
 import (
 	"time"
 
-	"github.com/perigee-edge/perigee/schedule"
+	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 )
 
 // Stats describes a schedule that this node runs.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/worker"

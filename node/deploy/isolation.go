@@ -4,8 +4,8 @@ import (
 	"errors"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 )
 
 // checkStartupFitsIsolation refuses a loaded server whose startup needs lasting memory, until its manifest chooses an

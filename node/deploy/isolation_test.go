@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
 func TestCommandOfThePreviousReleaseCannotResetALiveServer(t *testing.T) {

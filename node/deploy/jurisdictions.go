@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
-	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
+	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
 )
 
 // checkJurisdictions returns an error if making next live would let a store leave its jurisdiction. The build has compared

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 )
 
 func TestNewManifestKeysWaitOnlyForRunningNodesOfThePreviousRelease(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/ops/problemevent"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/internal/storage/group"

@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/manifest/webhook"
 	"github.com/perigee-edge/perigee/internal/ops/problemevent"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/state"
-	"github.com/perigee-edge/perigee/webhook"
 )
 
 // Sample returns a made-up event for testing a trigger's handler.

@@ -15,10 +15,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/manifest/webhook"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/state"
-	"github.com/perigee-edge/perigee/webhook"
 )
 
 // MaxWebhook is the maximum size of a webhook body in bytes.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/webhook"
+	"github.com/perigee-edge/perigee/internal/manifest/webhook"
 )
 
 // guest stands in for the runtime behind a Gate.

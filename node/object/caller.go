@@ -6,15 +6,15 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
-	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
 )
 
 // caller lets the guests of one revision call objects.

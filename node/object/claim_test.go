@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 )
 
 func TestHintedObjectInCellZeroKeepsItsRegion(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
 )
 
 const oceanDelay = 140 * time.Millisecond

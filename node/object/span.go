@@ -4,7 +4,7 @@ import (
 	"log/slog"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 )
 
 // startSpan gives a sampled call its own span. A node that exports none passes the caller's on.

@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
 
 func TestAutomaticMoveLosesNoCallOrTimer(t *testing.T) {

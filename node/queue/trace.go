@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 )
 
 // senderContext returns the context of a request that sends messages. The sender's own traceparent takes precedence.

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/queue"
 )
 

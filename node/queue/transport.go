@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"

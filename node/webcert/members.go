@@ -14,7 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )

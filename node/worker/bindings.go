@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/purge"
 	"github.com/perigee-edge/perigee/internal/storage/blob"

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/delta"
+	"github.com/perigee-edge/perigee/internal/bundle/delta"
 )
 
 // onRead is an empty reader with a side effect.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 	"github.com/perigee-edge/perigee/runtime/host/assets"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
-	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 // isInput reports whether the response to a guest's request may tell it of a write elsewhere. Replicated storage keeps track

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
 // This file receives layers from outside the cluster: from a deploy, or from a backup. The caller checks the hard rules.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/exposure"
+	"github.com/perigee-edge/perigee/internal/bundle/exposure"
 	"github.com/perigee-edge/perigee/runtime"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
+	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )

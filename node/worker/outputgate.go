@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/runtime/host/guestlimit"
 )
 

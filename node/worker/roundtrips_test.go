@@ -8,9 +8,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
 )
 
 func TestOnlyBucketRequestsThatNeedThePrimaryAreRoundTrips(t *testing.T) {

@@ -7,15 +7,15 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/purge"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/s3api"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
-	"github.com/perigee-edge/perigee/internal/sys/scope"
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/guestlimit"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
 )
 
 // guestService is a service that guests reach with HTTP requests to a host under .internal. The bindings of every

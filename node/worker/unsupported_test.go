@@ -6,7 +6,7 @@ import (
 	"testing/fstest"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
 func TestUnsupportedFeatureNamesTheRuntimeThatHasIt(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"net/url"
 
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/runtime/container/process"
 	"github.com/perigee-edge/perigee/runtime/container/workerd"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/cron"
 	"github.com/perigee-edge/perigee/node/queue"
-	"github.com/perigee-edge/perigee/schedule"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/usage"
 )

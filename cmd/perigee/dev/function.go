@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/cmd/perigee/needs"
-	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
+	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
 )
 
 // Project is a function to deploy and watch.

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/cmd/perigee/needs"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/runtime/container/workerd"
 )
 

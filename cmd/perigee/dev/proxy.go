@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/cluster/routehost"
-	"github.com/perigee-edge/perigee/internal/sys/devorigin"
+	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/reqctx/devorigin"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
 // needsAllRegions reports whether the first deploy must wait for all nodes. Otherwise the first node serves alone, and the

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 

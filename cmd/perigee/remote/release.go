@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/bundle/command"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 )
 
 // KeepRenamed sets stored_as for the stores of next that a function has under another name and the same ID. On Workers, the ID

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
+	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
 	"github.com/perigee-edge/perigee/placement"
 )
 

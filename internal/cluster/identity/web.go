@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 )
 
 const maxCertDNSNames = 100

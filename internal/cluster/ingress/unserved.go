@@ -5,7 +5,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/placement"
 )
 

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/cluster/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 )
 
 func manifest(t *testing.T, text string) *perigee.Manifest {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
 )
 
 // Control returns a round tripper to a node's control handler. Bodies stream both ways. It closes

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
 )
 
 // openQuiet starts a request that stays open without traffic. The channel gets the time at which it fails.

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/consent"
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/manifest/consent"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 )
 
 // Nodes of 0.10 exempt the senders from before 0.4 from a queue's consent. This file lets the check before an upgrade name

@@ -6,8 +6,8 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/node/admin"

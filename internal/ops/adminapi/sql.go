@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/manifest/storename"
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/ops/history"

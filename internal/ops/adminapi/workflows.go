@@ -10,11 +10,11 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/objectapi"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/workflow"

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/bundle/jobs"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/cluster/jobs"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 	"github.com/perigee-edge/perigee/internal/ops/preupgrade"
 	"github.com/perigee-edge/perigee/node/admin"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/exposure"
+	"github.com/perigee-edge/perigee/internal/bundle/exposure"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 )
 
 // This file finds the 5xx responses that one client brings upon itself, such as those of a scanner or a monitor.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 )
 
 func failedRequest(function, path string, at time.Time) *Request {

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 )
 
 // Symptom is what a request's outcome means, given what is normal for its route. Nodes exchange counts in this order, so

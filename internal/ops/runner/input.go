@@ -6,7 +6,7 @@ import (
 	"io"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/bundle/command"
 )
 
 // input is the standard input of a command. It ends only when the client says so, or a program would take the first half of an

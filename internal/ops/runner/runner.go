@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/bundle/command"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/bundle/command"
 )
 
 // start returns a running Runner whose commands write output, and a counter of the commands that it has executed.

@@ -14,7 +14,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
 	"github.com/perigee-edge/perigee/state/engine"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 )
 
 const (

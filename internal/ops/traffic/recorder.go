@@ -24,8 +24,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/internal/ops/failures"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 )
 
 // request is a finished request.

@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
 	"github.com/perigee-edge/perigee/internal/ops/failures"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 	"github.com/perigee-edge/perigee/node/control"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
 	"github.com/perigee-edge/perigee/internal/ops/failures"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 )
 
 // failForAMinute records n failed requests at each gateway.

@@ -19,7 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/cluster/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 

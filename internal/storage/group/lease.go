@@ -5,9 +5,9 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
-	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 // A guest on the primary may read under the lease of package replica, and no write of that guest depends on the lease. A write

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 )
 
 // A call outlasts a short silence of the primary. It stops waiting when there is another primary, or when the node is gone.

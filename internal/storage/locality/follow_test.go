@@ -12,10 +12,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
 )
 
 var (

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 )
 
 // Servers give up on a silent upload. So a part ends when it has been idle, or before a large entry would leave it idle.

@@ -4,8 +4,8 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
 
 // Birth returns the cell that owns an object unless it has moved, and that then knows where it is.

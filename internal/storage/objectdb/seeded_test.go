@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/objectmove"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 const (

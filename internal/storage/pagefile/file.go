@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
+	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"

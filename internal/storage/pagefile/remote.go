@@ -12,7 +12,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
+	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 )

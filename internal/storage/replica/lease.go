@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 )
 
 // A leader may read without a round trip while a majority has promised to elect nobody else. This file is the leader's side,

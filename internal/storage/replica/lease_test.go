@@ -10,7 +10,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 )
 
 // clockRates are the speeds of a machine's clocks, relative to true time.

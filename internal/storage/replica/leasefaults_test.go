@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 )
 
 var leaseSeeds = flag.Uint64("seeds", 3, "number of seeded runs of each test of leases")

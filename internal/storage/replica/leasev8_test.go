@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/test/v8test"
 )
 

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/storage/store"
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // ErrNotLeader means that this replica cannot complete a request now. A write may still be applied later, so it must be

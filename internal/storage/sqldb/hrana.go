@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/hrana"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
-	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 // isHrana reports whether a request comes from a libSQL client, whose paths mostly start with the protocol's version.

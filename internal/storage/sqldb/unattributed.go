@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
-	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 const (

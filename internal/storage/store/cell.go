@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 )
 
 // OpSetCells sets Settings.Cells to the JSON in Op.Value. It fails with ConditionFailed unless that is the next version.

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/sys/panics"
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 

@@ -5,7 +5,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 

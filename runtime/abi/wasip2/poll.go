@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 )
 
 var pollFunctions = []hostFunction{

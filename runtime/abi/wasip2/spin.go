@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/spin"
+	"github.com/perigee-edge/perigee/internal/manifest/spin"
 )
 
 // absentSpinInterfaces has the prefixes of Spin's other interfaces. A component in Python imports them all, whether or not

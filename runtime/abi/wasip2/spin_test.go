@@ -14,7 +14,7 @@ import (
 	"github.com/tetratelabs/wazero"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/spin"
+	"github.com/perigee-edge/perigee/internal/manifest/spin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tetratelabs/wazero/sys"
 
-	"github.com/perigee-edge/perigee/internal/cluster/spin"
+	"github.com/perigee-edge/perigee/internal/manifest/spin"
 )
 
 var environmentFunctions = []hostFunction{

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/jobs"
+	"github.com/perigee-edge/perigee/internal/bundle/jobs"
 )
 
 // These limits are those of AWS Lambda.

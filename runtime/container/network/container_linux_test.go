@@ -16,11 +16,11 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/sandboxtest"
 	"github.com/perigee-edge/perigee/runtime/container/sandbox"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
 )
 
 // container is a running container, through which the test's clients connect. It resolves their host names itself.

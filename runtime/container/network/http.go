@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 )
 

@@ -23,7 +23,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/runtime/container/sandbox"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 )

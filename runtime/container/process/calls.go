@@ -7,10 +7,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
-	"github.com/perigee-edge/perigee/internal/sys/scope"
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 )
 
 // calls relates the outbound calls of an instance to its requests. The node sees only connections, so it cannot know for

@@ -5,7 +5,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 )
 
 // An instance with an Attribution may read under a lease, and reuse a proof of leadership. This file covers the inputs and outputs

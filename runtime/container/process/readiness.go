@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
-	"github.com/perigee-edge/perigee/internal/cluster/jobs"
+	"github.com/perigee-edge/perigee/internal/bundle/jobs"
+	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/jobs"
+	"github.com/perigee-edge/perigee/internal/bundle/jobs"
 )
 
 // triggerTimeout applies jobs.Timeout to a trigger from the moment at which it has an instance. The gateway cannot see that

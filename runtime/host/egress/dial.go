@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 )
 
 // Dial opens a TCP connection to "host:port" if the manifest lists "tcp://host:port" and the Guard allows the resolved

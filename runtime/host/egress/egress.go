@@ -20,7 +20,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 )
 
 // Functions runs other functions of the cluster.

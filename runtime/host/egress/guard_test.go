@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 )
 
 func networks(t testing.TB, list ...string) []origin.Network {

@@ -17,12 +17,12 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/consent"
+	"github.com/perigee-edge/perigee/internal/manifest/consent"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/panics"
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
 )
 
 // serveFunction serves a call from one function to another, limiting the call depth to stop loops. It modifies the

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 )
 
 // viaHeaderValue is this proxy's entry in the Via header (RFC 9110, section 7.6.3).

@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 )
 
 // recordResolver is a Resolver that also finds SRV and TXT records, as *net.Resolver does.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 )
 
 // echoRecords adds SRV and TXT records, which repeat the queried name, to a fake resolver.

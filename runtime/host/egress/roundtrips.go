@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 )
 
 // destinationOf returns an origin's name in a roundtrip.Trace.

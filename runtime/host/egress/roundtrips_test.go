@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/perigee-edge/perigee/runtime/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 )
 
 func fetchWith(t *testing.T, ctx context.Context, tr http.RoundTripper, url string) {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 )
 
 // spellingCase is one notation, with a resolver that understands it and the most permissive manifest entries for it.

@@ -13,7 +13,7 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 )
 

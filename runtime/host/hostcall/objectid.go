@@ -3,7 +3,7 @@ package hostcall
 import (
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 )
 
 // objectIDFuelPerByte is the cost of hashing a name.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/runtime/host/socket"
 )
 

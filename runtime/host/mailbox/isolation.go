@@ -3,7 +3,7 @@ package mailbox
 import (
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 )
 
 // activity is what the host can tell about the events that a guest is working on. It cannot see the guest's timers. The

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/runtime/host/socket"
 )
 

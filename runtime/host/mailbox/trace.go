@@ -3,7 +3,7 @@ package mailbox
 import (
 	"context"
 
-	"github.com/perigee-edge/perigee/internal/sys/tracing"
+	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 )
 
 // TracedPeer is a caller whose call may belong to a sampled trace.

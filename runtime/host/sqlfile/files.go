@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 )
 
 const (

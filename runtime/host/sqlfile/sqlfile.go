@@ -26,7 +26,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/timeline"
+	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 )
 
 // PageSize is the only page size of replicated databases.

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
-	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 )
 
 func TestPrimaryWithSocketsReturnsOnceClientsKnowTheGatewayOfItsRegion(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee/schedule"
+	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 )
 
 // triggers is the part of both manifests that declares a queue and a schedule.

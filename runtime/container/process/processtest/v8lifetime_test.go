@@ -17,8 +17,8 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/origin"
-	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
+	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/test/v8test"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 )

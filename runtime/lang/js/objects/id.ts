@@ -1,4 +1,4 @@
-// The ID of a Durable Object. The host computes and checks its bytes (internal/storage/objectid).
+// The ID of a Durable Object. The host computes and checks its bytes (internal/manifest/objectid).
 
 /** In the order of their numbers in an ID. */
 const jurisdictions = [undefined, 'eu', 'fedramp'];

@@ -1,5 +1,5 @@
 // Stands for the host calls of platform/namespaces.ts. They are synchronous, so the node sends what they need with each request
-// (node/worker/v8objects.go). The format of an ID is described in internal/storage/objectid.
+// (node/worker/v8objects.go). The format of an ID is described in internal/manifest/objectid.
 import { Buffer } from 'node:buffer';
 import { createHash, randomBytes } from 'node:crypto';
 import { currentRun } from './run.ts';
