@@ -19,24 +19,24 @@ const module = "github.com/perigee-edge/perigee"
 // ARCHITECTURE.md describes the groups.
 var groups = map[string][]string{
 	// Pure packages make decisions and do no I/O.
-	"placement":                     {"internal/manifest/callgraph", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature"},
-	"budget":                        nil,
-	"queue":                         nil,
-	"schedule":                      nil,
-	"webhook":                       nil,
-	"bill":                          {"usage", "internal/sys/strict"},
-	"internal/cluster/feature":      nil,
-	"internal/reqctx/outcome":       nil,
-	"internal/manifest/routehost":   nil,
-	"internal/manifest/storekind":   nil,
-	"internal/manifest/defaults":    {"internal/manifest/storekind"},
-	"internal/manifest/callgraph":   {"internal/manifest/storekind"},
-	"internal/manifest/consent":     {"internal/manifest/storekind"},
-	"internal/cluster/opening":      {"internal/manifest/storekind", "placement"},
-	"internal/bundle/swarm":         nil,
-	"internal/cluster/replicastats": {"internal/sys/backoff", "placement"},
-	"internal/cluster/routestats":   {"placement"},
-	"internal/ops/triggerset":       {"internal/cluster/feature", "placement"},
+	"placement":                   {"internal/manifest/callgraph", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature"},
+	"budget":                      nil,
+	"queue":                       nil,
+	"schedule":                    nil,
+	"webhook":                     nil,
+	"bill":                        {"usage", "internal/sys/strict"},
+	"internal/cluster/feature":    nil,
+	"internal/reqctx/outcome":     nil,
+	"internal/manifest/routehost": nil,
+	"internal/manifest/storekind": nil,
+	"internal/manifest/defaults":  {"internal/manifest/storekind"},
+	"internal/manifest/callgraph": {"internal/manifest/storekind"},
+	"internal/manifest/consent":   {"internal/manifest/storekind"},
+	"internal/cluster/opening":    {"internal/manifest/storekind", "placement"},
+	"internal/bundle/swarm":       nil,
+	"placement/replicastats":      {"internal/sys/backoff", "placement"},
+	"placement/routestats":        {"placement"},
+	"internal/ops/triggerset":     {"internal/cluster/feature", "placement"},
 
 	// Foundations know nothing about gateways or nodes.
 	"internal/sys":     nil,
@@ -44,11 +44,11 @@ var groups = map[string][]string{
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"runtime/lang":     {"internal/cluster/digest", "internal/test/need"},
 	"runtime/host":     {"internal/sys", "internal/manifest/consent", "internal/manifest/origin", "internal/manifest/objectid", "queue", "runtime/abi/socket"},
-	"internal/storage": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "internal/cluster/ingress", "internal/manifest/objectaccess", "internal/manifest/routehost", "internal/cluster/signedurl", "internal/manifest/storekind", "internal/manifest/storename", "placement", "state/engine"},
+	"internal/storage": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "placement/ingress", "internal/manifest/objectaccess", "internal/manifest/routehost", "internal/cluster/signedurl", "internal/manifest/storekind", "internal/manifest/storename", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record", "placement"},
-	"edgeproxy": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/callgraph", "internal/cluster/clientregion", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "internal/reqctx/gatewayvote", "internal/cluster/ingress", "internal/bundle/jobs", "internal/reqctx/outcome", "internal/manifest/password", "internal/manifest/redirect", "internal/cluster/replicastats", "internal/manifest/routehost", "internal/cluster/routestats", "internal/reqctx/rpcsession", "internal/cluster/signedurl", "placement"},
+	"edgeproxy": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/callgraph", "placement/clientregion", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "internal/reqctx/gatewayvote", "placement/ingress", "internal/bundle/jobs", "internal/reqctx/outcome", "internal/manifest/password", "internal/manifest/redirect", "placement/replicastats", "internal/manifest/routehost", "placement/routestats", "internal/reqctx/rpcsession", "internal/cluster/signedurl", "placement"},
 	"runtime":   {"internal/sys", "runtime/wasm", "runtime/host", "internal/cluster/digest", "internal/manifest/origin", "internal/reqctx/rpcsession", "internal/manifest/spin", "internal/storage/sqlapi"},
 	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "internal/manifest/storekind", "internal/manifest/storename", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
@@ -103,10 +103,10 @@ var groups = map[string][]string{
 	"internal/ops/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest/storekind", "internal/manifest/storename", "internal/storage", "state", "node/admin"},
 
 	// The region of a call depends on which callers rules apply.
-	"internal/cluster/clientregion": {"internal/manifest/callgraph", "placement"},
+	"placement/clientregion": {"internal/manifest/callgraph", "placement"},
 
 	// DNS challenges are subject to residency rules.
-	"internal/cluster/ingress": {"internal/sys/sockerr", "internal/cluster/feature", "internal/manifest/routehost", "placement"},
+	"placement/ingress": {"internal/sys/sockerr", "internal/cluster/feature", "internal/manifest/routehost", "placement"},
 
 	// The pipeline runs guest code to compile Python and to take snapshots.
 	"builder/pipeline": {"internal/sys", "builder", "internal/cluster", "runtime/lang", "runtime"},

@@ -6,8 +6,8 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
+	"github.com/perigee-edge/perigee/placement/clientregion"
 )
 
 // contextForGuest lets the calls of a revision carry the client's region.

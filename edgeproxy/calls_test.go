@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
+	"github.com/perigee-edge/perigee/placement/clientregion"
 )
 
 func TestFunctionWithoutCallsAllocatesNothingForThem(t *testing.T) {

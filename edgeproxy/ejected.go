@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/placement/replicastats"
 )
 
 // Ejected returns the replicas that this gateway avoids because they failed more often than their peers, sorted by

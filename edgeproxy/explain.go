@@ -11,9 +11,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
-	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
 	"github.com/perigee-edge/perigee/internal/manifest/redirect"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/placement/replicastats"
 )
 
 // SteeringOptions holds a client's steering options. Each is a region, a region group, or empty.

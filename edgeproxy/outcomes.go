@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
 	"github.com/perigee-edge/perigee/internal/sys/truncate"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/placement/replicastats"
 )
 
 // maxTimedBodyBytes is the largest request body whose duration is recorded. With a larger one, it depends on the client.

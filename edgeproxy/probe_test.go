@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 func TestGatewayAnswersProbesWithoutRunningFunction(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
-	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/placement/replicastats"
+	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
 // maxRouteTrackers is twice the number of routes and classes that a function can have at one time.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/sys/truncate"
+	"github.com/perigee-edge/perigee/placement/clientregion"
 )
 
 // Spans receives finished spans. Record must not block.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
+	"github.com/perigee-edge/perigee/placement/clientregion"
 )
 
 // allowHeaderValue is the value of the Allow header in the gateway's own responses.

@@ -12,10 +12,10 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/dns"
 	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/ops/probe"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/webcert"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // initGeoRouting sets up client geolocation, gateway selection and the DNS server.

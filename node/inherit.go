@@ -3,8 +3,8 @@ package node
 import (
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/cluster/inherit"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // settingsForNewNodes returns the settings that a node inherits when it joins through this one.

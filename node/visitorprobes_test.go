@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 func TestNodeProbesItsGatewayAsAVisitor(t *testing.T) {

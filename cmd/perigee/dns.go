@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/configs"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/webcert"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // dnsLookupTimeout limits all lookups together. It is short because the deploy has already succeeded.

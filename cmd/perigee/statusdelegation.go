@@ -8,10 +8,10 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/webcert"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // zoneResolver is implemented by freshdns.Resolver.

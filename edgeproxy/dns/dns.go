@@ -31,8 +31,8 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/sys/listen"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // Config configures a Server. It must not be modified after New.

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // routeHostFor returns the host or wildcard whose gateways are the addresses of a name, or "" if there is none.

@@ -12,7 +12,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // Checksums validates records for Config.Records, and returns a checksum of each zone's records. Nodes compare the

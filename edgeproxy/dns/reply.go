@@ -10,7 +10,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // buildReply builds the response to a query.

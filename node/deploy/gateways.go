@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // checkKeepsGateways refuses a function whose routes and residency would leave no gateway that may hold the key of a host which

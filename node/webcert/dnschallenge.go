@@ -15,9 +15,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // This file orders wildcard certificates through the built-in name servers. The issuer puts the challenge

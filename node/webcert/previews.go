@@ -7,8 +7,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/domainname"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // Let's Encrypt issues certificates for 50 new names below a registered domain in a week. Renewals do not count.

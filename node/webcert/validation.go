@@ -14,9 +14,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // A host is often deployed before its DNS record exists, and Let's Encrypt allows five failed validations an hour. After

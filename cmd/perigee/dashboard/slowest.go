@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	recorded "github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
 // slowRequests is the data of a function's tab with the slowest requests.

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
+	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
 // LogsCalls reports whether workers record which functions the pages of fn call. A near setting does not turn that off.

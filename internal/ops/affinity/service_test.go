@@ -19,8 +19,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
 const (

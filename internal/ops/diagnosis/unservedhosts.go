@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // unservedHostProblems reports the routed hosts that no gateway may serve. Deploys refuse to cause that for other functions, but

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 const (

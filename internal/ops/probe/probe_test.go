@@ -15,7 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/dns"
-	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 func viewOf(cluster perigee.ClusterID) func() *perigee.View {

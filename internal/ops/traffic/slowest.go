@@ -5,8 +5,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
 // backlog is Recorder.search for the buffered requests with which a query begins.

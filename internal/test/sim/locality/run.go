@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
+	"github.com/perigee-edge/perigee/placement/replicastats"
 )
 
 // learningRequests is the number of requests of each class before the hour that is measured.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/placement/replicastats"
 )
 
 // workload is one route on a random cluster with one node in each region. A node has the name of its region.

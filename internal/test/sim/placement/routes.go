@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
 // RouteWorld simulates a function whose routes call databases. The production code learns the routes from noisy samples,
