@@ -166,7 +166,7 @@ test-releases: ## run random sequences of deploys, rollbacks, splits and restart
 
 .PHONY: test-leases
 test-leases: ## read under leases during 1,000 seeded runs with drifting clocks, and as many with frozen ones (SEEDS)
-	go test -vet=off ./internal/storage/replica -v -count 1 -timeout 2h -run '^(TestLeasedReadsAreCurrent|TestWritesAndStrictReadsSurvive)' \
+	go test -vet=off ./storage/replica -v -count 1 -timeout 2h -run '^(TestLeasedReadsAreCurrent|TestWritesAndStrictReadsSurvive)' \
 		-seeds $(or $(SEEDS),1000)
 
 .PHONY: test-v8-memory
@@ -175,9 +175,9 @@ test-v8-memory: bin/v8/workerd ## run 20 busy V8 functions beside a leak, and a 
 
 .PHONY: test-moves
 test-moves: ## move Durable Objects during 1,000 seeded runs with kills and restores (SEEDS), and forget 100,000 deleted ones
-	go test -vet=off ./internal/storage/objectdb -v -count 1 -timeout 1h -run '^(TestObjectsSurviveMoves|TestDeletedObjectsLeaveNoRows)' \
+	go test -vet=off ./storage/objectdb -v -count 1 -timeout 1h -run '^(TestObjectsSurviveMoves|TestDeletedObjectsLeaveNoRows)' \
 		-seeds $(or $(SEEDS),1000) -deleted 100000
-	PERIGEE_LONG=1 go test -vet=off ./internal/storage/group/grouptest -count 1 -timeout 1h -run '^TestCellsHaveNoRivals' -seeds $(or $(SEEDS),100)
+	PERIGEE_LONG=1 go test -vet=off ./storage/group/grouptest -count 1 -timeout 1h -run '^TestCellsHaveNoRivals' -seeds $(or $(SEEDS),100)
 
 .PHONY: test-acme
 test-acme: bin/pebble ## test automatic certificates against Pebble (needs curl)
@@ -204,7 +204,7 @@ test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed bin/pebble bin/v8
 # These packages are slow under the race detector, and have no concurrent code.
 sequential = internal/test/sim/.*|runtime/wasm/(wasmbin|component)|builder/(project|pyproject)|placement|schedule
 # QUICK=1 selects the request path and the core of Raft. The slowest start first.
-quickrace = ./node ./internal/cluster/peerlink ./internal/storage/replica ./edgeproxy/... ./runtime ./runtime/abi/... ./runtime/overload ./runtime/sandbox ./runtime/snapshot ./node/worker
+quickrace = ./node ./internal/cluster/peerlink ./storage/replica ./edgeproxy/... ./runtime ./runtime/abi/... ./runtime/overload ./runtime/sandbox ./runtime/snapshot ./node/worker
 racepackages = go list $(if $(QUICK),$(quickrace),$(PACKAGES)) | grep -Ev '/perigee/($(sequential))$$'
 # These packages start no goroutines and only compute, and instrumenting them costs more than the tests themselves.
 # List none whose object file has generic code of package sync: the linker may keep that copy, which causes false reports.

@@ -44,40 +44,40 @@ var groups = map[string][]string{
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"runtime/lang":     {"internal/cluster/digest", "internal/test/need"},
 	"runtime/host":     {"internal/sys", "internal/manifest/consent", "internal/manifest/origin", "internal/manifest/objectid", "queue", "runtime/abi/socket"},
-	"internal/storage": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "placement/ingress", "internal/manifest/objectaccess", "internal/manifest/routehost", "internal/cluster/signedurl", "internal/manifest/storekind", "internal/manifest/storename", "placement", "state/engine"},
+	"storage":          {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "placement/ingress", "internal/manifest/objectaccess", "internal/manifest/routehost", "internal/cluster/signedurl", "internal/manifest/storekind", "internal/manifest/storename", "placement", "storage/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record", "placement"},
 	"edgeproxy": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/callgraph", "placement/clientregion", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "internal/reqctx/gatewayvote", "placement/ingress", "internal/bundle/jobs", "internal/reqctx/outcome", "internal/manifest/password", "internal/manifest/redirect", "placement/replicastats", "internal/manifest/routehost", "placement/routestats", "internal/reqctx/rpcsession", "internal/cluster/signedurl", "placement"},
-	"runtime":   {"internal/sys", "runtime/wasm", "runtime/host", "internal/cluster/digest", "internal/manifest/origin", "internal/reqctx/rpcsession", "internal/manifest/spin", "internal/storage/sqlapi"},
-	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "internal/manifest/storekind", "internal/manifest/storename", "placement", "queue"},
+	"runtime":   {"internal/sys", "runtime/wasm", "runtime/host", "internal/cluster/digest", "internal/manifest/origin", "internal/reqctx/rpcsession", "internal/manifest/spin", "storage/sqldb/sqlapi"},
+	"state":     {"internal/sys", "storage", "storage/backup", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "internal/manifest/storekind", "internal/manifest/storename", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
 	"configs":   {"internal/sys", "internal/manifest/origin"},
 
 	// A node assembles the components. It never builds a function.
 	"internal/ops": {"internal/sys", "internal/cluster", "edgeproxy", "gossip", "placement", "node/admin", "node/control", "node/join"},
 	"node": {
-		"internal/sys", "internal/cluster", "runtime/container", "runtime/host", "runtime/lang/engine", "internal/ops", "internal/storage",
+		"internal/sys", "internal/cluster", "runtime/container", "runtime/host", "runtime/lang/engine", "internal/ops", "storage",
 		"budget", "edgeproxy", "gossip", "placement", "queue", "runtime", "schedule", "state", "usage", "webhook",
 	},
 
 	// These read the components of a node, and no component imports them. Diagnosis uses only their types and pure functions.
-	"internal/ops/access": {"internal/cluster", "internal/storage/group", "gossip", "placement", "node/control", "node/deploy"},
+	"internal/ops/access": {"internal/cluster", "storage/group", "gossip", "placement", "node/control", "node/deploy"},
 	"internal/ops/diagnosis": {
-		"internal/cluster", "runtime/lang/engine", "internal/ops/affinity", "internal/ops/certfault", "internal/ops/failures", "internal/ops/preupgrade", "internal/ops/problemkind", "internal/storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
+		"internal/cluster", "runtime/lang/engine", "internal/ops/affinity", "internal/ops/certfault", "internal/ops/failures", "internal/ops/preupgrade", "internal/ops/problemkind", "storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
 		"node/admin", "node/billing", "node/control", "node/cron", "node/object", "node/queue", "node/webcert", "node/worker", "node/workflow",
 	},
-	"internal/ops/monitor": {"internal/cluster", "internal/ops", "internal/storage/group", "gossip", "node", "placement", "state"},
+	"internal/ops/monitor": {"internal/cluster", "internal/ops", "storage/group", "gossip", "node", "placement", "state"},
 	"internal/ops/adminapi": {
-		"internal/sys", "internal/cluster", "internal/ops", "internal/storage",
+		"internal/sys", "internal/cluster", "internal/ops", "storage",
 		"edgeproxy", "gossip", "node", "placement", "queue", "runtime", "state", "usage",
 	},
 
 	// Continuous backup reads and rebuilds the stores of groups.
-	"internal/ops/offsite": {"internal/sys", "internal/cluster", "internal/storage", "gossip", "placement", "node/admin"},
+	"internal/ops/offsite": {"internal/sys", "internal/cluster", "storage", "gossip", "placement", "node/admin"},
 
 	// These run on the user's machine.
-	"builder":      {"internal/sys", "internal/cluster", "runtime/host", "runtime/lang", "internal/storage/sqlapi", "runtime/wasm/component", "edgeproxy/geo", "schedule"},
+	"builder":      {"internal/sys", "internal/cluster", "runtime/host", "runtime/lang", "storage/sqldb/sqlapi", "runtime/wasm/component", "edgeproxy/geo", "schedule"},
 	"internal/cli": commandImports,
 	"cmd":          commandImports,
 
@@ -91,16 +91,16 @@ var groups = map[string][]string{
 	"internal/manifest/objectaccess": {"internal/manifest/consent", "internal/manifest/storekind", "internal/manifest/objectid"},
 
 	// The storage of a Durable Object is a set of host operations.
-	"internal/storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "internal/storage", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "runtime/host/hostcall"},
+	"storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "storage", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "runtime/host/hostcall"},
 
 	// The place of a Durable Object depends on the calls that it makes.
-	"internal/storage/locality": {"internal/sys/backoff", "internal/manifest/defaults", "internal/storage", "internal/reqctx/roundtrip", "placement"},
+	"storage/objectdb/locality": {"internal/sys/backoff", "internal/manifest/defaults", "storage", "internal/reqctx/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
-	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/objectapi", "internal/ops/offsite", "internal/ops/storeimport", "internal/storage", "gossip", "placement", "state", "node/admin", "node/join"},
+	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/objectapi", "internal/ops/offsite", "internal/ops/storeimport", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
-	"internal/ops/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest/storekind", "internal/manifest/storename", "internal/storage", "state", "node/admin"},
+	"internal/ops/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest/storekind", "internal/manifest/storename", "storage", "state", "node/admin"},
 
 	// The region of a call depends on which callers rules apply.
 	"placement/clientregion": {"internal/manifest/callgraph", "placement"},
@@ -117,14 +117,14 @@ var groups = map[string][]string{
 	// The tour assembles its own small function, so that it needs no compiler.
 	"cmd/perigee/tour": append([]string{"runtime/wasm/wasmbin/wasmtest"}, commandImports...),
 
-	"internal/test": append([]string{"gossip", "internal/storage", "runtime/wasm"}, commandImports...),
+	"internal/test": append([]string{"gossip", "storage", "runtime/wasm"}, commandImports...),
 }
 
 var commandImports = []string{
 	"internal/sys", "builder", "internal/cli", "internal/cluster", "runtime/container", "runtime/host", "runtime/lang", "internal/ops", "internal/test/inputs", "internal/test/need",
-	"internal/storage/blob", "internal/storage/objectarchive", "internal/manifest/objectid", "internal/storage/sqlapi",
-	"internal/storage/hrana", "internal/storage/protocolenv", "internal/storage/s3api",
-	"internal/storage/group", // for the names of cells
+	"storage/blob", "storage/objectarchive", "internal/manifest/objectid", "storage/sqldb/sqlapi",
+	"storage/sqldb/hrana", "storage/sqldb/protocolenv", "storage/blob/s3api",
+	"storage/group", // for the names of cells
 	"bill", "configs", "edgeproxy", "node", "placement", "queue", "runtime", "schedule", "state", "usage",
 }
 
@@ -133,7 +133,7 @@ var libraryUsers = map[string][]string{
 	"github.com/tetratelabs/wazero":        {"runtime", "runtime/lang/engine/enginetest"},
 	"github.com/coder/websocket":           {"runtime/host/socket"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
-	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "runtime/container/network", "runtime/host", "internal/storage/blob"},
+	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "runtime/container/network", "runtime/host", "storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"runtime/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
 	"github.com/klauspost/compress":        {"edgeproxy", "runtime/container/sandbox", "runtime/lang/engine", "runtime/host", "internal/ops/offsite", "builder/image", "internal/bundle/backupscan", "internal/bundle/delta", "internal/cluster/peerlink"},
@@ -150,9 +150,9 @@ var libraryUsers = map[string][]string{
 	"github.com/oschwald/geoip2-golang":    {"edgeproxy"},
 	"github.com/oschwald/maxminddb-golang": {"edgeproxy"},
 	"go.uber.org/zap":                      {"edgeproxy"},
-	"github.com/nats-io":                   {"state/engine"},
-	"github.com/minio/highwayhash":         {"state/engine"},
-	"github.com/minio/minio-go/v7":         {"internal/storage/blob", "internal/test"},
+	"github.com/nats-io":                   {"storage/engine"},
+	"github.com/minio/highwayhash":         {"storage/engine"},
+	"github.com/minio/minio-go/v7":         {"storage/blob", "internal/test"},
 	"github.com/hanwen/go-fuse/v2":         {"internal/test"},
 	"go.uber.org/goleak":                   {"internal/test"},
 	"github.com/netresearch/go-cron":       {"schedule"},
@@ -160,15 +160,15 @@ var libraryUsers = map[string][]string{
 	"github.com/pires/go-proxyproto":       {"edgeproxy/conn"},
 	"github.com/mholt/acmez":               {"node/webcert", "edgeproxy"},
 	"github.com/libdns":                    {"edgeproxy"},
-	"github.com/fxamacker/cbor/v2":         {"internal/cluster", "internal/storage"},
-	"github.com/ncruces/go-sqlite3":        {"internal/storage/store", "cmd/perigee/sqltool", "internal/storage/sqlrun", "internal/test"},
-	"go.etcd.io/raft/v3":                   {"internal/storage/replica"},
-	"google.golang.org/protobuf":           {"internal/storage/replica", "internal/ops/debugreport"},
+	"github.com/fxamacker/cbor/v2":         {"internal/cluster", "storage"},
+	"github.com/ncruces/go-sqlite3":        {"storage/store", "cmd/perigee/sqltool", "storage/sqldb/sqlrun", "internal/test"},
+	"go.etcd.io/raft/v3":                   {"storage/replica"},
+	"google.golang.org/protobuf":           {"storage/replica", "internal/ops/debugreport"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},
 	"lukechampine.com/blake3":              {"internal/cluster/digest"},
 	"github.com/pelletier/go-toml/v2":      {"cmd/perigee", "internal/bundle", "builder", "internal/sys/strict"},
 	"github.com/Masterminds/semver/v3":     {"builder"},
-	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "builder", "internal/storage/sqlapi"},
+	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "builder", "storage/sqldb/sqlapi"},
 	"github.com/tailscale/hujson":          {"internal/sys/strict"},
 	"go.yaml.in/yaml/v3":                   {"builder"},
 	"github.com/evanw/esbuild":             {"builder/source", "runtime/lang/modules"},

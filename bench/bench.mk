@@ -76,13 +76,13 @@ bench-state: bin/perigee ## durability, failover and speed of state (Linux, root
 $(addprefix state-part-,$(STATE_PROGRAM) cost far groups idle-cost): state-part-%:
 	$(call benchmark,state) $*
 state-part-linearizable:
-	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakLinearizability,./internal/storage/replica)
+	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakLinearizability,./storage/replica)
 state-part-requests:
-	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakRequests,./internal/storage/replica)
+	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakRequests,./storage/replica)
 state-part-catchup:
-	$(call state_test,TestLaggingMemberIsSentEachMissedEntryOnce,./internal/storage/replica)
+	$(call state_test,TestLaggingMemberIsSentEachMissedEntryOnce,./storage/replica)
 state-part-reverts:
-	$(call state_test,TestMeasuresWriteLossWhenNodeRestartsFromOldDiskImage,./state)
+	$(call state_test,TestMeasuresWriteLossWhenNodeRestartsFromOldDiskImage,./storage/state)
 state-part-chaos:
 	$(call state_test,TestMeasuresHowOftenRandomFaultsLoseWritesOrBreakLinearizability,./internal/test/lab/chaos | tee bin/chaos.log)
 state-part-forbidden:
@@ -114,9 +114,9 @@ bin/sql/node_modules/miniflare:
 	mkdir -p bin/sql && echo '{}' >bin/sql/package.json
 	npm install --prefix bin/sql --no-audit --no-fund $(MINIFLARE) >&2
 sql-part-simulated:
-	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakSQL,./internal/storage/replica)
+	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakSQL,./storage/replica)
 sql-part-size:
-	$(call state_test,TestMeasuresCostInALargeDatabase,./internal/storage/pagedb)
+	$(call state_test,TestMeasuresCostInALargeDatabase,./storage/sqldb/pagedb)
 sql-part-django:
 	bench/sql/django.sh bin/perigee
 sql-part-forbidden:
@@ -152,7 +152,7 @@ bin/realtime/chat/node_modules/openai:
 	mkdir -p bin/realtime/chat && echo '{}' >bin/realtime/chat/package.json
 	npm install --prefix bin/realtime/chat --no-bin-links --no-audit --no-fund --ignore-scripts $(CHATAPPS) >&2
 realtime-part-simulated:
-	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakObjects,./internal/storage/replica)
+	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakObjects,./storage/replica)
 
 .PHONY: bench-cache
 bench-cache: bin/perigee ## HTTP cache conformance and speed (needs npm)

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 	"github.com/perigee-edge/perigee/usage"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 // S3Service describes a bucket of an S3 service that blob stores may use.

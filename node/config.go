@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/worker"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // Config configures a node. Zero values select the documented defaults. It must not be modified after New.

@@ -2,7 +2,7 @@ package node
 
 import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // isDrill reports whether the cluster comes from `perigee restore --drill`. The genesis record says so, and therefore neither a

@@ -22,10 +22,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/offsite/offsitetest"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/test/member"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 func (s *single) check(err error) {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
+	"github.com/perigee-edge/perigee/storage/state"
 	"github.com/perigee-edge/perigee/usage"
 )
 

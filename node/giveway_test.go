@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/node/worker"
+	"github.com/perigee-edge/perigee/storage/replica"
 )
 
 // askForRoom has one node ask another for more room than that has, as a primary does before a large write.

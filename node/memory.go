@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
 )
 
 // storageMemory has the limits, in bytes, of the memory that storage uses beside that of the guests.

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 // initObjectStore sets up the storage and the alarms of Durable Objects.

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node"
-	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 // The receivers fail, so their events remain as dead letters. Those are in turn a problem of each receiver.

@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/storeproxy"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 func TestSignedURLsObeyHardRulesAndCountWithoutRunningTheFunction(t *testing.T) {

@@ -6,10 +6,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/pagefile"
-	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
-	"github.com/perigee-edge/perigee/internal/storage/sqldb"
-	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+	"github.com/perigee-edge/perigee/storage/sqladmin"
+	"github.com/perigee-edge/perigee/storage/sqldb"
+	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
 )
 
 // initSQL sets up the services that hold the pages of databases, and run the statements of guests and operators.

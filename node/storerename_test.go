@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 func (s *storesFixture) awaitRemovedStores(want int) {

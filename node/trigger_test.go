@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 // TestTriggersFireForServingRevisionAfterRolloutAndRollback follows the triggers of one function, which forwards its

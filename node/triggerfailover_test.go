@@ -19,9 +19,9 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // TestNewPrimaryDeliversPendingTriggerEventsAfterFailover kills the primary of a function that has refused all events

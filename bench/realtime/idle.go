@@ -13,10 +13,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/bench/serve"
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/test/survive"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/objectdb"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const (

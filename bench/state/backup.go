@@ -15,9 +15,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/test/s3test"
 	"github.com/perigee-edge/perigee/internal/test/stats"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 // measureBackupRate alternates between inserts with and without backup. The S3 server shares the machine.

@@ -14,11 +14,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/internal/test/s3test"
 	"github.com/perigee-edge/perigee/internal/test/survive"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 type s3Part func(ctx context.Context, dir string, s3 *s3test.Server) error

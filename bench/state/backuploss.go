@@ -20,10 +20,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/internal/test/s3test"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 // loggedWrite is an acknowledged insert or put.

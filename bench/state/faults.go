@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/test/survive"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // faultRun injects a number of faults into a new cluster.

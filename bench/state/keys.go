@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/test/survive"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 const (

@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 var (

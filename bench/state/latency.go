@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // measureLatency sends one put at a time to the primary of three nodes with simulated distances.

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // service runs package state in this process, as the only node of a cluster with one function.

@@ -12,9 +12,9 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/test/survive"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 const (

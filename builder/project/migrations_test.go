@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 func TestMigrationsInFoldersAreSelectedAsWranglerDoes(t *testing.T) {

@@ -30,7 +30,7 @@ import (
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/runtime/host/socket"
 	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func webSocketServers(t *testing.T, origin string) files {

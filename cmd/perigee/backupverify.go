@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func newBackupVerify(t *clusterTarget) *cobra.Command {

@@ -22,10 +22,10 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func newBlob(t *clusterTarget) *cobra.Command {

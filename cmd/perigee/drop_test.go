@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func TestRemovalWarningListsStoresWithoutAPrimary(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func newExplain(t *clusterTarget) *cobra.Command {

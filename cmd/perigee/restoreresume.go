@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
-	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func (t *clusterTarget) resumeRestore(cmd *cobra.Command, c restoreTarget, sources []*restore.Source) error {

@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func (r *restoreCommand) restoreStore(cmd *cobra.Command, c restoreTarget, source *restore.Source) error {

@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func newSQL(t *clusterTarget) *cobra.Command {

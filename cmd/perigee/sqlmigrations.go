@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/manifest/storename"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 func newSQLMigrations(t *clusterTarget) *cobra.Command {

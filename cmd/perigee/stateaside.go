@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 const asideCopyHelp = "`perigee status` and `perigee state ls` name each set-aside copy as NODE/COPY. A copy has all the buckets,\n" +

@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func TestSetAsideIDSelectsItsCell(t *testing.T) {

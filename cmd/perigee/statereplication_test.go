@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {

@@ -23,10 +23,10 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/cmd/perigee/storeproxy"
 	"github.com/perigee-edge/perigee/internal/manifest/storename"
-	"github.com/perigee-edge/perigee/internal/storage/protocolenv"
 	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/sqldb/protocolenv"
 )
 
 const proxyHelp = "The proxy listens on 127.0.0.1 and acts with your key. Clients need a token that is new for each run.\n" +

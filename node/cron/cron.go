@@ -18,9 +18,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // Config holds the dependencies of a Runner.

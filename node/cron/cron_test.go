@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // world is a function with schedules, the bucket that records its runs, and the nodes that may trigger them.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/defaults"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // assignStatePrimary makes a node the primary of a function's state, unless it has one. State that is still in a

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func TestFirstDeployHealthCheckIgnoresErrorsFromBucketsNotYetCreated(t *testing.T) {

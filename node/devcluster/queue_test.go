@@ -12,8 +12,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/queue"
-	"github.com/perigee-edge/perigee/state/engine"
+	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 // Messages may arrive at nodes where the function is not allowed. In the benchmark run, eight clients send for a while,

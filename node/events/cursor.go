@@ -9,7 +9,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // eventCursor records which events of a trigger have been enqueued.

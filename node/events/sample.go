@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/problemevent"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/queue"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // Sample returns a made-up event for testing a trigger's handler.

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/webhook"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/node/queue"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // MaxWebhook is the maximum size of a webhook body in bytes.

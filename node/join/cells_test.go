@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
-	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func TestRestoreRefusesDeletedGroup(t *testing.T) {

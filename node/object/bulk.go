@@ -5,8 +5,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 // A large frame would use up its stream's flow control window, and every other frame would wait behind it. A link therefore has a

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 // A call that waited for the claim of an existing object would travel to its birth cell twice. So a call with an offer and a

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/locality"
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
-	"github.com/perigee-edge/perigee/internal/storage/replica"
-	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/objectdb"
+	"github.com/perigee-edge/perigee/storage/objectdb/locality"
+	"github.com/perigee-edge/perigee/storage/replica"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // follower connects package locality to the cells on this node. It implements locality.Objects.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func TestRunningCallFinishesBeforeAHandover(t *testing.T) {

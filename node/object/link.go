@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // maxAttempts limits how many terms may turn a call away.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 // A lookup normally has no messages of its own. The calls go to the first of these cells, which runs or redirects them:

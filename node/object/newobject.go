@@ -9,8 +9,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 // A caller cannot tell whether an object is new. It offers any object that it has not cached to the cell in which a new one

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 type renamedClass struct{ Runner }

@@ -17,10 +17,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 var seeds = flag.Int("seeds", 3, "the number of runs of TestCallsRunInOrderAndAtMostOnce")

@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/defaults"
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 // An object does not wait for its commits, so refusing a write means resetting the object. Excess writes are therefore held

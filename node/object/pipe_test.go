@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 func FuzzFramesSurviveEncoding(f *testing.F) {

@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
-	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/objectdb"
+	"github.com/perigee-edge/perigee/storage/replica"
 )
 
 // A route may wait for a cell that does not even have its object: a stale location, the nearest cell or the directory. If that

@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 func TestShortageOfNodeUsesUpNoRetryOfAnAlarm(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/unixsock"
-	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 // TestMain also acts as the two processes that TestAcknowledgedMessagesSurviveKills kills: a primary and a worker.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 func TestTriggerSetsTheDeliveriesInFlight(t *testing.T) {

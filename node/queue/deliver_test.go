@@ -16,9 +16,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
-	"github.com/perigee-edge/perigee/queue"
-	"github.com/perigee-edge/perigee/state"
-	"github.com/perigee-edge/perigee/state/engine"
+	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const mailURL = "http://mail.queue.internal/"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 // A consumer that always fails has no backlog, and takes hours to produce a dead letter. Its failures can also be a small

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/state/engine"
+	"github.com/perigee-edge/perigee/storage/engine"
 )
 
 // A delivery can outlast its node's time as the primary. A long one therefore keeps postponing its messages, so that the next

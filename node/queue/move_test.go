@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/queue"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // cluster is a set of nodes that store state and deliver messages. They share one View.

@@ -17,12 +17,12 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/queue"
-	"github.com/perigee-edge/perigee/state"
-	"github.com/perigee-edge/perigee/state/engine"
+	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // State stores messages. *state.Service implements it.

@@ -21,9 +21,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
-	"github.com/perigee-edge/perigee/queue"
-	"github.com/perigee-edge/perigee/state"
-	"github.com/perigee-edge/perigee/state/engine"
+	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // world is a function with triggers, on a node that stores its state on disk.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 // functionQueues is shared by the consumers of one function. Runner.mu guards its fields.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"maps"
 
-	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 // Stats describes a queue that this node consumes.

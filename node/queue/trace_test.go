@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
-	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 func TestBatchContinuesOneTraceAndLinksTheOthers(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
-	"github.com/perigee-edge/perigee/queue"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // queueHostSuffix ends the host name of a queue: <queue>.queue.internal for a function's own queue, and

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 const (

@@ -8,15 +8,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/ops/customdomain"
 	"github.com/perigee-edge/perigee/internal/ops/purge"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
-	"github.com/perigee-edge/perigee/internal/storage/pagefile"
-	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/ratelimit"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/guestcache"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/sqldb"
+	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // bindings connects guests to their secrets, their storage and the network, whichever executor runs them.

@@ -8,10 +8,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
-	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/container/process"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
+	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/usage"
 )
 

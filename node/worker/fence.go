@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // fencedObjects keeps a request that has outlasted a restore away from the restored Durable Objects.

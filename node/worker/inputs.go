@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
-	"github.com/perigee-edge/perigee/internal/storage/sqldb"
+	"github.com/perigee-edge/perigee/storage/sqldb"
 )
 
 // isInput reports whether the response to a guest's request may tell it of a write elsewhere. Replicated storage keeps track

@@ -7,8 +7,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // writingObjects makes local reads see what a Durable Object has written to its function's stores. The object writes outside

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // Wanted returns the state in which this node should have a revision. That is the planned one, except for code that runs at

@@ -10,12 +10,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/s3api"
-	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/guestlimit"
+	"github.com/perigee-edge/perigee/storage/blob/s3api"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/sqldb"
 )
 
 // guestService is a service that guests reach with HTTP requests to a host under .internal. The bindings of every

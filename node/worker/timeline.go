@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
-	"github.com/perigee-edge/perigee/internal/storage/s3api"
+	"github.com/perigee-edge/perigee/storage/blob/s3api"
 )
 
 // partOf names a call to a guestService in the request's timeline. It leaves out the key, which is a user's data.

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 func TestStepsAreWaitingOnlyIfTheyCanGoOn(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/cron"
 	"github.com/perigee-edge/perigee/node/queue"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 	"github.com/perigee-edge/perigee/usage"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/tour"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // savedBucketKey is one JSON line in the --keep file: a key with its function and bucket.

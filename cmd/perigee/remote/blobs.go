@@ -5,8 +5,8 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 // ImportBlobs uploads the files of a tar archive to a blob store, and returns how many it has written.

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // CellJurisdictions returns the jurisdictions in which a function has cells, other than objectid.Anywhere.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/objectarchive"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/objectarchive"
 )
 
 // JurisdictionNodes returns the running nodes that may handle a function's objects with a jurisdiction, with the connected node

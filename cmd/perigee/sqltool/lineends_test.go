@@ -10,7 +10,7 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 func TestSQLFilesMayHaveAnyLineEnds(t *testing.T) {

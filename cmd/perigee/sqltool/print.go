@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 // Output prints the results of statements.

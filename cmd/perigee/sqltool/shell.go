@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 const shellHelp = `End each statement with a semicolon. BEGIN blocks all other writers until COMMIT or ROLLBACK.

@@ -6,8 +6,8 @@ import (
 	"io"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 // statement is one SQL statement of a script, without the comments before it.

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storename"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/queue"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const (

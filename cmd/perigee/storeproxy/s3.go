@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/s3api"
+	"github.com/perigee-edge/perigee/storage/blob/s3api"
 )
 
 // S3 serves a function's blob stores to the clients that sign with a secret key.

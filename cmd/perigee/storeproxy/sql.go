@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
-	"github.com/perigee-edge/perigee/internal/storage/hrana"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/storage/sqldb/hrana"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 const maxStreams = 256

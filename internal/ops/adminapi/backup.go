@@ -7,7 +7,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -15,7 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // Backups writes backups of the cluster.

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/blob"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/s3api"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/blob/s3api"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // blobUploadTimeout limits the upload of one object through the admin API. A stalled one ends much earlier.

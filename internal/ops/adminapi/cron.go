@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/cron"
 	"github.com/perigee-edge/perigee/node/worker"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const statePrimaryQueryTimeout = 10 * time.Second // timeout for the primary to list schedules or queues

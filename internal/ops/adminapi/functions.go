@@ -10,12 +10,12 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/logs"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // Functions describes functions, with their revisions, secrets and logs.

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/cron"
 	"github.com/perigee-edge/perigee/node/events"
 	"github.com/perigee-edge/perigee/node/worker"
-	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 // Invocations sends a user's request or a sample trigger to a function.

@@ -6,8 +6,8 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/access"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 var errRemoteUpgrade = &gossip.RefusedError{Rule: gossip.RuleRight, Text: "upgrade: a node is upgraded on its own machine: run this command there"}

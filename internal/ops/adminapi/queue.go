@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/node/worker"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // Queues lists queues and manages their messages.

@@ -17,12 +17,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/ops/history"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
-	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/sqladmin"
+	"github.com/perigee-edge/perigee/storage/sqldb"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 // maxSQLRequestBytes limits one request of a stream, and a list of migrations.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // primaryRecordWait is how long a promotion waits for gossip to bring the new primary's record to this node.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/access"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // serveStateReplace replaces a function's state with a dump from a backup.

@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/internal/ops/problemkind"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // This file decides what other nodes and functions learn about a problem. Its kind and subject are metadata, which every

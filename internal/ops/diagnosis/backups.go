@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // A backup counts as behind after these times. The shorter one applies if uploads are known to fail.

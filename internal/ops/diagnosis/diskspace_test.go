@@ -9,9 +9,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/problemevent"
-	"github.com/perigee-edge/perigee/internal/storage/retention"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/sqldb/retention"
 )
 
 func TestEachStageOfAShortDiskStartsAnIncident(t *testing.T) {

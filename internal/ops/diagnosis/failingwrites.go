@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // failingWriteWarnings names the stores to which most of this node's writes fail. Overload has warnings of its own.

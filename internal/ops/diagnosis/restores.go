@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // UnfinishedRestore returns the primary of a function or a cell, and its report, if its data is on hold. Otherwise the node is "".

@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // ForkProblems reports two primaries and set-aside copies of a function's state, or of all state if function is "".

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // readReplicas lists the read replicas of a function's state on the nodes that reported.

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/replica"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // threeReplicas returns a survey in which nodes a, b and c have a replica of each function, and a is the primary.

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // maxRepeatedWarnings is the number of functions up to which the same problem is reported for each of them.

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/node/control"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // suspectTimeout replaces control.AskTime for a node that has missed its heartbeats, so that commands stay fast after a crash.

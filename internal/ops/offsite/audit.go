@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 // tally is a checksum of what a listing should show for a set of objects. Each segment has the tally of everything that it

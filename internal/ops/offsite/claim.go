@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 // With conditional writes, the service decides which writer gets the number of a segment. Without them, a deposed primary's

@@ -10,7 +10,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // The full copy of a group is a snapshot of its store. A segment has commands from its Raft log, each preceded by its index

@@ -35,7 +35,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 const (

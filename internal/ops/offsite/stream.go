@@ -11,8 +11,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
+	"github.com/perigee-edge/perigee/storage/replica"
 )
 
 // Stream is a numbered sequence of segments. Each names the full copy that it builds on. Two writers cannot both

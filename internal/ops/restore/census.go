@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // census compares the cells of a function one after another. It finds the Durable Objects that have left their birth cell and

@@ -10,9 +10,9 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // An idle function uploads nothing, so its backup looks like one that has stopped. This file tells the two apart.

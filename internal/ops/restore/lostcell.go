@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/internal/ops/objectapi"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // An object that has moved into a lost cell since the backup is in the backup of another cell, which survives and is not loaded.

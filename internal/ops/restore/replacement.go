@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/sys/scratch"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/backup"
 )
 
 // Replacement is the state of one function, ready to replace that in a running cluster.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // Resumed is the result of Cluster.Resume.

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/ops/storeimport"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
-	"github.com/perigee-edge/perigee/internal/storage/store"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // Store is one bucket, database or blob store in a backup.

@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/internal/ops/storeimport"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // StoreOptions selects a store, or one of its items.

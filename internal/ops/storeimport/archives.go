@@ -11,9 +11,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
-	"github.com/perigee-edge/perigee/internal/storage/objectarchive"
-	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/objectarchive"
+	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
 
 // Blobs uploads the files of a tar archive to a blob store, and returns how many it has written. undo may be nil.

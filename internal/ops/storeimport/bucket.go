@@ -16,7 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
-	"github.com/perigee-edge/perigee/state/engine"
+	"github.com/perigee-edge/perigee/storage/engine"
 )
 
 // Bucket is one import into a bucket.

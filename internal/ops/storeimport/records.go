@@ -12,9 +12,9 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // maxImportRecord is enough for the largest value, even if every byte is written as a six-character escape.

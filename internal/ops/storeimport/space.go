@@ -3,9 +3,9 @@ package storeimport
 import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/storekind"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // SpaceOf returns the size and the limit of a bucket or a blob store, given its state.Kept.Kind and its stored name. The limit is

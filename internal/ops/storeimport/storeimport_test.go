@@ -12,9 +12,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/storage/objectarchive"
-	"github.com/perigee-edge/perigee/state"
-	"github.com/perigee-edge/perigee/state/engine"
+	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/objectarchive"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func TestInvalidOrOversizedRecordsWriteNothing(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/clockoffset"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const (

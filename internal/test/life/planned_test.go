@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const retirementTarget = 10 * time.Minute

@@ -16,7 +16,7 @@ import (
 	"github.com/ncruces/go-sqlite3/ext/fts5"
 	"github.com/ncruces/go-sqlite3/vfs"
 
-	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
 
 // File is the interface of pagefile.File.

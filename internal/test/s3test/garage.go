@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
+	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 const garageConfig = `metadata_dir = "meta"

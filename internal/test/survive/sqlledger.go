@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 const (

@@ -22,12 +22,12 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/storage/backup"
 )
 
 // writer writes one kind of data and returns the names that it attempted to write.

@@ -26,10 +26,10 @@ const (
 var exceptions = regexp.MustCompile(`^(` + strings.Join([]string{
 	`file [^/]+`,
 	`file (buckets|state|hours|web|web/certificates)/[^/]+`,
-	`goroutine of internal/storage/group\.\(\*Service\)\.listenForOtherProcess`,
+	`goroutine of storage/group\.\(\*Service\)\.listenForOtherProcess`,
 
 	// These serve the connections and the stream of Raft messages to each peer.
-	`goroutine of internal/storage/replica\.\(\*Host\)\.spawn`,
+	`goroutine of storage/replica\.\(\*Host\)\.spawn`,
 	`goroutine of internal/cluster/peerlink\..*`,
 }, "|") + `)$`)
 

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 // sqlConnection is a connection of Spin's SQLite interface. Statements become requests to http://<database>.sql.internal,

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 // Source holds the conversion code, which package gobuild compiles into Go functions. These files may import only the

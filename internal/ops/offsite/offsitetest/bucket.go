@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 // Bucket behaves like blob.Bucket. It is safe for concurrent use.

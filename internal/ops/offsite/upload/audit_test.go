@@ -17,10 +17,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/offsitetest"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
-	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // checkedStatus is one poll of `backup status --wait` in a world with the node fra.

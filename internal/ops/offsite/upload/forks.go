@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // forkIntervals times Config.Interval is the time between two looks at forks that await a choice, which other nodes may end.

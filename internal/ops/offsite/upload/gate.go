@@ -3,7 +3,7 @@ package upload
 import (
 	"math"
 
-	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // BackedUp returns the highest index in the log of a group that all of its destinations have. This node must lead the group.

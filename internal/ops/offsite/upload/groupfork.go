@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
-	"github.com/perigee-edge/perigee/internal/storage/group"
-	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/replica"
 )
 
 const confirmTimeout = 10 * time.Second

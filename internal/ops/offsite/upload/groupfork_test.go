@@ -3,7 +3,7 @@ package upload
 import (
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/storage/replica"
 )
 
 func TestPromotedReplicaReplacesOnlyBackupThatItIncludes(t *testing.T) {

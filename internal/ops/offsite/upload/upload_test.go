@@ -16,11 +16,11 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/offsitetest"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/s3test"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func TestNextPrimaryUploadsWhatItsPredecessorCouldNot(t *testing.T) {

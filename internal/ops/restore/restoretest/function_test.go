@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/builder/pipeline"
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
-	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -24,6 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 const promotion = "POST /v1/records"

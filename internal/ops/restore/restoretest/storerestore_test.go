@@ -14,10 +14,10 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/ops/storeimport"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
+	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func (w *world) store(name string) restore.StoreOptions {

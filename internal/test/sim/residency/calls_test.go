@@ -20,9 +20,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // TestHardRulesHoldThroughRandomCallGraphs runs the real planner, gateways and outbound transports on random functions

@@ -1,4 +1,4 @@
-// The keys and values of a Durable Object, as ctx.storage.kv offers them. The host operations are in internal/storage/objectdb.
+// The keys and values of a Durable Object, as ctx.storage.kv offers them. The host operations are in storage/objectdb.
 import { prepare, prepareValue } from '../host.ts';
 import { decode, encode, plainMark } from '../platform/clone.ts';
 

@@ -1,0 +1,279 @@
+package group
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/replica"
+	"github.com/perigee-edge/perigee/storage/store"
+)
+
+// Replication describes how a function's state is protected at present.
+type Replication struct {
+	Guarantee Guarantee      `json:"guarantee"`
+	Primary   perigee.NodeID `json:"primary"`  // "" in a list of all state if there is no working primary
+	Replicas  []Replica      `json:"replicas"` // the primary comes first
+	// WriteLatency is the round trip that a write waits for between nodes, in addition to a disk sync. With
+	// GuaranteeMajority, so does a current read that has neither a lease nor another proof.
+	WriteLatency perigee.Duration `json:"write_latency"`
+	Changing     bool             `json:"changing,omitempty"` // replicas are being added, removed or exchanged
+	Warning      string           `json:"warning,omitempty"`  // why the protection is weaker than it should be
+	// Revision is the live revision whose placement and replication mode the primary follows. It is "" during a rollout that
+	// changes the mode.
+	Revision perigee.RevisionID `json:"revision,omitempty"`
+	// Chooser is "auto" if the primary follows its traffic. It stays if Chooser is "operator" or ChosenByEarlierRelease. Only a
+	// working primary reports it.
+	Chooser string `json:"chooser,omitempty"`
+	Advice  string `json:"advice,omitempty"` // why another primary would be faster, if one would
+}
+
+// Guarantee says when a write is acknowledged, and what the loss of the primary means.
+type Guarantee string
+
+// The guarantees, from the strongest to the weakest.
+const (
+	GuaranteeMajority Guarantee = "majority" // a write is stored on two of three disks; failover is automatic
+	GuaranteeStandby  Guarantee = "standby"  // a write is stored on both disks while the standby is reachable; failover is manual
+	GuaranteeAsync    Guarantee = "async"    // a write is stored on the primary's disk; failover is manual and can lose the last writes
+	GuaranteeSingle   Guarantee = "single"   // a write is stored on a single node
+)
+
+// Replica is a copy of a function's state.
+type Replica struct {
+	Node    perigee.NodeID `json:"node"`
+	Voter   bool           `json:"voter"`
+	Current bool           `json:"current"` // the replica is reachable and up to date
+	// Confirmed is when the replica was last known to be up to date. It is set only while there is no primary.
+	Confirmed time.Time `json:"confirmed,omitzero"`
+}
+
+// String explains the guarantee and its cost in one sentence.
+func (r Replication) String() string {
+	var others []string
+	for _, c := range r.Replicas {
+		if c.Node != r.Primary {
+			others = append(others, string(c.Node))
+		}
+	}
+	nodes, latency := fmt.Sprintf("primary %s, copied to %s", r.Primary, strings.Join(others, " and ")), max(time.Duration(r.WriteLatency).Round(time.Millisecond), time.Millisecond)
+	switch r.Guarantee {
+	case GuaranteeMajority:
+		return fmt.Sprintf("%s; a write waits for a majority (about %v), and failover is automatic", nodes, latency)
+	case GuaranteeStandby:
+		if !slices.ContainsFunc(r.Replicas, func(c Replica) bool { return c.Current && c.Node != r.Primary }) {
+			return nodes + "; no copy is current, so a write may be only on the primary's disk, and failover is manual and can lose it"
+		}
+		if len(others) > 1 {
+			return fmt.Sprintf("%s; a write waits for a second node (about %v), and failover is manual while the replicas change", nodes, latency)
+		}
+		return fmt.Sprintf("%s; a write waits for both nodes (about %v), and failover is manual until a third node is allowed", nodes, latency)
+	case GuaranteeAsync:
+		return nodes + "; a write waits only for the primary's disk, and failover is manual and can lose the last writes"
+	}
+	return fmt.Sprintf("only on %s; a write waits only for its disk, and losing that disk loses the state", r.Primary)
+}
+
+// Replication asks the primary of a function's state how it is replicated.
+func (s *Service) Replication(ctx context.Context, key Key) (Replication, error) {
+	v := s.cfg.View()
+	h, err := key.Home(v)
+	if h == nil {
+		return Replication{}, err
+	}
+	if IsLegacyHome(h) {
+		return legacyReplication(v, key.Function, h), nil
+	}
+	primary := s.primaryOf(v, key)
+	if primary == s.cfg.Self.ID {
+		return s.localReplication(v, key)
+	}
+	var r Replication
+	body, err := RequestFromPeer(ctx, s.cfg.Control(primary), http.MethodGet, "/state/replication/"+key.String(), nil)
+	if err != nil {
+		return r, fmt.Errorf("ask %s about the state of %s: %w", primary, key, err)
+	}
+	return r, json.Unmarshal(body, &r)
+}
+
+func (s *Service) serveReplication(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	replication, err := s.localReplication(s.cfg.View(), KeyIn(r))
+	if err != nil {
+		return nil, err
+	}
+	return RespondJSON(r, replication)
+}
+
+// legacyReplication describes buckets that have not been converted yet. Nothing replicates them.
+func legacyReplication(v *perigee.View, function string, h *perigee.Home) Replication {
+	r := Replication{
+		Guarantee: GuaranteeSingle,
+		Primary:   h.Node,
+		Replicas:  []Replica{{Node: h.Node, Voter: true, Current: true}},
+	}
+	if fn := v.Desired.Functions[function]; fn != nil {
+		r.Revision = fn.Live.ID
+	}
+	return r
+}
+
+// localReplication describes a group's members and the guarantee that they give to a write. Only the leader can answer.
+func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error) {
+	g := s.CellReplica(v, key)
+	if g == nil || !g.Status().IsLeader {
+		return Replication{}, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, key)
+	}
+
+	status, self := g.Status(), s.cfg.Self
+	target := s.planWithMove(key, status) // planned afresh, so it may differ from the status.Target that the group works towards
+	r := Replication{
+		Guarantee: GuaranteeSingle,
+		Primary:   self.ID,
+		Replicas:  []Replica{{Node: self.ID, Voter: true, Current: true}},
+	}
+	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
+
+	// The report does not speak for the live revision while its rollout could fall back to another replication mode.
+	if fn := v.Desired.Functions[key.Function]; fn != nil && cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
+		r.Revision = fn.Live.ID
+	}
+
+	for _, m := range status.Members {
+		if m.Node == self.ID {
+			continue
+		}
+		r.Replicas = append(r.Replicas, Replica{Node: m.Node, Voter: m.Voter, Current: m.Current})
+
+		// A silent member is not catching up, and neither is one with a full disk, which gets no entries.
+		catchingUp := !m.Current && m.SilentSince.IsZero() && !slices.Contains(target.Full, m.Node)
+		r.Changing = r.Changing || catchingUp
+
+		// A write waits only for the nearest member that can acknowledge it.
+		acknowledges := m.Current && (m.Voter || status.Voters() == 1) // a sole voter's learner is its standby
+		if rtt := s.rtt(v, m.Node); acknowledges && (r.WriteLatency == 0 || rtt < r.WriteLatency) {
+			r.WriteLatency = rtt
+		}
+	}
+
+	switch {
+	case status.Voters() > 1:
+		r.Guarantee = GuaranteeMajority
+	case len(r.Replicas) > 1 && target.WaitForLearner:
+		r.Guarantee = GuaranteeStandby
+	case len(r.Replicas) > 1:
+		r.Guarantee, r.WriteLatency = GuaranteeAsync, 0
+	}
+
+	r.Warning = replicationWarning(v, key, status, target)
+	r.Chooser, r.Advice = cmp.Or(status.Settings.Chooser, ChosenByEarlierRelease), s.adviceFor(key.String())
+	return r, nil
+}
+
+func (s *Service) rtt(v *perigee.View, node perigee.NodeID) perigee.Duration {
+	if s.cfg.RTT != nil {
+		if rtt, ok := s.cfg.RTT(node); ok {
+			return perigee.Duration(max(rtt, 1))
+		}
+	}
+	return perigee.Duration(estimateRTT(v, s.cfg.Self.Region, cmp.Or(v.Observed.Nodes[node], &perigee.Peer{}).Region))
+}
+
+// replicationWarning explains why a leader's group is less safe than its placement would allow, or returns "".
+func replicationWarning(v *perigee.View, key Key, status replica.Status, target replica.Target) string {
+	consequence := "so writes are stored on one node only"
+	if status.Voters() > 1 {
+		consequence = "so losing another replica would make the state unavailable"
+	}
+	for _, m := range status.Members {
+		switch {
+		case !m.SilentSince.IsZero():
+			return fmt.Sprintf("the replica of the state of %s on %s is unreachable, %s: start %[2]s, or join another allowed node", key, m.Node, consequence)
+		case slices.Contains(target.Full, m.Node) && len(status.Members) > 1:
+			return fmt.Sprintf("the replica of the state of %s on %s is out of disk space, %s: free space there, or join another allowed node", key, m.Node, consequence)
+		case status.LearnerDropped && !m.Voter:
+			return fmt.Sprintf("the standby of the state of %s on %s is behind, %s until it has caught up", key, m.Node, consequence)
+		}
+	}
+	if status.Reduced {
+		return fmt.Sprintf("the state of %s has fewer complete replicas until its new ones are copied, %s: the old ones could not stay that long, because their nodes may not receive new writes; keep %s running meanwhile",
+			key, consequence, status.Leader)
+	}
+	fn := v.Desired.Functions[key.Function]
+	if fn == nil {
+		return ""
+	}
+	if fn.Live.Manifest.Replication == perigee.ReplicationAsync && len(status.Settings.Cells.Ready()) > 0 {
+		return fmt.Sprintf("the state of %s replicates synchronously while the IDs of some Durable Objects need further cells: delete those objects, or remove replication = %q", key, perigee.ReplicationAsync)
+	}
+	return survivalWarning(v, key, fn, status)
+}
+
+// survivalWarning returns a warning if placement.survive requires tolerating the loss of a zone or region, but a
+// majority of the voters is in a single one.
+func survivalWarning(v *perigee.View, key Key, fn *perigee.Function, status replica.Status) string {
+	survive := fn.Policy().Survive
+	mustSpread := survive == perigee.SurviveRegion || survive == perigee.SurviveZone
+	if !mustSpread || !status.Settled || status.Voters() < 3 {
+		return ""
+	}
+
+	voters := map[string]int{} // by failure domain
+	for _, m := range status.Members {
+		p := v.Observed.Nodes[m.Node]
+		if p == nil || !m.Voter {
+			continue
+		}
+
+		domain := string(p.Region)
+		if survive == perigee.SurviveZone && p.Zone != "" {
+			domain += "/" + p.Zone
+		}
+		voters[domain]++
+		if voters[domain] > 1 {
+			return fmt.Sprintf("a majority of the replicas of the state of %s is in %s, so losing that %s needs `perigee state promote` and can lose writes: allow a node in a third %[3]s", key, domain, survive)
+		}
+	}
+	return ""
+}
+
+// Warnings returns the problems of the state on this node, each with its remedy.
+func (s *Service) Warnings() (warnings []string) {
+	report := s.Report("")
+	warnings = report.Warnings
+	for _, r := range report.Functions {
+		warnings = append(warnings, r.Warning)
+	}
+	for _, r := range report.Cells {
+		warnings = append(warnings, r.Warning)
+	}
+	for _, c := range report.SetAside {
+		text, _ := c.Describe(s.cfg.Self.ID, report.Replica(c.Function).Origin)
+		warnings = append(warnings, text)
+	}
+	slices.Sort(warnings)
+	return slices.DeleteFunc(warnings, func(w string) bool { return w == "" })
+}
+
+func (s *Service) replicaWarning(v *perigee.View, key Key, status replica.Status) string {
+	electionOverdue := status.Leader == "" && time.Since(status.Leaderless) > electionWait
+	switch me := status.Member(s.cfg.Self.ID); {
+	case errors.Is(status.Fault, store.ErrDamaged):
+		return damagedCopyText(key, s.cfg.Self.ID)
+	case status.Fault != nil:
+		return fmt.Sprintf("%s cannot write its replica of the state of %s: %v: check its disk", s.cfg.Self.ID, key, status.Fault)
+	case status.IsLeader:
+		return replicationWarning(v, key, status, status.Target)
+	case status.Abstains && electionOverdue:
+		return fmt.Sprintf("the replica of the state of %s on %s is from an old copy of its disk, and does not vote until it has caught up with a primary: start or reconnect the other replicas", key, s.cfg.Self.ID)
+	case electionOverdue && me != nil && me.Voter:
+		return fmt.Sprintf("the state of %s is unavailable because %s reaches no majority of its replicas: start their nodes or, if they are lost, run `perigee state promote %[1]s --at %[2]s`", key, s.cfg.Self.ID)
+	}
+	return ""
+}

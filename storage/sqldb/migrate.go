@@ -1,0 +1,197 @@
+package sqldb
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
+)
+
+// AppliedMigrations lists the migrations that a table records. table may be "" for the default.
+func (s *Service) AppliedMigrations(ctx context.Context, function, database, table string) ([]sqlapi.AppliedMigration, error) {
+	m := s.newMigrator(ctx, function, database, table)
+	defer m.conn.Close()
+	return m.applied()
+}
+
+// Migrate applies the migrations that the table does not record yet, in one transaction. Foreign keys are off meanwhile,
+// because rebuilding a table would otherwise delete the rows that refer to it. They are checked before the commit.
+func (s *Service) Migrate(ctx context.Context, function, database, table string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	m := s.newMigrator(ctx, function, database, table)
+	defer m.conn.Close()
+	return m.migrate(all)
+}
+
+// MigrateWithoutUndo is Migrate for a disk that cannot hold the earlier version. It ends the database's history.
+func (s *Service) MigrateWithoutUndo(ctx context.Context, function, database, table string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	m := s.newMigrator(ctx, function, database, table)
+	defer m.conn.Close()
+	m.conn.undo = pagedb.UndoNever
+	return m.migrate(all)
+}
+
+// MigrateRevision is Migrate for a revision that is not live yet, and whose size limit applies.
+func (s *Service) MigrateRevision(ctx context.Context, manifest *perigee.Manifest, database string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	m := s.newMigrator(ctx, manifest.Name, storename.Of(manifest.SQL, database), manifest.SQL[database].MigrationsTable)
+	defer m.conn.Close()
+	m.conn.maxSize = int64(manifest.SQL[database].Size)
+	return m.migrate(all)
+}
+
+// ErrHasTables means that MigrateFromSchema has changed nothing, because the database is in use.
+var ErrHasTables = errors.New("the database already has tables")
+
+// MigrateFromSchema is MigrateRevision for migrations that build on a schema. It loads the schema only into a database
+// without tables, because such files often begin with DROP TABLE.
+func (s *Service) MigrateFromSchema(ctx context.Context, manifest *perigee.Manifest, database string, schema sqlapi.Migration, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	m := s.newMigrator(ctx, manifest.Name, storename.Of(manifest.SQL, database), manifest.SQL[database].MigrationsTable)
+	defer m.conn.Close()
+
+	m.conn.maxSize = int64(manifest.SQL[database].Size)
+	m.needsEmptyDatabase = true
+	return m.migrate(append([]sqlapi.Migration{schema}, all...))
+}
+
+type migrator struct {
+	ctx     context.Context
+	service *Service
+	conn    *Conn
+	table   string
+
+	needsEmptyDatabase bool
+}
+
+func (s *Service) newMigrator(ctx context.Context, function, database, table string) *migrator {
+	conn := s.Connect(function, database)
+	conn.state.Pragmas = map[string]int{"foreign_keys": 0}
+	conn.undo = pagedb.UndoAssured
+	return &migrator{ctx: ctx, service: s, conn: conn, table: cmp.Or(table, sqlapi.DefaultMigrationsTable)}
+}
+
+func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationReport, err error) {
+	if pending, err := m.pending(all); err != nil || len(pending) == 0 { // most deploys need no lock
+		return report, err
+	}
+
+	// The report needs this response's bookmark and size. The primary confirms them only if BEGIN is not alone.
+	start := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: "BEGIN; SELECT 1"}}})
+	if start.Error != nil {
+		return report, start.Error
+	}
+	pending, err := m.pending(all) // another deploy may have come first
+	if err != nil || len(pending) == 0 {
+		return report, err
+	}
+	if m.needsEmptyDatabase {
+		if tables, err := m.query("SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1"); err != nil || len(tables) > 0 {
+			return report, cmp.Or(err, ErrHasTables)
+		}
+	}
+
+	// The table is that of Wrangler.
+	if _, err := m.query(`CREATE TABLE IF NOT EXISTS ` + sqlapi.QuoteName(m.table) + `(
+		id         INTEGER PRIMARY KEY AUTOINCREMENT,
+		name       TEXT UNIQUE,
+		applied_at TIMESTAMP DEFAULT CURRENT_TIMESTAMP NOT NULL
+)`); err != nil {
+		return report, err
+	}
+
+	var names []string
+	for _, migration := range pending {
+		if err := m.apply(migration); err != nil {
+			return report, err
+		}
+		names = append(names, migration.Name)
+	}
+
+	// Foreign keys are not enforced during a migration; see Migrate.
+	// The check tolerates as many rows without a parent as a table had before.
+	if err := m.checkForeignKeys(pending); err != nil {
+		return report, fmt.Errorf("after %s: %w", strings.Join(names, ", "), err)
+	}
+	if _, err := m.query("COMMIT"); err != nil {
+		// The primary refuses a commit that could not be undone. Only the text identifies that error on another node.
+		if strings.Contains(err.Error(), pagedb.NoUndoText) {
+			err = fmt.Errorf("%w, or save an export and run `perigee sql migrations apply %s %s --no-undo`", err, m.conn.key.Function, m.conn.key.Database)
+		}
+		return report, err
+	}
+
+	report.Applied = names
+
+	// The bookmark is for undoing the migrations, which takes earlier contents and an undo point.
+	if start.Size > 0 && m.conn.undo != pagedb.UndoNever {
+		report.Before = start.Bookmark
+	}
+	return report, nil
+}
+
+func (m *migrator) query(sql string, params ...string) ([][]any, error) {
+	s := sqlapi.Statement{SQL: sql}
+	for _, text := range params {
+		s.Params = append(s.Params, json.RawMessage(sqlapi.AppendText(nil, []byte(text))))
+	}
+	resp := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{s}})
+	if resp.Error != nil {
+		return nil, resp.Error
+	}
+	return resp.Results[0].Values()
+}
+
+func (m *migrator) applied() (list []sqlapi.AppliedMigration, err error) {
+	rows, err := m.query("SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE", m.table)
+	if err != nil || len(rows) == 0 {
+		return nil, err
+	}
+	if rows, err = m.query("SELECT m.name, m.applied_at FROM " + sqlapi.QuoteName(m.table) + " AS m ORDER BY m.rowid"); err != nil {
+		return nil, fmt.Errorf("read the migrations table %s: %w", m.table, err)
+	}
+	for _, row := range rows {
+		list = append(list, sqlapi.AppliedMigration{Name: fmt.Sprint(row[0]), AppliedAt: fmt.Sprint(row[1])})
+	}
+	return list, nil
+}
+
+func (m *migrator) pending(all []sqlapi.Migration) ([]sqlapi.Migration, error) {
+	applied, err := m.applied()
+	return slices.DeleteFunc(slices.Clone(all), func(one sqlapi.Migration) bool {
+		return slices.ContainsFunc(applied, func(a sqlapi.AppliedMigration) bool { return a.Name == one.Name })
+	}), err
+}
+
+func (m *migrator) apply(migration sqlapi.Migration) error {
+	failAt := func(offset int, err error) error {
+		return fmt.Errorf("%s:%d: %w", migration.Name, 1+strings.Count(migration.SQL[:min(offset, len(migration.SQL))], "\n"), err)
+	}
+	// The file's own BEGIN and COMMIT become spaces, which keeps the positions of errors.
+	script := []byte(migration.SQL)
+	for at := 0; at < len(script); {
+		verb, skipped := sqlapi.FirstToken(migration.SQL[at:])
+		start := at + skipped
+		at = start + sqlapi.StatementEnd(migration.SQL[start:])
+		var traits sqlapi.Traits
+		switch traits.Add(migration.SQL[start:at]); {
+		case isRollback(traits):
+			return failAt(start, errors.New("a migration cannot contain ROLLBACK"))
+		case verb == "BEGIN" || verb == "COMMIT" || verb == "END":
+			if words := strings.Fields(migration.SQL[start:at]); len(words) > 4 {
+				return failAt(start, fmt.Errorf("expected a semicolon after %s", verb))
+			}
+			copy(script[start:at], strings.Repeat(" ", at-start))
+		}
+	}
+	if resp := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: string(script)}}}); resp.Error != nil {
+		return failAt(max(resp.Error.Start, resp.Error.Offset), resp.Error)
+	}
+	_, err := m.query("INSERT INTO "+sqlapi.QuoteName(m.table)+" (name) VALUES (?)", migration.Name)
+	return err
+}

@@ -1,0 +1,114 @@
+// Package sqldb is the SQL service. It takes the statements of guests and operators on any node, sends them to the primary
+// of the database's function, and runs them there with package sqlrun.
+//
+// A Conn is the caller's end of a connection. It keeps the connection's settings and sends them with each call, so the
+// primary keeps nothing, unless there is an open transaction or a temporary table. The primary then holds the session under
+// a token that the Conn has chosen.
+//
+// A call that cannot commit is simply repeated during a failover. One that can commit needs a receipt for that; see
+// receipt.go.
+//
+// If a guest's Scope is Gated, its output waits for replication instead of its statements; see unconfirmed.go.
+//
+// Between nodes, a call is POST /sql/FUNCTION/DATABASE. Both bodies are a line of JSON (callHead or replyHead), followed by
+// the JSON of package sqlapi. The service's goroutines end with the calls or the transactions that start them.
+package sqldb
+
+import (
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
+)
+
+// Config holds the dependencies of a Service.
+type Config struct {
+	Self   perigee.NodeClaims
+	View   func() *perigee.View
+	Groups *group.Service
+	Files  *pagedb.Set
+	Pool   sqlrun.Config
+
+	// Observe is called after each call of a guest, with sqlapi.Error.Reason, "error" for any other error, or "ok". It is
+	// optional.
+	Observe func(write bool, outcome string, elapsed time.Duration)
+}
+
+// Service is one node's part in the SQL of all functions. Its methods are safe for concurrent use.
+type Service struct {
+	cfg  Config
+	kind *group.Kind
+	pool *sqlrun.Pool
+
+	mu      sync.Mutex          // guards the maps
+	held    map[string]*session // by token; a session is absent while a call uses it
+	watched map[string]*session // by token; the sessions that expect heartbeats
+}
+
+// New returns a Service, and registers it with the groups. It starts nothing.
+func New(c Config) *Service {
+	s := &Service{cfg: c, pool: sqlrun.NewPool(c.Pool), held: map[string]*session{}, watched: map[string]*session{}}
+	s.kind = &group.Kind{
+		PeerPath:      "/sql",
+		ProcessPath:   "/sql",
+		Decode:        s.receive,
+		Serve:         s.servePrimary,
+		ServeStale:    s.serveReplica,
+		Expire:        s.expire,
+		CarriesProofs: true,
+	}
+	c.Groups.Register(s.kind)
+	return s
+}
+
+// Stats returns the number of SQLite connections on this node, and their memory in bytes.
+func (s *Service) Stats() (connections int, memory int64) { return s.pool.Stats() }
+
+// Close rolls back the open transactions and frees the idle connections.
+func (s *Service) Close() {
+	s.mu.Lock()
+	held := s.held
+	s.held = map[string]*session{}
+	s.mu.Unlock()
+	for _, session := range held {
+		session.close()
+	}
+	s.pool.Expire(time.Now(), func(string) bool { return false })
+}
+
+// expire also drops the cached pages of a function whose state may no longer be on this node.
+func (s *Service) expire(now time.Time) {
+	v := s.cfg.View()
+	s.pool.Expire(now, func(function string) bool {
+		_, allowed := group.MayHandle(v, function, s.cfg.Self)
+		return allowed
+	})
+}
+
+// receive returns a decoder for the calls of another node or process.
+func (s *Service) receive(function, name string, r *http.Request) (*group.Call, error) {
+	body, err := io.ReadAll(io.LimitReader(r.Body, maxAdminRequestBytes+maxHeadBytes))
+	if err != nil {
+		return nil, err
+	}
+	c, err := decodeCall(body)
+	if err != nil {
+		return nil, group.Errorf(http.StatusBadRequest, "%v", err)
+	}
+
+	lease := buffers.From(r.Context())
+	if c.Resume { // its transaction may have the write lock
+		lease.MarkUrgent()
+	}
+	if err := lease.Grow(r.Context(), len(body)*requestCopies); err != nil {
+		// After a status from 500, the caller would have to assume that the call has run.
+		return nil, group.Errorf(http.StatusTooManyRequests, "%v", err)
+	}
+	return s.newGroupCall(r.Context(), sqlrun.Key{Function: function, Database: name}, c, body), nil
+}
