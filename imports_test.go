@@ -32,11 +32,11 @@ var groups = map[string][]string{
 	"internal/manifest/defaults":  {"internal/manifest/storekind"},
 	"internal/manifest/callgraph": {"internal/manifest/storekind"},
 	"internal/manifest/consent":   {"internal/manifest/storekind"},
-	"internal/cluster/opening":    {"internal/manifest/storekind", "placement"},
+	"node/deploy/opening":         {"internal/manifest/storekind", "placement"},
 	"internal/bundle/swarm":       nil,
 	"placement/replicastats":      {"internal/sys/backoff", "placement"},
 	"placement/routestats":        {"placement"},
-	"internal/ops/triggerset":     {"internal/cluster/feature", "placement"},
+	"node/triggerset":             {"internal/cluster/feature", "placement"},
 
 	// Foundations know nothing about gateways or nodes.
 	"internal/sys":     nil,
@@ -62,19 +62,19 @@ var groups = map[string][]string{
 	},
 
 	// These read the components of a node, and no component imports them. Diagnosis uses only their types and pure functions.
-	"internal/ops/access": {"internal/cluster", "storage/group", "gossip", "placement", "node/control", "node/deploy"},
-	"internal/ops/diagnosis": {
-		"internal/cluster", "runtime/lang/engine", "internal/ops/affinity", "internal/ops/certfault", "internal/ops/failures", "internal/ops/preupgrade", "internal/ops/problemkind", "storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
-		"node/admin", "node/billing", "node/control", "node/cron", "node/object", "node/queue", "node/webcert", "node/worker", "node/workflow",
+	"node/access": {"internal/cluster", "storage/group", "gossip", "placement", "node/control", "node/deploy"},
+	"node/monitor/diagnosis": {
+		"internal/cluster", "runtime/lang/engine", "node/affinity", "node/certfault", "node/monitor/failures", "node/preupgrade", "node/problemkind", "storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
+		"node/admin", "node/billing", "node/control", "node/trigger/cron", "node/object", "node/trigger/queue", "node/webcert", "node/worker", "node/workflow",
 	},
-	"internal/ops/monitor": {"internal/cluster", "internal/ops", "storage/group", "gossip", "node", "placement", "state"},
-	"internal/ops/adminapi": {
+	"node/monitor": {"internal/cluster", "internal/ops", "storage/group", "gossip", "node", "placement", "state"},
+	"node/adminapi": {
 		"internal/sys", "internal/cluster", "internal/ops", "storage",
 		"edgeproxy", "gossip", "node", "placement", "queue", "runtime", "state", "usage",
 	},
 
 	// Continuous backup reads and rebuilds the stores of groups.
-	"internal/ops/offsite": {"internal/sys", "internal/cluster", "storage", "gossip", "placement", "node/admin"},
+	"node/offsite": {"internal/sys", "internal/cluster", "storage", "gossip", "placement", "node/admin"},
 
 	// These run on the user's machine.
 	"builder":      {"internal/sys", "internal/cluster", "runtime/host", "runtime/lang", "storage/sqldb/sqlapi", "runtime/wasm/component", "edgeproxy/geo", "schedule"},
@@ -97,10 +97,10 @@ var groups = map[string][]string{
 	"storage/objectdb/locality": {"internal/sys/backoff", "internal/manifest/defaults", "storage", "internal/reqctx/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
-	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/objectapi", "internal/ops/offsite", "internal/ops/storeimport", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
+	"node/offsite/restore": {"internal/sys", "internal/cluster", "node/objectapi", "node/offsite", "node/offsite/storeimport", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
-	"internal/ops/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest/storekind", "internal/manifest/storename", "storage", "state", "node/admin"},
+	"node/offsite/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest/storekind", "internal/manifest/storename", "storage", "state", "node/admin"},
 
 	// The region of a call depends on which callers rules apply.
 	"placement/clientregion": {"internal/manifest/callgraph", "placement"},
@@ -136,13 +136,13 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "runtime/container/network", "runtime/host", "storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"runtime/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
-	"github.com/klauspost/compress":        {"edgeproxy", "runtime/container/sandbox", "runtime/lang/engine", "runtime/host", "internal/ops/offsite", "builder/image", "internal/bundle/backupscan", "internal/bundle/delta", "internal/cluster/peerlink"},
+	"github.com/klauspost/compress":        {"edgeproxy", "runtime/container/sandbox", "runtime/lang/engine", "runtime/host", "node/offsite", "builder/image", "internal/bundle/backupscan", "internal/bundle/delta", "internal/cluster/peerlink"},
 	"github.com/restic/chunker":            {"internal/bundle/delta"},
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
 	"github.com/ianlancetaylor/demangle":   {"runtime/wasm"},
 	"github.com/andybalholm/brotli":        {"edgeproxy", "runtime/host"},
 	"go.opentelemetry.io/otel":             {"edgeproxy"},
-	"github.com/miekg/dns":                 {"edgeproxy", "internal/sys/freshdns", "runtime/container/network", "internal/ops/probe", "internal/test"},
+	"github.com/miekg/dns":                 {"edgeproxy", "internal/sys/freshdns", "runtime/container/network", "node/monitor/probe", "internal/test"},
 	"github.com/moby":                      {"runtime/container/sandbox", "builder/image"},
 	"github.com/opencontainers":            {"runtime/container/sandbox"},
 	"github.com/google/nftables":           {"runtime/container/sandbox"},
@@ -156,14 +156,14 @@ var libraryUsers = map[string][]string{
 	"github.com/hanwen/go-fuse/v2":         {"internal/test"},
 	"go.uber.org/goleak":                   {"internal/test"},
 	"github.com/netresearch/go-cron":       {"schedule"},
-	"github.com/quic-go/quic-go":           {"internal/cluster/peerlink", "internal/sys/handover", "internal/ops/probe", "edgeproxy", "internal/test"},
+	"github.com/quic-go/quic-go":           {"internal/cluster/peerlink", "internal/sys/handover", "node/monitor/probe", "edgeproxy", "internal/test"},
 	"github.com/pires/go-proxyproto":       {"edgeproxy/conn"},
 	"github.com/mholt/acmez":               {"node/webcert", "edgeproxy"},
 	"github.com/libdns":                    {"edgeproxy"},
 	"github.com/fxamacker/cbor/v2":         {"internal/cluster", "storage"},
 	"github.com/ncruces/go-sqlite3":        {"storage/store", "cmd/perigee/sqltool", "storage/sqldb/sqlrun", "internal/test"},
 	"go.etcd.io/raft/v3":                   {"storage/replica"},
-	"google.golang.org/protobuf":           {"storage/replica", "internal/ops/debugreport"},
+	"google.golang.org/protobuf":           {"storage/replica", "node/monitor/debugreport"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},
 	"lukechampine.com/blake3":              {"internal/cluster/digest"},
 	"github.com/pelletier/go-toml/v2":      {"cmd/perigee", "internal/bundle", "builder", "internal/sys/strict"},
@@ -174,8 +174,8 @@ var libraryUsers = map[string][]string{
 	"github.com/evanw/esbuild":             {"builder/source", "runtime/lang/modules"},
 	"github.com/spf13":                     {"cmd"},
 	"github.com/fsnotify/fsnotify":         {"cmd", "internal/cli"},
-	"golang.org/x/crypto":                  {"runtime/host/hostcall", "internal/ops/offsite"},
-	"filippo.io/age":                       {"internal/ops/offsite"},
+	"golang.org/x/crypto":                  {"runtime/host/hostcall", "node/offsite"},
+	"filippo.io/age":                       {"node/offsite"},
 	"golang.org/x/term":                    {"cmd", "internal/cli"},
 	"golang.org/x/text":                    {"internal/bundle", "runtime/host/intl", "internal/sys/gitignore", "internal/sys/strict"},
 	"golang.org/x/net":                     {"cmd", "edgeproxy", "internal/cluster", "runtime/container", "runtime/host", "internal/sys", "node"},

@@ -108,7 +108,7 @@ sql-part-backup-garage: bin/garage/bin/garage
 bin/garage/bin/garage:
 	micromamba create -y -q -p $(CURDIR)/bin/garage -c conda-forge garage=2.2 >&2
 sql-part-backup-damage:
-	$(call state_test,TestMeasuresHowOftenStatusMissesDamage,./internal/ops/offsite/upload)
+	$(call state_test,TestMeasuresHowOftenStatusMissesDamage,./node/offsite/upload)
 sql-part-query: bin/sql/node_modules/miniflare
 bin/sql/node_modules/miniflare:
 	mkdir -p bin/sql && echo '{}' >bin/sql/package.json
@@ -167,7 +167,7 @@ bench-grpc: bin/perigee ## grpc-go's interoperability tests through gateways
 .PHONY: bench-triggers
 bench-triggers: ## cron, queues, bills and budgets with killed nodes
 	PERIGEE_LONG=1 go test -count=1 -run '^TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestEachScheduledRunHappensOnceDespiteFailovers|TestSpendingAcrossNodesStaysWithinMonthlyBudget|TestNewPrimaryRunsMissedScheduleOnce|TestAcknowledgedMessagesSurviveKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./node/devcluster | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestEachScheduledRunHappensOnceDespiteFailovers|TestSpendingAcrossNodesStaysWithinMonthlyBudget|TestNewPrimaryRunsMissedScheduleOnce|TestAcknowledgedMessagesSurviveKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/trigger/cron ./node/trigger/queue ./node/devcluster | $(FIGURES)
 
 .PHONY: bench-cases
 bench-cases: bin/perigee ## run the fault reproduction scripts in the directory CASES (Linux, root)

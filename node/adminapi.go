@@ -5,8 +5,8 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/ops/adminapi"
-	"github.com/perigee-edge/perigee/internal/ops/debugreport"
+	"github.com/perigee-edge/perigee/node/adminapi"
+	"github.com/perigee-edge/perigee/node/monitor/debugreport"
 )
 
 // initAdminAPI gives each subject of the admin API the components that it uses, so it runs after they all exist.

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/ops/monitor"
-	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/monitor"
+	"github.com/perigee-edge/perigee/node/offsite/restore"
 )
 
 // initRestore sets up the loading of a backup into a restored cluster.

@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/internal/ops/offsite"
-	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
+	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/offsite/upload"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/backup"
 )

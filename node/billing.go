@@ -9,8 +9,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/billing"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/storage/state"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // initBilling sets up the hourly usage history and budgets.

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/storage/state"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 func TestStorageUsageCountsPrimaryButNotOtherReplicas(t *testing.T) {

@@ -16,9 +16,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/test/member"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
 )
 
 // ofFirstRelease returns a cluster that release 0.1.0 created at the given time. Its root CAs expire after ten years,

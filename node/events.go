@@ -8,10 +8,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/ops/problemevent"
-	"github.com/perigee-edge/perigee/node/cron"
-	"github.com/perigee-edge/perigee/node/events"
-	"github.com/perigee-edge/perigee/node/queue"
+	"github.com/perigee-edge/perigee/node/problemevent"
+	"github.com/perigee-edge/perigee/node/trigger/cron"
+	"github.com/perigee-edge/perigee/node/trigger/events"
+	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/runtime"
 )

@@ -7,9 +7,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 	"github.com/perigee-edge/perigee/storage/state"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // EchoGuest is a guest that responds with the request.

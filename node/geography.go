@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/dns"
 	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
-	"github.com/perigee-edge/perigee/internal/ops/probe"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/node/monitor/probe"
 	"github.com/perigee-edge/perigee/node/webcert"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )

@@ -3,7 +3,7 @@ package node
 import (
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/cluster/inherit"
+	"github.com/perigee-edge/perigee/node/inherit"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 

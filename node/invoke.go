@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
-	"github.com/perigee-edge/perigee/internal/ops/adminapi"
-	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/adminapi"
+	"github.com/perigee-edge/perigee/node/triggerset"
 )
 
 // serveWithFunction runs a request in the named function through this node's gateway. The request's URL becomes the

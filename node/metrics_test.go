@@ -16,18 +16,18 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/dns"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
-	"github.com/perigee-edge/perigee/internal/ops/customdomain"
-	"github.com/perigee-edge/perigee/internal/ops/monitor"
-	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
-	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/internal/test/gendoc"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/node/monitor"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/node/object"
+	"github.com/perigee-edge/perigee/node/offsite/upload"
+	"github.com/perigee-edge/perigee/node/webcert/customdomain"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // metric is one line of docs/reference/metrics.md.

@@ -5,11 +5,11 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/ops/access"
-	"github.com/perigee-edge/perigee/internal/ops/affinity"
-	"github.com/perigee-edge/perigee/internal/ops/failures"
-	"github.com/perigee-edge/perigee/internal/ops/traffic"
+	"github.com/perigee-edge/perigee/node/access"
+	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/monitor/failures"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/runtime"
 )
 

@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/adminapi"
 	"github.com/perigee-edge/perigee/node/control"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/perigee-edge/perigee/usage"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 )
 
 const (

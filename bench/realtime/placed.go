@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/ops/objectapi"
 	"github.com/perigee-edge/perigee/internal/test/stats"
+	"github.com/perigee-edge/perigee/node/objectapi"
 )
 
 var twoContinents = []perigee.NodeID{"fra-1", "ams-1", "par-1", "syd-1", "syd-2", "syd-3"}

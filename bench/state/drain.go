@@ -14,7 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/stats"
-	"github.com/perigee-edge/perigee/node/queue"
+	"github.com/perigee-edge/perigee/node/trigger/queue"
 )
 
 const (

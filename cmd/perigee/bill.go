@@ -11,11 +11,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/bill"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/billing"
-	"github.com/perigee-edge/perigee/usage"
+	"github.com/perigee-edge/perigee/node/billing/bill"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 )
 
 func newBill(t *clusterTarget) *cobra.Command {

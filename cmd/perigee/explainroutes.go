@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/placement"
 )
 

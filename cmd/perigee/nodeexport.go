@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/configs"
-	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/node/offsite/restore"
 )
 
 func newNodeExport(t *clusterTarget) *cobra.Command {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/internal/ops/objectapi"
+	"github.com/perigee-edge/perigee/node/objectapi"
 )
 
 func newObjectsMove(t *clusterTarget) *cobra.Command {

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/node/offsite"
 )
 
 // meteredBucket shows the progress of the downloads from a continuous backup. It is safe for concurrent use.

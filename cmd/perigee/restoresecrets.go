@@ -8,9 +8,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/internal/ops/offsite"
-	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/offsite/restore"
 )
 
 // chooseSecrets returns the secrets to load into a new cluster. --yes does not count as consent, so that an existing script for

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee/configs"
-	"github.com/perigee-edge/perigee/internal/cluster/inherit"
+	"github.com/perigee-edge/perigee/node/inherit"
 )
 
 func TestFlagsOverrideInheritedSettings(t *testing.T) {

@@ -1,5 +1,5 @@
 // Package admin defines a node's admin API: its JSON types, a Client, a UserClient that signs changes with a user's key,
-// and the admin socket. The handlers are in internal/ops/adminapi.
+// and the admin socket. The handlers are in node/adminapi.
 //
 // The API is served on the admin socket and on the mesh port (ALPN perigee-admin/1). On the mesh, reads require a key
 // that the cluster knows. Usage and logs require an operator key or a key that may deploy the function. Every change is
@@ -65,8 +65,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // Status is a node's report on itself and its cluster.

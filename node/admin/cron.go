@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/url"
 
-	"github.com/perigee-edge/perigee/node/cron"
+	"github.com/perigee-edge/perigee/node/trigger/cron"
 )
 
 // Schedules lists a function's schedules and their last runs. If function is "", it covers all functions.

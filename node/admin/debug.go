@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/ops/debugreport"
+	"github.com/perigee-edge/perigee/node/monitor/debugreport"
 )
 
 // DebugReport returns the profiles of any running node, after it has profiled its CPU for the given time. It requires an

@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"strconv"
 
-	"github.com/perigee-edge/perigee/node/queue"
+	"github.com/perigee-edge/perigee/node/trigger/queue"
 )
 
 func queuePath(function, queueName string, q url.Values) string {

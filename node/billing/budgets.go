@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/budget"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/node/billing/budget"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/node/control"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // Budgets enforces the monthly budgets that manifests declare for functions and accounts.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/usage"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 )
 
 // spenders adds budget enforcement to the nodes of a cluster whose functions have the given manifests.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/node/control"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // Hours manages this node's hourly usage and its copies of other nodes' usage.

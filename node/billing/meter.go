@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/budget"
-	"github.com/perigee-edge/perigee/usage"
+	"github.com/perigee-edge/perigee/node/billing/budget"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 )
 
 // Meter applies a function's own budget and its account's budgets to its requests.

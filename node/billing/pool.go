@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/budget"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/usage"
+	"github.com/perigee-edge/perigee/node/billing/budget"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 )
 
 // localBudget is this node's state for one budget.

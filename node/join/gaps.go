@@ -5,7 +5,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/node/offsite"
 )
 
 // Gap is a part of a cluster that a backup file cannot restore. It is internal to Perigee.

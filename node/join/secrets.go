@@ -4,7 +4,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/node/offsite"
 )
 
 // addSecrets encrypts the secrets that the first node may have for that node. Later nodes get them from it as usual.

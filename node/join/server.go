@@ -15,10 +15,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/cluster/inherit"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/inherit"
 )
 
 // Server serves the join protocol to machines and users that are not yet members. Except for /genesis and /name, a

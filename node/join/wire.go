@@ -2,7 +2,7 @@ package join
 
 import (
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/inherit"
+	"github.com/perigee-edge/perigee/node/inherit"
 )
 
 // The join protocol uses CBOR bodies over ALPN perigee-join/1. Only the server presents a certificate. The client

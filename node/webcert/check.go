@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
-	"github.com/perigee-edge/perigee/internal/ops/certfault"
+	"github.com/perigee-edge/perigee/node/certfault"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
-	"github.com/perigee-edge/perigee/internal/ops/certfault"
+	"github.com/perigee-edge/perigee/node/certfault"
 )
 
 func TestGatewayChecksCertificatesThatItWouldPresent(t *testing.T) {

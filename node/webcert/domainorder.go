@@ -18,8 +18,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/internal/cluster/domainname"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/node/domainname"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/domainname"
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/node/domainname"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 

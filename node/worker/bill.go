@@ -11,9 +11,9 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/node/billing"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // requestUsage records one request in the usage table exactly once. Resources used after that point are added as

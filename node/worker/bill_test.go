@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 func testTable(t *testing.T) *usage.Table {

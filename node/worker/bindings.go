@@ -6,9 +6,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/ops/customdomain"
-	"github.com/perigee-edge/perigee/internal/ops/purge"
 	"github.com/perigee-edge/perigee/internal/sys/ratelimit"
+	"github.com/perigee-edge/perigee/node/webcert/customdomain"
+	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/guestcache"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"

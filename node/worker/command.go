@@ -7,12 +7,12 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/ops/runner"
+	"github.com/perigee-edge/perigee/node/billing/usage"
+	"github.com/perigee-edge/perigee/node/worker/runner"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/container/process"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 	"github.com/perigee-edge/perigee/storage/sqldb"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // RunCommand runs one command of a job with the code, secrets and outbound rules of its revision, and returns the exit

@@ -12,8 +12,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 func TestLoadQueueStartsHighestPriorityFirstAndEqualOnesInOrder(t *testing.T) {

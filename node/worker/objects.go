@@ -8,10 +8,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/host/socket"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // ObjectRevision returns the revision and the class with which this node runs the Durable Objects of a namespace. That is

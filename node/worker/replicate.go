@@ -22,11 +22,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/ops/affinity"
-	"github.com/perigee-edge/perigee/internal/ops/customdomain"
-	"github.com/perigee-edge/perigee/internal/ops/purge"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/billing"
+	"github.com/perigee-edge/perigee/node/billing/usage"
+	"github.com/perigee-edge/perigee/node/webcert/customdomain"
+	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
@@ -34,7 +35,6 @@ import (
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 	"github.com/perigee-edge/perigee/storage/state"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // Replicator reconciles this node's revisions with the placement plan. It downloads, compiles and loads the assigned

@@ -11,8 +11,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // maxSignedTransfers bounds the memory that the slow clients of one function hold on a node. They take none of its instances.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/ops/failures"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/monitor/failures"
 )
 
 const (

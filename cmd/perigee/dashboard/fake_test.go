@@ -15,11 +15,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
-	"github.com/perigee-edge/perigee/node/cron"
-	"github.com/perigee-edge/perigee/node/queue"
+	"github.com/perigee-edge/perigee/node/billing/usage"
+	"github.com/perigee-edge/perigee/node/trigger/cron"
+	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/state"
-	"github.com/perigee-edge/perigee/usage"
 )
 
 // fakeCluster generates the data of a cluster of any size. Its last region is down.

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/ops/failures"
-	"github.com/perigee-edge/perigee/internal/ops/problemkind"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/monitor/failures"
+	"github.com/perigee-edge/perigee/node/problemkind"
 	"github.com/perigee-edge/perigee/placement"
 )
 

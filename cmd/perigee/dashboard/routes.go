@@ -3,8 +3,8 @@ package dashboard
 import (
 	"context"
 
-	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/affinity"
 )
 
 // loadRoutes returns the measured routes of a function, or nil if it makes no calls or has a near setting.

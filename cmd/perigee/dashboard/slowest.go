@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	recorded "github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/node/admin"
+	recorded "github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/placement/routestats"
 )
 

@@ -1,4 +1,4 @@
-// Package schedule parses cron triggers and decides which run is due. It does no I/O; package node/cron performs
+// Package schedule parses cron triggers and decides which run is due. It does no I/O; package node/trigger/cron performs
 // the runs.
 //
 // A slot is a point in time at which a schedule calls for one run. Daylight saving time follows one rule: a slot

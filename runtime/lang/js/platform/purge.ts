@@ -1,4 +1,4 @@
-// cache.purge of Workers, which removes the function's responses from the gateways' caches. The node's side is internal/ops/purge.
+// cache.purge of Workers, which removes the function's responses from the gateways' caches. The node's side is node/worker/purge.
 import { instance } from '../runtime/engine.ts';
 import { callService } from './node-service.ts';
 

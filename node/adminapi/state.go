@@ -1,0 +1,242 @@
+package adminapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/access"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/monitor"
+	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
+	"github.com/perigee-edge/perigee/node/monitor/history"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/state"
+)
+
+// valueUploadTimeout limits the upload of one value.
+const valueUploadTimeout = 5 * time.Minute
+
+// State serves buckets, and describes, moves and promotes the replicas of a function's storage.
+type State struct {
+	*Member
+
+	State   *state.Service
+	Changes *history.Recorder
+	Reports *monitor.States
+}
+
+// serveState lists the buckets on all nodes, and describes how each function's state is replicated.
+func (api *State) serveState(r *http.Request) (any, error) {
+	function, checkAccess := r.URL.Query().Get("function"), api.Access.ForRequest(r)
+	out := admin.State{
+		Buckets: []state.Kept{},
+		Homes:   map[string]admin.StateHome{},
+		Cells:   map[string]admin.StateCell{},
+		Missing: map[perigee.NodeID]string{},
+	}
+	surveyed := make(chan *diagnosis.StateSurvey, 1) // in parallel, so that an unresponsive node costs only one timeout
+	go func() { surveyed <- api.Reports.Survey(r.Context(), function) }()
+	var mu sync.Mutex // guards out
+	err := control.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+		ctx, cancel := monitor.LimitIfSuspect(ctx, p)
+		defer cancel()
+		list, err := api.listNodeBuckets(ctx, p.ID, function)
+		mu.Lock()
+		defer mu.Unlock()
+		for _, k := range list {
+			switch {
+			case checkAccess(k.Function) != nil:
+			case k.Kind == "":
+				out.Buckets = append(out.Buckets, k)
+			case k.Kind == state.KindSQL:
+				out.Databases = append(out.Databases, k)
+			case k.Kind == state.KindBlob:
+				out.Blobs = append(out.Blobs, k)
+			case k.Kind == state.KindObjects:
+				out.Objects = append(out.Objects, k)
+			}
+		}
+		return err
+	}, func(p *perigee.Peer, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		out.Missing[p.ID] = err.Error()
+		if p.State == perigee.NodeLeft {
+			out.Missing[p.ID] = "the node has stopped"
+		}
+	})
+	survey := <-surveyed
+	out.Deleted = group.Main(function).IsGone(survey.View) && checkAccess(function) == nil
+	for _, key := range survey.Groups(function) {
+		// The empty group of an ended preview stays for a week after an upgrade, and must not prevent the removal of a node.
+		_, ended := survey.View.Desired.EndedPreviews[key.Function]
+		if !(ended && function == "") && checkAccess(key.Function) == nil {
+			addGroup(&out, survey, key)
+		}
+	}
+	for name, fn := range survey.View.Desired.Functions {
+		if len(fn.Live.Manifest.State) > 0 && (function == "" || function == name) && checkAccess(name) == nil {
+			list, err := api.State.KeptInNATS(&fn.Live.Manifest)
+			out.Buckets = append(out.Buckets, list...)
+			if err != nil {
+				out.NATS = err.Error()
+			}
+		}
+	}
+	for _, list := range [][]state.Kept{out.Buckets, out.Databases, out.Blobs, out.Objects} {
+		slices.SortFunc(list, func(a, b state.Kept) int {
+			return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Cell, b.Cell), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
+		})
+	}
+	return out, err
+}
+
+func addGroup(out *admin.State, survey *diagnosis.StateSurvey, key group.Key) {
+	name := key.String()
+	h := survey.Home(name)
+	for _, p := range slices.Concat(survey.ForkProblems(name), survey.FullProblems(name)) {
+		h.Warnings = append(h.Warnings, p.Message)
+	}
+	if key.Cell == 0 {
+		h.RetiredCells = group.RetiredCells(survey.View, name)
+		out.Homes[name] = h
+		return
+	}
+	cell, _ := group.FindCell(survey.View, key)
+	out.Cells[name] = admin.StateCell{
+		StateHome:    h,
+		Function:     key.Function,
+		Cell:         key.Cell,
+		Anchor:       cell.Anchor,
+		Jurisdiction: cell.Jurisdiction.String(),
+		Directory:    cell.Directory,
+	}
+}
+
+func (api *State) listNodeBuckets(ctx context.Context, id perigee.NodeID, function string) (list []state.Kept, err error) {
+	if id == api.ID() {
+		return api.State.KeptOfAllKinds(function)
+	}
+	b, err := control.Fetch(ctx, api.Control(id), "/state/kept?kinds=all&function="+url.QueryEscape(function))
+	if err != nil {
+		return nil, err
+	}
+	return list, json.Unmarshal(b, &list)
+}
+
+// serveStateReplication asks only the primary, so that a deploy can poll it cheaply.
+func (api *State) serveStateReplication(r *http.Request) (any, error) {
+	function := r.PathValue("function")
+	ctx, cancel := context.WithTimeout(r.Context(), control.AskTime)
+	defer cancel()
+	return api.State.Replication(ctx, function)
+}
+
+// serveBucket performs a bucket request as if the function had made it. The request URI is in the query string.
+func (api *State) serveBucket(w http.ResponseWriter, r *http.Request) {
+	function := r.PathValue("function")
+	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
+	if err != nil {
+		WriteError(w, http.StatusBadRequest, err)
+		return
+	}
+	in := r.WithContext(r.Context())
+	in.URL, in.Body = u, io.NopCloser(control.PacedReader(w, r, time.Now().Add(valueUploadTimeout)))
+	resp, _ := api.State.Do(function, r.PathValue("bucket"), in) // the response describes any error
+	defer resp.Body.Close()
+	for k, v := range resp.Header {
+		w.Header()[k] = v
+	}
+	w.WriteHeader(resp.StatusCode)
+	_, _ = io.Copy(control.PacedWriter(w), resp.Body) // the client detects a truncated body
+}
+
+// serveStateMove asks the primary of a function's state to move it to another node.
+func (api *State) serveStateMove(r *http.Request) (any, error) {
+	function, to := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))
+	h, err := api.statePrimary(function)
+	if h == nil {
+		return nil, err
+	}
+	if err := api.State.Move(r.Context(), function, to); err != nil {
+		return nil, err
+	}
+	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{
+		Action:   admin.ActionStateMove,
+		Function: function,
+		Target:   string(to),
+	})
+	return struct{}{}, nil
+}
+
+// statePrimary is like state.Home, but its error distinguishes an unknown function from a function without state.
+func (api *State) statePrimary(function string) (*perigee.Home, error) {
+	v := api.View()
+	h, err := state.Home(v, function)
+	if h == nil && v.Desired.Functions[group.KeyNamed(function).Function] == nil && !state.AwaitsRestore(v, function) {
+		return nil, fmt.Errorf("no such function: %s: `perigee ls` lists all functions", function)
+	}
+	return h, err
+}
+
+// relayStateCommand runs a command such as a promotion on another node. If that node refuses, the error is its message alone.
+// role describes the node in the error if it is unreachable.
+func (api *State) relayStateCommand(ctx context.Context, role string, id perigee.NodeID, path string) error {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, http.NoBody)
+	if err != nil {
+		return err
+	}
+	resp, err := api.Control(id).RoundTrip(r)
+	if err != nil {
+		return fmt.Errorf("%s %s is unreachable: see `perigee status` for the next step: %w", role, id, err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode/100 == 2 {
+		return nil
+	}
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // the status is the fallback
+	return errors.New(cmp.Or(strings.TrimSpace(string(text)), resp.Status))
+}
+
+// serveStateAuto lets the primary of a function's state follow its traffic.
+func (api *State) serveStateAuto(r *http.Request) (any, error) {
+	function := r.PathValue("function")
+	if h, err := api.statePrimary(function); h == nil {
+		return nil, err
+	}
+	if err := api.State.MoveAutomatically(r.Context(), function); err != nil {
+		return nil, err
+	}
+	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionStateAuto, Function: function})
+	return struct{}{}, nil
+}
+
+// serveStateDrop deletes a store that is no longer declared.
+func (api *State) serveStateDrop(r *http.Request) (any, error) {
+	function, query := r.PathValue("function"), r.URL.Query()
+	if h, err := api.statePrimary(function); h == nil {
+		return nil, err
+	}
+	dropped, err := api.State.Drop(r.Context(), function, query.Get("kind"), query.Get("name"))
+	if err != nil {
+		return nil, err
+	}
+	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{
+		Action:   admin.ActionStoreDrop,
+		Function: function,
+		Target:   dropped,
+	})
+	return struct{}{}, nil
+}

@@ -1,0 +1,89 @@
+package traffic
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/monitor/failures"
+)
+
+// maxExaminedFunctions limits the functions whose routes one survey fetches.
+const maxExaminedFunctions = 100
+
+// Survey has the recent symptoms of the functions that one key may see. Both maps are keyed by function.
+type Survey struct {
+	Routes   map[string][]failures.RouteCounts // of every gateway, if the function has enough symptoms for a finding
+	Uncaught map[string]failures.Uncaught
+
+	service   *Service
+	key       perigee.KeyID
+	responded []gossip.Member
+}
+
+// Survey asks all nodes for the functions with symptoms, and then for the routes of those. So a healthy cluster exchanges no
+// routes. The timeout applies to each round.
+func (s *Service) Survey(ctx context.Context, key perigee.KeyID, timeout time.Duration) *Survey {
+	survey := &Survey{
+		Routes:   map[string][]failures.RouteCounts{},
+		Uncaught: map[string]failures.Uncaught{},
+		service:  s,
+		key:      key,
+	}
+	symptoms := map[string]uint64{}
+	survey.responded = s.askForSymptoms(ctx, s.cfg.Members(), url.Values{"key": {string(key)}}, timeout, func(report *symptomReport) {
+		for function, n := range report.Symptoms {
+			symptoms[function] += n
+		}
+		for function, uncaught := range report.Uncaught {
+			uncaught.Merge(survey.Uncaught[function])
+			survey.Uncaught[function] = uncaught
+		}
+	})
+	maps.DeleteFunc(symptoms, func(_ string, n uint64) bool { return n < failures.MinErrors })
+	if len(symptoms) == 0 {
+		return survey
+	}
+
+	worst := slices.SortedFunc(maps.Keys(symptoms), func(a, b string) int { return cmp.Compare(symptoms[b], symptoms[a]) })
+	query := url.Values{"key": {string(key)}, "function": worst[:min(len(worst), maxExaminedFunctions)]}
+	s.askForSymptoms(ctx, survey.responded, query, timeout, func(report *symptomReport) {
+		for function, list := range report.Routes {
+			survey.Routes[function] = append(survey.Routes[function], list...)
+		}
+	})
+	return survey
+}
+
+// Failed returns up to n of each node's latest requests to a function that got a 5xx response. It returns none if the
+// function's residency excludes this node.
+func (s *Survey) Failed(ctx context.Context, function string, n int) (requests []*admin.Request) {
+	filter, err := NewFilter(admin.TailQuery{Function: function, Status: []string{"5xx"}, Last: n})
+	if err != nil {
+		return nil
+	}
+
+	var mu sync.Mutex // guards requests
+	// AskAll fails only if there are no members to ask.
+	_ = control.AskAll(ctx, s.responded, "", func(ctx context.Context, p *perigee.Peer) error {
+		return s.service.readNode(ctx, p, filter, s.key, func(events []admin.TailEvent) error {
+			mu.Lock()
+			defer mu.Unlock()
+			for _, e := range events {
+				if e.Request != nil {
+					requests = append(requests, e.Request)
+				}
+			}
+			return nil
+		})
+	}, func(*perigee.Peer, error) {})
+	return requests
+}
