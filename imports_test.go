@@ -55,17 +55,17 @@ var groups = map[string][]string{
 	"configs":   {"internal/sys", "internal/manifest/origin"},
 
 	// A node assembles the components. It never builds a function.
-	"internal/ops": {"internal/sys", "internal/cluster", "edgeproxy", "gossip", "placement", "node/admin", "node/control", "node/join"},
+	"internal/ops": {"internal/sys", "internal/cluster", "edgeproxy", "gossip", "placement", "node/admin", "node/peercall", "node/join"},
 	"node": {
 		"internal/sys", "internal/cluster", "runtime/container", "runtime/host", "runtime/lang/engine", "internal/ops", "storage",
 		"budget", "edgeproxy", "gossip", "placement", "queue", "runtime", "schedule", "state", "usage", "webhook",
 	},
 
 	// These read the components of a node, and no component imports them. Diagnosis uses only their types and pure functions.
-	"node/access": {"internal/cluster", "storage/group", "gossip", "placement", "node/control", "node/deploy"},
+	"node/access": {"internal/cluster", "storage/group", "gossip", "placement", "node/peercall", "node/deploy"},
 	"node/monitor/diagnosis": {
 		"internal/cluster", "runtime/lang/engine", "node/affinity", "node/certfault", "node/monitor/failures", "node/preupgrade", "node/problemkind", "storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
-		"node/admin", "node/billing", "node/control", "node/trigger/cron", "node/object", "node/trigger/queue", "node/webcert", "node/worker", "node/workflow",
+		"node/admin", "node/billing", "node/peercall", "node/trigger/cron", "node/object", "node/trigger/queue", "node/webcert", "node/worker", "node/workflow",
 	},
 	"node/monitor": {"internal/cluster", "internal/ops", "storage/group", "gossip", "node", "placement", "state"},
 	"node/adminapi": {

@@ -186,7 +186,7 @@ bench-cluster: bin/perigee ## convergence and lost writes in simulated and real 
 	$(call benchmark,poison)
 	$(call benchmark,lab) -only converge,heal,bundle,join,hundred,detect
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestSlowNodeAndPacketLossCauseNoFalseDeaths|TestKilledNodesAreDetectedQuickly|TestManyNodesJoinThroughOneSeed)$$' -v ./gossip | $(FIGURES)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestMeasuresNetworkTrafficOfIdleNodes|TestRevokedKeysCannotWriteByAnyPath)$$' -v ./node ./node/control | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestMeasuresNetworkTrafficOfIdleNodes|TestRevokedKeysCannotWriteByAnyPath)$$' -v ./node ./node/peercall | $(FIGURES)
 
 .PHONY: bench-scale
 bench-scale: ## node startup time with many functions and ten years of history

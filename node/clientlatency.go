@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/measured"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // clientLatencies collects the round-trip times that gateways measure to their clients. A node that serves DNS polls
@@ -44,7 +44,7 @@ func (d *clientLatencies) observe(client netip.Addr, rtt time.Duration) {
 }
 
 func (d *clientLatencies) serve(w http.ResponseWriter, _ *http.Request) {
-	control.WriteJSON(w, http.StatusOK, d.localRTTs.Figures(time.Now()))
+	peercall.WriteJSON(w, http.StatusOK, d.localRTTs.Figures(time.Now()))
 }
 
 // rttByRegion returns the lowest measured round-trip time from a client's network to each region. It is called for every

@@ -22,8 +22,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/adminapi"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
@@ -62,12 +62,12 @@ func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 	go s.trackPendingWrite(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		close(underway)
 		<-r.Context().Done()
-		ended <- control.OrRestarts(r.Context(), r.Context().Err())
-		adminapi.WriteError(w, http.StatusServiceUnavailable, control.ErrRestarts)
+		ended <- peercall.OrRestarts(r.Context(), r.Context().Err())
+		adminapi.WriteError(w, http.StatusServiceUnavailable, peercall.ErrRestarts)
 	})).ServeHTTP(answer, httptest.NewRequest("POST", "/", nil))
 	<-underway
 	s.releaseDataDir(nil)
-	if err := <-ended; !errors.Is(err, control.ErrRestarts) {
+	if err := <-ended; !errors.Is(err, peercall.ErrRestarts) {
 		t.Errorf("a request that was under way: %v", err)
 	}
 	was := files(t, s.dir)
@@ -77,7 +77,7 @@ func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = s.gossip.Submit(t.Context(), region)
-	if gossip.RuleOf(err) != gossip.RuleRestart || !errors.Is(control.OrRestarts(t.Context(), err), control.ErrRestarts) {
+	if gossip.RuleOf(err) != gossip.RuleRestart || !errors.Is(peercall.OrRestarts(t.Context(), err), peercall.ErrRestarts) {
 		t.Errorf("Submit: %v", err)
 	}
 	for what, err := range map[string]error{
@@ -85,13 +85,13 @@ func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 		"go on with one": second(half.Write(blob)),
 		"start a canary": s.replicator.Ensure(t.Context(), rev, perigee.Warm, ""),
 	} {
-		if !errors.Is(err, control.ErrRestarts) {
+		if !errors.Is(err, peercall.ErrRestarts) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
 	late := httptest.NewRecorder()
 	s.trackPendingWrite(http.NotFoundHandler()).ServeHTTP(late, httptest.NewRequest("POST", "/", nil))
-	if late.Code != http.StatusServiceUnavailable || !strings.Contains(late.Body.String(), control.ErrRestarts.Error()) {
+	if late.Code != http.StatusServiceUnavailable || !strings.Contains(late.Body.String(), peercall.ErrRestarts.Error()) {
 		t.Errorf("a new request: %d %s", late.Code, late.Body)
 	}
 	if now := files(t, s.dir); !maps.Equal(was, now) {
@@ -117,7 +117,7 @@ func TestDeployAbortedByNodeRestartReportsItAndChangesNothing(t *testing.T) {
 	if err == nil || errors.Is(err, admin.ErrRestarting) {
 		t.Errorf("deploy of an invalid bundle: got %v, want an error other than ErrRestarting", err)
 	}
-	s.dataDirLease.Revoke(control.ErrRestarts)
+	s.dataDirLease.Revoke(peercall.ErrRestarts)
 	last, err := s.Client().Deploy(t.Context(), revision, pointer, p.Archive.Open(), nil)
 	if last.Code != admin.CodeRestarting || !errors.Is(err, admin.ErrRestarting) || err.Error() != last.Error {
 		t.Errorf("deploy during a restart: got code %q and error %v, want ErrRestarting with the node's message", last.Code, err)
@@ -141,7 +141,7 @@ func TestJoinDuringRestartCanBeRetried(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := join.Join(ctx, cfg)
-		return err != nil && strings.Contains(err.Error(), control.ErrRestarts.Error())
+		return err != nil && strings.Contains(err.Error(), peercall.ErrRestarts.Error())
 	})
 	addr := s.cfg.Socket.LocalAddr().String()
 	if err := stop(); err != nil {

@@ -28,9 +28,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/sandboxtest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/adminapi"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/offsite/restore"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -233,7 +233,7 @@ func TestLayerUploadsResumeAndReachOnlyTheirOwners(t *testing.T) {
 		peer := http.Client{Transport: c.meshLink.Control(wdc.ID())}
 		resp, err := peer.Get("http://perigee/bundles/" + path)
 		c.must(err)
-		member.WantErr(t, path, errors.New(control.ErrorText(resp.Body)), want)
+		member.WantErr(t, path, errors.New(peercall.ErrorText(resp.Body)), want)
 		resp.Body.Close()
 	}
 	signed, err := plain.SignCommand(t.Context(), command.Request{Node: wdc.ID(), ID: "job", Function: "other", Revision: otherRevision.ID, Args: []string{"sh"}, Timeout: time.Minute})

@@ -43,7 +43,6 @@ import (
 	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/monitor"
@@ -53,6 +52,7 @@ import (
 	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/offsite/restore"
 	"github.com/perigee-edge/perigee/node/offsite/upload"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/trigger/events"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
@@ -163,8 +163,8 @@ type Node struct {
 	upgradeRequests chan string           // paths of programs to upgrade to; read by Run
 	upgrade         upgradeState
 	purges          *purge.Service
-	pendingWrites   *control.PendingWrites // in-flight write requests; an upgrade cancels them
-	handedOver      atomic.Bool            // the data directory has been handed over to a new process
+	pendingWrites   *peercall.PendingWrites // in-flight write requests; an upgrade cancels them
+	handedOver      atomic.Bool             // the data directory has been handed over to a new process
 
 	drainRequests chan struct{} // capacity 1; read by Run
 	drained       atomic.Bool   // finishWork has returned

@@ -7,9 +7,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/affinity"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/failures"
 	"github.com/perigee-edge/perigee/node/monitor/traffic"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -50,7 +50,7 @@ func (n *Node) initRouteProfiles(mux *http.ServeMux) {
 		Self:    n.ID(),
 		View:    n.View,
 		Control: n.meshLink.Control,
-		PeerOf:  control.PeerOf,
+		PeerOf:  peercall.PeerOf,
 		RTT:     n.meshLink.RTT,
 		Connect: n.egress.ConnectLatency,
 		File:    n.cfg.Dir.Path("routes.json"),

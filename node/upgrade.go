@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/adminapi"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // An in-place upgrade starts a second process. Only one process may own the data directory, so the old process releases
@@ -156,9 +156,9 @@ func (n *Node) rejectAfterHandover(h http.Handler) http.Handler {
 		case !n.handedOver.Load(), n.state.Groups().IsCall(r) && !n.state.Groups().DefersCalls(): // Release waits for open transactions, and later calls are relayed
 			h.ServeHTTP(w, r)
 		case n.state.Groups().IsCall(r): // with this status, the sender repeats the call until it finds the next primary
-			http.Error(w, control.ErrRestarts.Error(), http.StatusMisdirectedRequest)
+			http.Error(w, peercall.ErrRestarts.Error(), http.StatusMisdirectedRequest)
 		default:
-			adminapi.WriteError(w, http.StatusServiceUnavailable, control.ErrRestarts)
+			adminapi.WriteError(w, http.StatusServiceUnavailable, peercall.ErrRestarts)
 		}
 	})
 }
@@ -331,7 +331,7 @@ func (n *Node) releaseDataDir(inner []runningComponent) {
 	stopComponents(inner)
 	n.gossip.Freeze()
 	n.canaries.Rest()
-	n.dataDirLease.Revoke(control.ErrRestarts)
+	n.dataDirLease.Revoke(peercall.ErrRestarts)
 	n.budgets.Settle()
 	n.usage.Settle()
 	n.unlockDataDir()

@@ -27,11 +27,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/monitor/logs"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/webcert"
 	"github.com/perigee-edge/perigee/node/webcert/customdomain"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -47,7 +47,7 @@ func New(cfg Config) (_ *Node, err error) {
 		metricsRegistry: prometheus.NewRegistry(),
 		connIDPrefix:    handover.NewConnIDPrefix(),
 		upgradeRequests: make(chan string),
-		pendingWrites:   control.NewPendingWrites(),
+		pendingWrites:   peercall.NewPendingWrites(),
 	}
 	n.drainRequests = make(chan struct{}, 1)
 	defer func() {
@@ -220,12 +220,12 @@ func (n *Node) initComponents() error {
 		return err
 	}
 	n.certIssuer.Handle(mux, n.trackPendingWrite)
-	mux.Handle("GET /logs/{function}", control.MembersOnly(n.logs.ServeNodeLogs))
+	mux.Handle("GET /logs/{function}", peercall.MembersOnly(n.logs.ServeNodeLogs))
 
 	if err := n.initGeoRouting(); err != nil {
 		return err
 	}
-	mux.Handle("GET /distances", control.MembersOnly(n.clientLatencies.serve))
+	mux.Handle("GET /distances", peercall.MembersOnly(n.clientLatencies.serve))
 	if err := n.initGateway(); err != nil {
 		return err
 	}
@@ -245,7 +245,7 @@ func (n *Node) initPurges(mux *http.ServeMux) {
 		MayCache: edgeproxy.MayCache,
 		Drop:     func(m perigee.PurgeMatch) { n.proxy.Purge(m) },
 	})
-	mux.Handle("POST /purges/{function}", control.MembersOnly(n.purges.ForPeers()))
+	mux.Handle("POST /purges/{function}", peercall.MembersOnly(n.purges.ForPeers()))
 }
 
 // initReplicator creates the component that fetches and loads this node's revisions.
@@ -312,15 +312,15 @@ func (n *Node) handlePeerRoutes(mux *http.ServeMux, server *join.Server) {
 	mux.Handle("/gossip/", n.gossip.Handler())
 	mux.Handle("/bundles", n.deployer.BundleHandler(n.trackPendingWrite))
 	mux.Handle("/bundles/", n.deployer.BundleHandler(n.trackPendingWrite))
-	mux.Handle("POST /placement", n.trackPendingWrite(control.MembersOnly(n.deployer.ServeNodePlacement)))
+	mux.Handle("POST /placement", n.trackPendingWrite(peercall.MembersOnly(n.deployer.ServeNodePlacement)))
 	mux.HandleFunc("POST /secrets/{function}/{name}/{version}", n.secrets.Serve)
 	mux.HandleFunc("POST /passwords/{function}/{name}/{version}", n.secrets.ServePasswordDigest)
-	mux.Handle("POST /containers/wake/{revision}", control.MembersOnly(n.replicator.ServeWake))
-	mux.Handle("POST /hasten-load/{function}", control.MembersOnly(n.replicator.ServeHasten))
-	mux.Handle("POST /containers/start", control.MembersOnly(n.deployer.ServeContainerStart))
+	mux.Handle("POST /containers/wake/{revision}", peercall.MembersOnly(n.replicator.ServeWake))
+	mux.Handle("POST /hasten-load/{function}", peercall.MembersOnly(n.replicator.ServeHasten))
+	mux.Handle("POST /containers/start", peercall.MembersOnly(n.deployer.ServeContainerStart))
 	mux.Handle("POST /reach", server.ReachHandler())
 	mux.Handle("POST /web/sign", n.webCertSigner.Handler())
-	mux.Handle("POST /web/ca", control.MembersOnly(n.webCertSigner.ServeRoot))
+	mux.Handle("POST /web/ca", peercall.MembersOnly(n.webCertSigner.ServeRoot))
 }
 
 // dialTimeout limits the handshake with a peer. A request that is forwarded to a crashed node waits this long before
@@ -378,7 +378,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Genesis:       n.membership.GenesisRecord,
 		Dir:           n.cfg.Dir.Path("state"),
 		FS:            n.dataDirLease,
-		Mesh:          control.Mesh{Link: n.meshLink, Ended: n.revocationCheck.NoteCall},
+		Mesh:          peercall.Mesh{Link: n.meshLink, Ended: n.revocationCheck.NoteCall},
 		GossipKey:     n.membership.GossipKey,
 		Advertise:     n.advertisedAddr,
 		Seeds:         join.Contacts(n.cfg.Peers, n.seedFile.Seeds, n.View),
@@ -390,7 +390,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Applied:       n.history.Record,
 		AppliedSince:  time.Now().Add(-history.Retention),
 		Boot:          bootID(), // enables the quarantine of a record that crashes the process twice
-		Peer:          control.PeerOf,
+		Peer:          peercall.PeerOf,
 		Faultless:     n.cfg.Faultless,
 		Logger:        n.log,
 		Metrics:       gossip.NewMetrics(n.metricsRegistry),
@@ -443,7 +443,7 @@ func (n *Node) initGateway() error {
 		WithPatience:       peerlink.WithoutAcceptTimeout, // for the last candidate, which has no fallback
 		Gone:               n.meshLink.Gone,
 		Reconnect:          n.meshLink.Reconnect,
-		Peer:               control.PeerOf,
+		Peer:               peercall.PeerOf,
 		Client:             n.geoLocator.Client,
 		Measured:           n.clientLatencies.observe, // gets the round-trip times of client connections
 		NearerGateway:      n.cfg.NearerGateway,

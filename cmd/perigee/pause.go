@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/triggerset"
 )
 
@@ -154,7 +154,7 @@ func printPauseResult(cmd *cobra.Command, p *admin.UserClient, function string, 
 // printPausedBacklog says what becomes of the messages in the queues that a pause selects.
 func printPausedBacklog(ctx context.Context, out io.Writer, p *admin.UserClient, function string, pause perigee.Pause) {
 	// The pause holds even if the primary is down, so the command does not wait long for it.
-	ctx, cancel := context.WithTimeout(ctx, control.AskTime)
+	ctx, cancel := context.WithTimeout(ctx, peercall.AskTime)
 	defer cancel()
 	list, _ := p.Queues(ctx, function)
 	for _, s := range list {

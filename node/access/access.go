@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -96,7 +96,7 @@ func (c *Checker) NewBudgetScopeCheck() func(author perigee.KeyID, account, func
 // AwaitKey reports whether a user's key is known. It waits briefly, in case the user just logged in at another
 // node.
 func (c *Checker) AwaitKey(ctx context.Context, id perigee.KeyID) bool {
-	return control.Await(ctx, c.Gossip, deploy.AuthorWait, func() bool {
+	return peercall.Await(ctx, c.Gossip, deploy.AuthorWait, func() bool {
 		_, known := c.Gossip.Person(id)
 		return known
 	})

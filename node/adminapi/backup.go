@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/monitor/history"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/backup"
@@ -44,7 +44,7 @@ type BackupOptions struct {
 func (api *Backups) serveBackup(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/octet-stream")
 	o := BackupOptions{AllowStale: r.URL.Query().Has("stale"), Partial: r.URL.Query().Has("partial")}
-	if err := api.Write(r.Context(), control.PacedWriter(w), o); err != nil {
+	if err := api.Write(r.Context(), peercall.PacedWriter(w), o); err != nil {
 		api.Log.Warn("backup failed", "err", err)
 		panic(http.ErrAbortHandler)
 	}

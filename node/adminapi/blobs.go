@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/blob/s3api"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -64,12 +64,12 @@ func relayBlobRequest(w http.ResponseWriter, r *http.Request, serve func(*http.R
 		return
 	}
 	in := r.WithContext(r.Context())
-	in.URL, in.Body = u, io.NopCloser(control.PacedReader(w, r, time.Now().Add(blobUploadTimeout)))
+	in.URL, in.Body = u, io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(blobUploadTimeout)))
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the default for mesh streams is too short for a copy
 	resp := serve(in)
 	defer resp.Body.Close()
 	maps.Copy(w.Header(), resp.Header)
-	out := control.PacedWriter(w)
+	out := peercall.PacedWriter(w)
 	w.WriteHeader(resp.StatusCode)
 	if _, err := io.Copy(out, resp.Body); err != nil { // the client must not mistake a part for the whole
 		panic(http.ErrAbortHandler)
@@ -117,7 +117,7 @@ func (api *Blobs) serveBlobMove(w http.ResponseWriter, r *http.Request) {
 		} else if err != nil {
 			last.Error = err.Error()
 		}
-		_ = json.NewEncoder(control.PacedWriter(w)).Encode(last) // a client that has left cancels the move
+		_ = json.NewEncoder(peercall.PacedWriter(w)).Encode(last) // a client that has left cancels the move
 		_ = http.NewResponseController(w).Flush()
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // Cluster describes the cluster, its nodes and its tokens, and drains or upgrades this node.
@@ -43,7 +43,7 @@ func (api *Cluster) nodeStatuses() []admin.NodeStatus {
 	}
 	for _, p := range api.Gossip.Members() {
 		s := admin.NodeStatus{Peer: *p.Peer, Self: p.ID == api.ID()}
-		if control.Askable(p.Peer) != nil {
+		if peercall.Askable(p.Peer) != nil {
 			s.Seen = p.Seen
 		}
 		if rtt, ok := api.Link.RTT(p.ID); ok {

@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle/command"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/access"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/history"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker/runner"
 )
 
@@ -31,9 +31,9 @@ type Commands struct {
 // handlePeers registers the routes for other nodes. They forward a command.Call to POST /commands, and announce the
 // command.Info of their own commands to POST /commands/history.
 func (api *Commands) handlePeers(mux *http.ServeMux) {
-	mux.Handle("POST /commands/history", control.MembersOnly(api.serveCommandAnnouncement))
-	mux.Handle("POST /commands", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		peer, _ := control.PeerOf(r)
+	mux.Handle("POST /commands/history", peercall.MembersOnly(api.serveCommandAnnouncement))
+	mux.Handle("POST /commands", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		peer, _ := peercall.PeerOf(r)
 		var s command.Status
 		call, request, err := readCommandCall(w, r)
 		if err == nil {
@@ -44,7 +44,7 @@ func (api *Commands) handlePeers(mux *http.ServeMux) {
 }
 
 func readCommandCall(w http.ResponseWriter, r *http.Request) (call command.Call, request *command.Request, err error) {
-	body := io.LimitReader(control.PacedReader(w, r, time.Now().Add(control.StallTime)), command.MaxCallBytes)
+	body := io.LimitReader(peercall.PacedReader(w, r, time.Now().Add(peercall.StallTime)), command.MaxCallBytes)
 	if err := json.NewDecoder(body).Decode(&call); err != nil {
 		return call, nil, fmt.Errorf("read the command: %w", err)
 	}
@@ -85,7 +85,7 @@ func (api *Commands) serveCommand(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	api.Changes.RecordCommand(s.Info) // the announcement may arrive after the reply
-	control.WriteJSON(w, http.StatusOK, s)
+	peercall.WriteJSON(w, http.StatusOK, s)
 }
 
 // answerCommandCall answers a call for a command on this node. via is the node to which the user is connected.
@@ -157,5 +157,5 @@ func (api *Commands) serveCommandAnnouncement(w http.ResponseWriter, r *http.Req
 	if err == nil {
 		api.Changes.RecordCommand(c)
 	}
-	control.Done(w, err)
+	peercall.Done(w, err)
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -26,12 +26,12 @@ type Schedules struct {
 }
 
 func (api *Schedules) handlePeers(mux *http.ServeMux) {
-	mux.Handle("GET /cron/{function}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+	mux.Handle("GET /cron/{function}", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		out := []cron.Status{}
 		if fn := api.View().Desired.Functions[r.PathValue("function")]; fn != nil {
 			out = api.Cron.List(r.Context(), fn)
 		}
-		control.WriteJSON(w, http.StatusOK, out)
+		peercall.WriteJSON(w, http.StatusOK, out)
 	}))
 }
 
@@ -57,7 +57,7 @@ func (api *Schedules) listSchedules(ctx context.Context, fn *perigee.Function) [
 		ctx, cancel := context.WithTimeout(ctx, statePrimaryQueryTimeout)
 		defer cancel()
 		var list []cron.Status
-		if b, err := control.Fetch(ctx, api.Control(h.Node), "/cron/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
+		if b, err := peercall.Fetch(ctx, api.Control(h.Node), "/cron/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
 			return list
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/debugreport"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // Debug serves the reports for `perigee debug`.
@@ -20,7 +20,7 @@ type Debug struct {
 }
 
 func (api *Debug) handlePeers(mux *http.ServeMux) {
-	mux.Handle("GET /debug-report", control.MembersOnly(jsonHandler(func(r *http.Request) (any, error) { return api.report(r, api.ID()) })))
+	mux.Handle("GET /debug-report", peercall.MembersOnly(jsonHandler(func(r *http.Request) (any, error) { return api.report(r, api.ID()) })))
 }
 
 func (api *Debug) serveReport(r *http.Request) (any, error) {
@@ -37,9 +37,9 @@ func (api *Debug) report(r *http.Request, node perigee.NodeID) (any, error) {
 		return api.Collector.Collect(r.Context(), cpuTime)
 	}
 
-	report, err := control.Fetch(r.Context(), api.Control(node), "/debug-report?cpu="+url.QueryEscape(cpuTime.String()))
+	report, err := peercall.Fetch(r.Context(), api.Control(node), "/debug-report?cpu="+url.QueryEscape(cpuTime.String()))
 	if err == nil && !json.Valid(report) {
-		err = fmt.Errorf("the report of %s is damaged, or larger than %s", node, perigee.Bytes(control.MaxAnswer))
+		err = fmt.Errorf("the report of %s is damaged, or larger than %s", node, perigee.Bytes(peercall.MaxAnswer))
 	}
 	return json.RawMessage(report), err
 }

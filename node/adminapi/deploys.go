@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -97,7 +97,7 @@ func (api *Deploys) serveTrySecrets(r *http.Request) (any, error) {
 }
 
 func (api *Deploys) serveDeploy(w http.ResponseWriter, r *http.Request) {
-	body := control.PacedReader(w, r, time.Now().Add(deploy.UploadTimeout))
+	body := peercall.PacedReader(w, r, time.Now().Add(deploy.UploadTimeout))
 	revision, err := admin.ReadFrame(body)
 	if err != nil {
 		WriteError(w, http.StatusBadRequest, fmt.Errorf("read the revision record: %w", err))
@@ -127,7 +127,7 @@ func (api *Deploys) serveDeploy(w http.ResponseWriter, r *http.Request) {
 	}
 	if err != nil {
 		last = admin.DeployEvent{Error: err.Error(), Output: deploy.StartOutput(err)}
-		if errors.Is(err, control.ErrRestarts) {
+		if errors.Is(err, peercall.ErrRestarts) {
 			last.Code = admin.CodeRestarting
 		} else if errors.Is(err, admin.ErrUploadUnusable) {
 			last.Code = admin.CodeUploadUnusable
@@ -151,13 +151,13 @@ func (api *Deploys) serveHasEngine(r *http.Request) (any, error) {
 func (api *Deploys) serveEngine(w http.ResponseWriter, r *http.Request) {
 	size, err := strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
 	if err == nil {
-		err = api.Deployer.TakeEngine(r.Context(), size, control.PacedReader(w, r, time.Now().Add(deploy.UploadTimeout)))
+		err = api.Deployer.TakeEngine(r.Context(), size, peercall.PacedReader(w, r, time.Now().Add(deploy.UploadTimeout)))
 	}
 	if err != nil {
 		WriteError(w, httpStatusForError(err), err)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, struct{}{})
+	peercall.WriteJSON(w, http.StatusOK, struct{}{})
 }
 
 func (api *Deploys) serveLayers(w http.ResponseWriter, r *http.Request) {
@@ -166,15 +166,15 @@ func (api *Deploys) serveLayers(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, httpStatusForError(err), err)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, answer)
+	peercall.WriteJSON(w, http.StatusOK, answer)
 }
 
 func (api *Deploys) serveUploads(w http.ResponseWriter, r *http.Request) {
 	answer, err := api.Deployer.ServeUploads(w, r, access.CallerKey(r))
 	if err != nil {
-		err = control.OrRestarts(r.Context(), err)
+		err = peercall.OrRestarts(r.Context(), err)
 		WriteError(w, httpStatusForError(err), err)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, answer)
+	peercall.WriteJSON(w, http.StatusOK, answer)
 }

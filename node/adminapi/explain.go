@@ -18,8 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/affinity"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -91,12 +91,12 @@ func respondingGateway(v *perigee.View, region perigee.Region) (id perigee.NodeI
 
 // explainRemoteRoute requests a route explanation from the entry node.
 func (api *Routing) explainRemoteRoute(ctx context.Context, id perigee.NodeID, q url.Values) (out admin.RouteExplanation, err error) {
-	resp, err := control.Get(ctx, api.Control(id), "/explain?"+q.Encode())
+	resp, err := peercall.Get(ctx, api.Control(id), "/explain?"+q.Encode())
 	if err != nil {
 		return out, fmt.Errorf("query entry node %s: %w", id, err)
 	}
 	defer resp.Body.Close()
-	if err := json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&out); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&out); err != nil {
 		return out, fmt.Errorf("query entry node %s: read response: %w", id, err)
 	}
 	return out, nil
@@ -110,7 +110,7 @@ func (api *Routing) serveNodeExplain(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, out)
+	peercall.WriteJSON(w, http.StatusOK, out)
 }
 
 // alreadyForwardedQueryParam is the query parameter that marks an already forwarded request, which must not be

@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/logs"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -48,7 +48,7 @@ func (api *Functions) serveFunction(w http.ResponseWriter, r *http.Request) {
 	v := api.View()
 	fn := v.Desired.Functions[name]
 	if fn == nil {
-		control.WriteJSON(w, http.StatusNotFound, admin.APIError{
+		peercall.WriteJSON(w, http.StatusNotFound, admin.APIError{
 			Error: "no function " + name,
 			Heads: api.Gossip.Heads(name),
 			Past:  api.Gossip.Past(name),
@@ -60,7 +60,7 @@ func (api *Functions) serveFunction(w http.ResponseWriter, r *http.Request) {
 	s.Calls, s.Offers = plans.WithProfiles(api.Plans.Profile).Demand(v, fn)
 	s.NoAdvanceReplica = whyNoAdvanceReplica(plans, fn, s.Plan.Verdicts)
 	s.Revisions = api.revisionStatus(v, fn)
-	control.WriteJSON(w, http.StatusOK, s)
+	peercall.WriteJSON(w, http.StatusOK, s)
 }
 
 // whyNoAdvanceReplica explains why a region with an eligible node has no loaded replica. It returns "" if all have one.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // serveLeaving lists the running nodes that have not confirmed that a function's hard rules hold there.
@@ -19,7 +19,7 @@ func (api *Deploys) serveLeaving(r *http.Request) (any, error) {
 		return ids, nil
 	}
 	var mu sync.Mutex // guards ids
-	err := control.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+	err := peercall.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		if feature.Supports(p, feature.Base) && api.obeyedOn(ctx, p.ID, fn.Name) != fn.Head {
 			mu.Lock()
 			defer mu.Unlock()
@@ -40,7 +40,7 @@ func (api *Deploys) obeyedOn(ctx context.Context, id perigee.NodeID, function st
 		}
 		return head
 	}
-	b, err := control.Fetch(ctx, api.Control(id), "/obeyed/"+function)
+	b, err := peercall.Fetch(ctx, api.Control(id), "/obeyed/"+function)
 	if err != nil || json.Unmarshal(b, &head) != nil {
 		return perigee.Digest{}
 	}
@@ -48,5 +48,5 @@ func (api *Deploys) obeyedOn(ctx context.Context, id perigee.NodeID, function st
 }
 
 func (api *Deploys) serveNodeObeyed(w http.ResponseWriter, r *http.Request) {
-	control.WriteJSON(w, http.StatusOK, api.obeyedOn(r.Context(), api.ID(), r.PathValue("function")))
+	peercall.WriteJSON(w, http.StatusOK, api.obeyedOn(r.Context(), api.ID(), r.PathValue("function")))
 }

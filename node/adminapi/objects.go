@@ -15,10 +15,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/objectapi"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
@@ -58,7 +58,7 @@ func (api *Objects) objectRoute(serve func(objectRequest) (any, error)) http.Han
 			function: r.PathValue("function"),
 			live:     new(perigee.Manifest),
 		}
-		o.Body = io.NopCloser(control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout)))
+		o.Body = io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(restoreUploadTimeout)))
 		if fn := api.View().Desired.Functions[o.function]; fn != nil {
 			o.live = &fn.Live.Manifest
 		}
@@ -78,11 +78,11 @@ func (api *Objects) objectRoute(serve func(objectRequest) (any, error)) http.Han
 		case err != nil:
 			writeDatabaseError(w, err)
 		case !isFile:
-			control.WriteJSON(w, http.StatusOK, result)
+			peercall.WriteJSON(w, http.StatusOK, result)
 		default:
 			defer file.Close()
 			w.Header().Set("Content-Type", "application/vnd.sqlite3")
-			if _, err := io.Copy(control.PacedWriter(w), file); err != nil { // the client must not mistake a partial export for a complete one
+			if _, err := io.Copy(peercall.PacedWriter(w), file); err != nil { // the client must not mistake a partial export for a complete one
 				api.Log.Warn("failed to export an object", "function", o.function, "err", err)
 				panic(http.ErrAbortHandler)
 			}

@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -26,17 +26,17 @@ type Queues struct {
 }
 
 func (api *Queues) handlePeers(mux *http.ServeMux) {
-	mux.Handle("/queue/{function}/{line}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		if peer, _ := control.PeerOf(r); api.checkQueuePeekAllowed(w, r, peer) {
+	mux.Handle("/queue/{function}/{line}", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		if peer, _ := peercall.PeerOf(r); api.checkQueuePeekAllowed(w, r, peer) {
 			api.Queue.Manage(w, r)
 		}
 	}))
-	mux.Handle("GET /queue/{function}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+	mux.Handle("GET /queue/{function}", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		out := []queue.Status{}
 		if fn := api.View().Desired.Functions[r.PathValue("function")]; fn != nil {
 			out = api.Queue.List(r.Context(), fn)
 		}
-		control.WriteJSON(w, http.StatusOK, out)
+		peercall.WriteJSON(w, http.StatusOK, out)
 	}))
 }
 
@@ -61,7 +61,7 @@ func (api *Queues) listQueues(ctx context.Context, fn *perigee.Function) (list [
 	if h, err := state.Home(api.View(), fn.Name); err == nil && h.Node != api.ID() {
 		ctx, cancel := context.WithTimeout(ctx, statePrimaryQueryTimeout)
 		defer cancel()
-		if b, err := control.Fetch(ctx, api.Control(h.Node), "/queue/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
+		if b, err := peercall.Fetch(ctx, api.Control(h.Node), "/queue/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
 			return list
 		}
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // Removals serves the lock that orders the removals of nodes, and the drain that precedes them.
@@ -78,10 +78,10 @@ func (l *removalLock) release(token string) {
 
 // handlePeers registers the control routes through which other nodes use this node's lock and drain it.
 func (api *Removals) handlePeers(mux *http.ServeMux) {
-	mux.Handle("POST /removal-drain", control.MembersOnly(api.serveNodeDrain))
-	mux.Handle("POST /removal-lock", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		peer, _ := control.PeerOf(r) // MembersOnly has checked it
-		control.WriteJSON(w, http.StatusOK, api.setRemovalLock(parseRemoval(r, peer.ID)))
+	mux.Handle("POST /removal-drain", peercall.MembersOnly(api.serveNodeDrain))
+	mux.Handle("POST /removal-lock", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		peer, _ := peercall.PeerOf(r) // MembersOnly has checked it
+		peercall.WriteJSON(w, http.StatusOK, api.setRemovalLock(parseRemoval(r, peer.ID)))
 	}))
 }
 
@@ -126,14 +126,14 @@ func (api *Removals) setRemovalLocks(ctx context.Context, rm removal, unasked bo
 	v, path := api.View(), "/removal-lock?"+query.Encode()
 	var mu sync.Mutex // guards lock
 	// AskAll fails only for an unknown node name, and none is given.
-	_ = control.AskAll(ctx, api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+	_ = peercall.AskAll(ctx, api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		if p.ID == api.ID() || (unasked && p.ID == rm.node) || v.Desired.Revoked[p.ID] {
 			return nil
 		}
 		ctx, cancel := monitor.LimitIfSuspect(ctx, p)
 		defer cancel()
 		var busy perigee.NodeID
-		b, err := control.Post(ctx, api.Control(p.ID), path, nil)
+		b, err := peercall.Post(ctx, api.Control(p.ID), path, nil)
 		if err == nil {
 			err = json.Unmarshal(b, &busy)
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 const maxDrainOrderBytes = 1 << 10
@@ -27,10 +27,10 @@ func (api *Removals) serveDrain(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), control.AskTime)
+	ctx, cancel := context.WithTimeout(r.Context(), peercall.AskTime)
 	defer cancel()
 	b, _ := json.Marshal(order) // only strings and bytes
-	if b, err = control.Post(ctx, api.Control(order.Node), "/removal-drain", b); err != nil {
+	if b, err = peercall.Post(ctx, api.Control(order.Node), "/removal-drain", b); err != nil {
 		return nil, err
 	}
 	var drained bool
@@ -45,7 +45,7 @@ func (api *Removals) serveNodeDrain(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the order to drain is not signed by an operator for this process", http.StatusForbidden)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, api.Drain())
+	peercall.WriteJSON(w, http.StatusOK, api.Drain())
 }
 
 func (api *Removals) isOperatorsOrder(order admin.DrainOrder) bool {

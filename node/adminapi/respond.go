@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/webcert/customdomain"
 )
 
@@ -17,13 +17,13 @@ import (
 func jsonHandler(f func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		in := *r
-		in.Body = io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime)))
+		in.Body = io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(peercall.StallTime)))
 		v, err := f(&in)
-		if err = control.OrRestarts(r.Context(), err); err != nil {
+		if err = peercall.OrRestarts(r.Context(), err); err != nil {
 			WriteError(w, httpStatusForError(err), err)
 			return
 		}
-		control.WriteJSON(w, http.StatusOK, v)
+		peercall.WriteJSON(w, http.StatusOK, v)
 	}
 }
 
@@ -40,7 +40,7 @@ func httpStatusForError(err error) int {
 	if refusal, ok := errors.AsType[*customdomain.Error](err); ok {
 		return refusal.HTTPStatus()
 	}
-	if errors.Is(err, control.ErrRestarts) {
+	if errors.Is(err, peercall.ErrRestarts) {
 		return http.StatusServiceUnavailable
 	}
 	var tooLarge *http.MaxBytesError
@@ -52,5 +52,5 @@ func httpStatusForError(err error) int {
 
 // WriteError responds with an admin.APIError.
 func WriteError(w http.ResponseWriter, status int, err error) {
-	control.WriteJSON(w, status, admin.APIError{Error: err.Error()})
+	peercall.WriteJSON(w, status, admin.APIError{Error: err.Error()})
 }

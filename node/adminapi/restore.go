@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/monitor"
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/offsite/restore"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/state"
@@ -37,8 +37,8 @@ type Restores struct {
 
 // handlePeers lets the first node of a restored cluster send backup data to the others.
 func (api *Restores) handlePeers(peers *http.ServeMux) {
-	peers.Handle("PUT /v1/restore/{function}/{item}", api.TrackWrite(control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		if peer, _ := control.PeerOf(r); !peer.HasRole(perigee.RoleSigner) {
+	peers.Handle("PUT /v1/restore/{function}/{item}", api.TrackWrite(peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		if peer, _ := peercall.PeerOf(r); !peer.HasRole(perigee.RoleSigner) {
 			WriteError(w, http.StatusForbidden, errors.New("only a signer node may send data from a backup"))
 			return
 		}
@@ -54,7 +54,7 @@ func (api *Restores) servePendingRestores(r *http.Request) (any, error) {
 func (api *Restores) receiveRestore(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("function")
 	var fn *perigee.Function
-	if !control.Await(r.Context(), api.Gossip, deploy.AuthorWait, func() bool { // this node may have just joined
+	if !peercall.Await(r.Context(), api.Gossip, deploy.AuthorWait, func() bool { // this node may have just joined
 		fn = api.View().Desired.Functions[group.KeyNamed(name).Function]
 		return fn != nil
 	}) {
@@ -70,11 +70,11 @@ func (api *Restores) receiveRestore(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, httpStatusForError(err), err)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, struct{}{})
+	peercall.WriteJSON(w, http.StatusOK, struct{}{})
 }
 
 func (api *Restores) restoreItem(w http.ResponseWriter, r *http.Request, fn *perigee.Function) error {
-	body := control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
+	body := peercall.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 	if r.PathValue("item") == "state" {
 		name := r.PathValue("function") // it may be that of a cell
 		if err := api.checkNoCopySurvives(r.Context(), name); err != nil {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -54,10 +54,10 @@ func (api *Routing) resultsOf(ctx context.Context, id perigee.NodeID, function s
 	if id == api.ID() {
 		return api.Gateway.RouteResults(function)
 	}
-	resp, err := control.Get(ctx, api.Control(id), "/route-results?function="+url.QueryEscape(function))
+	resp, err := peercall.Get(ctx, api.Control(id), "/route-results?function="+url.QueryEscape(function))
 	if err == nil {
 		defer resp.Body.Close()
-		err = json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&out)
+		err = json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&out)
 	}
 	if err != nil {
 		api.Log.Debug("failed to read route results", "peer", id, "err", err)
@@ -69,10 +69,10 @@ func (api *Routing) resultsOf(ctx context.Context, id perigee.NodeID, function s
 // serveNodeResults handles GET /route-results on the control connection.
 func (api *Routing) serveNodeResults(w http.ResponseWriter, r *http.Request) {
 	var out []placement.RouteResult
-	if peer, known := control.PeerOf(r); known {
+	if peer, known := peercall.PeerOf(r); known {
 		out = resultsFor(peer, api.View().Desired, r.URL.Query().Get("function"), api.Gateway.RouteResults)
 	}
-	control.WriteJSON(w, http.StatusOK, out)
+	peercall.WriteJSON(w, http.StatusOK, out)
 }
 
 // resultsFor returns the results that a peer may see. They name paths and hosts, so only members within the function's

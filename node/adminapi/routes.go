@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/sqladmin"
 )
 
@@ -315,13 +315,13 @@ func (api *API) routes() []adminRoute {
 
 // HandlePeers registers the routes through which the handlers of other nodes reach this one.
 func (api *API) HandlePeers(mux *http.ServeMux) {
-	mux.Handle("GET /explain", control.MembersOnly(api.Routing.serveNodeExplain))
-	mux.Handle("GET /route-results", control.MembersOnly(api.Routing.serveNodeResults))
-	mux.Handle("GET /startup/{function}", control.MembersOnly(api.Startups.serveNodeStartup))
-	mux.Handle("GET /secret-use/{function}", control.MembersOnly(api.Deploys.serveNodeSecretUse))
-	mux.Handle("POST /secret-rules/{function}", control.MembersOnly(api.Deploys.serveNodeMissingRules))
-	mux.Handle("GET /obeyed/{function}", control.MembersOnly(api.Deploys.serveNodeObeyed))
-	mux.Handle("GET /usage", control.MembersOnly(api.Usage.serveNodeUsage))
+	mux.Handle("GET /explain", peercall.MembersOnly(api.Routing.serveNodeExplain))
+	mux.Handle("GET /route-results", peercall.MembersOnly(api.Routing.serveNodeResults))
+	mux.Handle("GET /startup/{function}", peercall.MembersOnly(api.Startups.serveNodeStartup))
+	mux.Handle("GET /secret-use/{function}", peercall.MembersOnly(api.Deploys.serveNodeSecretUse))
+	mux.Handle("POST /secret-rules/{function}", peercall.MembersOnly(api.Deploys.serveNodeMissingRules))
+	mux.Handle("GET /obeyed/{function}", peercall.MembersOnly(api.Deploys.serveNodeObeyed))
+	mux.Handle("GET /usage", peercall.MembersOnly(api.Usage.serveNodeUsage))
 	api.Commands.handlePeers(mux)
 	api.Debug.handlePeers(mux)
 	api.Queues.handlePeers(mux)

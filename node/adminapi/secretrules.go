@@ -11,8 +11,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/dburl"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker/runner"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -90,7 +90,7 @@ func (api *Deploys) missingRulesOn(ctx context.Context, node perigee.NodeID, m *
 	if err != nil {
 		return nil, err
 	}
-	answer, err := control.Post(ctx, api.Control(node), "/secret-rules/"+m.Name, body)
+	answer, err := peercall.Post(ctx, api.Control(node), "/secret-rules/"+m.Name, body)
 	if err != nil {
 		return nil, err
 	}
@@ -103,14 +103,14 @@ func (api *Deploys) serveNodeMissingRules(w http.ResponseWriter, r *http.Request
 	var missing map[string][]string
 	m, err := api.readManifestFor(r)
 	if err == nil {
-		asker, _ := control.PeerOf(r) // MembersOnly has checked it
+		asker, _ := peercall.PeerOf(r) // MembersOnly has checked it
 		missing, err = api.missingRulesHere(r.Context(), m, asker)
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, missing)
+	peercall.WriteJSON(w, http.StatusOK, missing)
 }
 
 // missingRulesHere tells a node outside the residency only which secrets lack a rule.

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // serveLateReplicas lists the replicas that have not confirmed that they use changed secrets. It includes unreachable ones,
@@ -54,11 +54,11 @@ func (api *Deploys) serveLateReplicas(r *http.Request) (any, error) {
 	}
 	failed := func(p *perigee.Peer, _ error) {
 		if holdsUser(p) {
-			add(p, admin.LateReplica{Reason: "it does not respond", Pending: control.Askable(p) == nil})
+			add(p, admin.LateReplica{Reason: "it does not respond", Pending: peercall.Askable(p) == nil})
 		}
 	}
 
-	err := control.AskAll(r.Context(), members, "", ask, failed)
+	err := peercall.AskAll(r.Context(), members, "", ask, failed)
 	slices.SortFunc(late, func(a, b admin.LateReplica) int { return cmp.Compare(a.Node, b.Node) })
 	return late, err
 }
@@ -68,7 +68,7 @@ func (api *Deploys) secretUseOn(ctx context.Context, p *perigee.Peer, owner stri
 		return api.secretUseHere(owner, query), nil
 	}
 
-	b, err := control.Fetch(ctx, api.Control(p.ID), "/secret-use/"+url.PathEscape(owner)+"?"+query.Encode())
+	b, err := peercall.Fetch(ctx, api.Control(p.ID), "/secret-use/"+url.PathEscape(owner)+"?"+query.Encode())
 	if err == nil {
 		err = json.Unmarshal(b, &l)
 	}
@@ -76,7 +76,7 @@ func (api *Deploys) secretUseOn(ctx context.Context, p *perigee.Peer, owner stri
 }
 
 func (api *Deploys) serveNodeSecretUse(w http.ResponseWriter, r *http.Request) {
-	control.WriteJSON(w, http.StatusOK, api.secretUseHere(r.PathValue("function"), r.URL.Query()))
+	peercall.WriteJSON(w, http.StatusOK, api.secretUseHere(r.PathValue("function"), r.URL.Query()))
 }
 
 // secretUseHere says why this node is late. The result is zero if it is not.

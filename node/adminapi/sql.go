@@ -16,9 +16,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storename"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
 	"github.com/perigee-edge/perigee/node/monitor/history"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/sqladmin"
 	"github.com/perigee-edge/perigee/storage/sqldb"
@@ -108,7 +108,7 @@ func (api *SQL) serveSQLRun(w http.ResponseWriter, r *http.Request) {
 	conn := api.Statements.Connect(r.PathValue("function"), declared.StoredAs)
 	defer conn.Close()
 	respond := func(response *sqlapi.Response) bool {
-		_, err := control.PacedWriter(w).Write(append(response.AppendJSON(nil), '\n'))
+		_, err := peercall.PacedWriter(w).Write(append(response.AppendJSON(nil), '\n'))
 		return errors.Join(err, stream.Flush(), stream.SetWriteDeadline(time.Time{})) == nil
 	}
 	for request := range requests {
@@ -163,7 +163,7 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 			At:        r.URL.Query().Get("at"),
 		}
 		if operation == sqladmin.Import {
-			c.File = control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
+			c.File = peercall.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 		}
 		declared, undeclared := api.declaredDatabase(r)
 		c.Declared, c.NoUndo = undeclared == nil, r.URL.Query().Get("no-undo") == "true"
@@ -198,7 +198,7 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 		if operation == sqladmin.Export {
 			w.Header().Set("Content-Type", "application/vnd.sqlite3")
 		}
-		if _, err := io.Copy(control.PacedWriter(w), result); err != nil { // the client must not mistake a partial export for a complete one
+		if _, err := io.Copy(peercall.PacedWriter(w), result); err != nil { // the client must not mistake a partial export for a complete one
 			api.Log.Warn("failed to export a database", "function", c.Function, "database", c.Database, "err", err)
 			panic(http.ErrAbortHandler)
 		}

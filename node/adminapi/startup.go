@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -70,7 +70,7 @@ func (api *Startups) askAboutStartup(ctx context.Context, replica perigee.NodeID
 	if replica == api.ID() {
 		return api.localStartup(ctx, fn, api.Claims(), measure)
 	}
-	b, err := control.Fetch(ctx, api.Control(replica), path)
+	b, err := peercall.Fetch(ctx, api.Control(replica), path)
 	if err != nil {
 		return s, fmt.Errorf("ask %s about the startup of %s: %w", replica, fn.Name, err)
 	}
@@ -81,14 +81,14 @@ func (api *Startups) askAboutStartup(ctx context.Context, replica perigee.NodeID
 func (api *Startups) serveNodeStartup(w http.ResponseWriter, r *http.Request) {
 	var s admin.Startup
 	if fn := api.View().Desired.Functions[r.PathValue("function")]; fn != nil {
-		asker, _ := control.PeerOf(r) // MembersOnly has checked it
+		asker, _ := peercall.PeerOf(r) // MembersOnly has checked it
 		var err error
 		if s, err = api.localStartup(r.Context(), fn, asker, r.URL.Query().Has("measure")); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 	}
-	control.WriteJSON(w, http.StatusOK, s)
+	peercall.WriteJSON(w, http.StatusOK, s)
 }
 
 // localStartup describes the startup on this node. The advice names the paths of requests, so it stays in the residency.

@@ -17,10 +17,10 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
 	"github.com/perigee-edge/perigee/node/monitor/history"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/state"
 )
@@ -49,7 +49,7 @@ func (api *State) serveState(r *http.Request) (any, error) {
 	surveyed := make(chan *diagnosis.StateSurvey, 1) // in parallel, so that an unresponsive node costs only one timeout
 	go func() { surveyed <- api.Reports.Survey(r.Context(), function) }()
 	var mu sync.Mutex // guards out
-	err := control.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+	err := peercall.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		ctx, cancel := monitor.LimitIfSuspect(ctx, p)
 		defer cancel()
 		list, err := api.listNodeBuckets(ctx, p.ID, function)
@@ -129,7 +129,7 @@ func (api *State) listNodeBuckets(ctx context.Context, id perigee.NodeID, functi
 	if id == api.ID() {
 		return api.State.KeptOfAllKinds(function)
 	}
-	b, err := control.Fetch(ctx, api.Control(id), "/state/kept?kinds=all&function="+url.QueryEscape(function))
+	b, err := peercall.Fetch(ctx, api.Control(id), "/state/kept?kinds=all&function="+url.QueryEscape(function))
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +139,7 @@ func (api *State) listNodeBuckets(ctx context.Context, id perigee.NodeID, functi
 // serveStateReplication asks only the primary, so that a deploy can poll it cheaply.
 func (api *State) serveStateReplication(r *http.Request) (any, error) {
 	function := r.PathValue("function")
-	ctx, cancel := context.WithTimeout(r.Context(), control.AskTime)
+	ctx, cancel := context.WithTimeout(r.Context(), peercall.AskTime)
 	defer cancel()
 	return api.State.Replication(ctx, function)
 }
@@ -153,14 +153,14 @@ func (api *State) serveBucket(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	in := r.WithContext(r.Context())
-	in.URL, in.Body = u, io.NopCloser(control.PacedReader(w, r, time.Now().Add(valueUploadTimeout)))
+	in.URL, in.Body = u, io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(valueUploadTimeout)))
 	resp, _ := api.State.Do(function, r.PathValue("bucket"), in) // the response describes any error
 	defer resp.Body.Close()
 	for k, v := range resp.Header {
 		w.Header()[k] = v
 	}
 	w.WriteHeader(resp.StatusCode)
-	_, _ = io.Copy(control.PacedWriter(w), resp.Body) // the client detects a truncated body
+	_, _ = io.Copy(peercall.PacedWriter(w), resp.Body) // the client detects a truncated body
 }
 
 // serveStateMove asks the primary of a function's state to move it to another node.

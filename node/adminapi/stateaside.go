@@ -7,8 +7,8 @@ import (
 	"net/url"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/state"
 )
 
@@ -46,7 +46,7 @@ func (api *State) actOnAside(r *http.Request, action string, local func(ctx cont
 
 // awaitNewPrimary gives gossip a moment to bring the record that follows before.
 func (api *State) awaitNewPrimary(ctx context.Context, function string, before *perigee.Home) {
-	control.Await(ctx, api.Gossip, primaryRecordWait, func() bool {
+	peercall.Await(ctx, api.Gossip, primaryRecordWait, func() bool {
 		h, _ := state.Home(api.View(), function)
 		return h != nil && h.Number > before.Number
 	})

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/state"
 )
@@ -37,13 +37,13 @@ func (api *State) serveStateExport(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	out := control.PacedWriter(w)
+	out := peercall.PacedWriter(w)
 	var err error
 	if node == api.ID() {
 		err = api.State.Export(function, id, out)
 	} else {
 		var resp *http.Response
-		if resp, err = control.Get(r.Context(), api.Control(node), "/state/export/"+url.PathEscape(function)+"/"+url.PathEscape(id)); err == nil {
+		if resp, err = peercall.Get(r.Context(), api.Control(node), "/state/export/"+url.PathEscape(function)+"/"+url.PathEscape(id)); err == nil {
 			defer resp.Body.Close()
 			_, err = io.Copy(out, resp.Body)
 		}
@@ -66,7 +66,7 @@ func (api *State) exportObjects(w http.ResponseWriter, r *http.Request, function
 		return
 	}
 	defer archive.Close()
-	if _, err := io.Copy(control.PacedWriter(w), archive); err != nil {
+	if _, err := io.Copy(peercall.PacedWriter(w), archive); err != nil {
 		api.Log.Warn("failed to export objects", "function", function, "err", err)
 		panic(http.ErrAbortHandler)
 	}

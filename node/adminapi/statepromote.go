@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -54,7 +54,7 @@ func (api *State) promoteState(ctx context.Context, function string, at perigee.
 		}
 		err = api.relayStateCommand(ctx, "node", at, "/state/promote/"+url.PathEscape(function)+"?"+q.Encode())
 	}
-	asking, cancel := context.WithTimeout(ctx, control.AskTime)
+	asking, cancel := context.WithTimeout(ctx, peercall.AskTime)
 	defer cancel()
 	report, errReport := api.Reports.Report(asking, at, function)
 	switch after := report.Replica(function); {

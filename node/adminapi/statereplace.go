@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -23,7 +23,7 @@ func (api *Restores) serveStateReplace(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return nil, err
 		}
-		next, release, err := api.dumpIn(r, control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout)))
+		next, release, err := api.dumpIn(r, peercall.PacedReader(w, r, time.Now().Add(restoreUploadTimeout)))
 		if err != nil {
 			return nil, err
 		}
@@ -74,7 +74,7 @@ func respondEventually(w http.ResponseWriter, work func() (any, error)) {
 		WriteError(w, httpStatusForError(err), err)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, result)
+	peercall.WriteJSON(w, http.StatusOK, result)
 }
 
 // forRevision returns the context that reserves restored data for the revision that a request names, if any.

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // Usage reports usage and budgets.
@@ -47,7 +47,7 @@ func (api *Usage) serveUsage(r *http.Request) (any, error) {
 	report := admin.Usage{Nodes: []admin.UsageNode{}, Rows: []usage.Row{}}
 	var mu sync.Mutex // guards report and sums
 	sums := map[usage.Key]*usage.Row{}
-	err := control.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+	err := peercall.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		u, err := api.fetchUsage(ctx, p, function)
 		if err != nil {
 			return err
@@ -97,12 +97,12 @@ func (api *Usage) fetchUsage(ctx context.Context, p *perigee.Peer, function stri
 	if p.ID == api.ID() {
 		return api.localUsage(function), nil
 	}
-	resp, err := control.Get(ctx, api.Control(p.ID), "/usage?"+url.Values{"function": {function}}.Encode())
+	resp, err := peercall.Get(ctx, api.Control(p.ID), "/usage?"+url.Values{"function": {function}}.Encode())
 	if err != nil {
 		return u, err
 	}
 	defer resp.Body.Close()
-	if err := json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&u); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&u); err != nil {
 		return u, fmt.Errorf("read response: %w", err)
 	}
 	return u, nil
@@ -111,8 +111,8 @@ func (api *Usage) fetchUsage(ctx context.Context, p *perigee.Peer, function stri
 // serveNodeUsage handles GET /usage on the control connection. It returns a nodeUsage, optionally for a single
 // function.
 func (api *Usage) serveNodeUsage(w http.ResponseWriter, r *http.Request) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(control.StallTime)) // mesh streams support deadlines
-	control.WriteJSON(w, http.StatusOK, api.localUsage(r.URL.Query().Get("function")))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(peercall.StallTime)) // mesh streams support deadlines
+	peercall.WriteJSON(w, http.StatusOK, api.localUsage(r.URL.Query().Get("function")))
 }
 
 func (api *Usage) localUsage(function string) nodeUsage {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/routestats"
 )
@@ -25,7 +25,7 @@ const (
 	blockPath    = "/routes/block" // the name of a function that has a new block, and nothing
 )
 
-// maxFunctionsPerExchange keeps requests and responses below control.MaxAnswer.
+// maxFunctionsPerExchange keeps requests and responses below peercall.MaxAnswer.
 const maxFunctionsPerExchange = 16
 
 // report is what a node has measured since its last one.
@@ -69,11 +69,11 @@ func serveJSON[T any](s *Service, serve func(context.Context, perigee.NodeID, T)
 			return
 		}
 		var ask T
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, control.MaxAnswer)).Decode(&ask); err != nil {
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, peercall.MaxAnswer)).Decode(&ask); err != nil {
 			http.Error(w, "invalid request: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		control.WriteJSON(w, http.StatusOK, serve(r.Context(), from.ID, ask))
+		peercall.WriteJSON(w, http.StatusOK, serve(r.Context(), from.ID, ask))
 	}
 }
 
@@ -84,7 +84,7 @@ func (s *Service) post(ctx context.Context, to perigee.NodeID, path string, time
 	if err != nil {
 		return err
 	}
-	if body, err = control.Post(ctx, s.cfg.Control(to), path, body); err != nil {
+	if body, err = peercall.Post(ctx, s.cfg.Control(to), path, body); err != nil {
 		return err
 	}
 	return json.Unmarshal(body, result)
@@ -171,7 +171,7 @@ func (s *Service) exchange(ctx context.Context, to perigee.NodeID, all []*functi
 		var answers map[string]answer
 		if to == s.cfg.Self {
 			answers = s.answerReports(to, reports)
-		} else if err := s.post(ctx, to, exchangePath, control.AskTime, reports, &answers); err != nil {
+		} else if err := s.post(ctx, to, exchangePath, peercall.AskTime, reports, &answers); err != nil {
 			return err
 		}
 		for _, f := range functions {

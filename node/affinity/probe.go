@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/routestats"
 )
@@ -233,7 +233,7 @@ func (s *Service) runProbes(ctx context.Context, c *collector, probes map[perige
 				return nil
 			} else if id == s.cfg.Self {
 				found = s.probe(ctx, id, ask)
-			} else if err := s.post(ctx, id, probePath, probeAttempts*probeTimeout+control.AskTime, ask, &found); err != nil {
+			} else if err := s.post(ctx, id, probePath, probeAttempts*probeTimeout+peercall.AskTime, ask, &found); err != nil {
 				return err
 			}
 

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/billing/budget"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // Budgets enforces the monthly budgets that manifests declare for functions and accounts.
@@ -68,16 +68,16 @@ func (id budgetID) functionOrAccount() string {
 // Control registers the routes that other nodes call.
 func (b *Budgets) Control(mux *http.ServeMux) {
 	b.callerNodeID = func(r *http.Request) perigee.NodeID {
-		p, _ := control.PeerOf(r)
+		p, _ := peercall.PeerOf(r)
 		return p.ID
 	}
-	b.registerRoutes(mux, control.MembersOnly)
+	b.registerRoutes(mux, peercall.MembersOnly)
 }
 
 func (b *Budgets) registerRoutes(mux *http.ServeMux, membersOnly func(http.HandlerFunc) http.Handler) {
 	mux.Handle("POST /budget/ask", membersOnly(b.serveAllowance))
 	mux.Handle("POST /budget/known", membersOnly(b.serveLedger))
-	mux.Handle("GET /budget", membersOnly(func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, http.StatusOK, b.ledgerCopies()) }))
+	mux.Handle("GET /budget", membersOnly(func(w http.ResponseWriter, _ *http.Request) { peercall.WriteJSON(w, http.StatusOK, b.ledgerCopies()) }))
 }
 
 // Run keeps this node supplied with allowances, its shares of each budget, until ctx is canceled.
@@ -151,7 +151,7 @@ func (b *Budgets) serveLedger(w http.ResponseWriter, r *http.Request) {
 	if !readJSON(w, r, &q) {
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, b.mergeLedger(q))
+	peercall.WriteJSON(w, http.StatusOK, b.mergeLedger(q))
 }
 
 // mergeLedger merges the spending entries that a peer sent into this node's copy of a budget's ledger, and returns the

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/node/billing/budget"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // coordinatorLedger tracks a budget's spending on the coordinator, the one node that divides the budget among all
@@ -57,7 +57,7 @@ func (b *Budgets) serveAllowance(w http.ResponseWriter, r *http.Request) {
 	if !readJSON(w, r, &q) {
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, b.grantAllowance(r.Context(), b.callerNodeID(r), &q))
+	peercall.WriteJSON(w, http.StatusOK, b.grantAllowance(r.Context(), b.callerNodeID(r), &q))
 }
 
 // grantAllowance gives a node a share of a budget to spend. It runs on the budget's coordinator, and replicates the
@@ -78,7 +78,7 @@ func (b *Budgets) recordGrant(ctx context.Context, node perigee.NodeID, q *allow
 	defer func() { <-k.lock }()
 	if !slices.Equal(alive, k.membersAtLastSync) {
 		k.spendingByNode.Merge(b.localLedger(q.BudgetID))
-		b.collectLedgers(ctx, ledgerRequest{BudgetID: q.BudgetID}, k.spendingByNode, alive, control.AskTime)
+		b.collectLedgers(ctx, ledgerRequest{BudgetID: q.BudgetID}, k.spendingByNode, alive, peercall.AskTime)
 		k.membersAtLastSync = alive
 	}
 	limit := q.Limit

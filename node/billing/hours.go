@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // Hours manages this node's hourly usage and its copies of other nodes' usage.
@@ -34,7 +34,7 @@ type Hours struct {
 
 // Control registers the routes that other nodes call.
 func (h *Hours) Control(mux *http.ServeMux, trackWrite func(http.Handler) http.Handler) {
-	h.registerRoutes(mux, control.MembersOnly, trackWrite)
+	h.registerRoutes(mux, peercall.MembersOnly, trackWrite)
 }
 
 func (h *Hours) registerRoutes(mux *http.ServeMux, membersOnly func(http.HandlerFunc) http.Handler, trackWrite func(http.Handler) http.Handler) {
@@ -83,7 +83,7 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 	// The empty node ID selects all members. AskAll passes errors and members that are down to failed, and itself fails
 	// only if there are no members.
 	members := h.Members()
-	err := control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
+	err := peercall.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
 		a, err := h.fetchNodeUsage(ctx, p.ID, query, from, to, byHour)
 		if err != nil {
 			return err
@@ -102,7 +102,7 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 
 	// The responses also show who has copies of the hours that no node has reported as its own.
 	asked := unreportedHours(answered)
-	err = control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
+	err = peercall.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
 		if asked[p.ID] == nil {
 			return nil
 		}
@@ -154,12 +154,12 @@ func (h *Hours) fetchNodeUsage(ctx context.Context, id perigee.NodeID, query str
 	if id == h.Self {
 		return h.localUsage(from, to, byHour)
 	}
-	resp, err := control.Get(ctx, h.To(id), "/usage/hours"+query)
+	resp, err := peercall.Get(ctx, h.To(id), "/usage/hours"+query)
 	if err != nil {
 		return a, err
 	}
 	defer resp.Body.Close()
-	return a, json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&a)
+	return a, json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&a)
 }
 
 func (h *Hours) localUsage(from, to time.Time, byHour bool) (a nodeUsage, err error) {
@@ -211,8 +211,8 @@ func (h *Hours) writeResult(w http.ResponseWriter, v any, err error) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(control.StallTime)) // mesh streams support deadlines
-	control.WriteJSON(w, http.StatusOK, v)
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(peercall.StallTime)) // mesh streams support deadlines
+	peercall.WriteJSON(w, http.StatusOK, v)
 }
 
 // fetchReplicatedUsageTotals asks a node that stores copies of other nodes' hourly usage for the total over the given
@@ -257,7 +257,7 @@ func postJSON(ctx context.Context, to http.RoundTripper, path string, request, v
 	if err != nil {
 		return err
 	}
-	b, err := control.Post(ctx, to, path, body)
+	b, err := peercall.Post(ctx, to, path, body)
 	if err != nil {
 		return err
 	}
@@ -266,7 +266,7 @@ func postJSON(ctx context.Context, to http.RoundTripper, path string, request, v
 
 // readJSON decodes a JSON request. On failure it responds with status 400 and returns false.
 func readJSON(w http.ResponseWriter, r *http.Request, v any) bool {
-	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, control.MaxAnswer)).Decode(v)
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, peercall.MaxAnswer)).Decode(v)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 	}

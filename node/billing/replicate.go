@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 const (
@@ -153,7 +153,7 @@ func (h *Hours) replicateMissingHours(ctx context.Context, node, to perigee.Node
 func (h *Hours) sendHourFile(ctx context.Context, to, node perigee.NodeID, name string, b []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
-	_, err := control.Post(ctx, h.To(to), "/usage/hours/"+string(node)+"/"+name, b)
+	_, err := peercall.Post(ctx, h.To(to), "/usage/hours/"+string(node)+"/"+name, b)
 	return err
 }
 
@@ -180,9 +180,9 @@ func (h *Hours) serveMissingHourFileList(w http.ResponseWriter, r *http.Request)
 }
 
 func (h *Hours) serveHourUpload(w http.ResponseWriter, r *http.Request) {
-	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, control.MaxAnswer))
+	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, peercall.MaxAnswer))
 	if err == nil {
 		err = h.Kept.Put(perigee.NodeID(r.PathValue("node")), r.PathValue("name"), b)
 	}
-	control.Done(w, err)
+	peercall.Done(w, err)
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/billing/budget"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // State is the current spending of a budget.
@@ -47,7 +47,7 @@ func (b *Budgets) ledgerCopies() []ledgerCopy {
 func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]State, error) {
 	books, terms := map[budgetID]budget.Ledger{}, map[budgetID]perigee.Budget{}
 	var mu sync.Mutex // guards books and terms
-	err := control.AskAll(ctx, b.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+	err := peercall.AskAll(ctx, b.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		ledgerCopies, err := b.fetchLedgerCopies(ctx, p.ID)
 		if err != nil {
 			return err
@@ -89,14 +89,14 @@ func (b *Budgets) fetchLedgerCopies(ctx context.Context, node perigee.NodeID) ([
 		return b.ledgerCopies(), nil
 	}
 
-	resp, err := control.Get(ctx, b.To(node), "/budget")
+	resp, err := peercall.Get(ctx, b.To(node), "/budget")
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 
 	var copies []ledgerCopy
-	err = json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&copies)
+	err = json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&copies)
 	return copies, err
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -175,7 +175,7 @@ func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function
 // awaitReplicaState waits until gossip shows that a replica has reached the given state, then gives other nodes time to
 // learn it too.
 func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, holder perigee.NodeID, to perigee.Warmth) {
-	control.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool {
+	peercall.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool {
 		p := d.gossip.View().Observed.Nodes[holder]
 		return p != nil && p.Revisions[fn.Live.ID] >= to
 	})

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -38,7 +38,7 @@ type uploadRequest struct {
 func readUploadRequest(w http.ResponseWriter, r *http.Request) (req uploadRequest, err error) {
 	end := time.Now().Add(UploadTimeout)
 	_ = http.NewResponseController(w).SetWriteDeadline(end) // the default for mesh streams is too short
-	req.content = control.PacedReader(w, r, end)
+	req.content = peercall.PacedReader(w, r, end)
 	req.revision, err = admin.ReadFrame(req.content)
 	if err == nil {
 		req.pointer, err = admin.ReadFrame(req.content)
@@ -78,10 +78,10 @@ func (d *Deployer) servePeerLayers(w http.ResponseWriter, r *http.Request) {
 		err = d.sendLayer(r.Context(), d.self, req)
 	}
 	if err != nil {
-		control.Done(w, control.OrRestarts(r.Context(), err))
+		peercall.Done(w, peercall.OrRestarts(r.Context(), err))
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, missing)
+	peercall.WriteJSON(w, http.StatusOK, missing)
 }
 
 // offerLayers finds the first replica that accepts a revision's layers.

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -33,8 +33,8 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 	}
 	defer func() {
 		if err != nil {
-			// OrRestarts substitutes control.ErrRestarts if an in-place upgrade caused the error.
-			err = fmt.Errorf("change the placement of %s: nothing was changed: %w", ptr.Function, control.OrRestarts(ctx, err))
+			// OrRestarts substitutes peercall.ErrRestarts if an in-place upgrade caused the error.
+			err = fmt.Errorf("change the placement of %s: nothing was changed: %w", ptr.Function, peercall.OrRestarts(ctx, err))
 		}
 	}()
 
@@ -111,9 +111,9 @@ func (d *Deployer) forwardPlacement(ctx context.Context, fn *perigee.Function, p
 	if len(holders) == 0 {
 		return out, errors.New("no running node has the function's bundle: deploy it again from its sources")
 	}
-	ctx, done := control.Outlasting(ctx)
+	ctx, done := peercall.Outlasting(ctx)
 	defer done()
-	answer, err := control.Post(ctx, d.controlTransport(holders[0]), "/placement", pointer)
+	answer, err := peercall.Post(ctx, d.controlTransport(holders[0]), "/placement", pointer)
 	if err != nil {
 		return out, fmt.Errorf("forward the change to %s, which has the bundle: %w", holders[0], err)
 	}
@@ -152,5 +152,5 @@ func (d *Deployer) ServeNodePlacement(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, out)
+	peercall.WriteJSON(w, http.StatusOK, out)
 }

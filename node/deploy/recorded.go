@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // A replica advertises a revision before the deploy's records exist, but refuses its requests until they arrive. The
@@ -62,7 +62,7 @@ func (d *Deployer) askRecorded(ctx context.Context, to perigee.NodeID, fn *perig
 
 func (d *Deployer) serveRecorded(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("function")
-	if !control.Await(r.Context(), d.gossip, recordsPollTimeout, func() bool {
+	if !peercall.Await(r.Context(), d.gossip, recordsPollTimeout, func() bool {
 		_, _, ok := d.gossip.RevisionByID(name, perigee.RevisionID(r.PathValue("revision")))
 		return ok && len(d.gossip.Heads(name)) > 0
 	}) {

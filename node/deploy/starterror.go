@@ -6,7 +6,7 @@ import (
 	"net/url"
 
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/container/process"
 )
@@ -37,7 +37,7 @@ func setStartOutput(h http.Header, err error) {
 
 // peerError returns the error in a replica's response.
 func peerError(resp *http.Response) error {
-	err := errors.New(control.ErrorText(resp.Body))
+	err := errors.New(peercall.ErrorText(resp.Body))
 	if output, _ := url.QueryUnescape(resp.Header.Get(headerStartOutput)); output != "" { // it is empty if it is invalid
 		return &admin.StartError{Err: err, Output: output}
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/defaults"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/state"
@@ -29,10 +29,10 @@ func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function,
 	if primary == d.self {
 		return d.state.Found(ctx, fn.Name)
 	}
-	if _, err := control.Post(ctx, d.controlTransport(primary), "/state/found/"+fn.Name, nil); err != nil {
+	if _, err := peercall.Post(ctx, d.controlTransport(primary), "/state/found/"+fn.Name, nil); err != nil {
 		return err
 	}
-	control.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool { return len(d.gossip.View().Desired.Homes[fn.Name]) > 0 })
+	peercall.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool { return len(d.gossip.View().Desired.Homes[fn.Name]) > 0 })
 	return nil
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/member"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // joined is a member that can admit other nodes.
@@ -56,7 +56,7 @@ func open(t *testing.T, dir Dir, operator ed25519.PrivateKey) *joined {
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
 	s.server = NewServer(s.m, NewMetrics(prometheus.NewRegistry()), log)
 	s.Member = member.Open(t, member.Config{
-		Identity: s.m.Identity, Genesis: s.m.GenesisRecord, GossipKey: s.m.GossipKey, Dir: dir.Path("state"), Join: s.server.Handler(control.NewPendingWrites()),
+		Identity: s.m.Identity, Genesis: s.m.GenesisRecord, GossipKey: s.m.GossipKey, Dir: dir.Path("state"), Join: s.server.Handler(peercall.NewPendingWrites()),
 	})
 	s.server.Connect(s.Gossip, s.Link)
 	s.Mux.Handle("POST /reach", s.server.ReachHandler())

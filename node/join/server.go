@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/inherit"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // Server serves the join protocol to machines and users that are not yet members. Except for /genesis and /name, a
@@ -68,11 +68,11 @@ func (s *Server) Connect(g *gossip.Gossip, link *peerlink.Link) {
 func (s *Server) ReachHandler() http.Handler { return s.reachability.handler() }
 
 // Handler serves the join protocol.
-func (s *Server) Handler(e *control.PendingWrites) http.Handler {
+func (s *Server) Handler(e *peercall.PendingWrites) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /genesis", func(w http.ResponseWriter, _ *http.Request) { w.Write(s.membership.GenesisRecord) })
 	handleWrite := func(kind string, f func(r *http.Request, body []byte) (any, error)) {
-		mux.Handle("POST /"+kind, e.Handler(s.cborHandler(kind, f), s.cborHandler(kind, func(*http.Request, []byte) (any, error) { return nil, control.ErrRestarts }).ServeHTTP))
+		mux.Handle("POST /"+kind, e.Handler(s.cborHandler(kind, f), s.cborHandler(kind, func(*http.Request, []byte) (any, error) { return nil, peercall.ErrRestarts }).ServeHTTP))
 	}
 	handleWrite("name", s.assignNodeID)
 	handleWrite("join", s.handleJoin)
@@ -100,14 +100,14 @@ func newRequestError(status int, format string, args ...any) *requestError {
 
 func (s *Server) cborHandler(kind string, f func(r *http.Request, body []byte) (any, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, err := io.ReadAll(http.MaxBytesReader(w, io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime))), maxJoinBodyBytes))
+		body, err := io.ReadAll(http.MaxBytesReader(w, io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(peercall.StallTime))), maxJoinBodyBytes))
 		if err != nil {
 			err = newRequestError(http.StatusBadRequest, "bad request: %v", err)
 		}
 		var reply any
 		if err == nil {
 			reply, err = f(r, body)
-			err = control.OrRestarts(r.Context(), err)
+			err = peercall.OrRestarts(r.Context(), err)
 		}
 		s.metrics.countRequest(kind, err)
 		status := http.StatusOK
@@ -137,8 +137,8 @@ func (s *Server) toRequestError(err error) *requestError {
 	var e *requestError
 	var rule *gossip.RefusedError
 	switch {
-	case errors.Is(err, control.ErrRestarts):
-		return &requestError{status: http.StatusServiceUnavailable, text: control.ErrRestarts.Error(), retryable: true}
+	case errors.Is(err, peercall.ErrRestarts):
+		return &requestError{status: http.StatusServiceUnavailable, text: peercall.ErrRestarts.Error(), retryable: true}
 	case errors.As(err, &e):
 		return e
 	case errors.As(err, &rule):
@@ -194,7 +194,7 @@ func (s *Server) checkToken(ctx context.Context, id perigee.KeyID, public []byte
 
 // awaitToken returns a token's state. It waits briefly, in case the token was just created on another node.
 func (s *Server) awaitToken(ctx context.Context, id perigee.KeyID) (t gossip.TokenState, err error) {
-	if !control.Await(ctx, s.gossip, tokenPropagationTimeout, func() (ok bool) { t, ok = s.gossip.Token(id); return ok && !t.Former }) {
+	if !peercall.Await(ctx, s.gossip, tokenPropagationTimeout, func() (ok bool) { t, ok = s.gossip.Token(id); return ok && !t.Former }) {
 		return t, newRequestError(http.StatusForbidden, "the cluster does not know this token: it may belong to another "+
 			"cluster, or not have reached %s yet: try again, or create another", s.self)
 	}

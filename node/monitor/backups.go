@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
 	"github.com/perigee-edge/perigee/node/offsite/upload"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // BackupStatus asks all running nodes for the progress of continuous backup, unless it is off.
@@ -29,7 +29,7 @@ func (mon *Monitor) BackupStatusSince(ctx context.Context, since time.Time) admi
 	own := mon.Backups.ReportSince(since)
 	reports := map[perigee.NodeID]upload.Report{mon.self().ID: own}
 	// The status names the functions whose nodes have not answered.
-	_ = control.AskAll(ctx, mon.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+	_ = peercall.AskAll(ctx, mon.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		if len(own) == 0 || p.ID == mon.self().ID || !feature.Supports(p, feature.Base) {
 			return nil
 		}
@@ -39,7 +39,7 @@ func (mon *Monitor) BackupStatusSince(ctx context.Context, since time.Time) admi
 		if !since.IsZero() {
 			path += fmt.Sprintf("?waited=%dms", time.Since(since).Milliseconds())
 		}
-		b, err := control.Fetch(ctx, mon.Control(p.ID), path)
+		b, err := peercall.Fetch(ctx, mon.Control(p.ID), path)
 		if err != nil {
 			return err
 		}
@@ -80,7 +80,7 @@ func (mon *Monitor) ServeBackupProgress(w http.ResponseWriter, r *http.Request) 
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, mon.Backups.ReportSince(since))
+	peercall.WriteJSON(w, http.StatusOK, mon.Backups.ReportSince(since))
 }
 
 // WaitingSince returns when the sender of a request began to wait for the backup, or zero. It sends an age, because clocks differ.

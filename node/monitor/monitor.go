@@ -18,17 +18,17 @@ import (
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/node/offsite/upload"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// peerProblemsTimeout is shorter than control.AskTime, so that the command stays fast right after a crash.
+// peerProblemsTimeout is shorter than peercall.AskTime, so that the command stays fast right after a crash.
 const peerProblemsTimeout = 2 * time.Second
 
 // Monitor reports the status of the cluster as one node sees it. All fields are required.
@@ -116,7 +116,7 @@ func (mon *Monitor) statusWith(survey *diagnosis.StateSurvey) admin.Status {
 	s.FounderNames = mon.founderNames()
 	for _, p := range members {
 		s.Nodes++
-		if p.HasRole(perigee.RoleSigner) && control.Askable(p.Peer) == nil {
+		if p.HasRole(perigee.RoleSigner) && peercall.Askable(p.Peer) == nil {
 			s.Signers++
 		}
 		if p.State != perigee.NodeAlive {

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // peerProblems asks the other running nodes for the problems that only they can see.
@@ -21,15 +21,15 @@ func (mon *Monitor) peerProblems(ctx context.Context) []admin.Problem {
 	var mu sync.Mutex // guards byNode
 	byNode := map[perigee.NodeID][]admin.Problem{}
 	members := slices.DeleteFunc(slices.Clone(mon.Gossip.Members()), func(m gossip.Member) bool {
-		return m.ID == mon.self().ID || control.Askable(m.Peer) != nil || !feature.Supports(m.Peer, feature.Base)
+		return m.ID == mon.self().ID || peercall.Askable(m.Peer) != nil || !feature.Supports(m.Peer, feature.Base)
 	})
 	// AskAll fails only if there are no members to ask.
-	_ = control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
+	_ = peercall.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
 		ctx, cancel := context.WithTimeout(ctx, peerProblemsTimeout)
 		defer cancel()
 		ctx, cancel = LimitIfSuspect(ctx, p)
 		defer cancel()
-		b, err := control.Fetch(ctx, mon.Control(p.ID), "/problems")
+		b, err := peercall.Fetch(ctx, mon.Control(p.ID), "/problems")
 		if err != nil {
 			return err
 		}
@@ -58,8 +58,8 @@ func (mon *Monitor) peerProblems(ctx context.Context) []admin.Problem {
 
 // ServeProblems handles GET /problems from another node.
 func (mon *Monitor) ServeProblems(w http.ResponseWriter, r *http.Request) {
-	asker, _ := control.PeerOf(r) // only members reach this handler
-	control.WriteJSON(w, http.StatusOK, diagnosis.ForNode(mon.Gossip.View(), mon.localProblems(), asker))
+	asker, _ := peercall.PeerOf(r) // only members reach this handler
+	peercall.WriteJSON(w, http.StatusOK, diagnosis.ForNode(mon.Gossip.View(), mon.localProblems(), asker))
 }
 
 func (mon *Monitor) localProblems() []admin.Problem {

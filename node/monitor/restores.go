@@ -7,8 +7,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/state"
@@ -105,7 +105,7 @@ func (r *Restores) nodeForCell(v *perigee.View, c group.Cell) perigee.NodeID {
 // BundleAvailable reports whether a running node can supply a revision's bundle.
 func (r *Restores) BundleAvailable(v *perigee.View, rev *perigee.Revision) bool {
 	for _, p := range v.Observed.Nodes {
-		if p.Revisions[rev.ID] >= perigee.Held && control.Askable(p) == nil {
+		if p.Revisions[rev.ID] >= perigee.Held && peercall.Askable(p) == nil {
 			return true
 		}
 	}

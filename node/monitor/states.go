@@ -10,12 +10,12 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/state"
 )
 
-// suspectTimeout replaces control.AskTime for a node that has missed its heartbeats, so that commands stay fast after a crash.
+// suspectTimeout replaces peercall.AskTime for a node that has missed its heartbeats, so that commands stay fast after a crash.
 const suspectTimeout = time.Second
 
 // States collects the nodes' reports about their storage replicas.
@@ -43,7 +43,7 @@ func (st *States) Survey(ctx context.Context, function string) *diagnosis.StateS
 	}
 	var mu sync.Mutex // guards s
 	// AskAll fails only for an unknown node name, and none is given.
-	_ = control.AskAll(ctx, st.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+	_ = peercall.AskAll(ctx, st.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		if p.ID == st.Self {
 			return nil
 		}
@@ -70,7 +70,7 @@ func (st *States) Report(ctx context.Context, id perigee.NodeID, function string
 	if id == st.Self {
 		return st.LocalReport(function), nil
 	}
-	b, err := control.Fetch(ctx, st.Control(id), "/state/report?function="+url.QueryEscape(function))
+	b, err := peercall.Fetch(ctx, st.Control(id), "/state/report?function="+url.QueryEscape(function))
 	if err != nil {
 		return report, err
 	}
@@ -79,7 +79,7 @@ func (st *States) Report(ctx context.Context, id perigee.NodeID, function string
 
 // recheckRivals asks rival primaries again, because their first reports may be from before and after a handover.
 func (st *States) recheckRivals(ctx context.Context, s *diagnosis.StateSurvey, function string) {
-	ctx, cancel := context.WithTimeout(ctx, control.AskTime)
+	ctx, cancel := context.WithTimeout(ctx, peercall.AskTime)
 	defer cancel()
 	asked := map[perigee.NodeID]bool{}
 	for _, key := range s.Groups(function) {

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -64,7 +64,7 @@ func (s *Issuer) awaitNameServers(ctx context.Context, domain, value string) err
 			servers = ingress.NameServers(view, view.Desired.Domain)
 		}
 		for _, p := range servers {
-			if control.Askable(p) != nil {
+			if peercall.Askable(p) != nil {
 				continue
 			}
 			if err = s.checkNameServer(ctx, p.ID, domain, value); err != nil {
@@ -88,7 +88,7 @@ func (s *Issuer) checkNameServer(ctx context.Context, id perigee.NodeID, domain,
 	if id == s.self() {
 		values = ingress.Challenges(s.gossip.View(), domain)
 	} else {
-		ctx, cancel := context.WithTimeout(ctx, control.AskTime)
+		ctx, cancel := context.WithTimeout(ctx, peercall.AskTime)
 		defer cancel()
 		b, err := s.fetchFromPeer(ctx, id, "/web/dns-challenges?domain="+url.QueryEscape(domain))
 		if err != nil {
@@ -106,5 +106,5 @@ func (s *Issuer) checkNameServer(ctx context.Context, id perigee.NodeID, domain,
 
 // serveDNSChallenges handles GET /web/dns-challenges?domain=D with the TXT values that this node's name server has.
 func (s *Issuer) serveDNSChallenges(w http.ResponseWriter, r *http.Request) {
-	control.WriteJSON(w, http.StatusOK, ingress.Challenges(s.gossip.View(), r.URL.Query().Get("domain")))
+	peercall.WriteJSON(w, http.StatusOK, ingress.Challenges(s.gossip.View(), r.URL.Query().Get("domain")))
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -102,7 +102,7 @@ func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 		controlTransport: cfg.Control,
 		log:              cfg.Logger,
 		fetchFromPeer: func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error) {
-			return control.Fetch(ctx, cfg.Control(from), path)
+			return peercall.Fetch(ctx, cfg.Control(from), path)
 		},
 		resolve:               resolvePublicHost,
 		limitedDirectory:      letsEncryptDirectory,

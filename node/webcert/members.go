@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // MaxImport is the maximum size of a JSON certificate import.
@@ -26,26 +26,26 @@ const MaxImport = 64 << 10
 // cancel them.
 func (s *Issuer) Handle(mux *http.ServeMux, trackWrite func(http.Handler) http.Handler) {
 	s.domains.handle(mux, trackWrite)
-	mux.Handle("GET /web/challenges", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		control.WriteJSON(w, http.StatusOK, s.localChallenges(r.URL.Query().Get("host")))
+	mux.Handle("GET /web/challenges", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		peercall.WriteJSON(w, http.StatusOK, s.localChallenges(r.URL.Query().Get("host")))
 	}))
-	mux.Handle("GET /web/dns-challenges", control.MembersOnly(s.serveDNSChallenges))
-	mux.Handle("GET /web/orders", control.MembersOnly(func(w http.ResponseWriter, _ *http.Request) {
-		control.WriteJSON(w, http.StatusOK, s.orderSnapshot())
+	mux.Handle("GET /web/dns-challenges", peercall.MembersOnly(s.serveDNSChallenges))
+	mux.Handle("GET /web/orders", peercall.MembersOnly(func(w http.ResponseWriter, _ *http.Request) {
+		peercall.WriteJSON(w, http.StatusOK, s.orderSnapshot())
 	}))
-	mux.Handle("POST /web/renew", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		control.Done(w, s.renewNow(r.URL.Query().Get("name")))
+	mux.Handle("POST /web/renew", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		peercall.Done(w, s.renewNow(r.URL.Query().Get("name")))
 	}))
-	mux.Handle("POST /web/takeover", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		control.Done(w, s.takeOver(r.URL.Query().Get("name"), r.URL.Query().Get("renew") == "true"))
+	mux.Handle("POST /web/takeover", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		peercall.Done(w, s.takeOver(r.URL.Query().Get("name"), r.URL.Query().Get("renew") == "true"))
 	}))
-	mux.Handle("POST /web/import", trackWrite(control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+	mux.Handle("POST /web/import", trackWrite(peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		var in admin.CertImport
-		err := json.NewDecoder(http.MaxBytesReader(w, io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime))), MaxImport)).Decode(&in)
+		err := json.NewDecoder(http.MaxBytesReader(w, io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(peercall.StallTime))), MaxImport)).Decode(&in)
 		if err == nil {
 			err = s.importCert(r.Context(), &in)
 		}
-		control.Done(w, control.OrRestarts(r.Context(), err))
+		peercall.Done(w, peercall.OrRestarts(r.Context(), err))
 	})))
 }
 
@@ -146,9 +146,9 @@ func (s *Issuer) forwardToIssuer(ctx context.Context, to perigee.NodeID, path st
 	if to == "" {
 		return errors.New("no node with the role issuer is up: start one (`perigee node ls` shows the roles)")
 	}
-	ctx, done := control.Outlasting(ctx)
+	ctx, done := peercall.Outlasting(ctx)
 	defer done()
-	_, err := control.Post(ctx, s.controlTransport(to), path, body)
+	_, err := peercall.Post(ctx, s.controlTransport(to), path, body)
 	return err
 }
 

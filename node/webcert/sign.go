@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -84,7 +84,7 @@ func (s *Signer) requestFromSigners(ctx context.Context, path string, body []byt
 func (s *Signer) postToSigner(ctx context.Context, id perigee.NodeID, path string, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, signRequestTimeout)
 	defer cancel()
-	return control.Post(ctx, s.controlTransport(id), path, body)
+	return peercall.Post(ctx, s.controlTransport(id), path, body)
 }
 
 // signCSR signs a certificate request if all its hosts belong to functions and the node may terminate TLS for them. The
@@ -120,7 +120,7 @@ func (s *Signer) ClientRoot(ctx context.Context) ([]byte, error) {
 
 func (s *Signer) Handler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		der, err := io.ReadAll(http.MaxBytesReader(w, io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime))), maxCSRBytes))
+		der, err := io.ReadAll(http.MaxBytesReader(w, io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(peercall.StallTime))), maxCSRBytes))
 		switch {
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusBadRequest)
@@ -132,7 +132,7 @@ func (s *Signer) Handler() http.Handler {
 			http.Error(w, "too many certificate requests: try again", http.StatusTooManyRequests)
 			return
 		}
-		from, _ := control.PeerOf(r) // empty claims fail every residency rule
+		from, _ := peercall.PeerOf(r) // empty claims fail every residency rule
 		chain, err := s.signCSR(der, from)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // An issuer that cannot reach the CA asks the next issuer in a name's rendezvous order to take the name over. That one
@@ -86,7 +86,7 @@ func (s *Issuer) handOver(ctx context.Context, name string, o *certOrder) {
 	var taker perigee.NodeID
 	for _, id := range issuersAfter(s.gossip.View(), name, s.self()) {
 		ctx, cancel := context.WithTimeout(ctx, takeoverTimeout)
-		_, err := control.Post(ctx, s.controlTransport(id), path, nil)
+		_, err := peercall.Post(ctx, s.controlTransport(id), path, nil)
 		cancel()
 		if err == nil {
 			taker = id

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 const (
@@ -435,7 +435,7 @@ func (t *Trials) publishedStates() map[perigee.RevisionID]perigee.Trial {
 // put stores the state of a canary run in memory and on disk. The caller holds mu.
 func (t *Trials) put(id perigee.RevisionID, tr *canaryRun) error {
 	if t.closed {
-		return control.ErrRestarts
+		return peercall.ErrRestarts
 	}
 	t.byRev[id] = tr
 	return t.save(id, tr)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 func canariesIn(t *testing.T, dir string) *Trials {
@@ -180,7 +180,7 @@ func TestCanaryStateIsNotWrittenAfterHandover(t *testing.T) {
 		"begin a trial":     tr.begin("b", false, false, false),
 		"expect a revision": tr.register("c", func() bool { return true }),
 	} {
-		if !errors.Is(err, control.ErrRestarts) {
+		if !errors.Is(err, peercall.ErrRestarts) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/container/process"
 )
@@ -120,7 +120,7 @@ func (r *Replicator) remind(node perigee.NodeID, path string) {
 		defer r.wakeCalls.Delete(call)
 		ctx, cancel := context.WithTimeout(r.lifetimeCtx, wakeInterval)
 		defer cancel()
-		if _, err := control.Post(ctx, r.controlTransport(node), path, nil); err != nil {
+		if _, err := peercall.Post(ctx, r.controlTransport(node), path, nil); err != nil {
 			r.log.Debug("failed to ask a peer to start a function", "peer", node, "path", path, "err", err)
 		}
 		backoff.Sleep(ctx, wakeInterval)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
@@ -158,7 +158,7 @@ func (r *Replicator) requestEngine(ctx context.Context, method string, d perigee
 	}
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
-		return nil, fmt.Errorf("%s: %s", id, control.ErrorText(resp.Body))
+		return nil, fmt.Errorf("%s: %s", id, peercall.ErrorText(resp.Body))
 	}
 	return resp, nil
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/bundle/swarm"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -298,7 +298,7 @@ func (f *bundleDownload) readSliceList(id perigee.NodeID) error {
 	case http.StatusNotFound:
 		return errNotDownloading
 	default:
-		return errors.New(control.ErrorText(resp.Body))
+		return errors.New(peercall.ErrorText(resp.Body))
 	}
 	in := bufio.NewReader(resp.Body)
 	for n := 0; n < f.partialBundle.SliceCount(); n++ {
@@ -377,11 +377,11 @@ func (f *bundleDownload) fetchSlice(ctx context.Context, cancel context.CancelCa
 	switch resp.StatusCode {
 	case http.StatusOK:
 	case http.StatusNotFound:
-		return sliceOutcomeNotFound, errors.New(control.ErrorText(resp.Body))
+		return sliceOutcomeNotFound, errors.New(peercall.ErrorText(resp.Body))
 	case http.StatusServiceUnavailable:
-		return sliceOutcomePeerBusy, errors.New(control.ErrorText(resp.Body))
+		return sliceOutcomePeerBusy, errors.New(peercall.ErrorText(resp.Body))
 	default:
-		return sliceOutcomeRefused, errors.New(control.ErrorText(resp.Body))
+		return sliceOutcomeRefused, errors.New(peercall.ErrorText(resp.Body))
 	}
 	var sealed bytes.Buffer
 	sealed.Grow(digest.MaxSliceWithProof + bytes.MinRead)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/password"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -102,14 +102,14 @@ func (s *Secrets) fetchDigest(ctx context.Context, owner string, e *perigee.Secr
 	users := v.Desired.SecretUsers(owner)
 	peers := slices.DeleteFunc(v.Observed.ByID(), func(p *perigee.Peer) bool {
 		_, mayRead := mayRunAny(users, p.NodeClaims, v.Desired.Regions)
-		return !mayRead || control.Askable(p) != nil
+		return !mayRead || peercall.Askable(p) != nil
 	})
 
 	digests, failures := make(chan []byte, len(peers)), make(chan error, len(peers))
 	path := fmt.Sprintf("/passwords/%s/%s/%d", owner, e.Name, e.Version)
 	for _, p := range peers {
 		calls.Go(func() {
-			switch digest, err := control.Post(ctx, s.controlTransport(p.ID), path, nil); {
+			switch digest, err := peercall.Post(ctx, s.controlTransport(p.ID), path, nil); {
 			case err != nil:
 				failures <- fmt.Errorf("%s: %w", p.ID, err)
 			case len(digest) != password.DigestSize:
@@ -134,7 +134,7 @@ func (s *Secrets) fetchDigest(ctx context.Context, owner string, e *perigee.Secr
 
 // ServePasswordDigest sends the digest of a password to a node that may be a gateway for its function.
 func (s *Secrets) ServePasswordDigest(w http.ResponseWriter, r *http.Request) {
-	peer, ok := control.PeerOf(r)
+	peer, ok := peercall.PeerOf(r)
 	if !ok {
 		http.Error(w, "only cluster nodes may check passwords", http.StatusForbidden)
 		return
@@ -144,7 +144,7 @@ func (s *Secrets) ServePasswordDigest(w http.ResponseWriter, r *http.Request) {
 
 	// A new password may reach the gateway first.
 	var secret *perigee.Secret
-	control.Await(r.Context(), s.gossip, secretPropagationTimeout, func() bool {
+	peercall.Await(r.Context(), s.gossip, secretPropagationTimeout, func() bool {
 		secret = passwordForGateway(s.gossip.View().Desired, id, peer)
 		return secret != nil
 	})

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -150,7 +150,7 @@ func (s *Secrets) Value(ctx context.Context, function, name string) (string, err
 func (s *Secrets) valueFor(ctx context.Context, m *perigee.Manifest, name string) (v string, err error) {
 	err = fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", name, m.Name, name)
 	tried := uint64(0)
-	control.Await(ctx, s.gossip, secretPropagationTimeout, func() bool {
+	peercall.Await(ctx, s.gossip, secretPropagationTimeout, func() bool {
 		if owner, e := s.gossip.View().Desired.SecretFor(m, name); e != nil && e.Version != tried {
 			tried = e.Version
 			v, err = s.decrypt(ctx, owner, e)
@@ -298,14 +298,14 @@ func (s *Secrets) fetchKeyFrom(ctx context.Context, id perigee.NodeID, function 
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, errors.New(control.ErrorText(resp.Body))
+		return nil, errors.New(peercall.ErrorText(resp.Body))
 	}
 	return io.ReadAll(io.LimitReader(resp.Body, maxWrappedKeyBytes))
 }
 
 // Serve sends a secret's key to a peer that may run the function.
 func (s *Secrets) Serve(w http.ResponseWriter, r *http.Request) {
-	peer, ok := control.PeerOf(r)
+	peer, ok := peercall.PeerOf(r)
 	if !ok {
 		http.Error(w, "only cluster nodes may request secrets", http.StatusForbidden)
 		return

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // Member is a cluster member. It serves its peers after Start is called.
@@ -74,8 +74,8 @@ func Open(t testing.TB, cfg Config) *Member {
 		Identity:      cfg.Identity,
 		Genesis:       cfg.Genesis,
 		Dir:           cfg.Dir,
-		Mesh:          control.Mesh{Link: m.Link, Ended: func(error) {}},
-		Peer:          control.PeerOf,
+		Mesh:          peercall.Mesh{Link: m.Link, Ended: func(error) {}},
+		Peer:          peercall.PeerOf,
 		Advertise:     m.Addr,
 		GossipKey:     cfg.GossipKey,
 		CheckManifest: func(*perigee.Manifest) error { return nil },

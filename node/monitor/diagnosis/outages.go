@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/state"
@@ -142,5 +142,5 @@ func allowedNodesUp(v *perigee.View, fn *perigee.Function) (up int, draining []s
 // IsNodeUp reports whether a node is a member and is believed to be running.
 func IsNodeUp(v *perigee.View, id perigee.NodeID) bool {
 	p := v.Observed.Nodes[id]
-	return p != nil && control.Askable(p) == nil && !v.Desired.Revoked[id]
+	return p != nil && peercall.Askable(p) == nil && !v.Desired.Revoked[id]
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -38,7 +38,7 @@ func RegionProblems(v *perigee.View, members []gossip.Member) (out []admin.Probl
 	}
 	for _, region := range slices.Sorted(maps.Keys(byRegion)) {
 		nodes := byRegion[region]
-		if slices.ContainsFunc(nodes, func(m gossip.Member) bool { return control.Askable(m.Peer) == nil }) {
+		if slices.ContainsFunc(nodes, func(m gossip.Member) bool { return peercall.Askable(m.Peer) == nil }) {
 			continue
 		}
 		p := admin.Problem{

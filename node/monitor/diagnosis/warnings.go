@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
@@ -84,7 +84,7 @@ func (s *Snapshot) memberWarnings() (out []admin.Problem) {
 	var signers []string
 	up, signersUp := 0, 0
 	for _, m := range s.Members {
-		here := control.Askable(m.Peer) == nil
+		here := peercall.Askable(m.Peer) == nil
 		if here && m.ID != s.Self.ID {
 			up++
 		}

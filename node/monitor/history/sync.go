@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // A node misses the records that were garbage-collected before it joined or while it was down. It therefore compares
@@ -67,7 +67,7 @@ func (j *Journal) copyFrom(ctx context.Context, peer http.RoundTripper) error {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	mine, total := j.checksums()
-	b, err := control.Fetch(ctx, peer, "/history/days?unless="+strconv.FormatUint(total, 10))
+	b, err := peercall.Fetch(ctx, peer, "/history/days?unless="+strconv.FormatUint(total, 10))
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (j *Journal) copyFrom(ctx context.Context, peer http.RoundTripper) error {
 	if len(days) == 0 {
 		return nil
 	}
-	resp, err := control.Get(ctx, peer, "/history?days="+strings.Join(days, ","))
+	resp, err := peercall.Get(ctx, peer, "/history?days="+strings.Join(days, ","))
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (j *Journal) ServeDays(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Get("unless") == strconv.FormatUint(total, 10) {
 		clear(byDay)
 	}
-	control.WriteJSON(w, http.StatusOK, byDay)
+	peercall.WriteJSON(w, http.StatusOK, byDay)
 }
 
 // ServeEntries handles GET /history from a peer.

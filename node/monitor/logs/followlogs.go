@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // logStream is the log stream for one client. It sends the buffered lines of all nodes in time order, then new lines as
@@ -62,7 +62,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 
 	connectNodes := func(nodes []*perigee.Peer) {
 		for _, p := range nodes {
-			err := control.Askable(p)
+			err := peercall.Askable(p)
 			switch {
 			case only != "" && p.ID != only, followed[p.ID]:
 			case err != nil:
@@ -81,7 +81,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 	}
 	connectNodes(nodes)
 
-	backlogTimer := time.NewTimer(control.AskTime) // limits the wait for the slowest node's backlog
+	backlogTimer := time.NewTimer(peercall.AskTime) // limits the wait for the slowest node's backlog
 	defer backlogTimer.Stop()
 	tick := time.NewTicker(reconnectInterval)
 	defer tick.Stop()

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -204,7 +204,7 @@ func (l *Logs) ServeNodeLogs(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	q.relay, _ = control.PeerOf(r)
+	q.relay, _ = peercall.PeerOf(r)
 	out := newLogWriter(w)
 	if err := l.localLogs(r.Context(), q, out.write); err != nil {
 		_ = out.write([]admin.LogEvent{{Node: l.self.ID, Error: err.Error()}}) // the client may have disconnected
@@ -223,7 +223,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	idleTimer := time.AfterFunc(peerIdleTimeout, func() { cancel(fmt.Errorf("no data received for %v", peerIdleTimeout)) })
 	defer idleTimer.Stop()
 
-	resp, err := control.Get(ctx, l.controlTransport(p.ID), q.path())
+	resp, err := peercall.Get(ctx, l.controlTransport(p.ID), q.path())
 	if err != nil {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
@@ -283,7 +283,7 @@ func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []a
 	var mu sync.Mutex // guards m and rest
 	var m logMerger
 	var rest []admin.LogEvent
-	err := control.AskAll(ctx, l.gossip.Members(), only, func(ctx context.Context, p *perigee.Peer) error {
+	err := peercall.AskAll(ctx, l.gossip.Members(), only, func(ctx context.Context, p *perigee.Peer) error {
 		return l.readLogs(ctx, p, q, func(events []admin.LogEvent) error {
 			mu.Lock()
 			defer mu.Unlock()

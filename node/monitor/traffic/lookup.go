@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 const requestIDDigits = 16
@@ -44,7 +44,7 @@ func (s *Service) serveLookup(w http.ResponseWriter, r *http.Request) {
 	var mu sync.Mutex // guards found and missing
 	var found admin.RequestLookup
 	var missing []admin.TrafficNode
-	err = control.AskAll(ctx, s.cfg.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+	err = peercall.AskAll(ctx, s.cfg.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		l, err := s.lookupOnNode(ctx, p.ID, id, key)
 		if err == nil {
 			mu.Lock()
@@ -68,7 +68,7 @@ func (s *Service) serveLookup(w http.ResponseWriter, r *http.Request) {
 		sortNodes(missing)
 		found.Missing = missing
 	}
-	control.WriteJSON(w, http.StatusOK, found)
+	peercall.WriteJSON(w, http.StatusOK, found)
 }
 
 // isWholeStory reports whether no other node can add to a request, which may be nil.
@@ -100,7 +100,7 @@ func (s *Service) lookupOnNode(ctx context.Context, node perigee.NodeID, id stri
 	if node == s.cfg.Self.ID {
 		return s.localLookup(ctx, id, key, s.cfg.Self)
 	}
-	b, err := control.Fetch(ctx, s.cfg.Control(node), "/requests/"+id+"?"+url.Values{"key": {string(key)}}.Encode())
+	b, err := peercall.Fetch(ctx, s.cfg.Control(node), "/requests/"+id+"?"+url.Values{"key": {string(key)}}.Encode())
 	if err == nil {
 		err = json.Unmarshal(b, &l)
 	}
@@ -140,11 +140,11 @@ func (s *Service) disclose(r *request, relay perigee.NodeClaims) (l admin.Reques
 
 // serveNodeLookup handles GET /requests/{id} on the control connection.
 func (s *Service) serveNodeLookup(w http.ResponseWriter, r *http.Request) {
-	peer, _ := control.PeerOf(r)
+	peer, _ := peercall.PeerOf(r)
 	l, err := s.localLookup(r.Context(), r.PathValue("id"), perigee.KeyID(r.URL.Query().Get("key")), peer)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, l)
+	peercall.WriteJSON(w, http.StatusOK, l)
 }

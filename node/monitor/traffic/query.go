@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 const (
@@ -46,7 +46,7 @@ func (s *Service) ServeTraffic(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, err)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, report)
+	peercall.WriteJSON(w, http.StatusOK, report)
 }
 
 // parseSelection parses the parameters of an admin.TrafficQuery and applies its defaults.
@@ -172,7 +172,7 @@ func (c *clusterSum) add(other *clusterSum) {
 func (s *Service) askNodes(ctx context.Context, q selection, members []gossip.Member, only perigee.NodeID) (*clusterSum, error) {
 	var mu sync.Mutex // guards sum, names and tooLarge
 	sum, names, tooLarge := &clusterSum{tables: newTables(len(q.Groups))}, interner{}, false
-	err := control.AskAll(ctx, members, only, func(ctx context.Context, p *perigee.Peer) error {
+	err := peercall.AskAll(ctx, members, only, func(ctx context.Context, p *perigee.Peer) error {
 		b, err := s.askNode(ctx, p.ID, &q)
 		if err != nil {
 			return err
@@ -213,7 +213,7 @@ func (s *Service) askNode(ctx context.Context, id perigee.NodeID, q *selection) 
 	if err != nil {
 		return nil, err
 	}
-	b, err := control.Fetch(ctx, s.cfg.Control(id), "/traffic?"+url.Values{"q": {string(query)}}.Encode())
+	b, err := peercall.Fetch(ctx, s.cfg.Control(id), "/traffic?"+url.Values{"q": {string(query)}}.Encode())
 	if err == nil && len(b) == 0 {
 		return nil, errTooManyRows
 	}
@@ -249,7 +249,7 @@ func (s *Service) serveNodeTraffic(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(control.StallTime)) // mesh streams support deadlines
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(peercall.StallTime)) // mesh streams support deadlines
 	w.Header().Set("Content-Length", strconv.Itoa(len(b)))
 	_, _ = w.Write(b) // the peer may have disconnected
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
 	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/failures"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // symptomReport is a node's response to GET /symptoms. The maps are keyed by function.
@@ -91,7 +91,7 @@ func (s *Service) askForSymptoms(ctx context.Context, members []gossip.Member, q
 
 	var mu sync.Mutex // guards responded and the calls to add
 	// AskAll fails only if there are no members to ask.
-	_ = control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
+	_ = peercall.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
 		report, err := s.symptomsOf(ctx, p.ID, query)
 		if err != nil {
 			return err
@@ -109,7 +109,7 @@ func (s *Service) symptomsOf(ctx context.Context, id perigee.NodeID, query url.V
 	if id == s.cfg.Self.ID {
 		return s.localSymptoms(ctx, query, s.cfg.Self)
 	}
-	b, err := control.Fetch(ctx, s.cfg.Control(id), "/symptoms?"+query.Encode())
+	b, err := peercall.Fetch(ctx, s.cfg.Control(id), "/symptoms?"+query.Encode())
 	if err != nil {
 		return nil, err
 	}
@@ -119,14 +119,14 @@ func (s *Service) symptomsOf(ctx context.Context, id perigee.NodeID, query url.V
 
 // serveNodeSymptoms handles GET /symptoms on the control connection.
 func (s *Service) serveNodeSymptoms(w http.ResponseWriter, r *http.Request) {
-	asker, _ := control.PeerOf(r)
+	asker, _ := peercall.PeerOf(r)
 	report, err := s.localSymptoms(r.Context(), r.URL.Query(), asker)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(control.StallTime)) // mesh streams support deadlines
-	_ = json.NewEncoder(w).Encode(report)                                                 // the peer may have disconnected
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(peercall.StallTime)) // mesh streams support deadlines
+	_ = json.NewEncoder(w).Encode(report)                                                  // the peer may have disconnected
 }
 
 func (s *Service) localSymptoms(ctx context.Context, query url.Values, asker perigee.NodeClaims) (*symptomReport, error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -55,10 +55,10 @@ func New(cfg Config) *Service {
 
 // Handle registers the routes that other nodes use.
 func (s *Service) Handle(mux *http.ServeMux) {
-	mux.Handle("GET /traffic", control.MembersOnly(s.serveNodeTraffic))
-	mux.Handle("GET /requests", control.MembersOnly(s.serveNodeTail))
-	mux.Handle("GET /requests/{id}", control.MembersOnly(s.serveNodeLookup))
-	mux.Handle("GET /symptoms", control.MembersOnly(s.serveNodeSymptoms))
+	mux.Handle("GET /traffic", peercall.MembersOnly(s.serveNodeTraffic))
+	mux.Handle("GET /requests", peercall.MembersOnly(s.serveNodeTail))
+	mux.Handle("GET /requests/{id}", peercall.MembersOnly(s.serveNodeLookup))
+	mux.Handle("GET /symptoms", peercall.MembersOnly(s.serveNodeSymptoms))
 }
 
 const maintenanceInterval = time.Second
@@ -242,5 +242,5 @@ func unknownFunctionError(name string) error {
 }
 
 func writeError(w http.ResponseWriter, status int, err error) {
-	control.WriteJSON(w, status, admin.APIError{Error: err.Error()})
+	peercall.WriteJSON(w, status, admin.APIError{Error: err.Error()})
 }

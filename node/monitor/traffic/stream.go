@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 const (
@@ -172,7 +172,7 @@ func (s *Service) serveNodeTail(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	peer, _ := control.PeerOf(r)
+	peer, _ := peercall.PeerOf(r)
 	out := newEventWriter(w)
 	err = s.localTail(r.Context(), filter, perigee.KeyID(r.URL.Query().Get("key")), peer, func(events []admin.TailEvent) error {
 		out.write(events...)
@@ -198,7 +198,7 @@ func (s *Service) readNode(ctx context.Context, p *perigee.Peer, filter *Filter,
 	defer idle.Stop()
 	params := filter.query.Values()
 	params.Set("key", string(key))
-	resp, err := control.Get(ctx, s.cfg.Control(p.ID), "/requests?"+params.Encode())
+	resp, err := peercall.Get(ctx, s.cfg.Control(p.ID), "/requests?"+params.Encode())
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/monitor/failures"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // maxExaminedFunctions limits the functions whose routes one survey fetches.
@@ -73,7 +73,7 @@ func (s *Survey) Failed(ctx context.Context, function string, n int) (requests [
 
 	var mu sync.Mutex // guards requests
 	// AskAll fails only if there are no members to ask.
-	_ = control.AskAll(ctx, s.responded, "", func(ctx context.Context, p *perigee.Peer) error {
+	_ = peercall.AskAll(ctx, s.responded, "", func(ctx context.Context, p *perigee.Peer) error {
 		return s.service.readNode(ctx, p, filter, s.key, func(events []admin.TailEvent) error {
 			mu.Lock()
 			defer mu.Unlock()

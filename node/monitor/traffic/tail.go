@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // ServeRequests handles GET /v1/requests.
@@ -95,7 +95,7 @@ func (t *clusterTail) run(ctx context.Context) {
 	incoming := make(chan nodeEvents, 256)
 	t.reportWithheld()
 	t.connect(ctx, &readers, incoming)
-	deadline := time.NewTimer(control.AskTime)
+	deadline := time.NewTimer(peercall.AskTime)
 	defer deadline.Stop()
 	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
@@ -116,7 +116,7 @@ func (t *clusterTail) run(ctx context.Context) {
 		case <-deadline.C:
 			for id, n := range t.nodes {
 				if !n.caughtUp {
-					t.reportFailure(id, fmt.Errorf("no response within %v", control.AskTime))
+					t.reportFailure(id, fmt.Errorf("no response within %v", peercall.AskTime))
 				}
 			}
 		case <-tick.C:
@@ -146,7 +146,7 @@ func (t *clusterTail) connect(ctx context.Context, readers *sync.WaitGroup, inco
 		if t.nodes[p.ID].connected {
 			continue
 		}
-		if err := control.Askable(p); err != nil {
+		if err := peercall.Askable(p); err != nil {
 			t.reportFailure(p.ID, err)
 			continue
 		}

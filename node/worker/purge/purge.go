@@ -22,7 +22,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // Host is the address of the service for guests.
@@ -153,7 +153,7 @@ func (s *Service) send(ctx context.Context, d delivery, m message) error {
 	if isObsolete {
 		return nil
 	}
-	if err := control.Askable(peer); err != nil {
+	if err := peercall.Askable(peer); err != nil {
 		return err
 	}
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle/command"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -28,20 +28,20 @@ func CallPeer(ctx context.Context, peer http.RoundTripper, path string, body []b
 	defer resp.Body.Close()
 	switch resp.StatusCode {
 	case http.StatusOK:
-		return s, json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&s)
+		return s, json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&s)
 	case http.StatusConflict:
-		return s, command.Refusal(control.ErrorText(resp.Body))
+		return s, command.Refusal(peercall.ErrorText(resp.Body))
 	}
-	return s, errors.New(control.ErrorText(resp.Body))
+	return s, errors.New(peercall.ErrorText(resp.Body))
 }
 
 // Reply answers a peer's call. An error is final.
 func Reply(w http.ResponseWriter, s command.Status, err error) {
 	if err != nil {
-		control.Done(w, err)
+		peercall.Done(w, err)
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, s)
+	peercall.WriteJSON(w, http.StatusOK, s)
 }
 
 // MayRead returns the check for Poll of whether a function's output may pass through a node. The node must satisfy the

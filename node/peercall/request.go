@@ -1,7 +1,7 @@
-// Package control has helpers for requests between nodes over the mesh's control connections, for bodies with idle
+// Package peercall has helpers for requests between nodes over the mesh's control connections, for bodies with idle
 // timeouts, and for waiting on changes of the View. The endpoints are defined by the packages that use them. No
 // goroutine outlives the call that started it.
-package control
+package peercall
 
 import (
 	"bytes"
