@@ -14,12 +14,12 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/billing"
-	"github.com/perigee-edge/perigee/node/billing/bill"
+	"github.com/perigee-edge/perigee/node/billing/tariff"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 )
 
 func newBill(t *clusterTarget) *cobra.Command {
-	var month, tariff, format string
+	var month, tariffFile, format string
 	c := &cobra.Command{
 		Use:   "bill --tariff FILE",
 		Short: "Calculate a month's costs from a tariff",
@@ -34,9 +34,9 @@ func newBill(t *clusterTarget) *cobra.Command {
 				return err
 			}
 
-			write := map[string]func(*bill.Bill, io.Writer) error{
-				"": printBill, "csv": (*bill.Bill).WriteCSV, "focus": (*bill.Bill).WriteFOCUS,
-				"json": func(b *bill.Bill, w io.Writer) error { return printJSON(w, b) },
+			write := map[string]func(*tariff.Bill, io.Writer) error{
+				"": printBill, "csv": (*tariff.Bill).WriteCSV, "focus": (*tariff.Bill).WriteFOCUS,
+				"json": func(b *tariff.Bill, w io.Writer) error { return printJSON(w, b) },
 			}
 			if t.jsonOutput {
 				format = cmp.Or(format, "json")
@@ -45,14 +45,14 @@ func newBill(t *clusterTarget) *cobra.Command {
 				return usageErrorf("--format %q: use csv, json or focus, or leave it out", format)
 			}
 
-			if tariff == "" {
+			if tariffFile == "" {
 				return usageErrorf("--tariff is missing: name a file with prices; docs/operate/bill.md shows one")
 			}
-			text, err := strict.ReadFile(tariff)
+			text, err := strict.ReadFile(tariffFile)
 			if err != nil {
 				return fmt.Errorf("read tariff: %w", err)
 			}
-			if _, err := bill.ParseTariff(tariff, text); err != nil { // fail early, before connecting to the cluster
+			if _, err := tariff.ParseTariff(tariffFile, text); err != nil { // fail early, before connecting to the cluster
 				return err
 			}
 
@@ -64,7 +64,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			prices, err := bill.ParseTariffFor(tariff, text, perigee.NewRegions(regions))
+			prices, err := tariff.ParseTariffFor(tariffFile, text, perigee.NewRegions(regions))
 			if err != nil {
 				return err
 			}
@@ -78,7 +78,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 				rows[i] = report.Rows[i].Used
 			}
 
-			b := bill.Make(prices, from, rows)
+			b := tariff.Make(prices, from, rows)
 			if err := write[format](b, cmd.OutOrStdout()); err != nil {
 				return err
 			}
@@ -92,7 +92,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 
 	f := c.Flags()
 	f.StringVar(&month, "month", "", "`MONTH` to bill, like 2026-12 (default: the current month)")
-	f.StringVar(&tariff, "tariff", "", "tariff `FILE` with the prices (required)")
+	f.StringVar(&tariffFile, "tariff", "", "tariff `FILE` with the prices (required)")
 	f.StringVar(&format, "format", "", "output `FORMAT`: csv, json or focus (default: a table)")
 	return c
 }
@@ -108,7 +108,7 @@ func parseMonth(s string) (time.Time, error) {
 	return from, nil
 }
 
-func printBill(b *bill.Bill, w io.Writer) error {
+func printBill(b *tariff.Bill, w io.Writer) error {
 	out := display.NewTable("ACCOUNT", "FUNCTION", "REGION", "RESOURCE", "QUANTITY", "PRICE", b.Currency)
 	out.EmptyMessage = "no usage in " + b.From.Format("January 2006")
 	for i := range b.Lines {

@@ -1,6 +1,6 @@
-// Package bill applies a tariff to usage records. All arithmetic is exact, and values are rounded only for
+// Package tariff applies a tariff to usage records. All arithmetic is exact, and values are rounded only for
 // printing. The package does no I/O except to the writers that it is given.
-package bill
+package tariff
 
 import (
 	"cmp"

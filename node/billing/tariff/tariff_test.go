@@ -1,4 +1,4 @@
-package bill
+package tariff
 
 import (
 	"encoding/csv"
