@@ -24,7 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/offsite/upload"
-	"github.com/perigee-edge/perigee/node/webcert/customdomain"
+	"github.com/perigee-edge/perigee/node/webcert/domains"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
@@ -101,7 +101,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	deploy.NewMetrics(&reg)
 	newUsageMetrics(&reg, testTable(t))
 	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil), new(monitor.Feed).Collector(nil))
-	reg.MustRegister(customdomain.NewCollector(nil))
+	reg.MustRegister(domains.NewCollector(nil))
 	newBucketRequestMetrics(&reg)
 	newSQLMetrics(&reg, nil)
 	newBlobRequestMetrics(&reg)

@@ -57,7 +57,7 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger/events"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/node/webcert"
-	"github.com/perigee-edge/perigee/node/webcert/customdomain"
+	"github.com/perigee-edge/perigee/node/webcert/domains"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/node/worker/runner"
@@ -127,7 +127,7 @@ type Node struct {
 	commands        *runner.Runner
 	certRenewer     *join.Renewer
 	certIssuer      *webcert.Issuer
-	domains         *customdomain.Service
+	domains         *domains.Service
 	webCertSigner   *webcert.Signer
 	webCerts        *webcert.Certs
 	sessionTickets  *webcert.Tickets

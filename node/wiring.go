@@ -33,7 +33,7 @@ import (
 	"github.com/perigee-edge/perigee/node/monitor/logs"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/webcert"
-	"github.com/perigee-edge/perigee/node/webcert/customdomain"
+	"github.com/perigee-edge/perigee/node/webcert/domains"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/placement"
@@ -189,13 +189,13 @@ func (n *Node) initComponents() error {
 	n.initRouteProfiles(mux)
 
 	n.initPurges(mux)
-	n.domains = customdomain.New(customdomain.Config{
+	n.domains = domains.New(domains.Config{
 		Identity: n.membership.Identity,
 		Epoch:    n.membership.Epoch,
 		Gossip:   n.gossip,
 		CheckDNS: func(ctx context.Context, host string) error { return n.certIssuer.CheckDomain(ctx, host) },
 	})
-	n.metricsRegistry.MustRegister(customdomain.NewCollector(n.gossip.View))
+	n.metricsRegistry.MustRegister(domains.NewCollector(n.gossip.View))
 	n.initReplicator()
 	n.initCommands()
 	n.initDeployer()

@@ -7,14 +7,14 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/webcert/customdomain"
+	"github.com/perigee-edge/perigee/node/webcert/domains"
 )
 
 // Domains manages the domains of customers.
 type Domains struct {
 	*Member
 
-	Service *customdomain.Service
+	Service *domains.Service
 }
 
 func (api *Domains) serveList(r *http.Request) (any, error) {

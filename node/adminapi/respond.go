@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
-	"github.com/perigee-edge/perigee/node/webcert/customdomain"
+	"github.com/perigee-edge/perigee/node/webcert/domains"
 )
 
 // jsonHandler returns a handler that responds with the result of f as JSON. Reading the request body times out if the
@@ -37,7 +37,7 @@ func httpStatusForError(err error) int {
 	case gossip.RuleStorage:
 		return http.StatusInsufficientStorage
 	}
-	if refusal, ok := errors.AsType[*customdomain.Error](err); ok {
+	if refusal, ok := errors.AsType[*domains.Error](err); ok {
 		return refusal.HTTPStatus()
 	}
 	if errors.Is(err, peercall.ErrRestarts) {

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/ratelimit"
-	"github.com/perigee-edge/perigee/node/webcert/customdomain"
+	"github.com/perigee-edge/perigee/node/webcert/domains"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/guestcache"
@@ -32,7 +32,7 @@ type bindings struct {
 	queueTransport func(*perigee.Revision, http.RoundTripper) http.RoundTripper
 	egress         *egress.Egress
 	purges         *purge.Service
-	domains        *customdomain.Service
+	domains        *domains.Service
 	guestCache     guestcache.Cache   // for the Cache API of source programs
 	rateLimiter    *ratelimit.Limiter // separate from the gateway's, whose keys a guest must not displace
 }

@@ -26,7 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/node/webcert/customdomain"
+	"github.com/perigee-edge/perigee/node/webcert/domains"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
@@ -183,8 +183,8 @@ type Config struct {
 
 	SignGood func(*record.GoodRevision) ([]byte, error) // adds this node's certificates and signs; nil = write no such records
 
-	Purges  *purge.Service        // nil = guests cannot purge
-	Domains *customdomain.Service // nil = guests cannot add domains
+	Purges  *purge.Service   // nil = guests cannot purge
+	Domains *domains.Service // nil = guests cannot add domains
 
 	OwnsCode func() bool // reports that no other process uses the Runtime's directory; nil = delete no compiled code
 

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
-	"github.com/perigee-edge/perigee/node/webcert/customdomain"
+	"github.com/perigee-edge/perigee/node/webcert/domains"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/guestlimit"
@@ -65,7 +65,7 @@ var guestServices = []guestService{
 		}
 		return inProcess{bs.purges.ForGuest(rev.Manifest.Name)}
 	}},
-	{customdomain.GuestHost, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+	{domains.GuestHost, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
 		if bs.domains == nil {
 			return nil
 		}

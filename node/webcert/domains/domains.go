@@ -1,8 +1,8 @@
-// Package customdomain adds, describes and removes the domains of a function's customers, for users and for the function
+// Package domains adds, describes and removes the domains of a function's customers, for users and for the function
 // itself. Package gossip decides which claims take effect and which one wins, and package webcert checks their DNS records
 // and orders their certificates. This package makes the checks that depend on other functions, and so cannot be part of
 // merging records. No goroutine outlives a call.
-package customdomain
+package domains
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package customdomain
+package domains
 
 import (
 	"cmp"
