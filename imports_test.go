@@ -65,7 +65,7 @@ var groups = map[string][]string{
 	"node/access": {"internal/cluster", "storage/group", "gossip", "placement", "node/peercall", "node/deploy"},
 	"node/monitor/diagnosis": {
 		"internal/cluster", "runtime/lang/engine", "node/affinity", "node/certfault", "node/monitor/failures", "node/preupgrade", "node/problemkind", "storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
-		"node/admin", "node/billing", "node/peercall", "node/trigger/cron", "node/object", "node/trigger/queue", "node/webcert", "node/worker", "node/workflow",
+		"node/admin", "node/billing", "node/peercall", "node/trigger/cron", "node/object", "node/trigger/queue", "node/certs", "node/worker", "node/workflow",
 	},
 	"node/monitor": {"internal/cluster", "internal/ops", "storage/group", "gossip", "node", "placement", "state"},
 	"node/adminapi": {
@@ -158,7 +158,7 @@ var libraryUsers = map[string][]string{
 	"github.com/netresearch/go-cron":       {"schedule"},
 	"github.com/quic-go/quic-go":           {"internal/cluster/peerlink", "internal/sys/handover", "node/monitor/probe", "edgeproxy", "internal/test"},
 	"github.com/pires/go-proxyproto":       {"edgeproxy/conn"},
-	"github.com/mholt/acmez":               {"node/webcert", "edgeproxy"},
+	"github.com/mholt/acmez":               {"node/certs", "edgeproxy"},
 	"github.com/libdns":                    {"edgeproxy"},
 	"github.com/fxamacker/cbor/v2":         {"internal/cluster", "storage"},
 	"github.com/ncruces/go-sqlite3":        {"storage/store", "cmd/perigee/sqltool", "storage/sqldb/sqlrun", "internal/test"},

@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/dns"
 	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
+	"github.com/perigee-edge/perigee/node/certs"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/monitor/probe"
-	"github.com/perigee-edge/perigee/node/webcert"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -105,7 +105,7 @@ func (n *Node) probeAsVisitor(ctx context.Context) error {
 
 // resolvePublicHost returns nothing for a host that cannot be looked up, which only weakens a report.
 func resolvePublicHost(ctx context.Context, host string) (addrs []netip.Addr) {
-	if !webcert.IsPublicHost(host) {
+	if !certs.IsPublicHost(host) {
 		return nil
 	}
 

@@ -43,6 +43,8 @@ import (
 	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/billing/usage"
+	"github.com/perigee-edge/perigee/node/certs"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/monitor"
@@ -56,8 +58,6 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/trigger/events"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/node/webcert"
-	"github.com/perigee-edge/perigee/node/webcert/domains"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/node/worker/runner"
@@ -126,11 +126,11 @@ type Node struct {
 	deployer        *deploy.Deployer
 	commands        *runner.Runner
 	certRenewer     *join.Renewer
-	certIssuer      *webcert.Issuer
+	certIssuer      *certs.Issuer
 	domains         *domains.Service
-	webCertSigner   *webcert.Signer
-	webCerts        *webcert.Certs
-	sessionTickets  *webcert.Tickets
+	webCertSigner   *certs.Signer
+	webCerts        *certs.Certs
+	sessionTickets  *certs.Tickets
 	traceExporter   *otlp.Exporter // nil = tracing is off
 
 	usage         *usage.Table

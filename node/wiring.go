@@ -27,13 +27,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/certs"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/monitor/logs"
 	"github.com/perigee-edge/perigee/node/peercall"
-	"github.com/perigee-edge/perigee/node/webcert"
-	"github.com/perigee-edge/perigee/node/webcert/domains"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/placement"
@@ -202,7 +202,7 @@ func (n *Node) initComponents() error {
 
 	// Latest is the time of the newest record. peerAddrsFunc lists all peers, and puts the signers first.
 	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
-	web := webcert.Config{
+	web := certs.Config{
 		Identity:  n.membership.Identity,
 		Epoch:     n.membership.Epoch,
 		CA:        n.membership.Web,
@@ -213,7 +213,7 @@ func (n *Node) initComponents() error {
 		Resolvers: n.cfg.DomainResolvers,
 		Drill:     n.isDrill(),
 	}
-	n.webCertSigner = webcert.NewSigner(web, n.replicator.Nearest)
+	n.webCertSigner = certs.NewSigner(web, n.replicator.Nearest)
 	n.handlePeerRoutes(mux, server)
 
 	if err := n.initCerts(web); err != nil {
@@ -487,10 +487,10 @@ func (n *Node) initGateway() error {
 }
 
 // initCerts sets up the issuing and sharing of web certificates.
-func (n *Node) initCerts(cfg webcert.Config) (err error) {
-	n.webCerts = webcert.NewCerts(cfg)
+func (n *Node) initCerts(cfg certs.Config) (err error) {
+	n.webCerts = certs.NewCerts(cfg)
 	n.webCerts.Update(n.View().Desired.Web)
-	n.sessionTickets = webcert.NewTickets(cfg)
+	n.sessionTickets = certs.NewTickets(cfg)
 	n.sessionTickets.Update(n.View().Desired)
 	var client *acme.Client
 	if n.cfg.ACME.Directory != "" {
@@ -499,7 +499,7 @@ func (n *Node) initCerts(cfg webcert.Config) (err error) {
 			return err
 		}
 	}
-	n.certIssuer = webcert.NewIssuer(cfg, client)
+	n.certIssuer = certs.NewIssuer(cfg, client)
 	return nil
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/certs"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/node/webcert"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -42,7 +42,7 @@ func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.UserClien
 	defer cancel()
 	target := routehost.Target(fn.Name, status.Domain)
 	for _, host := range functionHosts(fn) {
-		if !webcert.IsPublicHost(host) {
+		if !certs.IsPublicHost(host) {
 			continue
 		}
 
@@ -86,7 +86,7 @@ func printDelegation(w io.Writer, domain string, servers []string) {
 
 // printWildcardRecord prints the record that sends all functions of a new cluster to this machine, unless it runs GeoDNS.
 func printWildcardRecord(w io.Writer, domain string, cfg configs.Node) {
-	if !webcert.IsPublicHost(domain) || cfg.DNS != "" || cfg.HTTPS == "" {
+	if !certs.IsPublicHost(domain) || cfg.DNS != "" || cfg.HTTPS == "" {
 		return
 	}
 	fmt.Fprintln(w, "\nadd this record at your DNS provider, and check it with `perigee status`:")

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/webcert"
+	"github.com/perigee-edge/perigee/node/certs"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -33,7 +33,7 @@ func delegationProblems(ctx context.Context, resolver zoneResolver, nodes []admi
 	}
 
 	for _, zone := range slices.Sorted(maps.Keys(addrsByZone)) {
-		if !webcert.IsPublicHost(zone) {
+		if !certs.IsPublicHost(zone) {
 			continue
 		}
 		for _, message := range delegationFaults(ctx, resolver, zone, addrsByZone[zone], len(nameServersOf(zone, nodes))) {

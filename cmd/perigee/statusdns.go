@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/webcert"
+	"github.com/perigee-edge/perigee/node/certs"
 )
 
 // hostResolver is implemented by net.Resolver.
@@ -86,7 +86,7 @@ func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin
 	for i, host := range names {
 		// The built-in name servers answer only for the hosts of functions.
 		hasFunction := len(hosts[host]) > 0
-		if !webcert.IsPublicHost(host) || (!hasFunction && len(nameServersOf(host, nodes)) > 0) {
+		if !certs.IsPublicHost(host) || (!hasFunction && len(nameServersOf(host, nodes)) > 0) {
 			continue
 		}
 

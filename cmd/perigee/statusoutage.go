@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/webcert"
+	"github.com/perigee-edge/perigee/node/certs"
 )
 
 const (
@@ -28,9 +28,9 @@ type outageResolver interface {
 
 // launchedHosts returns the hosts that can be expected to have visitors, with their functions. A host without a public
 // certificate may still be waiting for its first DNS record, and previews never affect the verdict.
-func launchedHosts(functions []admin.FunctionStatus, certs []admin.CertStatus) map[string][]string {
+func launchedHosts(functions []admin.FunctionStatus, certificates []admin.CertStatus) map[string][]string {
 	certified := map[string]bool{}
-	for _, c := range certs {
+	for _, c := range certificates {
 		certified[c.Host] = c.From == "public"
 	}
 
@@ -40,7 +40,7 @@ func launchedHosts(functions []admin.FunctionStatus, certs []admin.CertStatus) m
 			continue
 		}
 		for _, host := range functionHosts(&f) {
-			if webcert.IsPublicHost(host) && (certified[host] || certified[routehost.WildcardOf(host)]) {
+			if certs.IsPublicHost(host) && (certified[host] || certified[routehost.WildcardOf(host)]) {
 				hosts[host] = append(hosts[host], f.Name)
 			}
 		}

@@ -8,16 +8,16 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/webcert"
+	"github.com/perigee-edge/perigee/node/certs"
 )
 
 // Certs lists, renews and imports the certificates of hosts.
 type Certs struct {
 	*Member
 
-	Issuer *webcert.Issuer
-	Signer *webcert.Signer
-	Shared *webcert.Certs
+	Issuer *certs.Issuer
+	Signer *certs.Signer
+	Shared *certs.Certs
 }
 
 func (api *Certs) serveCerts(r *http.Request) (any, error) {
@@ -30,7 +30,7 @@ func (api *Certs) serveCertRenew(r *http.Request) (any, error) {
 
 func (api *Certs) serveCertImport(r *http.Request) (any, error) {
 	var in admin.CertImport
-	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, webcert.MaxImport)).Decode(&in); err != nil {
+	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, certs.MaxImport)).Decode(&in); err != nil {
 		return nil, fmt.Errorf("read the certificate: %w", err)
 	}
 	return struct{}{}, api.Issuer.Import(r.Context(), &in)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/webcert/domains"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 )
 
 // Domains manages the domains of customers.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 	"github.com/perigee-edge/perigee/node/peercall"
-	"github.com/perigee-edge/perigee/node/webcert/domains"
 )
 
 // jsonHandler returns a handler that responds with the result of f as JSON. Reading the request body times out if the

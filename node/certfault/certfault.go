@@ -1,4 +1,4 @@
-// Package certfault describes what a gateway finds wrong with its own web certificates. Package webcert produces the
+// Package certfault describes what a gateway finds wrong with its own web certificates. Package certs produces the
 // findings, and package diagnosis reports them.
 package certfault
 

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/ratelimit"
-	"github.com/perigee-edge/perigee/node/webcert/domains"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/guestcache"

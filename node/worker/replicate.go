@@ -26,7 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/node/webcert/domains"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"

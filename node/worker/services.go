@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
-	"github.com/perigee-edge/perigee/node/webcert/domains"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/guestlimit"

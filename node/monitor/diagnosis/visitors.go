@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/webcert"
+	"github.com/perigee-edge/perigee/node/certs"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
@@ -78,7 +78,7 @@ func gatewayAddressProblems(v *perigee.View) (out []admin.Problem) {
 	publicZone, onInternet := false, false
 	for _, p := range v.Observed.Nodes {
 		for zone := range p.Zones {
-			publicZone = publicZone || webcert.IsPublicHost(zone)
+			publicZone = publicZone || certs.IsPublicHost(zone)
 			onInternet = onInternet || ingress.IsPublic(p.Addr.Addr()) || slices.ContainsFunc(ingress.NameServerAddrs(p), ingress.IsPublic)
 		}
 	}

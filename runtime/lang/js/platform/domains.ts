@@ -1,4 +1,4 @@
-// The binding for the domains of a function's customers. The host's side is node/webcert/domains/guest.go.
+// The binding for the domains of a function's customers. The host's side is node/certs/domains/guest.go.
 import { currentCaller, withCaller } from '../web/stack-trace.ts';
 import { bind } from './config.ts';
 import { callService } from './node-service.ts';

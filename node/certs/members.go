@@ -1,0 +1,244 @@
+package certs
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/acme"
+	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/peercall"
+)
+
+// MaxImport is the maximum size of a JSON certificate import.
+const MaxImport = 64 << 10
+
+// Handle registers the issuer's endpoints for peers. trackWrite wraps the handlers that write, so that an upgrade can
+// cancel them.
+func (s *Issuer) Handle(mux *http.ServeMux, trackWrite func(http.Handler) http.Handler) {
+	s.domains.handle(mux, trackWrite)
+	mux.Handle("GET /web/challenges", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		peercall.WriteJSON(w, http.StatusOK, s.localChallenges(r.URL.Query().Get("host")))
+	}))
+	mux.Handle("GET /web/dns-challenges", peercall.MembersOnly(s.serveDNSChallenges))
+	mux.Handle("GET /web/orders", peercall.MembersOnly(func(w http.ResponseWriter, _ *http.Request) {
+		peercall.WriteJSON(w, http.StatusOK, s.orderSnapshot())
+	}))
+	mux.Handle("POST /web/renew", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		peercall.Done(w, s.renewNow(r.URL.Query().Get("name")))
+	}))
+	mux.Handle("POST /web/takeover", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		peercall.Done(w, s.takeOver(r.URL.Query().Get("name"), r.URL.Query().Get("renew") == "true"))
+	}))
+	mux.Handle("POST /web/import", trackWrite(peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		var in admin.CertImport
+		err := json.NewDecoder(http.MaxBytesReader(w, io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(peercall.StallTime))), MaxImport)).Decode(&in)
+		if err == nil {
+			err = s.importCert(r.Context(), &in)
+		}
+		peercall.Done(w, peercall.OrRestarts(r.Context(), err))
+	})))
+}
+
+// Status returns the certificate status of every function host. certs holds this node's certificates.
+func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
+	view := s.gossip.View()
+	orders, takers := s.ordersOfAllIssuers(ctx)
+	isPending := func(name string) bool { return orders[name].Running || orders[name].Error != "" }
+
+	byName := map[string]*admin.CertStatus{}
+	for host := range view.Desired.Hosts() {
+		c := &admin.CertStatus{Host: host, From: "cluster"}
+		name := host
+		if e := view.Desired.CertificateFor(host); e != nil {
+			name = e.Name
+			c = &admin.CertStatus{
+				Host:    name,
+				From:    "public",
+				Expires: e.Expires,
+				Created: e.Created,
+				By:      e.By,
+				Here:    certs.ForHost(host) != nil,
+			}
+		} else if wildcard := routehost.WildcardOf(host); isPending(wildcard) {
+			name, c.Host = wildcard, wildcard // show the state of the first order
+		}
+		if isPending(host) { // it uses the wildcard only until it has its own certificate
+			name, c.Host = host, host
+		}
+
+		if o, ok := orders[name]; ok {
+			c.Issuer, c.Running, c.Error, c.Next = cmp.Or(takers[name], s.responsibleIssuer(view, name)), o.Running, o.Error, o.NextAttempt
+		}
+		byName[name] = c
+	}
+
+	list := make([]admin.CertStatus, 0, len(byName))
+	for _, c := range byName {
+		list = append(list, *c)
+	}
+	slices.SortFunc(list, func(a, b admin.CertStatus) int { return cmp.Compare(a.Host, b.Host) })
+	return list
+}
+
+// ordersOfAllIssuers returns the orders by name, and the issuers that have taken some of them over. The state of an order
+// that was handed over counts only if no other issuer reports one.
+func (s *Issuer) ordersOfAllIssuers(ctx context.Context) (map[string]certOrder, map[string]perigee.NodeID) {
+	orders, takers := map[string]certOrder{}, map[string]perigee.NodeID{}
+	merge := func(more map[string]certOrder) {
+		for name, o := range more {
+			if o.TakenOverBy != "" {
+				takers[name] = o.TakenOverBy
+			}
+			if _, known := orders[name]; !known || o.TakenOverBy == "" {
+				orders[name] = o
+			}
+		}
+	}
+
+	merge(s.orderSnapshot())
+	for _, b := range s.queryIssuers(ctx, "/web/orders") {
+		var theirs map[string]certOrder
+		if json.Unmarshal(b, &theirs) == nil {
+			merge(theirs)
+		}
+	}
+	return orders, takers
+}
+
+// Renew asks the responsible issuer to order a new certificate.
+func (s *Issuer) Renew(ctx context.Context, name string) error {
+	if d := s.gossip.View().Desired.ServedDomain(name); d != nil {
+		return fmt.Errorf("renew %s: it is a customer's domain, which is renewed automatically: see `perigee domain show %s %[1]s`", name, d.Function)
+	}
+
+	to := s.responsibleIssuer(s.gossip.View(), name)
+	if to == s.self() {
+		return s.renewNow(name)
+	}
+	return s.forwardToIssuer(ctx, to, "/web/renew?name="+url.QueryEscape(name), nil)
+}
+
+// Import distributes an externally issued certificate through the responsible issuer.
+func (s *Issuer) Import(ctx context.Context, in *admin.CertImport) error {
+	to := s.responsibleIssuer(s.gossip.View(), in.Host)
+	if to == s.self() {
+		return s.importCert(ctx, in)
+	}
+	b, err := json.Marshal(in)
+	if err != nil {
+		return err
+	}
+	return s.forwardToIssuer(ctx, to, "/web/import", b)
+}
+
+// forwardToIssuer forwards a request to the responsible issuer.
+func (s *Issuer) forwardToIssuer(ctx context.Context, to perigee.NodeID, path string, body []byte) error {
+	if to == "" {
+		return errors.New("no node with the role issuer is up: start one (`perigee node ls` shows the roles)")
+	}
+	ctx, done := peercall.Outlasting(ctx)
+	defer done()
+	_, err := peercall.Post(ctx, s.controlTransport(to), path, body)
+	return err
+}
+
+// Challenges returns the pending ACME challenges for a host from any issuer.
+func (s *Issuer) Challenges(ctx context.Context, host string) []acme.Challenge {
+	if here := s.localChallenges(host); len(here) > 0 {
+		return here
+	}
+	for _, b := range s.queryIssuers(ctx, "/web/challenges?host="+url.QueryEscape(host)) {
+		var there []acme.Challenge
+		if json.Unmarshal(b, &there) == nil && len(there) > 0 {
+			return there
+		}
+	}
+	return nil
+}
+
+func (s *Issuer) localChallenges(host string) (list []acme.Challenge) {
+	list = s.domains.probeChallenges(host)
+	for _, c := range []*acme.Client{s.acmeClient.Load(), s.previousClient.Load()} {
+		if c != nil {
+			list = append(list, c.Challenges(host)...)
+		}
+	}
+	return list
+}
+
+// orderSnapshot returns a snapshot of this node's orders.
+func (s *Issuer) orderSnapshot() map[string]certOrder {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	out := make(map[string]certOrder, len(s.orders))
+	for name, o := range s.orders {
+		if time.Since(o.publishedAt) > certSpreadTime {
+			o.NewExpiry = time.Time{}
+		}
+		out[name] = *o
+	}
+	return out
+}
+
+// renewNow schedules an immediate renewal on this node.
+func (s *Issuer) renewNow(name string) error {
+	if s.acmeClient.Load() == nil {
+		return fmt.Errorf("renew %s: no public CA is configured on %s, which is responsible for it: see acme_email in node.toml", name, s.self())
+	}
+	isNeeded := slices.Contains(s.namesNeedingCerts(s.gossip.View()), name)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if isNeeded && s.orders[name] == nil { // Run has not got to it yet, as in the seconds after a start
+		s.orders[name] = &certOrder{}
+	}
+	o := s.orders[name]
+	if o == nil {
+		return fmt.Errorf("renew %s: no function serves a public host with this name: `perigee cert ls` lists the hosts", name)
+	}
+	o.renewalRequested, o.operatorWaits, o.NextAttempt = true, true, time.Time{}
+	s.checkSoon()
+	return nil
+}
+
+// importCert validates and distributes an imported certificate.
+func (s *Issuer) importCert(ctx context.Context, in *admin.CertImport) error {
+	c := &acme.Certificate{Chain: in.Chain, Key: in.Key}
+	cert, err := c.Parse(in.Host)
+	if err != nil {
+		return fmt.Errorf("import a certificate for %s: %w", in.Host, err)
+	}
+	if !time.Now().Before(cert.Leaf.NotAfter) {
+		return fmt.Errorf("import a certificate for %s: it expired at %v", in.Host, cert.Leaf.NotAfter)
+	}
+	if route := s.gossip.View().Desired.RouteHost(in.Host); route != in.Host {
+		return fmt.Errorf("import a certificate for %s: it uses the certificate of the route %s: import that, or add a route for this host", in.Host, route)
+	}
+	if s.gossip.View().Desired.ServedDomain(in.Host) != nil {
+		return fmt.Errorf("import a certificate for %s: a customer's domain cannot use one: add a route for this host", in.Host)
+	}
+	if len(s.gossip.View().Desired.FunctionsAt(in.Host)) == 0 {
+		return fmt.Errorf("import a certificate for %s: no function serves this host: deploy one first", in.Host)
+	}
+	if err := s.publishAndWait(ctx, perigee.WebName{Item: perigee.WebCertificate, Name: in.Host}, cert.Leaf.NotAfter, c); err != nil {
+		return err
+	}
+
+	// The import settles an order that has failed or was postponed.
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if o := s.orders[in.Host]; o != nil {
+		o.NextAttempt, o.renewalRequested = time.Time{}, false
+	}
+	return nil
+}
