@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/node/offsite/offsitetest"
+	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 	"github.com/perigee-edge/perigee/node/offsite/restore"
 	"github.com/perigee-edge/perigee/node/offsite/upload"
 	"github.com/perigee-edge/perigee/storage/blob"
@@ -66,7 +66,7 @@ func withSecrets(t *testing.T) *single {
 
 // backUp uploads the node's records to a bucket in a region, and opens them on a machine in fra.
 func (s *single) backUp(region perigee.Region, secrets bool) *restore.Source {
-	bucket, cfg := offsitetest.NewBucket(), s.backupConfig()
+	bucket, cfg := backuptest.NewBucket(), s.backupConfig()
 	settings := []gossip.Backup{{Service: "vault", Region: region, Retention: time.Hour, Since: time.Now(), Secrets: secrets}}
 	cfg.Backups = func() []gossip.Backup { return settings }
 	cfg.OpenBucket = func(string, blob.S3Config) (upload.Bucket, error) { return bucket, nil }

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/node/offsite/offsitetest"
+	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 // kmsBucket has ETags that only look like the MD5 digests of its objects.
-type kmsBucket struct{ *offsitetest.Bucket }
+type kmsBucket struct{ *backuptest.Bucket }
 
 func (b kmsBucket) List(ctx context.Context, dir, after string, limit int) ([]blob.BucketEntry, error) {
 	entries, err := b.Bucket.List(ctx, dir, after, limit)
@@ -33,7 +33,7 @@ func TestAuditFindsEachDamageOfEachObject(t *testing.T) {
 			st := must(NewSite(b, f.Genesis)).Group("shop")
 			head := must(st.Head(t.Context()))
 			for _, key := range f.bucket.Keys(groupsDir) {
-				for _, kind := range offsitetest.Damages {
+				for _, kind := range backuptest.Damages {
 					check(st.Audit(t.Context(), head))
 					original, visible := f.get(key), name == "md5" || kind != "changed"
 					f.bucket.Damage(key, kind)
@@ -94,7 +94,7 @@ func TestDamagedFileIsFoundAndRepaired(t *testing.T) {
 		rand.Read(data[PartBytes:])
 		d := digest.Sum(data)
 		check(f.putFile(d, data))
-		for _, kind := range offsitetest.Damages {
+		for _, kind := range backuptest.Damages {
 			f.bucket.Damage(f.bucket.Keys(filesDir)[1], kind)
 			if kind != "changed" { // the others also show after a restart
 				f.site = must(NewSite(f.bucket, f.Genesis))

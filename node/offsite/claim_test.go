@@ -10,19 +10,19 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/perigee-edge/perigee/node/offsite/offsitetest"
+	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 	"github.com/perigee-edge/perigee/storage/blob"
 )
 
 func newUnconditionalFixture(t *testing.T) *fixture {
-	b := offsitetest.NewBucket()
+	b := backuptest.NewBucket()
 	b.Unconditional = true
-	return addCluster(t, b, offsitetest.NewCluster(t))
+	return addCluster(t, b, backuptest.NewCluster(t))
 }
 
 // slowBucket is one writer's connection. Some uploads fail, and arrive later all the same.
 type slowBucket struct {
-	*offsitetest.Bucket
+	*backuptest.Bucket
 	random *rand.Rand
 	late   *sync.WaitGroup
 }

@@ -12,15 +12,15 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/node/offsite/offsitetest"
+	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // fixture writes a backup by hand. Its group has one counter. Use it with the clock of testing/synctest.
 type fixture struct {
-	*offsitetest.Cluster
+	*backuptest.Cluster
 	t      *testing.T
-	bucket *offsitetest.Bucket
+	bucket *backuptest.Bucket
 	site   *Site
 	sealer *Sealer
 	group  Stream
@@ -48,10 +48,10 @@ func public(keys ...ed25519.PrivateKey) (out []ed25519.PublicKey) {
 }
 
 func newFixture(t *testing.T) *fixture {
-	return addCluster(t, offsitetest.NewBucket(), offsitetest.NewCluster(t))
+	return addCluster(t, backuptest.NewBucket(), backuptest.NewCluster(t))
 }
 
-func addCluster(t *testing.T, b *offsitetest.Bucket, c *offsitetest.Cluster, readers ...ed25519.PrivateKey) *fixture {
+func addCluster(t *testing.T, b *backuptest.Bucket, c *backuptest.Cluster, readers ...ed25519.PrivateKey) *fixture {
 	f := &fixture{Cluster: c, t: t, bucket: b, site: must(NewSite(b, c.Genesis)), head: &Segment{}, times: []time.Time{time.Now()}}
 	f.sealer, f.group = must(NewSealer(c.Node("fra-1"), public(append(readers, c.Operator)...), time.Now())), f.site.Group("shop")
 	f.db = must(store.Create(filepath.Join(t.TempDir(), "db")))

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/offsite/offsitetest"
+	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 )
 
 var newest time.Time
@@ -51,7 +51,7 @@ func TestReadsStateAsOfEachWrite(t *testing.T) {
 func TestDamagedSegmentIsNamedWithTheLastGoodTime(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		keys := []string{f.segment(f.count(1)), f.segment(f.count(1)), f.segment(f.count(1))}
-		stranger := must(NewSealer(offsitetest.NewCluster(t).Node("fra-1"), public(f.Operator), time.Now()))
+		stranger := must(NewSealer(backuptest.NewCluster(t).Node("fra-1"), public(f.Operator), time.Now()))
 		for good := 1; good <= 2; good++ {
 			key := keys[good]
 			original := f.get(key)
@@ -232,7 +232,7 @@ func TestIsolatedNodeHidesNoRecords(t *testing.T) {
 
 func TestClusterOfAnotherKeyNeedsItsFingerprint(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		addCluster(t, f.bucket, offsitetest.NewCluster(t))
+		addCluster(t, f.bucket, backuptest.NewCluster(t))
 		f.want(newest, 0)
 		if _, err := Open(t.Context(), f.bucket, Options{Key: f.NewKey()}); !errors.Is(err, ErrWrongKey) {
 			t.Errorf("with a stranger's key: %v", err)
@@ -263,7 +263,7 @@ func TestTimeSelectsTheEpochUnlessBothWentOn(t *testing.T) {
 }
 
 func FuzzOnlySignedHeadersAreAccepted(f *testing.F) {
-	c := offsitetest.NewCluster(f)
+	c := backuptest.NewCluster(f)
 	site, h := must(NewSite(nil, c.Genesis)), &header{Key: "key", Size: 5}
 	f.Add(must(must(NewSealer(c.Node("fra-1"), public(c.Operator), time.Now())).seal(h, []byte("hello"))))
 	f.Fuzz(func(t *testing.T, raw []byte) {

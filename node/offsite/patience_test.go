@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/perigee-edge/perigee/node/offsite/offsitetest"
+	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 	"github.com/perigee-edge/perigee/storage/blob"
 )
 
@@ -34,7 +34,7 @@ func (b *interruptedBucket) Get(ctx context.Context, key string, limit int) ([]b
 
 func TestTransferThatHasBegunOutlastsAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		keys, b := offsitetest.NewCluster(t), &interruptedBucket{Bucket: offsitetest.NewBucket()}
+		keys, b := backuptest.NewCluster(t), &interruptedBucket{Bucket: backuptest.NewBucket()}
 		site, errSite := NewSite(b, keys.Genesis)
 		sealer, errSealer := NewSealer(keys.Node("fra-1"), []ed25519.PublicKey{keys.Operator.Public().(ed25519.PublicKey)}, time.Now())
 		if err := errors.Join(errSite, errSealer); err != nil {

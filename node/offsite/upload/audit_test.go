@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/node/offsite/offsitetest"
+	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 	"github.com/perigee-edge/perigee/node/offsite/upload"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -65,9 +65,9 @@ func (w *world) wantRestored(at time.Time, keys ...string) {
 }
 
 func runDamageTrial(t *testing.T, seed uint64) {
-	random, b := rand.New(rand.NewPCG(seed, 0)), offsitetest.NewBucket()
+	random, b := rand.New(rand.NewPCG(seed, 0)), backuptest.NewBucket()
 	b.Unconditional = seed%2 == 1
-	w := newWorld(t, b, offsitetest.NewCluster(t), "fra")
+	w := newWorld(t, b, backuptest.NewCluster(t), "fra")
 	var written []string
 	write := func(n int) {
 		for range n {
@@ -85,7 +85,7 @@ func runDamageTrial(t *testing.T, seed uint64) {
 		}
 		keys := b.Keys([]string{"", "", "groups/", function + "/log/"}[random.IntN(4)])
 		random.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
-		kind := offsitetest.Damages[random.IntN(len(offsitetest.Damages))]
+		kind := backuptest.Damages[random.IntN(len(backuptest.Damages))]
 		for _, key := range keys[:min(len(keys), []int{1, 1, 3, len(keys)}[random.IntN(4)])] {
 			t.Log(key, "is", kind)
 			b.Damage(key, kind)

@@ -11,14 +11,14 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/node/offsite/offsitetest"
+	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // skewedBucket is a service whose clock is ahead of the node's.
 type skewedBucket struct {
-	*offsitetest.Bucket
+	*backuptest.Bucket
 	ahead time.Duration
 }
 
@@ -45,7 +45,7 @@ func TestCutoffNeedsEveryWitness(t *testing.T) {
 		"choice is pending":              {forked: true, wantAge: never},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			site, err := offsite.NewSite(skewedBucket{offsitetest.NewBucket(), c.serviceAhead}, offsitetest.NewCluster(t).Genesis)
+			site, err := offsite.NewSite(skewedBucket{backuptest.NewBucket(), c.serviceAhead}, backuptest.NewCluster(t).Genesis)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/s3test"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/node/offsite/offsitetest"
+	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -81,9 +81,9 @@ func TestDeposedPrimaryLeavesBackupOfItsSuccessorAlone(t *testing.T) {
 }
 
 func testDeposedPrimary(t *testing.T, unconditional bool) {
-	b := offsitetest.NewBucket()
+	b := backuptest.NewBucket()
 	b.Unconditional = unconditional
-	old := newWorld(t, b, offsitetest.NewCluster(t), "fra")
+	old := newWorld(t, b, backuptest.NewCluster(t), "fra")
 	old.put("first", nil)
 	old.enable(time.Hour)
 	old.awaitSaved()
@@ -185,8 +185,8 @@ func TestDamagedLastSegmentIsFollowedByNewCopy(t *testing.T) {
 
 func TestForbiddenDestinationGetsNeitherCodeNorState(t *testing.T) {
 	t.Parallel()
-	b, american := offsitetest.NewBucket(), perigee.Policy{Residency: []string{"wdc"}}
-	w := newWorld(t, b, offsitetest.NewCluster(t), "wdc")
+	b, american := backuptest.NewBucket(), perigee.Policy{Residency: []string{"wdc"}}
+	w := newWorld(t, b, backuptest.NewCluster(t), "wdc")
 	w.place(american)
 	w.enable(time.Hour)
 	w.put("first", nil)
@@ -214,7 +214,7 @@ func TestBackupSurvivesFaultsOfRealS3Server(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, value := newWorld(t, bucket, offsitetest.NewCluster(t), "fra"), make([]byte, 1<<20)
+	w, value := newWorld(t, bucket, backuptest.NewCluster(t), "fra"), make([]byte, 1<<20)
 	rand.Read(value)
 	var requests atomic.Int64
 	proxy.Inject(func(r *http.Request, body []byte) s3test.Fault {

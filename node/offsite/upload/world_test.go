@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/node/offsite/offsitetest"
+	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 	"github.com/perigee-edge/perigee/node/offsite/upload"
 	"github.com/perigee-edge/perigee/storage/backup"
 	"github.com/perigee-edge/perigee/storage/blob"
@@ -40,7 +40,7 @@ const (
 type world struct {
 	*storagetest.Cluster
 	t      *testing.T
-	keys   *offsitetest.Cluster
+	keys   *backuptest.Cluster
 	bucket upload.Bucket
 	nodes  map[perigee.NodeID]*node
 
@@ -56,7 +56,7 @@ type node struct {
 	groups *group.Service
 }
 
-func newWorld(t *testing.T, bucket upload.Bucket, keys *offsitetest.Cluster, ids ...perigee.NodeID) *world {
+func newWorld(t *testing.T, bucket upload.Bucket, keys *backuptest.Cluster, ids ...perigee.NodeID) *world {
 	m := perigee.Manifest{Name: function, State: map[string]perigee.Bucket{"kv": {}}}
 	w := &world{Cluster: storagetest.New(t, m, ids...), t: t, keys: keys, bucket: bucket, nodes: map[perigee.NodeID]*node{}}
 	w.place(perigee.Policy{})
@@ -256,7 +256,7 @@ func (w *world) awaitSleep(withLog bool) {
 
 // flakyBucket is a bucket in memory whose writes can fail.
 type flakyBucket struct {
-	*offsitetest.Bucket
+	*backuptest.Bucket
 	down, copiesDown atomic.Bool
 }
 
@@ -270,8 +270,8 @@ func (b *flakyBucket) Create(ctx context.Context, key string, data []byte) error
 // newSavedWorld returns a world with a first backup in memory.
 func newSavedWorld(t *testing.T, retention time.Duration, ids ...perigee.NodeID) (*world, *flakyBucket) {
 	t.Parallel()
-	b := &flakyBucket{Bucket: offsitetest.NewBucket()}
-	w := newWorld(t, b, offsitetest.NewCluster(t), ids...)
+	b := &flakyBucket{Bucket: backuptest.NewBucket()}
+	w := newWorld(t, b, backuptest.NewCluster(t), ids...)
 	if len(ids) == 3 {
 		w.AwaitMajority(function)
 	}

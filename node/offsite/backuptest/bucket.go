@@ -1,5 +1,5 @@
-// Package offsitetest has an S3 bucket in memory and the keys of a cluster, for tests of continuous backup.
-package offsitetest
+// Package backuptest has an S3 bucket in memory and the keys of a cluster, for tests of continuous backup.
+package backuptest
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package offsitetest
+package backuptest
 
 import (
 	"crypto/ed25519"
