@@ -50,7 +50,7 @@ var groups = map[string][]string{
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record", "placement"},
 	"edgeproxy": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/callgraph", "placement/clientregion", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "internal/reqctx/gatewayvote", "placement/ingress", "internal/bundle/jobs", "internal/reqctx/outcome", "internal/manifest/password", "internal/manifest/redirect", "placement/replicastats", "internal/manifest/routehost", "placement/routestats", "internal/reqctx/rpcsession", "internal/cluster/signedurl", "placement"},
 	"runtime":   {"internal/sys", "runtime/wasm", "runtime/host", "internal/cluster/digest", "internal/manifest/origin", "internal/reqctx/rpcsession", "internal/manifest/spin", "storage/sqldb/sqlapi"},
-	"state":     {"internal/sys", "storage", "storage/backup", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "internal/manifest/storekind", "internal/manifest/storename", "placement", "queue"},
+	"state":     {"internal/sys", "storage", "storage/backupfile", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "internal/manifest/storekind", "internal/manifest/storename", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
 	"configs":   {"internal/sys", "internal/manifest/origin"},
 

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/node/offsite"
 	"github.com/perigee-edge/perigee/node/offsite/upload"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 )
 
 // initBackups sets up continuous backup, which does nothing until an operator enables it.
@@ -31,8 +31,8 @@ func (n *Node) backupConfig() upload.Config {
 		Operators: n.operatorKeys,
 		Records:   n.gossip.Records,
 		Journal:   n.history.Export,
-		Fallbacks: func() []backup.Fallback { return n.adminAPI.Backups.FailedRolloutFallbacks() },
-		Addresses: func() backup.Addresses { return n.adminAPI.Backups.Addresses() },
+		Fallbacks: func() []backupfile.Fallback { return n.adminAPI.Backups.FailedRolloutFallbacks() },
+		Addresses: func() backupfile.Addresses { return n.adminAPI.Backups.Addresses() },
 		Groups:    n.state.Groups(),
 		Files:     n.replicator,
 		Room:      n.disk.Room,
@@ -63,7 +63,7 @@ func (n *Node) backupDestinations() []gossip.Backup {
 }
 
 // sealSecretKeys implements adminapi.Backups.SecretKeys. It omits the keys that it cannot get, which the reader detects.
-func (n *Node) sealSecretKeys(ctx context.Context, d *perigee.Desired) (c backup.Contents, err error) {
+func (n *Node) sealSecretKeys(ctx context.Context, d *perigee.Desired) (c backupfile.Contents, err error) {
 	self := n.membership.Identity.Claims()
 	for _, fn := range d.ByName() {
 		if _, ok := placement.Allowed(fn.Policy(), self, d.Regions); ok {

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/offsite/restore"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 )
 
 // restoreCluster makes this machine the first node of a restored cluster.
@@ -214,12 +214,12 @@ type restoredCluster struct {
 	Pending        []pendingRestore `json:"pending"`
 	EndedSplits    []string         `json:"ended_splits,omitempty"` // functions whose traffic split the restore ended
 
-	Drill         bool              `json:"drill,omitempty"`
-	Secrets       []string          `json:"secrets,omitempty"`      // the secrets and certificates that were loaded
-	OldSettings   string            `json:"old_settings,omitempty"` // the directory with the settings of the old nodes
-	NotRolledBack []backup.Fallback `json:"not_rolled_back,omitempty"`
-	Revoked       []perigee.KeyID   `json:"revoked,omitempty"`    // the keys that were revoked after the restored time
-	Unreadable    []string          `json:"unreadable,omitempty"` // the damage that has left functions pending
+	Drill         bool                  `json:"drill,omitempty"`
+	Secrets       []string              `json:"secrets,omitempty"`      // the secrets and certificates that were loaded
+	OldSettings   string                `json:"old_settings,omitempty"` // the directory with the settings of the old nodes
+	NotRolledBack []backupfile.Fallback `json:"not_rolled_back,omitempty"`
+	Revoked       []perigee.KeyID       `json:"revoked,omitempty"`    // the keys that were revoked after the restored time
+	Unreadable    []string              `json:"unreadable,omitempty"` // the damage that has left functions pending
 
 	files      []*restore.Source
 	selectFlag string // selects a drill in later commands

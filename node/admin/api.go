@@ -45,7 +45,7 @@
 //	GET  /v1/certs                []CertStatus
 //	POST /v1/certs/renew          renew the certificate of ?name= (socket and operators)
 //	POST /v1/certs/import         a CertImport (socket and operators)
-//	GET  /v1/backup               a backup (package storage/backup; socket and operators)
+//	GET  /v1/backup               a backup (package storage/backupfile; socket and operators)
 //	GET  /v1/restore              []RestoreNeed (socket and operators)
 //	PUT  /v1/restore/{function}/{item}  "state", or a bundle's digest with ?size= (socket and operators)
 //	POST /v1/removal-lock         RemovalLock; DELETE releases it (socket and operators)

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/state"
 )
 
@@ -31,13 +31,13 @@ type Backups struct {
 	Rollouts   *worker.Rollouts
 
 	// SecretKeys returns the encrypted keys of the secrets that this node may hold.
-	SecretKeys func(context.Context, *perigee.Desired) (backup.Contents, error)
+	SecretKeys func(context.Context, *perigee.Desired) (backupfile.Contents, error)
 }
 
 // BackupOptions adjust one backup.
 type BackupOptions struct {
 	AllowStale bool // this node's replica stands in for a primary that is unreachable
-	Partial    bool // see backup.Contents
+	Partial    bool // see backupfile.Contents
 }
 
 // serveBackup streams a backup. On failure it aborts the response, and the client detects the truncation.
@@ -62,7 +62,7 @@ func (api *Backups) Write(ctx context.Context, to io.Writer, o BackupOptions) er
 	contents.Partial = o.Partial
 	contents.WithSecrets = true
 
-	b, err := backup.NewWriter(to, &backup.Head{
+	b, err := backupfile.NewWriter(to, &backupfile.Head{
 		Genesis:   api.Membership.GenesisRecord,
 		Node:      api.ID(),
 		Chain:     api.Membership.Identity.Chain(),
@@ -103,8 +103,8 @@ func (api *Backups) Write(ctx context.Context, to io.Writer, o BackupOptions) er
 }
 
 // backupState adds the state of all functions. It omits state that it cannot read, which the reader of the backup detects.
-func (api *Backups) backupState(ctx context.Context, b *backup.Writer, allowStale bool) error {
-	var stale []backup.StaleState
+func (api *Backups) backupState(ctx context.Context, b *backupfile.Writer, allowStale bool) error {
+	var stale []backupfile.StaleState
 	for _, fn := range api.View().Desired.ByName() {
 		if len(api.View().Desired.Homes[fn.Name]) == 0 {
 			continue
@@ -125,7 +125,7 @@ func (api *Backups) backupState(ctx context.Context, b *backup.Writer, allowStal
 }
 
 // backupRevision adds a revision's bundle, engine and layers, fetching them from other nodes if residency allows it.
-func (api *Backups) backupRevision(ctx context.Context, b *backup.Writer, rev *perigee.Revision, written map[perigee.Digest]bool) error {
+func (api *Backups) backupRevision(ctx context.Context, b *backupfile.Writer, rev *perigee.Revision, written map[perigee.Digest]bool) error {
 	defer api.Replicator.UseRevision(rev)()
 	if err := api.Replicator.Fetch(ctx, rev, ""); err != nil {
 		api.Log.Warn("bundle omitted from the backup", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
@@ -148,7 +148,7 @@ func (api *Backups) backupRevision(ctx context.Context, b *backup.Writer, rev *p
 }
 
 // backupBlob adds a file from the bundle store, unless the backup already has it.
-func backupBlob(b *backup.Writer, store *bundle.Store, d perigee.Digest, written map[perigee.Digest]bool) error {
+func backupBlob(b *backupfile.Writer, store *bundle.Store, d perigee.Digest, written map[perigee.Digest]bool) error {
 	if written[d] {
 		return nil
 	}
@@ -162,8 +162,8 @@ func backupBlob(b *backup.Writer, store *bundle.Store, d perigee.Digest, written
 }
 
 // Addresses returns the last known address of each member.
-func (api *Backups) Addresses() backup.Addresses {
-	list := backup.Addresses{}
+func (api *Backups) Addresses() backupfile.Addresses {
+	list := backupfile.Addresses{}
 	for _, m := range api.Gossip.Members() {
 		if m.Addr.IsValid() {
 			list[m.ID] = m.Addr
@@ -174,7 +174,7 @@ func (api *Backups) Addresses() backup.Addresses {
 
 // FailedRolloutFallbacks lists the functions that serve an earlier revision because their rollout failed, or
 // has no result yet. A restored cluster has little traffic at first, so its canary could not judge the revision.
-func (api *Backups) FailedRolloutFallbacks() (list []backup.Fallback) {
+func (api *Backups) FailedRolloutFallbacks() (list []backupfile.Fallback) {
 	v := api.View()
 	for _, fn := range v.Desired.ByName() {
 		r := api.Rollouts.Of(v, fn)
@@ -182,7 +182,7 @@ func (api *Backups) FailedRolloutFallbacks() (list []backup.Fallback) {
 			continue
 		}
 		if canary := v.Observed.Nodes[r.Canary]; r.Stage == placement.StageStopped || (canary != nil && canary.Trials[r.Live] == perigee.Trying) {
-			list = append(list, backup.Fallback{Function: fn.Name, Failed: fn.Live.ID, Serving: r.Before})
+			list = append(list, backupfile.Fallback{Function: fn.Name, Failed: fn.Live.ID, Serving: r.Before})
 		}
 	}
 	return list

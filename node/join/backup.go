@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/offsite"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/state"
 )
 
@@ -48,9 +48,9 @@ type Backup struct {
 	// Services lists the names that the nodes need in s3_services. A backup file knows only those in manifests.
 	Services []string `json:"s3_services,omitempty"`
 	// Stale lists the state that was read from the node's own replica during an outage, and may lack the last writes.
-	Stale []backup.StaleState `json:"stale,omitempty"`
+	Stale []backupfile.StaleState `json:"stale,omitempty"`
 	// Fallbacks lists the failed rollouts. A restore rolls each function back to the revision that was serving.
-	Fallbacks []backup.Fallback `json:"fallbacks,omitempty"`
+	Fallbacks []backupfile.Fallback `json:"fallbacks,omitempty"`
 	// Stranded lists the functions whose state a continuous backup has only from before their hard rules excluded it.
 	Stranded []string `json:"stranded,omitempty"`
 	// Disabled is the time at which a continuous backup was switched off, or zero if it was on.
@@ -60,8 +60,8 @@ type Backup struct {
 	WithSecrets bool `json:"with_secrets,omitempty"`
 
 	genesis            []byte
-	addresses          backup.Addresses // nil in a backup from an earlier release
-	contents           backup.Contents
+	addresses          backupfile.Addresses // nil in a backup from an earlier release
+	contents           backupfile.Contents
 	continuous         bool
 	author             perigee.NodeClaims
 	metadataHistory    *gossip.BackupMetadata
@@ -100,7 +100,7 @@ func (b *Backup) HasState(function string) bool { return b.functionsWithState[fu
 func (b *Backup) StateBytes(function string) int64 { return b.stateBytes[function] }
 
 // SameHead checks that a file that is being read again is still this backup, and returns the key that signed it.
-func (b *Backup) SameHead(h *backup.Head) (ed25519.PublicKey, error) {
+func (b *Backup) SameHead(h *backupfile.Head) (ed25519.PublicKey, error) {
 	var again Backup
 	key, err := again.verifyHeader(h)
 	isSame := again.Cluster == b.Cluster && again.Node == b.Node && again.Made.Equal(b.Made)
@@ -117,31 +117,31 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	var records [][]byte
 	bundles, kept := map[perigee.Digest]bool{}, map[string]bool{}
 
-	err := backup.Read(r, backup.Handler{
+	err := backupfile.Read(r, backupfile.Handler{
 		Head:   b.verifyHeader,
 		Record: func(raw []byte) error { records = append(records, raw); return nil },
 		Bundle: func(d perigee.Digest, size int64, content io.Reader) error {
 			// Some entries hold metadata instead of a bundle. Each reader consumes only an entry of its own kind.
 			r := bufio.NewReader(content)
-			if journal, err := backup.ReadHistory(r); err != nil || journal != nil {
+			if journal, err := backupfile.ReadHistory(r); err != nil || journal != nil {
 				b.journal = journal
 				return err
 			}
-			if list, err := backup.ReadStale(r); err != nil || list != nil {
+			if list, err := backupfile.ReadStale(r); err != nil || list != nil {
 				b.Stale = list
 				return err
 			}
-			if list, err := backup.ReadAddresses(r); err != nil || list != nil {
+			if list, err := backupfile.ReadAddresses(r); err != nil || list != nil {
 				b.addresses = list
 				return err
 			}
-			if contents, err := backup.ReadContents(r); err != nil {
+			if contents, err := backupfile.ReadContents(r); err != nil {
 				return err
 			} else if contents != nil {
 				b.contents, b.WithSecrets = *contents, contents.WithSecrets
 				return nil
 			}
-			if list, err := backup.ReadFallbacks(r); err != nil || list != nil {
+			if list, err := backupfile.ReadFallbacks(r); err != nil || list != nil {
 				b.Fallbacks = list
 				return err
 			}
@@ -156,7 +156,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 			}
 			settings, err := state.DumpSettings(part)
 			if err != nil {
-				return fmt.Errorf("%w: state of %.80q: %v", backup.ErrDamaged, name, err)
+				return fmt.Errorf("%w: state of %.80q: %v", backupfile.ErrDamaged, name, err)
 			}
 			kept[name], b.registries[name] = true, settings.Cells
 			return nil
@@ -182,7 +182,7 @@ func (b *Backup) openRecords(records [][]byte) (err error) {
 // listMissingContents compares the records with the bundles and the state that the backup has.
 func (b *Backup) listMissingContents(bundles map[perigee.Digest]bool, kept map[string]bool) {
 	past := b.metadataHistory.Desired()
-	b.Fallbacks = slices.DeleteFunc(b.Fallbacks, func(f backup.Fallback) bool {
+	b.Fallbacks = slices.DeleteFunc(b.Fallbacks, func(f backupfile.Fallback) bool {
 		fn := past.Functions[f.Function]
 		return fn == nil || fn.Live.ID != f.Failed // it was deployed while the backup was being written
 	})
@@ -226,7 +226,7 @@ func (b *Backup) listMissingContents(bundles map[perigee.Digest]bool, kept map[s
 }
 
 // verifyHeader verifies a backup's header and returns the key of the node that wrote it.
-func (b *Backup) verifyHeader(h *backup.Head) (ed25519.PublicKey, error) {
+func (b *Backup) verifyHeader(h *backupfile.Head) (ed25519.PublicKey, error) {
 	epochs, err := record.OpenGenesis(h.Genesis)
 	if err != nil {
 		return nil, err

@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/offsite"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/state"
 )
@@ -58,7 +58,7 @@ type Restored struct {
 	// EndedSplits lists the functions that had a traffic split. Their live revision now serves all clients.
 	EndedSplits []string
 	// NotRolledBack lists the failed rollouts whose fallback would have admitted callers that the live revision refuses.
-	NotRolledBack []backup.Fallback
+	NotRolledBack []backupfile.Fallback
 	// Revoked lists the keys that were valid at the time of the backup, and that RestoreConfig.Later revokes.
 	Revoked []perigee.KeyID
 	// Unreadable describes the damage that has left functions pending, and Bypassed lists the damaged objects that have not.
@@ -160,8 +160,8 @@ func opensAccess(fn *perigee.Function, to perigee.RevisionID) bool {
 	return slices.ContainsFunc(fn.Kept, func(rev *perigee.Revision) bool { return rev.ID == to && OpensAccess(&fn.Live.Manifest, &rev.Manifest) })
 }
 
-func hasFallback(list []backup.Fallback, fn *perigee.Function) bool {
-	return slices.ContainsFunc(list, func(f backup.Fallback) bool { return f.Function == fn.Name })
+func hasFallback(list []backupfile.Fallback, fn *perigee.Function) bool {
+	return slices.ContainsFunc(list, func(f backupfile.Fallback) bool { return f.Function == fn.Name })
 }
 
 // repeatsFinishedRollout reports whether new nodes, which have no canary results, would needlessly serve an earlier revision
@@ -176,7 +176,7 @@ func (r *Restored) repeatsFinishedRollout(fn *perigee.Function) bool {
 func (cfg RestoreConfig) amendRecords(c *clusterBootstrap, out *Restored) (err error) {
 	// A failed rollout is rolled back, unless that would open access: as a fallback, the earlier revision was subject to
 	// the rules of both.
-	out.Backup.Fallbacks = slices.DeleteFunc(out.Backup.Fallbacks, func(f backup.Fallback) bool {
+	out.Backup.Fallbacks = slices.DeleteFunc(out.Backup.Fallbacks, func(f backupfile.Fallback) bool {
 		if !opensAccess(out.Backup.metadataHistory.Desired().Functions[f.Function], f.Serving) {
 			return false
 		}
@@ -318,7 +318,7 @@ func (cfg RestoreConfig) unpackFile(ctx context.Context, functions []*perigee.Fu
 			kept.Close()
 		}
 	}()
-	return backup.Read(cfg.Backup, backup.Handler{
+	return backupfile.Read(cfg.Backup, backupfile.Handler{
 		Head:   out.Backup.SameHead,
 		Record: func([]byte) error { return nil },
 		Bundle: put,

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 )
 
 // Each node writes the records that it knows to its own stream, and a Reader merges the streams as gossip would. There is no
@@ -42,12 +42,12 @@ type Item struct {
 
 // Facts are the things that a restore needs and that no record states.
 type Facts struct {
-	Fallbacks []backup.Fallback `json:"fallbacks,omitempty"`
-	Services  []string          `json:"services,omitempty"` // the names in s3_services
-	Service   string            `json:"service,omitempty"`  // the name of the destination
-	Region    perigee.Region    `json:"region"`             // the region of the destination
-	Behind    map[string]Lag    `json:"behind,omitempty"`   // the groups that the node leads and fails to upload
-	Addresses backup.Addresses  `json:"addresses,omitempty"`
+	Fallbacks []backupfile.Fallback `json:"fallbacks,omitempty"`
+	Services  []string              `json:"services,omitempty"` // the names in s3_services
+	Service   string                `json:"service,omitempty"`  // the name of the destination
+	Region    perigee.Region        `json:"region"`             // the region of the destination
+	Behind    map[string]Lag        `json:"behind,omitempty"`   // the groups that the node leads and fails to upload
+	Addresses backupfile.Addresses  `json:"addresses,omitempty"`
 }
 
 // Cluster is the metadata of a cluster as of a time.
@@ -162,8 +162,8 @@ type nodeContents struct {
 }
 
 func (n *nodeContents) load(c Copy, r io.Reader) error {
-	if c.Bytes > backup.MaxRecords {
-		return fmt.Errorf("the backup has more than %d bytes of records", backup.MaxRecords)
+	if c.Bytes > backupfile.MaxRecords {
+		return fmt.Errorf("the backup has more than %d bytes of records", backupfile.MaxRecords)
 	}
 	*n = nodeContents{records: map[perigee.Digest][]byte{}}
 	return n.read(r, time.Time{})

@@ -5,16 +5,16 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // Dumped is the result of DumpAll.
 type Dumped struct {
-	UsesCells bool                // releases without cells cannot restore the dumps
-	Omitted   map[string]error    // the groups that this node may not handle or could not reach, each with the reason
-	Stale     []backup.StaleState // the groups that were read from this node's replica
+	UsesCells bool                    // releases without cells cannot restore the dumps
+	Omitted   map[string]error        // the groups that this node may not handle or could not reach, each with the reason
+	Stale     []backupfile.StaleState // the groups that were read from this node's replica
 }
 
 // DumpAll is Dump for all groups of a function in turn, beginning with cell 0. Together, the dumps have every Durable Object,
@@ -79,14 +79,14 @@ func (d *Dumped) checkFirstPart(h *cellHold, part []byte) error {
 func (d *Dumped) addStale(s *Service, name string, part func([]byte) error) error {
 	confirmed, lastWrite, err := s.DumpCopy(name, part)
 	if err == nil {
-		d.Stale = append(d.Stale, backup.StaleState{Function: name, Confirmed: confirmed, LastWrite: lastWrite})
+		d.Stale = append(d.Stale, backupfile.StaleState{Function: name, Confirmed: confirmed, LastWrite: lastWrite})
 	}
 	return err
 }
 
 // DumpSettings reads the first part of a dump. Its result is internal to Perigee, and zero if the dump has only buckets.
 func DumpSettings(first []byte) (store.Settings, error) {
-	if start, isSnapshot := bytes.CutPrefix(first, []byte(backup.SnapshotPrefix)); isSnapshot {
+	if start, isSnapshot := bytes.CutPrefix(first, []byte(backupfile.SnapshotPrefix)); isSnapshot {
 		return store.SnapshotSettings(start)
 	}
 	return store.Settings{}, nil

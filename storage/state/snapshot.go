@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // State that has more than buckets is dumped as a snapshot of its store, which is what a new replica receives. It is read
 // in one transaction and has the rows of all tables, so a new kind of data needs no code here. Each part is
-// backup.SnapshotPrefix and a piece of the snapshot, and a part without a piece is the last.
+// backupfile.SnapshotPrefix and a piece of the snapshot, and a part without a piece is the last.
 
 const snapshotPartBytes = 1 << 20
 
@@ -29,7 +29,7 @@ var errNeedsSnapshot = errors.New("the state has SQL databases, blobs or objects
 func splitSnapshot(snapshot io.ReadCloser, part func([]byte) error) error {
 	defer snapshot.Close()
 	for {
-		piece := bytes.NewBuffer(append(make([]byte, 0, len(backup.SnapshotPrefix)+snapshotPartBytes+bytes.MinRead), backup.SnapshotPrefix...))
+		piece := bytes.NewBuffer(append(make([]byte, 0, len(backupfile.SnapshotPrefix)+snapshotPartBytes+bytes.MinRead), backupfile.SnapshotPrefix...))
 		n, err := piece.ReadFrom(io.LimitReader(snapshot, snapshotPartBytes))
 		if err != nil {
 			return fmt.Errorf("read a snapshot: %w", err)
@@ -91,7 +91,7 @@ type dumpLoader struct {
 }
 
 func (l *dumpLoader) add(part []byte) error {
-	piece, isSnapshot := bytes.CutPrefix(part, []byte(backup.SnapshotPrefix))
+	piece, isSnapshot := bytes.CutPrefix(part, []byte(backupfile.SnapshotPrefix))
 	if !isSnapshot {
 		return loadDumpPart(l.db, part, l.syncMode)
 	}

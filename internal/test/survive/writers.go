@@ -27,7 +27,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 )
 
 // writer writes one kind of data and returns the names that it attempted to write.
@@ -413,8 +413,8 @@ func lastPurge(ctx context.Context, operator *admin.UserClient) (last uint64, er
 		return 0, err
 	}
 	defer file.Close()
-	err = backup.Read(file, backup.Handler{
-		Head: func(h *backup.Head) (ed25519.PublicKey, error) {
+	err = backupfile.Read(file, backupfile.Handler{
+		Head: func(h *backupfile.Head) (ed25519.PublicKey, error) {
 			c, err := x509.ParseCertificate(h.Chain[0])
 			if err != nil {
 				return nil, err

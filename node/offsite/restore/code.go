@@ -14,14 +14,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/scratch"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // Serving returns the revision of a function that was serving at the time of the backup.
 func (s *Source) Serving(fn *perigee.Function) *perigee.Revision {
 	for _, rev := range fn.Kept {
-		served := func(f backup.Fallback) bool { return f.Function == fn.Name && f.Serving == rev.ID }
+		served := func(f backupfile.Fallback) bool { return f.Function == fn.Name && f.Serving == rev.ID }
 		if slices.ContainsFunc(s.Backup.Fallbacks, served) && !join.OpensAccess(&fn.Live.Manifest, &rev.Manifest) {
 			return rev
 		}
@@ -48,7 +48,7 @@ func (s *Source) ExtractCode(ctx context.Context, rev *perigee.Revision) (*Code,
 		return nil, err
 	}
 	c := &Code{rev, dir}
-	err = s.scan(ctx, join.FilesOf(rev), nil, backup.Handler{Bundle: func(d perigee.Digest, _ int64, r io.Reader) error {
+	err = s.scan(ctx, join.FilesOf(rev), nil, backupfile.Handler{Bundle: func(d perigee.Digest, _ int64, r io.Reader) error {
 		f, err := os.Create(c.path(d))
 		if err != nil {
 			return err

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/state"
@@ -34,7 +34,7 @@ func Export(dir join.Dir, to io.Writer) (omitted []string, err error) {
 		return nil, fmt.Errorf("%w, or use `perigee backup --allow-stale FILE`", err)
 	}
 	defer unlock()
-	w, err := backup.NewWriter(to, &backup.Head{
+	w, err := backupfile.NewWriter(to, &backupfile.Head{
 		Genesis:   m.GenesisRecord,
 		Node:      m.Identity.Claims().ID,
 		Chain:     m.Identity.Chain(),
@@ -47,7 +47,7 @@ func Export(dir join.Dir, to io.Writer) (omitted []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := w.Contents(backup.Contents{Partial: true}); err != nil {
+	if err := w.Contents(backupfile.Contents{Partial: true}); err != nil {
 		return nil, err
 	}
 	if err := exportCode(w, dir, desired); err != nil {
@@ -59,7 +59,7 @@ func Export(dir join.Dir, to io.Writer) (omitted []string, err error) {
 	return omitted, w.Close(m.Identity.Key())
 }
 
-func exportRecords(w *backup.Writer, dir join.Dir, m *join.Membership) (*perigee.Desired, error) {
+func exportRecords(w *backupfile.Writer, dir join.Dir, m *join.Membership) (*perigee.Desired, error) {
 	check := bundle.CheckStoredManifest
 	records, err := gossip.StoredRecords(m.GenesisRecord, vfs.OS{}, dir.Path("state"), m.Identity.Key(), check)
 	if err != nil {
@@ -78,7 +78,7 @@ func exportRecords(w *backup.Writer, dir join.Dir, m *join.Membership) (*perigee
 }
 
 // exportCode skips the files that the node does not have. The reader of the backup names them.
-func exportCode(w *backup.Writer, dir join.Dir, desired *perigee.Desired) error {
+func exportCode(w *backupfile.Writer, dir join.Dir, desired *perigee.Desired) error {
 	bundles, err := bundle.OpenStore(vfs.OS{}, dir.Path("bundles"))
 	if err != nil {
 		return err
@@ -102,12 +102,12 @@ func exportCode(w *backup.Writer, dir join.Dir, desired *perigee.Desired) error 
 	return nil
 }
 
-func exportState(w *backup.Writer, dir join.Dir, desired *perigee.Desired) (omitted []string, err error) {
+func exportState(w *backupfile.Writer, dir join.Dir, desired *perigee.Desired) (omitted []string, err error) {
 	replicas, unused, err := replica.ListStopped(dir.Path("buckets"))
 	if err != nil {
 		return nil, err
 	}
-	var stale []backup.StaleState
+	var stale []backupfile.StaleState
 	usesCells := false
 	for _, name := range slices.Sorted(maps.Keys(replicas)) { // a function sorts before its cells
 		key, begun := group.KeyNamed(name), false
@@ -127,7 +127,7 @@ func exportState(w *backup.Writer, dir join.Dir, desired *perigee.Desired) (omit
 		case err != nil:
 			return nil, fmt.Errorf("state of %s: %w", name, err)
 		default:
-			stale = append(stale, backup.StaleState{Function: name})
+			stale = append(stale, backupfile.StaleState{Function: name})
 			usesCells = usesCells || group.HasCells(&perigee.View{Desired: desired}, key.Function)
 		}
 	}

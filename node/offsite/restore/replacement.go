@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/scratch"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 )
 
 // Replacement is the state of one function, ready to replace that in a running cluster.
@@ -95,7 +95,7 @@ func (r *Replacement) dump(ctx context.Context, name string, part func([]byte) e
 	if data, ok := r.rebuilt[name]; ok {
 		return data.Dump(part)
 	}
-	return r.source.scanFile(ctx, nil, []string{name}, backup.Handler{State: func(_ string, data []byte) error { return part(data) }})
+	return r.source.scanFile(ctx, nil, []string{name}, backupfile.Handler{State: func(_ string, data []byte) error { return part(data) }})
 }
 
 // Close deletes the temporary files.

@@ -20,7 +20,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -147,7 +147,7 @@ func (d *nodeTransfer) scanBackup(ctx context.Context, wanted func(admin.Restore
 			functions = append(functions, o.Function)
 		}
 	}
-	return d.file.scan(ctx, files, functions, backup.Handler{
+	return d.file.scan(ctx, files, functions, backupfile.Handler{
 		State: state,
 		Bundle: func(digest perigee.Digest, size int64, r io.Reader) error {
 			var users []string

@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/offsite"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/state"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -150,7 +150,7 @@ func (s *Source) CheckMachine(function string) error {
 }
 
 // scan passes some files and the dumps of some functions to h. They are unverified until it has returned nil.
-func (s *Source) scan(ctx context.Context, files []perigee.Digest, functions []string, h backup.Handler) error {
+func (s *Source) scan(ctx context.Context, files []perigee.Digest, functions []string, h backupfile.Handler) error {
 	if s.Offsite == nil {
 		return s.scanFile(ctx, files, functions, h)
 	}
@@ -167,13 +167,13 @@ func (s *Source) scan(ctx context.Context, files []perigee.Digest, functions []s
 	})
 }
 
-func (s *Source) scanFile(ctx context.Context, files []perigee.Digest, functions []string, h backup.Handler) error {
+func (s *Source) scanFile(ctx context.Context, files []perigee.Digest, functions []string, h backupfile.Handler) error {
 	in, err := os.Open(s.Path)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	return backup.Read(bufio.NewReader(in), backup.Handler{
+	return backupfile.Read(bufio.NewReader(in), backupfile.Handler{
 		Head:   s.Backup.SameHead,
 		Record: func([]byte) error { return nil },
 		Bundle: func(d perigee.Digest, size int64, r io.Reader) error {
@@ -191,7 +191,7 @@ func (s *Source) scanFile(ctx context.Context, files []perigee.Digest, functions
 	})
 }
 
-func (s *Source) downloadFile(ctx context.Context, d perigee.Digest, h backup.Handler) error {
+func (s *Source) downloadFile(ctx context.Context, d perigee.Digest, h backupfile.Handler) error {
 	r, size, err := s.Offsite.File(ctx, d)
 	if err != nil {
 		return err
@@ -288,7 +288,7 @@ func (s *Source) rebuildFromFile(ctx context.Context, dir string, functions []st
 		}
 		return errors.Join(err, data.Close())
 	}
-	return finish(s.scanFile(ctx, nil, functions, backup.Handler{State: func(function string, part []byte) error {
+	return finish(s.scanFile(ctx, nil, functions, backupfile.Handler{State: func(function string, part []byte) error {
 		if function != name {
 			if err := finish(nil); err != nil {
 				return err

@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/state"
 )
@@ -133,7 +133,7 @@ func (v Verifier) verifyCode(ctx context.Context, fn *perigee.Function, results 
 	}
 	for _, d := range join.FilesOf(append([]*perigee.Revision{fn.Live}, fn.Kept...)...) {
 		if _, done := results[d]; !done && s.Offsite != nil && s.Backup.HasBundle(d) {
-			results[d] = s.downloadFile(ctx, d, backup.Handler{Bundle: func(perigee.Digest, int64, io.Reader) error { return nil }})
+			results[d] = s.downloadFile(ctx, d, backupfile.Handler{Bundle: func(perigee.Digest, int64, io.Reader) error { return nil }})
 		}
 		if results[d] != nil {
 			return fmt.Errorf("code of %s: %w", fn.Name, results[d])

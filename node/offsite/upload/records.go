@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 )
 
 // scanShare keeps the periodic comparisons of a very large cluster below one part in this many of a CPU.
@@ -48,9 +48,9 @@ type recordUploader struct {
 type inventory struct {
 	desired          perigee.Digest
 	records, journal map[perigee.Digest]bool
-	fallbacks        []backup.Fallback
+	fallbacks        []backupfile.Fallback
 	behind           map[string]offsite.Lag
-	addresses        backup.Addresses
+	addresses        backupfile.Addresses
 	secrets          secretInventory
 }
 

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -36,8 +36,8 @@ type Config struct {
 	Operators func() []ed25519.PublicKey
 	Records   func() [][]byte
 	Journal   func() []byte
-	Fallbacks func() []backup.Fallback
-	Addresses func() backup.Addresses
+	Fallbacks func() []backupfile.Fallback
+	Addresses func() backupfile.Addresses
 	Groups    *group.Service
 	Files     FileStore
 	Room      func() int64 // returns the bytes that can be written before the disk counts as full

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/node/offsite"
 	"github.com/perigee-edge/perigee/node/offsite/backuptest"
 	"github.com/perigee-edge/perigee/node/offsite/upload"
-	"github.com/perigee-edge/perigee/storage/backup"
+	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
@@ -114,8 +114,8 @@ func (w *world) start(id perigee.NodeID) {
 		Operators:  func() []ed25519.PublicKey { return []ed25519.PublicKey{w.operator.Load().Public().(ed25519.PublicKey)} },
 		Records:    func() [][]byte { return *w.records.Load() },
 		Journal:    func() []byte { return nil },
-		Fallbacks:  func() []backup.Fallback { return nil },
-		Addresses:  func() backup.Addresses { return nil },
+		Fallbacks:  func() []backupfile.Fallback { return nil },
+		Addresses:  func() backupfile.Addresses { return nil },
 		Groups:     groups,
 		Files:      w,
 		Room:       w.room.Load,

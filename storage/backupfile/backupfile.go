@@ -1,4 +1,4 @@
-// Package backup reads and writes backup files in a single pass with little memory. It verifies their structure,
+// Package backupfile reads and writes backup files in a single pass with little memory. It verifies their structure,
 // digests and signature. Package gossip interprets the records, and package node/join restores them. This package
 // opens no files and starts no goroutines.
 //
@@ -24,7 +24,7 @@
 // The signature detects truncation, corruption and removed entries. All records precede the first bundle. Releases
 // without buckets can read a backup only if it has no state entries, and releases without SQL databases and blobs
 // only if it has no store entries. Releases without cells reject a cells entry.
-package backup
+package backupfile
 
 import (
 	"github.com/perigee-edge/perigee"
