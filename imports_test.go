@@ -74,7 +74,7 @@ var groups = map[string][]string{
 	},
 
 	// Continuous backup reads and rebuilds the stores of groups.
-	"node/offsite": {"internal/sys", "internal/cluster", "storage", "gossip", "placement", "node/admin"},
+	"node/backup": {"internal/sys", "internal/cluster", "storage", "gossip", "placement", "node/admin"},
 
 	// These run on the user's machine.
 	"builder":      {"internal/sys", "internal/cluster", "runtime/host", "runtime/lang", "storage/sqldb/sqlapi", "runtime/wasm/component", "edgeproxy/geo", "schedule"},
@@ -97,10 +97,10 @@ var groups = map[string][]string{
 	"storage/objectdb/locality": {"internal/sys/backoff", "internal/manifest/defaults", "storage", "internal/reqctx/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
-	"node/offsite/restore": {"internal/sys", "internal/cluster", "node/objectapi", "node/offsite", "node/offsite/storeimport", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
+	"node/backup/restore": {"internal/sys", "internal/cluster", "node/objectapi", "node/backup", "node/backup/storeimport", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
-	"node/offsite/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest/storekind", "internal/manifest/storename", "storage", "state", "node/admin"},
+	"node/backup/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest/storekind", "internal/manifest/storename", "storage", "state", "node/admin"},
 
 	// The region of a call depends on which callers rules apply.
 	"placement/clientregion": {"internal/manifest/callgraph", "placement"},
@@ -136,7 +136,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "runtime/container/network", "runtime/host", "storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"runtime/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
-	"github.com/klauspost/compress":        {"edgeproxy", "runtime/container/sandbox", "runtime/lang/engine", "runtime/host", "node/offsite", "builder/image", "internal/bundle/backupscan", "internal/bundle/delta", "internal/cluster/peerlink"},
+	"github.com/klauspost/compress":        {"edgeproxy", "runtime/container/sandbox", "runtime/lang/engine", "runtime/host", "node/backup", "builder/image", "internal/bundle/backupscan", "internal/bundle/delta", "internal/cluster/peerlink"},
 	"github.com/restic/chunker":            {"internal/bundle/delta"},
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
 	"github.com/ianlancetaylor/demangle":   {"runtime/wasm"},
@@ -174,8 +174,8 @@ var libraryUsers = map[string][]string{
 	"github.com/evanw/esbuild":             {"builder/source", "runtime/lang/modules"},
 	"github.com/spf13":                     {"cmd"},
 	"github.com/fsnotify/fsnotify":         {"cmd", "internal/cli"},
-	"golang.org/x/crypto":                  {"runtime/host/hostcall", "node/offsite"},
-	"filippo.io/age":                       {"node/offsite"},
+	"golang.org/x/crypto":                  {"runtime/host/hostcall", "node/backup"},
+	"filippo.io/age":                       {"node/backup"},
 	"golang.org/x/term":                    {"cmd", "internal/cli"},
 	"golang.org/x/text":                    {"internal/bundle", "runtime/host/intl", "internal/sys/gitignore", "internal/sys/strict"},
 	"golang.org/x/net":                     {"cmd", "edgeproxy", "internal/cluster", "runtime/container", "runtime/host", "internal/sys", "node"},

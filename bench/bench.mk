@@ -108,7 +108,7 @@ sql-part-backup-garage: bin/garage/bin/garage
 bin/garage/bin/garage:
 	micromamba create -y -q -p $(CURDIR)/bin/garage -c conda-forge garage=2.2 >&2
 sql-part-backup-damage:
-	$(call state_test,TestMeasuresHowOftenStatusMissesDamage,./node/offsite/upload)
+	$(call state_test,TestMeasuresHowOftenStatusMissesDamage,./node/backup/upload)
 sql-part-query: bin/sql/node_modules/miniflare
 bin/sql/node_modules/miniflare:
 	mkdir -p bin/sql && echo '{}' >bin/sql/package.json

@@ -5,8 +5,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/monitor"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
 )
 
 // initRestore sets up the loading of a backup into a restored cluster.

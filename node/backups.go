@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/node/offsite/upload"
+	"github.com/perigee-edge/perigee/node/backup"
+	"github.com/perigee-edge/perigee/node/backup/upload"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/backupfile"
 )
@@ -72,7 +72,7 @@ func (n *Node) sealSecretKeys(ctx context.Context, d *perigee.Desired) (c backup
 	}
 
 	var keys [][]byte
-	for _, s := range offsite.SecretsOf(d) {
+	for _, s := range backup.SecretsOf(d) {
 		if key := n.secretKeyForBackup(s); key != nil && s.AllowedAt(d, self) {
 			keys = append(keys, key)
 			c.Commitments = append(c.Commitments, identity.KeyCommitment(key))
@@ -82,7 +82,7 @@ func (n *Node) sealSecretKeys(ctx context.Context, d *perigee.Desired) (c backup
 		return c, nil
 	}
 
-	sealer, err := offsite.NewSealer(n.membership.Identity, n.operatorKeys(), time.Time{})
+	sealer, err := backup.NewSealer(n.membership.Identity, n.operatorKeys(), time.Time{})
 	if err != nil {
 		return c, err
 	}
@@ -91,7 +91,7 @@ func (n *Node) sealSecretKeys(ctx context.Context, d *perigee.Desired) (c backup
 }
 
 // secretKeyForBackup returns nil if this node cannot decrypt a secret, and for a certificate that can be ordered again.
-func (n *Node) secretKeyForBackup(s offsite.Secret) []byte {
+func (n *Node) secretKeyForBackup(s backup.Secret) []byte {
 	env, err := identity.ParseEnvelope(s.Sealed)
 	if !s.IsCertificate() {
 		env, err = n.secrets.StoredEnvelope(s.Owner, &perigee.Secret{Name: s.Name, Version: s.Version, Sealed: s.Sealed})

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/s3test"
-	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/storage/blob"
 )
 
@@ -55,7 +55,7 @@ func TestContinuousBackupHasTheLayersOfImages(t *testing.T) {
 	poll.Within(t, 2*time.Minute, "a complete backup", func() bool { return s.monitor.BackupStatus(ctx).Destinations[0].Complete })
 	bucket, err := blob.OpenBucket("vault", server.S3Config)
 	must(err)
-	r, err := offsite.Open(ctx, bucket, offsite.Options{Key: s.operator})
+	r, err := backup.Open(ctx, bucket, backup.Options{Key: s.operator})
 	must(err)
 	for _, d := range []perigee.Digest{archive.Digest, layer.Digest} {
 		file, _, err := r.File(ctx, d)

@@ -20,11 +20,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/member"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/backup"
+	"github.com/perigee-edge/perigee/node/backup/backuptest"
+	"github.com/perigee-edge/perigee/node/backup/restore"
+	"github.com/perigee-edge/perigee/node/backup/upload"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/node/offsite/backuptest"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
-	"github.com/perigee-edge/perigee/node/offsite/upload"
 	"github.com/perigee-edge/perigee/storage/blob"
 )
 
@@ -79,7 +79,7 @@ func (s *single) backUp(region perigee.Region, secrets bool) *restore.Source {
 		p := uploads.Report()["vault"].Records
 		return p != nil && p.Complete
 	})
-	source, err := restore.Destination{Bucket: bucket, Keys: []ed25519.PrivateKey{s.operator}}.Open(ctx, offsite.Options{})
+	source, err := restore.Destination{Bucket: bucket, Keys: []ed25519.PrivateKey{s.operator}}.Open(ctx, backup.Options{})
 	s.check(err)
 	source.Machine = restore.Machine{Claims: perigee.NodeClaims{Region: "fra"}, Cluster: s.View().Desired}
 	return source
@@ -97,7 +97,7 @@ func TestSecretsInABackupFollowConsentAndHardRules(t *testing.T) {
 	t.Parallel()
 	s, ctx := withSecrets(t), t.Context()
 	const ofShop, all = "[the certificate of shop.localhost shop/KEY]", "[the certificate of clinic.localhost the certificate of shop.localhost clinic/KEY shop/KEY]"
-	secretsIn := func(source *restore.Source, machine perigee.Region, want string) []offsite.Secret {
+	secretsIn := func(source *restore.Source, machine perigee.Region, want string) []backup.Secret {
 		t.Helper()
 		source.Machine.Claims.Region = machine
 		list, err := source.Secrets(ctx)
@@ -117,7 +117,7 @@ func TestSecretsInABackupFollowConsentAndHardRules(t *testing.T) {
 	away := s.restored(source, "wdc", join.RestoreConfig{Secrets: secretsIn(source, "fra", all)})
 	away.open()
 	value, err := away.secrets.Value(ctx, "shop", "KEY")
-	if has := fmt.Sprint(offsite.SecretsOf(away.View().Desired)); has != ofShop || value != "of shop" || away.webCerts.ForHost("shop.localhost") == nil {
+	if has := fmt.Sprint(backup.SecretsOf(away.View().Desired)); has != ofShop || value != "of shop" || away.webCerts.ForHost("shop.localhost") == nil {
 		t.Errorf("the restored node has %s, and reads %q, %v", has, value, err)
 	}
 

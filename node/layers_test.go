@@ -28,8 +28,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/sandboxtest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/adminapi"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )

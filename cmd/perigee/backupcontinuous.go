@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/backup/upload"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
-	"github.com/perigee-edge/perigee/node/offsite/upload"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 

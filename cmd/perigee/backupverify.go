@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 

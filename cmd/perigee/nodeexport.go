@@ -12,8 +12,8 @@ import (
 
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
 )
 
 func newNodeExport(t *clusterTarget) *cobra.Command {

@@ -18,8 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
 )
 
 // restoreTarget connects the steps of a restore to the terminal.

@@ -5,12 +5,12 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/backup"
 )
 
 // meteredBucket shows the progress of the downloads from a continuous backup. It is safe for concurrent use.
 type meteredBucket struct {
-	offsite.Bucket
+	backup.Bucket
 
 	mu       sync.Mutex
 	transfer *display.Transfer // nil while no progress is shown
@@ -30,7 +30,7 @@ func (b *meteredBucket) showProgress(show *display.Progress) (done func()) {
 	}
 }
 
-// Get implements offsite.Bucket.
+// Get implements backup.Bucket.
 func (b *meteredBucket) Get(ctx context.Context, key string, limit int) ([]byte, error) {
 	data, err := b.Bucket.Get(ctx, key, limit)
 

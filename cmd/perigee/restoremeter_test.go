@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/backup"
 )
 
-type slowBucket struct{ offsite.Bucket }
+type slowBucket struct{ backup.Bucket }
 
 func (slowBucket) Get(_ context.Context, _ string, limit int) ([]byte, error) {
 	time.Sleep(20 * time.Second)

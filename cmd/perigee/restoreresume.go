@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 

@@ -8,17 +8,17 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/node/backup"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
 )
 
 // chooseSecrets returns the secrets to load into a new cluster. --yes does not count as consent, so that an existing script for
 // a drill never gets the credentials of production.
-func (r *restoreCommand) chooseSecrets(cmd *cobra.Command, source *restore.Source) ([]offsite.Secret, error) {
+func (r *restoreCommand) chooseSecrets(cmd *cobra.Command, source *restore.Source) ([]backup.Secret, error) {
 	r.warnIfNoSecrets(cmd, source)
 	secrets, err := source.Secrets(cmd.Context())
-	if source.Offsite == nil && !r.secrets && errors.Is(err, offsite.ErrWrongKey) { // the rest of a file needs no decryption
+	if source.Offsite == nil && !r.secrets && errors.Is(err, backup.ErrWrongKey) { // the rest of a file needs no decryption
 		return nil, nil
 	}
 	if err != nil || len(secrets) == 0 || r.secrets {

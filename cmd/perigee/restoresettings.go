@@ -12,7 +12,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"github.com/perigee-edge/perigee/configs"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 )
 
 const (

@@ -21,8 +21,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/offsite"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
+	"github.com/perigee-edge/perigee/node/backup"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/storage/blob"
 )
 
@@ -58,7 +58,7 @@ func (b *backupFlags) register(f *pflag.FlagSet) {
 	f.StringVar(&b.fingerprint, "fingerprint", "", "select the cluster with this `FINGERPRINT` from perigee backup status")
 	f.Uint16Var(&b.history, "history", 0, "if the backup has forked, use the history with this `NUMBER`")
 	f.StringVar(&b.otherKey, "other-key", "", "`FILE` with an earlier or later operator key, for times at which --key was not valid")
-	f.DurationVar(&b.retry, "retry", offsite.DefaultPatience, "if the S3 service fails during the download, keep trying for this `DURATION`")
+	f.DurationVar(&b.retry, "retry", backup.DefaultPatience, "if the S3 service fails during the download, keep trying for this `DURATION`")
 	f.Var((*regionFlag)(&b.region), "region", "`REGION` code of this machine")
 	f.StringVar(&b.id, "id", "", "node `ID` of this machine (default for a new node: the region and a number)")
 	addLabelFlag(f, &b.labels)
@@ -106,7 +106,7 @@ func (b *backupFlags) open(cmd *cobra.Command, t *clusterTarget, args []string, 
 	case len(args) > 1:
 		return nil, usageErrorf("name one continuous backup and nothing else: `perigee restore --resume` loads others afterwards")
 	default:
-		sources, err = b.openDestination(cmd, t, args[0], keys, offsite.Options{
+		sources, err = b.openDestination(cmd, t, args[0], keys, backup.Options{
 			At:      at,
 			Genesis: genesis,
 			Known:   b.knownGenesis,
@@ -150,7 +150,7 @@ func openBackupFiles(paths []string, at time.Time) (files []*restore.Source, err
 	return files[first:], nil
 }
 
-func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name string, keys []ed25519.PrivateKey, o offsite.Options) ([]*restore.Source, error) {
+func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name string, keys []ed25519.PrivateKey, o backup.Options) ([]*restore.Source, error) {
 	cfg, err := b.locate(cmd, t, name)
 	if err != nil {
 		return nil, err
@@ -194,9 +194,9 @@ func warnOfMissedEpochs(cmd *cobra.Command, s *restore.Source, running []byte) {
 }
 
 // patience warns once for each outage.
-func (b *backupFlags) patience(cmd *cobra.Command) *offsite.Patience {
+func (b *backupFlags) patience(cmd *cobra.Command) *backup.Patience {
 	var down atomic.Bool
-	return &offsite.Patience{Limit: b.retry, Notify: func(err error) {
+	return &backup.Patience{Limit: b.retry, Notify: func(err error) {
 		if known := down.Swap(err != nil); err != nil && !known {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %v; retrying for up to %v\n", err, b.retry)
 		}
@@ -284,7 +284,7 @@ func describeMachine(ctx context.Context, p *admin.UserClient, stated perigee.No
 
 // repeat returns the arguments that select a destination again, even after a restored cluster has begun to write to it.
 func (b *backupFlags) repeat(s *restore.Source) string {
-	text := b.repeatFor(s, offsite.Fingerprint(record.ID(s.Offsite.Cluster.Genesis)))
+	text := b.repeatFor(s, backup.Fingerprint(record.ID(s.Offsite.Cluster.Genesis)))
 	if b.history != 0 {
 		text += fmt.Sprint(" --history ", b.history)
 	}

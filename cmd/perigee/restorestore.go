@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 	"github.com/perigee-edge/perigee/storage/state"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/configs"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
 )
 
 // checkSurvivors asks the nodes in a backup whether they still run. A restore beside them is a drill or a change of CAs, and only

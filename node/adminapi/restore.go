@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/monitor"
 	"github.com/perigee-edge/perigee/node/monitor/history"
-	"github.com/perigee-edge/perigee/node/offsite/restore"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/storage/group"

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/state"
@@ -70,8 +70,8 @@ type Backup struct {
 	functionsWithState map[string]bool                  // keyed by the name of a group
 	stateBytes         map[string]int64                 // the size of each group's dump in a backup file
 	registries         map[string]*perigee.CellRegistry // by function: the cells according to its state, once that has been read
-	uploads            offsite.Uploads
-	pinned             map[string]*offsite.Reader // by function: the Reader for all its groups
+	uploads            backup.Uploads
+	pinned             map[string]*backup.Reader // by function: the Reader for all its groups
 }
 
 // HasBundle reports whether the backup contains a bundle or an engine.

@@ -7,7 +7,7 @@ import (
 	"os"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -72,14 +72,14 @@ func (b *Backup) pendingCells(function string, first perigee.NodeClaims) (list [
 	return list
 }
 
-// RebuildGroup is offsite.Reader.Group with the checks that keep the streams of a function's cells consistent. Rebuild cell 0
+// RebuildGroup is backup.Reader.Group with the checks that keep the streams of a function's cells consistent. Rebuild cell 0
 // first. It is internal to Perigee, and not safe for concurrent use.
-func (b *Backup) RebuildGroup(ctx context.Context, r *offsite.Reader, name, dir string) (*store.DB, offsite.GroupInfo, error) {
+func (b *Backup) RebuildGroup(ctx context.Context, r *backup.Reader, name, dir string) (*store.DB, backup.GroupInfo, error) {
 	key := group.KeyNamed(name)
 	if b.pinned[key.Function] == nil {
 		pinned, err := r.Pin(ctx, append(b.Cells(key.Function), key.Function))
 		if err != nil {
-			return nil, offsite.GroupInfo{}, err
+			return nil, backup.GroupInfo{}, err
 		}
 		b.pinned[key.Function] = pinned
 	}
@@ -106,7 +106,7 @@ func (b *Backup) RebuildGroup(ctx context.Context, r *offsite.Reader, name, dir 
 // its stream still ends with the deleted data until the next group has uploaded a full copy.
 func checkNotDeleted(d *perigee.Desired, function string, id uint64) error {
 	if markers := d.DeletedGroups[function]; len(markers) > 0 && id <= group.IDOf(markers[0]) {
-		return fmt.Errorf("%w of the state of %s since it was deleted and the function was deployed again: choose another time with --at", offsite.ErrNoCopy, function)
+		return fmt.Errorf("%w of the state of %s since it was deleted and the function was deployed again: choose another time with --at", backup.ErrNoCopy, function)
 	}
 	return nil
 }
@@ -129,15 +129,15 @@ func (b *Backup) checkHistory(key group.Key, id uint64) error {
 	stored, _ := b.registry(key.Function).Find(key.Cell)
 	published, _ := b.publishedRegistry(key.Function).Find(key.Cell)
 	if id < stored.Group || (stored.Group < published.Group && published.Group <= id) {
-		return fmt.Errorf("%w of %s that matches the rest of %s, whose state had been replaced but was not fully uploaded: choose another time with --at", offsite.ErrNoCopy, key, key.Function)
+		return fmt.Errorf("%w of %s that matches the rest of %s, whose state had been replaced but was not fully uploaded: choose another time with --at", backup.ErrNoCopy, key, key.Function)
 	}
 	return nil
 }
 
 // Lag reports whether the uploads of a group to a continuous backup were failing. Its result is internal to Perigee.
-func (b *Backup) Lag(name string) (offsite.Lag, bool) {
+func (b *Backup) Lag(name string) (backup.Lag, bool) {
 	if h := group.KeyNamed(name).LatestHome(b.view()); h != nil && b.continuous {
 		return b.uploads.Lag(name, h)
 	}
-	return offsite.Lag{}, false
+	return backup.Lag{}, false
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -19,8 +19,8 @@ func TestRestoreRefusesDeletedGroup(t *testing.T) {
 		id       uint64
 		want     error
 	}{
-		"deleted group":    {"shop", deleted, offsite.ErrNoCopy},
-		"earlier group":    {"shop", deleted - 1, offsite.ErrNoCopy},
+		"deleted group":    {"shop", deleted, backup.ErrNoCopy},
+		"earlier group":    {"shop", deleted - 1, backup.ErrNoCopy},
 		"later group":      {"shop", deleted + 1, nil},
 		"another function": {"blog", deleted, nil},
 	} {

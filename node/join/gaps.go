@@ -5,7 +5,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/backup"
 )
 
 // Gap is a part of a cluster that a backup file cannot restore. It is internal to Perigee.
@@ -51,25 +51,25 @@ func (b *Backup) hasCode(rev *perigee.Revision) bool {
 }
 
 // NeededSecrets returns the secrets of a manifest that the backup should have. It is internal to Perigee.
-func (b *Backup) NeededSecrets(m *perigee.Manifest) []offsite.Secret {
+func (b *Backup) NeededSecrets(m *perigee.Manifest) []backup.Secret {
 	excludes := func(user *perigee.Function) bool { return !b.MayHold(user) }
-	return slices.DeleteFunc(b.secretsOf(m), func(s offsite.Secret) bool {
+	return slices.DeleteFunc(b.secretsOf(m), func(s backup.Secret) bool {
 		return slices.ContainsFunc(b.Desired().SecretUsers(s.Owner), excludes)
 	})
 }
 
-func (b *Backup) secretsOf(m *perigee.Manifest) (list []offsite.Secret) {
+func (b *Backup) secretsOf(m *perigee.Manifest) (list []backup.Secret) {
 	for _, name := range m.SecretNames() {
 		owner, e := b.Desired().SecretFor(m, name)
 		if b.WithSecrets && e != nil {
-			list = append(list, offsite.Secret{Owner: owner, Name: name, Version: e.Version, Sealed: e.Sealed})
+			list = append(list, backup.Secret{Owner: owner, Name: name, Version: e.Version, Sealed: e.Sealed})
 		}
 	}
 	return list
 }
 
 // HasKeyOf reports whether a backup file has the key of a secret. It is internal to Perigee.
-func (b *Backup) HasKeyOf(s offsite.Secret) bool {
+func (b *Backup) HasKeyOf(s backup.Secret) bool {
 	env, err := identity.ParseEnvelope(s.Sealed)
 	return err == nil && slices.Contains(b.contents.Commitments, env.Commitment)
 }

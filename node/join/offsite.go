@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/state"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -16,7 +16,7 @@ import (
 
 // ReadOffsite is ReadBackup for a continuous backup. It verifies only the records, and assumes that the listed files and
 // groups are complete. Its argument is internal to Perigee.
-func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
+func ReadOffsite(ctx context.Context, r *backup.Reader) (*Backup, error) {
 	c := r.Cluster
 	b := &Backup{
 		Cluster:    c.ID,
@@ -33,7 +33,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 		journal:    c.Journal,
 		registries: map[string]*perigee.CellRegistry{},
 		uploads:    c.Uploads,
-		pinned:     map[string]*offsite.Reader{},
+		pinned:     map[string]*backup.Reader{},
 	}
 	if err := b.openRecords(c.Records); err != nil {
 		return nil, err
@@ -157,7 +157,7 @@ func (cfg RestoreConfig) downloadGroup(ctx context.Context, restorer *state.Rest
 
 // tolerate notes an error that another attempt would not cure, and reports whether err is one.
 func (r *Restored) tolerate(err error) bool {
-	lasting := errors.Is(err, offsite.ErrNoCopy) || errors.Is(err, offsite.ErrWrongKey) || errors.As(err, new(*offsite.DamageError))
+	lasting := errors.Is(err, backup.ErrNoCopy) || errors.Is(err, backup.ErrWrongKey) || errors.As(err, new(*backup.DamageError))
 	if lasting {
 		r.Unreadable = append(r.Unreadable, err.Error())
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
+	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/node/deploy/opening"
 	"github.com/perigee-edge/perigee/node/monitor/history"
-	"github.com/perigee-edge/perigee/node/offsite"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -32,13 +32,13 @@ type RestoreConfig struct {
 	Backup      io.ReadSeeker      // read twice: once to verify it and once to restore it
 
 	// Offsite is a continuous backup to use in place of Backup. It is internal to Perigee.
-	Offsite *offsite.Reader
+	Offsite *backup.Reader
 	// Later has backups that may know of later changes. The keys that they revoke stay revoked, except for Operator.
 	Later []*Backup
 	// Overrides has the placement overrides from after the backup that stay in effect, by function. It is internal to Perigee.
 	Overrides map[string]*perigee.Policy
 	// Secrets has the values from the backup that the operator wants to load. It is internal to Perigee.
-	Secrets []offsite.Secret
+	Secrets []backup.Secret
 	// Drill creates a copy that runs no triggers, reaches no other service and does not replace the original cluster.
 	Drill bool
 	// Progress, unless it is nil, is called before a function is downloaded from Offsite.

@@ -4,7 +4,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/offsite"
+	"github.com/perigee-edge/perigee/node/backup"
 )
 
 // addSecrets encrypts the secrets that the first node may have for that node. Later nodes get them from it as usual.
@@ -27,7 +27,7 @@ func (cfg RestoreConfig) addSecrets(c *clusterBootstrap, out *Restored) error {
 	return nil
 }
 
-func sealFor(node *identity.Node, s offsite.Secret, at record.HLC) (record.Payload, error) {
+func sealFor(node *identity.Node, s backup.Secret, at record.HLC) (record.Payload, error) {
 	if !s.IsCertificate() {
 		s.Version = uint64(at)
 	}

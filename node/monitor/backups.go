@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/backup/upload"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
-	"github.com/perigee-edge/perigee/node/offsite/upload"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 

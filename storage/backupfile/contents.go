@@ -14,7 +14,7 @@ type Contents struct {
 	Partial bool `json:"partial,omitempty"`
 	// WithSecrets is set if the backup is meant to have the secrets of its functions.
 	WithSecrets bool `json:"with_secrets,omitempty"`
-	// SealedKeys has the content keys of the secrets in the records, encrypted to the operators (package offsite).
+	// SealedKeys has the content keys of the secrets in the records, encrypted to the operators (package backup).
 	SealedKeys []byte `json:"sealed_keys,omitempty"`
 	// Commitments identifies those keys, so that anyone can tell whether a secret is missing.
 	Commitments []perigee.Digest `json:"commitments,omitempty"`
