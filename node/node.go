@@ -40,7 +40,6 @@ import (
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/adminapi"
-	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/backup/upload"
 	"github.com/perigee-edge/perigee/node/billing"
@@ -55,6 +54,7 @@ import (
 	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/peercall"
+	"github.com/perigee-edge/perigee/node/routeprofile"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/trigger/events"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
@@ -139,7 +139,7 @@ type Node struct {
 	logBuffer     *logs.Lines
 	logs          *logs.Logs
 	traffic       *traffic.Service
-	routeProfiles *affinity.Service
+	routeProfiles *routeprofile.Service
 	corruptFiles  atomic.Int32 // number of corrupt files found since startup
 
 	observeRequest func(edgeproxy.RequestSummary) // records a request in traffic

@@ -6,10 +6,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/access"
-	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/monitor/failures"
 	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/node/peercall"
+	"github.com/perigee-edge/perigee/node/routeprofile"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -46,7 +46,7 @@ func (n *Node) keepLine(l runtime.Line) {
 
 // initRouteProfiles sets up the measurement of each route's round trips.
 func (n *Node) initRouteProfiles(mux *http.ServeMux) {
-	n.routeProfiles = affinity.New(affinity.Config{
+	n.routeProfiles = routeprofile.New(routeprofile.Config{
 		Self:    n.ID(),
 		View:    n.View,
 		Control: n.meshLink.Control,

@@ -9,14 +9,14 @@ import (
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/affinity"
+	"github.com/perigee-edge/perigee/node/routeprofile"
 	"github.com/perigee-edge/perigee/placement"
 )
 
 // measuredRoutes returns the routes of a function, or nil if there are none to show. If they cannot be read, as with a
 // key of another team, Hidden says why, because the rest of the placement is still worth printing.
 func measuredRoutes(ctx context.Context, p *admin.UserClient, s *admin.FunctionStatus) *admin.Routes {
-	if !affinity.Measures(s.Function) {
+	if !routeprofile.Measures(s.Function) {
 		return nil
 	}
 	switch routes, err := p.Routes(ctx, s.Name); {

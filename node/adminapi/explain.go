@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/peercall"
+	"github.com/perigee-edge/perigee/node/routeprofile"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -29,7 +29,7 @@ type Routing struct {
 
 	RTT      func(perigee.NodeID) (time.Duration, bool)
 	Gateway  *edgeproxy.Proxy
-	Profiles *affinity.Service
+	Profiles *routeprofile.Service
 	Locator  *geo.Locator
 }
 

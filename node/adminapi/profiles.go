@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/affinity"
+	"github.com/perigee-edge/perigee/node/routeprofile"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -24,7 +24,7 @@ func (api *Routing) serveRoutes(r *http.Request) (any, error) {
 	case err != nil && profiles[name] == nil:
 		return nil, err
 	}
-	out := admin.Routes{Measured: affinity.Measures(fn), Routes: profiles[name].Explain(fn, v)}
+	out := admin.Routes{Measured: routeprofile.Measures(fn), Routes: profiles[name].Explain(fn, v)}
 	if err := api.Access.CheckResidency(name); err != nil && len(out.Routes) > 0 {
 		out.Hidden = err.Error()
 		return out, nil

@@ -23,10 +23,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/node/certs/domains"
+	"github.com/perigee-edge/perigee/node/routeprofile"
 	"github.com/perigee-edge/perigee/node/worker/purge"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
@@ -55,7 +55,7 @@ type Replicator struct {
 	state            *state.Service
 	store            *bundle.Store
 	disk             *Disk
-	routes           *affinity.Service
+	routes           *routeprofile.Service
 	controlTransport func(perigee.NodeID) http.RoundTripper
 	rtt              func(perigee.NodeID) (time.Duration, bool)
 	usage            *usage.Table
@@ -168,8 +168,8 @@ type Config struct {
 	Disk    *Disk
 	Runtime *runtime.Runtime
 	Egress  *egress.Egress
-	Routes  *affinity.Service // receives the round trips of requests; may be nil
-	Usage   *usage.Table      // tells which functions to load first; may be nil
+	Routes  *routeprofile.Service // receives the round trips of requests; may be nil
+	Usage   *usage.Table          // tells which functions to load first; may be nil
 	Control func(perigee.NodeID) http.RoundTripper
 	RTT     func(perigee.NodeID) (time.Duration, bool)
 	Metrics *Metrics

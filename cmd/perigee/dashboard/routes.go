@@ -4,12 +4,12 @@ import (
 	"context"
 
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/affinity"
+	"github.com/perigee-edge/perigee/node/routeprofile"
 )
 
 // loadRoutes returns the measured routes of a function, or nil if it makes no calls or has a near setting.
 func loadRoutes(v *visit, f *admin.FunctionStatus) *result[admin.Routes] {
-	if !affinity.Measures(f.Function) {
+	if !routeprofile.Measures(f.Function) {
 		return nil
 	}
 	routes := query[admin.Routes]{"routes", f.Name, 2 * v.refreshInterval(), func(ctx context.Context, c Cluster) (admin.Routes, error) {

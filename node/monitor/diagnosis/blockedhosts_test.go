@@ -6,13 +6,13 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/affinity"
+	"github.com/perigee-edge/perigee/node/routeprofile"
 )
 
 func TestBlockedHostIsNamedWithinResidencyAndScope(t *testing.T) {
 	const host = "db.example.com:5432"
 	s := Snapshot{View: viewOfManifests(resident("shop", "eu"))}
-	s.BlockedHosts = []affinity.Block{{Function: "shop", Host: host, Nodes: []perigee.NodeID{"ams-1"}, Reaching: "fra-1"}}
+	s.BlockedHosts = []routeprofile.Block{{Function: "shop", Host: host, Nodes: []perigee.NodeID{"ams-1"}, Reaching: "fra-1"}}
 	if p := s.blockedHostProblems()[0]; p.Severity != admin.SeverityInfo || !strings.Contains(p.Message, host+" from ams-1") {
 		t.Errorf("without a replica there: %+v", p)
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/affinity"
 	"github.com/perigee-edge/perigee/node/certfault"
 	"github.com/perigee-edge/perigee/node/object"
+	"github.com/perigee-edge/perigee/node/routeprofile"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -115,7 +115,7 @@ type Local struct {
 	DNS               *DNSSettings // nil if this node is no name server
 
 	// Functions that run here
-	BlockedHosts     []affinity.Block // of the functions whose routes this node collects
+	BlockedHosts     []routeprofile.Block // of the functions whose routes this node collects
 	QueueWarnings    []queue.Warning
 	Schedules        []cron.Stats
 	WriteOverloads   []group.Overload

@@ -1,4 +1,4 @@
-// Package affinity tells gateways and the autoscaler how many round trips each route of a function makes to its data, and
+// Package routeprofile tells gateways and the autoscaler how many round trips each route of a function makes to its data, and
 // how far the nodes are from that data. Package placement makes the decisions.
 //
 // Each function has one collector, which rendezvous hashing picks among the nodes that may run it. Workers send it their
@@ -11,7 +11,7 @@
 // it for their next start (saved.go), and hand it to each new collector.
 //
 // Run owns all goroutines.
-package affinity
+package routeprofile
 
 import (
 	"context"

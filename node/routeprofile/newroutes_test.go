@@ -1,4 +1,4 @@
-package affinity
+package routeprofile
 
 import (
 	"strings"
