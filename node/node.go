@@ -59,8 +59,8 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger/events"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/node/worker"
+	"github.com/perigee-edge/perigee/node/worker/commands"
 	"github.com/perigee-edge/perigee/node/worker/purge"
-	"github.com/perigee-edge/perigee/node/worker/runner"
 	"github.com/perigee-edge/perigee/node/workflow"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
@@ -124,7 +124,7 @@ type Node struct {
 	events          *events.Runner
 	replicator      *worker.Replicator
 	deployer        *deploy.Deployer
-	commands        *runner.Runner
+	commands        *commands.Runner
 	certRenewer     *join.Renewer
 	certIssuer      *certs.Issuer
 	domains         *domains.Service

@@ -16,14 +16,14 @@ import (
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/peercall"
-	"github.com/perigee-edge/perigee/node/worker/runner"
+	"github.com/perigee-edge/perigee/node/worker/commands"
 )
 
 // Commands starts one-off commands and relays their output.
 type Commands struct {
 	*Member
 
-	Runner  *runner.Runner
+	Runner  *commands.Runner
 	Changes *history.Recorder
 	Cluster perigee.ClusterID
 }
@@ -39,7 +39,7 @@ func (api *Commands) handlePeers(mux *http.ServeMux) {
 		if err == nil {
 			s, err = api.answerCommandCall(r.Context(), call, request, peer)
 		}
-		runner.Reply(w, s, err)
+		commands.Reply(w, s, err)
 	}))
 }
 
@@ -75,7 +75,7 @@ func (api *Commands) serveCommand(w http.ResponseWriter, r *http.Request) {
 		s, err = api.answerCommandCall(r.Context(), call, request, api.Claims())
 	} else {
 		body, _ := json.Marshal(call) // it was decoded from JSON
-		if s, err = runner.CallPeer(r.Context(), api.Control(request.Node), "/commands", body); err != nil && !errors.As(err, new(command.Refusal)) {
+		if s, err = commands.CallPeer(r.Context(), api.Control(request.Node), "/commands", body); err != nil && !errors.As(err, new(command.Refusal)) {
 			WriteError(w, http.StatusBadGateway, fmt.Errorf("%s does not respond: %w", request.Node, err))
 			return
 		}
@@ -108,7 +108,7 @@ func (api *Commands) answerCommandCall(ctx context.Context, call command.Call, r
 			return s, err
 		}
 	}
-	return api.Runner.Poll(ctx, r.Function, r.ID, call.Cursor, runner.MayRead(api.View().Desired, r.Function, via))
+	return api.Runner.Poll(ctx, r.Function, r.ID, call.Cursor, commands.MayRead(api.View().Desired, r.Function, via))
 }
 
 func (api *Commands) startCommand(r *command.Request, key perigee.KeyID) error {
@@ -117,7 +117,7 @@ func (api *Commands) startCommand(r *command.Request, key perigee.KeyID) error {
 	if fn == nil || !ok {
 		return fmt.Errorf("revision %.20s of %s is not known on %s: see `perigee show %[2]s`", r.Revision, r.Function, api.ID())
 	}
-	if err := runner.CheckPlacement(api.View().Desired, fn.Name, api.Claims()); err != nil {
+	if err := commands.CheckPlacement(api.View().Desired, fn.Name, api.Claims()); err != nil {
 		return err
 	}
 	caller, _ := api.Gossip.Person(key)
@@ -128,7 +128,7 @@ func (api *Commands) startCommand(r *command.Request, key perigee.KeyID) error {
 		return errors.New("--interactive and --entrypoint apply only to containers: pass the data as an argument, or through a store")
 	}
 	program := slices.DeleteFunc(slices.Clone(r.Entrypoint), func(word string) bool { return word == "" })
-	return api.Runner.Start(runner.Job{
+	return api.Runner.Start(commands.Job{
 		Info: command.Info{
 			ID:       r.ID,
 			Node:     api.ID(),

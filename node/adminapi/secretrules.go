@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/dburl"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/peercall"
-	"github.com/perigee-edge/perigee/node/worker/runner"
+	"github.com/perigee-edge/perigee/node/worker/commands"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -125,7 +125,7 @@ func (api *Deploys) missingRulesHere(ctx context.Context, m *perigee.Manifest, a
 	}
 
 	missing := dburl.MissingRules(m, values)
-	if !runner.MayRead(d, m.Name, asker)(m.Placement.Residency) {
+	if !commands.MayRead(d, m.Name, asker)(m.Placement.Residency) {
 		for name := range missing {
 			missing[name] = []string{}
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/node/worker/runner"
+	"github.com/perigee-edge/perigee/node/worker/commands"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/container/process"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
@@ -17,7 +17,7 @@ import (
 
 // RunCommand runs one command of a job with the code, secrets and outbound rules of its revision, and returns the exit
 // status. The command counts as one request in the function's usage.
-func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, stdout, stderr io.Writer) (int, error) {
+func (l *Local) RunCommand(ctx context.Context, job *commands.Job, args []string, stdout, stderr io.Writer) (int, error) {
 	r, rev := l.replicator, job.Revision
 	defer r.UseRevision(rev)() // keeps garbage collection away from its bundle and layers
 

@@ -1,9 +1,9 @@
-// Package runner keeps the one-off commands of a node: it runs each at most once, holds its output for clients that may
+// Package commands keeps the one-off commands of a node: it runs each at most once, holds its output for clients that may
 // come and go, and remembers its result for a while. Package command describes the protocol.
 //
 // Each command has a goroutine, which has ended when Run returns. Nothing is stored on disk, so commands end with the
 // process. A request that was signed before the process started is refused, because an earlier process may have run it.
-package runner
+package commands
 
 import (
 	"context"
