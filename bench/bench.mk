@@ -82,7 +82,7 @@ state-part-requests:
 state-part-catchup:
 	$(call state_test,TestLaggingMemberIsSentEachMissedEntryOnce,./storage/replica)
 state-part-reverts:
-	$(call state_test,TestMeasuresWriteLossWhenNodeRestartsFromOldDiskImage,./storage/state)
+	$(call state_test,TestMeasuresWriteLossWhenNodeRestartsFromOldDiskImage,./storage/kv)
 state-part-chaos:
 	$(call state_test,TestMeasuresHowOftenRandomFaultsLoseWritesOrBreakLinearizability,./internal/test/lab/chaos | tee bin/chaos.log)
 state-part-forbidden:

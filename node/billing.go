@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // initBilling sets up the hourly usage history and budgets.
@@ -74,11 +74,11 @@ func (n *Node) meterStorage(ctx context.Context) error {
 
 // recordStorageUsage records bucket storage for the given duration, under the live revision and with no caller. Standby
 // copies are not billed.
-func (n *Node) recordStorageUsage(kept []state.Kept, held time.Duration, now time.Time) {
+func (n *Node) recordStorageUsage(kept []kv.Kept, held time.Duration, now time.Time) {
 	functions := n.View().Desired.Functions
 	for i := range kept {
 		k := &kept[i]
-		if k.Role != state.KeptHome {
+		if k.Role != kv.KeptHome {
 			continue
 		}
 		key := usage.Key{Function: k.Function, Region: n.Claims().Region}

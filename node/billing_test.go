@@ -5,15 +5,15 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestStorageUsageCountsPrimaryButNotOtherReplicas(t *testing.T) {
 	t.Parallel()
 	n := newSingle(t)
-	kept := []state.Kept{
-		{Function: "f", Role: state.KeptHome, Bytes: 3 << 20}, {Function: "f", Role: state.KeptHome, Bytes: 1 << 20},
-		{Function: "f", Role: state.KeptCopy, Bytes: 1 << 30}, {Function: "f", Role: state.KeptRead, Bytes: 1 << 30},
+	kept := []kv.Kept{
+		{Function: "f", Role: kv.KeptHome, Bytes: 3 << 20}, {Function: "f", Role: kv.KeptHome, Bytes: 1 << 20},
+		{Function: "f", Role: kv.KeptCopy, Bytes: 1 << 30}, {Function: "f", Role: kv.KeptRead, Bytes: 1 << 30},
 	}
 	n.recordStorageUsage(kept, time.Minute, time.Now())
 	var sums usage.Sums

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/worker"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Config configures a node. Zero values select the documented defaults. It must not be modified after New.
@@ -55,7 +55,7 @@ type Config struct {
 	OutboundAllow []string // non-public addresses that functions may connect to: ranges, IP or IP:PORT
 	OutboundDeny  []string // addresses that functions must not connect to; overrides OutboundAllow
 
-	NATS       state.NATS           // external cluster for buckets with store = "nats"; default: none
+	NATS       kv.NATS              // external cluster for buckets with store = "nats"; default: none
 	S3         map[string]S3Service // services for blob stores with store = "s3:NAME", by name; default: none
 	EmbedBlobs bool                 // keeps those stores on the nodes instead, for development
 

@@ -2,7 +2,7 @@ package node
 
 import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // isDrill reports whether the cluster comes from `perigee restore --drill`. The genesis record says so, and therefore neither a
@@ -15,7 +15,7 @@ func (n *Node) triggersRest() bool { return n.handedOver.Load() || n.isDrill() }
 // forDrill removes the settings through which a node could change or contact the services of production.
 func (c Config) forDrill() Config {
 	c.ACME, c.DNSWildcard = acme.Config{}, false
-	c.NATS = state.NATS{}
+	c.NATS = kv.NATS{}
 	c.Peers, c.PublicAddrs = nil, nil
 	c.NearerGateway, c.TraceEndpoint = "off", ""
 	services := map[string]S3Service{}

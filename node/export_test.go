@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node/billing/usage"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // EchoGuest is a guest that responds with the request.
@@ -35,7 +35,7 @@ func LookAtDisk(n *Node) { n.disk.Look() }
 var SingleConfig = singleConfig
 
 // StateOf returns a node's state service.
-func StateOf(n *Node) *state.Service { return n.state }
+func StateOf(n *Node) *kv.Service { return n.state }
 
 // MonitoringHandler returns the handler of a node's admin_http address.
 func MonitoringHandler(n *Node) http.Handler { return n.healthHandler() }

@@ -65,12 +65,12 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqladmin"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 	"github.com/perigee-edge/perigee/storage/sqldb/retention"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // ErrRemoved is returned by New and Run when an operator has removed this node from the cluster.
@@ -109,7 +109,7 @@ type Node struct {
 	backups         *upload.Service
 	backupLoader    *restore.Loader
 	secrets         *worker.Secrets
-	state           *state.Service
+	state           *kv.Service
 	sql             *sqldb.Service
 	sqlAdmin        *sqladmin.Service
 	objectStore     *objectdb.Service

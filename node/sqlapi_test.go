@@ -19,8 +19,8 @@ import (
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // storesFixture has a function with the database main and the blob store files.
@@ -74,7 +74,7 @@ func (s *storesFixture) awaitListed(want ...string) {
 		all, err := s.db.Client.State(s.Context(), s.db.Function)
 		var got []string
 		for _, k := range all.All() {
-			if k.Role != state.KeptCopy {
+			if k.Role != kv.KeptCopy {
 				got = append(got, fmt.Sprintf("%s %s %s %d", k.ID, k.Role, k.Node, k.Bytes))
 			}
 		}

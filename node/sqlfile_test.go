@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func TestDatabaseFileWorksOverTheMeshAndSurvivesItsPrimary(t *testing.T) {
@@ -28,13 +28,13 @@ func TestDatabaseFileWorksOverTheMeshAndSurvivesItsPrimary(t *testing.T) {
 	}
 	var primary, remote *devcluster.Member
 	eventually(t, time.Minute, "the state has three voters", func() error {
-		h, err := state.Home(f.Members()[0].View(), "shop")
+		h, err := kv.Home(f.Members()[0].View(), "shop")
 		if err != nil {
 			return err
 		}
 		primary, remote = f.Member(h.Node), f.Member(h.Standby)
 		r, err := node.StateOf(primary.Node()).Replication(t.Context(), "shop")
-		if err != nil || r.Guarantee != state.GuaranteeMajority || r.Changing || remote == nil {
+		if err != nil || r.Guarantee != kv.GuaranteeMajority || r.Changing || remote == nil {
 			return errors.Join(err, errors.New("the replicas are changing"))
 		}
 		return nil

@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // stateMetricsTimeout limits how long a scrape waits for the storage. Values that take longer are omitted.
@@ -124,13 +124,13 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 
 		size, limit := m.bucketBytes, m.bucketLimit
 		switch b.Kind {
-		case state.KindSQL:
+		case kv.KindSQL:
 			size, limit = m.sqlBytes, m.sqlLimit
 			gauge(m.sqlHistory, float64(b.HistoryBytes), id[:2]...)
-		case state.KindBlob:
+		case kv.KindBlob:
 			size, limit = m.blobBytes, m.blobLimit
 			gauge(m.blobObjects, float64(b.Keys), id[:2]...)
-		case state.KindObjects:
+		case kv.KindObjects:
 			size, b.Limits.Size = m.objectBytes, 0 // a limit applies to each object
 			gauge(m.objectsStored, float64(b.Keys), id[:2]...)
 		default:
@@ -232,13 +232,13 @@ func maxTime(a, b time.Time) time.Time {
 }
 
 // sumCells returns the stores that this node leads, with one entry for a namespace that is in several of its cells.
-func sumCells(kept []state.Kept) (stores []state.Kept) {
+func sumCells(kept []kv.Kept) (stores []kv.Kept) {
 	positions := map[[2]string]int{}
 	for _, k := range kept {
 		id := [2]string{k.Function, k.ID}
 		switch i, seen := positions[id]; {
-		case k.Role != state.KeptHome:
-		case seen && k.Kind == state.KindObjects:
+		case k.Role != kv.KeptHome:
+		case seen && k.Kind == kv.KindObjects:
 			stores[i].Keys += k.Keys
 			stores[i].Bytes += k.Bytes
 		default:

@@ -20,8 +20,8 @@ import (
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queue"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // TestNewPrimaryDeliversPendingTriggerEventsAfterFailover kills the primary of a function that has refused all events
@@ -69,13 +69,13 @@ func TestNewPrimaryDeliversPendingTriggerEventsAfterFailover(t *testing.T) {
 
 	var primary, survivor *devcluster.Member
 	eventually(t, time.Minute, "the state has three voters", func() error {
-		h, err := state.Home(f.Members()[0].View(), "shop")
+		h, err := kv.Home(f.Members()[0].View(), "shop")
 		if err != nil {
 			return err
 		}
 		primary, survivor = f.Member(h.Node), f.Member(h.Standby)
 		r, err := node.StateOf(primary.Node()).Replication(t.Context(), "shop")
-		if err != nil || r.Guarantee != state.GuaranteeMajority || r.Changing || survivor == nil {
+		if err != nil || r.Guarantee != kv.GuaranteeMajority || r.Changing || survivor == nil {
 			return fmt.Errorf("%+v, %v", r, err)
 		}
 		return nil

@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/bench/serve"
 	"github.com/perigee-edge/perigee/internal/test/survive"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const (
@@ -78,7 +78,7 @@ func seed(ctx context.Context, c *survive.Cluster, count int) error {
 		Homes:     map[string][]*perigee.Home{function: {&home}},
 		Regions:   perigee.BuiltinRegions(),
 	}}
-	s := state.New(state.Config{
+	s := kv.New(kv.Config{
 		Dir:    c.StateDir(0),
 		Self:   perigee.NodeClaims{ID: home.Node},
 		View:   func() *perigee.View { return view },

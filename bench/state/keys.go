@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/test/survive"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -183,7 +183,7 @@ func measureReads(ctx context.Context, stateDir string, self perigee.NodeID, key
 	}
 	gets, errGet := timeEach(sampledKeys, func(int) error { _, err := get(keys.random()); return err })
 	lists, errList := timeEach(sampledKeys/10, func(int) error {
-		var list state.List
+		var list kv.List
 		body, err := get("?prefix=" + keys.prefix(keys.rng.IntN(keys.users)))
 		if err == nil && (json.Unmarshal(body, &list) != nil || len(list.Keys) != keysPerUser) {
 			err = fmt.Errorf("expected a list of %d keys, but got %s", keysPerUser, body)

@@ -10,12 +10,12 @@ import (
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // service runs package state in this process, as the only node of a cluster with one function.
 type service struct {
-	*state.Service
+	*kv.Service
 	view atomic.Pointer[perigee.View]
 	stop func()
 }
@@ -41,7 +41,7 @@ func openService(ctx context.Context, dir string, self perigee.NodeID, m perigee
 		}})
 	}
 	setHomes(homes...)
-	s.Service = state.New(state.Config{
+	s.Service = kv.New(kv.Config{
 		Dir:    dir,
 		Self:   perigee.NodeClaims{ID: self},
 		View:   s.view.Load,

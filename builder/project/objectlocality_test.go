@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestObjectsAndTheirCodeGoWhereTheyAreUsed(t *testing.T) {
@@ -71,7 +71,7 @@ func TestObjectsAndTheirCodeGoWhereTheyAreUsed(t *testing.T) {
 	redeploy(`bindings = ["Room"]`, "deleted = true")
 	poll.Until(t, "the cell in Tokyo has retired the class", func() bool {
 		all, _ := tok.Client().State(t.Context(), s.function)
-		return slices.ContainsFunc(all.Objects, func(k state.Kept) bool {
+		return slices.ContainsFunc(all.Objects, func(k kv.Kept) bool {
 			return k.Bucket == "Room" && k.Cell > 0 && k.Node == tok.ID() && !k.Until.IsZero()
 		})
 	})
@@ -90,8 +90,8 @@ func (s localitySession) awaitObjectOn(m *devcluster.Member, class string) {
 	s.t.Helper()
 	poll.Until(s.t, "a "+class+" is on "+string(m.ID()), func() bool {
 		all, _ := m.Client().State(s.t.Context(), s.function)
-		return slices.ContainsFunc(all.Objects, func(k state.Kept) bool {
-			return k.Bucket == class && k.Node == m.ID() && k.Role == state.KeptHome && k.Keys > 0
+		return slices.ContainsFunc(all.Objects, func(k kv.Kept) bool {
+			return k.Bucket == class && k.Node == m.ID() && k.Role == kv.KeptHome && k.Keys > 0
 		})
 	})
 }

@@ -25,12 +25,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/blob"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func newBlob(t *clusterTarget) *cobra.Command {
 	return newCommandGroup("blob", "Manage the files in blob stores",
-		newBlobLs(t), newBlobGet(t), newBlobPut(t), newBlobRm(t), newDrop(t, state.KindBlob, "STORE"),
+		newBlobLs(t), newBlobGet(t), newBlobPut(t), newBlobRm(t), newDrop(t, kv.KindBlob, "STORE"),
 		newBlobMove(t), newBlobSign(t), newBlobRevokeURLs(t), newBlobProxy(t))
 }
 
@@ -98,10 +98,10 @@ func (t *clusterTarget) listBlobStores(cmd *cobra.Command, function string) erro
 	if err != nil {
 		return err
 	}
-	list, out := []state.Kept{}, display.NewTable("FUNCTION", "STORE", "NODE", "ROLE", "SIZE")
+	list, out := []kv.Kept{}, display.NewTable("FUNCTION", "STORE", "NODE", "ROLE", "SIZE")
 	out.EmptyMessage = "no blob stores on the running nodes"
 	for _, k := range s.Blobs {
-		if k.Role == state.KeptHome || k.Role == state.KeptRemoved {
+		if k.Role == kv.KeptHome || k.Role == kv.KeptRemoved {
 			list = append(list, k)
 			out.AddRow(k.Function, k.Bucket, string(k.Node), formatBucketRole(k), formatStoreSize(k))
 		}

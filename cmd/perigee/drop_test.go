@@ -4,16 +4,16 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestRemovalWarningListsStoresWithoutAPrimary(t *testing.T) {
-	all := []state.Kept{
-		{Bucket: "led", Node: "a", Role: state.KeptCopy},
-		{Bucket: "led", Node: "b", Role: state.KeptHome},
-		{Bucket: "electing", Node: "a", Role: state.KeptCopy},
-		{Bucket: "electing", Node: "b", Role: state.KeptCopy},
-		{Bucket: "old", Node: "a", Role: state.KeptAside},
+	all := []kv.Kept{
+		{Bucket: "led", Node: "a", Role: kv.KeptCopy},
+		{Bucket: "led", Node: "b", Role: kv.KeptHome},
+		{Bucket: "electing", Node: "a", Role: kv.KeptCopy},
+		{Bucket: "electing", Node: "b", Role: kv.KeptCopy},
+		{Bucket: "old", Node: "a", Role: kv.KeptAside},
 	}
 
 	var got []string

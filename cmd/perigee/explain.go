@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func newExplain(t *clusterTarget) *cobra.Command {
@@ -118,11 +118,11 @@ func explainState(w io.Writer, function string, h *admin.StateHome) {
 }
 
 // replicaChoices explains how the nodes are chosen under each guarantee.
-var replicaChoices = map[state.Guarantee]string{
-	state.GuaranteeMajority: "The replicas are the nearest allowed nodes that satisfy survive.",
-	state.GuaranteeStandby:  "Only two allowed nodes are available.",
-	state.GuaranteeAsync:    "Replication is asynchronous. For automatic failover on three nodes, set replication = \"sync\" in the manifest.",
-	state.GuaranteeSingle:   "No other allowed node has a copy. Join one, or allow more nodes in [placement].",
+var replicaChoices = map[kv.Guarantee]string{
+	kv.GuaranteeMajority: "The replicas are the nearest allowed nodes that satisfy survive.",
+	kv.GuaranteeStandby:  "Only two allowed nodes are available.",
+	kv.GuaranteeAsync:    "Replication is asynchronous. For automatic failover on three nodes, set replication = \"sync\" in the manifest.",
+	kv.GuaranteeSingle:   "No other allowed node has a copy. Join one, or allow more nodes in [placement].",
 }
 
 func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin.Routes) error {

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // warnOfLeftovers names the data that stays on the nodes which a plan's hard rules exclude. Nodes delete their replicas, but
@@ -77,7 +77,7 @@ func previewsWithDataOn(ctx context.Context, p *admin.UserClient, function strin
 // leftoverWarnings returns one warning for each set-aside copy on an excluded node, and for each such node that did not answer.
 func leftoverWarnings(function string, s admin.State, excluded []perigee.NodeID) (warnings []string) {
 	for _, k := range slices.Concat(s.Buckets, s.Databases, s.Blobs, s.Objects) {
-		if k.Role == state.KeptAside && slices.Contains(excluded, k.Node) {
+		if k.Role == kv.KeptAside && slices.Contains(excluded, k.Node) {
 			warnings = append(warnings, fmt.Sprintf("%s keeps set-aside state of %s, although the hard rules exclude that node: "+
 				"save what you need with `perigee state export --id`, then delete it with `perigee state discard %[2]s %[1]s/%[3]s`", k.Node, k.Group(), k.Copy))
 		}

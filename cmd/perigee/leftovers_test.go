@@ -7,17 +7,17 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestNewHardRuleNamesDataOnExcludedNodes(t *testing.T) {
-	aside := func(node perigee.NodeID, cell uint16) state.Kept {
-		return state.Kept{Function: "shop", Cell: cell, Node: node, Role: state.KeptAside, Copy: "x"}
+	aside := func(node perigee.NodeID, cell uint16) kv.Kept {
+		return kv.Kept{Function: "shop", Cell: cell, Node: node, Role: kv.KeptAside, Copy: "x"}
 	}
 	s := admin.State{
-		Buckets:   []state.Kept{aside("fra-1", 0), aside("ams-1", 0), aside("wdc-1", 0), {Function: "shop", Node: "wdc-1", Role: state.KeptCopy}},
-		Databases: []state.Kept{aside("wdc-1", 0)},
-		Objects:   []state.Kept{aside("wdc-1", 2)},
+		Buckets:   []kv.Kept{aside("fra-1", 0), aside("ams-1", 0), aside("wdc-1", 0), {Function: "shop", Node: "wdc-1", Role: kv.KeptCopy}},
+		Databases: []kv.Kept{aside("wdc-1", 0)},
+		Objects:   []kv.Kept{aside("wdc-1", 2)},
 		Homes:     map[string]admin.StateHome{"shop": {}},
 		Missing:   map[perigee.NodeID]string{"syd-1": "dead", "fra-2": "dead"},
 	}

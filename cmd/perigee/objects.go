@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/objectapi"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func newObjects(t *clusterTarget) *cobra.Command {
@@ -148,10 +148,10 @@ func (t *clusterTarget) listAllNamespaces(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	list, out := []state.Kept{}, display.NewTable("FUNCTION", "NAMESPACE", "NODE", "ROLE", "OBJECTS", "SIZE")
+	list, out := []kv.Kept{}, display.NewTable("FUNCTION", "NAMESPACE", "NODE", "ROLE", "OBJECTS", "SIZE")
 	out.EmptyMessage = "no stored objects on the running nodes"
 	for _, k := range s.Objects {
-		if k.Role == state.KeptHome || k.Role == state.KeptRemoved {
+		if k.Role == kv.KeptHome || k.Role == kv.KeptRemoved {
 			list = append(list, k)
 			out.AddRow(k.Group(), k.Bucket, string(k.Node), formatBucketRole(k), strconv.Itoa(k.Keys), display.Size(perigee.Bytes(k.Bytes)))
 		}

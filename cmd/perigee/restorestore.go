@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/backup/restore"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func (r *restoreCommand) restoreStore(cmd *cobra.Command, c restoreTarget, source *restore.Source) error {
@@ -31,7 +31,7 @@ func (r *restoreCommand) restoreStore(cmd *cobra.Command, c restoreTarget, sourc
 	if c.Admin, err = r.target.allowedNode(cmd.Context(), c.Admin, r.function); err != nil {
 		return err
 	}
-	if o.Kind == state.KindSQL {
+	if o.Kind == kv.KindSQL {
 		return r.restoreDatabase(cmd, c, source, o)
 	}
 	return r.restoreItems(cmd, c, source, o)
@@ -72,7 +72,7 @@ func (r *restoreCommand) restoreItems(cmd *cobra.Command, c restoreTarget, sourc
 		}
 	}
 	name, hint := o.Name, ""
-	if o.Kind == state.KindBlob {
+	if o.Kind == kv.KindBlob {
 		name = blobPrefix + name
 	}
 	undo, confirm := fmt.Sprintf("perigee state import %s %s < %s", r.function, suggest.Quote(name), suggest.Quote(absolutePath(o.UndoPath))), c.Confirm

@@ -14,12 +14,12 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func newSQL(t *clusterTarget) *cobra.Command {
-	drop := newDrop(t, state.KindSQL, "DATABASE")
+	drop := newDrop(t, kv.KindSQL, "DATABASE")
 	drop.Aliases = append([]string{"rm"}, commandAliases["rm"]...)
 
 	return newCommandGroup("sql", "Manage SQL databases",
@@ -48,10 +48,10 @@ func newSQLLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			list, out := []state.Kept{}, display.NewTable("FUNCTION", "DATABASE", "NODE", "ROLE", "SIZE", "LIMIT", "HISTORY", "RESTORABLE SINCE", "BOOKMARK")
+			list, out := []kv.Kept{}, display.NewTable("FUNCTION", "DATABASE", "NODE", "ROLE", "SIZE", "LIMIT", "HISTORY", "RESTORABLE SINCE", "BOOKMARK")
 			out.EmptyMessage = "no databases on the running nodes"
 			for _, k := range s.Databases {
-				if k.Role != state.KeptHome && k.Role != state.KeptRemoved {
+				if k.Role != kv.KeptHome && k.Role != kv.KeptRemoved {
 					continue
 				}
 				list = append(list, k)

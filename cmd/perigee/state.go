@@ -24,7 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func newState(t *clusterTarget) *cobra.Command {
@@ -86,7 +86,7 @@ func printState(stdout, stderr io.Writer, s admin.State) error {
 	}
 	for _, k := range s.Buckets {
 		location, since := string(k.Node), display.Age(k.Since)
-		if k.Role == state.KeptNATS {
+		if k.Role == kv.KeptNATS {
 			location, since = "-", "-"
 		}
 		out.AddRow(k.Function, k.Bucket, location, formatBucketRole(k), strconv.Itoa(k.Keys), display.Size(perigee.Bytes(k.Bytes)), since, cmp.Or(k.ID, "-"))
@@ -126,14 +126,14 @@ func printStateProblems(stderr io.Writer, s admin.State) {
 }
 
 // storeTable lists databases, blob stores or namespaces. It returns nil if there are none.
-func storeTable(list []state.Kept, name, detail string) *display.Table {
+func storeTable(list []kv.Kept, name, detail string) *display.Table {
 	if len(list) == 0 {
 		return nil
 	}
 	out := display.NewTable("FUNCTION", name, "NODE", "ROLE", detail, "SIZE", "SINCE", "ID")
 	for _, k := range list {
 		detail, size := strconv.Itoa(k.Keys), formatStoreSize(k)
-		if k.Kind == state.KindSQL {
+		if k.Kind == kv.KindSQL {
 			detail = display.Size(perigee.Bytes(k.HistoryBytes))
 		} else if k.Location != "" {
 			detail = "-"
@@ -143,7 +143,7 @@ func storeTable(list []state.Kept, name, detail string) *display.Table {
 	return out
 }
 
-func formatStoreSize(k state.Kept) string {
+func formatStoreSize(k kv.Kept) string {
 	switch size := display.Size(perigee.Bytes(k.Bytes)); {
 	case k.Location != "":
 		return "in " + k.Location
@@ -171,7 +171,7 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.UserClient, m *p
 		case !ok || store.Deleted:
 		case store.Kind == storekind.Objects:
 			fmt.Fprintf(w, "[%s]: %s, %s, %s\n", store.Key(), display.Plural(k.Keys, "object"), formatStoreSize(k), formatObjectNodes(s, k))
-		case k.Role == state.KeptHome:
+		case k.Role == kv.KeptHome:
 			fmt.Fprintf(w, "[%s]: %s, primary %s\n", store.Key(), formatStoreSize(k), k.Node)
 		}
 	}
@@ -183,10 +183,10 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.UserClient, m *p
 }
 
 // formatObjectNodes says where the objects of a namespace run.
-func formatObjectNodes(s admin.State, total state.Kept) string {
+func formatObjectNodes(s admin.State, total kv.Kept) string {
 	byNode, unavailable := map[perigee.NodeID]int{}, total.Keys
 	for _, k := range s.Objects {
-		if k.Bucket == total.Bucket && k.Role == state.KeptHome && k.Keys > 0 {
+		if k.Bucket == total.Bucket && k.Role == kv.KeptHome && k.Keys > 0 {
 			byNode[k.Node] += k.Keys
 			unavailable -= k.Keys
 		}
@@ -204,14 +204,14 @@ func formatObjectNodes(s admin.State, total state.Kept) string {
 }
 
 // formatBucketRole translates a role into the terms of the documentation. The JSON values are older and cannot change.
-func formatBucketRole(k state.Kept) string {
+func formatBucketRole(k kv.Kept) string {
 	role := k.Role
 	switch role {
-	case state.KeptHome:
+	case kv.KeptHome:
 		role = "primary"
-	case state.KeptCopy:
+	case kv.KeptCopy:
 		role = "replica"
-	case state.KeptPartial:
+	case kv.KeptPartial:
 		role = "incomplete replica"
 	}
 	if !k.Until.IsZero() {
@@ -229,7 +229,7 @@ func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
 	if len(args) > 2 {
 		prefix = args[2]
 	}
-	out, all := display.NewTable("KEY", "SIZE", "AGE", "ETAG"), []state.Listed{}
+	out, all := display.NewTable("KEY", "SIZE", "AGE", "ETAG"), []kv.Listed{}
 	out.EmptyMessage = "no matching keys"
 	for from := ""; ; {
 		q := url.Values{"prefix": {prefix}}
@@ -240,7 +240,7 @@ func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
 		if err != nil {
 			return err
 		}
-		var page state.List
+		var page kv.List
 		err = errors.Join(json.NewDecoder(resp.Body).Decode(&page), resp.Body.Close())
 		if err != nil {
 			return err
@@ -420,7 +420,7 @@ func moveState(ctx context.Context, p *admin.UserClient, function string, to per
 		if s, err := p.State(ctx, withoutCell(function)); err == nil {
 			sizes := map[perigee.NodeID]perigee.Bytes{}
 			for _, k := range s.All() {
-				if k.Group() == function && k.Role != state.KeptAside && k.Role != state.KeptNATS && k.Role != state.KeptRead {
+				if k.Group() == function && k.Role != kv.KeptAside && k.Role != kv.KeptNATS && k.Role != kv.KeptRead {
 					sizes[k.Node] += perigee.Bytes(k.Bytes)
 				}
 			}

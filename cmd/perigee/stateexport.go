@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func newStateExport(t *clusterTarget) *cobra.Command {
@@ -90,9 +90,9 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 
 // cellOfAsideID returns the cell of the set-aside namespace that --id names, or 0. Unlike the IDs of replicas, such an ID differs
 // between cells.
-func cellOfAsideID(namespaces []state.Kept, id string) uint16 {
+func cellOfAsideID(namespaces []kv.Kept, id string) uint16 {
 	for _, k := range namespaces {
-		if k.Role == state.KeptAside && (id == k.ID || id == string(k.Node)+"/"+k.ID) {
+		if k.Role == kv.KeptAside && (id == k.ID || id == string(k.Node)+"/"+k.ID) {
 			return k.Cell
 		}
 	}
@@ -101,8 +101,8 @@ func cellOfAsideID(namespaces []state.Kept, id string) uint16 {
 
 // namesNamespace reports whether a name is that of a namespace. Other kinds of store take precedence.
 func namesNamespace(s admin.State, name string) bool {
-	named := func(k state.Kept) bool { return k.Bucket == name }
-	inUse := func(k state.Kept) bool { return named(k) && k.Role != state.KeptAside }
+	named := func(k kv.Kept) bool { return k.Bucket == name }
+	inUse := func(k kv.Kept) bool { return named(k) && k.Role != kv.KeptAside }
 	return slices.ContainsFunc(s.Objects, named) && !slices.ContainsFunc(slices.Concat(s.Buckets, s.Databases, s.Blobs), inUse)
 }
 
@@ -131,42 +131,42 @@ func (t *clusterTarget) exportObjects(cmd *cobra.Command, p *admin.UserClient, e
 }
 
 // findBucket returns the bucket to export. Like a function's request, it waits for a failover that is in progress.
-func findBucket(ctx context.Context, p *admin.UserClient, key group.Key, bucket, id string) (state.Kept, error) {
+func findBucket(ctx context.Context, p *admin.UserClient, key group.Key, bucket, id string) (kv.Kept, error) {
 	function := key.Function
 	for deadline := time.Now().Add(2 * settleTimeout); ; time.Sleep(settlePoll) {
 		s, err := p.State(ctx, function)
 		if err != nil {
-			return state.Kept{}, err
+			return kv.Kept{}, err
 		}
 		h := s.Groups()[key.String()]
 		all := slices.Concat(s.Objects, s.Blobs, s.Databases, s.Buckets) // selectBucket takes the last one if names are equal
-		all = slices.DeleteFunc(all, func(k state.Kept) bool { return k.Cell != key.Cell })
+		all = slices.DeleteFunc(all, func(k kv.Kept) bool { return k.Cell != key.Cell })
 		candidates, plainID, err := narrowToNode(all, bucket, id)
 		if err != nil {
-			return state.Kept{}, err
+			return kv.Kept{}, err
 		}
 		if k, ok := selectBucket(candidates, primaryOf(h), bucket, plainID); ok {
 			return k, nil
 		}
-		i := slices.IndexFunc(all, func(k state.Kept) bool { return k.Bucket == bucket && k.Role == state.KeptCopy })
+		i := slices.IndexFunc(all, func(k kv.Kept) bool { return k.Bucket == bucket && k.Role == kv.KeptCopy })
 		switch {
 		case id != "" || i < 0:
-			return state.Kept{}, fmt.Errorf("bucket not found on any reachable node: see `perigee state ls %s`", function)
+			return kv.Kept{}, fmt.Errorf("bucket not found on any reachable node: see `perigee state ls %s`", function)
 		case !hasMajority(h.Replication) || time.Now().After(deadline):
-			return state.Kept{}, fmt.Errorf("the primary of the state of %s is unavailable: --id %s exports a replica, which may lack the last writes", key, all[i].ID)
+			return kv.Kept{}, fmt.Errorf("the primary of the state of %s is unavailable: --id %s exports a replica, which may lack the last writes", key, all[i].ID)
 		}
 	}
 }
 
 // narrowToNode resolves an ID of the form NODE/ID to that node's entries and the plain ID. It rejects a plain ID that
 // matches set-aside copies on several nodes, because their contents may differ.
-func narrowToNode(buckets []state.Kept, bucket, id string) (_ []state.Kept, plainID string, _ error) {
+func narrowToNode(buckets []kv.Kept, bucket, id string) (_ []kv.Kept, plainID string, _ error) {
 	if at, plainID, ok := strings.Cut(id, "/"); ok {
-		return slices.DeleteFunc(slices.Clone(buckets), func(k state.Kept) bool { return string(k.Node) != at || k.ID != plainID }), plainID, nil
+		return slices.DeleteFunc(slices.Clone(buckets), func(k kv.Kept) bool { return string(k.Node) != at || k.ID != plainID }), plainID, nil
 	}
 	var nodes []perigee.NodeID
 	for _, k := range buckets {
-		if k.Bucket == bucket && k.ID == id && k.Role == state.KeptAside {
+		if k.Bucket == bucket && k.ID == id && k.Role == kv.KeptAside {
 			nodes = append(nodes, k.Node)
 		}
 	}
@@ -177,12 +177,12 @@ func narrowToNode(buckets []state.Kept, bucket, id string) (_ []state.Kept, plai
 }
 
 // selectBucket returns the entry with an ID, or the one that the function uses if id is "".
-func selectBucket(buckets []state.Kept, primary perigee.NodeID, bucket, id string) (found state.Kept, ok bool) {
+func selectBucket(buckets []kv.Kept, primary perigee.NodeID, bucket, id string) (found kv.Kept, ok bool) {
 	for _, k := range buckets {
-		inUse := k.Node == primary && (k.Role == state.KeptHome || k.Role == state.KeptRemoved)
+		inUse := k.Node == primary && (k.Role == kv.KeptHome || k.Role == kv.KeptRemoved)
 		switch {
 		case k.Bucket != bucket || (id != "" && k.ID != id):
-		case k.Role == state.KeptNATS: // it may coexist with the local bucket that it replaced
+		case k.Role == kv.KeptNATS: // it may coexist with the local bucket that it replaced
 			return k, true
 		case inUse || (id != "" && !ok): // the replicas of a bucket share its ID
 			found, ok = k, true

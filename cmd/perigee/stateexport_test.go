@@ -3,13 +3,13 @@ package main
 import (
 	"testing"
 
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestSetAsideIDSelectsItsCell(t *testing.T) {
-	namespaces := []state.Kept{
-		{Cell: 1, Node: "syd-1", ID: "objects:Room", Role: state.KeptHome},
-		{Cell: 2, Node: "syd-1", ID: "objects:Room@x", Role: state.KeptAside},
+	namespaces := []kv.Kept{
+		{Cell: 1, Node: "syd-1", ID: "objects:Room", Role: kv.KeptHome},
+		{Cell: 2, Node: "syd-1", ID: "objects:Room@x", Role: kv.KeptAside},
 	}
 	for id, want := range map[string]uint16{"": 0, "objects:Room": 0, "objects:Room@x": 2, "syd-1/objects:Room@x": 2, "fra-1/objects:Room@x": 0} {
 		if got := cellOfAsideID(namespaces, id); got != want {

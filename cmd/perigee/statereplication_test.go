@@ -11,19 +11,19 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
-	voter := func(id perigee.NodeID, current bool) state.Replica {
-		return state.Replica{Node: id, Voter: true, Current: current}
+	voter := func(id perigee.NodeID, current bool) kv.Replica {
+		return kv.Replica{Node: id, Voter: true, Current: current}
 	}
-	group := func(primary perigee.NodeID, replicas ...state.Replica) *state.Replication {
-		return &state.Replication{Primary: primary, Replicas: replicas}
+	group := func(primary perigee.NodeID, replicas ...kv.Replica) *kv.Replication {
+		return &kv.Replication{Primary: primary, Replicas: replicas}
 	}
-	standby := state.Replica{Node: "b", Current: true}
+	standby := kv.Replica{Node: "b", Current: true}
 	for name, c := range map[string]struct {
-		replication *state.Replication
+		replication *kv.Replication
 		needed      string // the nodes that cannot be removed
 	}{
 		"healthy":             {group("a", voter("a", true), voter("b", true), voter("c", true)), ""},
@@ -32,8 +32,8 @@ func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
 		"lost majority":       {group("", voter("a", false), voter("b", false), voter("c", true)), "abc"},
 		"standby":             {group("a", voter("a", true), standby), "a"},
 		"standby, no primary": {group("", voter("a", false), standby), "ab"},
-		"standby is behind":   {group("a", voter("a", true), state.Replica{Node: "b"}), "a"},
-		"fixed primary":       {&state.Replication{Primary: "a", Chooser: "operator", Replicas: []state.Replica{voter("a", true), standby}}, "a"},
+		"standby is behind":   {group("a", voter("a", true), kv.Replica{Node: "b"}), "a"},
+		"fixed primary":       {&kv.Replication{Primary: "a", Chooser: "operator", Replicas: []kv.Replica{voter("a", true), standby}}, "a"},
 		"only copy":           {group("a", voter("a", true)), "a"},
 		"no running copy":     {nil, "a"},
 	} {
@@ -61,10 +61,10 @@ func (list stateOverTime) RoundTrip(*http.Request) (*http.Response, error) {
 // The replicas of an empty cell are deleted as their nodes hear that it has retired. A node that has not heard yet
 // lists them as lost.
 func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
-	lost := admin.StateHome{Trouble: "it has lost its majority", Replication: &state.Replication{Replicas: []state.Replica{
+	lost := admin.StateHome{Trouble: "it has lost its majority", Replication: &kv.Replication{Replicas: []kv.Replica{
 		{Node: "a", Voter: true}, {Node: "b", Voter: true}, {Node: "c", Voter: true, Current: true},
 	}}}
-	onlyStandby := admin.StateHome{Replication: &state.Replication{Replicas: []state.Replica{{Node: "a", Voter: true}, {Node: "b"}}}}
+	onlyStandby := admin.StateHome{Replication: &kv.Replication{Replicas: []kv.Replica{{Node: "a", Voter: true}, {Node: "b"}}}}
 	noCopy := admin.StateHome{Home: perigee.Home{Node: "a"}}
 	noReport := admin.StateHome{Home: perigee.Home{Node: "b"}, Trouble: "no copy is known"}
 	cell := func(h admin.StateHome) admin.State {
@@ -99,12 +99,12 @@ func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
 }
 
 // removedShop is an admin API without functions, which still has the state of shop.
-type removedShop state.Replication
+type removedShop kv.Replication
 
 func (r removedShop) RoundTrip(req *http.Request) (*http.Response, error) {
 	var reply any = []admin.FunctionStatus{}
 	if req.URL.Path == "/v1/state" {
-		reply = admin.State{Homes: map[string]admin.StateHome{"shop": {Replication: (*state.Replication)(&r)}}}
+		reply = admin.State{Homes: map[string]admin.StateHome{"shop": {Replication: (*kv.Replication)(&r)}}}
 	}
 	w := httptest.NewRecorder()
 	err := json.NewEncoder(w).Encode(reply)
@@ -112,8 +112,8 @@ func (r removedShop) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 func TestDataOfRemovedFunctionStopsNodeRemovalBeforeTheDrain(t *testing.T) {
-	primary, standby := state.Replica{Node: "a", Voter: true, Current: true}, state.Replica{Node: "b", Current: true}
-	for _, replicas := range [][]state.Replica{{primary}, {primary, standby}} {
+	primary, standby := kv.Replica{Node: "a", Voter: true, Current: true}, kv.Replica{Node: "b", Current: true}
+	for _, replicas := range [][]kv.Replica{{primary}, {primary, standby}} {
 		p := &admin.UserClient{Client: admin.NewClient(removedShop{Primary: "a", Replicas: replicas}, "b")}
 		if _, err := checkStateSurvives(t.Context(), p, "a", nil, true); err == nil || !strings.Contains(err.Error(), "perigee rm shop --data") {
 			t.Errorf("removing the primary of %d replicas: %v", len(replicas), err)
@@ -126,7 +126,7 @@ func TestDataOfRemovedFunctionStopsNodeRemovalBeforeTheDrain(t *testing.T) {
 
 // A deposed primary reports its bucket as the primary's until it notices the failover.
 func TestExportSelectsBucketOfNewPrimaryAfterFailover(t *testing.T) {
-	buckets := []state.Kept{{Bucket: "carts", ID: "x", Node: "a", Role: state.KeptHome}, {Bucket: "carts", ID: "x", Node: "b", Role: state.KeptHome}}
+	buckets := []kv.Kept{{Bucket: "carts", ID: "x", Node: "a", Role: kv.KeptHome}, {Bucket: "carts", ID: "x", Node: "b", Role: kv.KeptHome}}
 	for _, id := range []string{"", "x"} {
 		if k, _ := selectBucket(buckets, "b", "carts", id); k.Node != "b" {
 			t.Errorf("id %q: exported from %q", id, k.Node)
@@ -135,10 +135,10 @@ func TestExportSelectsBucketOfNewPrimaryAfterFailover(t *testing.T) {
 }
 
 func TestExportOfAmbiguousBucketIDAsksForNodeName(t *testing.T) {
-	buckets := []state.Kept{
-		{Bucket: "carts", Node: "a", ID: "old", Role: state.KeptAside},
-		{Bucket: "carts", Node: "b", ID: "old", Role: state.KeptAside},
-		{Bucket: "carts", Node: "c", ID: "new", Role: state.KeptHome},
+	buckets := []kv.Kept{
+		{Bucket: "carts", Node: "a", ID: "old", Role: kv.KeptAside},
+		{Bucket: "carts", Node: "b", ID: "old", Role: kv.KeptAside},
+		{Bucket: "carts", Node: "c", ID: "new", Role: kv.KeptHome},
 	}
 	if _, _, err := narrowToNode(buckets, "carts", "old"); err == nil || !strings.Contains(err.Error(), "--id a/old") {
 		t.Errorf("an ambiguous ID returned %v, want a hint to name the node", err)
@@ -152,7 +152,7 @@ func TestExportOfAmbiguousBucketIDAsksForNodeName(t *testing.T) {
 }
 
 func TestRestingReadReplicaIsNotListedAsAFault(t *testing.T) {
-	got := listReadReplicas(admin.StateHome{ReadReplicas: []state.ReadReplica{{Node: "a", Resting: true}, {Node: "b"}}})
+	got := listReadReplicas(admin.StateHome{ReadReplicas: []kv.ReadReplica{{Node: "a", Resting: true}, {Node: "b"}}})
 	if !strings.Contains(got, "a (resting)") || !strings.Contains(got, "b (not current)") {
 		t.Errorf("the list is %q", got)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/backupfile"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Backups writes backups of the cluster.
@@ -25,7 +25,7 @@ type Backups struct {
 	Membership *join.Membership
 	Changes    *history.Recorder
 	Journal    *history.Journal
-	State      *state.Service
+	State      *kv.Service
 	Replicator *worker.Replicator
 	Bundles    *bundle.Store
 	Rollouts   *worker.Rollouts

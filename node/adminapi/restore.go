@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // restoreUploadTimeout limits the upload of one function's state. A stalled upload fails much sooner.
@@ -28,7 +28,7 @@ const restoreUploadTimeout = 24 * time.Hour
 type Restores struct {
 	*Member
 
-	State      *state.Service
+	State      *kv.Service
 	Replicator *worker.Replicator
 	Needs      *monitor.Restores
 	Reports    *monitor.States
@@ -61,7 +61,7 @@ func (api *Restores) receiveRestore(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, http.StatusNotFound, fmt.Errorf("function %q not found on %s", name, api.ID()))
 		return
 	}
-	if err := state.Allows(api.View(), name, api.Claims()); err != nil {
+	if err := kv.Allows(api.View(), name, api.Claims()); err != nil {
 		WriteError(w, http.StatusForbidden, err)
 		return
 	}
@@ -125,7 +125,7 @@ func (api *Restores) dumpIn(r *http.Request, body io.Reader) (next func() ([]byt
 
 // checkNoCopySurvives protects a third replica. The records name only two, so state can seem lost while a node still has it.
 func (api *Restores) checkNoCopySurvives(ctx context.Context, function string) error {
-	if !state.Lost(api.View(), function) && !api.State.LostHere(function) {
+	if !kv.Lost(api.View(), function) && !api.State.LostHere(function) {
 		return nil // Service.Restore decides
 	}
 	survey := api.Reports.Survey(ctx, function)

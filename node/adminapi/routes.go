@@ -142,11 +142,11 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/state", api.selectedFunctionInScope, jsonHandler(api.State.serveState)},
 		// The response of the [bucket API](state-api.md) to `uri`. The query is `uri=/KEY`.
 		{"/v1/state/{function}/{bucket}", api.functionInScope, stream(api.State.serveBucket)},
-		// A stream of `state.Exported`; for a database, a SQLite file; for a blob store or a namespace of objects, a tar
+		// A stream of `kv.Exported`; for a database, a SQLite file; for a blob store or a namespace of objects, a tar
 		// archive. A namespace comes from all cells, and `{node}` may be `-`, unless `?cell=` selects one. `?jurisdiction=`
 		// can be repeated, and is empty for none.
 		{"GET /v1/state-export/{function}/{node}/{id}", api.functionInScope, stream(api.State.serveStateExport)},
-		// `state.Replication`.
+		// `kv.Replication`.
 		{"GET /v1/state-replication/{function}", api.functionInScope, jsonHandler(api.State.serveStateReplication)},
 		// Moves the primary. The query is `to=NODE`.
 		{"POST /v1/state-move/{function}", api.functionInScope, jsonHandler(api.State.serveStateMove)},
@@ -165,7 +165,7 @@ func (api *API) routes() []adminRoute {
 		// `?revision=ID`, which `/v1/state-reinstate` takes too, the data is on hold until that revision is live and the
 		// cells have arrived. `any` waits only for the cells. With `?size=BYTES`, a dump that does not fit is refused at once.
 		{"POST /v1/state-replace/{function}", api.operatorOnly("restore"), api.TrackWrite(stream(api.Restores.serveStateReplace))},
-		// `state.Copied`. It copies the data to the new preview whose manifest is the body, which must be in scope too.
+		// `kv.Copied`. It copies the data to the new preview whose manifest is the body, which must be in scope too.
 		{"POST /v1/state-copy/{function}", api.functionInScope, api.TrackWrite(stream(api.Restores.serveStateCopy))},
 		// Deletes a set-aside copy.
 		{"POST /v1/state-discard/{function}/{node}/{id}", api.functionInScope, jsonHandler(api.State.serveStateDiscard)},

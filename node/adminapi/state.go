@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // valueUploadTimeout limits the upload of one value.
@@ -32,7 +32,7 @@ const valueUploadTimeout = 5 * time.Minute
 type State struct {
 	*Member
 
-	State   *state.Service
+	State   *kv.Service
 	Changes *history.Recorder
 	Reports *monitor.States
 }
@@ -41,7 +41,7 @@ type State struct {
 func (api *State) serveState(r *http.Request) (any, error) {
 	function, checkAccess := r.URL.Query().Get("function"), api.Access.ForRequest(r)
 	out := admin.State{
-		Buckets: []state.Kept{},
+		Buckets: []kv.Kept{},
 		Homes:   map[string]admin.StateHome{},
 		Cells:   map[string]admin.StateCell{},
 		Missing: map[perigee.NodeID]string{},
@@ -60,11 +60,11 @@ func (api *State) serveState(r *http.Request) (any, error) {
 			case checkAccess(k.Function) != nil:
 			case k.Kind == "":
 				out.Buckets = append(out.Buckets, k)
-			case k.Kind == state.KindSQL:
+			case k.Kind == kv.KindSQL:
 				out.Databases = append(out.Databases, k)
-			case k.Kind == state.KindBlob:
+			case k.Kind == kv.KindBlob:
 				out.Blobs = append(out.Blobs, k)
-			case k.Kind == state.KindObjects:
+			case k.Kind == kv.KindObjects:
 				out.Objects = append(out.Objects, k)
 			}
 		}
@@ -95,8 +95,8 @@ func (api *State) serveState(r *http.Request) (any, error) {
 			}
 		}
 	}
-	for _, list := range [][]state.Kept{out.Buckets, out.Databases, out.Blobs, out.Objects} {
-		slices.SortFunc(list, func(a, b state.Kept) int {
+	for _, list := range [][]kv.Kept{out.Buckets, out.Databases, out.Blobs, out.Objects} {
+		slices.SortFunc(list, func(a, b kv.Kept) int {
 			return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Cell, b.Cell), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
 		})
 	}
@@ -125,7 +125,7 @@ func addGroup(out *admin.State, survey *diagnosis.StateSurvey, key group.Key) {
 	}
 }
 
-func (api *State) listNodeBuckets(ctx context.Context, id perigee.NodeID, function string) (list []state.Kept, err error) {
+func (api *State) listNodeBuckets(ctx context.Context, id perigee.NodeID, function string) (list []kv.Kept, err error) {
 	if id == api.ID() {
 		return api.State.KeptOfAllKinds(function)
 	}
@@ -181,11 +181,11 @@ func (api *State) serveStateMove(r *http.Request) (any, error) {
 	return struct{}{}, nil
 }
 
-// statePrimary is like state.Home, but its error distinguishes an unknown function from a function without state.
+// statePrimary is like kv.Home, but its error distinguishes an unknown function from a function without state.
 func (api *State) statePrimary(function string) (*perigee.Home, error) {
 	v := api.View()
-	h, err := state.Home(v, function)
-	if h == nil && v.Desired.Functions[group.KeyNamed(function).Function] == nil && !state.AwaitsRestore(v, function) {
+	h, err := kv.Home(v, function)
+	if h == nil && v.Desired.Functions[group.KeyNamed(function).Function] == nil && !kv.AwaitsRestore(v, function) {
 		return nil, fmt.Errorf("no such function: %s: `perigee ls` lists all functions", function)
 	}
 	return h, err

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
 	"github.com/perigee-edge/perigee/node/peercall"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // serveStateDiscard deletes a set-aside copy of a function's state.
@@ -47,7 +47,7 @@ func (api *State) actOnAside(r *http.Request, action string, local func(ctx cont
 // awaitNewPrimary gives gossip a moment to bring the record that follows before.
 func (api *State) awaitNewPrimary(ctx context.Context, function string, before *perigee.Home) {
 	peercall.Await(ctx, api.Gossip, primaryRecordWait, func() bool {
-		h, _ := state.Home(api.View(), function)
+		h, _ := kv.Home(api.View(), function)
 		return h != nil && h.Number > before.Number
 	})
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // assignStatePrimary makes a node the primary of a function's state, unless it has one. State that is still in a
@@ -23,7 +23,7 @@ func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function,
 	}
 
 	d.state.Groups().KeepForDeploy(ctx, fn.Name)
-	if v := d.gossip.View(); len(v.Desired.Homes[fn.Name]) > 0 || state.AwaitsRestore(v, fn.Name) {
+	if v := d.gossip.View(); len(v.Desired.Homes[fn.Name]) > 0 || kv.AwaitsRestore(v, fn.Name) {
 		return nil
 	}
 	if primary == d.self {
@@ -42,7 +42,7 @@ func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Functio
 	if v.Desired.Functions[fn.Name] == nil && fn.Live.Manifest.Health == "" && !startsWithDatabase(&fn.Live.Manifest) {
 		return nil // this probe cannot fail the deploy, and a new function should start with empty buckets
 	}
-	if state.Allows(v, fn.Name, d.selfClaims) != nil {
+	if kv.Allows(v, fn.Name, d.selfClaims) != nil {
 		return nil // the current placement rules hold until the deploy is recorded
 	}
 	return d.assignStatePrimary(ctx, fn, d.self)
@@ -55,7 +55,7 @@ func (d *Deployer) checkPlacementAllowsState(v *perigee.View, function string) e
 		return fmt.Errorf("the current placement excludes %s (%s): first move the function with `perigee placement set %s` "+
 			"and --file perigee.toml or flags like --pin, then deploy with --placement manifest", d.self, rule, function)
 	}
-	if h, _ := state.Home(v, function); h != nil && state.Allows(v, function, d.selfClaims) != nil {
+	if h, _ := kv.Home(v, function); h != nil && kv.Allows(v, function, d.selfClaims) != nil {
 		return fmt.Errorf("the data of an earlier deploy of %s is on %s: deploy with a placement that allows that node, "+
 			"then move the function with `perigee placement set %[1]s`", function, h.Node)
 	}
@@ -69,13 +69,13 @@ func startsWithDatabase(m *perigee.Manifest) bool {
 }
 
 // probeLackedState reports whether the probe of a new function failed because prepareStateForProbe did not create its
-// state. The guest's exception then quotes the error of state.Home. The binding of a Workflow keeps trying instead, so that the
+// state. The guest's exception then quotes the error of kv.Home. The binding of a Workflow keeps trying instead, so that the
 // probe has no response and an empty summary.
 func probeLackedState(v *perigee.View, fn *perigee.Function, probeSummary string) bool {
 	if v.Desired.Functions[fn.Name] != nil || fn.Live.Manifest.Health != "" {
 		return false
 	}
-	h, err := state.Home(v, fn.Name)
+	h, err := kv.Home(v, fn.Name)
 	if h != nil || err == nil {
 		return false
 	}
@@ -108,7 +108,7 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	}
 	if defaults.HasOneInstance(fn) && defaults.IsServer(&fn.Live.Manifest) { // the probe starts the instance
 		first := placement.InstanceNode(fn, v, nil)
-		primary, _ := state.Home(v, fn.Name)
+		primary, _ := kv.Home(v, fn.Name)
 		if slices.Contains(ids, first) || (primary != nil && primary.Node == first) {
 			ids = withFirst(ids, first)
 		}
@@ -197,7 +197,7 @@ func withNearMajorityFirst(v *perigee.View, fn *perigee.Function, ids []perigee.
 func primaryForCanary(v *perigee.View, fn *perigee.Function) perigee.NodeID {
 	live := v.Desired.Functions[fn.Name]
 	alreadyLive := live != nil && live.Live.ID == fn.Live.ID
-	primary, err := state.Home(v, fn.Name)
+	primary, err := kv.Home(v, fn.Name)
 	if err != nil || !fn.Live.Manifest.RunsAtPrimary() || alreadyLive {
 		return ""
 	}
@@ -227,7 +227,7 @@ func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.N
 	}
 	unsuitable := func(id perigee.NodeID) bool {
 		p := v.Observed.Nodes[id]
-		if p == nil || !p.Routable() || state.Allows(v, fn.Name, p.NodeClaims) != nil {
+		if p == nil || !p.Routable() || kv.Allows(v, fn.Name, p.NodeClaims) != nil {
 			return true
 		}
 		_, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions)
@@ -236,7 +236,7 @@ func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.N
 	if ids := slices.DeleteFunc(slices.Clone(planned), unsuitable); len(ids) > 0 {
 		return ids
 	}
-	if h, _ := state.Home(v, fn.Name); h != nil && !unsuitable(h.Node) {
+	if h, _ := kv.Home(v, fn.Name); h != nil && !unsuitable(h.Node) {
 		return []perigee.NodeID{h.Node}
 	}
 	return planned

@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestFirstDeployHealthCheckIgnoresErrorsFromBucketsNotYetCreated(t *testing.T) {
 	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{}}
 	v := &perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{}}
-	_, err := state.Home(v, fn.Name)
+	_, err := kv.Home(v, fn.Name)
 	summary := "GET /: uncaught exception: Error: KV GET failed: 503 " + err.Error()
 	if !probeLackedState(v, fn, summary) {
 		t.Error("a new function is blamed for buckets that do not exist yet")

@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Functions cannot access the scheduler's records. The benchmark run uses 32 schedules for three minutes.
@@ -37,7 +37,7 @@ func TestNewPrimaryRunsMissedScheduleOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := f.Operator().Bucket(t.Context(), "hello", state.Schedules, r); err != nil {
+	if _, err := f.Operator().Bucket(t.Context(), "hello", kv.Schedules, r); err != nil {
 		t.Fatal(err)
 	}
 	primary, other := f.Members()[0].ID(), f.Members()[1].ID()

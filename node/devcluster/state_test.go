@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // A value written through one node is readable through another, is copied to a second region, and is on no disk outside
@@ -72,18 +72,18 @@ func TestBucketDataIsReplicatedOnlyWithinResidency(t *testing.T) {
 		t.Errorf("backup: %+v, %v", b, err)
 	}
 	backup.Close()
-	await(t, "a copy in Amsterdam", kept(state.KeptCopy, other))
+	await(t, "a copy in Amsterdam", kept(kv.KeptCopy, other))
 	if err := primary.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the other one is home", kept(state.KeptHome, other))
+	await(t, "the other one is home", kept(kv.KeptHome, other))
 	if got, err := ask(other, "GET", ""); got != secret {
 		t.Errorf("after the home stopped: %q, %v", got, err)
 	}
 	if err := f.Restart(t.Context(), primary); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "home again", kept(state.KeptHome, primary))
+	await(t, "home again", kept(kv.KeptHome, primary))
 	if got, err := ask(other, "GET", ""); got != secret {
 		t.Errorf("home again: %q, %v", got, err)
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/backupfile"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Backup describes the contents of a verified backup.
@@ -154,7 +154,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 			if kept[name] { // only the first part is needed, for its settings
 				return nil
 			}
-			settings, err := state.DumpSettings(part)
+			settings, err := kv.DumpSettings(part)
 			if err != nil {
 				return fmt.Errorf("%w: state of %.80q: %v", backupfile.ErrDamaged, name, err)
 			}

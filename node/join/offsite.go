@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -98,7 +98,7 @@ func FilesOf(revisions ...*perigee.Revision) (files []perigee.Digest) {
 // download passes the files of some functions to put, and rebuilds their state in the node's directory. Damage leaves that part
 // of a function pending, so that it does not hold up the others.
 func (cfg RestoreConfig) download(ctx context.Context, functions []*perigee.Function, out *Restored, put func(perigee.Digest, int64, io.Reader) error) error {
-	restorer, err := state.OpenRestorer(cfg.Dir.Path("buckets"))
+	restorer, err := kv.OpenRestorer(cfg.Dir.Path("buckets"))
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (cfg RestoreConfig) download(ctx context.Context, functions []*perigee.Func
 	return nil
 }
 
-func (cfg RestoreConfig) downloadGroup(ctx context.Context, restorer *state.Restorer, name string, out *Restored) error {
+func (cfg RestoreConfig) downloadGroup(ctx context.Context, restorer *kv.Restorer, name string, out *Restored) error {
 	b := out.Backup
 	if !out.takes(name) {
 		return nil

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // RestoreConfig names the backup to restore and describes the first node.
@@ -294,7 +294,7 @@ func (r *Restored) listPending(desired *perigee.Desired, store *bundle.Store) {
 
 		saved := r.Backup.HasState(fn.Name)
 		needsOtherNode := saved && !allowed
-		needsOtherBackup := !saved && state.AwaitsRestore(&perigee.View{Desired: desired}, fn.Name)
+		needsOtherBackup := !saved && kv.AwaitsRestore(&perigee.View{Desired: desired}, fn.Name)
 		if needsOtherNode || needsOtherBackup {
 			r.Pending = append(r.Pending, Pending{Function: fn.Name, Kind: "state", Rule: rule})
 		} else {
@@ -312,7 +312,7 @@ func (cfg RestoreConfig) unpackFile(ctx context.Context, functions []*perigee.Fu
 	if _, err := cfg.Backup.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
-	var kept *state.Restorer
+	var kept *kv.Restorer
 	defer func() {
 		if kept != nil {
 			kept.Close()
@@ -328,7 +328,7 @@ func (cfg RestoreConfig) unpackFile(ctx context.Context, functions []*perigee.Fu
 				return ctx.Err()
 			}
 			if kept == nil {
-				if kept, err = state.OpenRestorer(cfg.Dir.Path("buckets")); err != nil {
+				if kept, err = kv.OpenRestorer(cfg.Dir.Path("buckets")); err != nil {
 					return err
 				}
 			}

@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // world is a cluster with real storage, Raft groups and links. Its network, its clock and its guests are simulated.
@@ -37,7 +37,7 @@ type world struct {
 
 type testNode struct {
 	*Service
-	state *state.Service
+	state *kv.Service
 }
 
 // inWorld runs a test in a cluster whose first node is the primary. configure may change it before it starts.

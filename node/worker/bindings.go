@@ -14,15 +14,15 @@ import (
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // bindings connects guests to their secrets, their storage and the network, whichever executor runs them.
 type bindings struct {
 	view           func() *perigee.View
-	state          *state.Service
+	state          *kv.Service
 	secrets        *Secrets
 	sql            *sqldb.Service
 	blobs          *blob.Service

@@ -32,9 +32,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // Replicator reconciles this node's revisions with the placement plan. It downloads, compiles and loads the assigned
@@ -52,7 +52,7 @@ type Replicator struct {
 	plans            *Plans
 	rollouts         *Rollouts
 	canaries         *Trials
-	state            *state.Service
+	state            *kv.Service
 	store            *bundle.Store
 	disk             *Disk
 	routes           *routeprofile.Service
@@ -153,7 +153,7 @@ type Config struct {
 	Rollouts *Rollouts
 	Trials   *Trials
 	Secrets  *Secrets
-	State    *state.Service
+	State    *kv.Service
 	SQL      *sqldb.Service
 	Blobs    *blob.Service                                                       // may be nil
 	Files    *pagefile.Service                                                   // SQL databases, for guests with their own SQLite

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -43,7 +43,7 @@ func inRoomWorld(t *testing.T, test func(*testing.T, *roomWorld)) {
 			}
 			return next.RoundTrip(r)
 		}
-		w.Configure = func(c *state.Config) {
+		w.Configure = func(c *kv.Config) {
 			c.Room = func() int64 {
 				room, _ := w.rooms.LoadOrStore(c.Self.ID, int64(math.MaxInt64))
 				return room.(int64)

@@ -24,7 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -43,7 +43,7 @@ type world struct {
 
 type member struct {
 	*blob.Service
-	state *state.Service
+	state *kv.Service
 }
 
 const chunk = store.BlobChunkBytes

@@ -15,10 +15,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // cluster is nodes that run only the storage, and share one View. The first one is the primary of shop.
@@ -30,11 +30,11 @@ type cluster struct {
 
 type node struct {
 	*objectdb.Service
-	state  *state.Service
+	state  *kv.Service
 	alarms chan objectdb.Alarm
 }
 
-func newCluster(t *testing.T, found func(*state.Service) error, ids ...perigee.NodeID) *cluster {
+func newCluster(t *testing.T, found func(*kv.Service) error, ids ...perigee.NodeID) *cluster {
 	c := &cluster{Cluster: storagetest.New(t, perigee.Manifest{Name: "shop"}, ids...), t: t, nodes: map[perigee.NodeID]*node{}}
 	c.deploy(perigee.ObjectClass{})
 	for _, id := range ids {
@@ -44,7 +44,7 @@ func newCluster(t *testing.T, found func(*state.Service) error, ids ...perigee.N
 	return c
 }
 
-func foundEmpty(s *state.Service) error { return s.Found(context.Background(), "shop") }
+func foundEmpty(s *kv.Service) error { return s.Found(context.Background(), "shop") }
 
 func (c *cluster) newNode(id perigee.NodeID) *node {
 	n := &node{alarms: make(chan objectdb.Alarm)}
@@ -179,7 +179,7 @@ func TestRestoredBackupRunsItsAlarmsWithoutACall(t *testing.T) {
 	c.fillCart(c.nodes["fra"])
 	var parts [][]byte
 	c.must(c.nodes["fra"].state.Dump(t.Context(), "shop", func(part []byte) error { parts = append(parts, part); return nil }))
-	restored := newCluster(t, func(s *state.Service) error {
+	restored := newCluster(t, func(s *kv.Service) error {
 		return s.Restore(t.Context(), "shop", func() (part []byte, err error) {
 			if len(parts) == 0 {
 				return nil, io.EOF

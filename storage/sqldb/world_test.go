@@ -23,10 +23,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
-	"github.com/perigee-edge/perigee/storage/state"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -45,7 +45,7 @@ type world struct {
 
 type node struct {
 	*Service
-	state *state.Service
+	state *kv.Service
 }
 
 var shop = perigee.Manifest{

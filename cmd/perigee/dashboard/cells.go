@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // stateQuery lists the storage of a function, or of all functions for "".
@@ -30,7 +30,7 @@ func cellsOf(s admin.State) (cells []admin.StateCell) {
 func (v *visit) drawObjects(m *worldMap, s admin.State) {
 	byNode, byRegion := map[perigee.NodeID]int{}, map[perigee.Region]int{}
 	for _, k := range s.Objects {
-		if k.Role == state.KeptHome {
+		if k.Role == kv.KeptHome {
 			byNode[k.Node] += k.Keys
 		}
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // fakeCluster generates the data of a cluster of any size. Its last region is down.
@@ -315,18 +315,18 @@ func (c *fakeCluster) Certs(context.Context) ([]admin.CertStatus, error) {
 
 func (c *fakeCluster) State(_ context.Context, function string) (admin.State, error) {
 	return admin.State{
-		Buckets: []state.Kept{{Bucket: "carts", Node: "fra-1", Role: state.KeptHome, Keys: 18204, Bytes: 41e6}, {Bucket: "carts", Node: "wdc-1", Role: state.KeptCopy, Keys: 18204, Bytes: 41e6}},
-		Objects: []state.Kept{
-			{Kind: state.KindObjects, Bucket: "Basket", Node: "fra-1", Role: state.KeptHome, Keys: 5120, Bytes: 63e6},
-			{Kind: state.KindObjects, Bucket: "Basket", Node: "syd-1", Role: state.KeptHome, Keys: 730, Bytes: 9e6, Cell: 1},
+		Buckets: []kv.Kept{{Bucket: "carts", Node: "fra-1", Role: kv.KeptHome, Keys: 18204, Bytes: 41e6}, {Bucket: "carts", Node: "wdc-1", Role: kv.KeptCopy, Keys: 18204, Bytes: 41e6}},
+		Objects: []kv.Kept{
+			{Kind: kv.KindObjects, Bucket: "Basket", Node: "fra-1", Role: kv.KeptHome, Keys: 5120, Bytes: 63e6},
+			{Kind: kv.KindObjects, Bucket: "Basket", Node: "syd-1", Role: kv.KeptHome, Keys: 730, Bytes: 9e6, Cell: 1},
 		},
 		Cells: map[string]admin.StateCell{function + "@1": {Cell: 1, StateHome: admin.StateHome{
 			Home:        perigee.Home{Node: "syd-1"},
-			Replication: &state.Replication{Guarantee: state.GuaranteeMajority, Replicas: []state.Replica{{Node: "syd-1", Current: true}, {Node: "fra-1", Current: true}, {Node: "wdc-1"}}},
+			Replication: &kv.Replication{Guarantee: kv.GuaranteeMajority, Replicas: []kv.Replica{{Node: "syd-1", Current: true}, {Node: "fra-1", Current: true}, {Node: "wdc-1"}}},
 			Warnings:    []string{"the replica of the state of " + function + "@1 on wdc-1 is unreachable"},
 		}}},
-		Homes: map[string]admin.StateHome{function: {Home: perigee.Home{Node: "fra-1"}, Replication: &state.Replication{
-			Guarantee: state.GuaranteeMajority, WriteLatency: 91e6, Replicas: []state.Replica{{Node: "fra-1", Current: true}, {Node: "wdc-1", Current: true}, {Node: "syd-1"}},
+		Homes: map[string]admin.StateHome{function: {Home: perigee.Home{Node: "fra-1"}, Replication: &kv.Replication{
+			Guarantee: kv.GuaranteeMajority, WriteLatency: 91e6, Replicas: []kv.Replica{{Node: "fra-1", Current: true}, {Node: "wdc-1", Current: true}, {Node: "syd-1"}},
 		}}},
 	}, c.call()
 }

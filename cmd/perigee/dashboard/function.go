@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // functionView is the data of a function's page.
@@ -171,7 +171,7 @@ func stateTab(v *visit, f *admin.FunctionStatus) page {
 		State         result[admin.State]
 		Home          *admin.StateHome // nil = no primary
 		Cells         []admin.StateCell
-		Own, Internal []state.Kept
+		Own, Internal []kv.Kept
 		Queues        result[[]queue.Status]
 		Schedules     result[[]cron.Status]
 	}{

@@ -15,20 +15,20 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/tour"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // savedBucketKey is one JSON line in the --keep file: a key with its function and bucket.
 type savedBucketKey struct {
 	Function string `json:"function"`
 	Bucket   string `json:"bucket"`
-	state.Exported
+	kv.Exported
 }
 
 // tracksTriggerProgress reports whether a bucket tracks trigger progress. Such buckets are not saved, so events missed
 // between dev sessions are not replayed.
 func tracksTriggerProgress(bucket string) bool {
-	return bucket == state.Schedules || bucket == state.Events || bucket == state.Webhooks
+	return bucket == kv.Schedules || bucket == kv.Events || bucket == kv.Webhooks
 }
 
 // loadState restores the keys saved by an earlier session, skipping functions that are not deployed.
@@ -49,7 +49,7 @@ func loadState(ctx context.Context, p *admin.UserClient, file string) error {
 			return fmt.Errorf("read %s: %w", file, err)
 		}
 		r := remote.KeyRequest(http.MethodPut, k.Key, "", bytes.NewReader(k.Data()))
-		r.Header.Set(state.HeaderQuiet, "1") // do not fire state triggers
+		r.Header.Set(kv.HeaderQuiet, "1") // do not fire state triggers
 		if k.Type != "" {
 			r.Header.Set("Content-Type", k.Type)
 		}
@@ -70,7 +70,7 @@ func saveState(ctx context.Context, p *admin.UserClient, file string) error {
 	return atomicfile.WriteFunc(file, func(f *os.File) error {
 		out := json.NewEncoder(f)
 		for _, b := range s.Buckets {
-			if b.Role != state.KeptHome || tracksTriggerProgress(b.Bucket) || b.Function == tour.CounterFunction {
+			if b.Role != kv.KeptHome || tracksTriggerProgress(b.Bucket) || b.Function == tour.CounterFunction {
 				continue
 			}
 			lines, err := p.ExportBucket(ctx, b)

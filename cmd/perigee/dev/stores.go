@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // saveInterval bounds what a session loses if it is killed. Large stores are saved less often.
@@ -41,10 +41,10 @@ type keptStores struct {
 }
 
 func (k *keptStores) file(function, kind, name string) string {
-	if kind == state.KindSQL {
+	if kind == kv.KindSQL {
 		return filepath.Join(k.dir, function, name+".sqlite3")
 	}
-	if kind == state.KindObjects {
+	if kind == kv.KindObjects {
 		return filepath.Join(k.dir, function, "objects", url.PathEscape(name)+".tar")
 	}
 	return filepath.Join(k.dir, function, name+".tar")
@@ -221,7 +221,7 @@ func (k *keptStores) save(ctx context.Context, last bool) error {
 
 		path, version := k.file(store.Function, store.Kind, store.Bucket), versionOf(s, store)
 		saved, loaded := k.saved[path]
-		if !loaded || store.Location != "" || !isAtPrimary(store) || (saved == version && !(last && store.Kind == state.KindBlob)) {
+		if !loaded || store.Location != "" || !isAtPrimary(store) || (saved == version && !(last && store.Kind == kv.KindBlob)) {
 			continue
 		}
 		if failure := k.saveFile(ctx, s, store, path); failure != nil {
@@ -238,10 +238,10 @@ func (k *keptStores) save(ctx context.Context, last bool) error {
 	return err
 }
 
-func isAtPrimary(k state.Kept) bool { return k.Role == state.KeptHome || k.Role == state.KeptRemoved }
+func isAtPrimary(k kv.Kept) bool { return k.Role == kv.KeptHome || k.Role == kv.KeptRemoved }
 
 // versionOf returns a text that changes with a store, in any of its cells.
-func versionOf(s admin.State, store state.Kept) (version string) {
+func versionOf(s admin.State, store kv.Kept) (version string) {
 	for _, k := range s.All() {
 		if k.Function == store.Function && k.ID == store.ID && isAtPrimary(k) {
 			version += fmt.Sprintln(k.Cell, k.Bookmark, k.Keys, k.Bytes)
@@ -250,14 +250,14 @@ func versionOf(s admin.State, store state.Kept) (version string) {
 	return version
 }
 
-func (k *keptStores) saveFile(ctx context.Context, s admin.State, store state.Kept, path string) error {
-	if store.Kind == state.KindSQL && store.Bytes == 0 {
+func (k *keptStores) saveFile(ctx context.Context, s admin.State, store kv.Kept, path string) error {
+	if store.Kind == kv.KindSQL && store.Bytes == 0 {
 		return nil // nothing was ever written
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	if store.Kind == state.KindObjects {
+	if store.Kind == kv.KindObjects {
 		ctx, hangUpAll := context.WithCancel(ctx)
 		defer hangUpAll()
 		export := remote.ObjectExport{

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storename"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 const (
@@ -107,9 +107,9 @@ func Removal(m *perigee.Manifest, now time.Time) string {
 }
 
 // Find returns the entry of a store on its primary, or else on a replica. The sizes of a namespace are the sums over its cells.
-func Find(s admin.State, kind, stored string) (found state.Kept, ok bool) {
+func Find(s admin.State, kind, stored string) (found kv.Kept, ok bool) {
 	counted := map[uint16]bool{}
-	for _, role := range []string{state.KeptNATS, state.KeptHome, state.KeptRemoved, state.KeptCopy} {
+	for _, role := range []string{kv.KeptNATS, kv.KeptHome, kv.KeptRemoved, kv.KeptCopy} {
 		for _, k := range s.All() {
 			switch {
 			case k.Kind != kind || k.Bucket != stored || k.Role != role || counted[k.Cell]:

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 type cluster struct{ err error }
@@ -22,10 +22,10 @@ func (c cluster) State(context.Context, string) (s admin.State, _ error) {
 	if c.err != nil {
 		return s, c.err
 	}
-	kept := func(kind string) []state.Kept {
-		return []state.Kept{{Function: "shop", Kind: kind, Bucket: "a", Role: state.KeptHome, Keys: 1, Bytes: 2048}}
+	kept := func(kind string) []kv.Kept {
+		return []kv.Kept{{Function: "shop", Kind: kind, Bucket: "a", Role: kv.KeptHome, Keys: 1, Bytes: 2048}}
 	}
-	return admin.State{Buckets: kept(""), Databases: kept(state.KindSQL), Blobs: kept(state.KindBlob), Objects: kept(state.KindObjects)}, nil
+	return admin.State{Buckets: kept(""), Databases: kept(kv.KindSQL), Blobs: kept(kv.KindBlob), Objects: kept(kv.KindObjects)}, nil
 }
 
 func (c cluster) Queues(context.Context, string) ([]queue.Status, error) {

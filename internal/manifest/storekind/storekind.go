@@ -13,7 +13,7 @@ import (
 // Kind is a kind of store.
 type Kind struct {
 	Table     string // the table of the manifest
-	Listed    string // the value of state.Kept.Kind
+	Listed    string // the value of kv.Kept.Kind
 	Noun      string
 	OwnerKeys string // the keys that a function may set only for its own stores
 
@@ -46,7 +46,7 @@ func (s Store) String() string { return s.Kind.Noun + " " + s.Name }
 // IsOwn reports whether the declaring function keeps the store's data.
 func (s Store) IsOwn() bool { return s.Owner == "" && !s.Deleted }
 
-// Listed returns the kind for a value of state.Kept.Kind.
+// Listed returns the kind for a value of kv.Kept.Kind.
 func Listed(kind string) *Kind {
 	for _, k := range Kinds {
 		if k.Listed == kind {

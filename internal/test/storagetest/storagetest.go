@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Cluster is a set of nodes that share one View. Set its fields before the first Start.
@@ -35,7 +35,7 @@ type Cluster struct {
 	Clock    clustertime.Clock // of all nodes; trusted at first
 
 	// Configure may change the configuration of each node as it starts. It is optional.
-	Configure func(*state.Config)
+	Configure func(*kv.Config)
 
 	// Delay returns the one-way latency of a new request. If it is set, the nodes talk through memory instead of sockets, and a
 	// request's host is the ID of its node.
@@ -50,7 +50,7 @@ type Cluster struct {
 }
 
 type process struct {
-	state   *state.Service
+	state   *kv.Service
 	ctx     context.Context // done once the process stops
 	handler http.Handler
 	server  *httptest.Server // nil with Cluster.Delay
@@ -74,8 +74,8 @@ func New(t testing.TB, m perigee.Manifest, nodes ...perigee.NodeID) *Cluster {
 
 // Start runs a node of the View until Stop or the end of the test. attach registers the kind of storage under test, and
 // returns the function that closes it, or nil.
-func (c *Cluster) Start(id perigee.NodeID, attach func(*group.Service) (detach func())) *state.Service {
-	p, mux := &process{state: state.New(c.config(id))}, http.NewServeMux()
+func (c *Cluster) Start(id perigee.NodeID, attach func(*group.Service) (detach func())) *kv.Service {
+	p, mux := &process{state: kv.New(c.config(id))}, http.NewServeMux()
 	detach := attach(p.state.Groups())
 	p.state.Handle(mux)
 	p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { c.Serve(mux, w, r) })
@@ -105,9 +105,9 @@ func (c *Cluster) Start(id perigee.NodeID, attach func(*group.Service) (detach f
 	return p.state
 }
 
-func (c *Cluster) config(id perigee.NodeID) state.Config {
+func (c *Cluster) config(id perigee.NodeID) kv.Config {
 	connect := func(to perigee.NodeID) http.RoundTripper { return link{c, id, to} }
-	cfg := state.Config{
+	cfg := kv.Config{
 		Dir:     filepath.Join(c.Dir, string(id)),
 		Self:    c.View().Observed.Nodes[id].NodeClaims,
 		View:    c.View,
@@ -167,7 +167,7 @@ func (c *Cluster) AwaitMajority(function string) {
 			return fmt.Errorf("the primary does not run: %+v", h)
 		}
 		r, err := c.process(h.Node).state.Replication(c.t.Context(), function)
-		if err != nil || r.Changing || r.Guarantee != state.GuaranteeMajority {
+		if err != nil || r.Changing || r.Guarantee != kv.GuaranteeMajority {
 			return fmt.Errorf("%+v, %v", r, err)
 		}
 		return nil

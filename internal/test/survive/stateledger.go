@@ -20,8 +20,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queue"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // WriteKind is a way to write to a function's state.
@@ -277,7 +277,7 @@ func (w stateWrite) exists(ctx context.Context, m *nodeProcess) (bool, error) {
 	if w.kind == Blob {
 		url = blobURL(w.id())
 	} else if w.kind == Message {
-		url = bucketURL(state.Messages, (&queue.Message{ID: w.id()}).Key("jobs"))
+		url = bucketURL(kv.Messages, (&queue.Message{ID: w.id()}).Key("jobs"))
 	}
 	status, value, err := exchange(ctx, m.adminTransport(), http.MethodGet, url, nil, nil)
 	if status == http.StatusNotFound {

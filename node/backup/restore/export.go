@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/replica"
-	"github.com/perigee-edge/perigee/storage/state"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -116,7 +116,7 @@ func exportState(w *backupfile.Writer, dir join.Dir, desired *perigee.Desired) (
 			unused = append(unused, replicas[name])
 			continue
 		}
-		err := state.DumpStopped(replica.StoppedCopy{Stored: replicas[name]}, func(part []byte) error {
+		err := kv.DumpStopped(replica.StoppedCopy{Stored: replicas[name]}, func(part []byte) error {
 			begun = true
 			return w.State(name, part)
 		})

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -212,7 +212,7 @@ func (s *Source) downloadFile(ctx context.Context, d perigee.Digest, h backupfil
 
 // Data is a function's state, rebuilt in the temporary directory.
 type Data struct {
-	*state.Offline
+	*kv.Offline
 	Time time.Time // the time of the backup file, or of the newest change in a continuous backup
 }
 
@@ -270,12 +270,12 @@ func (s *Source) download(ctx context.Context, name, dir string) (Data, error) {
 		db.Close()
 		return Data{}, err
 	}
-	return Data{state.NewOffline(name, db), info.Time.UTC()}, nil
+	return Data{kv.NewOffline(name, db), info.Time.UTC()}, nil
 }
 
 // rebuildFromFile makes one pass over the file, in which the parts of a function are consecutive.
 func (s *Source) rebuildFromFile(ctx context.Context, dir string, functions []string, use func(string, Data) error) error {
-	var current *state.Offline
+	var current *kv.Offline
 	var name string
 	finish := func(err error) error {
 		if current == nil {
@@ -297,7 +297,7 @@ func (s *Source) rebuildFromFile(ctx context.Context, dir string, functions []st
 			if err != nil {
 				return err
 			}
-			name, current = function, state.NewOffline(function, db)
+			name, current = function, kv.NewOffline(function, db)
 		}
 		return current.Add(part)
 	}}))

@@ -16,23 +16,23 @@ import (
 
 	"github.com/perigee-edge/perigee/node/backup/storeimport"
 	"github.com/perigee-edge/perigee/storage/blob"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // Store is one bucket, database or blob store in a backup.
 type Store struct {
-	state.Kept
+	kv.Kept
 	data Data
 }
 
-// Store finds a store by its state.Kept.Kind and its stored name.
+// Store finds a store by its kv.Kept.Kind and its stored name.
 func (d Data) Store(kind, name string) (Store, error) {
 	stores, err := d.Stores()
 	if err != nil {
 		return Store{}, err
 	}
-	i := slices.IndexFunc(stores, func(k state.Kept) bool { return k.Kind == kind && k.Bucket == name })
+	i := slices.IndexFunc(stores, func(k kv.Kept) bool { return k.Kind == kind && k.Bucket == name })
 	if i < 0 {
 		var names []string
 		for _, k := range stores {
@@ -105,7 +105,7 @@ func (s Store) writeDeletions(ctx context.Context, tx *store.Tx, live storeimpor
 		if err != nil {
 			return err
 		}
-		var page state.List
+		var page kv.List
 		if err := errors.Join(json.NewDecoder(resp.Body).Decode(&page), resp.Body.Close()); err != nil {
 			return err
 		}

@@ -13,14 +13,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/node/backup/storeimport"
 	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // StoreOptions selects a store, or one of its items.
 type StoreOptions struct {
 	Live         *perigee.Manifest
-	Kind         string // see state.Kept
+	Kind         string // see kv.Kept
 	Name, Stored string // the declared and the stored name
 	Item         string // the key of one value or blob; "" = all
 	UndoPath     string // a new file for the replaced values or blobs; "" = none
@@ -80,7 +80,7 @@ type Database interface {
 }
 
 // RestoreDatabase replaces one database in a transaction. The function keeps running, and its other stores are not touched.
-func (c *Cluster) RestoreDatabase(ctx context.Context, source *Source, o StoreOptions, db Database) (restored state.Kept, r sqlapi.Replacement, err error) {
+func (c *Cluster) RestoreDatabase(ctx context.Context, source *Source, o StoreOptions, db Database) (restored kv.Kept, r sqlapi.Replacement, err error) {
 	err = c.withStore(ctx, source, o, func(saved Store) error {
 		restored = saved.Kept
 		if _, err := db.Bookmark(ctx, ""); err != nil { // so that no data is sent to a node that refuses it
@@ -108,7 +108,7 @@ type RestoredItems struct {
 func (c *Cluster) RestoreItems(ctx context.Context, source *Source, o StoreOptions) (r RestoredItems, err error) {
 	err = c.withStore(ctx, source, o, func(saved Store) error {
 		revert := c.revertBucket
-		if o.Kind == state.KindBlob {
+		if o.Kind == kv.KindBlob {
 			revert = c.revertBlobs
 		} else if ttl := o.Live.State[o.Name].TTL; isShorter(ttl, perigee.Duration(saved.Limits.Age)) {
 			c.Warn("the live revision gives the bucket %s a shorter ttl, so the restored values expire after %v: deploy another ttl first, or leave out --store", o.Name, ttl)

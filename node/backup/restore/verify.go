@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/storage/backupfile"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Verdict is the result of verifying one function, or one of its further cells.
@@ -152,7 +152,7 @@ func (v Verifier) verifyState(ctx context.Context, data Data, verdict *Verdict) 
 		switch {
 		case k.Location != "":
 			continue
-		case k.Kind == state.KindSQL:
+		case k.Kind == kv.KindSQL:
 			err = v.verifyDatabase(ctx, data, k)
 		default:
 			err = data.Export(k, io.Discard)
@@ -166,7 +166,7 @@ func (v Verifier) verifyState(ctx context.Context, data Data, verdict *Verdict) 
 	return data.DB().Verify()
 }
 
-func (v Verifier) verifyDatabase(ctx context.Context, data Data, k state.Kept) error {
+func (v Verifier) verifyDatabase(ctx context.Context, data Data, k kv.Kept) error {
 	f, err := os.Create(filepath.Join(data.DB().Dir(), "export"))
 	if err != nil {
 		return err

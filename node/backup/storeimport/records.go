@@ -13,7 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee/internal/sys/strict"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -30,7 +30,7 @@ type importReader struct {
 
 // importRecord is a record of an export or of an undo file.
 type importRecord struct {
-	state.Exported
+	kv.Exported
 	Deleted bool
 }
 
@@ -112,8 +112,8 @@ func parseImportRecord(raw []byte) (e importRecord, err error) {
 		delete(fields, name)
 	}
 	switch {
-	case e.Key == "" || len(e.Key) > state.MaxKey:
-		return e, fmt.Errorf(`"key" must have 1 to %d bytes`, state.MaxKey)
+	case e.Key == "" || len(e.Key) > kv.MaxKey:
+		return e, fmt.Errorf(`"key" must have 1 to %d bytes`, kv.MaxKey)
 	case e.Deleted && (e.Value != nil || e.Base64 != nil):
 		return e, errors.New(`a record with "deleted" cannot have a value`)
 	case !e.Deleted && (e.Value == nil) == (e.Base64 == nil):

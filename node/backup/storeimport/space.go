@@ -5,10 +5,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/blob"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
-// SpaceOf returns the size and the limit of a bucket or a blob store, given its state.Kept.Kind and its stored name. The limit is
+// SpaceOf returns the size and the limit of a bucket or a blob store, given its kv.Kept.Kind and its stored name. The limit is
 // the manifest's, because a store that was never written may not be listed. A store outside the nodes has none that is known.
 func SpaceOf(s admin.State, m *perigee.Manifest, kind, stored string) (space Space) {
 	switch own, ok := storekind.Listed(kind).StoredAs(m, stored); {
@@ -19,7 +19,7 @@ func SpaceOf(s admin.State, m *perigee.Manifest, kind, stored string) (space Spa
 		space = Space{Limit: blob.SizeLimit(m.Blobs[own.Name]), Setting: own.Key() + ".size"}
 	}
 	for _, k := range s.All() {
-		if k.Kind == kind && k.Bucket == stored && k.Role == state.KeptHome {
+		if k.Kind == kind && k.Bucket == stored && k.Role == kv.KeptHome {
 			if k.Location != "" {
 				return Space{}
 			}

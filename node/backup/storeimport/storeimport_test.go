@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectarchive"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func TestInvalidOrOversizedRecordsWriteNothing(t *testing.T) {
@@ -29,7 +29,7 @@ func TestInvalidOrOversizedRecordsWriteNothing(t *testing.T) {
 		"invalid JSON":       `{"key":`,
 		"exactly one":        `{"key":"b"}`,
 		"put it in a blob":   record("b", engine.MaxValue+1),
-		`"key" must`:         record(strings.Repeat("k", state.MaxKey+1), 1),
+		`"key" must`:         record(strings.Repeat("k", kv.MaxKey+1), 1),
 	} {
 		b := Bucket{Space: Space{Used: 100, Limit: 1000, Setting: "state.b.size"}, Send: func(r *http.Request) (*http.Response, error) {
 			if r.Method != http.MethodGet {

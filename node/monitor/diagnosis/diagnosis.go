@@ -62,7 +62,7 @@ type Release struct {
 type Local struct {
 	// A restored cluster
 	Drill       bool
-	HasRestored func(group string) bool // see state.Service.HasRestored; optional
+	HasRestored func(group string) bool // see kv.Service.HasRestored; optional
 
 	// The process and its disk
 	NotReady         error

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // world is a function with schedules, the bucket that records its runs, and the nodes that may trigger them.
@@ -72,7 +72,7 @@ func (w *world) claimPrimary(id perigee.NodeID) {
 func (w *world) state(_, bucket string, r *http.Request) (*http.Response, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err := r.Context().Err(); err != nil || bucket != state.Schedules || w.away {
+	if err := r.Context().Err(); err != nil || bucket != kv.Schedules || w.away {
 		return nil, fmt.Errorf("bucket %s: %v", bucket, err)
 	}
 	key := strings.TrimPrefix(r.URL.Path, "/")
@@ -80,10 +80,10 @@ func (w *world) state(_, bucket string, r *http.Request) (*http.Response, error)
 	resp := &http.Response{StatusCode: 200, Header: http.Header{"Etag": {old.tag}}, Body: http.NoBody}
 	switch {
 	case key == "":
-		var list state.List
+		var list kv.List
 		for k := range w.keys {
 			if strings.HasPrefix(k, r.URL.Query().Get("prefix")) {
-				list.Keys = append(list.Keys, state.Listed{Key: k})
+				list.Keys = append(list.Keys, kv.Listed{Key: k})
 			}
 		}
 		b, _ := json.Marshal(list)

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/node/triggerset"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // maxStoredRuns is the number of runs that are kept for each schedule.
@@ -51,7 +51,7 @@ var (
 )
 
 func (b runStore) roundTrip(ctx context.Context, function string, r *http.Request) (*http.Response, []byte, error) {
-	resp, err := b.doBucketRequest(function, state.Schedules, r.WithContext(ctx))
+	resp, err := b.doBucketRequest(function, kv.Schedules, r.WithContext(ctx))
 	if err != nil {
 		return resp, nil, err
 	}
@@ -77,7 +77,7 @@ func (b runStore) listRunKeys(ctx context.Context, function, id string) (keys []
 		if err != nil {
 			return nil, err
 		}
-		var list state.List
+		var list kv.List
 		if err := json.Unmarshal(body, &list); err != nil {
 			return nil, err
 		}

@@ -9,7 +9,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee/node/triggerset"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // eventCursor records which events of a trigger have been enqueued.
@@ -22,7 +22,7 @@ type eventCursor struct {
 var errCursorConflict = errors.New("another node has updated the event cursor")
 
 func (r *Runner) readCursor(ctx context.Context, j eventSubscription) (n eventCursor, err error) {
-	resp, body, err := r.doBucketRequest(ctx, j.function, state.Events, http.MethodGet, j.trigger.QueueName, "", nil, nil)
+	resp, body, err := r.doBucketRequest(ctx, j.function, kv.Events, http.MethodGet, j.trigger.QueueName, "", nil, nil)
 	if resp != nil && resp.StatusCode == http.StatusNotFound {
 		return n, nil
 	}
@@ -37,7 +37,7 @@ func (r *Runner) writeCursor(ctx context.Context, j eventSubscription, previous 
 	if previous.etag == "" {
 		h = http.Header{"If-None-Match": {"*"}}
 	}
-	resp, _, err := r.doBucketRequest(ctx, j.function, state.Events, http.MethodPut, j.trigger.QueueName, "", h, []byte(position))
+	resp, _, err := r.doBucketRequest(ctx, j.function, kv.Events, http.MethodPut, j.trigger.QueueName, "", h, []byte(position))
 	if resp != nil && resp.StatusCode == http.StatusPreconditionFailed {
 		return errCursorConflict
 	}
@@ -65,7 +65,7 @@ func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 		err = r.writeCursor(ctx, unique, atUnique, atShort.position)
 	case j == short && atUnique.etag != "":
 		if err = r.writeCursor(ctx, short, atShort, atUnique.position); err == nil {
-			_, _, err = r.doBucketRequest(ctx, j.function, state.Events, http.MethodDelete, unique.trigger.QueueName, "", nil, nil)
+			_, _, err = r.doBucketRequest(ctx, j.function, kv.Events, http.MethodDelete, unique.trigger.QueueName, "", nil, nil)
 		}
 	}
 	return err

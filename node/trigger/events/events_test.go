@@ -19,13 +19,13 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // world is a function with triggers, on a node that stores its state on disk.
 type world struct {
 	t     testing.TB
-	state *state.Service
+	state *kv.Service
 	queue *queue.Runner // the queue runner that start last created
 	got   chan string   // the events that the function received: kind, subject, id
 
@@ -48,7 +48,7 @@ func newWorld(t testing.TB, on ...perigee.Trigger) *world {
 		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 	}
 	dir := t.TempDir()
-	w.state = state.New(state.Config{
+	w.state = kv.New(kv.Config{
 		Dir: filepath.Join(dir, "buckets"), Socket: filepath.Join(dir, "sock"), Self: perigee.NodeClaims{ID: "a"}, View: w.View,
 		Full: func() error { return nil }, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/problemevent"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Sample returns a made-up event for testing a trigger's handler.
@@ -20,7 +20,7 @@ func Sample(fn *perigee.Function, t *perigee.Trigger, now time.Time) (m queue.Me
 	id := "sample-" + rand.Text()
 	switch {
 	case t.State != "":
-		return newEventMessage(t, fn.Name, id, t.Prefix+"sample", now, bucketChangeEvent{t.State, state.Change{Key: t.Prefix + "sample", ETag: `"1-1"`, Modified: now}})
+		return newEventMessage(t, fn.Name, id, t.Prefix+"sample", now, bucketChangeEvent{t.State, kv.Change{Key: t.Prefix + "sample", ETag: `"1-1"`, Modified: now}})
 	case t.Event == perigee.EventDeploy:
 		return newEventMessage(t, fn.Name, id, fn.Name, now, deployEvent{fn.Name, fn.Live.ID})
 	case t.Event == perigee.EventNodeDied:

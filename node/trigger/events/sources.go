@@ -14,7 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // newEventMessage builds the message for an event. Every node must derive the same id for the same event.
@@ -42,10 +42,10 @@ func cloudEventHeaders(t *perigee.Trigger, function, subject string, at time.Tim
 // bucketChangeEvent is the data of a dev.perigee.state event.
 type bucketChangeEvent struct {
 	Bucket string `json:"bucket"`
-	state.Change
+	kv.Change
 }
 
-// pollBucketChanges returns the changes to a bucket since the trigger was deployed. The position is a state.Changes mark.
+// pollBucketChanges returns the changes to a bucket since the trigger was deployed. The position is a kv.Changes mark.
 func (r *Runner) pollBucketChanges(ctx context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error) {
 	t := &j.trigger.Trigger
 	q := url.Values{"changes": {""}, "prefix": {t.Prefix}, "after": {position}}
@@ -57,7 +57,7 @@ func (r *Runner) pollBucketChanges(ctx context.Context, j eventSubscription, pos
 	if err != nil {
 		return nil, position, false, err
 	}
-	var page state.Changes
+	var page kv.Changes
 	if err := json.Unmarshal(body, &page); err != nil {
 		return nil, position, false, err
 	}

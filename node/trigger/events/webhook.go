@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/webhook"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/node/triggerset"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // MaxWebhook is the maximum size of a webhook body in bytes.
@@ -148,7 +148,7 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 	function, name := manifest.Name, manifest.QueueNames()[slices.Index(manifest.On, *t)]
 	sum := sha256.Sum256([]byte(e.ID))
 	key := name + "/" + hex.EncodeToString(sum[:])
-	resp, _, err := r.doBucketRequest(ctx, function, state.Webhooks, http.MethodGet, key, "", nil, nil)
+	resp, _, err := r.doBucketRequest(ctx, function, kv.Webhooks, http.MethodGet, key, "", nil, nil)
 	if err == nil {
 		return true, nil
 	}
@@ -179,6 +179,6 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 	if err := r.cfg.Send(ctx, function, name, m); err != nil {
 		return false, err
 	}
-	_, _, err = r.doBucketRequest(ctx, function, state.Webhooks, http.MethodPut, key, "", nil, nil)
+	_, _, err = r.doBucketRequest(ctx, function, kv.Webhooks, http.MethodPut, key, "", nil, nil)
 	return false, err
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queue"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const (
@@ -189,7 +189,7 @@ func (c *consumer) recordDeliveryResult(m storedMessage, status int, after time.
 	c.log.Warn("message dead-lettered; see `perigee queue peek --dead`", "function", c.function, "queue", c.queueName, "id", m.ID, "status", m.Status)
 	// The dead letter is written first, so that a crash in between cannot lose the message.
 	c.deliveryOutcomes <- &engine.Entry{Key: m.Key(queue.Dead(c.queueName)), Value: value}
-	c.deliveryOutcomes <- &engine.Entry{Key: m.key, Removed: true, Type: state.Undelivered}
+	c.deliveryOutcomes <- &engine.Entry{Key: m.key, Removed: true, Type: kv.Undelivered}
 }
 
 // runDeliveryResultWriter stores the results of delivery attempts until their channel is closed. It retries failed

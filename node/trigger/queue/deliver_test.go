@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queue"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const mailURL = "http://mail.queue.internal/"
@@ -238,7 +238,7 @@ func TestMessagesSurviveQueueRename(t *testing.T) {
 }
 
 // slowLog makes a scan time out, as a large backlog does.
-type slowLog struct{ *state.Service }
+type slowLog struct{ *kv.Service }
 
 func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64) ([]*engine.Entry, uint64, bool, error) {
 	time.Sleep(maxScanTimeForOldest)

@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queue"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // Status describes the backlog of a queue.
@@ -133,12 +133,12 @@ func (r *Runner) checkQueueExists(ctx context.Context, function, name string) er
 			return err
 		}
 	}
-	return &state.MessageError{Status: http.StatusNotFound, Text: fmt.Sprintf("%s has no queue %q: `perigee queue ls %[1]s` lists its queues", function, name)}
+	return &kv.MessageError{Status: http.StatusNotFound, Text: fmt.Sprintf("%s has no queue %q: `perigee queue ls %[1]s` lists its queues", function, name)}
 }
 
 // httpStatusForError returns the HTTP status for an error.
 func httpStatusForError(err error) int {
-	if e := (*state.MessageError)(nil); errors.As(err, &e) {
+	if e := (*kv.MessageError)(nil); errors.As(err, &e) {
 		return e.Status
 	}
 	return http.StatusInternalServerError
@@ -188,7 +188,7 @@ func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []st
 	declared := r.triggers(function).Declared()
 	return r.rewriteMessages(ctx, function, queue.Dead(queueName), ids, func(e *engine.Entry, m *queue.Message) ([]*engine.Entry, error) {
 		if _, ok := r.triggerForMessage(queueID{function, queueName}, declared, m); !ok {
-			return nil, &state.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, queueName)}
+			return nil, &kv.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, queueName)}
 		}
 		m.Tries, m.Due, m.Sent = 0, time.Time{}, time.Now().UTC()
 		value, err := m.Encode()
@@ -199,7 +199,7 @@ func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []st
 // Purge deletes messages from a queue and returns their number. If ids is empty, it deletes all of them.
 func (r *Runner) Purge(ctx context.Context, function, queueName string, ids []string) (int, error) {
 	return r.rewriteMessages(ctx, function, queueName, ids, func(e *engine.Entry, _ *queue.Message) ([]*engine.Entry, error) {
-		return []*engine.Entry{{Key: e.Key, Removed: true, Type: state.Undelivered}}, nil
+		return []*engine.Entry{{Key: e.Key, Removed: true, Type: kv.Undelivered}}, nil
 	})
 }
 

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queue"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // cluster is a set of nodes that store state and deliver messages. They share one View.
@@ -33,7 +33,7 @@ type cluster struct {
 }
 
 type member struct {
-	state *state.Service
+	state *kv.Service
 	*Runner
 	silent atomic.Bool // the node is cut off in both directions
 }
@@ -52,7 +52,7 @@ func newCluster(t testing.TB, serve http.HandlerFunc, on perigee.Trigger, ids ..
 	dir, log := t.TempDir(), slog.New(slog.NewTextHandler(t.Output(), nil))
 	for id, m := range c.nodes {
 		to := func(to perigee.NodeID) http.RoundTripper { return link{c, id, to} }
-		m.state = state.New(state.Config{
+		m.state = kv.New(kv.Config{
 			Dir: filepath.Join(dir, string(id)), Self: perigee.NodeClaims{ID: id}, View: c.View, Watch: c.watch, Control: to, Bulk: to, Logger: log,
 			Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
 				from, ok := r.Context().Value(linkKey{}).(perigee.NodeID)
@@ -189,7 +189,7 @@ func TestMessagesSurvivePrimaryMoves(t *testing.T) {
 			return false
 		}
 		list, err := standby.state.Kept("digest")
-		return err == nil && slices.ContainsFunc(list, func(k state.Kept) bool { return k.Bucket == state.Messages && k.Whole.After(written) })
+		return err == nil && slices.ContainsFunc(list, func(k kv.Kept) bool { return k.Bucket == kv.Messages && k.Whole.After(written) })
 	})
 	c.nodes[old.Node].silent.Store(true)
 	if err := c.nodes[c.primaryClaim().Standby].state.Promote(t.Context(), "digest", false); err != nil {

@@ -16,8 +16,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queue"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const (
@@ -29,7 +29,7 @@ const (
 )
 
 func httpErrorf(status int, format string, args ...any) error {
-	return &state.MessageError{Status: status, Text: fmt.Sprintf(format, args...)}
+	return &kv.MessageError{Status: status, Text: fmt.Sprintf(format, args...)}
 }
 
 // readDelayAndBody returns the requested delay and the body.

@@ -21,11 +21,11 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queue"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
-// State stores messages. *state.Service implements it.
+// State stores messages. *kv.Service implements it.
 type State interface {
 	Post(ctx context.Context, function string, list []*engine.Entry) error
 	Settle(ctx context.Context, function string, list []*engine.Entry) error
@@ -46,7 +46,7 @@ type Config struct {
 	Serve   trigger.Serve
 	Logger  *slog.Logger // default slog.Default()
 
-	// Led is state.Service.Led, whose changes Watch must signal too. If it is nil, the View's records name the primary.
+	// Led is kv.Service.Led, whose changes Watch must signal too. If it is nil, the View's records name the primary.
 	Led func() map[string]uint64
 
 	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
@@ -92,7 +92,7 @@ func New(c Config) *Runner {
 
 // Message is a message to enqueue.
 type Message struct {
-	ID     string        // with Ce-Source, identifies duplicates (see state.ForgetMessages); default random
+	ID     string        // with Ce-Source, identifies duplicates (see kv.ForgetMessages); default random
 	Delay  time.Duration // time until the first delivery attempt
 	Header http.Header   // Content-Type and attributes of a CloudEvent, like Ce-Type and Ce-Source; may be nil
 	Body   []byte        // at most queue.MaxMessage bytes
@@ -114,7 +114,7 @@ func (r *Runner) Send(ctx context.Context, function, queueName string, list ...M
 			return err
 		}
 		if len(m.Body) > queue.MaxMessage {
-			return &state.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, but the limit is %d: store the data in a bucket and send its key", one.ID, len(m.Body), queue.MaxMessage)}
+			return &kv.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, but the limit is %d: store the data in a bucket and send its key", one.ID, len(m.Body), queue.MaxMessage)}
 		}
 		out = append(out, &engine.Entry{Key: one.Key(queueName), Value: value})
 	}

@@ -22,15 +22,15 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queue"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // world is a function with triggers, on a node that stores its state on disk.
 type world struct {
 	socket string // connects two processes; fake time cannot advance while it is open
 	t      testing.TB
-	state  *state.Service
+	state  *kv.Service
 	dir    string
 
 	full      atomic.Bool
@@ -76,7 +76,7 @@ func (w *world) deploy(on ...perigee.Trigger) {
 
 // open starts the node's state service.
 func (w *world) open() {
-	w.state = state.New(state.Config{
+	w.state = kv.New(kv.Config{
 		Dir: filepath.Join(w.dir, "buckets"), Socket: w.socket, Self: perigee.NodeClaims{ID: "a"}, View: w.View,
 		Upgrading: w.upgrading.Load,
 		Full: func() error {

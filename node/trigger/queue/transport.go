@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/node/queueaccess"
 	"github.com/perigee-edge/perigee/node/triggerset"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queue"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 // queueHostSuffix ends the host name of a queue: <queue>.queue.internal for a function's own queue, and
@@ -134,7 +134,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	}
 	if err != nil {
 		status := httpStatusForError(err)
-		if h, _ := state.Home(r.cfg.View(), function); status == http.StatusForbidden && h != nil && h.Node != r.cfg.Self {
+		if h, _ := kv.Home(r.cfg.View(), function); status == http.StatusForbidden && h != nil && h.Node != r.cfg.Self {
 			// Placement rules keep this node from accessing the state itself.
 			if resp, err := r.forwardToNode(in, h.Node, function, name, caller, body); err == nil {
 				return resp

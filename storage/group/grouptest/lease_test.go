@@ -20,11 +20,11 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const leaseRTT = 100 * time.Millisecond
@@ -34,7 +34,7 @@ type leaseWorld struct {
 	*storagetest.Cluster
 	t        *testing.T
 	manifest perigee.Manifest
-	state    *state.Service
+	state    *kv.Service
 	sql      *sqldb.Service
 	files    *pagefile.Service
 	blobs    *blob.Service

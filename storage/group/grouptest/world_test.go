@@ -20,8 +20,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/replica"
-	"github.com/perigee-edge/perigee/storage/state"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -101,7 +101,7 @@ func (b checkedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (w *world) configure(c *state.Config) {
+func (w *world) configure(c *kv.Config) {
 	id, claim := c.Self.ID, c.ClaimCell
 	c.View = func() *perigee.View {
 		if v, ok := w.frozen.Load(id); ok {

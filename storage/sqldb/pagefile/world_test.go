@@ -17,10 +17,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 const function = "shop"
@@ -42,7 +42,7 @@ type world struct {
 }
 
 type process struct {
-	state *state.Service
+	state *kv.Service
 	files *pagefile.Service
 }
 

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/storage/state"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // cart sends a request for a key of the function shop through a node, and returns the response.
@@ -46,7 +46,7 @@ func (s *story) put(via *cluster.Member, key string, value []byte) {
 }
 
 // keeps waits until a node has the bucket in the given role, with the given number of keys.
-func (s *story) keeps(m *cluster.Member, role string, keys int) (kept state.Kept) {
+func (s *story) keeps(m *cluster.Member, role string, keys int) (kept kv.Kept) {
 	s.Helper()
 	s.until(time.Minute, fmt.Sprintf("%s has %d keys as %q", m.ID, keys, role), func() error {
 		all, err := m.Client.State(s.Context(), "shop")
@@ -79,7 +79,7 @@ func TestStateNeverReachesNodeOutsideResidency(t *testing.T) {
 		s.put([]*cluster.Member{fra, ams}[i%2], fmt.Sprint(i), value)
 	}
 	s.must(fra.Client.MoveState(t.Context(), "shop", ams.ID))
-	s.keeps(fra, state.KeptCopy, values)
+	s.keeps(fra, kv.KeptCopy, values)
 
 	s.lab.Partition(machines(s.members("fra")), machines(s.members("ams", "wdc"))) // otherwise Washington would relay
 	s.put(ams, "there", value)
@@ -87,8 +87,8 @@ func TestStateNeverReachesNodeOutsideResidency(t *testing.T) {
 	s.put(fra, "here", value)
 	s.lab.Heal()
 	s.settle(time.Minute, s.Members()...)
-	aside := s.keeps(ams, state.KeptAside, values+1)
-	s.keeps(ams, state.KeptCopy, values+1)
+	aside := s.keeps(ams, kv.KeptAside, values+1)
+	s.keeps(ams, kv.KeptCopy, values+1)
 
 	refused := func(_ any, err error) {
 		t.Helper()
@@ -229,5 +229,5 @@ func TestStateMovesToNewRegionWhileWritesContinue(t *testing.T) {
 	}
 	s.must(<-done)
 	fmt.Printf("FIGURE state_move_s %.1f\nFIGURE state_move_slowest_write_s %.2f\nFIGURE state_move_writes %d\n", time.Since(began).Seconds(), slowest.Seconds(), writes)
-	s.keeps(mad, state.KeptHome, 1000+writes)
+	s.keeps(mad, kv.KeptHome, 1000+writes)
 }

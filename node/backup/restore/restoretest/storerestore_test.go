@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/node/backup/storeimport"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
-	"github.com/perigee-edge/perigee/storage/state"
 )
 
 func (w *world) store(name string) restore.StoreOptions {
@@ -78,7 +78,7 @@ func TestBlobsThatExceedALimitChangeNothing(t *testing.T) {
 	load := func(undo *os.File, archive io.Reader) error {
 		present, err := w.operator.State(w.ctx, "shop")
 		w.must(err)
-		_, err = storeimport.Blobs(send, storeimport.SpaceOf(present, &w.function().Live.Manifest, state.KindBlob, "photos"), undo, archive)
+		_, err = storeimport.Blobs(send, storeimport.SpaceOf(present, &w.function().Live.Manifest, kv.KindBlob, "photos"), undo, archive)
 		return err
 	}
 	archive := func(files ...tar.Header) io.Reader {

@@ -1,0 +1,183 @@
+package kv
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/replica"
+	"github.com/perigee-edge/perigee/storage/store"
+	"github.com/perigee-edge/perigee/storage/wire"
+)
+
+// Kept describes a bucket on one node. With Kind, it describes a SQL database or a blob store, whose name is in Bucket.
+type Kept struct {
+	Function string         `json:"function"`
+	Bucket   string         `json:"bucket"`
+	Node     perigee.NodeID `json:"node"`
+	ID       string         `json:"id"`   // selects the bucket for Export on that node
+	Role     string         `json:"role"` // the bucket's role on this node, such as KeptHome or KeptCopy
+	Keys     int            `json:"keys"`
+	Bytes    int64          `json:"bytes"`
+	Since    time.Time      `json:"since,omitzero"`  // when the bucket was created, removed or set aside
+	Until    time.Time      `json:"until,omitzero"`  // when the bucket will be deleted
+	Whole    time.Time      `json:"whole,omitzero"`  // when a copy was last known to be up to date
+	Number   uint64         `json:"number"`          // generation of the primary, which is the first part of the ETags of new writes
+	Limits   engine.Limits  `json:"limits,omitzero"` // the bucket's settings
+	Copy     string         `json:"copy,omitempty"`  // with KeptAside: selects the whole copy for Reinstate and Discard on that node
+
+	Kind         string    `json:"kind,omitempty"`          // "" for a bucket, KindSQL, KindBlob or KindObjects
+	Bookmark     string    `json:"bookmark,omitempty"`      // a database's position
+	HistoryBytes int64     `json:"history_bytes,omitempty"` // size of its earlier versions
+	HistorySince time.Time `json:"history_since,omitzero"`  // the earliest time to which it can be restored
+	Location     string    `json:"location,omitempty"`      // "s3:NAME" for a blob store whose objects are not on the nodes
+	Cell         uint16    `json:"cell,omitempty"`          // the group that has this part of a namespace
+}
+
+// Group returns the name of the entry's Raft group, such as chat or chat@3.
+func (k Kept) Group() string { return group.Key{Function: k.Function, Cell: k.Cell}.String() }
+
+// selects reports whether a filter is empty, or names a group or its function.
+func selects(filter, name string) bool {
+	return filter == "" || filter == name || filter == group.KeyNamed(name).Function
+}
+
+// The roles of a Kept bucket.
+const (
+	KeptHome    = "home"           // this node is the bucket's primary
+	KeptCopy    = "copy"           // this node holds a replica, but is not the primary
+	KeptRead    = "read replica"   // this node has a temporary copy for local reads, which has no ID and cannot be exported
+	KeptPartial = "part of a copy" // an earlier release had not finished copying it
+	KeptNATS    = "in NATS"        // the bucket is in the operator's external NATS cluster
+	KeptAside   = "set aside"      // superseded by a promotion or a restore; it may have writes that are nowhere else
+	KeptRemoved = "removed"        // no manifest declares it any more
+)
+
+// asideIDSeparator joins a bucket's label and Kept.Copy if the label is ambiguous. Both sides of a fork have the same labels.
+const asideIDSeparator = "@"
+
+// Kept lists this node's buckets of a function, or of all functions if function is "".
+func (s *Service) Kept(function string) (list []Kept, err error) {
+	list, err = s.KeptOfAllKinds(function)
+	return slices.DeleteFunc(list, func(k Kept) bool { return k.Kind != "" }), err
+}
+
+// KeptOfAllKinds is like Kept, but also lists SQL databases and blob stores.
+func (s *Service) KeptOfAllKinds(function string) (list []Kept, err error) {
+	st, err := s.groups.OpenExisting()
+	if st == nil {
+		return nil, err
+	}
+	return s.withUnconverted(function, func() ([]Kept, error) { return s.listDatabaseBuckets(st, function) })
+}
+
+// listDatabaseBuckets lists the stores in this node's replicas, read replicas and intact set-aside copies.
+func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list []Kept, err error) {
+	if err := st.Replicas.EnsureAllOpen(func(name string) bool { return selects(function, name) }); err != nil {
+		return nil, err
+	}
+
+	for _, g := range st.Replicas.Running() {
+		if !selects(function, g.Name()) {
+			continue
+		}
+		summary, err := g.Summary()
+		if errors.Is(err, store.ErrDamaged) || errors.Is(err, store.ErrClosed) {
+			continue // Service.Warnings reports damaged databases
+		} else if err != nil {
+			return nil, err
+		}
+
+		for _, k := range s.describe(g.Name(), summary, g.Status().Settings) {
+			switch {
+			case !g.Reads():
+				k.Role, k.Whole, k.Until = KeptCopy, g.Confirmed(), time.Time{}
+			case !k.Until.IsZero():
+				k.Role, k.Since = KeptRemoved, k.Until.Add(-removedBucketRetention)
+			}
+			list = append(list, k)
+		}
+	}
+
+	for name, r := range s.groups.ReadReplicas(function) {
+		if r.Resting && function == "" { // billing and metrics would open all of these databases again and again
+			continue
+		}
+		_ = r.Copy.View(func(tx *store.Tx) error { // fails if it has no usable data, which Report shows
+			for _, k := range s.describeTx(name, tx) {
+				k.Role, k.ID, k.Whole, k.Until = KeptRead, "", r.Confirmed, time.Time{}
+				list = append(list, k)
+			}
+			return nil
+		})
+	}
+
+	unused, err := st.Replicas.Unused()
+	for _, stored := range unused {
+		if !stored.Damaged && selects(function, stored.Name) {
+			for _, k := range s.setAsideBuckets(stored) {
+				hasSameID := func(other Kept) bool { return other.Function == k.Function && other.ID == k.ID }
+				if k.Kind != "" || stored.Note().Forked || slices.ContainsFunc(list, hasSameID) {
+					k.ID += asideIDSeparator + k.Copy
+				}
+				list = append(list, k)
+			}
+		}
+	}
+	return list, err
+}
+
+func (s *Service) describeBucket(function string, b *store.Bucket, settings store.Settings) Kept {
+	return Kept{
+		Function: function,
+		Bucket:   b.Name,
+		Node:     s.cfg.Self.ID,
+		ID:       b.Label,
+		Role:     KeptHome,
+		Keys:     b.Keys,
+		Bytes:    b.Bytes,
+		Since:    b.Created,
+		Number:   settings.Number,
+		Limits:   wire.EncodeLimits(b.Limits),
+	}
+}
+
+// setAsideBuckets lists the buckets of a database that a promotion or restore has superseded. That database never
+// changes, so the result is cached.
+func (s *Service) setAsideBuckets(stored replica.Stored) []Kept {
+	s.setAsideMu.Lock()
+	defer s.setAsideMu.Unlock()
+	if list, ok := s.setAsideCache[stored.Dir]; ok {
+		return list
+	}
+	var list []Kept
+	db := store.Open(stored.Dir)
+	defer db.Close()
+	if err := db.View(func(tx *store.Tx) error {
+		for _, k := range s.describeTx(stored.Name, tx) {
+			k.Role, k.Since, k.Until, k.Copy = KeptAside, stored.Since, time.Time{}, group.AsideID(stored)
+			list = append(list, k)
+		}
+		return nil
+	}); err != nil {
+		s.log.Warn("cannot read a superseded copy of a function's state", "dir", stored.Dir, "err", err)
+		return nil
+	}
+	if s.setAsideCache == nil {
+		s.setAsideCache = map[string][]Kept{}
+	}
+	s.setAsideCache[stored.Dir] = list
+	return list
+}
+
+func (s *Service) serveBucketList(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	list, err := s.KeptOfAllKinds(r.URL.Query().Get("function"))
+	if err != nil {
+		return nil, err
+	}
+	return group.RespondJSON(r, list)
+}

@@ -1,0 +1,11 @@
+package kv
+
+import (
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/mutant"
+)
+
+func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}
