@@ -44,7 +44,7 @@ var groups = map[string][]string{
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"runtime/lang":     {"internal/cluster/digest", "internal/test/need"},
 	"runtime/host":     {"internal/sys", "internal/manifest/consent", "internal/manifest/origin", "internal/manifest/objectid", "queue", "runtime/abi/socket"},
-	"storage":          {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "placement/ingress", "internal/manifest/objectaccess", "internal/manifest/routehost", "internal/cluster/signedurl", "internal/manifest/storekind", "internal/manifest/storename", "placement", "storage/engine"},
+	"storage":          {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "placement/ingress", "internal/manifest/objectaccess", "internal/manifest/routehost", "internal/cluster/signedurl", "internal/manifest/storekind", "internal/manifest/storename", "placement", "storage/nats"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record", "placement"},
@@ -150,8 +150,8 @@ var libraryUsers = map[string][]string{
 	"github.com/oschwald/geoip2-golang":    {"edgeproxy"},
 	"github.com/oschwald/maxminddb-golang": {"edgeproxy"},
 	"go.uber.org/zap":                      {"edgeproxy"},
-	"github.com/nats-io":                   {"storage/engine"},
-	"github.com/minio/highwayhash":         {"storage/engine"},
+	"github.com/nats-io":                   {"storage/nats"},
+	"github.com/minio/highwayhash":         {"storage/nats"},
 	"github.com/minio/minio-go/v7":         {"storage/blob", "internal/test"},
 	"github.com/hanwen/go-fuse/v2":         {"internal/test"},
 	"go.uber.org/goleak":                   {"internal/test"},

@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queue"
 )
 
@@ -95,19 +95,19 @@ func engineRate(t *testing.T) float64 {
 	if os.Getenv("PERIGEE_FIGURES") != "" {
 		writes = 1000
 	}
-	e, err := engine.Open(engine.Config{Dir: t.TempDir()})
+	e, err := nats.Open(nats.Config{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer e.Close()
-	b, err := e.Create(engine.Info{Function: "f", Name: "b"})
+	b, err := e.Create(nats.Info{Function: "f", Name: "b"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var n atomic.Int64
 	began := time.Now()
 	eight(writes, func() {
-		if _, err := b.Put(&engine.Entry{Key: fmt.Sprint(n.Add(1)), Value: make([]byte, 100)}); err != nil {
+		if _, err := b.Put(&nats.Entry{Key: fmt.Sprint(n.Add(1)), Value: make([]byte, 100)}); err != nil {
 			t.Error(err)
 		}
 	})

@@ -20,8 +20,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storename"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queue"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -120,7 +120,7 @@ func encodeBatchResult(r *http.Request, c *store.Command, result store.Result) (
 }
 
 func parseBatch(body []byte) ([]batchOperation, error) {
-	if len(body) > engine.MaxValue {
+	if len(body) > nats.MaxValue {
 		return nil, errTooLarge
 	}
 	if !utf8.Valid(body) {

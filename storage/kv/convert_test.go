@@ -11,9 +11,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/legacy"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -24,14 +24,14 @@ const (
 )
 
 // writeLegacy stores a bucket as release 259d872 does. Entries are written as "key=value", or "key" for a deletion.
-func (w *world) writeLegacy(id perigee.NodeID, info engine.Info, entries ...string) (label string) {
-	e := must(engine.Open(engine.Config{Dir: w.service(id).cfg.Dir}))
+func (w *world) writeLegacy(id perigee.NodeID, info nats.Info, entries ...string) (label string) {
+	e := must(nats.Open(nats.Config{Dir: w.service(id).cfg.Dir}))
 	defer e.Close()
 	info.Function = function
 	b := must(e.Create(info))
 	for _, entry := range entries {
 		key, value, put := strings.Cut(entry, "=")
-		must(b.Put(&engine.Entry{Key: key, Value: []byte(value), Removed: !put, Type: "text/x", Time: time.Now(), Version: engine.Version{Number: info.Number}}))
+		must(b.Put(&nats.Entry{Key: key, Value: []byte(value), Removed: !put, Type: "text/x", Time: time.Now(), Version: nats.Version{Number: info.Number}}))
 	}
 	return b.ID()
 }
@@ -45,10 +45,10 @@ func TestLegacyBucketsConvertWithETagsIntact(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 1}}, "fra-1", "ams-1", "par-1")
 	w.Claim(function, &perigee.Home{Node: "fra-1", Number: 7, Standby: "ams-1", Since: time.Now()})
-	label := w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 7, Limits: engine.Limits{History: 1}}, "a=0", "a=1", "gone=x", "b=2", "a=3", "gone")
-	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 3, Role: legacy.RoleSetAside}, "a=lost a promotion")
-	w.writeLegacy("fra-1", engine.Info{Name: "dropped", Number: 7, Removed: time.Now().Unix()}, "a=undeclared")
-	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 7, Role: "copy"}, "a=an outdated copy")
+	label := w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 7, Limits: nats.Limits{History: 1}}, "a=0", "a=1", "gone=x", "b=2", "a=3", "gone")
+	w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 3, Role: legacy.RoleSetAside}, "a=lost a promotion")
+	w.writeLegacy("fra-1", nats.Info{Name: "dropped", Number: 7, Removed: time.Now().Unix()}, "a=undeclared")
+	w.writeLegacy("ams-1", nats.Info{Name: "cart", Number: 7, Role: "copy"}, "a=an outdated copy")
 	w.run()
 	if etag := w.want("ams-1", "GET", key, "", 200, "3").Get("Etag"); etag != `"7-5"` {
 		t.Errorf("the ETag has changed to %s", etag)
@@ -68,7 +68,7 @@ func TestLegacyBucketsConvertWithETagsIntact(t *testing.T) {
 		t.Errorf("set aside %q, removed %q", aside, removed)
 	}
 	w.service("fra-1").Close()
-	if e, err := engine.Open(engine.Config{Dir: w.service("fra-1").cfg.Dir}); err == nil {
+	if e, err := nats.Open(nats.Config{Dir: w.service("fra-1").cfg.Dir}); err == nil {
 		e.Close()
 		t.Error("an earlier release opens the directory, and would serve empty buckets")
 	}
@@ -82,7 +82,7 @@ func TestConversionResumesAfterCrash(t *testing.T) {
 			w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 			legacyHome, dir, saved, want := &perigee.Home{Node: "fra-1", Number: 1}, w.service("fra-1").cfg.Dir, t.TempDir(), "old"
 			w.Claim(function, legacyHome)
-			w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 1}, "a=old")
+			w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 1}, "a=old")
 			w.must(os.CopyFS(saved, os.DirFS(filepath.Join(dir, legacyStreamsDirName))))
 			if step == "not announced" || step == "not deleted" {
 				want = "new"
@@ -119,7 +119,7 @@ func TestLegacyBucketsStayReadableOnFullDisk(t *testing.T) {
 	for i := range 3 {
 		entries = append(entries, fmt.Sprint("large", i, "=", strings.Repeat("x", legacy.MaxLowDiskBytes/3+1)))
 	}
-	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 1}, entries...)
+	w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 1}, entries...)
 	w.setFull("fra-1", true)
 	w.run()
 	w.warns("fra-1", "read-only until fra-1 has converted it")
@@ -155,8 +155,8 @@ func TestLegacyBucketsStayReadableOnFullDisk(t *testing.T) {
 func TestReplacedPrimaryDoesNotConvertItsOutdatedLegacyBuckets(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
-	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 1}, "a=outdated")
-	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 2}, "a=current")
+	w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 1}, "a=outdated")
+	w.writeLegacy("ams-1", nats.Info{Name: "cart", Number: 2}, "a=current")
 	w.Claim(function, &perigee.Home{Node: "fra-1", Number: 1, Standby: "ams-1"})
 	if err := w.node["fra-1"].unconverted.(*legacy.Reader).ConvertNow(t.Context(), function); !errors.Is(err, legacy.ErrStandbyMayBePromoted) {
 		t.Fatalf("conversion: %v", err)
@@ -170,7 +170,7 @@ func TestReplacedPrimaryDoesNotConvertItsOutdatedLegacyBuckets(t *testing.T) {
 func TestPromotingUnconvertedStandbyRequiresForce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
-	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 1, Role: "copy"}, "a=outdated")
+	w.writeLegacy("ams-1", nats.Info{Name: "cart", Number: 1, Role: "copy"}, "a=outdated")
 	w.Claim(function, &perigee.Home{Node: "fra-1", Number: 1, Standby: "ams-1"})
 	w.cutOff("fra-1", true)
 	w.runNode(w.node["ams-1"])

@@ -11,15 +11,15 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
 	"github.com/perigee-edge/perigee/storage/wire"
 )
 
 // A dump is a sequence of parts. Each part is a line of JSON (dumpHeader) followed by entries in the format of
-// engine.Entry.Write, bucket by bucket in write order. A key that is written during the dump appears again in a later
+// nats.Entry.Write, bucket by bucket in write order. A key that is written during the dump appears again in a later
 // part, and the last part is read in one transaction, so the dump describes the state at that moment. Backups store the
 // parts unchanged. State with more than buckets has another format (snapshot.go).
 
@@ -44,10 +44,10 @@ type dumpHeader struct {
 }
 
 type dumpBucket struct {
-	Name    string        `json:"name"`
-	Limits  engine.Limits `json:"limits"`
-	Entries int           `json:"entries"`
-	Next    uint64        `json:"next"`
+	Name    string      `json:"name"`
+	Limits  nats.Limits `json:"limits"`
+	Entries int         `json:"entries"`
+	Next    uint64      `json:"next"`
 }
 
 const dumpPartTimeout = time.Minute
@@ -190,7 +190,7 @@ func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (
 	}
 	for _, b := range tx.Buckets() {
 		one := dumpBucket{Name: b.Name, Limits: wire.EncodeLimits(b.Limits), Next: max(next[b.Name], 1)}
-		for one.Next < b.Next && entries.Len() < engine.MaxValue {
+		for one.Next < b.Next && entries.Len() < nats.MaxValue {
 			list, more := tx.Scan(b, store.Range{
 				From:       one.Next,
 				Limit:      maxKeysPerPage,

@@ -11,8 +11,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/storename"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -40,7 +40,7 @@ const exportBarrierWait = time.Second
 // Export writes a bucket on this node or in NATS as JSON Lines of Exported, oldest write first. id is a Kept.ID, and the
 // bucket may have any role. A SQL database is written as a SQLite file, and a blob store as a tar archive.
 func (s *Service) Export(function, id string, w io.Writer) error {
-	name, remote := strings.CutPrefix(id, engine.RemoteID(function, ""))
+	name, remote := strings.CutPrefix(id, nats.RemoteID(function, ""))
 	if m, _ := s.manifestFor(s.cfg.View(), function, name); remote && m != nil && s.inNATS(m, name) {
 		b, err := s.openRemote(function, name, storename.Index(m.State)[name])
 		if err != nil {

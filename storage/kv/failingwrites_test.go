@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 func TestFailingWritesAreReportedButFailedConditionsAreNot(t *testing.T) {
@@ -22,7 +22,7 @@ func TestFailingWritesAreReportedButFailedConditionsAreNot(t *testing.T) {
 		w.setFull("fra-1", true)
 		for range 4 {
 			w.want("fra-1", "PUT", key, "two", 507, "no room")
-			_ = s.Post(w.t.Context(), function, []*engine.Entry{{Key: "mail/1"}})
+			_ = s.Post(w.t.Context(), function, []*nats.Entry{{Key: "mail/1"}})
 			time.Sleep(5 * time.Second)
 		}
 		got := s.Groups().WriteOutcomes().Failing(time.Now())

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
 	"github.com/perigee-edge/perigee/storage/wire"
@@ -27,7 +27,7 @@ type Kept struct {
 	Until    time.Time      `json:"until,omitzero"`  // when the bucket will be deleted
 	Whole    time.Time      `json:"whole,omitzero"`  // when a copy was last known to be up to date
 	Number   uint64         `json:"number"`          // generation of the primary, which is the first part of the ETags of new writes
-	Limits   engine.Limits  `json:"limits,omitzero"` // the bucket's settings
+	Limits   nats.Limits    `json:"limits,omitzero"` // the bucket's settings
 	Copy     string         `json:"copy,omitempty"`  // with KeptAside: selects the whole copy for Reinstate and Discard on that node
 
 	Kind         string    `json:"kind,omitempty"`          // "" for a bucket, KindSQL, KindBlob or KindObjects

@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
-	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 	"github.com/perigee-edge/perigee/storage/wire"
 )
@@ -114,10 +114,10 @@ func (k localKeyspace) scanKeys(prefix, from string, limit int) (list []*store.E
 type natsKeyspace struct {
 	stream interface {
 		ID() string
-		Info() engine.Info
-		Get(key string) (*engine.Entry, error)
-		History(key string) ([]*engine.Entry, error)
-		List(prefix string, from uint64, limit int) ([]*engine.Entry, uint64, error)
+		Info() nats.Info
+		Get(key string) (*nats.Entry, error)
+		History(key string) ([]*nats.Entry, error)
+		List(prefix string, from uint64, limit int) ([]*nats.Entry, uint64, error)
 	}
 	listings *keyListingCache
 	clock    *clustertime.Clock
@@ -131,7 +131,7 @@ func (k natsKeyspace) limits() store.Limits { return wire.DecodeLimits("", k.str
 
 func (k natsKeyspace) get(key string) (*store.Entry, error) {
 	e, err := k.stream.Get(key)
-	if errors.Is(err, engine.ErrNone) {
+	if errors.Is(err, nats.ErrNone) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err

@@ -20,8 +20,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 // Config holds the dependencies of a Service.
@@ -74,7 +74,7 @@ type Config struct {
 type Service struct {
 	cfg         Config
 	log         *slog.Logger
-	nats        *engine.Remote
+	nats        *nats.Remote
 	listings    keyListingCache
 	groups      *group.Service
 	kind        *group.Kind
@@ -89,7 +89,7 @@ type Service struct {
 
 // New returns a Service. It starts nothing.
 func New(c Config) *Service {
-	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default()), nats: engine.NewRemote(c.NATS.RemoteConfig)}
+	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default()), nats: nats.NewRemote(c.NATS.RemoteConfig)}
 	s.kind = s.newKind()
 	s.groups = group.New(group.Config{
 		Dir:       c.Dir,

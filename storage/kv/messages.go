@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 	"github.com/perigee-edge/perigee/storage/wire"
 )
@@ -38,19 +38,19 @@ const ForgetMessages = time.Hour
 const Undelivered = "undelivered"
 
 const (
-	entriesMediaType        = "application/vnd.perigee.entries" // a sequence of entries in the format of engine.Entry.Write
+	entriesMediaType        = "application/vnd.perigee.entries" // a sequence of entries in the format of nats.Entry.Write
 	headerNextPosition      = "Perigee-Next"                    // the position after the entries of a response
 	headerHasMore           = "Perigee-More"                    // "true" if there are entries from that position on
-	maxMessageTransferBytes = engine.MaxValue / 2
+	maxMessageTransferBytes = nats.MaxValue / 2
 )
 
 func isQueueMessageRequest(r *http.Request) bool {
 	return strings.TrimPrefix(r.URL.Path, "/") == "" && r.Header.Get("Content-Type") == entriesMediaType
 }
 
-func decodeEntries(data []byte) (list []*engine.Entry, err error) {
+func decodeEntries(data []byte) (list []*nats.Entry, err error) {
 	for in := bufio.NewReader(bytes.NewReader(data)); ; {
-		e, err := engine.Read(in)
+		e, err := nats.Read(in)
 		if errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			return list, nil
 		} else if err != nil {
@@ -106,17 +106,17 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 
 // Post adds messages to a function's queues, and returns once they are stored like any other write. It ignores a message
 // whose key exists or was delivered in the last ForgetMessages. After an error, some of them may have been stored.
-func (s *Service) Post(ctx context.Context, function string, list []*engine.Entry) error {
+func (s *Service) Post(ctx context.Context, function string, list []*nats.Entry) error {
 	// The caller has checked that the queue is declared, possibly by a revision that is still in its health check.
 	return s.writeMessages(withBucketSettings(ctx, perigee.Bucket{}), http.MethodPost, function, list)
 }
 
 // Settle records the outcome of deliveries: each entry removes a message or replaces it.
-func (s *Service) Settle(ctx context.Context, function string, list []*engine.Entry) error {
+func (s *Service) Settle(ctx context.Context, function string, list []*nats.Entry) error {
 	return s.writeMessages(ctx, http.MethodDelete, function, list)
 }
 
-func (s *Service) writeMessages(ctx context.Context, method, function string, list []*engine.Entry) error {
+func (s *Service) writeMessages(ctx context.Context, method, function string, list []*nats.Entry) error {
 	for len(list) > 0 {
 		var body bytes.Buffer
 		n := 0
@@ -135,7 +135,7 @@ func (s *Service) writeMessages(ctx context.Context, method, function string, li
 
 // Since returns the messages whose keys have a prefix in write order, starting at the position from. next is the position
 // for the following call, and more reports whether that call would find entries now.
-func (s *Service) Since(ctx context.Context, function, prefix string, from uint64) (list []*engine.Entry, next uint64, more bool, err error) {
+func (s *Service) Since(ctx context.Context, function, prefix string, from uint64) (list []*nats.Entry, next uint64, more bool, err error) {
 	query := url.Values{"prefix": {prefix}, "from": {strconv.FormatUint(from, 10)}}.Encode()
 	h, body, err := s.requestMessages(ctx, http.MethodGet, function, &url.URL{Path: "/", RawQuery: query}, nil)
 	if err != nil {
@@ -149,7 +149,7 @@ func (s *Service) Since(ctx context.Context, function, prefix string, from uint6
 }
 
 // Message returns the message with a key, or nil.
-func (s *Service) Message(ctx context.Context, function, key string) (*engine.Entry, error) {
+func (s *Service) Message(ctx context.Context, function, key string) (*nats.Entry, error) {
 	_, body, err := s.requestMessages(ctx, http.MethodGet, function, &url.URL{Path: "/" + key}, nil)
 	if e, ok := errors.AsType[*MessageError](err); ok && e.Status == http.StatusNotFound {
 		return nil, nil
@@ -157,7 +157,7 @@ func (s *Service) Message(ctx context.Context, function, key string) (*engine.En
 	if err != nil {
 		return nil, err
 	}
-	return &engine.Entry{Key: key, Value: body}, nil
+	return &nats.Entry{Key: key, Value: body}, nil
 }
 
 // CountMessages returns the exact number of messages in each of a function's queues that is not empty.

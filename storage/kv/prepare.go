@@ -14,8 +14,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -74,7 +74,7 @@ func bufferBody(r *http.Request) error {
 		return nil
 	}
 	defer r.Body.Close()
-	limit := int64(engine.MaxValue)
+	limit := int64(nats.MaxValue)
 	if r.Header.Get("Content-Type") == commandMediaType {
 		limit *= 2 // a translated batch can be larger than its JSON
 	}
@@ -95,7 +95,7 @@ func bufferBody(r *http.Request) error {
 	return nil
 }
 
-var errTooLarge = newHTTPError(http.StatusRequestEntityTooLarge, "the value exceeds %d bytes: split it, or put it in a blob store", engine.MaxValue)
+var errTooLarge = newHTTPError(http.StatusRequestEntityTooLarge, "the value exceeds %d bytes: split it, or put it in a blob store", nats.MaxValue)
 
 // bufferedBody is the body of a request after bufferBody.
 type bufferedBody struct {

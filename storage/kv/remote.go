@@ -11,16 +11,16 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/internal/manifest/storename"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 	"github.com/perigee-edge/perigee/storage/wire"
 )
 
 // NATS configures the buckets with store = "nats". They have no primary: each node connects to the operator's cluster.
 type NATS struct {
-	engine.RemoteConfig      // without servers, requests for such buckets are refused
-	Local               bool // ignore store = "nats" and keep those buckets on the nodes, as perigee dev does
+	nats.RemoteConfig      // without servers, requests for such buckets are refused
+	Local             bool // ignore store = "nats" and keep those buckets on the nodes, as perigee dev does
 }
 
 // inNATS reports whether a bucket is in the operator's cluster.
@@ -49,7 +49,7 @@ func (s *Service) declaredInNATS(ctx context.Context, function, name string) *pe
 }
 
 // openRemote returns a bucket in the operator's cluster.
-func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*engine.RemoteBucket, error) {
+func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*nats.RemoteBucket, error) {
 	if rule, ok := group.MayHandle(s.cfg.View(), function, s.cfg.Self); !ok {
 		return nil, newHTTPError(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through an allowed node", s.cfg.Self.ID, function, rule)
 	}
@@ -63,7 +63,7 @@ func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*e
 			open = s.nats.Bucket
 		}
 	}
-	return open(engine.Info{Function: function, Name: name, Number: 1, Limits: wire.EncodeLimits(limitsOf(declared))})
+	return open(nats.Info{Function: function, Name: name, Number: 1, Limits: wire.EncodeLimits(limitsOf(declared))})
 }
 
 // serveRemote serves a request to a bucket in the operator's external NATS cluster.
@@ -84,7 +84,7 @@ func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r 
 	if _, expected := errors.AsType[*group.StatusError](err); err == nil || expected {
 		return resp, err
 	}
-	if errors.Is(err, engine.ErrTooLarge) {
+	if errors.Is(err, nats.ErrTooLarge) {
 		return nil, newHTTPError(http.StatusRequestEntityTooLarge, "%v", err)
 	}
 	return nil, newHTTPError(http.StatusServiceUnavailable, "bucket %s is in NATS, which %s can't use: %v", name, s.cfg.Self.ID, err)
@@ -97,8 +97,8 @@ func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
 		if !s.inNATS(m, name) {
 			continue
 		}
-		var b *engine.RemoteBucket
-		var size engine.Size
+		var b *nats.RemoteBucket
+		var size nats.Size
 		if err == nil {
 			b, err = s.openRemote(m.Name, name, declared)
 		}
@@ -109,7 +109,7 @@ func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
 			Function: m.Name,
 			Bucket:   name,
 			Node:     s.cfg.Self.ID,
-			ID:       engine.RemoteID(m.Name, name),
+			ID:       nats.RemoteID(m.Name, name),
 			Role:     KeptNATS,
 			Keys:     size.Keys,
 			Bytes:    size.Bytes,
@@ -119,14 +119,14 @@ func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
 	return list, err
 }
 
-func (s *Service) serveRemoteWrite(b *engine.RemoteBucket, r *http.Request) (*http.Response, error) {
+func (s *Service) serveRemoteWrite(b *nats.RemoteBucket, r *http.Request) (*http.Response, error) {
 	op, err := parseWrite(r)
 	if err != nil {
 		return nil, err
 	}
 	op.Bucket = b.Info().Name
 	result, failure, err := s.writeRemote(r.Context(), b, &op)
-	if errors.Is(err, engine.ErrFull) {
+	if errors.Is(err, nats.ErrFull) {
 		result, failure = store.OpResult{Number: b.Info().Limits.Size}, store.BucketFull
 	} else if err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ const maxWriteConflictBackoff = 50 * time.Millisecond
 
 // writeRemote applies a write to a bucket in external NATS. A write that depends on the current value uses optimistic
 // concurrency.
-func (s *Service) writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (store.OpResult, store.Failure, error) {
+func (s *Service) writeRemote(ctx context.Context, b *nats.RemoteBucket, op *store.Op) (store.OpResult, store.Failure, error) {
 	keys := natsKeyspace{stream: b, clock: s.cfg.Clock}
 	for delay := time.Millisecond; ; delay = backoff.Next(delay, time.Millisecond, maxWriteConflictBackoff) {
 		var current *store.Entry
@@ -163,7 +163,7 @@ func (s *Service) writeRemote(ctx context.Context, b *engine.RemoteBucket, op *s
 		}
 		var err error
 		e.Version.Number = b.Info().Number
-		if e.Version.Seq, err = b.Put(wire.EncodeEntry(e), expected); !errors.Is(err, engine.ErrChanged) {
+		if e.Version.Seq, err = b.Put(wire.EncodeEntry(e), expected); !errors.Is(err, nats.ErrChanged) {
 			result.Version = e.Version
 			return result, failure, err
 		}

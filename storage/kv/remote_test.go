@@ -18,12 +18,12 @@ import (
 
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats.go"
+	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 func must[T any](v T, err error) T {
@@ -34,7 +34,7 @@ func must[T any](v T, err error) T {
 }
 
 // natsCluster starts three servers that require TLS and user credentials, and makes all nodes use them.
-func (w *world) natsCluster() (servers []*server.Server, c engine.RemoteConfig) {
+func (w *world) natsCluster() (servers []*server.Server, c nats.RemoteConfig) {
 	operator, system, account, user := must(nkeys.CreateOperator()), must(nkeys.CreateAccount()), must(nkeys.CreateAccount()), must(nkeys.CreateUser())
 	accounts := &server.MemAccResolver{}
 	for _, key := range []nkeys.KeyPair{system, account} {
@@ -46,7 +46,7 @@ func (w *world) natsCluster() (servers []*server.Server, c engine.RemoteConfig) 
 	}
 	web := httptest.NewTLSServer(nil) // for its certificate
 	web.Close()
-	c = engine.RemoteConfig{Credentials: filepath.Join(w.dir, "user.creds"), CA: filepath.Join(w.dir, "ca.pem")}
+	c = nats.RemoteConfig{Credentials: filepath.Join(w.dir, "user.creds"), CA: filepath.Join(w.dir, "ca.pem")}
 	token := must(jwt.NewUserClaims(must(user.PublicKey())).Encode(account))
 	w.must(os.WriteFile(c.Credentials, must(jwt.FormatUserConfig(token, must(user.Seed()))), 0o600))
 	w.must(os.WriteFile(c.CA, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}), 0o600))
@@ -77,7 +77,7 @@ func (w *world) natsCluster() (servers []*server.Server, c engine.RemoteConfig) 
 		return slices.ContainsFunc(servers, func(s *server.Server) bool { return len(s.JetStreamClusterPeers()) == 3 })
 	})
 	for _, s := range w.node {
-		s.cfg.NATS.RemoteConfig, s.nats = c, engine.NewRemote(c)
+		s.cfg.NATS.RemoteConfig, s.nats = c, nats.NewRemote(c)
 	}
 	return servers, c
 }
@@ -134,10 +134,10 @@ func TestExternalNATSBucketBehavesLikeBuiltIn(t *testing.T) {
 		t.Errorf("listed %v, exported %.200s", kept, &export)
 	}
 
-	if _, err := engine.NewRemote(engine.RemoteConfig{Servers: c.Servers, CA: c.CA}).Bucket(engine.Info{}); err == nil || !strings.Contains(err.Error(), "Authorization") {
+	if _, err := nats.NewRemote(nats.RemoteConfig{Servers: c.Servers, CA: c.CA}).Bucket(nats.Info{}); err == nil || !strings.Contains(err.Error(), "Authorization") {
 		t.Errorf("without credentials: %v", err)
 	}
-	other := must(nats.Connect(c.Servers[0], nats.UserCredentials(c.Credentials), nats.RootCAs(c.CA)))
+	other := must(natsgo.Connect(c.Servers[0], natsgo.UserCredentials(c.Credentials), natsgo.RootCAs(c.CA)))
 	defer other.Close()
 	js := must(other.JetStream())
 	must(must(js.KeyValue("perigee_shop_cart")).PutString("their.key", "theirs"))
@@ -150,9 +150,9 @@ func TestExternalNATSBucketBehavesLikeBuiltIn(t *testing.T) {
 }
 
 // existingBucket checks that a bucket created by the operator keeps its settings, its history and its keys.
-func (w *world) existingBucket(js nats.JetStreamContext, buckets map[string]perigee.Bucket) {
+func (w *world) existingBucket(js natsgo.JetStreamContext, buckets map[string]perigee.Bucket) {
 	const host = "theirs.state.internal/"
-	kv := must(js.CreateKeyValue(&nats.KeyValueConfig{Bucket: "perigee_shop_theirs", History: 10, TTL: time.Hour, MaxBytes: 1 << 20}))
+	kv := must(js.CreateKeyValue(&natsgo.KeyValueConfig{Bucket: "perigee_shop_theirs", History: 10, TTL: time.Hour, MaxBytes: 1 << 20}))
 	for i, key := range []string{"price", "price", "price", "users/anna", "id=42"} {
 		must(kv.PutString(key, strconv.Itoa(i)))
 	}

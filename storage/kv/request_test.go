@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 func TestBucketRequestsReturnExpectedStatusCodesAndValues(t *testing.T) {
@@ -20,7 +20,7 @@ func TestBucketRequestsReturnExpectedStatusCodesAndValues(t *testing.T) {
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
-	w.requests(engine.MaxValue)
+	w.requests(nats.MaxValue)
 }
 
 // requests has one row for each kind of request that a function can make. The rows run in order, alternating between
@@ -88,7 +88,7 @@ func (w *world) requests(largest int) {
 		{"GET", cart + "?limit=0", "", "", 400, "use 1 to 1000"},
 		{"GET", cart + "?prefix=x/", "", "", 200, `"key":"x//y/"`},
 		{"PUT", cart + "big", strings.Repeat("x", largest), "", 204, ""},
-		{"PUT", cart + "big", strings.Repeat("x", engine.MaxValue+1), "", 413, "blob store"},
+		{"PUT", cart + "big", strings.Repeat("x", nats.MaxValue+1), "", 413, "blob store"},
 		{"GET", "card.state.internal/a", "", "", 400, "write [state.card]"},
 		{"OPTIONS", "card.state.internal", "", "", 400, "write [state.card]"},
 		{"OPTIONS", cart, "", "", 204, ""},

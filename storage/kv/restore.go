@@ -16,8 +16,8 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 	"github.com/perigee-edge/perigee/storage/wire"
 )
@@ -179,7 +179,7 @@ func loadDumpPart(db *store.DB, part []byte, mode store.SyncMode) error {
 				})
 			}
 			for range one.Entries {
-				e, err := engine.Read(in)
+				e, err := nats.Read(in)
 				if err != nil {
 					return err
 				}

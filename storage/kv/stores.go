@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/storename"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/storage/blob"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
@@ -59,7 +59,7 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 			Bucket:       d.Name,
 			Bytes:        d.Size(),
 			Since:        d.Created,
-			Limits:       engine.Limits{Size: databaseLimit(d)},
+			Limits:       nats.Limits{Size: databaseLimit(d)},
 			Bookmark:     pagedb.Bookmark{Number: settings.Number, Version: d.Version}.String(),
 			HistoryBytes: d.HistoryBytes,
 			HistorySince: d.OldestTime,
@@ -74,7 +74,7 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 			Bytes:    b.Bytes,
 			Since:    b.Created,
 			Location: b.Location,
-			Limits:   engine.Limits{Size: blobLimit(s.cfg.View(), function, b)},
+			Limits:   nats.Limits{Size: blobLimit(s.cfg.View(), function, b)},
 		}, b.Removed)
 	}
 

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/legacy"
+	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 // This is the only file that uses package legacy. It presents the buckets of an earlier release like current ones until
@@ -19,8 +19,8 @@ import (
 // unconvertedData is the data of an earlier release.
 type unconvertedData interface {
 	group.Legacy
-	Buckets(function string) ([]*engine.Bucket, error)
-	ReadableBuckets(function string) []*engine.Bucket
+	Buckets(function string) ([]*nats.Bucket, error)
+	ReadableBuckets(function string) []*nats.Bucket
 }
 
 // newLegacyReader implements group.Config.Legacy.
@@ -34,7 +34,7 @@ func (s *Service) newLegacyReader(groups *group.Service) group.Legacy {
 		Logger:    s.log,
 		Kind:      s.kind,
 		Converted: s.databaseBucketIDs,
-		Read: func(b *engine.Bucket, r *http.Request) (*http.Response, error) {
+		Read: func(b *nats.Bucket, r *http.Request) (*http.Response, error) {
 			return bucketReader{natsKeyspace{b, &s.listings, s.cfg.Clock}, &s.listings}.serve(r)
 		},
 	}, groups)
@@ -99,7 +99,7 @@ func (s *Service) withUnconverted(function string, listCurrent func() ([]Kept, e
 // exportUnconverted exports the old bucket with an ID, if there is one.
 func (s *Service) exportUnconverted(function, id string, w io.Writer) (found bool, err error) {
 	old, err := s.unconverted.Buckets(function)
-	i := slices.IndexFunc(old, func(b *engine.Bucket) bool { return b.ID() == id })
+	i := slices.IndexFunc(old, func(b *nats.Bucket) bool { return b.ID() == id })
 	if err != nil || i < 0 {
 		return false, err
 	}
@@ -121,8 +121,8 @@ func (s *Service) dumpUnconverted(function string, next map[string]uint64) ([]by
 	for _, b := range buckets {
 		header.Number = max(header.Number, b.Info().Number+1)
 		one, more := dumpBucket{Name: b.Info().Name, Limits: b.Info().Limits, Next: max(next[b.Info().Name], 1)}, true
-		for more && err == nil && entries.Len() < engine.MaxValue {
-			var list []*engine.Entry
+		for more && err == nil && entries.Len() < nats.MaxValue {
+			var list []*nats.Entry
 			var rest uint64
 			list, rest, err = b.Log("", one.Next, maxKeysPerPage)
 			for _, e := range list {

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -24,7 +24,7 @@ func parseWrite(r *http.Request) (op store.Op, err error) {
 	mediaType := r.Header.Get("Content-Type")
 	switch r.Method {
 	case http.MethodPut:
-		if op.Kind, op.Type, op.Value = store.OpPut, mediaType, bodyOf(r); len(op.Value) > engine.MaxValue {
+		if op.Kind, op.Type, op.Value = store.OpPut, mediaType, bodyOf(r); len(op.Value) > nats.MaxValue {
 			return op, errTooLarge
 		}
 	case http.MethodDelete:

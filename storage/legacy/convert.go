@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 	"github.com/perigee-edge/perigee/storage/wire"
 )
@@ -33,11 +33,11 @@ func (s *Reader) ConvertNow(ctx context.Context, function string) error {
 		return err
 	}
 
-	current := slices.DeleteFunc(slices.Clone(buckets), func(b *engine.Bucket) bool { return b.Info().Role == RoleSetAside })
+	current := slices.DeleteFunc(slices.Clone(buckets), func(b *nats.Bucket) bool { return b.Info().Role == RoleSetAside })
 	v := s.cfg.View()
 	h := group.LatestHome(v, function)
 	generation := group.NextGeneration(h)
-	wasPrimary := slices.ContainsFunc(current, func(b *engine.Bucket) bool {
+	wasPrimary := slices.ContainsFunc(current, func(b *nats.Bucket) bool {
 		return b.Info().Role == RolePrimary && (h == nil || b.Info().Number == h.Number)
 	})
 	isNamedPrimary := h != nil && h.Node == s.cfg.Self.ID
@@ -63,7 +63,7 @@ func (s *Reader) ConvertNow(ctx context.Context, function string) error {
 }
 
 // convertToGroup converts buckets of an earlier release and starts a new Raft group with them.
-func (s *Reader) convertToGroup(ctx context.Context, st *group.Storage, function string, generation uint64, buckets []*engine.Bucket) error {
+func (s *Reader) convertToGroup(ctx context.Context, st *group.Storage, function string, generation uint64, buckets []*nats.Bucket) error {
 	s.convertMu.Lock()
 	began := time.Now()
 	db, err := s.convertBuckets(ctx, st, buckets)
@@ -115,7 +115,7 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 		case slices.Contains(converted, b.ID()):
 		case role == RoleSetAside || (role == RolePrimary && !awaitsConversion):
 			// The bucket of a former primary may have writes that never reached its successor.
-			db, err := s.convertBuckets(ctx, st, []*engine.Bucket{b})
+			db, err := s.convertBuckets(ctx, st, []*nats.Bucket{b})
 			if err != nil {
 				return err
 			}
@@ -140,7 +140,7 @@ func (s *Reader) retentionHasEnded(since time.Time) bool {
 }
 
 // convertBuckets returns a staged database with verified copies of old buckets.
-func (s *Reader) convertBuckets(ctx context.Context, st *group.Storage, buckets []*engine.Bucket) (*store.DB, error) {
+func (s *Reader) convertBuckets(ctx context.Context, st *group.Storage, buckets []*nats.Bucket) (*store.DB, error) {
 	db, err := st.Replicas.Stage()
 	if err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func (s *Reader) convertBuckets(ctx context.Context, st *group.Storage, buckets 
 const MaxLowDiskBytes = 16 << 20
 
 // copyBucket copies all entries with their versions, times and positions, so that ETags and cursors stay valid.
-func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.DB) (*entryDigest, error) {
+func (s *Reader) copyBucket(ctx context.Context, from *nats.Bucket, to *store.DB) (*entryDigest, error) {
 	info, digest, position, total := from.Info(), newEntryDigest(), uint64(1), 0
 	limits := wire.DecodeLimits(info.Name, info.Limits)
 
@@ -202,7 +202,7 @@ func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.
 			return 0, io.EOF
 		}
 
-		var page []*engine.Entry
+		var page []*nats.Entry
 		if page, position, err = from.Log("", position, entriesPerPage); err != nil {
 			return 0, err
 		}
@@ -220,7 +220,7 @@ func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.
 	})
 }
 
-func verifyBucket(db *store.DB, original *engine.Bucket, written *entryDigest) error {
+func verifyBucket(db *store.DB, original *nats.Bucket, written *entryDigest) error {
 	read := newEntryDigest()
 	err := db.View(func(tx *store.Tx) error {
 		b := tx.Bucket(original.Info().Name)
@@ -270,7 +270,7 @@ func (s *Reader) Promote(ctx context.Context, st *group.Storage, function string
 	if err != nil {
 		return err
 	}
-	buckets = slices.DeleteFunc(buckets, func(b *engine.Bucket) bool { return b.Info().Role == RoleSetAside })
+	buckets = slices.DeleteFunc(buckets, func(b *nats.Bucket) bool { return b.Info().Role == RoleSetAside })
 	switch {
 	case len(buckets) == 0 && (!force || h.Standby != self):
 		return fmt.Errorf("%s has no copy of this state: if that node is the standby, --force starts with empty buckets", self)

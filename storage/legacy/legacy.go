@@ -22,8 +22,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 // Earlier releases kept buckets in an embedded NATS server, below jetstream/. That directory moves to legacy/ when this
@@ -36,7 +36,7 @@ const (
 	downgradeBlockerText  = "This directory holds state in a newer format. To go back to an earlier release, export and import the buckets.\n"
 )
 
-// Values of engine.Info.Role.
+// Values of nats.Info.Role.
 const (
 	RolePrimary  = ""
 	RoleSetAside = "aside"
@@ -67,7 +67,7 @@ type Config struct {
 
 	// Kind identifies calls to buckets, and Read answers such a call from an old bucket.
 	Kind *group.Kind
-	Read func(*engine.Bucket, *http.Request) (*http.Response, error)
+	Read func(*nats.Bucket, *http.Request) (*http.Response, error)
 	// Converted returns the labels of a function's buckets in this node's databases, including those that are set aside.
 	Converted func(st *group.Storage, function string) ([]string, error)
 }
@@ -82,7 +82,7 @@ type Reader struct {
 	openedAt           time.Time   // when this process locked the state directory
 
 	mu                  sync.Mutex // guards the fields below
-	engine              *engine.Engine
+	engine              *nats.Engine
 	conversionErrors    map[string]error // error of the last conversion attempt, by function
 	conversionStartedAt map[string]time.Time
 	engineClosed        bool
@@ -132,7 +132,7 @@ func (s *Reader) Open() error {
 }
 
 // Buckets returns the unconverted buckets of a function, or of all if function is "".
-func (s *Reader) Buckets(function string) (list []*engine.Bucket, err error) {
+func (s *Reader) Buckets(function string) (list []*nats.Bucket, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -141,11 +141,11 @@ func (s *Reader) Buckets(function string) (list []*engine.Bucket, err error) {
 	case !s.hasUnconvertedData.Load():
 		return nil, nil
 	case s.engine == nil:
-		if s.engine, err = engine.Open(engine.Config{Dir: s.dir, Logger: s.cfg.Logger}); err != nil {
+		if s.engine, err = nats.Open(nats.Config{Dir: s.dir, Logger: s.cfg.Logger}); err != nil {
 			return nil, err
 		}
 	}
-	return slices.DeleteFunc(s.engine.Buckets(), func(b *engine.Bucket) bool { return function != "" && b.Info().Function != function }), nil
+	return slices.DeleteFunc(s.engine.Buckets(), func(b *nats.Bucket) bool { return function != "" && b.Info().Function != function }), nil
 }
 
 // Close stops the embedded server.

@@ -7,14 +7,14 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 // The embedded server renames a deleted bucket's directory and removes it later. That is not an unreadable bucket.
 func TestHalfDeletedLegacyBucketIsIgnored(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), legacyDir)
-	e, err := engine.Open(engine.Config{Dir: dir})
+	e, err := nats.Open(nats.Config{Dir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}

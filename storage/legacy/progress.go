@@ -11,8 +11,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 // Convert starts the conversion of a function's buckets in the background, or of all buckets if function is "".
@@ -42,7 +42,7 @@ func (s *Reader) convertAll(context.Context) {
 func (s *Reader) startConversion(function string) {
 	s.groups.StartJob("convert", function, func(ctx context.Context) {
 		err := s.ConvertNow(ctx, function)
-		if errors.Is(err, ErrStandbyMayBePromoted) || errors.Is(err, engine.ErrLocked) || ctx.Err() != nil {
+		if errors.Is(err, ErrStandbyMayBePromoted) || errors.Is(err, nats.ErrLocked) || ctx.Err() != nil {
 			backoff.Sleep(ctx, postponeDelay)
 		} else if s.recordConversion(function, true, err) {
 			s.cfg.Logger.Error("cannot convert state to the format of this release; retrying", "function", function, "err", err)
@@ -116,12 +116,12 @@ func (s *Reader) Serve(c *group.Call) (*http.Response, error) {
 }
 
 // ReadableBuckets returns a primary's old buckets once their conversion has taken too long to wait for.
-func (s *Reader) ReadableBuckets(function string) []*engine.Bucket {
+func (s *Reader) ReadableBuckets(function string) []*nats.Bucket {
 	if started, _ := s.conversionStatus(function); started.IsZero() || time.Since(started) <= conversionWait {
 		return nil
 	}
 	buckets, _ := s.Buckets(function) // the conversion reports errors
-	return slices.DeleteFunc(buckets, func(b *engine.Bucket) bool { return b.Info().Role != RolePrimary })
+	return slices.DeleteFunc(buckets, func(b *nats.Bucket) bool { return b.Info().Role != RolePrimary })
 }
 
 // ErrStandbyMayBePromoted postpones a conversion; see confirmPrimary.

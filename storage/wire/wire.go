@@ -3,7 +3,7 @@
 package wire
 
 import (
-	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -11,7 +11,7 @@ import (
 const MessageBucket = "_queue"
 
 // DecodeEntry converts an entry to the form of package store.
-func DecodeEntry(e *engine.Entry) *store.Entry {
+func DecodeEntry(e *nats.Entry) *store.Entry {
 	return &store.Entry{
 		Key:      e.Key,
 		Version:  store.Version{Number: e.Version.Number, Seq: e.Version.Seq},
@@ -26,7 +26,7 @@ func DecodeEntry(e *engine.Entry) *store.Entry {
 }
 
 // DecodeEntries applies DecodeEntry to a list.
-func DecodeEntries(list []*engine.Entry) (out []*store.Entry) {
+func DecodeEntries(list []*nats.Entry) (out []*store.Entry) {
 	for _, e := range list {
 		out = append(out, DecodeEntry(e))
 	}
@@ -34,10 +34,10 @@ func DecodeEntries(list []*engine.Entry) (out []*store.Entry) {
 }
 
 // EncodeEntry converts an entry to the form of package engine.
-func EncodeEntry(e *store.Entry) *engine.Entry {
-	return &engine.Entry{
+func EncodeEntry(e *store.Entry) *nats.Entry {
+	return &nats.Entry{
 		Key:     e.Key,
-		Version: engine.Version{Number: e.Version.Number, Seq: e.Version.Seq},
+		Version: nats.Version{Number: e.Version.Number, Seq: e.Version.Seq},
 		Time:    e.Time,
 		Type:    e.Type,
 		Removed: e.Removed,
@@ -48,7 +48,7 @@ func EncodeEntry(e *store.Entry) *engine.Entry {
 }
 
 // DecodeLimits converts a bucket's limits to the form of package store.
-func DecodeLimits(bucket string, l engine.Limits) store.Limits {
+func DecodeLimits(bucket string, l nats.Limits) store.Limits {
 	return store.Limits{
 		Age:          l.Age,
 		Size:         l.Size,
@@ -59,6 +59,6 @@ func DecodeLimits(bucket string, l engine.Limits) store.Limits {
 }
 
 // EncodeLimits converts a bucket's limits to the form of package engine.
-func EncodeLimits(l store.Limits) engine.Limits {
-	return engine.Limits{Age: l.Age, Size: l.Size, History: l.History, Forget: l.TombstoneAge}
+func EncodeLimits(l store.Limits) nats.Limits {
+	return nats.Limits{Age: l.Age, Size: l.Size, History: l.History, Forget: l.TombstoneAge}
 }

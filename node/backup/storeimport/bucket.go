@@ -16,7 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
-	"github.com/perigee-edge/perigee/storage/engine"
+	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 // Bucket is one import into a bucket.
@@ -43,8 +43,8 @@ func (b *Bucket) Import(in io.Reader) error {
 	return withInput(in, func(open func() io.Reader) error {
 		var writes []write
 		err := b.each(open(), func(_ int, e importRecord) error {
-			if size := len(e.Data()); size > engine.MaxValue {
-				return fmt.Errorf("the value of %.80q has %d bytes, but the limit is %d: split it, or put it in a blob store", e.Key, size, engine.MaxValue)
+			if size := len(e.Data()); size > nats.MaxValue {
+				return fmt.Errorf("the value of %.80q has %d bytes, but the limit is %d: split it, or put it in a blob store", e.Key, size, nats.MaxValue)
 			}
 			if b.Space.Limit > 0 {
 				writes = append(writes, write{e.Key, e.cost()})

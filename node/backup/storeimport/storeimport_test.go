@@ -12,8 +12,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/objectarchive"
 )
 
@@ -28,7 +28,7 @@ func TestInvalidOrOversizedRecordsWriteNothing(t *testing.T) {
 		"raise state.b.size": record("b", 900),
 		"invalid JSON":       `{"key":`,
 		"exactly one":        `{"key":"b"}`,
-		"put it in a blob":   record("b", engine.MaxValue+1),
+		"put it in a blob":   record("b", nats.MaxValue+1),
 		`"key" must`:         record(strings.Repeat("k", kv.MaxKey+1), 1),
 	} {
 		b := Bucket{Space: Space{Used: 100, Limit: 1000, Setting: "state.b.size"}, Send: func(r *http.Request) (*http.Response, error) {

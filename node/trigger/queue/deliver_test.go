@@ -16,8 +16,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/triggerset"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queue"
 )
 
@@ -240,7 +240,7 @@ func TestMessagesSurviveQueueRename(t *testing.T) {
 // slowLog makes a scan time out, as a large backlog does.
 type slowLog struct{ *kv.Service }
 
-func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64) ([]*engine.Entry, uint64, bool, error) {
+func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64) ([]*nats.Entry, uint64, bool, error) {
 	time.Sleep(maxScanTimeForOldest)
 	return s.Service.Since(ctx, function, prefix, from)
 }

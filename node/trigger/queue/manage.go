@@ -15,8 +15,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/triggerset"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queue"
 )
 
@@ -64,7 +64,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		}
 	}
 
-	observe := func(e *engine.Entry, m *queue.Message) {
+	observe := func(e *nats.Entry, m *queue.Message) {
 		queueName, _, _ := strings.Cut(e.Key, "/")
 		live, dead := queue.Live(queueName) // the dead letters of NAME are in the queue NAME.dead
 		if byName[live] == nil {
@@ -89,7 +89,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 	counts, err := r.cfg.State.CountMessages(ctx, fn.Name)
 	end, read, more := time.Now().Add(maxScanTimeForOldest), 0, false
 	if err == nil {
-		err = r.scanMessages(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
+		err = r.scanMessages(ctx, fn.Name, "", func(e *nats.Entry, m *queue.Message) bool {
 			observe(e, m)
 			read++
 			more = read == maxMessagesScannedForOldest || time.Now().After(end)
@@ -103,7 +103,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		s := byName[live]
 		unseen := s == nil || (!dead && s.Oldest == nil)
 		if more && err == nil && unseen {
-			err = r.scanMessages(ctx, fn.Name, queue.Prefix(name), func(e *engine.Entry, m *queue.Message) bool { observe(e, m); return false })
+			err = r.scanMessages(ctx, fn.Name, queue.Prefix(name), func(e *nats.Entry, m *queue.Message) bool { observe(e, m); return false })
 		}
 	}
 
@@ -145,9 +145,9 @@ func httpStatusForError(err error) int {
 }
 
 // scanMessages calls f for each message whose key starts with prefix, in write order, until f returns false.
-func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f func(*engine.Entry, *queue.Message) bool) error {
+func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f func(*nats.Entry, *queue.Message) bool) error {
 	for next, more := uint64(1), true; more; {
-		var list []*engine.Entry
+		var list []*nats.Entry
 		var err error
 		if list, next, more, err = r.cfg.State.Since(ctx, function, prefix, next); err != nil {
 			return err
@@ -168,7 +168,7 @@ func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f fu
 // Peek returns up to limit messages from the start of a queue.
 func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int) ([]Waiting, error) {
 	out := []Waiting{}
-	err := r.scanMessages(ctx, function, queue.Prefix(queueName), func(_ *engine.Entry, m *queue.Message) bool {
+	err := r.scanMessages(ctx, function, queue.Prefix(queueName), func(_ *nats.Entry, m *queue.Message) bool {
 		w := Waiting{Message: *m}
 		if utf8.Valid(m.Body) {
 			text := string(m.Body)
@@ -186,34 +186,34 @@ func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int
 // empty, it moves all of them.
 func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []string) (int, error) {
 	declared := r.triggers(function).Declared()
-	return r.rewriteMessages(ctx, function, queue.Dead(queueName), ids, func(e *engine.Entry, m *queue.Message) ([]*engine.Entry, error) {
+	return r.rewriteMessages(ctx, function, queue.Dead(queueName), ids, func(e *nats.Entry, m *queue.Message) ([]*nats.Entry, error) {
 		if _, ok := r.triggerForMessage(queueID{function, queueName}, declared, m); !ok {
 			return nil, &kv.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, queueName)}
 		}
 		m.Tries, m.Due, m.Sent = 0, time.Time{}, time.Now().UTC()
 		value, err := m.Encode()
-		return []*engine.Entry{{Key: m.Key(queueName), Value: value}, {Key: e.Key, Removed: true}}, err
+		return []*nats.Entry{{Key: m.Key(queueName), Value: value}, {Key: e.Key, Removed: true}}, err
 	})
 }
 
 // Purge deletes messages from a queue and returns their number. If ids is empty, it deletes all of them.
 func (r *Runner) Purge(ctx context.Context, function, queueName string, ids []string) (int, error) {
-	return r.rewriteMessages(ctx, function, queueName, ids, func(e *engine.Entry, _ *queue.Message) ([]*engine.Entry, error) {
-		return []*engine.Entry{{Key: e.Key, Removed: true, Type: kv.Undelivered}}, nil
+	return r.rewriteMessages(ctx, function, queueName, ids, func(e *nats.Entry, _ *queue.Message) ([]*nats.Entry, error) {
+		return []*nats.Entry{{Key: e.Key, Removed: true, Type: kv.Undelivered}}, nil
 	})
 }
 
 // rewriteMessages calls f for each selected message and writes the resulting entries in groups.
-func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string, ids []string, f func(*engine.Entry, *queue.Message) ([]*engine.Entry, error)) (n int, err error) {
-	var list []*engine.Entry
+func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string, ids []string, f func(*nats.Entry, *queue.Message) ([]*nats.Entry, error)) (n int, err error) {
+	var list []*nats.Entry
 	began := time.Now()
 	duringScan := func(at time.Time) bool { return at.After(began) && !at.After(time.Now()) } // a timestamp in the future was written before the clock was set back
-	failed := r.scanMessages(ctx, function, queue.Prefix(queueName), func(e *engine.Entry, m *queue.Message) bool {
+	failed := r.scanMessages(ctx, function, queue.Prefix(queueName), func(e *nats.Entry, m *queue.Message) bool {
 		named := slices.Contains(ids, m.EventID()) || slices.Contains(ids, cmp.Or(m.Header.Get("Ce-Id"), m.ID))
 		if (len(ids) > 0 && !named) || duringScan(e.Time) { // skip messages that arrived during the scan
 			return true
 		}
-		var some []*engine.Entry
+		var some []*nats.Entry
 		if some, err = f(e, m); err != nil {
 			return false
 		}

@@ -19,18 +19,18 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queue"
 )
 
 // State stores messages. *kv.Service implements it.
 type State interface {
-	Post(ctx context.Context, function string, list []*engine.Entry) error
-	Settle(ctx context.Context, function string, list []*engine.Entry) error
-	Since(ctx context.Context, function, prefix string, from uint64) (list []*engine.Entry, next uint64, more bool, err error)
-	Message(ctx context.Context, function, key string) (*engine.Entry, error)
+	Post(ctx context.Context, function string, list []*nats.Entry) error
+	Settle(ctx context.Context, function string, list []*nats.Entry) error
+	Since(ctx context.Context, function, prefix string, from uint64) (list []*nats.Entry, next uint64, more bool, err error)
+	Message(ctx context.Context, function, key string) (*nats.Entry, error)
 	CountMessages(ctx context.Context, function string) (map[string]int, error)
 	News(function string) <-chan struct{}
 }
@@ -103,7 +103,7 @@ type Message struct {
 // may have been stored; sending all of them again is safe if they have IDs.
 func (r *Runner) Send(ctx context.Context, function, queueName string, list ...Message) error {
 	now := time.Now().UTC()
-	out := make([]*engine.Entry, 0, len(list))
+	out := make([]*nats.Entry, 0, len(list))
 	for _, m := range list {
 		one := &queue.Message{ID: cmp.Or(m.ID, queue.NewID()), Header: withTrace(ctx, m.Header), Sent: now, Body: m.Body}
 		if m.Delay > 0 { // a zero Due is immediate, even if the primary's clock is behind
@@ -116,7 +116,7 @@ func (r *Runner) Send(ctx context.Context, function, queueName string, list ...M
 		if len(m.Body) > queue.MaxMessage {
 			return &kv.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, but the limit is %d: store the data in a bucket and send its key", one.ID, len(m.Body), queue.MaxMessage)}
 		}
-		out = append(out, &engine.Entry{Key: one.Key(queueName), Value: value})
+		out = append(out, &nats.Entry{Key: one.Key(queueName), Value: value})
 	}
 	return r.cfg.State.Post(ctx, function, out)
 }

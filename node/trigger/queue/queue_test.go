@@ -21,8 +21,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
-	"github.com/perigee-edge/perigee/storage/engine"
 	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queue"
 )
 
@@ -415,7 +415,7 @@ func TestClockJumpDoesNotPostponeMessagesSentWithoutDelay(t *testing.T) {
 			defer mu.Unlock()
 			came[queue.DecodeAttribute(r.Header.Get("Ce-Id"))] = time.Since(began)
 		}, perigee.Trigger{Queue: "mail"})
-		var list []*engine.Entry
+		var list []*nats.Entry
 		for id, m := range map[string]queue.Message{
 			"set back":             {Sent: began.Add(time.Hour)},
 			"set forward":          {Sent: began.Add(-time.Hour)},
@@ -427,7 +427,7 @@ func TestClockJumpDoesNotPostponeMessagesSentWithoutDelay(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			list = append(list, &engine.Entry{Key: m.Key("mail"), Value: value})
+			list = append(list, &nats.Entry{Key: m.Key("mail"), Value: value})
 		}
 		if err := w.state.Post(t.Context(), "digest", list); err != nil {
 			t.Fatal(err)

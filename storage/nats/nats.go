@@ -1,4 +1,4 @@
-// Package engine stores key-value buckets in NATS JetStream. Remote accesses buckets in an external NATS cluster, for
+// Package nats stores key-value buckets in NATS JetStream. Remote accesses buckets in an external NATS cluster, for
 // functions that set store = "nats". Engine runs an embedded nats-server on a local directory; it opens no ports and
 // forms no cluster, and it acknowledges a write only once the write is on disk. The embedded server is now used only to
 // read and convert the data of earlier releases.
@@ -8,7 +8,7 @@
 // failed write, so the engine verifies the files (block.go, salvage.go, scrub.go) and restarts the server (health.go).
 // The package does not deal with the placement of buckets or with access control. Open starts goroutines, and Close
 // stops them.
-package engine
+package nats
 
 import (
 	"cmp"
