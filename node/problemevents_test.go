@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // The receivers fail, so their events remain as dead letters. Those are in turn a problem of each receiver.
@@ -44,7 +44,7 @@ func TestProblemReachesStatusMetricsAndReceivers(t *testing.T) {
 	expectEvents := func(function string, want ...string) {
 		t.Helper()
 		eventually(t, 2*time.Minute, "events of "+function, func() error {
-			messages, err := operator.PeekQueue(t.Context(), function, queue.Dead("event:problem"), 100)
+			messages, err := operator.PeekQueue(t.Context(), function, queueformat.Dead("event:problem"), 100)
 			var got []string
 			for _, m := range messages {
 				if kind := m.Header.Get("Ce-Subject"); kind == "state_full" || kind == "queue" { // a busy machine has others

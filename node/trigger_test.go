@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // TestTriggersFireForServingRevisionAfterRolloutAndRollback follows the triggers of one function, which forwards its
@@ -70,7 +70,7 @@ func TestTriggersFireForServingRevisionAfterRolloutAndRollback(t *testing.T) {
 	})
 	good.Next = origin.URL
 	good.On = []perigee.Trigger{
-		{Cron: "0 0 29 2 *"}, {Webhook: "github", Secret: "S", Path: "/hook"}, {Queue: "mail", Path: "/mail", Batch: 5, Key: queue.DigestOf("key")},
+		{Cron: "0 0 29 2 *"}, {Webhook: "github", Secret: "S", Path: "/hook"}, {Queue: "mail", Path: "/mail", Batch: 5, Key: queueformat.DigestOf("key")},
 	}
 	if _, _, err := op.SetSecret(t.Context(), "shop", "S", []byte("secret"), &good.Placement); err != nil {
 		t.Fatal(err)
@@ -129,7 +129,7 @@ func TestTriggersFireForServingRevisionAfterRolloutAndRollback(t *testing.T) {
 		t.Errorf("schedules after the failed rollout: %+v, %v", list, err)
 	}
 	post("wdc-1", "/.well-known/perigee/queue/mail", http.Header{"Authorization": {"bearer key"}})
-	expect("/mail " + queue.BatchType)
+	expect("/mail " + queueformat.BatchType)
 
 	if _, err := op.Promote(t.Context(), "shop", first.Revision, everywhere); err != nil {
 		t.Fatal(err)
@@ -148,5 +148,5 @@ func TestTriggersFireForServingRevisionAfterRolloutAndRollback(t *testing.T) {
 		t.Fatal(err)
 	}
 	resp.Body.Close()
-	expect("/mail " + queue.BatchType)
+	expect("/mail " + queueformat.BatchType)
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/storage/kv"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // TestNewPrimaryDeliversPendingTriggerEventsAfterFailover kills the primary of a function that has refused all events
@@ -52,7 +52,7 @@ func TestNewPrimaryDeliversPendingTriggerEventsAfterFailover(t *testing.T) {
 	shop := pack(t, "shop", forward.Bytes(), perigee.Policy{Warm: map[string]int{"fra": 1, "ams": 1, "lon": 1}})
 	shop.Next, shop.State = origin.URL, map[string]perigee.Bucket{"orders": {}}
 	shop.On = []perigee.Trigger{
-		{Queue: "mail", Path: "/mail", Key: queue.DigestOf("key"), Retry: 1000},
+		{Queue: "mail", Path: "/mail", Key: queueformat.DigestOf("key"), Retry: 1000},
 		{Webhook: "github", Secret: "S", Path: "/hook", Retry: 1000},
 		{State: "orders", Path: "/changed", Retry: 1000},
 		{Cron: "* * * * *", Path: "/cron"},

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 func newQueue(t *clusterTarget) *cobra.Command {
@@ -103,7 +103,7 @@ func newQueuePeek(t *clusterTarget) *cobra.Command {
 
 func queueName(name string, dead bool) string {
 	if dead {
-		return queue.Dead(name)
+		return queueformat.Dead(name)
 	}
 	return name
 }
@@ -162,7 +162,7 @@ func purgeWarning(cmd *cobra.Command, p *admin.UserClient, function, name string
 	list, _ := p.Queues(cmd.Context(), function) // the purge explains a failure
 	for _, s := range list {
 		count, noun := s.Waiting, "waiting message"
-		if name == queue.Dead(s.Queue) {
+		if name == queueformat.Dead(s.Queue) {
 			name, count, noun = s.Queue, s.Dead, "dead letter"
 		}
 		if name == s.Queue {
@@ -210,12 +210,12 @@ func newQueueKey(t *clusterTarget) *cobra.Command {
 			"The sender posts to https://HOST/.well-known/perigee/queue/QUEUE with `Authorization: Bearer KEY`.",
 		Example: "  perigee queue key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			key := queue.NewID()
+			key := queueformat.NewID()
 			if t.jsonOutput {
-				return printJSON(cmd.OutOrStdout(), map[string]string{"key": key, "digest": queue.DigestOf(key)})
+				return printJSON(cmd.OutOrStdout(), map[string]string{"key": key, "digest": queueformat.DigestOf(key)})
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), key)
-			fmt.Fprintf(cmd.ErrOrStderr(), "add this to the queue's [[on]] table: key = %q\n", queue.DigestOf(key))
+			fmt.Fprintf(cmd.ErrOrStderr(), "add this to the queue's [[on]] table: key = %q\n", queueformat.DigestOf(key))
 			return nil
 		},
 	}

@@ -24,7 +24,7 @@ func (c *Client) Queues(ctx context.Context, function string) (list []queue.Stat
 }
 
 // PeekQueue returns the oldest messages in a queue. queueName comes from perigee.Trigger.Line, or is its
-// dead-letter queue from queue.Dead.
+// dead-letter queue from queueformat.Dead.
 func (c *Client) PeekQueue(ctx context.Context, function, queueName string, limit int) (list []queue.Waiting, err error) {
 	resp, err := c.do(ctx, http.MethodGet, queuePath(function, queueName, url.Values{"limit": {strconv.Itoa(limit)}}), nil)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger/events"
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/node/worker"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // Invocations sends a user's request or a sample trigger to a function.
@@ -86,18 +86,18 @@ func sampleMessageRequest(r *http.Request, fn *perigee.Function, t triggerset.Tr
 	if err != nil {
 		return nil, err
 	}
-	m := &queue.Message{ID: sample.ID, Header: sample.Header, Sent: time.Now(), Body: sample.Body}
+	m := &queueformat.Message{ID: sample.ID, Header: sample.Header, Sent: time.Now(), Body: sample.Body}
 	maps.Copy(m.Header, r.Header)
 	if r.ContentLength != 0 {
-		if m.Body, err = io.ReadAll(http.MaxBytesReader(nil, r.Body, queue.MaxMessage)); err != nil {
-			return nil, fmt.Errorf("read the message (at most %d bytes): %w", queue.MaxMessage, err)
+		if m.Body, err = io.ReadAll(http.MaxBytesReader(nil, r.Body, queueformat.MaxMessage)); err != nil {
+			return nil, fmt.Errorf("read the message (at most %d bytes): %w", queueformat.MaxMessage, err)
 		}
 	}
 	header, body := m.Event(fn.Name, t.QueueName), m.Body
 	maps.Copy(header, r.Header)
-	if t.Batch > 0 && r.Header.Get("Content-Type") != queue.BatchType {
-		header = http.Header{"Content-Type": {queue.BatchType}}
-		if body, err = queue.Batch(fn.Name, t.QueueName, []*queue.Message{m}); err != nil {
+	if t.Batch > 0 && r.Header.Get("Content-Type") != queueformat.BatchType {
+		header = http.Header{"Content-Type": {queueformat.BatchType}}
+		if body, err = queueformat.Batch(fn.Name, t.QueueName, []*queueformat.Message{m}); err != nil {
 			return nil, err
 		}
 	}

@@ -178,7 +178,7 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/blob-move/{function}/{store}", api.functionInScope, stream(api.Blobs.serveBlobMove)},
 		// A list of `cron.Status`. It takes `function`.
 		{"GET /v1/cron", api.selectedFunctionInScope, jsonHandler(api.Schedules.serveCron)},
-		// A list of `queue.Status`. It takes `function`.
+		// A list of `queueformat.Status`. It takes `function`.
 		{"GET /v1/queue", api.selectedFunctionInScope, jsonHandler(api.Queues.serveQueues)},
 		// `GET` with `?limit=N` returns the oldest messages of the queue `{line}`, as a list of `queue.Waiting`. `POST` with
 		// `?do=retry` or `?do=purge` returns `queue.Changed`. It applies to all messages, or to each `id`.

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/storage/nats"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // Messages may arrive at nodes where the function is not allowed. In the benchmark run, eight clients send for a while,
@@ -26,7 +26,7 @@ func TestExternalQueueMessagesAreDelivered(t *testing.T) {
 	}
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})
-	m.On = []perigee.Trigger{{Queue: "mail", Path: "/send", Key: queue.DigestOf("secret")}}
+	m.On = []perigee.Trigger{{Queue: "mail", Path: "/send", Key: queueformat.DigestOf("secret")}}
 	deploy(t, f, m, archive)
 	before := used(t, f)
 	far := f.Client(f.Member("wdc-1"))

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -280,22 +280,22 @@ func (s *Service) sendOpToStoreOp(r *http.Request, function string, o *batchOper
 	if name == "" || !slices.ContainsFunc(s.senderManifests(r.Context(), function), declares) {
 		return op, badRequest("%s has no queue %.80q: a batch can send only to the function's own queues", function, o.Queue)
 	}
-	if len(body) > queue.MaxMessage {
-		return op, newHTTPError(http.StatusRequestEntityTooLarge, "the message has %d bytes, but the limit is %d: put the data in a bucket and send its key", len(body), queue.MaxMessage)
+	if len(body) > queueformat.MaxMessage {
+		return op, newHTTPError(http.StatusRequestEntityTooLarge, "the message has %d bytes, but the limit is %d: put the data in a bucket and send its key", len(body), queueformat.MaxMessage)
 	}
-	if mediaType, _, _ := mime.ParseMediaType(o.Type); mediaType == queue.BatchType || mediaType == queue.StructuredType {
+	if mediaType, _, _ := mime.ParseMediaType(o.Type); mediaType == queueformat.BatchType || mediaType == queueformat.StructuredType {
 		return op, badRequest("a batch cannot send structured CloudEvents: send each event's data, or post the events to the queue")
 	}
-	o.ID = cmp.Or(o.ID, queue.NewID())
-	m := &queue.Message{ID: o.ID, Header: http.Header{}, Sent: time.Now().UTC(), Body: body}
+	o.ID = cmp.Or(o.ID, queueformat.NewID())
+	m := &queueformat.Message{ID: o.ID, Header: http.Header{}, Sent: time.Now().UTC(), Body: body}
 	tracing.From(r.Context()).WithoutState().AddTo(m.Header)
 	if o.Type != "" {
 		m.Header.Set("Content-Type", o.Type)
 	}
 	if o.Delay != "" {
 		var delay perigee.Duration
-		if err := delay.UnmarshalText([]byte(o.Delay)); err != nil || time.Duration(delay) > queue.MaxDelay {
-			return op, badRequest("invalid delay %.20q: use a duration such as 30s, 10m or 24h, up to %dd", o.Delay, queue.MaxDelay/(24*time.Hour))
+		if err := delay.UnmarshalText([]byte(o.Delay)); err != nil || time.Duration(delay) > queueformat.MaxDelay {
+			return op, badRequest("invalid delay %.20q: use a duration such as 30s, 10m or 24h, up to %dd", o.Delay, queueformat.MaxDelay/(24*time.Hour))
 		} else if delay > 0 {
 			m.Due = m.Sent.Add(time.Duration(delay))
 		}

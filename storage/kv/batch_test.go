@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 const batchURL = cartURL + "?batch"
@@ -56,7 +56,7 @@ func TestBatchAppliesAllOperationsOrNone(t *testing.T) {
 	}
 	w.want("ams-1", "POST", batchURL, batchOf(order[2]), 200, "order-1") // a duplicate
 	list, _, _, err := w.node["par-1"].Since(t.Context(), function, "jobs/", 1)
-	if err != nil || len(list) != 1 || string(must(queue.Decode(list[0].Value)).Body) != "ship" {
+	if err != nil || len(list) != 1 || string(must(queueformat.Decode(list[0].Value)).Body) != "ship" {
 		t.Errorf("messages: %v, %v", list, err)
 	}
 }

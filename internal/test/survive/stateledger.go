@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/kv"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // WriteKind is a way to write to a function's state.
@@ -96,7 +96,7 @@ func (c *Cluster) deployLedgerFunction(ctx context.Context) error {
 	if _, _, err := c.machines[0].operator.SetSecret(ctx, ledgerFunction, "HOOK", []byte(webhookSecret), &perigee.Policy{}); err != nil {
 		return err
 	}
-	manifest := fmt.Sprintf(ledgerManifest, queue.DigestOf(queueKey))
+	manifest := fmt.Sprintf(ledgerManifest, queueformat.DigestOf(queueKey))
 	if slices.Contains(c.writes, Transaction) || slices.Contains(c.writes, Blob) {
 		manifest = storesManifest + manifest
 	}
@@ -277,14 +277,14 @@ func (w stateWrite) exists(ctx context.Context, m *nodeProcess) (bool, error) {
 	if w.kind == Blob {
 		url = blobURL(w.id())
 	} else if w.kind == Message {
-		url = bucketURL(kv.Messages, (&queue.Message{ID: w.id()}).Key("jobs"))
+		url = bucketURL(kv.Messages, (&queueformat.Message{ID: w.id()}).Key("jobs"))
 	}
 	status, value, err := exchange(ctx, m.adminTransport(), http.MethodGet, url, nil, nil)
 	if status == http.StatusNotFound {
 		return false, nil
 	}
 	if err == nil && w.kind == Message {
-		message, err := queue.Decode(value)
+		message, err := queueformat.Decode(value)
 		return err == nil && bytes.Equal(message.Body, w.body()), nil
 	}
 	return bytes.Equal(value, w.body()), err

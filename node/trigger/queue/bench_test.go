@@ -21,7 +21,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/unixsock"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // TestMain also acts as the two processes that TestAcknowledgedMessagesSurviveKills kills: a primary and a worker.
@@ -214,7 +214,7 @@ func post(t *testing.T, dir string, n int64) bool {
 		t.Error(err)
 		return true
 	}
-	r.Header.Set("Content-Type", queue.BatchType)
+	r.Header.Set("Content-Type", queueformat.BatchType)
 	resp, err := ask(dir, "home", r)
 	if err != nil {
 		return false // it was killed

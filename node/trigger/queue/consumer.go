@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 const (
@@ -33,7 +33,7 @@ type consumer struct {
 	queueID
 	functionQueues *functionQueues
 
-	delayedMessages         queue.DueQueue
+	delayedMessages         queueformat.DueQueue
 	messagesAwaitingUpgrade map[string]time.Time // due times of messages that the previous process may still be delivering
 	messagesAwaitingTrigger map[string]time.Time // due times of messages that no active trigger receives
 	messagesAwaitingLease   map[string]time.Time // ends of the leases of messages that are being delivered, by any node
@@ -58,7 +58,7 @@ type deliveryRequest struct {
 // storedMessage is a message with its storage key.
 type storedMessage struct {
 	key string
-	*queue.Message
+	*queueformat.Message
 }
 
 func newConsumer(r *Runner, j queueID, f *functionQueues) *consumer {
@@ -100,7 +100,7 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 
 	c.awaitPreviousPrimary(ctx)
 
-	live, dead := queue.Prefix(c.queueName), queue.Prefix(queue.Dead(c.queueName))
+	live, dead := queueformat.Prefix(c.queueName), queueformat.Prefix(queueformat.Dead(c.queueName))
 	from, lastErr, firstScan := uint64(1), "", true
 	var readUpTo <-chan struct{}               // the write notification channel from when the log was last read to its end
 	for ctx.Err() == nil && !c.cfg.Resting() { // Resting: a new process has taken over in an upgrade
@@ -204,7 +204,7 @@ func (c *consumer) scheduleMessage(ctx context.Context, e *nats.Entry, hold bool
 	delete(c.messagesAwaitingUpgrade, e.Key)
 	delete(c.messagesAwaitingTrigger, e.Key)
 	delete(c.messagesAwaitingLease, e.Key)
-	switch m, err := queue.Decode(e.Value); {
+	switch m, err := queueformat.Decode(e.Value); {
 	case err != nil:
 		c.log.Error("cannot decode message; leaving it in the queue", "function", c.function, "queue", c.queueName, "key", e.Key, "err", err)
 	case m.Leased:
@@ -266,7 +266,7 @@ func (c *consumer) sendDueMessage(ctx context.Context) bool {
 	}
 
 	// A message that is not due was rewritten, and its new log entry schedules it.
-	if m, err := queue.Decode(e.Value); err == nil && m.Due.UnixMilli() <= now.UnixMilli() {
+	if m, err := queueformat.Decode(e.Value); err == nil && m.Due.UnixMilli() <= now.UnixMilli() {
 		c.addToBatch(ctx, storedMessage{key, m})
 	}
 	return true
@@ -293,7 +293,7 @@ func (c *consumer) addToBatch(ctx context.Context, m storedMessage) {
 		c.startDelivery(ctx, deliveryRequest{Delivery: d, messages: []storedMessage{m}})
 		return
 	}
-	if c.batch.Delivery != d || c.batch.bodyBytes+len(m.Body) > queue.MaxMessage {
+	if c.batch.Delivery != d || c.batch.bodyBytes+len(m.Body) > queueformat.MaxMessage {
 		c.flushBatch(ctx)
 	}
 	c.batch = deliveryRequest{d, append(c.batch.messages, m), c.batch.bodyBytes + len(m.Body)}

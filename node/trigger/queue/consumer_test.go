@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 func TestTriggerSetsTheDeliveriesInFlight(t *testing.T) {
@@ -72,12 +72,12 @@ func TestFailedMessagesBeyondTheResultBufferAreAllStored(t *testing.T) {
 	}, perigee.Trigger{Queue: "mail", Retry: perigee.NoRetry})
 	r, _ := w.start()
 
-	const count = maxPendingResultBytes/queue.MaxMessage + 2
+	const count = maxPendingResultBytes/queueformat.MaxMessage + 2
 	for range count {
-		w.mustSend(r, "mail", Message{Body: make([]byte, queue.MaxMessage)})
+		w.mustSend(r, "mail", Message{Body: make([]byte, queueformat.MaxMessage)})
 	}
 	until(t, "all messages are dead letters", func() bool {
 		counts, _ := w.state.CountMessages(t.Context(), "digest")
-		return counts[queue.Dead("mail")] == count && counts["mail"] == 0
+		return counts[queueformat.Dead("mail")] == count && counts["mail"] == 0
 	})
 }

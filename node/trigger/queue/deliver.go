@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 const (
@@ -34,8 +34,8 @@ const (
 	writeTimeout               = 5 * time.Second
 	// Deliveries continue during a write. The result of a failed one contains its message, so bytes are limited too: in
 	// one write, which must finish on a slow link, and in memory.
-	maxResultBytesPerWrite = queue.MaxMessage
-	maxPendingResultBytes  = 16 * queue.MaxMessage
+	maxResultBytesPerWrite = queueformat.MaxMessage
+	maxPendingResultBytes  = 16 * queueformat.MaxMessage
 )
 
 // deliver sends one request to the function and records the outcome of each message.
@@ -113,12 +113,12 @@ func (c *consumer) encodeRequest(r deliveryRequest) (http.Header, []byte, error)
 	if r.Trigger.Batch == 0 {
 		return r.messages[0].Event(c.function, c.queueName), r.messages[0].Body, nil
 	}
-	var list []*queue.Message
+	var list []*queueformat.Message
 	for _, m := range r.messages {
 		list = append(list, m.Message)
 	}
-	body, err := queue.Batch(c.function, c.queueName, list)
-	return http.Header{"Content-Type": {queue.BatchType}}, body, err
+	body, err := queueformat.Batch(c.function, c.queueName, list)
+	return http.Header{"Content-Type": {queueformat.BatchType}}, body, err
 }
 
 // parseBatchRetries returns the IDs that a successful batch response asks to retry, with the requested delays.
@@ -151,7 +151,7 @@ func parseBatchRetries(body []byte, batch []storedMessage) (map[string]time.Dura
 		if !inBatch[id] {
 			return nil, fmt.Errorf("the response's retry field lists %.80q, which is not in the batch", id)
 		}
-		retries[id] = time.Duration(min(max(seconds[id], 0), queue.MaxDelay.Seconds()) * float64(time.Second))
+		retries[id] = time.Duration(min(max(seconds[id], 0), queueformat.MaxDelay.Seconds()) * float64(time.Second))
 	}
 	return retries, nil
 }
@@ -172,7 +172,7 @@ func retryAfter(h http.Header) time.Duration {
 func (c *consumer) recordDeliveryResult(m storedMessage, status int, after time.Duration, retryLimit int) {
 	fate := m.After(status, after, retryLimit, time.Now().UTC())
 	c.countAttempt(fate)
-	if fate == queue.Done {
+	if fate == queueformat.Done {
 		c.deliveryOutcomes <- &nats.Entry{Key: m.key, Removed: true}
 		return
 	}
@@ -182,13 +182,13 @@ func (c *consumer) recordDeliveryResult(m storedMessage, status int, after time.
 		return
 	}
 	_ = c.outcomeBytes.Acquire(context.Background(), int64(len(value))) // the writer runs until all deliveries have ended
-	if fate == queue.Again {
+	if fate == queueformat.Again {
 		c.deliveryOutcomes <- &nats.Entry{Key: m.key, Value: value}
 		return
 	}
 	c.log.Warn("message dead-lettered; see `perigee queue peek --dead`", "function", c.function, "queue", c.queueName, "id", m.ID, "status", m.Status)
 	// The dead letter is written first, so that a crash in between cannot lose the message.
-	c.deliveryOutcomes <- &nats.Entry{Key: m.Key(queue.Dead(c.queueName)), Value: value}
+	c.deliveryOutcomes <- &nats.Entry{Key: m.Key(queueformat.Dead(c.queueName)), Value: value}
 	c.deliveryOutcomes <- &nats.Entry{Key: m.key, Removed: true, Type: kv.Undelivered}
 }
 

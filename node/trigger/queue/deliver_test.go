@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 const mailURL = "http://mail.queue.internal/"
@@ -88,7 +88,7 @@ func TestBatchMessagesWithPercentEncodedIDsAreRetried(t *testing.T) {
 }
 
 func TestParseBatchRetriesRejectsUnknownIDsAndMalformedLists(t *testing.T) {
-	batch := []storedMessage{{Message: &queue.Message{ID: "1"}}}
+	batch := []storedMessage{{Message: &queueformat.Message{ID: "1"}}}
 	for body, want := range map[string]string{
 		"": "map[]", "ok": "map[]", `[1]`: "map[]", `{"retry":false}`: "map[]", `{"retry":["1"],"delay":{"1":90}}`: "map[1:1m30s]",
 		`{"retry":["2"]}`: "error", `{"retry":[1]}`: "error", `{"retry":true}`: "error", `{"retry":["1`: "error",
@@ -171,12 +171,12 @@ func TestInvalidSendIsRejectedAndPurgedMessageIDIsReusable(t *testing.T) {
 	w := newWorld(t, nil, perigee.Trigger{Queue: "mail"})
 	r := w.runner()
 	id := http.Header{"Ce-Id": {"a%20b"}}
-	w.mustPost(r, "?delay=30d", strings.Repeat("x", queue.MaxMessage), id)
+	w.mustPost(r, "?delay=30d", strings.Repeat("x", queueformat.MaxMessage), id)
 	if n, err := r.Purge(t.Context(), "digest", "mail", []string{"a b"}); n != 1 || err != nil {
 		t.Fatalf("purged %d: %v", n, err)
 	}
 	w.mustPost(r, "", "again", id)
-	w.mustPost(r, "", `{"id":"a b","data":"duplicate"}`, http.Header{"Content-Type": {queue.StructuredType + "; charset=utf-8"}})
+	w.mustPost(r, "", `{"id":"a b","data":"duplicate"}`, http.Header{"Content-Type": {queueformat.StructuredType + "; charset=utf-8"}})
 	if list, err := r.Peek(t.Context(), "digest", "mail", 10); err != nil || len(list) != 1 || *list[0].Text != "again" {
 		t.Errorf("waiting: %+v, %v", list, err)
 	}
@@ -187,11 +187,11 @@ func TestInvalidSendIsRejectedAndPurgedMessageIDIsReusable(t *testing.T) {
 	}{
 		{"?delay=31d", "", nil, 400},
 		{"?do=purge", "", nil, 400},
-		{"", strings.Repeat("x", queue.MaxMessage+1), nil, 413},
+		{"", strings.Repeat("x", queueformat.MaxMessage+1), nil, 413},
 		{"", "", http.Header{"Ce-Id": {"M\xfcller"}}, 400},
 		{"", "", http.Header{"Ce-Subject": {strings.Repeat("x", maxAttributeBytes)}}, 413},
-		{"", "null", http.Header{"Content-Type": {queue.StructuredType}}, 400},
-		{"", "[]", http.Header{"Content-Type": {queue.BatchType}, "Content-Encoding": {"br"}}, 415},
+		{"", "null", http.Header{"Content-Type": {queueformat.StructuredType}}, 400},
+		{"", "[]", http.Header{"Content-Type": {queueformat.BatchType}, "Content-Encoding": {"br"}}, 415},
 	} {
 		if status, text := w.post(r, mailURL+c.query, c.body, c.header); status != c.want {
 			t.Errorf("%s %.20q: %d %s, want %d", c.query, c.body, status, text, c.want)
@@ -218,7 +218,7 @@ func TestMessagesSurviveQueueRename(t *testing.T) {
 	w.mustSend(r, "webhook:old", Message{ID: "hook"})
 	w.mustSend(r, "state:b:::", Message{ID: "order"})
 	w.mustSend(r, "removed", Message{ID: "orphan"})
-	w.mustSend(r, queue.Dead("removed"), Message{ID: "dead"})
+	w.mustSend(r, queueformat.Dead("removed"), Message{ID: "dead"})
 	r, _ = w.start()
 	until(t, "status warns about the removed queue", func() bool {
 		w.changed <- struct{}{}
@@ -277,7 +277,7 @@ func TestMessageCountsStayExactForLargeBacklog(t *testing.T) {
 	for range backlog / 500 {
 		w.mustSend(r, "mail", make([]Message, 500)...)
 	}
-	w.mustSend(r, queue.Dead("mail"), Message{ID: "1"}, Message{ID: "2"})
+	w.mustSend(r, queueformat.Dead("mail"), Message{ID: "1"}, Message{ID: "2"})
 	w.mustSend(r, "sms", Message{ID: "same"}, Message{ID: "same"}, Message{ID: "other", Delay: time.Hour})
 	check(backlog, 2, 2)
 	if _, err := r.Retry(t.Context(), "digest", "mail", []string{"1"}); err != nil {

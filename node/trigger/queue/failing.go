@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // A consumer that always fails has no backlog, and takes hours to produce a dead letter. Its failures can also be a small
@@ -40,7 +40,7 @@ func hasFailed(status int, retryAfter time.Duration) bool {
 func keepsFailing(earlierTries int, took time.Duration) bool {
 	var span time.Duration
 	for try := 1; try <= earlierTries && span < minFailureSpan; try++ {
-		span += queue.Pause(try) + took
+		span += queueformat.Pause(try) + took
 	}
 	return span >= minFailureSpan
 }

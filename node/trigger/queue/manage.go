@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // Status describes the backlog of a queue.
@@ -35,7 +35,7 @@ type Status struct {
 
 // Waiting is a queued or dead-lettered message.
 type Waiting struct {
-	queue.Message
+	queueformat.Message
 	Text   *string `json:"text,omitempty"`   // the body, if it is text
 	Base64 []byte  `json:"base64,omitempty"` // the body, if it is binary
 }
@@ -64,9 +64,9 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		}
 	}
 
-	observe := func(e *nats.Entry, m *queue.Message) {
+	observe := func(e *nats.Entry, m *queueformat.Message) {
 		queueName, _, _ := strings.Cut(e.Key, "/")
-		live, dead := queue.Live(queueName) // the dead letters of NAME are in the queue NAME.dead
+		live, dead := queueformat.Live(queueName) // the dead letters of NAME are in the queue NAME.dead
 		if byName[live] == nil {
 			// No trigger declares this queue, but one whose queue name has changed may still receive its messages.
 			if t, ok := r.triggerForMessage(queueID{fn.Name, live}, declared, m); ok {
@@ -89,7 +89,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 	counts, err := r.cfg.State.CountMessages(ctx, fn.Name)
 	end, read, more := time.Now().Add(maxScanTimeForOldest), 0, false
 	if err == nil {
-		err = r.scanMessages(ctx, fn.Name, "", func(e *nats.Entry, m *queue.Message) bool {
+		err = r.scanMessages(ctx, fn.Name, "", func(e *nats.Entry, m *queueformat.Message) bool {
 			observe(e, m)
 			read++
 			more = read == maxMessagesScannedForOldest || time.Now().After(end)
@@ -99,18 +99,18 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 
 	// A large backlog in one queue must not hide the others.
 	for name := range counts {
-		live, dead := queue.Live(name)
+		live, dead := queueformat.Live(name)
 		s := byName[live]
 		unseen := s == nil || (!dead && s.Oldest == nil)
 		if more && err == nil && unseen {
-			err = r.scanMessages(ctx, fn.Name, queue.Prefix(name), func(e *nats.Entry, m *queue.Message) bool { observe(e, m); return false })
+			err = r.scanMessages(ctx, fn.Name, queueformat.Prefix(name), func(e *nats.Entry, m *queueformat.Message) bool { observe(e, m); return false })
 		}
 	}
 
 	var out []Status
 	for name, s := range byName {
 		if more {
-			s.Waiting, s.Dead = counts[name], counts[queue.Dead(name)]
+			s.Waiting, s.Dead = counts[name], counts[queueformat.Dead(name)]
 		}
 		if err != nil {
 			s.Trouble = err.Error()
@@ -123,11 +123,11 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 
 // checkQueueExists returns an error if a queue has neither a trigger nor any messages.
 func (r *Runner) checkQueueExists(ctx context.Context, function, name string) error {
-	name, _ = queue.Live(name)
+	name, _ = queueformat.Live(name)
 	if slices.ContainsFunc(r.triggers(function).Declared(), func(t triggerset.Trigger) bool { return t.QueueName == name }) {
 		return nil
 	}
-	for _, name := range []string{name, queue.Dead(name)} {
+	for _, name := range []string{name, queueformat.Dead(name)} {
 		list, err := r.Peek(ctx, function, name, 1)
 		if len(list) > 0 || (err != nil && httpStatusForError(err) != http.StatusBadRequest) { // 400: the function has no queues
 			return err
@@ -145,7 +145,7 @@ func httpStatusForError(err error) int {
 }
 
 // scanMessages calls f for each message whose key starts with prefix, in write order, until f returns false.
-func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f func(*nats.Entry, *queue.Message) bool) error {
+func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f func(*nats.Entry, *queueformat.Message) bool) error {
 	for next, more := uint64(1), true; more; {
 		var list []*nats.Entry
 		var err error
@@ -153,7 +153,7 @@ func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f fu
 			return err
 		}
 		for _, e := range list {
-			m, err := queue.Decode(e.Value)
+			m, err := queueformat.Decode(e.Value)
 			if err != nil {
 				return fmt.Errorf("message %s: %w", e.Key, err)
 			}
@@ -168,7 +168,7 @@ func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f fu
 // Peek returns up to limit messages from the start of a queue.
 func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int) ([]Waiting, error) {
 	out := []Waiting{}
-	err := r.scanMessages(ctx, function, queue.Prefix(queueName), func(_ *nats.Entry, m *queue.Message) bool {
+	err := r.scanMessages(ctx, function, queueformat.Prefix(queueName), func(_ *nats.Entry, m *queueformat.Message) bool {
 		w := Waiting{Message: *m}
 		if utf8.Valid(m.Body) {
 			text := string(m.Body)
@@ -186,7 +186,7 @@ func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int
 // empty, it moves all of them.
 func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []string) (int, error) {
 	declared := r.triggers(function).Declared()
-	return r.rewriteMessages(ctx, function, queue.Dead(queueName), ids, func(e *nats.Entry, m *queue.Message) ([]*nats.Entry, error) {
+	return r.rewriteMessages(ctx, function, queueformat.Dead(queueName), ids, func(e *nats.Entry, m *queueformat.Message) ([]*nats.Entry, error) {
 		if _, ok := r.triggerForMessage(queueID{function, queueName}, declared, m); !ok {
 			return nil, &kv.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, queueName)}
 		}
@@ -198,17 +198,17 @@ func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []st
 
 // Purge deletes messages from a queue and returns their number. If ids is empty, it deletes all of them.
 func (r *Runner) Purge(ctx context.Context, function, queueName string, ids []string) (int, error) {
-	return r.rewriteMessages(ctx, function, queueName, ids, func(e *nats.Entry, _ *queue.Message) ([]*nats.Entry, error) {
+	return r.rewriteMessages(ctx, function, queueName, ids, func(e *nats.Entry, _ *queueformat.Message) ([]*nats.Entry, error) {
 		return []*nats.Entry{{Key: e.Key, Removed: true, Type: kv.Undelivered}}, nil
 	})
 }
 
 // rewriteMessages calls f for each selected message and writes the resulting entries in groups.
-func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string, ids []string, f func(*nats.Entry, *queue.Message) ([]*nats.Entry, error)) (n int, err error) {
+func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string, ids []string, f func(*nats.Entry, *queueformat.Message) ([]*nats.Entry, error)) (n int, err error) {
 	var list []*nats.Entry
 	began := time.Now()
 	duringScan := func(at time.Time) bool { return at.After(began) && !at.After(time.Now()) } // a timestamp in the future was written before the clock was set back
-	failed := r.scanMessages(ctx, function, queue.Prefix(queueName), func(e *nats.Entry, m *queue.Message) bool {
+	failed := r.scanMessages(ctx, function, queueformat.Prefix(queueName), func(e *nats.Entry, m *queueformat.Message) bool {
 		named := slices.Contains(ids, m.EventID()) || slices.Contains(ids, cmp.Or(m.Header.Get("Ce-Id"), m.ID))
 		if (len(ids) > 0 && !named) || duringScan(e.Time) { // skip messages that arrived during the scan
 			return true

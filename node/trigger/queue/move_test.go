@@ -18,7 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/kv"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // cluster is a set of nodes that store state and deliver messages. They share one View.
@@ -197,7 +197,7 @@ func TestMessagesSurvivePrimaryMoves(t *testing.T) {
 	}
 	send(c.primaryClaim().Node, Message{ID: "new"})
 	until(t, "the later one has come, too", left(1))
-	list, err := c.nodes[c.primaryClaim().Node].Peek(t.Context(), "digest", queue.Dead("mail"), messages)
+	list, err := c.nodes[c.primaryClaim().Node].Peek(t.Context(), "digest", queueformat.Dead("mail"), messages)
 	if err != nil || len(list) != messages/bad {
 		t.Errorf("dead are %+v, %v", list, err)
 	}

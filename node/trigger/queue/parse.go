@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/storage/kv"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 const (
@@ -45,8 +45,8 @@ func readDelayAndBody(r *http.Request) (time.Duration, []byte, error) {
 	}
 	var delay perigee.Duration
 	if s := query.Get("delay"); s != "" {
-		if err := delay.UnmarshalText([]byte(s)); err != nil || time.Duration(delay) > queue.MaxDelay {
-			return 0, nil, httpErrorf(http.StatusBadRequest, "invalid delay %.20q: use a duration such as 30s, 10m or 24h, up to %dd", s, queue.MaxDelay/(24*time.Hour))
+		if err := delay.UnmarshalText([]byte(s)); err != nil || time.Duration(delay) > queueformat.MaxDelay {
+			return 0, nil, httpErrorf(http.StatusBadRequest, "invalid delay %.20q: use a duration such as 30s, 10m or 24h, up to %dd", s, queueformat.MaxDelay/(24*time.Hour))
 		}
 	}
 	body, err := readBody(buffers.Reader(r.Context(), r.Body, 2)) // as text, and as messages
@@ -86,26 +86,26 @@ func parseMessages(h http.Header, body []byte) ([]Message, error) {
 		if len(m.Header) > maxCloudEventAttributes || size > maxAttributeBytes {
 			return nil, httpErrorf(http.StatusRequestEntityTooLarge, "message %.80q exceeds the limit of %d attributes or %d KiB of attributes: move them into its data", m.ID, maxCloudEventAttributes, maxAttributeBytes>>10)
 		}
-		list[i] = Message{ID: cmp.Or(m.ID, queue.NewID()), Header: m.Header, Body: m.Body}
+		list[i] = Message{ID: cmp.Or(m.ID, queueformat.NewID()), Header: m.Header, Body: m.Body}
 	}
 	return list, nil
 }
 
 // parseEvents parses the binary, structured and batched modes of the CloudEvents HTTP binding.
-func parseEvents(h http.Header, body []byte) (events []*queue.Message, err error) {
+func parseEvents(h http.Header, body []byte) (events []*queueformat.Message, err error) {
 	mediaType, _, _ := mime.ParseMediaType(h.Get("Content-Type"))
-	if mediaType != queue.BatchType && mediaType != queue.StructuredType {
+	if mediaType != queueformat.BatchType && mediaType != queueformat.StructuredType {
 		// Structured events in other formats, such as Avro, also pass through as an opaque body.
-		return []*queue.Message{{ID: queue.DecodeAttribute(h.Get("Ce-Id")), Header: eventHeaders(h), Body: body}}, nil
+		return []*queueformat.Message{{ID: queueformat.DecodeAttribute(h.Get("Ce-Id")), Header: eventHeaders(h), Body: body}}, nil
 	}
 	if body, err = decompress(h.Get("Content-Encoding"), body); err != nil {
 		return nil, err
 	}
-	if mediaType == queue.BatchType {
-		events, err = queue.ParseBatch(body)
+	if mediaType == queueformat.BatchType {
+		events, err = queueformat.ParseBatch(body)
 	} else {
-		events = make([]*queue.Message, 1)
-		events[0], err = queue.ParseStructured(body)
+		events = make([]*queueformat.Message, 1)
+		events[0], err = queueformat.ParseStructured(body)
 	}
 	if err != nil {
 		return nil, httpErrorf(http.StatusBadRequest, "%v", err)

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // State stores messages. *kv.Service implements it.
@@ -95,7 +95,7 @@ type Message struct {
 	ID     string        // with Ce-Source, identifies duplicates (see kv.ForgetMessages); default random
 	Delay  time.Duration // time until the first delivery attempt
 	Header http.Header   // Content-Type and attributes of a CloudEvent, like Ce-Type and Ce-Source; may be nil
-	Body   []byte        // at most queue.MaxMessage bytes
+	Body   []byte        // at most queueformat.MaxMessage bytes
 }
 
 // Send adds messages to one of a function's queues (see perigee.Manifest.QueueNames), and returns once they are
@@ -105,7 +105,7 @@ func (r *Runner) Send(ctx context.Context, function, queueName string, list ...M
 	now := time.Now().UTC()
 	out := make([]*nats.Entry, 0, len(list))
 	for _, m := range list {
-		one := &queue.Message{ID: cmp.Or(m.ID, queue.NewID()), Header: withTrace(ctx, m.Header), Sent: now, Body: m.Body}
+		one := &queueformat.Message{ID: cmp.Or(m.ID, queueformat.NewID()), Header: withTrace(ctx, m.Header), Sent: now, Body: m.Body}
 		if m.Delay > 0 { // a zero Due is immediate, even if the primary's clock is behind
 			one.Due = now.Add(m.Delay)
 		}
@@ -113,8 +113,8 @@ func (r *Runner) Send(ctx context.Context, function, queueName string, list ...M
 		if err != nil {
 			return err
 		}
-		if len(m.Body) > queue.MaxMessage {
-			return &kv.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, but the limit is %d: store the data in a bucket and send its key", one.ID, len(m.Body), queue.MaxMessage)}
+		if len(m.Body) > queueformat.MaxMessage {
+			return &kv.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, but the limit is %d: store the data in a bucket and send its key", one.ID, len(m.Body), queueformat.MaxMessage)}
 		}
 		out = append(out, &nats.Entry{Key: one.Key(queueName), Value: value})
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // world is a function with triggers, on a node that stores its state on disk.
@@ -183,7 +183,7 @@ func TestOnlyFailedMessagesOfBatchAreRetriedAndThenDeadLettered(t *testing.T) {
 	took, heal := map[string]int{}, false
 	w := newWorld(t, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		list, err := queue.ParseBatch(body)
+		list, err := queueformat.ParseBatch(body)
 		if err != nil {
 			t.Error(err)
 		}
@@ -199,7 +199,7 @@ func TestOnlyFailedMessagesOfBatchAreRetriedAndThenDeadLettered(t *testing.T) {
 		}
 	}, perigee.Trigger{Queue: "mail", Batch: 10, Retry: 1})
 	r := w.runner() // not started yet
-	status, text := w.post(r, "http://mail.queue.internal/", `[{"id":"1","data":"a"},{"id":"2","data":"poison"},{"id":"3","data":"b"}]`, http.Header{"Content-Type": {queue.BatchType}})
+	status, text := w.post(r, "http://mail.queue.internal/", `[{"id":"1","data":"a"},{"id":"2","data":"poison"},{"id":"3","data":"b"}]`, http.Header{"Content-Type": {queueformat.BatchType}})
 	if status != http.StatusAccepted {
 		t.Fatal(status, text)
 	}
@@ -209,7 +209,7 @@ func TestOnlyFailedMessagesOfBatchAreRetriedAndThenDeadLettered(t *testing.T) {
 	}
 	r, _ = w.start()
 	until(t, "one is dead", func() bool { list := r.List(t.Context(), fn); return list[0].Dead == 1 && list[0].Waiting == 0 })
-	if list, err := r.Peek(t.Context(), "digest", queue.Dead("mail"), 10); err != nil || len(list) != 1 || list[0].ID != "2" || list[0].Tries != 2 || *list[0].Text != `"poison"` {
+	if list, err := r.Peek(t.Context(), "digest", queueformat.Dead("mail"), 10); err != nil || len(list) != 1 || list[0].ID != "2" || list[0].Tries != 2 || *list[0].Text != `"poison"` {
 		t.Errorf("dead: %+v, %v", list, err)
 	}
 	until(t, "the operator hears of it", func() bool {
@@ -265,7 +265,7 @@ func TestFullDiskRefusesNewMessagesButDeliversStoredOnes(t *testing.T) {
 func TestExternalSendRequiresQueueKey(t *testing.T) {
 	took := make(chan string, 10)
 	w := newWorld(t, func(_ http.ResponseWriter, r *http.Request) { took <- r.Header.Get("Ce-Id") },
-		perigee.Trigger{Queue: "mail", Key: queue.DigestOf("old") + " " + queue.DigestOf("new")}, perigee.Trigger{Queue: "own"})
+		perigee.Trigger{Queue: "mail", Key: queueformat.DigestOf("old") + " " + queueformat.DigestOf("new")}, perigee.Trigger{Queue: "own"})
 	r, _ := w.start()
 	ask := func(name, authorization string) int {
 		in := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", strings.NewReader("x"))
@@ -280,7 +280,7 @@ func TestExternalSendRequiresQueueKey(t *testing.T) {
 	for _, c := range []struct {
 		name, authorization string
 		want                int
-	}{{"mail", "Bearer new", 202}, {"mail", "", 401}, {"mail", "Bearer " + queue.DigestOf("new"), 401}, {"own", "Bearer new", 0}, {"other", "Bearer new", 0}} {
+	}{{"mail", "Bearer new", 202}, {"mail", "", 401}, {"mail", "Bearer " + queueformat.DigestOf("new"), 401}, {"own", "Bearer new", 0}, {"other", "Bearer new", 0}} {
 		if got := ask(c.name, c.authorization); got != c.want {
 			t.Errorf("%s with %q: %d, want %d", c.name, c.authorization, got, c.want)
 		}
@@ -413,10 +413,10 @@ func TestClockJumpDoesNotPostponeMessagesSentWithoutDelay(t *testing.T) {
 		w := newWorld(t, func(_ http.ResponseWriter, r *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
-			came[queue.DecodeAttribute(r.Header.Get("Ce-Id"))] = time.Since(began)
+			came[queueformat.DecodeAttribute(r.Header.Get("Ce-Id"))] = time.Since(began)
 		}, perigee.Trigger{Queue: "mail"})
 		var list []*nats.Entry
-		for id, m := range map[string]queue.Message{
+		for id, m := range map[string]queueformat.Message{
 			"set back":             {Sent: began.Add(time.Hour)},
 			"set forward":          {Sent: began.Add(-time.Hour)},
 			"set back, delayed":    {Sent: began.Add(time.Hour), Due: began.Add(time.Hour + time.Minute)},

@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/triggerset"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // functionQueues is shared by the consumers of one function. Runner.mu guards its fields.
@@ -68,7 +68,7 @@ func (r *Runner) discoverStoredQueues(ctx context.Context, function string, f *f
 		r.mu.Lock()
 		for _, e := range list {
 			name, _, _ := strings.Cut(e.Key, "/")
-			name, _ = queue.Live(name)
+			name, _ = queueformat.Live(name)
 			f.names[name] = true
 		}
 		r.mu.Unlock()
@@ -81,7 +81,7 @@ func (r *Runner) discoverStoredQueues(ctx context.Context, function string, f *f
 
 // triggerForMessage returns the trigger that receives a message. That is the trigger which owns the queue or, if
 // there is none, the same trigger under its new queue name.
-func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *queue.Message) (triggerset.Trigger, bool) {
+func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *queueformat.Message) (triggerset.Trigger, bool) {
 	for _, t := range triggers {
 		if t.QueueName == j.queueName {
 			return t, true
@@ -94,7 +94,7 @@ func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *
 	}
 
 	manifest, owner := triggerset.LastTriggerForQueue(fn, j.queueName)
-	key := queue.DecodeAttribute(m.Header.Get("Ce-Subject"))
+	key := queueformat.DecodeAttribute(m.Header.Get("Ce-Subject"))
 	hasSameSource := func(t triggerset.Trigger) bool {
 		if manifest != nil {
 			return t.SameEventSource(owner)

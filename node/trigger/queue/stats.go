@@ -4,7 +4,7 @@ import (
 	"context"
 	"maps"
 
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // Stats describes a queue that this node consumes.
@@ -48,10 +48,10 @@ func (r *Runner) Stats(ctx context.Context) (out []Stats) {
 				Queue:        name,
 				Counted:      counts.byQueue != nil,
 				Waiting:      counts.byQueue[name],
-				Dead:         counts.byQueue[queue.Dead(name)],
-				Delivered:    f.attempts[attemptOutcome{name, queue.Done}],
-				Retried:      f.attempts[attemptOutcome{name, queue.Again}],
-				DeadLettered: f.attempts[attemptOutcome{name, queue.Died}],
+				Dead:         counts.byQueue[queueformat.Dead(name)],
+				Delivered:    f.attempts[attemptOutcome{name, queueformat.Done}],
+				Retried:      f.attempts[attemptOutcome{name, queueformat.Again}],
+				DeadLettered: f.attempts[attemptOutcome{name, queueformat.Died}],
 			})
 		}
 		r.mu.Unlock()
@@ -61,10 +61,10 @@ func (r *Runner) Stats(ctx context.Context) (out []Stats) {
 
 type attemptOutcome struct {
 	queueName string
-	fate      queue.Outcome
+	fate      queueformat.Outcome
 }
 
-func (c *consumer) countAttempt(fate queue.Outcome) {
+func (c *consumer) countAttempt(fate queueformat.Outcome) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.functionQueues.attempts == nil {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 func TestBatchContinuesOneTraceAndLinksTheOthers(t *testing.T) {
@@ -14,7 +14,7 @@ func TestBatchContinuesOneTraceAndLinksTheOthers(t *testing.T) {
 	b := &tracing.Parent{Trace: [16]byte{2}, Span: [8]byte{2}}
 	var batch []storedMessage
 	for _, sender := range []*tracing.Parent{nil, a, b, a, b} {
-		batch = append(batch, storedMessage{Message: &queue.Message{Header: withTrace(tracing.With(t.Context(), sender), nil)}})
+		batch = append(batch, storedMessage{Message: &queueformat.Message{Header: withTrace(tracing.With(t.Context(), sender), nil)}})
 	}
 
 	header := http.Header{}

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/queueaccess"
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/kv"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // queueHostSuffix ends the host name of a queue: <queue>.queue.internal for a function's own queue, and
@@ -146,7 +146,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	resp := textResponse(in, http.StatusAccepted, "")
 	if len(list) == 1 {
 		// The sender gets the event ID in exactly the form in which the consumer will see it.
-		m := queue.Message{ID: list[0].ID, Header: list[0].Header}
+		m := queueformat.Message{ID: list[0].ID, Header: list[0].Header}
 		resp.Header["Ce-Id"] = m.Event(function, name)["Ce-Id"]
 	}
 	return resp
@@ -168,7 +168,7 @@ func (r *Runner) AcceptKey(in *http.Request, function, name string) *http.Respon
 	if scheme, token, _ := strings.Cut(key, " "); strings.EqualFold(scheme, "Bearer") {
 		key = strings.TrimLeft(token, " ")
 	}
-	digest := queue.DigestOf(key)
+	digest := queueformat.DigestOf(key)
 	for _, want := range digests {
 		if subtle.ConstantTimeCompare([]byte(digest), []byte(want)) == 1 {
 			return r.acceptMessages(in, function, name, in.Header.Get(triggerset.HeaderCallerRegion), nil)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/queue"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 // Source holds the conversion code, which package gobuild compiles into Go functions. These files may import only the
@@ -17,7 +17,7 @@ var Source embed.FS
 
 const triggerCron, triggerQueue = perigee.TriggerCron, perigee.TriggerQueue
 
-type message = queue.Message
+type message = queueformat.Message
 
 // maxBatchMessages is the largest batch that a trigger can ask for. A guest can pass any body to lambda.event, and an
 // empty message of three bytes takes kilobytes of the node's memory.
@@ -31,5 +31,5 @@ func parseBatch(body []byte) ([]*message, error) {
 	if len(messages) > maxBatchMessages {
 		return nil, fmt.Errorf("the batch has %d messages, but the limit is %d", len(messages), maxBatchMessages)
 	}
-	return queue.ParseBatch(body)
+	return queueformat.ParseBatch(body)
 }

@@ -1,8 +1,8 @@
-// Package queue defines the storage format, CloudEvents encoding and retry policy of queue messages. It does no
+// Package queueformat defines the storage format, CloudEvents encoding and retry policy of queue messages. It does no
 // I/O; package node/trigger/queue stores and delivers the messages.
 //
 // A parameter named line is the name of a queue.
-package queue
+package queueformat
 
 import (
 	"crypto/rand"

@@ -1,4 +1,4 @@
-package queue
+package queueformat
 
 import (
 	"container/heap"
