@@ -131,7 +131,7 @@ var commandImports = []string{
 // libraryUsers confines each third-party module to the directories that may import it. Nil means any package with I/O.
 var libraryUsers = map[string][]string{
 	"github.com/tetratelabs/wazero":        {"runtime", "runtime/lang/engine/enginetest"},
-	"github.com/coder/websocket":           {"runtime/host/socket"},
+	"github.com/coder/websocket":           {"runtime/host/websocket"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
 	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "runtime/container/network", "runtime/host", "storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"runtime/host/intl"},

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 const roomScript = `
@@ -186,7 +186,7 @@ func TestEverySocketThatAnObjectAcceptsGetsACloseEvent(t *testing.T) {
 		r := f.startRoom(method, nil)
 		client, _ := r.send(method)
 		r.mustCall("nothing")
-		client.Deliver(mailbox.CloseFrame(socket.CloseNormal, ""))
+		client.Deliver(mailbox.CloseFrame(websocket.CloseNormal, ""))
 		r.mustCall("open")
 		f.awaitLine("closed 1006 tag member 0")
 		poll.Until(t, "the channels to be released", r.mailbox.Empty)

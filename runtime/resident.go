@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	websocket "github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
@@ -136,14 +136,14 @@ func (f *residentFixture) dial(id perigee.RevisionID, key string) (*testSocket, 
 	})
 	running.Go(func() {
 		defer close(s.replies)
-		var d socket.Decoder
+		var d websocket.Decoder
 		buf := make([]byte, 1<<10)
 		for n, err := client.Read(buf); err == nil; n, err = client.Read(buf) {
-			_ = d.Decode(buf[:n], func(op socket.Opcode, payload []byte) { // an error shows as a missing reply
-				if code, _ := socket.ParseClose(payload); op == socket.OpClose {
+			_ = d.Decode(buf[:n], func(op websocket.Opcode, payload []byte) { // an error shows as a missing reply
+				if code, _ := websocket.ParseClose(payload); op == websocket.OpClose {
 					s.replies <- fmt.Sprint("closed ", code)
 					client.Close()
-				} else if op == socket.OpText {
+				} else if op == websocket.OpText {
 					s.replies <- string(payload)
 				}
 			})
@@ -165,7 +165,7 @@ func (f *residentFixture) mustDial(id perigee.RevisionID, key string) *testSocke
 func (s *testSocket) expect(command, want string) {
 	s.t.Helper()
 	if command != "" {
-		_, _ = s.conn.Write(socket.Frame(socket.OpText, []byte(command))) // the reply shows a failure
+		_, _ = s.conn.Write(websocket.Frame(websocket.OpText, []byte(command))) // the reply shows a failure
 	}
 	if got := <-s.replies; got != want {
 		s.t.Fatalf("%s: got %q, want %q", command, got, want)
@@ -280,7 +280,7 @@ func TestTimeoutEndsOnlyAnInstanceThatIsStuck(t *testing.T) {
 	}
 	var waiting sync.WaitGroup
 	for _, s := range sockets {
-		waiting.Go(func() { _, _ = s.conn.Write(socket.Frame(socket.OpText, []byte("block"))) }) // the reply shows a failure
+		waiting.Go(func() { _, _ = s.conn.Write(websocket.Frame(websocket.OpText, []byte("block"))) }) // the reply shows a failure
 	}
 	waiting.Wait()
 	for _, s := range sockets {

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	websocket "github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // No end of a request closes the handles that a resident instance has leaked. Responses, stubs, compression streams and

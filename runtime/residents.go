@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	websocket "github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // residents holds a Runtime's resident instances. The zero value is ready to use.
@@ -94,7 +94,7 @@ func (b residentBudget) makeRoom(keep *resident) bool {
 	return b.runtime.dropIdleResident(func(s *resident) bool { return s != keep && (s.rev == b.rev || !ownShare) })
 }
 
-// Reserve implements socket.Budget.
+// Reserve implements websocket.Budget.
 func (b residentBudget) Reserve(bytes int64) bool {
 	b.count(bytes)
 	if b.exceeded() || !b.rev.module.Reserve(bytes) {
@@ -104,12 +104,12 @@ func (b residentBudget) Reserve(bytes int64) bool {
 	return true
 }
 
-// Free implements socket.Gauge.
+// Free implements websocket.Gauge.
 func (b residentBudget) Free() int64 {
 	return min(b.nodeLimit()-b.runtime.residents.bytes.Load(), b.revisionLimit()-b.rev.residentBytes.Load())
 }
 
-// Release implements socket.Budget.
+// Release implements websocket.Budget.
 func (b residentBudget) Release(bytes int64) {
 	if bytes > 0 {
 		b.count(-bytes)

@@ -28,7 +28,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	hostsocket "github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -302,7 +302,7 @@ func (s *session) checkExtendedConnect(m *devcluster.Member) {
 		}
 		resp, err := transport.RoundTrip(r)
 		s.check(err)
-		_, err = to.Write(append(socket.Frame(socket.OpText, []byte("x")), socket.CloseFrame(4000, "")...))
+		_, err = to.Write(append(hostsocket.Frame(hostsocket.OpText, []byte("x")), hostsocket.CloseFrame(4000, "")...))
 		s.check(err)
 		const want = "\x81\x05first\x81\x031 x\x88\x02\x0f\xa0"
 		if got, err := io.ReadAll(resp.Body); err != nil || (string(got) != want && string(got) != strings.Replace(want, "\x81\x031 x", "", 1)) { // A slow reply loses against the close.

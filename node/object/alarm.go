@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
@@ -77,7 +77,7 @@ func (t *term) deliverAlarm(ctx context.Context, a objectdb.Alarm) error {
 			s.observeAlarmStart(a)
 		case <-ctx.Done():
 			// The call is closed as if its caller had left.
-			c.receive(mailbox.CloseFrame(socket.CloseAbnormal, ""))
+			c.receive(mailbox.CloseFrame(websocket.CloseAbnormal, ""))
 			c.object.requestRestart() // a retry must not run beside the handler
 			return context.Cause(ctx)
 		case f := <-answer:
@@ -101,9 +101,9 @@ func (s *Service) alarmResult(a objectdb.Alarm, answer mailbox.Frame) error {
 	switch {
 	case answer.Kind == mailbox.FrameLast && len(answer.Data) == 0:
 		return nil
-	case answer.Code == socket.CloseOverloaded:
+	case answer.Code == websocket.CloseOverloaded:
 		s.recordLateAlarm(a, "it could not run: "+string(answer.Data))
-	case answer.Kind != mailbox.FrameRefused && answer.Code != socket.CloseRestart:
+	case answer.Kind != mailbox.FrameRefused && answer.Code != websocket.CloseRestart:
 		return errors.New(string(answer.Data))
 	}
 	return fmt.Errorf("%w: %s", objectdb.ErrNotRun, answer.Data)

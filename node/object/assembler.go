@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // maxAssemblerBytes ends a link whose sender does not keep to maxPipeBytes.
@@ -83,7 +83,7 @@ func (a *assembler) payload(number uint64) *incomingPayload {
 
 func (a *assembler) announce(f frame) error {
 	p := a.payload(f.channel)
-	if f.Code <= 0 || f.Code > socket.MaxMessage || p.data != nil {
+	if f.Code <= 0 || f.Code > websocket.MaxMessage || p.data != nil {
 		return errMalformedFrame
 	}
 	early := p.early

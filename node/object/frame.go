@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
@@ -174,7 +174,7 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 		return f, err
 	}
 	f.Code = int(code)
-	if f.Data, err = group.ReadField(r, socket.MaxMessage); err != nil || !f.Opens() {
+	if f.Data, err = group.ReadField(r, websocket.MaxMessage); err != nil || !f.Opens() {
 		return f, err
 	}
 	f.head, err = readHead(r, kind)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -152,9 +152,9 @@ func (l *link) explain(rt *route, err error) error {
 
 // unavailableFrame returns the frame that ends a call which no instance has seen.
 func unavailableFrame(err error) mailbox.Frame {
-	code := socket.CloseRestart
+	code := websocket.CloseRestart
 	if p, ok := errors.AsType[*group.StatusError](err); ok && p.Status != http.StatusServiceUnavailable {
-		code = socket.CloseTooSlow // 1008 is the code for any violation of a policy
+		code = websocket.CloseTooSlow // 1008 is the code for any violation of a policy
 	}
 	return mailbox.CloseFrame(code, fmt.Sprintf("the Durable Object is unavailable: %v", err))
 }
@@ -222,7 +222,7 @@ func (l *link) disconnect(conn *connection) {
 	l.router.mu.Lock()
 	failed := l.disconnectLocked(conn)
 	l.router.mu.Unlock()
-	lost := mailbox.CloseFrame(socket.CloseRestart, "the connection to the node of the Durable Object was lost; the call may or may not have run")
+	lost := mailbox.CloseFrame(websocket.CloseRestart, "the connection to the node of the Durable Object was lost; the call may or may not have run")
 	for _, c := range failed {
 		if c.socket { // no longer changes
 			c.caller.Deliver(mailbox.ForClient(lost))
@@ -260,7 +260,7 @@ func (l *link) disconnectLocked(conn *connection) (failed []*outgoingCall) {
 }
 
 func (r *router) closeSockets() {
-	restart := mailbox.ForClient(mailbox.CloseFrame(socket.CloseRestart, ""))
+	restart := mailbox.ForClient(mailbox.CloseFrame(websocket.CloseRestart, ""))
 	var closed []*outgoingCall
 	r.mu.Lock()
 	for _, l := range r.links {

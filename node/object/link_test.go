@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 type recordingPeer struct{ codes []int }
@@ -78,7 +78,7 @@ func TestOnlyCallsThatNoInstanceHasSeenAreSentAgain(t *testing.T) {
 		}
 		var failed []int
 		for i, c := range callers {
-			if slices.Equal(c.codes, []int{socket.CloseRestart}) {
+			if slices.Equal(c.codes, []int{websocket.CloseRestart}) {
 				failed = append(failed, i+1)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/placement/clientregion"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/objectdb/locality"
 	"github.com/perigee-edge/perigee/storage/replica"
@@ -98,7 +98,7 @@ func (o *object) requestRestart() {
 	}
 }
 
-var restarting = &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Durable Object was restarted"}
+var restarting = &mailbox.Reset{Code: websocket.CloseRestart, Reason: "the Durable Object was restarted"}
 
 // closeSockets ends the life of an object that has no instance. Only its goroutine may call it.
 func (o *object) closeSockets() {
@@ -162,11 +162,11 @@ func (o *object) run() {
 		if failingSince.IsZero() {
 			failingSince = time.Now()
 		}
-		if cause.Code == socket.CloseRestart && time.Since(failingSince) < startPatience {
+		if cause.Code == websocket.CloseRestart && time.Since(failingSince) < startPatience {
 			backoff.Sleep(t.admitting, startRetry)
 			continue
 		}
-		if cause.Code == socket.CloseRestart {
+		if cause.Code == websocket.CloseRestart {
 			// resetFor records failures with other codes. A restart counts as one only now that it has not helped.
 			o.recordFailure(failureStart, cause.Reason)
 		}
@@ -201,7 +201,7 @@ func (o *object) runInstance() *mailbox.Reset {
 	// A new revision ends the life of every object in the namespace, including this one.
 	c, err := t.switchToCurrentCode(o.ref.Namespace)
 	if err != nil {
-		return &mailbox.Reset{Code: socket.CloseRestart, Reason: err.Error()}
+		return &mailbox.Reset{Code: websocket.CloseRestart, Reason: err.Error()}
 	}
 
 	if o.life != nil && o.life.Err() != nil {
@@ -368,22 +368,22 @@ func (o *object) resetFor(err error) *mailbox.Reset {
 		return nil
 	case ok:
 	case errors.Is(err, replica.ErrNotLeader), errors.Is(err, objectdb.ErrDeleted), errors.Is(err, objectdb.ErrReplaced):
-		reset = &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Durable Object was reset: " + err.Error()}
+		reset = &mailbox.Reset{Code: websocket.CloseRestart, Reason: "the Durable Object was reset: " + err.Error()}
 	case errors.Is(err, objectdb.ErrMoving), errors.As(err, new(*objectdb.ElsewhereError)):
-		reset = &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Durable Object is moving to another node"}
+		reset = &mailbox.Reset{Code: websocket.CloseRestart, Reason: "the Durable Object is moving to another node"}
 	case errors.Is(err, runtime.ErrOverloaded):
 		o.term.service.locality.NoteOverload(o.ref.Function)
-		reset = &mailbox.Reset{Code: socket.CloseOverloaded, Reason: "the Durable Object cannot start: " + err.Error()}
+		reset = &mailbox.Reset{Code: websocket.CloseOverloaded, Reason: "the Durable Object cannot start: " + err.Error()}
 	default:
 		if !errors.As(err, new(*runtime.GuestError)) {
 			cause = failureStorage
 		}
-		reset = &mailbox.Reset{Code: socket.CloseInternalError, Reason: "the Durable Object was reset: " + err.Error()}
+		reset = &mailbox.Reset{Code: websocket.CloseInternalError, Reason: "the Durable Object was reset: " + err.Error()}
 	}
-	if reset.Code == socket.CloseOverloaded {
+	if reset.Code == websocket.CloseOverloaded {
 		cause = failureOverload
 	}
-	if reset.Code != socket.CloseRestart && !reset.Requested {
+	if reset.Code != websocket.CloseRestart && !reset.Requested {
 		o.recordFailure(cause, reset.Reason)
 	}
 	return reset

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
@@ -94,11 +94,11 @@ func (c *servedCall) observe(kind eventKind, started time.Time, last mailbox.Fra
 	switch {
 	case last.Kind == mailbox.FrameUpgrade:
 		s.Status = http.StatusSwitchingProtocols
-	case last.Kind == mailbox.FrameClose && last.Code != socket.CloseNormal:
+	case last.Kind == mailbox.FrameClose && last.Code != websocket.CloseNormal:
 		s.Status, s.Bytes, s.Failure = http.StatusServiceUnavailable, 0, &edgeproxy.RequestFailure{Cause: "object", Message: string(last.Data)}
-		if last.Code == socket.CloseInternalError {
+		if last.Code == websocket.CloseInternalError {
 			s.Status, s.Failure.Exception = http.StatusInternalServerError, true
-		} else if last.Code == socket.CloseOverloaded {
+		} else if last.Code == websocket.CloseOverloaded {
 			o.recordFailure(failureOverload, s.Failure.Message)
 		}
 	}

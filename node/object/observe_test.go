@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
@@ -63,7 +63,7 @@ func TestLateAlarmIsReportedWhetherItStartsOrNot(t *testing.T) {
 		s.observeAlarmStart(a)
 		expect("")
 		time.Sleep(lateAlarm)
-		if err := s.alarmResult(a, mailbox.CloseFrame(socket.CloseOverloaded, "no memory")); !errors.Is(err, objectdb.ErrNotRun) {
+		if err := s.alarmResult(a, mailbox.CloseFrame(websocket.CloseOverloaded, "no memory")); !errors.Is(err, objectdb.ErrNotRun) {
 			t.Errorf("an overload counts as an attempt: %v", err)
 		}
 		expect("true 1 /Basket/one 10s after it was due, it could not run: no memory")

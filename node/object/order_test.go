@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -130,7 +130,7 @@ func (r *orderRun) sendBurst(random *rand.Rand) {
 		}
 		c.testCall = r.send(from, c.caller.number, r.rooms[room], text)
 		if c.abandoned {
-			c.port.Deliver(mailbox.CloseFrame(socket.CloseAbnormal, ""))
+			c.port.Deliver(mailbox.CloseFrame(websocket.CloseAbnormal, ""))
 		}
 		r.calls = append(r.calls, c)
 		time.Sleep(upTo(random, 15*time.Millisecond))

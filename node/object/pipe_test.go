@@ -9,13 +9,13 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 func FuzzFramesSurviveEncoding(f *testing.F) {
 	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra", "syd", &tracing.Parent{Span: [8]byte{1}}, "oc", &objectdb.Placement{Reason: "hint", Fixed: true}, new(uint16(0)), trip{}, nil}}))
-	f.Add(appendFrame(nil, frame{Frame: mailbox.CloseFrame(socket.CloseRestart, "reason"), channel: 1}))
+	f.Add(appendFrame(nil, frame{Frame: mailbox.CloseFrame(websocket.CloseRestart, "reason"), channel: 1}))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		first, err := readFrame(bufio.NewReader(bytes.NewReader(data)))
 		if err != nil {

@@ -201,7 +201,7 @@ func (s *Service) Close() {
 	s.cancel()
 }
 
-// messageBudget implements socket.Budget.
+// messageBudget implements websocket.Budget.
 type messageBudget struct {
 	limit int64
 	used  atomic.Int64

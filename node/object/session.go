@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // admissionRetry is how often a session tries again to admit calls during a handover, which may be abandoned.
@@ -180,7 +180,7 @@ func (s *session) end() {
 	calls := slices.Collect(maps.Values(s.calls))
 	s.mu.Unlock()
 	for _, c := range calls {
-		c.receive(mailbox.CloseFrame(socket.CloseAbnormal, ""))
+		c.receive(mailbox.CloseFrame(websocket.CloseAbnormal, ""))
 	}
 }
 
@@ -246,7 +246,7 @@ func (c *servedCall) receive(f mailbox.Frame) {
 	}
 	c.port.Deliver(f)
 	if f.Ends() {
-		c.finish(mailbox.CloseFrame(socket.CloseNormal, ""))
+		c.finish(mailbox.CloseFrame(websocket.CloseNormal, ""))
 		c.abandoned()
 		c.callerLeft.Store(true)
 		c.confirmAbandoned()
@@ -266,7 +266,7 @@ func (c *servedCall) Started() {
 // because it may be redirected. That node ignores a second answer.
 func (c *servedCall) confirmAbandoned() {
 	if c.running.Load() && c.callerLeft.Load() {
-		c.reply(mailbox.CloseFrame(socket.CloseNormal, ""))
+		c.reply(mailbox.CloseFrame(websocket.CloseNormal, ""))
 	}
 }
 

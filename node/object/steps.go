@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
@@ -99,7 +99,7 @@ func (s *Service) FinishSteps(ctx context.Context) {
 
 // workflowReset makes the callers of a Workflow's object try again.
 func workflowReset(cause error) *mailbox.Reset {
-	return &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Workflow instance was reset: " + cause.Error()}
+	return &mailbox.Reset{Code: websocket.CloseRestart, Reason: "the Workflow instance was reset: " + cause.Error()}
 }
 
 // The keys of leaveNote; see js/workflows/history.ts.

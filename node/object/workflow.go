@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/workflow"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // The instances of a Workflow are objects, whose code is in runtime/lang/js/workflows. Deployed programs contain their side of
@@ -103,7 +103,7 @@ func (s *Service) callMethod(ctx context.Context, m *perigee.Manifest, stub mail
 	answers := make(firstAnswer, 1)
 	first := mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: append([]byte("."+method+"\n"+plainJSON), arguments...)}
 	object := open(first, newRequestID(), answers)
-	defer object.Deliver(mailbox.CloseFrame(socket.CloseNormal, ""))
+	defer object.Deliver(mailbox.CloseFrame(websocket.CloseNormal, ""))
 
 	select {
 	case <-ctx.Done():
@@ -113,7 +113,7 @@ func (s *Service) callMethod(ctx context.Context, m *perigee.Manifest, stub mail
 		switch {
 		case f.Kind == mailbox.FrameLast && isResult:
 			return result, nil
-		case f.Kind == mailbox.FrameRefused || f.Code == socket.CloseRestart:
+		case f.Kind == mailbox.FrameRefused || f.Code == websocket.CloseRestart:
 			return nil, fmt.Errorf("%w: %.300s", errInterrupted, f.Data)
 		}
 		return nil, fmt.Errorf("%.300s", failureIn(f.Data))

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // ObjectRevision returns the revision and the class with which this node runs the Durable Objects of a namespace. That is
@@ -46,12 +46,12 @@ func (l *Local) RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox
 		Account:  m.Account,
 	}
 	if err := recordInstance(l.usage, l.budgets, key, mailbox.Usage{}); err != nil {
-		return &mailbox.Reset{Code: socket.CloseOverloaded, Reason: err.Error()}
+		return &mailbox.Reset{Code: websocket.CloseOverloaded, Reason: err.Error()}
 	}
 	defer r.leases.keepLoaded(rev.ID)()
 	h, err := r.loadForObject(ctx, rev, o)
 	if err != nil {
-		return &mailbox.Reset{Code: socket.CloseRestart, Reason: fmt.Sprintf("%s cannot load the code of the Durable Object: %v", r.self().ID, err)}
+		return &mailbox.Reset{Code: websocket.CloseRestart, Reason: fmt.Sprintf("%s cannot load the code of the Durable Object: %v", r.self().ID, err)}
 	}
 	r.idleStats.recordRequest(h, time.Now())
 	observe := o.Lease.Record
@@ -62,7 +62,7 @@ func (l *Local) RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox
 	err = r.wasm.RunObject(ctx, rev.ID, o)
 	if errors.Is(err, runtime.ErrNotLoaded) { // its code was evicted from the cache
 		r.markUnloaded(h)
-		return &mailbox.Reset{Code: socket.CloseRestart, Reason: err.Error()}
+		return &mailbox.Reset{Code: websocket.CloseRestart, Reason: err.Error()}
 	}
 	if guest, ok := errors.AsType[*runtime.GuestError](err); ok {
 		l.usage.Add(key, &usage.Counts{Errors: 1}, time.Now())

@@ -5,7 +5,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -32,7 +32,7 @@ func (l *Local) countSingleRequest(ctx context.Context, m *perigee.Manifest) {
 }
 
 // trackSingleSocket does the same for the messages of a socket, until closed is called.
-func (l *Local) trackSingleSocket(ctx context.Context, m *perigee.Manifest, c *socket.Conn) (closed func()) {
+func (l *Local) trackSingleSocket(ctx context.Context, m *perigee.Manifest, c *websocket.Conn) (closed func()) {
 	if !isSingle(m) {
 		return func() {}
 	}

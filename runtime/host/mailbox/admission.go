@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // A caller that times out does not learn whether its call has run. An object therefore refuses the calls that it cannot take
@@ -64,7 +64,7 @@ func (m *Mailbox) SetAdmission(to Admission) {
 }
 
 func overloadFrame(reason string) Frame {
-	return CloseFrame(socket.CloseOverloaded, "the Durable Object is overloaded, and the call has not run: "+reason)
+	return CloseFrame(websocket.CloseOverloaded, "the Durable Object is overloaded, and the call has not run: "+reason)
 }
 
 // reserveCallLocked reserves the memory for a new call, or returns the reason to refuse it.

@@ -15,7 +15,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 const (
@@ -83,7 +83,7 @@ func (b *Bridge) deliver(r *http.Request) (io.ReadCloser, error) {
 		return nil, errMalformedText
 	}
 
-	if r.ContentLength > socket.MaxMessage {
+	if r.ContentLength > websocket.MaxMessage {
 		return nil, errors.New("a message to a Durable Object is larger than 32 MiB: send a stream instead")
 	}
 	if !b.objects.Reserve(r.ContentLength) {
@@ -172,7 +172,7 @@ func (c *bridged) Deliver(f Frame) {
 	case f.Kind == FrameAck:
 		c.unread -= f.Code
 	case f.Kind != FrameClose && !c.bridge.objects.Reserve(int64(f.cost())):
-		c.frames, c.ended = append(c.frames, CloseFrame(socket.CloseOverloaded, noMemoryReason)), true
+		c.frames, c.ended = append(c.frames, CloseFrame(websocket.CloseOverloaded, noMemoryReason)), true
 	default:
 		c.frames, c.ended, c.settled = append(c.frames, f), f.Ends(), f.Ends()
 	}
@@ -205,7 +205,7 @@ func (c *bridged) await(ctx context.Context, condition func() bool) error {
 func (c *bridged) send(ctx context.Context, f Frame) io.ReadCloser {
 	c.mu.Lock()
 	if c.unread > maxUnread && f.Kind != FrameClose && !c.ended {
-		f = CloseFrame(socket.CloseTooSlow, "messages are read too slowly")
+		f = CloseFrame(websocket.CloseTooSlow, "messages are read too slowly")
 		c.frames = append(c.frames, f)
 	}
 	if f.Ends() {
@@ -284,7 +284,7 @@ func (c *bridged) Close() error {
 	settled := c.settled
 	c.mu.Unlock()
 	if !settled {
-		c.send(c.ctx, CloseFrame(socket.CloseAbnormal, ""))
+		c.send(c.ctx, CloseFrame(websocket.CloseAbnormal, ""))
 	}
 
 	c.parking.release(c)

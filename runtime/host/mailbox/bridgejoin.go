@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // parkTimeout ends a socket that its caller neither accepts nor returns, for example after an exception.
@@ -38,7 +38,7 @@ func (p *parking) Deliver(f Frame) {
 	case p.channel.bridge.objects.Reserve(int64(reservedFor(f))):
 		p.frames = append(p.frames, f)
 	default:
-		p.frames = append(p.frames, CloseFrame(socket.CloseOverloaded, noMemoryReason))
+		p.frames = append(p.frames, CloseFrame(websocket.CloseOverloaded, noMemoryReason))
 	}
 }
 
@@ -64,7 +64,7 @@ func (p *parking) release(receiver Peer) bool {
 
 func (p *parking) expire() {
 	if c := p.channel; p.release(c) && isRegistered(c) {
-		c.send(c.ctx, CloseFrame(socket.CloseAbnormal, ""))
+		c.send(c.ctx, CloseFrame(websocket.CloseAbnormal, ""))
 	}
 }
 
@@ -79,14 +79,14 @@ func (b *Bridge) Join(ctx context.Context, channel string) error {
 		return errNotParked
 	}
 
-	budget := cmp.Or[socket.Budget](binding.Budget, b.objects)
+	budget := cmp.Or[websocket.Budget](binding.Budget, b.objects)
 	if !budget.Reserve(socketBytes) {
 		return ErrNoMemory
 	}
 
 	c := found.(*bridged)
 	j := &joint{object: c.object, budget: budget, reservedBytes: socketBytes}
-	j.conn = socket.New(jointReceiver{j}, budget)
+	j.conn = websocket.New(jointReceiver{j}, budget)
 	if !c.parking.release(j) {
 		budget.Release(socketBytes)
 		return errNotParked
@@ -101,10 +101,10 @@ func (b *Bridge) Join(ctx context.Context, channel string) error {
 	return nil
 }
 
-// jointReceiver is the socket.Receiver of a joint that has never had a stream.
+// jointReceiver is the websocket.Receiver of a joint that has never had a stream.
 type jointReceiver struct{ joint *joint }
 
-func (r jointReceiver) Message(m socket.Message)       { r.joint.message(m) }
+func (r jointReceiver) Message(m websocket.Message)    { r.joint.message(m) }
 func (r jointReceiver) Closed(code int, reason string) { r.joint.closed(code, reason) }
 func (jointReceiver) Writable()                        {}
 

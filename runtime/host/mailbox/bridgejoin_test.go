@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // greetingObject accepts a WebSocket, and sends a message at once.
@@ -44,7 +44,7 @@ func TestSocketThatIsNeitherAcceptedNorJoinedExpires(t *testing.T) {
 		}
 
 		start := time.Now()
-		if f := <-object.received; f.Code != socket.CloseAbnormal || time.Since(start) != parkTimeout {
+		if f := <-object.received; f.Code != websocket.CloseAbnormal || time.Since(start) != parkTimeout {
 			t.Errorf("the object got %+v after %v", f, time.Since(start))
 		}
 		if err := bridge.Join(handshake, "a"); !errors.Is(err, errNotParked) {

@@ -1,7 +1,7 @@
 package mailbox
 
 import (
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // channel is the state of a stream between a caller and a Durable Object, on either side. The mailbox's mutex guards it.
@@ -56,7 +56,7 @@ func (s *stream) Deliver(f Frame) {
 		return
 	}
 	if f.Kind != FrameClose && !m.config.Messages.Reserve(int64(f.cost())) {
-		f = CloseFrame(socket.CloseOverloaded, noMemoryReason)
+		f = CloseFrame(websocket.CloseOverloaded, noMemoryReason)
 		ch.peer.Deliver(f)
 	}
 	ch.ended = f.Ends()
@@ -147,10 +147,10 @@ func (s *stream) acknowledgeLocked(cost int) {
 }
 
 // sendFrame sends a frame of the guest, once the output gate lets it pass.
-func (s *stream) sendFrame(f Frame) socket.SendResult { return s.sendSharedFrame(f, false) }
+func (s *stream) sendFrame(f Frame) websocket.SendResult { return s.sendSharedFrame(f, false) }
 
 // sendSharedFrame is sendFrame for data that may be shared with the previous output, which has paid for it in the gate.
-func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
+func (s *stream) sendSharedFrame(f Frame, shared bool) websocket.SendResult {
 	m, ch := s.mailbox, s.channel
 	if f.Kind != FrameClose {
 		m.beforeWrite()
@@ -163,20 +163,20 @@ func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
 	}
 	if ch.ended {
 		m.mu.Unlock()
-		return socket.Closed
+		return websocket.Closed
 	}
 	// Later parts of a body and the messages of sockets need no new proof of leadership.
 	check := NoCheck
 	if !ch.socket && (ch.opening != FrameFetch || !ch.answered) {
 		check = CheckProof
 	}
-	result, tellGuest := socket.Sent, ch.socket
+	result, tellGuest := websocket.Sent, ch.socket
 	switch {
 	case f.Kind == FrameClose:
-	case len(f.Data) > socket.MaxMessage:
-		f, result, tellGuest = CloseFrame(socket.CloseTooLarge, "a message is larger than 32 MiB"), socket.Closed, true
+	case len(f.Data) > websocket.MaxMessage:
+		f, result, tellGuest = CloseFrame(websocket.CloseTooLarge, "a message is larger than 32 MiB"), websocket.Closed, true
 	case ch.unread > maxUnread:
-		f, result, tellGuest = CloseFrame(socket.CloseTooSlow, "messages are read too slowly"), socket.Closed, true
+		f, result, tellGuest = CloseFrame(websocket.CloseTooSlow, "messages are read too slowly"), websocket.Closed, true
 	case f.Kind == FrameUpgrade:
 		check = min(check, CheckLease)
 		ch.socket, ch.parking = true, true
@@ -186,7 +186,7 @@ func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
 		}
 		ch.unread += f.cost()
 		if ch.unread > callWindow && !ch.socket {
-			result, ch.wantsRoom = socket.Full, true
+			result, ch.wantsRoom = websocket.Full, true
 		}
 	}
 	ch.answered, ch.ended = true, f.Ends()
@@ -222,14 +222,14 @@ func (s *stream) endChannelLocked(f Frame) {
 // ForClient replaces the reason in a close frame that the host has made, because it is not meant for the public.
 func ForClient(f Frame) Frame {
 	switch f.Code {
-	case socket.CloseAbnormal:
+	case websocket.CloseAbnormal:
 		return CloseFrame(f.Code, "")
-	case socket.CloseRestart:
+	case websocket.CloseRestart:
 		return CloseFrame(f.Code, "the function is restarting")
-	case socket.CloseOverloaded:
+	case websocket.CloseOverloaded:
 		return CloseFrame(f.Code, "the function is overloaded")
 	}
-	return CloseFrame(socket.CloseInternalError, "the function has failed")
+	return CloseFrame(websocket.CloseInternalError, "the function has failed")
 }
 
 // releaseChannelLocked frees the memory of a channel that is being removed.

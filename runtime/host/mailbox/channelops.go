@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // maxOpenCalls limits the channels that one instance has opened. It also ends a recursion between objects.
@@ -67,7 +67,7 @@ func (m *Mailbox) open(c *hostcall.Call, stub Stub, first Frame, isFetch bool) (
 	if m.config.Objects == nil {
 		return nil, errNoClasses
 	}
-	if len(first.Data) > socket.MaxMessage {
+	if len(first.Data) > websocket.MaxMessage {
 		return nil, hostcall.Errorf(hostcall.CodeRange, "the arguments of a call to a Durable Object are larger than 32 MiB: send a stream instead")
 	}
 	first.Kind, first.Data = FrameCall, bytes.Clone(first.Data)
@@ -109,9 +109,9 @@ func (m *Mailbox) open(c *hostcall.Call, stub Stub, first Frame, isFetch bool) (
 
 // channelSendOp implements channel.send(handle, message, text, last, upgrade). With upgrade, an object turns the channel
 // into a WebSocket.
-func (s *stream) channelSendOp(c *hostcall.Call) (socket.SendResult, error) {
+func (s *stream) channelSendOp(c *hostcall.Call) (websocket.SendResult, error) {
 	if s.channel == nil {
-		return socket.Closed, errNotChannel
+		return websocket.Closed, errNotChannel
 	}
 	f := Frame{Kind: FrameMessage, Data: bytes.Clone(c.Bytes(1)), Text: c.Bool(2)}
 	if c.Bool(3) {
@@ -119,7 +119,7 @@ func (s *stream) channelSendOp(c *hostcall.Call) (socket.SendResult, error) {
 	} else if c.Bool(4) {
 		f.Kind = FrameUpgrade
 		if !s.channel.incoming || s.channel.opening != FrameFetch {
-			return socket.Closed, errNoUpgrade
+			return websocket.Closed, errNoUpgrade
 		}
 	}
 	return s.sendFrame(f), nil
@@ -138,7 +138,7 @@ func (m *Mailbox) sendTextOp(c *hostcall.Call) (any, error) {
 	s := m.streams[handle]
 	m.mu.Unlock()
 	if s == nil {
-		return int(socket.Closed), nil
+		return int(websocket.Closed), nil
 	} else if s.channel == nil {
 		return nil, errNotChannel
 	}
@@ -150,14 +150,14 @@ func (m *Mailbox) sendTextOp(c *hostcall.Call) (any, error) {
 }
 
 // pauseOp implements channel.pause(handle, paused). A paused channel acknowledges nothing, so its sender soon waits.
-func (s *stream) pauseOp(c *hostcall.Call) (socket.SendResult, error) {
+func (s *stream) pauseOp(c *hostcall.Call) (websocket.SendResult, error) {
 	if s.channel == nil {
-		return socket.Closed, errNotChannel
+		return websocket.Closed, errNotChannel
 	}
 	paused := c.Bool(1)
 	s.mailbox.mu.Lock()
 	defer s.mailbox.mu.Unlock()
 	s.channel.paused = paused
 	s.acknowledgeLocked(0)
-	return socket.Sent, nil
+	return websocket.Sent, nil
 }

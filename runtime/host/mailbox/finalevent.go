@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // An object cleans up after a client when it gets the socket's close event. This file provides that event where the socket
@@ -26,15 +26,15 @@ func isHandshake(first Frame) bool {
 
 // answerAbandonedLocked takes the guest's answer to a handshake whose caller has left. An accepted socket opens as usual,
 // and closes as soon as the guest reads from it.
-func (s *stream) answerAbandonedLocked(answer Frame) socket.SendResult {
-	ch, end := s.channel, CloseFrame(socket.CloseAbnormal, "")
+func (s *stream) answerAbandonedLocked(answer Frame) websocket.SendResult {
+	ch, end := s.channel, CloseFrame(websocket.CloseAbnormal, "")
 	ch.abandoned = false
 	if answer.Kind != FrameUpgrade {
 		s.postFrameLocked(end)
-		return socket.Closed
+		return websocket.Closed
 	}
 	ch.socket, ch.parking, ch.parked = true, true, []Frame{end}
-	return socket.Sent
+	return websocket.Sent
 }
 
 // disconnectHibernatableLocked closes the hibernatable sockets of an object without an instance. It discards their messages,

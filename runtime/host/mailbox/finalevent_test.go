@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 func (o *testObject) takeAll() (data []string) {
@@ -30,12 +30,12 @@ func TestCloseOfAHandshakeWaitsForTheAnswer(t *testing.T) {
 		{`["GET","http://a/",[["upgrade","h2c"]],null,null]`, 0},
 	} {
 		o := newTestObject()
-		o.Accept(Frame{Kind: FrameFetch, Data: []byte(tt.head)}, "", o).Deliver(CloseFrame(socket.CloseAbnormal, ""))
+		o.Accept(Frame{Kind: FrameFetch, Data: []byte(tt.head)}, "", o).Deliver(CloseFrame(websocket.CloseAbnormal, ""))
 		e, _ := o.take()
 		if o.Ready() != (tt.answer == 0) {
 			t.Fatalf("%v: before the answer, the guest gets %q", tt, o.takeAll())
 		}
-		if tt.answer != 0 && e.stream.sendFrame(Frame{Kind: tt.answer}) == socket.Sent {
+		if tt.answer != 0 && e.stream.sendFrame(Frame{Kind: tt.answer}) == websocket.Sent {
 			o.hostCall(t, "object.acceptSocket", e.handle, json.RawMessage("[]"), "")
 			o.hostCall(t, "stream.read", e.handle)
 		}
@@ -57,7 +57,7 @@ func TestOverloadLeavesOneCloseEventForEachSocket(t *testing.T) {
 		}
 		left.Deliver(CloseFrame(4000, "bye"))
 		for range 2 { // The next instance cannot start either.
-			o.Detach(&Reset{Code: socket.CloseOverloaded, Reason: "private"})
+			o.Detach(&Reset{Code: websocket.CloseOverloaded, Reason: "private"})
 		}
 		o.expect(t, "101", "101", "1013 the function is overloaded")
 		o.wake()

@@ -3,7 +3,7 @@ package mailbox
 import (
 	"context"
 
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // FrameKind is the type of a Frame. Nodes exchange these numbers.
@@ -95,5 +95,5 @@ type Objects interface {
 	// Namespace returns the namespace of a class, from which the IDs of its objects are derived.
 	Namespace(class string) (string, error)
 	// Budget limits the memory of the messages that wait in mailboxes.
-	socket.Budget
+	websocket.Budget
 }

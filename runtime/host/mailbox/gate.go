@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // Ticket stands for the writes that precede an output.
@@ -34,7 +34,7 @@ const (
 type Gate struct {
 	// ticket is called on the guest's goroutine. It returns nil if there is nothing to wait for.
 	ticket    func(Check) Ticket
-	budget    socket.Budget
+	budget    websocket.Budget
 	releasing sync.WaitGroup
 	abandoned chan struct{}
 
@@ -52,7 +52,7 @@ type heldOutput struct {
 }
 
 // NewGate returns an open gate. See Gate.ticket.
-func NewGate(ticket func(Check) Ticket, budget socket.Budget) *Gate {
+func NewGate(ticket func(Check) Ticket, budget websocket.Budget) *Gate {
 	return &Gate{ticket: ticket, budget: budget, abandoned: make(chan struct{})}
 }
 
@@ -276,6 +276,6 @@ func (m *Mailbox) output(check Check, cost int, release func()) {
 	if g := m.guest.Object; g == nil {
 		release()
 	} else if !g.Gate.pass(check, cost, release) {
-		m.guest.End(&Reset{Code: socket.CloseOverloaded, Reason: "the node has no memory for the output that waits for its writes"})
+		m.guest.End(&Reset{Code: websocket.CloseOverloaded, Reason: "the node has no memory for the output that waits for its writes"})
 	}
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/sys/truncate"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // A guest that returns an object's WebSocket to its own caller is not needed for the messages. The host joins the two
@@ -41,9 +41,9 @@ func (m *Mailbox) join(client, object *stream) {
 	if !isOpen(client) || !isOpen(object) {
 		for _, s := range []*stream{client, object} {
 			if isOpen(s) && s.conn != nil {
-				s.conn.Close(socket.CloseAbnormal, "")
+				s.conn.Close(websocket.CloseAbnormal, "")
 			} else if isOpen(s) {
-				s.endChannelLocked(CloseFrame(socket.CloseAbnormal, ""))
+				s.endChannelLocked(CloseFrame(websocket.CloseAbnormal, ""))
 			}
 		}
 		m.mu.Unlock()
@@ -78,9 +78,9 @@ func (m *Mailbox) join(client, object *stream) {
 
 // joint passes messages between a client's connection and an object's channel.
 type joint struct {
-	conn          *socket.Conn
+	conn          *websocket.Conn
 	object        Peer
-	budget        socket.Budget
+	budget        websocket.Budget
 	reservedBytes int64
 	consumed      int // as in channel; the stream's forwardMu guards it
 
@@ -94,7 +94,7 @@ func (j *joint) Deliver(f Frame) {
 	const maxReasonBytes = 123 // RFC 6455, section 5.5
 	switch f.Kind {
 	case FrameMessage:
-		j.conn.Send(socket.Message{Data: f.Data, Text: f.Text})
+		j.conn.Send(websocket.Message{Data: f.Data, Text: f.Text})
 		j.consumed += f.cost()
 		if j.consumed >= ackThreshold {
 			j.object.Deliver(Frame{Kind: FrameAck, Code: j.consumed})
@@ -111,11 +111,11 @@ func (j *joint) Deliver(f Frame) {
 	case FrameClose:
 		j.conn.Close(f.Code, truncate.UTF8(string(f.Data), maxReasonBytes))
 	default:
-		j.conn.Close(socket.CloseInternalError, "")
+		j.conn.Close(websocket.CloseInternalError, "")
 	}
 }
 
-func (j *joint) message(m socket.Message) {
+func (j *joint) message(m websocket.Message) {
 	f := Frame{Kind: FrameMessage, Data: m.Data, Text: m.Text}
 	j.mu.Lock()
 	defer j.mu.Unlock()

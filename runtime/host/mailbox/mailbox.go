@@ -23,7 +23,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // kind is the type of an event. Deployed programs contain these numbers.
@@ -64,10 +64,10 @@ type event struct {
 
 // Config configures a Mailbox.
 type Config struct {
-	Budget   socket.Budget     // for sockets and their buffers
+	Budget   websocket.Budget  // for sockets and their buffers
 	Outbound http.RoundTripper // for the sockets that the guest opens; nil denies them
 	Objects  Objects           // nil if the guest cannot call Durable Objects
-	Messages socket.Budget     // for the frames of channels; default Objects
+	Messages websocket.Budget  // for the frames of channels; default Objects
 
 	RequestID string // ID of the ordinary request, if Resident is false
 
@@ -360,7 +360,7 @@ func (m *Mailbox) Stopping() <-chan struct{} { return m.stopping }
 // Close must be called when the guest has ended. Requests without a complete response fail with cause. Accepted sockets
 // are closed with code 1011 unless Stop has chosen another.
 func (m *Mailbox) Close(cause error) {
-	m.Stop(socket.CloseInternalError, "the function has failed")
+	m.Stop(websocket.CloseInternalError, "the function has failed")
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, e := range m.queue {
@@ -374,9 +374,9 @@ func (m *Mailbox) Close(cause error) {
 	close(m.closed)
 	for _, s := range m.streams {
 		if s.channel != nil {
-			s.endChannelLocked(CloseFrame(socket.CloseAbnormal, ""))
+			s.endChannelLocked(CloseFrame(websocket.CloseAbnormal, ""))
 		} else if s.request == nil {
-			s.conn.Close(socket.CloseGoingAway, "")
+			s.conn.Close(websocket.CloseGoingAway, "")
 		}
 	}
 }
@@ -389,10 +389,10 @@ type Binding struct {
 	// Lease is called if an instance has to be started.
 	Lease func() (Lease, error)
 	// Budget accounts for a socket that Bridge.Join accepts. Without one, the budget for messages does.
-	Budget socket.Budget
+	Budget websocket.Budget
 
 	// Socket is set if the guest has accepted a WebSocket. The node must call its Serve or its Abort.
-	Socket *socket.Conn
+	Socket *websocket.Conn
 }
 
 // Lease lets an instance run beyond the request that started it.

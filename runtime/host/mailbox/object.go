@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/sys/truncate"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // The mailbox of a Durable Object outlives its instances. It keeps the calls that none has taken, and the sockets that can
@@ -43,7 +43,7 @@ func (r *Reset) Error() string { return r.Reason }
 var ErrAsleep = errors.New("the object was idle")
 
 // ErrShortage ends an instance for which the node has no memory.
-var ErrShortage = &Reset{Code: socket.CloseOverloaded, Reason: "the node is short of memory"}
+var ErrShortage = &Reset{Code: websocket.CloseOverloaded, Reason: "the node is short of memory"}
 
 // Abort ends the instance from one of its host operations, and does not return.
 func (m *Mailbox) Abort(c *hostcall.Call, cause *Reset) {
@@ -70,7 +70,7 @@ type objectState struct {
 }
 
 // NewForObject returns the empty mailbox of an object. onPost is called when it has work for an instance, and must not block.
-func NewForObject(messages socket.Budget, onPost func()) *Mailbox {
+func NewForObject(messages websocket.Budget, onPost func()) *Mailbox {
 	m := New(Config{Budget: messages, Messages: messages, Resident: true, OnPost: onPost})
 	m.object = &objectState{admission: &callAdmission{}}
 	return m
@@ -124,18 +124,18 @@ func (m *Mailbox) Drain() {
 func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	end := CloseFrame(socket.CloseRestart, "the Durable Object was evicted")
+	end := CloseFrame(websocket.CloseRestart, "the Durable Object was evicted")
 	if cause != nil {
 		end = CloseFrame(cause.Code, cause.Reason)
 	}
-	overloaded := end.Code == socket.CloseOverloaded
+	overloaded := end.Code == websocket.CloseOverloaded
 	for _, s := range m.streams {
 		switch ch := s.channel; {
 		case ch == nil:
-			s.conn.Close(socket.CloseGoingAway, "")
+			s.conn.Close(websocket.CloseGoingAway, "")
 			m.removeLocked(s)
 		case !ch.incoming:
-			s.endChannelLocked(CloseFrame(socket.CloseAbnormal, ""))
+			s.endChannelLocked(CloseFrame(websocket.CloseAbnormal, ""))
 		case ch.started && (ch.hibernatable == nil || (cause != nil && !overloaded)):
 			s.endChannelLocked(end)
 		}
@@ -259,7 +259,7 @@ const maxErrorBytes = 4 << 10
 
 // abortOp implements object.abort(reason, requested). It ends the instance, and does not return.
 func (m *Mailbox) abortOp(c *hostcall.Call) (any, error) {
-	m.guest.End(&Reset{Code: socket.CloseInternalError, Reason: truncate.UTF8(c.String(0), maxErrorBytes), Requested: c.Bool(1)})
+	m.guest.End(&Reset{Code: websocket.CloseInternalError, Reason: truncate.UTF8(c.String(0), maxErrorBytes), Requested: c.Bool(1)})
 	c.Charge(1)
 	return nil, nil
 }

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 type countingBudget struct{ atomic.Int64 }
@@ -105,7 +105,7 @@ func TestOutputLeavesInOrderAndOnlyAfterItsWrites(t *testing.T) {
 		if close(second.done); o.gate.Drain(t.Context()) {
 			t.Error("Drain did not report the loss")
 		}
-		o.Detach(&Reset{Code: socket.CloseRestart, Reason: "reset"})
+		o.Detach(&Reset{Code: websocket.CloseRestart, Reason: "reset"})
 		o.expect(t, "1012 reset", "1012 reset")
 		if e, _ := o.take(); e.data != "waiting" || o.budget.Load() != 0 {
 			t.Errorf("the next instance got %v, and %d bytes are reserved", e.data, o.budget.Load())
@@ -231,7 +231,7 @@ func TestAutomaticResponseDoesNotOvertakeTheGreeting(t *testing.T) {
 
 // If it counted, an object whose constructor calls another one and then fails would start again for ever.
 func TestAnswerToAnObjectsOwnCallIsNoProgress(t *testing.T) {
-	o, failed := newTestObject(), &Reset{Code: socket.CloseInternalError}
+	o, failed := newTestObject(), &Reset{Code: websocket.CloseInternalError}
 	own := &stream{channel: &channel{peer: o, opening: FrameCall, answered: true}}
 	o.addLocked(own)
 	own.Deliver(Frame{Kind: FrameLast})

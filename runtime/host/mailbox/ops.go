@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/sys/truncate"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // Ops returns the host operations, for the mailbox that from finds in the context of a call. from returns nil while the
@@ -67,7 +67,7 @@ func Ops(from func(context.Context) *Mailbox) hostcall.Ops {
 			s := m.streams[handle]
 			m.mu.Unlock()
 			if s == nil {
-				return int(socket.Closed), nil
+				return int(websocket.Closed), nil
 			}
 			result, err := op(s, c)
 			return int(result), err
@@ -76,7 +76,7 @@ func Ops(from func(context.Context) *Mailbox) hostcall.Ops {
 	return ops
 }
 
-var streamOps = map[string]func(*stream, *hostcall.Call) (socket.SendResult, error){
+var streamOps = map[string]func(*stream, *hostcall.Call) (websocket.SendResult, error){
 	"stream.read":     (*stream).readOp,
 	"stream.write":    (*stream).writeOp,
 	"stream.close":    (*stream).closeOp,
@@ -141,7 +141,7 @@ func (m *Mailbox) connectOp(c *hostcall.Call) (any, error) {
 		header.Add(field[0], field[1])
 	}
 	protocols := strings.FieldsFunc(c.String(1), func(r rune) bool { return r == ',' })
-	s, err := m.dial(c.Context(), socket.Handshake{URL: c.String(0), Protocols: protocols, Header: header}, c.Bool(3))
+	s, err := m.dial(c.Context(), websocket.Handshake{URL: c.String(0), Protocols: protocols, Header: header}, c.Bool(3))
 	if err != nil {
 		return nil, err
 	}
@@ -149,10 +149,10 @@ func (m *Mailbox) connectOp(c *hostcall.Call) (any, error) {
 }
 
 // readOp implements stream.read(handle), which asks for the next chunk of a request body, or the next message.
-func (s *stream) readOp(*hostcall.Call) (socket.SendResult, error) {
+func (s *stream) readOp(*hostcall.Call) (websocket.SendResult, error) {
 	if s.conn != nil {
 		s.conn.Next()
-		return socket.Sent, nil
+		return websocket.Sent, nil
 	}
 	s.mailbox.mu.Lock()
 	defer s.mailbox.mu.Unlock()
@@ -161,18 +161,18 @@ func (s *stream) readOp(*hostcall.Call) (socket.SendResult, error) {
 	} else if s.hijacked == nil {
 		s.request.readLocked()
 	}
-	return socket.Sent, nil
+	return websocket.Sent, nil
 }
 
 // respondOp implements request.respond(handle, status, headers, body, last). headers are lines of the form name:value.
 // The status 101 accepts a WebSocket. Otherwise stream.write follows unless last is true.
-func (s *stream) respondOp(c *hostcall.Call) (socket.SendResult, error) {
+func (s *stream) respondOp(c *hostcall.Call) (websocket.SendResult, error) {
 	status, header, body, last, exception := c.Int(1), parseHeader(string(c.Bytes(2))), c.Bytes(3), c.Bool(4), ""
 	if s.request == nil || s.hijacked != nil {
-		return socket.Closed, errResponded
+		return websocket.Closed, errResponded
 	}
 	if status == 0 {
-		return socket.Closed, errors.New("invalid response status 0")
+		return websocket.Closed, errors.New("invalid response status 0")
 	}
 	if f := s.mailbox.guest.Exception; f != nil && status == http.StatusInternalServerError {
 		exception = f()
@@ -180,47 +180,47 @@ func (s *stream) respondOp(c *hostcall.Call) (socket.SendResult, error) {
 	s.mailbox.mu.Lock()
 	defer s.mailbox.mu.Unlock()
 	if err := s.request.respondLocked(status, header, exception); err != nil || s.conn != nil {
-		return socket.Sent, err
+		return websocket.Sent, err
 	}
 	return s.request.writeLocked(body, last)
 }
 
 // trailerOp implements request.trailer(handle, trailers), between request.respond and the last stream.write.
-func (s *stream) trailerOp(c *hostcall.Call) (socket.SendResult, error) {
+func (s *stream) trailerOp(c *hostcall.Call) (websocket.SendResult, error) {
 	trailer := parseHeader(string(c.Bytes(1)))
 	s.mailbox.mu.Lock()
 	defer s.mailbox.mu.Unlock()
 	if q := s.request; q == nil || !q.responded || q.complete {
-		return socket.Closed, errNotWritable
+		return websocket.Closed, errNotWritable
 	}
 	s.request.output.Trailer = trailer
 	s.request.notifyLocked()
-	return socket.Sent, nil
+	return websocket.Sent, nil
 }
 
 // hijackOp implements request.hijack(handle). The guest then writes a response as on an HTTP/1 connection, and frames if
 // its status is 101. It receives frames without asking for the first.
-func (s *stream) hijackOp(*hostcall.Call) (socket.SendResult, error) {
+func (s *stream) hijackOp(*hostcall.Call) (websocket.SendResult, error) {
 	s.mailbox.mu.Lock()
 	defer s.mailbox.mu.Unlock()
 	switch {
 	case s.request == nil || s.request.responded || s.hijacked != nil:
-		return socket.Closed, errResponded
+		return websocket.Closed, errResponded
 	case !s.request.upgrade:
-		return socket.Closed, errNoUpgrade
+		return websocket.Closed, errNoUpgrade
 	}
 	s.hijacked = &hijacked{}
-	return socket.Sent, nil
+	return websocket.Sent, nil
 }
 
 // writeOp implements stream.write(handle, bytes, last), for at most 64 KiB of a response body or of a hijacked stream.
-func (s *stream) writeOp(c *hostcall.Call) (socket.SendResult, error) {
+func (s *stream) writeOp(c *hostcall.Call) (websocket.SendResult, error) {
 	p, last := c.Bytes(1), c.Bool(2)
 	if s.hijacked != nil {
 		return s.writeHijacked(p)
 	}
 	if s.request == nil {
-		return socket.Closed, errNotWritable
+		return websocket.Closed, errNotWritable
 	}
 	s.mailbox.mu.Lock()
 	defer s.mailbox.mu.Unlock()
@@ -228,13 +228,13 @@ func (s *stream) writeOp(c *hostcall.Call) (socket.SendResult, error) {
 }
 
 // sendOp implements websocket.send(handle, data, text).
-func (s *stream) sendOp(c *hostcall.Call) (socket.SendResult, error) {
-	m := socket.Message{Data: c.Bytes(1), Text: c.Bool(2)}
+func (s *stream) sendOp(c *hostcall.Call) (websocket.SendResult, error) {
+	m := websocket.Message{Data: c.Bytes(1), Text: c.Bool(2)}
 	switch {
 	case s.conn == nil && s.channel == nil:
-		return socket.Closed, errors.New("the WebSocket has not been accepted")
+		return websocket.Closed, errors.New("the WebSocket has not been accepted")
 	case m.Text && !utf8.Valid(m.Data):
-		return socket.Closed, errors.New("a text message must be valid UTF-8")
+		return websocket.Closed, errors.New("a text message must be valid UTF-8")
 	}
 	var shared bool
 	m.Data, shared = s.mailbox.keep(m.Data)
@@ -243,7 +243,7 @@ func (s *stream) sendOp(c *hostcall.Call) (socket.SendResult, error) {
 	}
 	if s.mailbox.object != nil {
 		s.mailbox.output(NoCheck, len(m.Data), func() { s.send(m) })
-		return socket.Sent, nil
+		return websocket.Sent, nil
 	}
 	if s.request == nil { // the guest has opened the socket, so this is no response
 		s.mailbox.beforeWrite()
@@ -262,16 +262,16 @@ func (m *Mailbox) keep(data []byte) (_ []byte, shared bool) {
 
 // closeOp implements stream.close(handle, code, reason). It closes a socket or a channel, ends the response on a hijacked stream, and
 // abandons any other response for the given reason.
-func (s *stream) closeOp(c *hostcall.Call) (socket.SendResult, error) {
+func (s *stream) closeOp(c *hostcall.Call) (websocket.SendResult, error) {
 	const maxReasonBytes = 300
 	code, reason := c.Int(1), c.String(2)
 	if s.channel != nil {
 		s.sendFrame(CloseFrame(code, truncate.UTF8(reason, maxErrorBytes)))
-		return socket.Closed, nil
+		return websocket.Closed, nil
 	}
 	if s.conn != nil {
 		s.mailbox.output(NoCheck, 0, func() { s.conn.Close(code, reason) })
-		return socket.Closed, nil
+		return websocket.Closed, nil
 	}
 	s.mailbox.mu.Lock()
 	defer s.mailbox.mu.Unlock()
@@ -282,5 +282,5 @@ func (s *stream) closeOp(c *hostcall.Call) (socket.SendResult, error) {
 		reason = "the connection was closed without a response"
 	}
 	s.request.failLocked(reason)
-	return socket.Closed, nil
+	return websocket.Closed, nil
 }

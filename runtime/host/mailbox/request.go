@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 const (
@@ -55,8 +55,8 @@ type Output struct {
 	Last      bool
 	Trailer   [][2]string // not validated; may precede the last part
 
-	Socket  *socket.Conn // the guest has accepted a WebSocket, and Status is 101
-	Failure string       // the guest has abandoned the response for this reason
+	Socket  *websocket.Conn // the guest has accepted a WebSocket, and Status is 101
+	Failure string          // the guest has abandoned the response for this reason
 }
 
 // IsUpgrade reports whether a request from a gateway asks for a WebSocket.
@@ -115,7 +115,7 @@ func encodeHead(r *http.Request, target string, q *Request) []byte {
 		header["Content-Length"] = []string{strconv.FormatInt(length, 10)}
 	}
 	if q.upgrade {
-		maps.Copy(header, socket.HandshakeHeader())
+		maps.Copy(header, websocket.HandshakeHeader())
 		delete(header, "Sec-Websocket-Extensions") // The host negotiates none, so the guest must not either.
 	}
 
@@ -225,7 +225,7 @@ func (q *Request) End(interrupt func()) {
 		if !q.taken { // A guest that is behind must not work for clients that have left.
 			q.dequeueLocked()
 		} else if !q.complete || s.hijacked != nil {
-			s.postLocked(kindClose, closeData(socket.CloseAbnormal, ""))
+			s.postLocked(kindClose, closeData(websocket.CloseAbnormal, ""))
 		}
 		s.mailbox.removeLocked(s)
 	}
@@ -259,7 +259,7 @@ func (q *Request) respondLocked(status int, header [][2]string, exception string
 		if !q.upgrade {
 			return errNoUpgrade
 		}
-		s.conn = socket.New(s, m.config.Budget)
+		s.conn = websocket.New(s, m.config.Budget)
 		if m.closeCode != 0 {
 			s.conn.Close(m.closeCode, m.closeReason)
 		}
@@ -280,17 +280,17 @@ func (q *Request) respondLocked(status int, header [][2]string, exception string
 }
 
 // writeLocked adds to the body.
-func (q *Request) writeLocked(p []byte, last bool) (socket.SendResult, error) {
+func (q *Request) writeLocked(p []byte, last bool) (websocket.SendResult, error) {
 	if !q.responded || q.complete || len(q.output.Body)+len(p) > maxQueuedOutput {
-		return socket.Closed, errNotWritable
+		return websocket.Closed, errNotWritable
 	}
 	q.output.Body, q.output.Last, q.complete = append(q.output.Body, p...), last, last
 	q.notifyLocked()
 	if !last && len(q.output.Body) >= chunkBytes {
 		q.wantsRoom = true
-		return socket.Full, nil
+		return websocket.Full, nil
 	}
-	return socket.Sent, nil
+	return websocket.Sent, nil
 }
 
 // failLocked abandons a response that is not complete.

@@ -12,7 +12,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // stream is what a handle refers to: a request, which may become a socket, a socket that the guest has opened, or a
@@ -29,7 +29,7 @@ type stream struct {
 	forward   Peer       // gets the frames of a joined channel
 
 	// These are guarded by the mailbox's mutex. Only the guest's goroutine sets the first two, so it may read them freely.
-	conn          *socket.Conn
+	conn          *websocket.Conn
 	hijacked      *hijacked
 	joint         *joint // gets the events of a joined connection; set before its first message is requested
 	reservedBytes int64
@@ -48,8 +48,8 @@ func (s *stream) post(k kind, data any) {
 	s.postLocked(k, data)
 }
 
-// Message implements socket.Receiver.
-func (s *stream) Message(m socket.Message) {
+// Message implements websocket.Receiver.
+func (s *stream) Message(m websocket.Message) {
 	if s.joint != nil {
 		s.joint.message(m)
 		return
@@ -59,9 +59,9 @@ func (s *stream) Message(m socket.Message) {
 	}
 	switch {
 	case s.hijacked != nil && m.Text:
-		s.post(kindBytes, socket.Frame(socket.OpText, m.Data))
+		s.post(kindBytes, websocket.Frame(websocket.OpText, m.Data))
 	case s.hijacked != nil:
-		s.post(kindBytes, socket.Frame(socket.OpBinary, m.Data))
+		s.post(kindBytes, websocket.Frame(websocket.OpBinary, m.Data))
 	case m.Text:
 		s.post(kindText, string(m.Data))
 	default:
@@ -69,10 +69,10 @@ func (s *stream) Message(m socket.Message) {
 	}
 }
 
-// Writable implements socket.Receiver.
+// Writable implements websocket.Receiver.
 func (s *stream) Writable() { s.post(kindWritable, "") }
 
-// Closed implements socket.Receiver.
+// Closed implements websocket.Receiver.
 func (s *stream) Closed(code int, reason string) {
 	s.mailbox.mu.Lock()
 	defer s.mailbox.mu.Unlock()
@@ -80,7 +80,7 @@ func (s *stream) Closed(code int, reason string) {
 		s.joint.closed(code, reason)
 		return
 	}
-	if frame := socket.CloseFrame(code, reason); s.hijacked != nil && frame != nil {
+	if frame := websocket.CloseFrame(code, reason); s.hijacked != nil && frame != nil {
 		s.postLocked(kindBytes, frame)
 	}
 	s.postLocked(kindClose, closeData(code, reason))
@@ -90,9 +90,9 @@ func (s *stream) Closed(code int, reason string) {
 func closeData(code int, reason string) string { return strconv.Itoa(code) + " " + reason }
 
 // send queues a message, and keeps its data.
-func (s *stream) send(m socket.Message) socket.SendResult {
+func (s *stream) send(m websocket.Message) websocket.SendResult {
 	result := s.conn.Send(m)
-	if result != socket.Closed && s.request != nil {
+	if result != websocket.Closed && s.request != nil {
 		s.mailbox.bytesOut.Add(int64(len(m.Data)))
 	}
 	return result
@@ -106,7 +106,7 @@ const (
 
 // dial opens a socket in the background. With reportsResponse, a text with the status, the headers and the body of the
 // response as JSON precedes the open or error event.
-func (m *Mailbox) dial(ctx context.Context, h socket.Handshake, reportsResponse bool) (*stream, error) {
+func (m *Mailbox) dial(ctx context.Context, h websocket.Handshake, reportsResponse bool) (*stream, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -125,7 +125,7 @@ func (m *Mailbox) dial(ctx context.Context, h socket.Handshake, reportsResponse 
 		return nil, ErrNoMemory
 	}
 	s := &stream{reservedBytes: socketBytes, requestID: m.current.requestID}
-	s.conn = socket.New(s, m.config.Budget)
+	s.conn = websocket.New(s, m.config.Budget)
 	m.addLocked(s)
 	m.dialed++
 	if reportsResponse {
@@ -150,7 +150,7 @@ func (m *Mailbox) dial(ctx context.Context, h socket.Handshake, reportsResponse 
 type hijacked struct {
 	head    []byte
 	hasHead bool
-	decoder socket.Decoder
+	decoder websocket.Decoder
 	decoded int64 // memory reserved for the decoder
 	failed  bool
 }
@@ -162,7 +162,7 @@ const (
 )
 
 // writeHijacked consumes bytes that the guest has written to a hijacked connection.
-func (s *stream) writeHijacked(p []byte) (socket.SendResult, error) {
+func (s *stream) writeHijacked(p []byte) (websocket.SendResult, error) {
 	h, m := s.hijacked, s.mailbox
 	if h.hasHead && s.conn != nil {
 		return s.writeFrames(p), nil
@@ -193,42 +193,42 @@ func (s *stream) writeHijacked(p []byte) (socket.SendResult, error) {
 	}
 	m.mu.Unlock()
 	if err != nil || len(rest) == 0 {
-		return socket.Sent, err
+		return websocket.Sent, err
 	}
 	return s.writeHijacked(rest)
 }
 
 // writeFrames passes on the messages of the guest's WebSocket library. The host has its own pings with the client, and
 // closes the stream if those fail, so it answers the library's pings itself.
-func (s *stream) writeFrames(p []byte) socket.SendResult {
-	h, m, result := s.hijacked, s.mailbox, socket.Sent
+func (s *stream) writeFrames(p []byte) websocket.SendResult {
+	h, m, result := s.hijacked, s.mailbox, websocket.Sent
 	if h.failed {
-		return socket.Closed
+		return websocket.Closed
 	}
-	err := h.decoder.Decode(p, func(op socket.Opcode, payload []byte) {
+	err := h.decoder.Decode(p, func(op websocket.Opcode, payload []byte) {
 		switch op {
-		case socket.OpText, socket.OpBinary:
-			result = s.send(socket.Message{Data: payload, Text: op == socket.OpText})
-		case socket.OpClose:
-			s.conn.Close(socket.ParseClose(payload))
-		case socket.OpPing:
+		case websocket.OpText, websocket.OpBinary:
+			result = s.send(websocket.Message{Data: payload, Text: op == websocket.OpText})
+		case websocket.OpClose:
+			s.conn.Close(websocket.ParseClose(payload))
+		case websocket.OpPing:
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			if len(m.queue) < maxQueueForPongs {
-				s.postLocked(kindBytes, socket.Frame(socket.OpPong, payload))
+				s.postLocked(kindBytes, websocket.Frame(websocket.OpPong, payload))
 			}
 		}
 	})
-	code := socket.CloseInternalError
-	if errors.Is(err, socket.ErrTooLarge) {
-		code = socket.CloseTooLarge
+	code := websocket.CloseInternalError
+	if errors.Is(err, websocket.ErrTooLarge) {
+		code = websocket.CloseTooLarge
 	} else if err == nil && !s.reserveDecoded() {
-		code, err = socket.CloseOverloaded, ErrNoMemory
+		code, err = websocket.CloseOverloaded, ErrNoMemory
 	}
 	if err != nil {
-		h.failed, h.decoder = true, socket.Decoder{}
+		h.failed, h.decoder = true, websocket.Decoder{}
 		s.conn.Close(code, err.Error())
-		return socket.Closed
+		return websocket.Closed
 	}
 	return result
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
-	"github.com/perigee-edge/perigee/runtime/host/socket"
+	"github.com/perigee-edge/perigee/runtime/host/websocket"
 )
 
 // StepGrace is how long a deploy, a drain or a move waits for the running steps of a Workflow.
@@ -146,6 +146,6 @@ func (m *Mailbox) hibernateOp(*hostcall.Call) (any, error) {
 // resetOp implements workflow.reset(). It ends the instance, and does not return. Unlike after object.abort, callers try again.
 func (m *Mailbox) resetOp(c *hostcall.Call) (any, error) {
 	m.guest.Object.EndTurn()
-	m.Abort(c, &Reset{Code: socket.CloseRestart, Reason: "the steps of the Workflow instance were stopped", Requested: true})
+	m.Abort(c, &Reset{Code: websocket.CloseRestart, Reason: "the steps of the Workflow instance were stopped", Requested: true})
 	return nil, nil
 }

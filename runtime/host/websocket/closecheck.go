@@ -1,4 +1,4 @@
-package socket
+package websocket
 
 import (
 	"encoding/binary"

@@ -1,9 +1,9 @@
-// Package socket terminates the WebSocket protocol (RFC 6455) for guests, which exchange whole messages with it.
+// Package websocket terminates the WebSocket protocol (RFC 6455) for guests, which exchange whole messages with it.
 //
 // A Conn belongs to the host and knows only a Receiver, so it can outlive the instance that accepted it. None of the
 // methods that a guest uses blocks. Serve and Dial read the connection in the caller's goroutine. A second goroutine
 // exists while messages are being sent, and Serve has a third if the client's stream has no deadlines.
-package socket
+package websocket
 
 import (
 	"bytes"
