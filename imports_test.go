@@ -43,7 +43,7 @@ var groups = map[string][]string{
 	"runtime/wasm":     nil,
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"runtime/lang":     {"internal/cluster/digest", "internal/test/need"},
-	"runtime/host":     {"internal/sys", "internal/manifest/consent", "internal/manifest/origin", "internal/manifest/objectid", "queue", "runtime/abi/socket"},
+	"runtime/host":     {"internal/sys", "internal/manifest/consent", "internal/manifest/origin", "internal/manifest/objectid", "queue", "runtime/abi/tcp"},
 	"storage":          {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "placement/ingress", "internal/manifest/objectaccess", "internal/manifest/routehost", "internal/cluster/signedurl", "internal/manifest/storekind", "internal/manifest/storename", "placement", "storage/nats"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.

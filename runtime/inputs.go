@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 )
 
 // Everything from which a guest could learn of another request's write is an input of its Scope, and ends its proof that the
@@ -46,7 +46,7 @@ func (q *invocation) asInput(next http.Handler) http.Handler {
 }
 
 // resolver returns the revision's Resolver, whose answers are inputs, or nil.
-func (q *invocation) resolver() socket.Resolver {
+func (q *invocation) resolver() tcp.Resolver {
 	if q.rev.resolve == nil {
 		return nil
 	}

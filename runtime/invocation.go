@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
@@ -36,8 +36,8 @@ type invocation struct {
 	exchange         *abi.Exchange
 	wasiPreview1     *wasip1.System
 	outbound         *outbound.Call
-	dial             socket.Dialer
-	sockets          *socket.Set      // nil until the guest opens a socket
+	dial             tcp.Dialer
+	sockets          *tcp.Set         // nil until the guest opens a socket
 	cgiCall          *cgi.Call        // set for CGI commands
 	component        *wasip2.Call     // set for components
 	shared           *sharedProgram   // set for programs with isolation = "shared"
@@ -405,7 +405,7 @@ func (q *invocation) sleep(d time.Duration, wake <-chan struct{}) {
 const connectFuelInBytes = 16 << 10
 
 // connect opens a connection for the guest.
-func (q *invocation) connect(address string) *socket.Socket {
+func (q *invocation) connect(address string) *tcp.Socket {
 	q.chargeFuel(connectFuelInBytes)
 	q.beforeOutput()
 	if q.shared != nil && q.rev.dial != nil {
@@ -423,9 +423,9 @@ func (q *invocation) connect(address string) *socket.Socket {
 }
 
 // requestSockets returns the sockets that end with the request.
-func (q *invocation) requestSockets() *socket.Set {
+func (q *invocation) requestSockets() *tcp.Set {
 	if q.sockets == nil {
-		q.sockets = socket.NewSet(q.dial, q.instance.Take)
+		q.sockets = tcp.NewSet(q.dial, q.instance.Take)
 		q.sockets.BeforeWrite, q.sockets.AfterInput = q.beforeWrite, q.scope.NoteInput
 		q.sockets.Extra = q.resident.extraConnections()
 		q.sockets.OnOpen = q.resident.watchHandles("TCP connections", leakedAfter)

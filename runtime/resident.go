@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/host/websocket"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
@@ -130,7 +130,7 @@ func (s *resident) extraConnections() int {
 	if s == nil || s.key == "" {
 		return 0
 	}
-	return maxSharedConnections - socket.MaxOpen
+	return maxSharedConnections - tcp.MaxOpen
 }
 
 func (s *resident) guest() mailbox.Guest {

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/host/sqlfile"
@@ -37,8 +37,8 @@ type Spec struct {
 	Args     []string          // a module's command-line arguments, after the function's name
 	Warm     []string          // warm-up paths for a module or component, or for a Program that was bundled without any
 	Outbound http.RoundTripper // authorizes and sends outbound requests; nil denies them
-	Dial     socket.Dialer     // authorizes and opens TCP connections; nil denies them
-	Resolve  socket.Resolver   // answers the DNS queries of a Program; nil refuses them
+	Dial     tcp.Dialer        // authorizes and opens TCP connections; nil denies them
+	Resolve  tcp.Resolver      // answers the DNS queries of a Program; nil refuses them
 
 	Databases *sqlfile.Databases // the replicated databases that a Program opens as files; nil means none
 	Objects   mailbox.Objects    // the Durable Objects that a Program may call; nil means none
@@ -98,8 +98,8 @@ type revision struct {
 	args                      []string // a module's command line
 	command                   *Command // nil unless the revision is loaded for one command
 	outboundTransport         http.RoundTripper
-	dial                      socket.Dialer
-	resolve                   socket.Resolver
+	dial                      tcp.Dialer
+	resolve                   tcp.Resolver
 	files                     fs.FS
 	databases                 *sqlfile.Databases
 	program                   *Program      // nil unless the module is a language engine

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 )
 
@@ -13,7 +13,7 @@ import (
 // rules always come with new instances and new connections.
 type sharedProgram struct {
 	call    *wasip2.Call
-	sockets *socket.Set
+	sockets *tcp.Set
 	pool    roundtrip.Pool // attributes the sockets' round trips to the current request
 }
 
@@ -24,7 +24,7 @@ func (q *invocation) resumeProgram(ctx context.Context) context.Context {
 	config.Temp = q.instance.Keep
 	s, _ := q.instance.Attached().(*sharedProgram)
 	if s == nil {
-		s = &sharedProgram{call: wasip2.NewCall(q.exchange, config), sockets: socket.NewSet(q.dial, q.instance.Keep)}
+		s = &sharedProgram{call: wasip2.NewCall(q.exchange, config), sockets: tcp.NewSet(q.dial, q.instance.Keep)}
 		q.instance.Attach(s)
 	}
 	s.pool.Serve(ctx)

@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
@@ -40,7 +40,7 @@ type descriptor struct {
 	offset            int64         // offset of the next fd_read
 	underlyingFilePos int64         // position of the underlying file, if it lacks ReadAt
 
-	socket *socket.Socket // a TCP connection
+	socket *tcp.Socket // a TCP connection
 }
 
 func (d *descriptor) isStream() bool {

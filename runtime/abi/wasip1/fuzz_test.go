@@ -12,7 +12,7 @@ import (
 
 	"github.com/tetratelabs/wazero"
 
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
@@ -32,7 +32,7 @@ func FuzzFunctions(f *testing.F) {
 	if err := wasip1.Instantiate(ctx, r); err != nil {
 		f.Fatal(err)
 	}
-	refused := socket.NewSet(nil, nil).Failed(errors.New("no"))
+	refused := tcp.NewSet(nil, nil).Failed(errors.New("no"))
 	s := wasip1.New(wasip1.Config{})
 	mod, err := r.InstantiateWithConfig(s.Context(ctx), caller(true), wazero.NewModuleConfig().WithStartFunctions())
 	if err != nil {
@@ -44,7 +44,7 @@ func FuzzFunctions(f *testing.F) {
 			Temp: func(n int64) bool { taken += n; return taken < 1<<20 },
 			Args: []string{"a", "b"}, Env: []string{"A=1"}, Files: site(), MaxOpens: 6,
 			Stdin: strings.NewReader("input"), Stdout: io.Discard, Stderr: io.Discard, Sleep: func(time.Duration, <-chan struct{}) {},
-			Connect: func(string) *socket.Socket { return refused },
+			Connect: func(string) *tcp.Socket { return refused },
 		})
 		mod.Memory().Write(0, make([]byte, pages))
 		mod.Memory().Write(1024, memory[:min(len(memory), pages-1024)])

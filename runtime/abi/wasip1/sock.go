@@ -8,7 +8,7 @@ import (
 
 	"github.com/tetratelabs/wazero/api"
 
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 )
 
 // TCP is the import module for opening sockets, which WASI preview 1 cannot do. This comment is also the reference for
@@ -58,7 +58,7 @@ func tcpConnect(s *System, m api.Memory, p []uint64) errno {
 // addSocket assigns a descriptor number to a socket. A shared instance may still hold a number from an earlier request,
 // which must not refer to a different connection. Numbers therefore start at a random value above the range used for
 // files.
-func (s *System) addSocket(c *socket.Socket) uint32 {
+func (s *System) addSocket(c *tcp.Socket) uint32 {
 	const first, count = 1 << 16, 1 << 30 // the descriptors of outbound requests follow
 	if s.sockets == nil {
 		s.sockets = map[uint32]*descriptor{}
@@ -148,7 +148,7 @@ func (s *System) socketTransfer(d *descriptor, m api.Memory, iovs, count, result
 		return e
 	}
 	n, err := move(b)
-	for err == socket.ErrAgain && d.flags&flagNonblock == 0 {
+	for err == tcp.ErrAgain && d.flags&flagNonblock == 0 {
 		s.config.Sleep(math.MaxInt64, d.socket.Wake())
 		s.abortIfCanceled()
 		n, err = move(b)
@@ -160,7 +160,7 @@ func (s *System) socketTransfer(d *descriptor, m api.Memory, iovs, count, result
 		return errnoSuccess
 	case io.EOF:
 		return errnoSuccess
-	case socket.ErrAgain:
+	case tcp.ErrAgain:
 		return errnoAgain
 	}
 	return errnoConnReset

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
@@ -17,14 +17,14 @@ func TestSocketsSupportBlockingAndPolling(t *testing.T) {
 	const again, connrefused, inval, badf, notsup, mfile = 6, 14, 28, 8, 58, 33
 	here, there := net.Pipe()
 	taken := 0
-	set := socket.NewSet(func(_ context.Context, address string) (net.Conn, error) {
+	set := tcp.NewSet(func(_ context.Context, address string) (net.Conn, error) {
 		if address != "db:1" {
 			return nil, errors.New("no " + address)
 		}
 		return here, nil
 	}, func(int64) bool { taken++; return taken == 1 })
 	t.Cleanup(set.Close)
-	g := newGuest(t, wasip1.Config{Connect: func(address string) *socket.Socket { return set.Open(t.Context(), address) }})
+	g := newGuest(t, wasip1.Config{Connect: func(address string) *tcp.Socket { return set.Open(t.Context(), address) }})
 	connect := func(address string) (fd uint64, e uint32) {
 		ptr, n := g.put(address)
 		g.want(0, "connect", ptr, n, 64)

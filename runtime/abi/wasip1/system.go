@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
@@ -26,7 +26,7 @@ type Config struct {
 
 	// Connect starts connecting to "host:port". The socket is closed with its descriptor or the System. If nil, sockets
 	// are unavailable.
-	Connect func(address string) *socket.Socket
+	Connect func(address string) *tcp.Socket
 
 	// ClientGone returns a channel that is closed when the client disconnects, for the descriptor clientFD. Sleep must also
 	// return at that moment if it has a wake channel. If the function or its result is nil, there is no such descriptor.

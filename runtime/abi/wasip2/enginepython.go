@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/runtime/abi"
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
@@ -163,11 +163,11 @@ func socketsChanged(c *Call, call *hostcall.Call) (any, error) {
 }
 
 type socketState struct {
-	socket                              *socket.Socket
+	socket                              *tcp.Socket
 	connectFinished, readable, writable bool
 }
 
-func stateOfSocket(s *socket.Socket) socketState {
+func stateOfSocket(s *tcp.Socket) socketState {
 	state := socketState{socket: s}
 	state.connectFinished, _ = s.Settled()
 	_, state.readable = s.Readable()

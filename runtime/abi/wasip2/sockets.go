@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 )
 
 // networkCapability is the capability to use sockets.
@@ -91,7 +91,7 @@ func (c *Call) putAddress(kind, at uint64, a netip.Addr) {
 type tcpSocket struct {
 	family uint64
 	peer   netip.AddrPort
-	socket *socket.Socket // nil before start-connect
+	socket *tcp.Socket // nil before start-connect
 
 	// WASI 0.3 only.
 	canSend, canReceive bool // the socket is connected, and that stream has not been opened yet
@@ -289,7 +289,7 @@ func connectErrorCode(err error) byte {
 }
 
 // tcpInput is the input-stream of a connection.
-type tcpInput struct{ socket *socket.Socket }
+type tcpInput struct{ socket *tcp.Socket }
 
 func (s tcpInput) ready() pollEvent {
 	if _, ready := s.socket.Readable(); !ready {
@@ -301,14 +301,14 @@ func (s tcpInput) ready() pollEvent {
 func (s tcpInput) read(_ *Call, n int) ([]byte, error) {
 	b := make([]byte, n)
 	n, err := s.socket.Read(b)
-	if err == socket.ErrAgain {
+	if err == tcp.ErrAgain {
 		err = nil
 	}
 	return b[:n], err
 }
 
 // tcpOutput is the output-stream of a connection.
-type tcpOutput struct{ socket *socket.Socket }
+type tcpOutput struct{ socket *tcp.Socket }
 
 func (s tcpOutput) ready() pollEvent {
 	if _, ready := s.socket.Writable(); !ready {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/runtime/abi"
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 )
 
 type fakeOrigin func(*http.Request) (*http.Response, error)
@@ -195,7 +195,7 @@ func TestFilesOfWASI3(t *testing.T) {
 }
 
 func TestStreamsOfWASI3KeepTheirSocketOpen(t *testing.T) {
-	sockets := socket.NewSet(func(_ context.Context, address string) (net.Conn, error) {
+	sockets := tcp.NewSet(func(_ context.Context, address string) (net.Conn, error) {
 		guest, peer := net.Pipe()
 		go func() {
 			_, _ = io.CopyN(peer, peer, 4)
@@ -206,7 +206,7 @@ func TestStreamsOfWASI3KeepTheirSocketOpen(t *testing.T) {
 	}, func(int64) bool { return true })
 	defer sockets.Close()
 	g := newTaskGuest(t, nil, nil)
-	g.config.Connect = func(address string) *socket.Socket { return sockets.Open(g.ctx, address) }
+	g.config.Connect = func(address string) *tcp.Socket { return sockets.Open(g.ctx, address) }
 
 	_, addresses := g.pair("resolve-addresses", g.text("db.example"), 10)
 	_, tcp := g.pair("[static]tcp-socket.create", 0)

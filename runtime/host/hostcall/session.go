@@ -21,7 +21,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 )
 
 // Host connects a Session to the request that it serves.
@@ -38,9 +38,9 @@ type Host struct {
 	// Await runs a function that blocks, and lets other guests compute meanwhile.
 	Await func(wait func())
 	// Connect starts to connect to "host:port" under the outbound policy. If it is nil, connections are refused.
-	Connect func(address string) *socket.Socket
+	Connect func(address string) *tcp.Socket
 	// Resolve answers DNS queries under the outbound policy. If it is nil, queries are refused.
-	Resolve socket.Resolver
+	Resolve tcp.Resolver
 
 	// OnOpen learns whether the limit on open resources refuses another. Only a resident instance has it.
 	OnOpen func(full bool)

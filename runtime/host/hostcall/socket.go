@@ -9,12 +9,12 @@ import (
 	"syscall"
 
 	"github.com/perigee-edge/perigee/internal/sys/sockerr"
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 )
 
 // tcpConnection is a TCP connection. No operation on it blocks: the guest uses socket.wait and tries again.
 type tcpConnection struct {
-	socket        *socket.Socket
+	socket        *tcp.Socket
 	reservedBytes int64
 	buffer        []byte
 	tls           *tlsInfo // nil without TLS; the handshake fills it in before the socket reports that it is connected
@@ -110,7 +110,7 @@ func NetworkError(err error) error {
 	)
 	code := "EIO"
 	switch {
-	case err == nil || errors.Is(err, socket.ErrAgain):
+	case err == nil || errors.Is(err, tcp.ErrAgain):
 		return nil
 	case errors.As(err, new(*Error)):
 		return err

@@ -9,7 +9,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 )
 
 // connectTo returns a guest and its connection to a server on loopback.
@@ -25,12 +25,12 @@ func connectTo(t *testing.T, serve func(net.Conn)) (*guest, any) {
 			serve(conn)
 		}
 	}()
-	set := socket.NewSet(func(ctx context.Context, address string) (net.Conn, error) {
+	set := tcp.NewSet(func(ctx context.Context, address string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	}, func(int64) bool { return true })
 	t.Cleanup(set.Close)
 	g := newGuest(t)
-	g.host.Connect = func(address string) *socket.Socket { return set.Open(context.Background(), address) }
+	g.host.Connect = func(address string) *tcp.Socket { return set.Open(context.Background(), address) }
 	return g, g.must("socket.connect", "127.0.0.1", l.Addr().(*net.TCPAddr).Port)
 }
 

@@ -1,4 +1,4 @@
-package socket
+package tcp
 
 import (
 	"context"

@@ -1,9 +1,9 @@
-// Package socket provides TCP connections, with optional TLS, to guests. A guest has one thread, so no method blocks:
+// Package tcp provides TCP connections, with optional TLS, to guests. A guest has one thread, so no method blocks:
 // Read returns the data that has arrived, Write accepts as much as fits, and a channel signals changes.
 //
 // All sockets of a request, or of an instance that serves several requests, belong to a Set and end with it. The Dialer
 // enforces the outbound policy. Each socket owns two goroutines, which have ended when Set.Close returns.
-package socket
+package tcp
 
 import (
 	"context"
