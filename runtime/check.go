@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 	"github.com/perigee-edge/perigee/runtime/wasm/component"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
@@ -238,7 +238,7 @@ func checkImports(m *wasmbin.Module, abi string) error {
 	if abi == ABIComponent {
 		known = map[string]map[string]string{}
 		for _, im := range m.Imports {
-			known[im.Module] = wasip2.Signatures(im.Module)
+			known[im.Module] = wasihttp.Signatures(im.Module)
 		}
 	}
 	var problems []string

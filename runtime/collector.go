@@ -3,7 +3,7 @@ package runtime
 import (
 	"slices"
 
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 )
 
 // The JavaScript engine collects garbage when one of its counters reaches a threshold of up to three times the live data,
@@ -68,7 +68,7 @@ const (
 
 // runsJavaScript reports whether the revision is a program for the JavaScript engine.
 func runsJavaScript(spec Spec, rec compileRecord) bool {
-	return spec.Program != nil && slices.Contains(rec.Report.Imports, wasip2.HostCallImport)
+	return spec.Program != nil && slices.Contains(rec.Report.Imports, wasihttp.HostCallImport)
 }
 
 // paceCollections is called when the guest reads the monotonic clock, as the engine does at the end of each collection.

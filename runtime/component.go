@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/wasm/component"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
@@ -146,13 +146,13 @@ func linkWithoutCode(wasm []byte) (core []byte, code [sha256.Size]byte, err erro
 
 // linkComponent converts a component to a single core module.
 func linkComponent(wasm []byte) ([]byte, error) {
-	linked, err := component.Link(wasm, wasip2.Provided)
+	linked, err := component.Link(wasm, wasihttp.Provided)
 	if err != nil {
 		return nil, err
 	}
 	var missing []string
 	for _, f := range linked.MissingImports {
-		if iface, _, _ := strings.Cut(f, "#"); !wasip2.Absent(iface) {
+		if iface, _, _ := strings.Cut(f, "#"); !wasihttp.Absent(iface) {
 			missing = append(missing, f)
 		}
 	}
@@ -168,7 +168,7 @@ func absentImportWarnings(wasm []byte) []string {
 	for _, f := range component.Imports(wasm) {
 		iface, name, _ := strings.Cut(f, "#")
 		needsUDPSocket := strings.HasPrefix(iface, "wasi:sockets/")
-		if !needsUDPSocket && !wasip2.Provided(iface, name) {
+		if !needsUDPSocket && !wasihttp.Provided(iface, name) {
 			absent = append(absent, iface)
 		}
 	}
@@ -210,7 +210,7 @@ func (rev *revision) isStandaloneComponent() bool {
 func startComponent(ctx context.Context, q *invocation) error {
 	config := q.componentConfig()
 	if q.rev.program == nil {
-		q.component = wasip2.NewCall(q.exchange, config)
+		q.component = wasihttp.NewCall(q.exchange, config)
 		return q.callExports(q.component.Context(ctx), wasmbin.StartExport)
 	}
 	config.Input, config.Resolve = engineArguments, nil // There is no network during startup.
@@ -224,7 +224,7 @@ func startComponent(ctx context.Context, q *invocation) error {
 		config.Input = "-i /app/init.js " + engineArguments
 		config.Env = map[string]string{"IMPORT_CNT": "1", "IMPORT0_NAME": "call", "IMPORT0_ARGCNT": "3"}
 	}
-	q.component = wasip2.NewCall(q.exchange, config)
+	q.component = wasihttp.NewCall(q.exchange, config)
 	ctx = q.component.Context(ctx)
 	err := q.callExports(ctx, wasmbin.StartExport, component.InitializeExport, component.PostInitializeExport)
 	switch startup := q.component.Startup(); {
@@ -261,12 +261,12 @@ func serveComponent(ctx context.Context, q *invocation, _ http.Handler) error {
 		return q.component.Serve(ctx)
 	}
 	if q.component == nil {
-		q.component = wasip2.NewCall(q.exchange, q.componentConfig())
+		q.component = wasihttp.NewCall(q.exchange, q.componentConfig())
 	}
 	return q.component.Serve(q.component.Context(ctx))
 }
 
-func (q *invocation) componentConfig() wasip2.Config {
+func (q *invocation) componentConfig() wasihttp.Config {
 	files := q.rev.files
 	var modified time.Time
 	if q.rev.program != nil {
@@ -284,7 +284,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 	} else if q.resident != nil {
 		isCollectionDue = q.isCollectionDue
 	}
-	return wasip2.Config{
+	return wasihttp.Config{
 		Env:              q.rev.env,
 		Files:            files,
 		Temp:             q.instance.TakeBeside,

@@ -22,8 +22,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 	"github.com/perigee-edge/perigee/runtime/abi/tcp"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
@@ -39,7 +39,7 @@ type invocation struct {
 	dial             tcp.Dialer
 	sockets          *tcp.Set         // nil until the guest opens a socket
 	cgiCall          *cgi.Call        // set for CGI commands
-	component        *wasip2.Call     // set for components
+	component        *wasihttp.Call   // set for components
 	shared           *sharedProgram   // set for programs with isolation = "shared"
 	resident         *resident        // set if the instance takes its requests from the mailbox
 	mailbox          *mailbox.Mailbox // nil until it is needed; see openMailbox

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
@@ -23,8 +23,8 @@ const maxTimerLag = time.Second
 
 // startupResources is the host's part of a component that has started.
 type startupResources struct {
-	handles wasip2.Handles
-	files   *wasip2.StartFiles // the files that a program created or opened
+	handles wasihttp.Handles
+	files   *wasihttp.StartFiles // the files that a program created or opened
 }
 
 // skipAllPreloading tells a program that its optional startup work was discarded from the first step on.

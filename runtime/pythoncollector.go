@@ -28,7 +28,7 @@ type cycleWatch struct {
 	allocator int64 // the address of the allocator's state; 0 until it is needed, and -1 if there is none
 }
 
-// isCollectionDue implements wasip2.Config.IsCollectionDue.
+// isCollectionDue implements wasihttp.Config.IsCollectionDue.
 func (q *invocation) isCollectionDue() bool {
 	w, heap, free := &q.cycleWatch, guestHeap(q.memory()), q.instance.MemoryRoom()
 	if w.allocator == 0 && free < w.mostFree/2 {

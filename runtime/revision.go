@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 	"github.com/perigee-edge/perigee/runtime/abi/tcp"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/host/sqlfile"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
@@ -40,9 +40,9 @@ type Spec struct {
 	Dial     tcp.Dialer        // authorizes and opens TCP connections; nil denies them
 	Resolve  tcp.Resolver      // answers the DNS queries of a Program; nil refuses them
 
-	Databases *sqlfile.Databases // the replicated databases that a Program opens as files; nil means none
-	Objects   mailbox.Objects    // the Durable Objects that a Program may call; nil means none
-	Stores    wasip2.StoreNames  // the stores that a component opens by label
+	Databases *sqlfile.Databases  // the replicated databases that a Program opens as files; nil means none
+	Objects   mailbox.Objects     // the Durable Objects that a Program may call; nil means none
+	Stores    wasihttp.StoreNames // the stores that a component opens by label
 
 	// Isolation controls which state requests share. With "request" or "", they share nothing. With "image", they share
 	// only random values generated during startup. With "fresh", the guest is restarted for each request. With
@@ -125,15 +125,15 @@ type revision struct {
 
 	discardedPreload string // why the program skips its optional startup work; "" = it does not
 	utf8Headers      bool   // the program's header values are UTF-8
-	primed           bool   // see wasip2.Call.Prime
+	primed           bool   // see wasihttp.Call.Prime
 	startupWarning   string // a warning for the function's author, or ""
 	runsCommand      bool   // the program has accepted the command
 
 	spec    Spec // without Wasm
 	advisor warmAdvisor
 
-	timersSetAt    time.Time            // when the startup of a server left timers in its image; zero = it left none
-	topLevelDraws  wasip2.TopLevelDraws // those in the image of a program, unless isolation = "image" accepts them
+	timersSetAt    time.Time              // when the startup of a server left timers in its image; zero = it left none
+	topLevelDraws  wasihttp.TopLevelDraws // those in the image of a program, unless isolation = "image" accepts them
 	runsJavaScript bool
 	lengthUse      cgi.LengthUse // only for ABICGI
 
@@ -302,7 +302,7 @@ func sandboxOptions(spec Spec, rec compileRecord) sandbox.Options {
 		// An interpreter has large frames. With this allowance, the JavaScript engine reaches its own recursion limit
 		// first and throws an exception that the program can catch.
 		options.ExtraDepth = wasmbin.MaxDepth
-		if slices.Contains(rec.Report.Imports, wasip2.HostExchangeImport) {
+		if slices.Contains(rec.Report.Imports, wasihttp.HostExchangeImport) {
 			options.ExtraDepth = 8 * wasmbin.MaxDepth // CPython's evaluation loop is one very large function.
 		}
 	}

@@ -53,8 +53,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
@@ -229,7 +229,7 @@ func (r *Runtime) openEngine(exclusive bool) (err error) {
 	if err != nil {
 		return err
 	}
-	return errors.Join(wasip1.Instantiate(ctx, r.engine.Wasm()), httpwasm.Instantiate(ctx, r.engine.Wasm()), outbound.Instantiate(ctx, r.engine.Wasm()), wasip2.Instantiate(ctx, r.engine.Wasm()))
+	return errors.Join(wasip1.Instantiate(ctx, r.engine.Wasm()), httpwasm.Instantiate(ctx, r.engine.Wasm()), outbound.Instantiate(ctx, r.engine.Wasm()), wasihttp.Instantiate(ctx, r.engine.Wasm()))
 }
 
 // removeStaleFiles removes abandoned staging directories and code from other engine versions.

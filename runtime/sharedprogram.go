@@ -5,14 +5,14 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/runtime/abi/tcp"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 )
 
 // sharedProgram is the host state of a program's instance with isolation = "shared". It lasts from the instance's first
 // request until the instance is discarded. An instance belongs to one loaded revision, so new secrets, code or outbound
 // rules always come with new instances and new connections.
 type sharedProgram struct {
-	call    *wasip2.Call
+	call    *wasihttp.Call
 	sockets *tcp.Set
 	pool    roundtrip.Pool // attributes the sockets' round trips to the current request
 }
@@ -24,7 +24,7 @@ func (q *invocation) resumeProgram(ctx context.Context) context.Context {
 	config.Temp = q.instance.Keep
 	s, _ := q.instance.Attached().(*sharedProgram)
 	if s == nil {
-		s = &sharedProgram{call: wasip2.NewCall(q.exchange, config), sockets: tcp.NewSet(q.dial, q.instance.Keep)}
+		s = &sharedProgram{call: wasihttp.NewCall(q.exchange, config), sockets: tcp.NewSet(q.dial, q.instance.Keep)}
 		q.instance.Attach(s)
 	}
 	s.pool.Serve(ctx)

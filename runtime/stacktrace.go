@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/wasm/component"
 	"github.com/perigee-edge/perigee/runtime/wasm/demangle"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
@@ -55,7 +55,7 @@ func functionNames(rec compileRecord, wasm []byte) (iter.Seq2[uint32, string], e
 	if err != nil {
 		return nil, err
 	}
-	linked, err := component.Link(outline, wasip2.Provided)
+	linked, err := component.Link(outline, wasihttp.Provided)
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 )
 
 const (
@@ -182,7 +182,7 @@ type offlineTransport struct{ services http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
 func (t offlineTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.URL.Host == wasip2.StaticFilesHost && t.services != nil {
+	if r.URL.Host == wasihttp.StaticFilesHost && t.services != nil {
 		return t.services.RoundTrip(r)
 	}
 	if r.Body != nil {

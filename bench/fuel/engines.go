@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/runtime/abi"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 	"github.com/perigee-edge/perigee/runtime/wasm/component"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
@@ -32,25 +32,25 @@ var (
 )
 
 func measureSpiderMonkey(ctx context.Context) error {
-	return measureEngine(ctx, "spidermonkey", engine.JavaScript, wasip2.Config{
+	return measureEngine(ctx, "spidermonkey", engine.JavaScript, wasihttp.Config{
 		Input: "--legacy-script /app/source.js",
 		Files: fstest.MapFS{"app/source.js": {Data: []byte(javaScriptWorkload + "\nconsole.log(checksum)")}},
 	})
 }
 
 func measureCPython(ctx context.Context) error {
-	return measureEngine(ctx, "cpython", engine.EmbeddedPython, wasip2.Config{
+	return measureEngine(ctx, "cpython", engine.EmbeddedPython, wasihttp.Config{
 		Files: fstest.MapFS{"app/runtime.py": {Data: []byte(pythonWorkload + "\nprint(checksum, flush=True)")}},
 	})
 }
 
 // measureEngine prints the slowdown of a built-in engine, which runs the workload as its program's top-level code.
-func measureEngine(ctx context.Context, name string, e *engine.Engine, config wasip2.Config) error {
+func measureEngine(ctx context.Context, name string, e *engine.Engine, config wasihttp.Config) error {
 	wasm, err := e.Component()
 	if err != nil {
 		return err
 	}
-	linked, err := component.Link(wasm, wasip2.Provided)
+	linked, err := component.Link(wasm, wasihttp.Provided)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func measureEngine(ctx context.Context, name string, e *engine.Engine, config wa
 		return err
 	}
 	defer pair.runtime.Close(ctx)
-	if err := wasip2.Instantiate(ctx, pair.runtime); err != nil {
+	if err := wasihttp.Instantiate(ctx, pair.runtime); err != nil {
 		return err
 	}
 	return printSlowdown(name, func(form int) (string, time.Duration, error) {
@@ -71,7 +71,7 @@ func measureEngine(ctx context.Context, name string, e *engine.Engine, config wa
 		var output strings.Builder
 		x := newExchange(&output)
 		config.Function = m.ExportedFunction
-		call := wasip2.NewCall(x, config)
+		call := wasihttp.NewCall(x, config)
 		defer call.Close()
 		if f := m.ExportedFunction(wasmbin.StartExport); f != nil {
 			if _, err := f.Call(call.Context(ctx)); err != nil {

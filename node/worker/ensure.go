@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
+	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/host/zoneinfo"
 )
 
@@ -340,7 +340,7 @@ func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) *guestSpec
 		Spec: runtime.Spec{
 			Function:  m.Name,
 			Digest:    rev.Bundle,
-			Stores:    wasip2.StoreNamesOf(m),
+			Stores:    wasihttp.StoreNamesOf(m),
 			Wasm:      b.Wasm,
 			Program:   r.sourceProgram(rev, b),
 			Files:     zoneinfo.Files(b.Files),

@@ -1,5 +1,5 @@
 // The host call: synchronous access to the services that Perigee implements in Go. The frame format is described in
-// runtime/host/hostcall, and the transfer through the window in runtime/abi/wasip2/hostcall.go.
+// runtime/host/hostcall, and the transfer through the window in runtime/abi/wasihttp/hostcall.go.
 
 /** Byte strings are passed as they are, and other objects as JSON. */
 export type HostValue = string | number | boolean | null | undefined | object;

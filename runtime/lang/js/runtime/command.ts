@@ -1,4 +1,4 @@
-// Runs a file as a one-off command, and exits when Node.js would. The host's side is runtime/abi/wasip2/enginecommand.go.
+// Runs a file as a one-off command, and exits when Node.js would. The host's side is runtime/abi/wasihttp/enginecommand.go.
 import './index.ts';
 import { Readable } from 'node:stream';
 import { host, waits, type HostValue } from '../host.ts';

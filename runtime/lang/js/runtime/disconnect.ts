@@ -1,5 +1,5 @@
 // What happens when the client of an ordinary request leaves. The host stops a program at once, unless it has background work or
-// has used request.signal. This module then gives it the time to react. The host's side is runtime/abi/wasip2/engineclient.go.
+// has used request.signal. This module then gives it the time to react. The host's side is runtime/abi/wasihttp/engineclient.go.
 import { host, whenReady } from '../host.ts';
 import { config } from '../platform/config.ts';
 import { Client } from '../web/client-signal.ts';

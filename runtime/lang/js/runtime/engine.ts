@@ -69,5 +69,5 @@ function readSettings(): NodeSettings | undefined {
   }
 }
 
-/** Undefined on other hosts (runtime/abi/wasip2/enginestart.go). */
+/** Undefined on other hosts (runtime/abi/wasihttp/enginestart.go). */
 export const nodeSettings = readSettings();

@@ -1,4 +1,4 @@
-// An outgoing request and its response. The host's side is runtime/abi/wasip2/enginefetch.go and engineservice.go.
+// An outgoing request and its response. The host's side is runtime/abi/wasihttp/enginefetch.go and engineservice.go.
 import { host, prepare, whenAnnounced, whenReady } from '../host.ts';
 import { Content } from '../web/content.ts';
 import { inheritNothing } from '../web/define.ts';

@@ -1,4 +1,4 @@
-// Converts header values between bytes and text where the host does not (runtime/abi/wasip2/engineheaders.go). A binary
+// Converts header values between bytes and text where the host does not (runtime/abi/wasihttp/engineheaders.go). A binary
 // string has one character for each byte, which is also how the Fetch standard presents a value. Workers use UTF-8.
 import { config } from '../platform/config.ts';
 import { encoder } from '../web/source.ts';

@@ -1,4 +1,4 @@
-// The transport on Perigee. The host's side is runtime/abi/wasip2/enginehttp.go.
+// The transport on Perigee. The host's side is runtime/abi/wasihttp/enginehttp.go.
 import { host, isBytes, prepare, viewOf, whenReady } from '../host.ts';
 import { config } from '../platform/config.ts';
 import { textType } from '../web/content.ts';

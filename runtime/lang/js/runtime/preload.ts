@@ -2,7 +2,7 @@
 //
 // The work must be invisible. It may import modules, but never calls a handler. An import cannot be undone, so if a step
 // uses something that a request would see differently, the host discards the instance and starts the program again,
-// which then stops before that step (runtime/abi/wasip2/enginepreload.go).
+// which then stops before that step (runtime/abi/wasihttp/enginepreload.go).
 import { host } from '../host.ts';
 import { ownClockReads } from '../web/performance.ts';
 import { settleTimers } from '../web/timers.ts';

@@ -1,5 +1,5 @@
 // With isolation = "shared", an instance serves one request after another and is frozen in between. The host's side is
-// runtime/abi/wasip2/enginereuse.go.
+// runtime/abi/wasihttp/enginereuse.go.
 import { prepare } from '../host.ts';
 import { receivedLengths } from '../web/headers.ts';
 import { resumeClock } from '../web/performance.ts';

@@ -1,5 +1,5 @@
 // Requests that a program sends before the snapshot. Their responses would be the same for all later requests, so only
-// the static files are available, which belong to the revision (runtime/abi/wasip2/enginewarmup.go).
+// the static files are available, which belong to the revision (runtime/abi/wasihttp/enginewarmup.go).
 import { hasHost, host } from '../host.ts';
 import { splitHead } from '../platform/bytes.ts';
 import { toSource, type Bytes } from '../web/source.ts';
