@@ -19,38 +19,38 @@ const module = "github.com/perigee-edge/perigee"
 // ARCHITECTURE.md describes the groups.
 var groups = map[string][]string{
 	// Pure packages make decisions and do no I/O.
-	"placement":                   {"internal/manifest/callgraph", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature"},
-	"budget":                      nil,
-	"queue":                       nil,
-	"schedule":                    nil,
-	"webhook":                     nil,
-	"bill":                        {"usage", "internal/sys/strict"},
-	"internal/cluster/feature":    nil,
-	"internal/reqctx/outcome":     nil,
-	"internal/manifest/routehost": nil,
-	"internal/manifest/storekind": nil,
-	"internal/manifest/defaults":  {"internal/manifest/storekind"},
-	"internal/manifest/callgraph": {"internal/manifest/storekind"},
-	"internal/manifest/consent":   {"internal/manifest/storekind"},
-	"node/deploy/opening":         {"internal/manifest/storekind", "placement"},
-	"internal/bundle/swarm":       nil,
-	"placement/replicastats":      {"internal/sys/backoff", "placement"},
-	"placement/routestats":        {"placement"},
-	"node/triggerset":             {"internal/cluster/feature", "placement"},
+	"placement":                {"internal/manifest", "internal/manifest", "internal/manifest", "internal/cluster/feature"},
+	"budget":                   nil,
+	"queue":                    nil,
+	"schedule":                 nil,
+	"webhook":                  nil,
+	"bill":                     {"usage", "internal/sys/strict"},
+	"internal/cluster/feature": nil,
+	"internal/reqctx/outcome":  nil,
+	"internal/manifest":        nil,
+	"internal/manifest":        nil,
+	"internal/manifest":        {"internal/manifest"},
+	"internal/manifest":        {"internal/manifest"},
+	"internal/manifest":        {"internal/manifest"},
+	"node/deploy/opening":      {"internal/manifest", "placement"},
+	"internal/bundle/swarm":    nil,
+	"placement/replicastats":   {"internal/sys/backoff", "placement"},
+	"placement/routestats":     {"placement"},
+	"node/triggerset":          {"internal/cluster/feature", "placement"},
 
 	// Foundations know nothing about gateways or nodes.
 	"internal/sys":     nil,
 	"runtime/wasm":     nil,
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"runtime/lang":     {"internal/cluster/digest", "internal/test/need"},
-	"runtime/host":     {"internal/sys", "internal/manifest/consent", "internal/manifest/origin", "internal/manifest/objectid", "queue", "runtime/abi/tcp"},
-	"storage":          {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "placement/ingress", "internal/manifest/objectaccess", "internal/manifest/routehost", "internal/cluster/signedurl", "internal/manifest/storekind", "internal/manifest/storename", "placement", "storage/nats"},
+	"runtime/host":     {"internal/sys", "internal/manifest", "internal/manifest/origin", "internal/manifest/objectid", "queue", "runtime/abi/tcp"},
+	"storage":          {"internal/sys", "internal/reqctx/bookmark", "internal/manifest", "internal/manifest", "internal/cluster/feature", "placement/ingress", "internal/manifest", "internal/manifest", "internal/cluster/signedurl", "internal/manifest", "internal/manifest", "placement", "storage/nats"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record", "placement"},
-	"edgeproxy": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest/callgraph", "placement/clientregion", "internal/manifest/consent", "internal/manifest/defaults", "internal/cluster/feature", "internal/reqctx/gatewayvote", "placement/ingress", "internal/bundle/jobs", "internal/reqctx/outcome", "internal/manifest/password", "internal/manifest/redirect", "placement/replicastats", "internal/manifest/routehost", "placement/routestats", "internal/reqctx/rpcsession", "internal/cluster/signedurl", "placement"},
+	"edgeproxy": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest", "placement/clientregion", "internal/manifest", "internal/manifest", "internal/cluster/feature", "internal/reqctx/gatewayvote", "placement/ingress", "internal/bundle/jobs", "internal/reqctx/outcome", "internal/manifest", "internal/manifest", "placement/replicastats", "internal/manifest", "placement/routestats", "internal/reqctx/rpcsession", "internal/cluster/signedurl", "placement"},
 	"runtime":   {"internal/sys", "runtime/wasm", "runtime/host", "internal/cluster/digest", "internal/manifest/origin", "internal/reqctx/rpcsession", "internal/manifest/spin", "storage/sqldb/sqlapi"},
-	"state":     {"internal/sys", "storage", "storage/backupfile", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "internal/manifest/storekind", "internal/manifest/storename", "placement", "queue"},
+	"state":     {"internal/sys", "storage", "storage/backupfile", "internal/manifest", "internal/cluster/feature", "internal/manifest", "internal/manifest", "internal/manifest", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
 	"configs":   {"internal/sys", "internal/manifest/origin"},
 
@@ -88,25 +88,25 @@ var groups = map[string][]string{
 	"runtime/container": {"internal/sys", "internal/cluster", "runtime/host", "runtime"},
 
 	// A call to a Durable Object is checked against its ID.
-	"internal/manifest/objectaccess": {"internal/manifest/consent", "internal/manifest/storekind", "internal/manifest/objectid"},
+	"internal/manifest": {"internal/manifest", "internal/manifest", "internal/manifest/objectid"},
 
 	// The storage of a Durable Object is a set of host operations.
-	"storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "storage", "internal/manifest/defaults", "internal/cluster/feature", "internal/manifest/objectaccess", "runtime/host/hostcall"},
+	"storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "storage", "internal/manifest", "internal/cluster/feature", "internal/manifest", "runtime/host/hostcall"},
 
 	// The place of a Durable Object depends on the calls that it makes.
-	"storage/objectdb/locality": {"internal/sys/backoff", "internal/manifest/defaults", "storage", "internal/reqctx/roundtrip", "placement"},
+	"storage/objectdb/locality": {"internal/sys/backoff", "internal/manifest", "storage", "internal/reqctx/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
 	"node/backup/restore": {"internal/sys", "internal/cluster", "node/objectapi", "node/backup", "node/backup/storeimport", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
-	"node/backup/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest/storekind", "internal/manifest/storename", "storage", "state", "node/admin"},
+	"node/backup/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest", "internal/manifest", "storage", "state", "node/admin"},
 
 	// The region of a call depends on which callers rules apply.
-	"placement/clientregion": {"internal/manifest/callgraph", "placement"},
+	"placement/clientregion": {"internal/manifest", "placement"},
 
 	// DNS challenges are subject to residency rules.
-	"placement/ingress": {"internal/sys/sockerr", "internal/cluster/feature", "internal/manifest/routehost", "placement"},
+	"placement/ingress": {"internal/sys/sockerr", "internal/cluster/feature", "internal/manifest", "placement"},
 
 	// The pipeline runs guest code to compile Python and to take snapshots.
 	"builder/pipeline": {"internal/sys", "builder", "internal/cluster", "runtime/lang", "runtime"},

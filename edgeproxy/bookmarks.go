@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
 	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 )
@@ -76,7 +76,7 @@ func (v *requestState) followsWrite() bool {
 		return related.Positions(bookmark.Received, bookmark.Written) != nil
 	}
 	_, change := related.Required(bookmark.KeyOf(v.fn.Name)) // the cookie or the writes of a caller
-	return change != 0 && defaults.HasLocalReads(&v.fn.Live.Manifest)
+	return change != 0 && manifest.HasLocalReads(&v.fn.Live.Manifest)
 }
 
 // cacheFillContext returns the context for a cache fill that the request starts. Its writes count as those of the request.

@@ -6,13 +6,13 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement/clientregion"
 )
 
 // contextForGuest lets the calls of a revision carry the client's region.
 func (meta *requestMeta) contextForGuest(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID) context.Context {
-	if rev == fn.Live.ID && !callgraph.MakesCalls(&fn.Live.Manifest) {
+	if rev == fn.Live.ID && !manifest.MakesCalls(&fn.Live.Manifest) {
 		return ctx
 	}
 	return clientregion.With(ctx, meta.clientRegion)
@@ -45,14 +45,14 @@ func (v *requestState) dependsOnClientRegion() bool {
 	if len(v.fn.Policy().Callers) > 0 {
 		return true
 	}
-	if v.rollout == nil && !callgraph.MakesCalls(&v.fn.Live.Manifest) {
+	if v.rollout == nil && !manifest.MakesCalls(&v.fn.Live.Manifest) {
 		return false
 	}
 	d := v.view.Desired
 	slot := &v.proxy.functionRouting.getOrCreate(v.fn, d.Functions).calleeRules
 	check := slot.Load()
 	if check == nil || check.desired != d {
-		check = &calleeRuleCheck{d, len(callgraph.CallerRules(d, d.Functions[v.fn.Name])) > 0}
+		check = &calleeRuleCheck{d, len(manifest.CallerRules(d, d.Functions[v.fn.Name])) > 0}
 		slot.Store(check)
 	}
 	return check.found

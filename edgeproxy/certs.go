@@ -19,7 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 const (
@@ -153,7 +153,7 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 	// host but not the key.
 	// QUIC cannot be passed through. Without a certificate, the client falls back to TCP, which can.
 	desired := c.cfg.View().Desired
-	if !c.mayTerminateTLS(routehost.CertificateName(desired, name)) {
+	if !c.mayTerminateTLS(manifest.CertificateName(desired, name)) {
 		c.cfg.Metrics.certRequests.WithLabelValues("outside").Inc()
 		return nil, nil
 	}
@@ -186,7 +186,7 @@ func (c *certManager) defaultHost() string {
 		return last.name
 	}
 	name := c.cfg.DefaultHost
-	mayHoldKey := func(host string) bool { return c.mayTerminateTLS(routehost.CertificateName(d, host)) }
+	mayHoldKey := func(host string) bool { return c.mayTerminateTLS(manifest.CertificateName(d, host)) }
 	if !d.HasHost(name) || !mayHoldKey(name) {
 		name = ""
 		for host := range d.Hosts() {
@@ -254,7 +254,7 @@ func (c *certManager) getOrIssue(name string, hello *tls.ClientHelloInfo) (*tls.
 	// Do not use the handshake's context, because other handshakes may wait for the same certificate.
 	ctx, cancel := context.WithTimeout(c.ctx, certIssueTimeout)
 	defer cancel()
-	if routehost.IsWildcard(name) {
+	if manifest.IsWildcard(name) {
 		return c.wildcardCert(ctx, name)
 	}
 	if !c.isCached(name) {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
-	"github.com/perigee-edge/perigee/internal/manifest/redirect"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/replicastats"
 )
@@ -40,7 +40,7 @@ func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks St
 	e := &explanation{request: v, now: time.Now()}
 	e.follow(firstStep)
 	if status, location := v.findRedirect(); status != 0 {
-		e.keepOnly(placement.Ranked{Node: e.Entry, Region: e.Region, Warm: true, Reason: redirect.Reason})
+		e.keepOnly(placement.Ranked{Node: e.Entry, Region: e.Region, Warm: true, Reason: manifest.RedirectReason})
 		e.Notes = []string{fmt.Sprintf("The route redirects to %s with status %d.", location, status)}
 		return e.RouteReport, nil
 	}

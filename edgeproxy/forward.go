@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
@@ -99,7 +99,7 @@ func (v *requestState) isServerNodeLost(node perigee.NodeID, now time.Time) bool
 }
 
 func (v *requestState) isForOneServer() bool {
-	return defaults.IsServer(&v.fn.Live.Manifest) && defaults.HasOneInstance(v.fn)
+	return manifest.IsServer(&v.fn.Live.Manifest) && manifest.HasOneInstance(v.fn)
 }
 
 // waitsForSlowNode reports whether giving up on the current attempt would fail the request. A server's node gets a second
@@ -134,8 +134,8 @@ func (v *requestState) allowFailover(err error, outage bool) bool {
 	v.lastOverload = hop
 
 	// On another node, a transaction would only hold the write lock for longer, and a second instance would lack the sessions.
-	isBusy := hop.Limit == LimitConcurrency || (hop.Limit == LimitNodeProcessor && defaults.IsServer(&v.fn.Live.Manifest))
-	onlyInstanceIsFull := isBusy && defaults.HasOneInstance(v.fn)
+	isBusy := hop.Limit == LimitConcurrency || (hop.Limit == LimitNodeProcessor && manifest.IsServer(&v.fn.Live.Manifest))
+	onlyInstanceIsFull := isBusy && manifest.HasOneInstance(v.fn)
 	return !v.staysAtPrimary && !onlyInstanceIsFull
 }
 

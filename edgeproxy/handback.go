@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // errHandedBack ends a trigger's request on a node that stops. The trigger gets 503, so it is repeated without counting as a
@@ -27,7 +27,7 @@ func (p *Proxy) withHandback(ctx context.Context, m *perigee.Manifest) (_ contex
 		case <-ctx.Done():
 		}
 	})
-	if !defaults.IsPatient(m) {
+	if !manifest.IsPatient(m) {
 		overdue.Stop()
 	}
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -95,7 +95,7 @@ func (pr *errorResponse) addLimitRemedy(limit string, fn *perigee.Function) {
 		pr.message = strings.TrimSuffix(pr.message, ".") + ". The node is short of memory."
 		pr.remedy = saturationRemedy
 	case LimitNodeProcessor:
-		if defaults.SharesInstance(&fn.Live.Manifest) { // more nodes would not help
+		if manifest.SharesInstance(&fn.Live.Manifest) { // more nodes would not help
 			pr.remedy = "Try again in a moment. The instance uses one CPU: reduce its work per request, or divide the work among Durable Objects. " +
 				"`perigee status` shows whether other functions saturate the node."
 			return

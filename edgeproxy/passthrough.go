@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -47,7 +47,7 @@ func (p *Proxy) needsPassthrough(v *perigee.View, host string) bool {
 	}
 
 	// Checking the rules of a wildcard takes a pass over all hosts, so rule out the common cases first.
-	name := routehost.CertificateName(v.Desired, host)
+	name := manifest.CertificateName(v.Desired, host)
 	if name == host || !v.Desired.HasHost(host) {
 		return false
 	}
@@ -61,7 +61,7 @@ func (p *Proxy) needsPassthrough(v *perigee.View, host string) bool {
 
 // keyHolders returns the other gateways that may hold the key of a host's certificate, nearest first.
 func (p *Proxy) keyHolders(v *perigee.View, host string) []perigee.NodeID {
-	return placement.Terminators(v, p.ownCertificateClaims(v), routehost.CertificateName(v.Desired, host), p.cfg.Hops.RTT)
+	return placement.Terminators(v, p.ownCertificateClaims(v), manifest.CertificateName(v.Desired, host), p.cfg.Hops.RTT)
 }
 
 // ownCertificateClaims returns the claims in this node's certificate.

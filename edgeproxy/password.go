@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
-	"github.com/perigee-edge/perigee/internal/manifest/password"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -125,18 +125,18 @@ type functionLogin struct {
 }
 
 func (l functionLogin) accepts(guess string) bool {
-	return hmac.Equal(password.Digest(l.secret, guess), l.digest)
+	return hmac.Equal(manifest.PasswordDigest(l.secret, guess), l.digest)
 }
 
 func (l functionLogin) hasSession(r *http.Request) bool {
-	session := []byte(password.Cookie(l.digest, l.function))
+	session := []byte(manifest.PasswordCookie(l.digest, l.function))
 	return slices.ContainsFunc(r.CookiesNamed(loginCookiePrefix+l.function), func(c *http.Cookie) bool {
 		return hmac.Equal([]byte(c.Value), session)
 	})
 }
 
 func (v *requestState) startSession(l functionLogin) {
-	cookie := formatLoginCookie(l.function, password.Cookie(l.digest, l.function), v.meta.scheme)
+	cookie := formatLoginCookie(l.function, manifest.PasswordCookie(l.digest, l.function), v.meta.scheme)
 	v.response.loginCookies = append(v.response.loginCookies, cookie)
 }
 

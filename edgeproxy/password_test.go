@@ -18,7 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
-	"github.com/perigee-edge/perigee/internal/manifest/password"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
@@ -63,7 +63,7 @@ func newProtectedSite(t *testing.T, edit func(*perigee.Manifest)) *protectedSite
 
 	configure := func(cfg *Config) {
 		cfg.PasswordDigest = func(_ context.Context, _ string, secret *perigee.Secret) ([]byte, error) {
-			return password.Digest(secret, string(secret.Sealed)), nil
+			return manifest.PasswordDigest(secret, string(secret.Sealed)), nil
 		}
 		cfg.Split = func(v *perigee.View, fn *perigee.Function) *placement.Split {
 			return placement.NewRollouts(v).SplitOf(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1"}})
@@ -140,7 +140,7 @@ func TestNoRoutingStepServesWithoutThePassword(t *testing.T) {
 		{name: "queue without a key", path: queueMessagePath + "jobs", step: stepRanking},
 		{name: "another function's signature", path: signedPath + "?perigee-signature=other.a.b", step: stepRanking},
 	}
-	othersSession := password.Cookie(password.Digest(&perigee.Secret{Sealed: []byte(testPassword)}, testPassword), "other")
+	othersSession := manifest.PasswordCookie(manifest.PasswordDigest(&perigee.Secret{Sealed: []byte(testPassword)}, testPassword), "other")
 	strangers := [][]string{
 		nil,
 		basic(""),
@@ -288,7 +288,7 @@ func TestSessionPassesTheAppsCredentialsAndEndsWithThePassword(t *testing.T) {
 func TestUnavailablePasswordRefusesEveryone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newProtectedSite(t, nil)
-		clients := [][]string{basic(""), basic(testPassword), {"Cookie", s.logIn()}, {"Cookie", loginCookiePrefix + "hello=" + password.Cookie(nil, "hello")}}
+		clients := [][]string{basic(""), basic(testPassword), {"Cookie", s.logIn()}, {"Cookie", loginCookiePrefix + "hello=" + manifest.PasswordCookie(nil, "hello")}}
 
 		s.worker.cfg.PasswordDigest = func(context.Context, string, *perigee.Secret) ([]byte, error) { return nil, errors.New("down") }
 		for _, header := range clients {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle/jobs"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 )
 
@@ -16,14 +16,14 @@ import (
 
 // isPatient reports whether the request may wait for as long as its client stays, or a trigger for jobs.MaxWait.
 func (v *requestState) isPatient() bool {
-	if !defaults.IsPatient(&v.fn.Live.Manifest) {
+	if !manifest.IsPatient(&v.fn.Live.Manifest) {
 		return false
 	}
 	if v.rollout == nil {
 		return true
 	}
 	for _, p := range v.view.Observed.Nodes { // without a deadline, any other revision would limit the whole request
-		if fn := v.rollout.On(v.fn, p); fn != nil && !defaults.IsPatient(&fn.Live.Manifest) {
+		if fn := v.rollout.On(v.fn, p); fn != nil && !manifest.IsPatient(&fn.Live.Manifest) {
 			return false
 		}
 	}

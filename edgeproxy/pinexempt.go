@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -46,7 +46,7 @@ func mayKeepResponses(fn *perigee.Function, node perigee.NodeClaims, regions *pe
 	if fn.Live.Manifest.Cache.Enabled && allowed(perigee.ExemptCache) {
 		return true
 	}
-	return defaults.GatewaysKeepFiles(fn) && allowed(perigee.ExemptFiles)
+	return manifest.GatewaysKeepFiles(fn) && allowed(perigee.ExemptFiles)
 }
 
 // mayServeHere reports whether the hard rules let this gateway answer the client with a kept response of the given kind.
@@ -60,7 +60,7 @@ func (v *requestState) mayServeHere(kind string) bool {
 func (v *requestState) lookUpPublicFile() (key cache.Key, plan cache.Plan, ok bool) {
 	r := v.clientRequest
 	switch {
-	case !defaults.GatewaysKeepFiles(v.fn), v.proxy.responseCache == nil:
+	case !manifest.GatewaysKeepFiles(v.fn), v.proxy.responseCache == nil:
 		return key, plan, false
 	case r.Method != http.MethodGet && r.Method != http.MethodHead, v.body != nil, v.upgrade != nil, v.isTrigger():
 		return key, plan, false

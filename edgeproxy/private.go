@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/consent"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // A private function has no route, so clients cannot address it. The checks in this file cover the other ways to reach
@@ -31,7 +31,7 @@ func (v *requestState) mayCall(m *perigee.Manifest) bool {
 	}
 
 	// Only the caller's node knows its environment. The next node checks the name again.
-	if caller := consent.Caller(v.clientRequest.Context()); caller.Name != "" {
+	if caller := manifest.Caller(v.clientRequest.Context()); caller.Name != "" {
 		return caller.MayCall(m)
 	}
 	return v.meta.mayCall(m, "")

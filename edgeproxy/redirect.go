@@ -2,7 +2,7 @@ package edgeproxy
 
 import (
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/redirect"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // serveRedirect responds if the request's route redirects, and reports whether it has. A redirect has none of the function's
@@ -15,7 +15,7 @@ func (v *requestState) serveRedirect() bool {
 		return false
 	}
 
-	v.receipt.Reason = redirect.Reason
+	v.receipt.Reason = manifest.RedirectReason
 	v.response.Header().Set("Location", location)
 	v.response.Header().Set("Content-Length", "0")
 	v.response.WriteHeader(status)
@@ -25,10 +25,10 @@ func (v *requestState) serveRedirect() bool {
 // findRedirect returns the status 0 unless the request's route redirects. A call addresses a function and not a route.
 func (v *requestState) findRedirect() (status int, location string) {
 	d, m := v.view.Desired, v.newestManifest()
-	if !redirect.Any(m.Routes) || perigee.CallerFrom(v.clientRequest.Context()) != "" {
+	if !manifest.AnyRedirect(m.Routes) || perigee.CallerFrom(v.clientRequest.Context()) != "" {
 		return 0, ""
 	}
-	return redirect.Find(m, d.Domain, d.RouteHost(v.host), v.clientRequest.URL)
+	return manifest.FindRedirect(m, d.Domain, d.RouteHost(v.host), v.clientRequest.URL)
 }
 
 // newestManifest returns the manifest of the last deploy. Its routes and its password apply even if its rollout has failed.

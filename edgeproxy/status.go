@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -281,7 +281,7 @@ func errorResponseForHop(e *perigee.HopError, fn *perigee.Function) errorRespons
 	switch e.Code {
 	case perigee.RefusedOverloaded:
 		pr.message = fmt.Sprintf("All nodes that may run %q are busy.", fn.Name)
-		if defaults.SharesInstance(&fn.Live.Manifest) {
+		if manifest.SharesInstance(&fn.Live.Manifest) {
 			pr.message = fmt.Sprintf("The single instance of %q is overloaded.", fn.Name)
 		}
 	case perigee.RefusedDeadline:

@@ -17,7 +17,7 @@ type routingStep uint8
 
 const (
 	stepSignedURL      routingStep = iota // like stepRanking, but the function's code does not run
-	stepPublicFile                        // the gateway has the file; see defaults.GatewaysKeepFiles
+	stepPublicFile                        // the gateway has the file; see manifest.GatewaysKeepFiles
 	stepCache                             // a miss continues with the next step
 	stepSingleInstance                    // only the primary may serve the request
 	stepKnownReplay                       // like stepRanking, in the region to which the function has sent similar requests

@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/project"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/internal/test/inputs"
 	"github.com/perigee-edge/perigee/internal/test/need"
@@ -38,7 +38,7 @@ var largeCalls = map[string]struct {
 }
 
 func TestEveryKindOfStoreWaitsForTheBufferBudget(t *testing.T) {
-	for _, kind := range storekind.Kinds {
+	for _, kind := range manifest.StoreKinds {
 		if len(largeCalls[kind.Table].routes) == 0 {
 			t.Errorf("largeCalls lacks %s: count its arguments and results with package buffers, and add its routes", kind.Table)
 		}

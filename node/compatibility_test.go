@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
@@ -57,10 +57,10 @@ func TestOnlyADeployWithConsentEndsOlderDefaults(t *testing.T) {
 		noError(t, err)
 		wantLive("a change of placement", release)
 
-		noError(t, send(packAs(defaults.Current, "new"), admin.DeployOptions{}))
-		wantLive("a deploy with consent", defaults.Current)
+		noError(t, send(packAs(manifest.CurrentCompatibility, "new"), admin.DeployOptions{}))
+		wantLive("a deploy with consent", manifest.CurrentCompatibility)
 		noError(t, send(packAs("", "newer"), admin.DeployOptions{}))
-		wantLive("the next deploy", defaults.Current)
+		wantLive("the next deploy", manifest.CurrentCompatibility)
 
 		_, err = p.Promote(ctx, name, old.Live.ID, admin.DeployOptions{Rollout: placement.RolloutAll})
 		noError(t, err)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/adminapi"
 	"github.com/perigee-edge/perigee/node/triggerset"
@@ -51,7 +51,7 @@ func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgepr
 		return false
 	}
 	out := r.Clone(r.Context())
-	out.TLS, out.Host = nil, routehost.RoutedSample(v.Desired, routes[0].Host)
+	out.TLS, out.Host = nil, manifest.RoutedSampleHost(v.Desired, routes[0].Host)
 	out.URL.Host, out.URL.Scheme = "", ""
 	prefix := (&url.URL{Path: strings.TrimSuffix(routes[0].Path, "/")}).EscapedPath()
 	if err := admin.SetPath(out.URL, prefix+path); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
@@ -34,7 +34,7 @@ func TestNodeRefusesOnlyTheFunctionThatNeedsALaterRelease(t *testing.T) {
 	deploy(t, f, tenants)
 
 	later := *shop.Manifest
-	later.Compatibility = defaults.Current
+	later.Compatibility = manifest.CurrentCompatibility
 	later.FeatureLevel, later.Isolation = feature.Level+1, "a later mode"
 	later.Routes = []perigee.Route{{}, {Host: "one.shops.localhost"}}
 	later.Placement.Survive = "a later failure domain"

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
@@ -201,7 +201,7 @@ func TestUploadCannotUseBundleOutsideTheKeysScope(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
 	shop, staging := packPhotoSite(t, "shop", "secret", "fra"), packPhotoSite(t, "shop-staging", "secret", "fra")
-	staging.Compatibility = defaults.Current // the test signs its record itself
+	staging.Compatibility = manifest.CurrentCompatibility // the test signs its record itself
 	deploy(t, f, shop)
 	u := newUplink(t, f, record.Scope{Functions: []string{"shop-*"}})
 

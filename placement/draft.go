@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // planDraft is a function's placement plan under construction.
@@ -79,7 +79,7 @@ func newPlanDraft(pl *Planner, fn *perigee.Function, at *draftBuffers) *planDraf
 		replicasPerRegion: resizeAndZero(&at.replicasPerRegion, pl.regionCount),
 		replicasPerZone:   resizeAndZero(&at.replicasPerZone, pl.zoneCount),
 	}
-	d.nodes, d.oneInstance = at.nodes[:0], defaults.HasOneInstance(fn)
+	d.nodes, d.oneInstance = at.nodes[:0], manifest.HasOneInstance(fn)
 	hash := hashName(fn.Name)
 	for i := range d.evaluatedPolicy.eligible {
 		s := d.evaluatedPolicy.eligible[i]
@@ -332,7 +332,7 @@ func (d *planDraft) toPlan() Plan {
 		d.warmOneReplica()
 	}
 	// A server's standby loads the code without starting an instance, which a container's cannot.
-	warmsStandby := !d.oneInstance || defaults.IsServer(&d.fn.Live.Manifest)
+	warmsStandby := !d.oneInstance || manifest.IsServer(&d.fn.Live.Manifest)
 	for _, s := range d.replicas {
 		if len(d.policy.Warm) == 0 && warmsStandby {
 			s.warm = true // without a warm setting, every replica is kept warm

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // Offer is the latency that an additional replica in a region would save.
@@ -44,7 +44,7 @@ func (f *Fleet) Demand(v *perigee.View, fn *perigee.Function) (*Calls, []Offer) 
 
 // newScalingSimulation returns a scaling round without delays that starts from the currently advertised replicas.
 func (pl *Planner) newScalingSimulation(v *perigee.View, fn *perigee.Function, calls *Calls, w *rttCache, at *draftBuffers) *scalingRound {
-	if calls == nil || defaults.HasOneInstance(fn) { // no demand gives it another replica
+	if calls == nil || manifest.HasOneInstance(fn) { // no demand gives it another replica
 		calls = &Calls{}
 	}
 	calls.divideByRoute(fn, v)
@@ -58,7 +58,7 @@ func (pl *Planner) newScalingSimulation(v *perigee.View, fn *perigee.Function, c
 		now:          time.Time{},
 		skipDelays:   true,
 	}
-	if !defaults.HasOneInstance(fn) {
+	if !manifest.HasOneInstance(fn) {
 		d.adoptReplicas(pl.onDemandReplicas[fn.Name], d.now)
 	}
 	d.assumeDemand(v, d.now)

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
-// A server or a container with one instance (defaults.HasOneInstance) may keep sessions in its memory, so all gateways must
+// A server or a container with one instance (manifest.HasOneInstance) may keep sessions in its memory, so all gateways must
 // choose the same node. The choice therefore depends only on the View, and not on what a gateway has measured. It is no lock:
 // gateways with different Views, or one that cannot reach the node, start a second instance.
 
@@ -72,7 +72,7 @@ func (r *routeRequest) instanceNode() (_ candidateNode, usable bool) {
 
 	draft := NewPlanner(r.view).draftPlan(r.Function, &draftBuffers{})
 	compare := r.containerOrder
-	if defaults.IsServer(&r.Function.Live.Manifest) {
+	if manifest.IsServer(&r.Function.Live.Manifest) {
 		compare = r.serverOrder
 	}
 	order := compare(draft)

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // routeRequest is a request to be routed, together with the function's parsed placement policy. Route builds one per
@@ -31,7 +31,7 @@ func newRouteRequest(d *Demand, v *perigee.View, buf []perigee.Term) routeReques
 		Demand:      d,
 		view:        v,
 		nearTarget:  currentNearTarget(d.Function, v),
-		oneInstance: defaults.HasOneInstance(d.Function),
+		oneInstance: manifest.HasOneInstance(d.Function),
 	}
 	r.prefer, buf, _ = parseTerms(p.Prefer, buf)
 	r.rules = compileHardRules(p, v.Desired.Regions, buf)

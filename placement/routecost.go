@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 const (
@@ -329,8 +329,8 @@ func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *
 		if (fixed && n.Revisions[fn.Live.ID] == perigee.Absent) || tier > bestTier {
 			continue
 		}
-		isStandby := n.Revisions[fn.Live.ID] != perigee.Warm || (defaults.IsServer(&fn.Live.Manifest) && n.Stopped[fn.Live.ID] > 0)
-		if defaults.HasOneInstance(fn) && isStandby { // all calls go to the one running instance
+		isStandby := n.Revisions[fn.Live.ID] != perigee.Warm || (manifest.IsServer(&fn.Live.Manifest) && n.Stopped[fn.Live.ID] > 0)
+		if manifest.HasOneInstance(fn) && isStandby { // all calls go to the one running instance
 			continue
 		}
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // coordinatorHandoverPeriod is how long a former coordinator keeps advertising its replicas, so that its successor can
@@ -195,7 +195,7 @@ func (s *Scaler) updateCoordinatedFunctions(v *perigee.View, pl *Planner) {
 	}
 	s.desired, s.routableNodes, s.coordinatedFunctions = v.Desired, members, map[string]bool{}
 	for name, fn := range v.Desired.Functions {
-		if defaults.HasOneInstance(fn) {
+		if manifest.HasOneInstance(fn) {
 			continue
 		}
 		if m := pl.scalingCoordinator(hashName(name)); m != nil && m.ID == s.self {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/wrangler"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // applyWranglerBlobStores declares the R2 buckets. A table of perigee.toml with the same binding or name takes precedence.
@@ -16,7 +16,7 @@ func (p *Project) applyWranglerBlobStores(c *wrangler.Config) error {
 		if slices.Contains(m.Wrangler.Ignore, r2.Binding) {
 			continue
 		}
-		name := cmp.Or(p.storeWithBinding(storekind.Blob, r2.Binding), toDNSLabel(r2.Name), toDNSLabel(r2.Binding))
+		name := cmp.Or(p.storeWithBinding(manifest.Blob, r2.Binding), toDNSLabel(r2.Name), toDNSLabel(r2.Binding))
 		if m.Blobs == nil {
 			m.Blobs = map[string]perigee.BlobStore{}
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/wrangler"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // applyWranglerBuckets declares the KV namespaces. A table of perigee.toml with the same binding or name takes precedence.
@@ -19,7 +19,7 @@ func (p *Project) applyWranglerBuckets(c *wrangler.Config) {
 		if kvNamespaceIDPattern.MatchString(kv.ID) { // two bindings of one namespace share their data
 			name = cmp.Or(first, name)
 		}
-		name = cmp.Or(p.storeWithBinding(storekind.Bucket, kv.Binding), name)
+		name = cmp.Or(p.storeWithBinding(manifest.Bucket, kv.Binding), name)
 		b := m.State[name]
 		switch {
 		case kv.ID == "":

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // databaseIDPattern matches the random UUIDs that Cloudflare assigns, but not the placeholders that templates share.
@@ -33,7 +33,7 @@ func (p *Project) applyWranglerDatabases(c *wrangler.Config) error {
 		if isRealDatabaseID(d1.ID) {
 			id = d1.ID
 		}
-		name := cmp.Or(p.storeWithBinding(storekind.SQL, d1.Binding), byID[id], toDNSLabel(d1.Name), toDNSLabel(d1.Binding))
+		name := cmp.Or(p.storeWithBinding(manifest.SQL, d1.Binding), byID[id], toDNSLabel(d1.Name), toDNSLabel(d1.Binding))
 		if earlier, seen := idOf[name]; seen && earlier != id {
 			return fmt.Errorf("d1_databases: two databases with different IDs have the name %q: add [sql.OTHER] with binding = %q to %s", name, d1.Binding, bundle.ManifestName)
 		}

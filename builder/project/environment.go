@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -190,8 +190,8 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 			senders = append(senders, t.Queue)
 		}
 	}
-	external := map[*storekind.Kind][]string{}
-	for _, s := range storekind.All(production) {
+	external := map[*manifest.StoreKind][]string{}
+	for _, s := range manifest.Stores(production) {
 		if here, _ := s.Kind.Named(m, s.Name); s.External != "" && here.External == "" {
 			external[s.Kind] = append(external[s.Kind], s.Name)
 		}
@@ -203,8 +203,8 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 		_, listed := m.AllowedSenders[queue]
 		return listed || len(production.AllowedSenders[queue]) == 0
 	}))
-	note("the external store of the buckets", external[storekind.Bucket])
-	note("the S3 service of the blob stores", external[storekind.Blob])
+	note("the external store of the buckets", external[manifest.Bucket])
+	note("the S3 service of the blob stores", external[manifest.Blob])
 	if production.Account != "" && m.Account == "" {
 		notes = append(notes, fmt.Sprintf("the account %s and its budgets", production.Account))
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/gobuild"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // goWasmFileName is the value of the manifest's wasm key for a Go program that is built from source. No such file is
@@ -158,10 +158,10 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 			return nil, err
 		}
 	}
-	if defaults.IsServer(m) {
+	if manifest.IsServer(m) {
 		p.warnAboutFileWrites("the program", module.Source)
 	}
-	if !defaults.SharesInstance(m) {
+	if !manifest.SharesInstance(m) {
 		p.warnings = append(p.warnings, source.GoBroadcastWarnings(module.Source)...)
 	}
 	p.jobs.isLambda = module.Lambda

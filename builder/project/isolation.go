@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // This file decides a function's isolation if its manifest does not. A live function keeps the one that it has. A new one gets
@@ -19,7 +19,7 @@ import (
 // keepLiveIsolation applies Options.LiveIsolation, unless the manifest chooses a way to run that lacks it.
 func (p *Project) keepLiveIsolation() {
 	m, live := p.Manifest, p.options.LiveIsolation
-	if live == "server" && p.choosesIsolation && !defaults.IsServer(m) {
+	if live == "server" && p.choosesIsolation && !manifest.IsServer(m) {
 		m.ExpectsMemory = new(false) // tells the node that the change is deliberate
 	}
 
@@ -52,8 +52,8 @@ func (p *Project) defaultToServer() bool {
 
 // applyServerMemory raises the default of limits.memory for an instance that all requests share.
 func (p *Project) applyServerMemory() {
-	if m := p.Manifest; defaults.IsServer(m) && !p.isWritten("limits.memory") {
-		m.Limits.Memory = max(m.Limits.Memory, defaults.ServerMemory)
+	if m := p.Manifest; manifest.IsServer(m) && !p.isWritten("limits.memory") {
+		m.Limits.Memory = max(m.Limits.Memory, manifest.ServerMemory)
 	}
 }
 
@@ -112,7 +112,7 @@ func (p *Project) startsNodeServer(program *source.Program) bool {
 
 // checkJavaScriptIsolation refuses a program that its isolation would break, unless the manifest has chosen that.
 func (p *Project) checkJavaScriptIsolation(program *source.Program) error {
-	if defaults.IsServer(p.Manifest) && !p.choosesIsolation && p.beginsSharedTransactions(program) {
+	if manifest.IsServer(p.Manifest) && !p.choosesIsolation && p.beginsSharedTransactions(program) {
 		return errors.New("the program begins a transaction on a database binding, which the concurrent requests of a server share: " +
 			`call withSession() on the binding in each request and use its result, or set isolation = "request" in perigee.toml; ` +
 			`if the transaction belongs to another database, set isolation = "server"`)

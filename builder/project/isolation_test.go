@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 func packOrFail(t *testing.T, project files) *Project {
@@ -54,7 +54,7 @@ func TestIsolationFollowsTheManifestThenTheLiveFunctionThenTheProgram(t *testing
 		if m.Isolation != tt.want || !strings.Contains(notice, tt.notice) || (notice == "") != (tt.notice == "") {
 			t.Errorf("%s: got %q with the notice %q, want %q with %q", name, m.Isolation, notice, tt.want, tt.notice)
 		}
-		if (m.Limits.Memory == defaults.ServerMemory) != (tt.want == "server") {
+		if (m.Limits.Memory == manifest.ServerMemory) != (tt.want == "server") {
 			t.Errorf("%s: got %s of memory", name, m.Limits.Memory)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 func samFunction(properties, otherResources string) string {
@@ -29,7 +29,7 @@ func TestHigherLimitsOfOtherPlatformsApply(t *testing.T) {
 			t.Fatal(err)
 		}
 		m := p.Manifest
-		if got := fmt.Sprint(m.Limits.Timeout, m.Limits.Memory, defaults.IsPatient(m)); got != want || len(p.warnings) > 0 {
+		if got := fmt.Sprint(m.Limits.Timeout, m.Limits.Memory, manifest.IsPatient(m)); got != want || len(p.warnings) > 0 {
 			t.Errorf("got %s with the warnings %q, want %s", got, p.warnings, want)
 		}
 	}

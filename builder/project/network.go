@@ -10,14 +10,14 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/dburl"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // LeavesNetworkUndecided reports whether a project comes from a platform on which it could reach every host, and has not said
 // which ones it may reach here.
 func (p *Project) LeavesNetworkUndecided() bool {
-	hasOwnList := p.isWritten("outbound") || p.spinApp != nil || p.washComponent != "" || dburl.AllowsOutsideHost(p.Manifest)
+	hasOwnList := p.isWritten("outbound") || p.spinApp != nil || p.washComponent != "" || manifest.AllowsOutsideHost(p.Manifest)
 	if hasOwnList || p.isSite() {
 		return false
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // applyWranglerObjects declares the classes of Durable Objects. The tables of perigee.toml add to them and take precedence.
@@ -113,7 +113,7 @@ func (p *Project) bindObjects() error {
 	}
 	config.Namespaces = map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(m.Objects)) {
-		if namespace, ok := objectaccess.Namespace(m, key); ok {
+		if namespace, ok := manifest.NamespaceOf(m, key); ok {
 			config.Namespaces[key] = namespace
 		}
 		for _, name := range m.Objects[key].Bindings {

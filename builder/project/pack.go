@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/bundle/exposure"
 	"github.com/perigee-edge/perigee/internal/bundle/selection"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 const buildFirstAdvice = "build the project first, for example with `npm run build`, or set build in perigee.toml"
@@ -156,7 +156,7 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 		return nil, err
 	}
 	p.checkJavaScriptDatabases(program)
-	if defaults.IsServer(m) && !p.isFrameworkServer {
+	if manifest.IsServer(m) && !p.isFrameworkServer {
 		p.checkDotenv(program)
 		for _, name := range slices.Sorted(maps.Keys(program.OwnCode)) {
 			p.warnAboutFileWrites(name, program.OwnCode[name])
@@ -211,7 +211,7 @@ func (p *Project) bundlerOptions() source.Options {
 	o := source.Options{
 		Warm:     m.WarmPaths(),
 		Shared:   m.Isolation == "shared",
-		Single:   defaults.SharesInstance(m),
+		Single:   manifest.SharesInstance(m),
 		Include:  m.Include,
 		Selector: p.privateSelector(selection.Included),
 		Platform: p.bundlerPlatformOptions(),

@@ -25,7 +25,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/bundle/selection"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
@@ -336,7 +336,7 @@ func read(dir, file string, o Options) (*Project, error) {
 		return nil, err
 	}
 	if o.Dev { // a local function needs no consent to replace what an earlier session has left
-		m.Compatibility = defaults.Current
+		m.Compatibility = manifest.CurrentCompatibility
 	}
 	if m.Source == "" {
 		return p, nil

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/builder/startup"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
@@ -139,12 +139,12 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 	p.publishForPython(ownCode)
 	p.warnAboutPythonCode(ownCode, contents.SQLiteFiles())
 
-	if !defaults.SharesInstance(m) {
+	if !manifest.SharesInstance(m) {
 		contents.Warnings = append(contents.Warnings, source.PythonBroadcastWarnings(contents.Files)...)
 	}
 	config := p.finalRuntimeConfig()
 	settings := map[string]any{
-		"name": m.Name, "warm": m.WarmPaths(), "shares_random": m.Isolation == "image" || defaults.SharesInstance(m), "timeout": config.Lambda.TimeoutMillis, "memory": config.Lambda.MemoryMiB,
+		"name": m.Name, "warm": m.WarmPaths(), "shares_random": m.Isolation == "image" || manifest.SharesInstance(m), "timeout": config.Lambda.TimeoutMillis, "memory": config.Lambda.MemoryMiB,
 		"lambda": config.Lambda, "startup_hooks": !p.startupHooksDisabled(),
 		"strips_prefix": slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return r.StripPrefix }),
 	}

@@ -7,14 +7,14 @@ import (
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/runtime/host/assets"
 )
 
 // prepareSiteRules returns the texts of _redirects and _headers for the bundle.
 func (p *Project) prepareSiteRules() (assets.RuleTexts, error) {
 	m := p.Manifest
-	if m.Assets.IsZero() && !defaults.IsPlainSite(m) {
+	if m.Assets.IsZero() && !manifest.IsPlainSite(m) {
 		return nil, nil
 	}
 

@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/builder/spintoml"
 	"github.com/perigee-edge/perigee/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/spin"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -97,14 +97,14 @@ func (p *Project) applySpinVariables() {
 func (p *Project) applySpinStores() error {
 	m, c := p.Manifest, p.spinApp.Component
 	return errors.Join(
-		declareSpinStores(p, storekind.Bucket, c.Buckets, &m.State, func(b *perigee.Bucket) *string { return &b.Binding }),
-		declareSpinStores(p, storekind.SQL, c.Databases, &m.SQL, func(d *perigee.Database) *string { return &d.Binding }),
+		declareSpinStores(p, manifest.Bucket, c.Buckets, &m.State, func(b *perigee.Bucket) *string { return &b.Binding }),
+		declareSpinStores(p, manifest.SQL, c.Databases, &m.SQL, func(d *perigee.Database) *string { return &d.Binding }),
 	)
 }
 
 // declareSpinStores adds a store for each label, unless a table of perigee.toml has it as its binding or name. A label
 // that is not a valid name becomes the store's binding.
-func declareSpinStores[S any](p *Project, kind *storekind.Kind, labels []string, stores *map[string]S, bindingOf func(*S) *string) error {
+func declareSpinStores[S any](p *Project, kind *manifest.StoreKind, labels []string, stores *map[string]S, bindingOf func(*S) *string) error {
 	for _, label := range labels {
 		if p.storeWithBinding(kind, label) != "" {
 			continue

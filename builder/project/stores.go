@@ -2,15 +2,15 @@ package project
 
 import (
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // storeBindings has the type of binding for each kind of store that is on env by default.
-var storeBindings = map[*storekind.Kind]string{storekind.Bucket: bindKV, storekind.SQL: bindD1, storekind.Blob: bindR2}
+var storeBindings = map[*manifest.StoreKind]string{manifest.Bucket: bindKV, manifest.SQL: bindD1, manifest.Blob: bindR2}
 
 // bindStores puts the stores that have no binding yet on env. bind adds a binding under the conventional name.
 func (p *Project) bindStores(bind func(kind, name, resource string)) {
-	for _, s := range storekind.All(p.Manifest) {
+	for _, s := range manifest.Stores(p.Manifest) {
 		switch kind := storeBindings[s.Kind]; {
 		case kind == "":
 		case s.Binding == "":
@@ -24,7 +24,7 @@ func (p *Project) bindStores(bind func(kind, name, resource string)) {
 }
 
 // storeWithBinding returns the name of the store whose table sets a binding, or "".
-func (p *Project) storeWithBinding(kind *storekind.Kind, binding string) string {
+func (p *Project) storeWithBinding(kind *manifest.StoreKind, binding string) string {
 	for _, s := range kind.All(p.Manifest) {
 		if s.Binding == binding {
 			return s.Name

@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/builder/pyproject"
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -63,7 +63,7 @@ func (p *Project) detectVercelPython() error {
 		p.jsRuntimeConfig.Vercel = nil
 		return p.applyVercelSettings(c)
 	}
-	if defaults.SharesInstance(p.Manifest) {
+	if manifest.SharesInstance(p.Manifest) {
 		p.lacksPart(`with isolation = %q, one app receives all requests, without Vercel's routing: in perigee.toml, set isolation = "request", or set source to the app`, p.Manifest.Isolation)
 	}
 	routing["app"] = code.app

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
@@ -167,7 +167,7 @@ func (p *Project) addWashBucket() {
 		p.warn(`the component can open only the default bucket (""): declare the buckets that it opens in %s, as in [state.default], `+
 			`or [state.in-memory] with binding = "in_memory"`, bundle.ManifestName)
 	}
-	if _, declared := m.State["default"]; !declared && p.storeWithBinding(storekind.Bucket, "default") == "" {
+	if _, declared := m.State["default"]; !declared && p.storeWithBinding(manifest.Bucket, "default") == "" {
 		m.State["default"] = perigee.Bucket{}
 	}
 }

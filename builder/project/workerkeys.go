@@ -11,8 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/wrangler"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 func (p *Project) loadWrangler() (*wrangler.Config, error) {
@@ -65,7 +64,7 @@ func (p *Project) applyWranglerJurisdictions(c *wrangler.Config) error {
 		if group == "eu" { // the group of that name includes London and Zurich
 			group = "eu27"
 		}
-		resides := objectaccess.ResidesIn(&m.Placement, group, perigee.BuiltinRegions())
+		resides := manifest.ResidesIn(&m.Placement, group, perigee.BuiltinRegions())
 		store := p.storeBehind(b)
 		m.Jurisdictions = append(m.Jurisdictions, perigee.StoreJurisdiction{Binding: j.Binding, Group: group, Owner: store.Owner})
 
@@ -80,18 +79,18 @@ func (p *Project) applyWranglerJurisdictions(c *wrangler.Config) error {
 }
 
 // storeBehind returns the store of a binding, or the zero store.
-func (p *Project) storeBehind(b binding) storekind.Store {
-	for _, s := range storekind.All(p.Manifest) {
+func (p *Project) storeBehind(b binding) manifest.Store {
+	for _, s := range manifest.Stores(p.Manifest) {
 		if storeBindings[s.Kind] == b.Type && s.Name == b.Resource {
 			return s
 		}
 	}
-	return storekind.Store{}
+	return manifest.Store{}
 }
 
 // ConfinedStore is a store whose data must stay within a group of regions.
 type ConfinedStore struct {
-	storekind.Store
+	manifest.Store
 	Group string
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/cmd/perigee/storechange"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -43,8 +43,8 @@ func warnAboutStoreUsers(cmd *cobra.Command, p *admin.UserClient, live *perigee.
 
 // checkWranglerStores compares a Worker's stores with those of the deployed functions.
 func checkWranglerStores(ctx context.Context, stderr io.Writer, p *admin.UserClient, built *project.Project) error {
-	isNamespace := func(s storekind.Store) bool { return s.Kind == storekind.Bucket && s.ID != "" }
-	if len(built.R2Stores())+len(built.OwnerResidency()) == 0 && !storekind.Any(built.Manifest, isNamespace) {
+	isNamespace := func(s manifest.Store) bool { return s.Kind == manifest.Bucket && s.ID != "" }
+	if len(built.R2Stores())+len(built.OwnerResidency()) == 0 && !manifest.AnyStore(built.Manifest, isNamespace) {
 		return nil
 	}
 	functions, err := p.Functions(ctx)

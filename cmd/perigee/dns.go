@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/configs"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/certs"
@@ -40,7 +40,7 @@ func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.UserClien
 
 	ctx, cancel := context.WithTimeout(ctx, dnsLookupTimeout)
 	defer cancel()
-	target := routehost.Target(fn.Name, status.Domain)
+	target := manifest.CNAMETarget(fn.Name, status.Domain)
 	for _, host := range functionHosts(fn) {
 		if !certs.IsPublicHost(host) {
 			continue
@@ -51,7 +51,7 @@ func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.UserClien
 			continue
 		}
 		fmt.Fprintln(w, advice)
-		if routehost.IsWildcard(host) && len(nameServersOf(target, nodes)) == 0 {
+		if manifest.IsWildcard(host) && len(nameServersOf(target, nodes)) == 0 {
 			fmt.Fprintln(w, "a public certificate for a wildcard needs acme_dns in node.toml, or `perigee cert import`")
 		}
 	}

@@ -9,11 +9,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
-	"github.com/perigee-edge/perigee/internal/manifest/consent"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -61,7 +58,7 @@ func productionReach(m *perigee.Manifest, functions []admin.FunctionStatus, doma
 
 // linksTo describes the settings of from that lead to a function, and reports whether any of them runs its code.
 func linksTo(fn *perigee.Function, from *perigee.Manifest, domain string) (links []string, runsCode bool) {
-	if slices.Contains(callgraph.Requested(from), fn.Name) && consent.UserOf(from).MayCall(&fn.Live.Manifest) {
+	if slices.Contains(manifest.RequestedFunctions(from), fn.Name) && manifest.UserOf(from).MayCall(&fn.Live.Manifest) {
 		links = append(links, "calls and queue messages")
 	}
 
@@ -72,8 +69,8 @@ func linksTo(fn *perigee.Function, from *perigee.Manifest, domain string) (links
 			continue
 		}
 		isAllowed := func(r perigee.Route) bool {
-			served := origin.Origin{Scheme: rule.Scheme, Host: routehost.Sample(r.Host), Port: rule.Port}
-			return rule.Allows(served) || r.Host == routehost.WildcardOf(rule.Host)
+			served := origin.Origin{Scheme: rule.Scheme, Host: manifest.SampleHost(r.Host), Port: rule.Port}
+			return rule.Allows(served) || r.Host == manifest.WildcardOf(rule.Host)
 		}
 		if slices.ContainsFunc(fn.Routes(domain), isAllowed) {
 			links = append(links, entry)
@@ -81,10 +78,10 @@ func linksTo(fn *perigee.Function, from *perigee.Manifest, domain string) (links
 	}
 	runsCode = len(links) > 0
 
-	for _, s := range storekind.All(from) {
+	for _, s := range manifest.Stores(from) {
 		if s.Owner == fn.Name {
 			links = append(links, s.String())
-			runsCode = runsCode || s.Kind == storekind.Objects
+			runsCode = runsCode || s.Kind == manifest.Objects
 		}
 	}
 	return links, runsCode

@@ -16,8 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/manifest/redirect"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -255,7 +254,7 @@ func routeURL(ctx context.Context, p *admin.UserClient, arg string) (string, err
 	case len(s.URLs) == 0:
 		return "", fmt.Errorf("%s has no route: see `perigee show %[1]s`", arg)
 	}
-	return strings.Replace(s.URLs[0], "//*", "//"+routehost.SampleLabel, 1), nil
+	return strings.Replace(s.URLs[0], "//*", "//"+manifest.SampleLabel, 1), nil
 }
 
 func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
@@ -282,7 +281,7 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 		fmt.Fprintf(w, "%s responds with %d: %s\n", e.Function, r.Status, r.Detail)
 	} else if best := e.Candidates[0]; best.Reason == edgeproxy.ReasonCached {
 		fmt.Fprintf(w, "%s does not run: %s in %s has the response in its cache (%s).\n", e.Function, best.Node, best.Region, best.Reason)
-	} else if best.Reason == redirect.Reason {
+	} else if best.Reason == manifest.RedirectReason {
 		fmt.Fprintf(w, "%s does not run: %s in %s answers the request itself (%s).\n", e.Function, best.Node, best.Region, best.Reason)
 	} else {
 		fmt.Fprintf(w, "%s runs on %s in %s: %s (%s).\n\n", e.Function, best.Node, best.Region, best.Reason.Text(), best.Reason)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -48,12 +48,12 @@ func warnOfIsolationChange(w io.Writer, live, next *perigee.Manifest) {
 // printInstances says whether a server or a container runs once or several times, and what that means for the app.
 func printInstances(w io.Writer, s *admin.FunctionStatus) {
 	m := &s.Live.Manifest
-	if !defaults.IsServerOrWorker(m) {
+	if !manifest.IsServerOrWorker(m) {
 		return
 	}
 	const condition = "keep no sessions, uploads or locks in its memory or files"
-	setting := defaults.SpreadBy(m, s.Policy())
-	if defaults.IsServer(m) {
+	setting := manifest.SpreadBy(m, s.Policy())
+	if manifest.IsServer(m) {
 		printServerInstances(w, s, setting)
 		return
 	}
@@ -66,7 +66,7 @@ func printInstances(w io.Writer, s *admin.FunctionStatus) {
 	}
 }
 
-// printServerInstances does so in one line. setting is the result of defaults.SpreadBy.
+// printServerInstances does so in one line. setting is the result of manifest.SpreadBy.
 func printServerInstances(w io.Writer, s *admin.FunctionStatus, setting string) {
 	if setting != "" && s.Policy().Max != 1 {
 		fmt.Fprintf(w, "it can run as several long-lived instances because of %s, so the app must keep no sessions or locks in its memory\n", setting)

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/cmd/perigee/storechange"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/backup/restore"
@@ -106,7 +106,7 @@ func noteExternalStores(cmd *cobra.Command, b *join.Backup, function string) {
 			continue
 		}
 		var names []string
-		for _, s := range storekind.Own(&fn.Live.Manifest) {
+		for _, s := range manifest.OwnStores(&fn.Live.Manifest) {
 			if s.External != "" {
 				names = append(names, fmt.Sprintf("%s (%s)", s, s.External))
 			}

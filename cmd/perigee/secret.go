@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -273,7 +273,7 @@ func secretRemovalWarning(cmd *cobra.Command, p *admin.UserClient, function, nam
 		if rev.Manifest.PasswordSecret == name {
 			return fmt.Sprintf("%s is the password of %s, which refuses all clients without it", name, function), nil
 		}
-		if defaults.ChecksSecrets(&rev.Manifest) && slices.Contains(rev.Manifest.Secrets, name) {
+		if manifest.ChecksSecrets(&rev.Manifest) && slices.Contains(rev.Manifest.Secrets, name) {
 			return fmt.Sprintf("revision %s of %s needs %s, and stops without it", rev.ID, function, name), nil
 		}
 		if slices.Contains(rev.Manifest.SecretNames(), name) {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
@@ -43,7 +43,7 @@ func (t *clusterTarget) localMigrations(args []string) ([]sqlapi.Migration, erro
 	if err := p.CheckConfigured(); err != nil && p.Manifest.Name == args[0] {
 		return nil, err
 	}
-	name := storename.Declared(p.Manifest.SQL, args[1])
+	name := manifest.DeclaredName(p.Manifest.SQL, args[1])
 	if p.Manifest.Name != args[0] || p.MigrationsDir(name) == "" { // another function's migrations must not be applied
 		return nil, nil
 	}

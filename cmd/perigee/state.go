@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/cmd/perigee/storechange"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -156,7 +156,7 @@ func formatStoreSize(k kv.Kept) string {
 
 // printStoreSizes prints a line for each store of a function. It prints no sizes if the key may not see them.
 func printStoreSizes(ctx context.Context, w io.Writer, p *admin.UserClient, m *perigee.Manifest) {
-	stores := storekind.All(m)
+	stores := manifest.Stores(m)
 	if len(stores) == 0 {
 		return
 	}
@@ -164,12 +164,12 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.UserClient, m *p
 	for _, store := range stores {
 		workflow, isWorkflow := perigee.WorkflowOfClass(store.Name)
 		switch k, ok := storechange.Find(s, store.Kind.Listed, store.Stored); {
-		case isWorkflow && store.Kind == storekind.Objects:
+		case isWorkflow && store.Kind == manifest.Objects:
 			fmt.Fprintf(w, "[workflows.%s]: `perigee workflow ls %s %[1]s` lists its instances\n", workflow, cmp.Or(store.Owner, m.Name))
 		case store.Owner != "":
 			fmt.Fprintf(w, "[%s]: belongs to %s\n", store.Key(), store.Owner)
 		case !ok || store.Deleted:
-		case store.Kind == storekind.Objects:
+		case store.Kind == manifest.Objects:
 			fmt.Fprintf(w, "[%s]: %s, %s, %s\n", store.Key(), display.Plural(k.Keys, "object"), formatStoreSize(k), formatObjectNodes(s, k))
 		case k.Role == kv.KeptHome:
 			fmt.Fprintf(w, "[%s]: %s, primary %s\n", store.Key(), formatStoreSize(k), k.Node)

@@ -16,10 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/cmd/perigee/storechange"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/backup/storeimport"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -75,10 +73,10 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 // findStore returns the kv.Kept.Kind and the stored name for either name of a store. If it is declared twice, it chooses
 // as `perigee state export` does.
 func findStore(m *perigee.Manifest, name string) (kind, stored string) {
-	for _, s := range storekind.All(m) {
+	for _, s := range manifest.Stores(m) {
 		switch {
 		case s.Name != name && s.Stored != name:
-		case s.Kind != storekind.Objects:
+		case s.Kind != manifest.Objects:
 			return s.Kind.Listed, s.Stored
 		case s.IsOwn(): // the name of a class may also be the namespace of a deleted one
 			return s.Kind.Listed, name
@@ -131,7 +129,7 @@ func (i *stateImport) selectStore(cmd *cobra.Command, fn *perigee.Function) erro
 		return fmt.Errorf("the instances of the Workflow %s cannot be imported, because they would repeat the effects of the originals: "+
 			"start new ones with `perigee workflow run`, or use `perigee restore --function %s`", workflow, i.function)
 	}
-	if namespace, ok := objectaccess.Namespace(&i.live, i.stored); ok && i.kind == kv.KindObjects {
+	if namespace, ok := manifest.NamespaceOf(&i.live, i.stored); ok && i.kind == kv.KindObjects {
 		i.stored = namespace
 	}
 	return i.announceOverwriting(cmd, fn)
@@ -168,7 +166,7 @@ func (i *stateImport) importBucket(cmd *cobra.Command) error {
 			return i.admin.Bucket(cmd.Context(), i.function, i.name, r)
 		},
 		Space:        storeimport.SpaceOf(i.present, &i.live, "", i.stored),
-		KeepsHistory: storename.Index(i.live.State)[i.stored].History > 0,
+		KeepsHistory: manifest.ByStoredName(i.live.State)[i.stored].History > 0,
 		Undo:         i.undo,
 		Progress: func(changed int) {
 			if time.Since(shown) > progressInterval {
@@ -224,7 +222,7 @@ func (i *stateImport) importArchive(cmd *cobra.Command) (err error) {
 
 // objects passes each object through a node in its jurisdiction.
 func (i *stateImport) objects(ctx context.Context, transfer *display.Transfer) storeimport.Objects {
-	class, _ := objectaccess.Class(&i.live, i.stored)
+	class, _ := manifest.ClassOf(&i.live, i.stored)
 	connect := func(j objectid.Jurisdiction) (*admin.UserClient, error) {
 		return i.target.withinJurisdiction(ctx, i.admin, i.function, j)
 	}

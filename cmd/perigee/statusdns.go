@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/certs"
@@ -92,7 +92,7 @@ func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin
 
 		target := ""
 		if hasFunction {
-			target = routehost.Target(hosts[host][0], domain)
+			target = manifest.CNAMETarget(hosts[host][0], domain)
 		}
 		lookups.Go(func() error {
 			message := adviseOnHost(ctx, resolver, nodes, host, target)
@@ -118,7 +118,7 @@ func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin
 
 // adviseOnHost returns "" if a host resolves only to nodes, even stopped ones, which are a problem of their own.
 func adviseOnHost(ctx context.Context, resolver hostResolver, nodes []admin.NodeStatus, host, target string) string {
-	found, err := resolver.LookupNetIP(ctx, "ip", routehost.Sample(host))
+	found, err := resolver.LookupNetIP(ctx, "ip", manifest.SampleHost(host))
 	if failure, ok := errors.AsType[*net.DNSError](err); err != nil && !(ok && failure.IsNotFound) {
 		return fmt.Sprintf("the DNS records of %s could not be checked from this machine (%v); they must lead to %v", host, err, publicGatewayAddrs(nodes))
 	}

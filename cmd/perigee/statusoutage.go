@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/certs"
@@ -40,7 +40,7 @@ func launchedHosts(functions []admin.FunctionStatus, certificates []admin.CertSt
 			continue
 		}
 		for _, host := range functionHosts(&f) {
-			if certs.IsPublicHost(host) && (certified[host] || certified[routehost.WildcardOf(host)]) {
+			if certs.IsPublicHost(host) && (certified[host] || certified[manifest.WildcardOf(host)]) {
 				hosts[host] = append(hosts[host], f.Name)
 			}
 		}
@@ -58,7 +58,7 @@ func confirmOutages(ctx context.Context, resolver outageResolver, nodes []admin.
 	lookups.SetLimit(concurrentLookups)
 	for i, host := range names {
 		lookups.Go(func() error {
-			outages[i] = resolver.Outage(ctx, routehost.Sample(host))
+			outages[i] = resolver.Outage(ctx, manifest.SampleHost(host))
 			return nil
 		})
 	}
@@ -72,7 +72,7 @@ func confirmOutages(ctx context.Context, resolver outageResolver, nodes []admin.
 		case outages[i] == freshdns.SilentServers:
 			advice = "no name server answers for " + host + ": check the NS records at your DNS provider, and that those servers are running with port 53 open"
 		case outages[i] == freshdns.NoRecord && hasGeoDNS:
-			advice = adviseOnRecords(host, routehost.Target(hosts[host][0], domain), nil, nodes)
+			advice = adviseOnRecords(host, manifest.CNAMETarget(hosts[host][0], domain), nil, nodes)
 		default:
 			continue
 		}

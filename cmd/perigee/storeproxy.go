@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/cmd/perigee/storeproxy"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -72,7 +72,7 @@ func migrationsTable(ctx context.Context, c *admin.Client, function, database st
 		return "", err
 	}
 	declared := fn.Live.Manifest.SQL
-	return declared[storename.Declared(declared, database)].MigrationsTable, nil
+	return declared[manifest.DeclaredName(declared, database)].MigrationsTable, nil
 }
 
 func newBlobProxy(t *clusterTarget) *cobra.Command {

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -23,7 +23,7 @@ func (s *Server) routeHostFor(d *perigee.Desired, name string) string {
 
 	// NAME.DOMAIN is the CNAME target of all hosts of a function. The function's own residency applies on each of them,
 	// so the one with the fewest residencies keeps other functions' rules away from the rest.
-	if routes := routehost.BehindTarget(d, name); len(routes) > 0 {
+	if routes := manifest.BehindCNAMETarget(d, name); len(routes) > 0 {
 		return slices.MinFunc(routes, func(a, b perigee.Route) int { return residencies(d, a.Host) - residencies(d, b.Host) }).Host
 	}
 
@@ -51,7 +51,7 @@ func challengesAt(v *perigee.View, name string) (values []string) {
 		return ingress.Challenges(v, domain)
 	}
 
-	for _, r := range routehost.BehindTarget(v.Desired, name) {
+	for _, r := range manifest.BehindCNAMETarget(v.Desired, name) {
 		if domain, ok := strings.CutPrefix(r.Host, "*."); ok {
 			values = append(values, ingress.Challenges(v, domain)...)
 		}

@@ -14,9 +14,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -130,7 +129,7 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	}
 
 	// The key compatibility names a Perigee release, which this binary must know.
-	if err := defaults.Check(m.Compatibility); m.Compatibility != "" && err != nil {
+	if err := manifest.CheckCompatibility(m.Compatibility); m.Compatibility != "" && err != nil {
 		c.addProblem("compatibility", "%v", err)
 	}
 
@@ -292,7 +291,7 @@ func (c *manifestChecker) checkRoutes(routes []perigee.Route) {
 	for i, r := range routes {
 		key := fmt.Sprintf("route[%d]", i)
 		if r.Host != "" {
-			if err := routehost.Check(r.Host); err != nil {
+			if err := manifest.CheckHost(r.Host); err != nil {
 				c.addProblem(key+".host", "%v", err)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle/command"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -211,7 +211,7 @@ func (c *manifestChecker) refuseKeysBesideContainer(m *perigee.Manifest) {
 	for _, name := range slices.Sorted(maps.Keys(m.SQL)) {
 		refuse("sql."+name+".file", m.SQL[name].File != "", "a container's files are not replicated, so connect to http://"+name+".sql.internal")
 	}
-	for _, s := range storekind.All(m) {
+	for _, s := range manifest.Stores(m) {
 		refuseLocalReads(s.Key()+".", s.Reads)
 	}
 	refuseLocalReads("", m.Reads)

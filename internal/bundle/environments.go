@@ -11,9 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -101,7 +100,7 @@ func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string) *pe
 	m := *top
 	m.Environments, m.Wrangler.Environment, m.Routes = nil, "", RoutesOnDefaultHost(top.Routes)
 	m.Env, m.Secrets = maps.Clone(m.Env), slices.Clone(m.Secrets)
-	storekind.Relink(&m, func(s *storekind.Store) { isolateStore(s, e) })
+	manifest.RelinkStores(&m, func(s *manifest.Store) { isolateStore(s, e) })
 	m.Workflows = isolateWorkflows(m.Workflows, e, slices.Contains(inherit, InheritTriggers) && !e.IsPreview())
 	m.Outbound, m.On = slices.Clone(m.Outbound), slices.Clone(m.On)
 	if !slices.Contains(inherit, InheritVariables) {
@@ -154,7 +153,7 @@ func IsOwnOrigin(m *perigee.Manifest, entry string) bool {
 		if r.MatchSubdomains {
 			return route.Host == "*."+r.Host
 		}
-		return route.Host == r.Host || route.Host == routehost.WildcardOf(r.Host)
+		return route.Host == r.Host || route.Host == manifest.WildcardOf(r.Host)
 	})
 }
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle/selection"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // assetsIgnoreRules follow the user's rules if the manifest has [assets]. They keep server code and configuration
@@ -25,7 +25,7 @@ func WithManifestRules(s selection.Selector, m *perigee.Manifest, dir string) se
 	}
 
 	// A site that applies its rule files needs them in the bundle, and never serves them.
-	if !m.Assets.IsZero() || defaults.IsPlainSite(m) {
+	if !m.Assets.IsZero() || manifest.IsPlainSite(m) {
 		for _, name := range []string{"_headers", "_redirects"} {
 			s.Rules += "\n!/" + name
 			s.Named = append(s.Named, path.Join(dir, name))

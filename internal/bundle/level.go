@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
 )
 
@@ -19,7 +19,7 @@ var manifestKeyLevels = []struct {
 	used    func(*perigee.Manifest) bool
 	instead string // how to do without the key; may be empty
 }{
-	{14, `isolation = "server"`, defaults.IsServer, `set isolation = "single" in perigee.toml for one long-lived instance, or isolation = "request" for fresh memory in each request`},
+	{14, `isolation = "server"`, manifest.IsServer, `set isolation = "single" in perigee.toml for one long-lived instance, or isolation = "request" for fresh memory in each request`},
 	{14, `"tcp://*:PORT" under outbound`, allowsAnyTCPHost, ""},
 }
 

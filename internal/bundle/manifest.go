@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -87,9 +87,9 @@ func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, erro
 // checkWrittenCompatibility checks the retired key in the table with this prefix. CheckManifest must not, because a stored
 // revision keeps the value that it was deployed with.
 func (c *manifestChecker) checkWrittenCompatibility(table *perigee.Manifest, doc *strict.Doc, prefix string) {
-	if key := prefix + "compatibility"; doc.Has(key) && table.Compatibility != defaults.Current {
+	if key := prefix + "compatibility"; doc.Has(key) && table.Compatibility != manifest.CurrentCompatibility {
 		c.addProblem(key, "%s is not supported, because all functions now have the same defaults: write %q to accept them, and see "+
-			"what will be deployed with `perigee deploy --dry-run`", quote(table.Compatibility), defaults.Current)
+			"what will be deployed with `perigee deploy --dry-run`", quote(table.Compatibility), manifest.CurrentCompatibility)
 	}
 }
 

@@ -3,7 +3,7 @@ package bundle
 import (
 	"fmt"
 
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // ErrOlderDefaults returns the refusal of a deploy that needs its owner's consent, because subject has the defaults of a
@@ -17,5 +17,5 @@ func ErrOlderDefaults(subject string) error {
 		"  - with reads = \"local\", read SQL and blobs from copies that are up to 5 seconds old, unless the store has reads = \"primary\"\n"+
 		"`perigee deploy --dry-run` lists the migrations, the release command and all files. "+
 		"Check these in your project, then set compatibility = %[2]q in %s and deploy again",
-		subject, defaults.Current, ManifestName)
+		subject, manifest.CurrentCompatibility, ManifestName)
 }

@@ -2,8 +2,7 @@ package bundle
 
 import (
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // checkReadsCookie rejects a cookie that no read could use.
@@ -15,7 +14,7 @@ func (c *manifestChecker) checkReadsCookie(m *perigee.Manifest) {
 
 // canUseReadsCookie is also true for a function that calls others, because it passes the cookie on to them.
 func canUseReadsCookie(m *perigee.Manifest) bool {
-	used := defaults.HasLocalReads(m) || callgraph.UsesOthers(m)
+	used := manifest.HasLocalReads(m) || manifest.UsesOthers(m)
 	for _, d := range m.SQL { // JavaScript chooses local reads in its code
 		codeMayChoose := d.Reads == "" && d.File == "" && m.Source != ""
 		used = used || codeMayChoose

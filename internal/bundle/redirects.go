@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/redirect"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // checkRedirects checks the routes that redirect.
@@ -30,7 +30,7 @@ func (c *manifestChecker) checkRedirects(m *perigee.Manifest) {
 		case !slices.Contains([]int{0, 301, 302, 303, 307, 308}, r.RedirectStatus):
 			c.addProblem(key+".redirect_status", "%d is not the status of a redirect: use 301, 302, 303, 307 or 308", r.RedirectStatus)
 		default:
-			if err := redirect.Check(m, r); err != nil {
+			if err := manifest.CheckRedirect(m, r); err != nil {
 				c.addProblem(key+".redirect", "%v", err)
 			}
 		}

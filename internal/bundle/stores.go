@@ -4,14 +4,14 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 const maxStoreLabel = 128 // bytes of a binding, an ID or a table name
 
 // checkStores checks the keys that several kinds of store have.
 func (c *manifestChecker) checkStores(m *perigee.Manifest) {
-	for _, kind := range storekind.Kinds {
+	for _, kind := range manifest.StoreKinds {
 		stores := kind.All(m)
 		if len(stores) > max(maxBuckets, maxDatabases, maxBlobStores, maxObjectClasses) {
 			continue // the kind's own check reports the number
@@ -36,13 +36,13 @@ func (c *manifestChecker) checkStores(m *perigee.Manifest) {
 				used[value] = s.String()
 			}
 		}
-		if kind != storekind.Objects { // namespaces have other rules
+		if kind != manifest.Objects { // namespaces have other rules
 			c.checkStoredNames(m, stores)
 		}
 	}
 }
 
-func (c *manifestChecker) checkSharing(self string, s storekind.Store) {
+func (c *manifestChecker) checkSharing(self string, s manifest.Store) {
 	key := s.Key()
 	if s.Owner == "" {
 		c.checkFunctionPatterns(key+".allowed_functions", s.Allowed)
@@ -63,7 +63,7 @@ func (c *manifestChecker) checkSharing(self string, s storekind.Store) {
 
 // checkStoredNames checks stored_as in the tables of one kind. Commands accept both names of a store, so no two stores may
 // have any name in common.
-func (c *manifestChecker) checkStoredNames(m *perigee.Manifest, stores []storekind.Store) {
+func (c *manifestChecker) checkStoredNames(m *perigee.Manifest, stores []manifest.Store) {
 	used := map[string]bool{}
 	for _, s := range stores {
 		key := s.Key() + ".stored_as"
@@ -80,7 +80,7 @@ func (c *manifestChecker) checkStoredNames(m *perigee.Manifest, stores []storeki
 }
 
 // isolateStore keeps an environment's store on the nodes, and shares it only with the same environment of other functions.
-func isolateStore(s *storekind.Store, e perigee.Environment) {
+func isolateStore(s *manifest.Store, e perigee.Environment) {
 	allowed := s.Allowed
 	s.ID, s.External, s.Allowed = "", "", nil
 	for _, pattern := range allowed {
@@ -94,7 +94,7 @@ func isolateStore(s *storekind.Store, e perigee.Environment) {
 	}
 	switch {
 	case s.Owner == "":
-	case s.Kind == storekind.Objects: // only the owner has the class's code
+	case s.Kind == manifest.Objects: // only the owner has the class's code
 		s.Owner = RequiredCounterpart(s.Owner, e)
 	default:
 		s.Owner = Counterpart(s.Owner, e) // if that name is too long, the environment gets a store of its own

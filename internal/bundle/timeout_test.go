@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 func TestOnlyAnOmittedTimeoutIsPatient(t *testing.T) {
@@ -31,7 +31,7 @@ func TestOnlyAnOmittedTimeoutIsPatient(t *testing.T) {
 		for m, want := range map[*perigee.Manifest]bool{top: tt.production, environment: tt.environment} {
 			var recorded perigee.Manifest
 			text, _ := json.Marshal(m)
-			if err := json.Unmarshal(text, &recorded); err != nil || defaults.IsPatient(&recorded) != want {
+			if err := json.Unmarshal(text, &recorded); err != nil || manifest.IsPatient(&recorded) != want {
 				t.Errorf("%q: %s is patient: %t, %v", tt.text, text, !want, err)
 			}
 		}

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 )
 
 const maxWorkflowSteps = 25_000
@@ -66,7 +66,7 @@ func (c *manifestChecker) checkOwnWorkflow(key string, w perigee.Workflow) {
 func isolateWorkflows(production map[string]perigee.Workflow, e perigee.Environment, keepsSchedules bool) map[string]perigee.Workflow {
 	workflows := maps.Clone(production)
 	for name, w := range workflows {
-		s := storekind.Store{Kind: storekind.Objects, Owner: w.Function, Allowed: w.AllowedFunctions}
+		s := manifest.Store{Kind: manifest.Objects, Owner: w.Function, Allowed: w.AllowedFunctions}
 		isolateStore(&s, e)
 		w.Function, w.AllowedFunctions = s.Owner, s.Allowed
 		if !keepsSchedules {

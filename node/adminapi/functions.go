@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/monitor/logs"
 	"github.com/perigee-edge/perigee/node/peercall"
@@ -260,7 +260,7 @@ func logRelay(v *perigee.View, function string) (relay perigee.NodeID) {
 		within, leader := c.Key.Jurisdiction().Group(), v.Observed.Nodes[c.Leader]
 		switch {
 		case within == "":
-		case self != nil && objectaccess.MayRelay(v, within, self.NodeClaims):
+		case self != nil && manifest.MayRelay(v, within, self.NodeClaims):
 			return ""
 		case leader != nil && leader.State == perigee.NodeAlive:
 			relay = cmp.Or(relay, leader.ID)

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/objectapi"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
@@ -103,7 +103,7 @@ func (api *Objects) listObjectClasses(o objectRequest) (any, error) {
 		return classes[namespace]
 	}
 	for class := range o.live.Objects {
-		if namespace, implemented := objectaccess.Namespace(o.live, class); implemented {
+		if namespace, implemented := manifest.NamespaceOf(o.live, class); implemented {
 			classOf(namespace).Class = class
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -101,10 +101,10 @@ func (api *Objects) checkJurisdiction(r *http.Request) (objectid.Jurisdiction, e
 
 // findNamespace accepts a class of the live revision, or else a namespace.
 func (api *Objects) findNamespace(o objectRequest, class string) (string, error) {
-	if namespace, ok := objectaccess.Namespace(o.live, class); ok {
+	if namespace, ok := manifest.NamespaceOf(o.live, class); ok {
 		return namespace, nil
 	}
-	if _, ok := objectaccess.Class(o.live, class); ok {
+	if _, ok := manifest.ClassOf(o.live, class); ok {
 		return class, nil
 	}
 	if owner := o.live.Objects[class].Function; owner != "" {
@@ -231,7 +231,7 @@ func (api *Objects) deleteObject(o objectRequest, ref objectdb.Ref) (any, error)
 
 func (api *Objects) dropObjects(o objectRequest) (any, error) {
 	o.namespace = o.PathValue("class") // a new class may have the name of a deleted one's namespace
-	if class, inUse := objectaccess.Class(o.live, o.namespace); inUse {
+	if class, inUse := manifest.ClassOf(o.live, o.namespace); inUse {
 		return nil, group.Errorf(http.StatusConflict, "the namespace %s is in use: first deploy %s with a migration that deletes the class %s", o.namespace, o.function, class)
 	}
 	return api.recordObjectCommand(o, admin.ActionObjectsDrop, api.Store.DropNamespace(o.Context(), o.function, o.namespace))

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/dburl"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker/commands"
@@ -124,7 +124,7 @@ func (api *Deploys) missingRulesHere(ctx context.Context, m *perigee.Manifest, a
 		return nil, err
 	}
 
-	missing := dburl.MissingRules(m, values)
+	missing := manifest.MissingDatabaseRules(m, values)
 	if !commands.MayRead(d, m.Name, asker)(m.Placement.Residency) {
 		for name := range missing {
 			missing[name] = []string{}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
@@ -49,11 +49,11 @@ func (api *SQL) declaredDatabase(r *http.Request) (perigee.Database, error) {
 	if fn == nil {
 		return perigee.Database{}, group.Errorf(http.StatusNotFound, "%s was removed, or its first deploy failed: deploy it again, or save its database with `perigee sql export`, under the name that `perigee sql ls` shows", function)
 	}
-	stored := storename.Of(fn.Live.Manifest.SQL, name)
-	d, ok := storename.Find(fn.Live.Manifest.SQL, stored)
+	stored := manifest.StoredName(fn.Live.Manifest.SQL, name)
+	d, ok := manifest.FindStored(fn.Live.Manifest.SQL, stored)
 	if fallback := api.Fallback(api.View(), fn); !ok && fallback != nil {
-		stored = storename.Of(fallback.SQL, name)
-		d, ok = storename.Find(fallback.SQL, stored)
+		stored = manifest.StoredName(fallback.SQL, name)
+		d, ok = manifest.FindStored(fallback.SQL, stored)
 	}
 	d.StoredAs = stored
 	switch names := slices.Sorted(maps.Keys(fn.Live.Manifest.SQL)); {

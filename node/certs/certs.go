@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -176,12 +176,12 @@ func IsPublicHost(host string) bool {
 // isPresented reports whether any host uses the certificate with this name. The hosts below a wildcard may all have
 // their own.
 func isPresented(d *perigee.Desired, name string) bool {
-	if !routehost.IsWildcard(name) {
+	if !manifest.IsWildcard(name) {
 		return len(d.FunctionsAt(name)) > 0
 	}
 
 	for host := range d.Hosts() {
-		if routehost.CertificateName(d, host) == name {
+		if manifest.CertificateName(d, host) == name {
 			return true
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/certfault"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/ingress"
@@ -87,7 +87,7 @@ func (c *certCheck) host(host string) certfault.Fault {
 	if !IsPublicHost(host) || (e == nil && !c.hasPublicCA) {
 		return certfault.Fault{} // it uses the cluster's own CA on purpose
 	}
-	if _, ok := placement.Terminates(d, routehost.RoutedSample(d, host), c.certs.identity.Claims()); !ok {
+	if _, ok := placement.Terminates(d, manifest.RoutedSampleHost(d, host), c.certs.identity.Claims()); !ok {
 		return certfault.Fault{} // the gateways within its residency check it
 	}
 	if e == nil {
@@ -165,7 +165,7 @@ func (c *certCheck) whyNotOrdered(name string) string {
 		return "no issuer is running: start one (`perigee node ls` shows the roles)"
 	case !c.accessTo(name).issuer:
 		return "no issuer runs within the residency: add one there (`perigee node ls` shows the roles)"
-	case routehost.IsWildcard(name) && len(ingress.NameServers(c.view, c.view.Desired.Domain)) == 0:
+	case manifest.IsWildcard(name) && len(ingress.NameServers(c.view, c.view.Desired.Domain)) == 0:
 		return "a wildcard needs a working acme_dns in node.toml, GeoDNS or `perigee cert import`"
 	}
 	return "no order has succeeded: see `perigee cert ls`"

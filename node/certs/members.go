@@ -14,7 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
@@ -69,7 +69,7 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 				By:      e.By,
 				Here:    certs.ForHost(host) != nil,
 			}
-		} else if wildcard := routehost.WildcardOf(host); isPending(wildcard) {
+		} else if wildcard := manifest.WildcardOf(host); isPending(wildcard) {
 			name, c.Host = wildcard, wildcard // show the state of the first order
 		}
 		if isPending(host) { // it uses the wildcard only until it has its own certificate

@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
@@ -24,7 +24,7 @@ func (s *Issuer) namesNeedingCerts(view *perigee.View) []string {
 			continue
 		}
 
-		wildcard := routehost.WildcardOf(host)
+		wildcard := manifest.WildcardOf(host)
 		plan, known := wildcards[wildcard]
 		if !known {
 			plan = planWildcard(client, view, wildcard)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/domainname"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
@@ -61,5 +61,5 @@ func (s *Issuer) nextSpareName(view *perigee.View, name string, now time.Time) t
 // servesOnlyPreviews reports false for a wildcard, which spares previews their own certificates.
 func servesOnlyPreviews(d *perigee.Desired, name string) bool {
 	isLasting := func(fn *perigee.Function) bool { return !fn.Live.Manifest.Environment.IsPreview() }
-	return !routehost.IsWildcard(name) && !slices.ContainsFunc(d.FunctionsAt(name), isLasting)
+	return !manifest.IsWildcard(name) && !slices.ContainsFunc(d.FunctionsAt(name), isLasting)
 }

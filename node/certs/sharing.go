@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -165,7 +165,7 @@ func (s *Issuer) awaitsNewKey(view *perigee.View, e *perigee.WebEntry) bool {
 		return false
 	}
 
-	isWildcardCert := e.Item == perigee.WebCertificate && routehost.IsWildcard(e.Name)
+	isWildcardCert := e.Item == perigee.WebCertificate && manifest.IsWildcard(e.Name)
 	if isWildcardCert && wildcardChallenge(s.acmeClient.Load(), view, e.Name) == "" {
 		return false // only an import can replace it
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
@@ -95,7 +95,7 @@ func (v *validationState) observe(answer freshdns.Answer, pointsHere bool) bool 
 
 // challengeTypes returns the challenge types for a name, in the order in which to try them.
 func (v *validationState) challengeTypes(client *acme.Client, view *perigee.View, name string) []string {
-	if routehost.IsWildcard(name) {
+	if manifest.IsWildcard(name) {
 		return []string{wildcardChallenge(client, view, name)}
 	}
 
@@ -233,10 +233,10 @@ func (s *Issuer) lookUp(ctx context.Context, name string) (freshdns.Answer, erro
 		return freshdns.Answer{}, ctx.Err()
 	}
 
-	host := routehost.Sample(name)
+	host := manifest.SampleHost(name)
 	if d := s.gossip.View().Desired; !d.HasHost(name) {
 		hosts := slices.Sorted(d.Hosts())
-		if i := slices.IndexFunc(hosts, func(host string) bool { return routehost.WildcardOf(host) == name }); i >= 0 {
+		if i := slices.IndexFunc(hosts, func(host string) bool { return manifest.WildcardOf(host) == name }); i >= 0 {
 			host = hosts[i]
 		}
 	}

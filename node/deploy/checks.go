@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/sharing"
@@ -84,7 +84,7 @@ func (d *Deployer) checkProject(ctx context.Context, p *proposal) error {
 
 	// The same goes for the classes of Durable Objects, except in a development cluster.
 	if !d.disposable {
-		if err := objectaccess.CheckNewRevision(p.view, m); err != nil {
+		if err := manifest.CheckNewClasses(p.view, m); err != nil {
 			return err
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // takesDomains reports whether a record may let its routes take the domains of other functions.
@@ -44,7 +44,7 @@ func domainViolation(m *perigee.Manifest, d *perigee.Desired) string {
 	}
 	for _, r := range m.FullRoutes(d.Domain) {
 		consider(r.Host)
-		if !routehost.IsWildcard(r.Host) {
+		if !manifest.IsWildcard(r.Host) {
 			continue
 		}
 		for domain := range d.Domains.All() {

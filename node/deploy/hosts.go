@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // hostScopeViolation explains why a key may not add one of the routes of m, or returns "". The longest path wins, so a
@@ -44,7 +44,7 @@ func hostScopeViolation(key perigee.KeyID, scope record.Scope, m *perigee.Manife
 // returns "". It binds every scoped key, because a pattern of hosts or functions says nothing about the names that
 // another function's wildcard has in use.
 func wildcardScopeViolation(scope record.Scope, host string, d *perigee.Desired) string {
-	if !routehost.IsWildcard(d.RouteHost(host)) || len(scope.Functions) == 0 {
+	if !manifest.IsWildcard(d.RouteHost(host)) || len(scope.Functions) == 0 {
 		return ""
 	}
 

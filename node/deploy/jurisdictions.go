@@ -5,8 +5,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // checkJurisdictions returns an error if making next live would let a store leave its jurisdiction. The build has compared
@@ -14,7 +13,7 @@ import (
 func checkJurisdictions(d *perigee.Desired, next *perigee.Function) error {
 	for _, j := range next.Live.Manifest.Jurisdictions {
 		for _, holder := range []*perigee.Function{next, d.Functions[j.Owner]} {
-			if holder != nil && !objectaccess.ResidesIn(holder.Policy(), j.Group, d.Regions) {
+			if holder != nil && !manifest.ResidesIn(holder.Policy(), j.Group, d.Regions) {
 				return errLeavesJurisdiction(j, next.Name, holder)
 			}
 		}
@@ -23,8 +22,8 @@ func checkJurisdictions(d *perigee.Desired, next *perigee.Function) error {
 	for _, user := range d.Functions {
 		m := &user.Live.Manifest
 		for _, j := range m.Jurisdictions {
-			usesStore := j.Owner == next.Name && slices.Contains(callgraph.StateOwners(m), next.Name)
-			if usesStore && !objectaccess.ResidesIn(next.Policy(), j.Group, d.Regions) {
+			usesStore := j.Owner == next.Name && slices.Contains(manifest.StateOwners(m), next.Name)
+			if usesStore && !manifest.ResidesIn(next.Policy(), j.Group, d.Regions) {
 				return errLeavesJurisdiction(j, user.Name, next)
 			}
 		}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 func TestNewManifestKeysWaitOnlyForRunningNodesOfThePreviousRelease(t *testing.T) {
@@ -20,7 +20,7 @@ func TestNewManifestKeysWaitOnlyForRunningNodesOfThePreviousRelease(t *testing.T
 	add("joining", perigee.NodeAlive, 0)
 	add("unsupported", perigee.NodeAlive, previous-1)
 
-	newest := &perigee.Manifest{Compatibility: defaults.Current, FeatureLevel: feature.Level}
+	newest := &perigee.Manifest{Compatibility: manifest.CurrentCompatibility, FeatureLevel: feature.Level}
 	if err := checkManifestKeysSupported(newest, v); err != nil {
 		t.Errorf("all working nodes are upgraded: %v", err)
 	}
@@ -30,7 +30,7 @@ func TestNewManifestKeysWaitOnlyForRunningNodesOfThePreviousRelease(t *testing.T
 	if err := checkManifestKeysSupported(newest, v); err == nil || !strings.Contains(err.Error(), "on old-1, old-2") {
 		t.Errorf("beside the previous release: %v", err)
 	}
-	if err := checkManifestKeysSupported(&perigee.Manifest{Compatibility: defaults.Current, FeatureLevel: previous}, v); err != nil {
+	if err := checkManifestKeysSupported(&perigee.Manifest{Compatibility: manifest.CurrentCompatibility, FeatureLevel: previous}, v); err != nil {
 		t.Errorf("without new keys: %v", err)
 	}
 }

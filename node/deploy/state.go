@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -106,13 +106,13 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	if i := slices.IndexFunc(ids, func(id perigee.NodeID) bool { return avoided[id] == "" }); i > 0 {
 		ids = withFirst(ids, ids[i])
 	}
-	if defaults.HasOneInstance(fn) && defaults.IsServer(&fn.Live.Manifest) { // the probe starts the instance
+	if manifest.HasOneInstance(fn) && manifest.IsServer(&fn.Live.Manifest) { // the probe starts the instance
 		first := placement.InstanceNode(fn, v, nil)
 		primary, _ := kv.Home(v, fn.Name)
 		if slices.Contains(ids, first) || (primary != nil && primary.Node == first) {
 			ids = withFirst(ids, first)
 		}
-	} else if defaults.HasOneInstance(fn) {
+	} else if manifest.HasOneInstance(fn) {
 		serves := placement.NewPlanner(v).Plan(fn).Warm
 		if i := slices.IndexFunc(ids, func(id perigee.NodeID) bool { return serves[id] }); i > 0 {
 			ids = withFirst(ids, ids[i])
@@ -178,7 +178,7 @@ func withNearMajorityFirst(v *perigee.View, fn *perigee.Function, ids []perigee.
 	for _, p := range allowed {
 		isNearVoter := func(other *perigee.Peer) bool {
 			failsTogether := other == p || (policy.Survive == perigee.SurviveRegion && other.Region == p.Region)
-			return !failsTogether && placement.Away(v, p.Region, other) <= defaults.NearbyVoter
+			return !failsTogether && placement.Away(v, p.Region, other) <= manifest.NearbyVoter
 		}
 		getsCode := codeFollows || slices.Contains(ids, p.ID)
 		if getsCode && canRun(fn, p) && slices.ContainsFunc(allowed, isNearVoter) {

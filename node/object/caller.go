@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
@@ -34,14 +34,14 @@ func (s *Service) For(m *perigee.Manifest) mailbox.Objects {
 
 // Namespace implements mailbox.Objects.
 func (c caller) Namespace(class string) (string, error) {
-	t, err := objectaccess.FindClass(c.service.cfg.View(), c.manifest, class)
+	t, err := manifest.FindClass(c.service.cfg.View(), c.manifest, class)
 	return t.Namespace, err
 }
 
 // LocalizeID implements mailbox.Objects.
 func (c caller) LocalizeID(ctx context.Context, class, id string) (string, error) {
 	v := c.service.cfg.View()
-	t, err := objectaccess.Resolve(v, c.manifest, class, id)
+	t, err := manifest.ResolveObject(v, c.manifest, class, id)
 	if err != nil {
 		return "", err
 	}
@@ -57,7 +57,7 @@ func (c caller) LocalizeID(ctx context.Context, class, id string) (string, error
 // Find implements mailbox.Objects.
 func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, error) {
 	s, v := c.service, c.service.cfg.View()
-	t, err := objectaccess.Resolve(v, c.manifest, stub.Class, stub.ID) // fails unless the class's owner consents
+	t, err := manifest.ResolveObject(v, c.manifest, stub.Class, stub.ID) // fails unless the class's owner consents
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	// has retired does not count as new.
 	if _, exists := r.birthCell(v, objectdb.ID(t.ID)); !exists { // the jurisdiction has no directory cell yet
 		_, existed := group.DormantDirectory(v, t.Function, t.ID.Jurisdiction())
-		if err := objectaccess.CheckNewJurisdiction(v, c.manifest, t); err != nil && !existed {
+		if err := manifest.CheckNewJurisdiction(v, c.manifest, t); err != nil && !existed {
 			return nil, err
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
@@ -33,7 +33,7 @@ func maxCallWait(m *perigee.Manifest) time.Duration {
 	switch {
 	case timeout == 0:
 		return 0
-	case defaults.IsPatient(m): // such callers do not time out, so they can outwait the longest event
+	case manifest.IsPatient(m): // such callers do not time out, so they can outwait the longest event
 		return timeout
 	}
 	return max(minCallWait, timeout/3*2)

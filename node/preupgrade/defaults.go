@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -30,5 +30,5 @@ func fallbackHasOlderDefaults(fn *admin.FunctionStatus) bool {
 
 // hasOlderDefaults is also true for the revisions from before 0.5, which record no release.
 func hasOlderDefaults(rev *perigee.Revision) bool {
-	return rev.Manifest.Compatibility != defaults.Current
+	return rev.Manifest.Compatibility != manifest.CurrentCompatibility
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/consent"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // Verdict says whether a function may send to a queue, or why it may not.
@@ -24,7 +24,7 @@ type InScope func(key perigee.KeyID, function string) bool
 // Decide judges a message from a revision to a queue of another function, which the revision lists under outbound.
 // A deploy cannot decide this: fn:NAME permits both calls and messages, so it does not show whether a function sends.
 func Decide(sender *perigee.Revision, receiver *perigee.Manifest, queue string, inScope InScope) Verdict {
-	user := consent.UserOf(&sender.Manifest)
+	user := manifest.UserOf(&sender.Manifest)
 	hasQueue := slices.ContainsFunc(receiver.On, func(t perigee.Trigger) bool { return t.Queue == queue })
 	switch {
 	case !user.MayCall(receiver):

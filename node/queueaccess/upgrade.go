@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/consent"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
 )
 
@@ -28,7 +28,7 @@ func UnreportedExemptions(functions []*perigee.Function) (sentences []string) {
 		patterns := slices.Concat(slices.Collect(maps.Values(receiver.AllowedSenders))...)
 		for _, other := range functions {
 			sender := &other.Live.Manifest
-			if other != fn && isExemptSender(sender, fn.Name) && consent.UserOf(sender).IsListed(receiver, patterns) {
+			if other != fn && isExemptSender(sender, fn.Name) && manifest.UserOf(sender).IsListed(receiver, patterns) {
 				sentences = append(sentences, fmt.Sprintf("%s can send to the queues of the private function %s only because it predates their consent: "+
 					"add %[1]q to allowed_callers in the manifest of %[2]s", other.Name, fn.Name))
 			}

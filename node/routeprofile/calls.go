@@ -5,12 +5,12 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
 // LogsCalls reports whether workers record which functions the pages of fn call. A near setting does not turn that off.
-func LogsCalls(fn *perigee.Function) bool { return callgraph.UsesOthers(&fn.Live.Manifest) }
+func LogsCalls(fn *perigee.Function) bool { return manifest.UsesOthers(&fn.Live.Manifest) }
 
 // HasProfile reports whether a function has a collector.
 func HasProfile(fn *perigee.Function) bool { return Measures(fn) || LogsCalls(fn) }

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -18,16 +18,16 @@ import (
 // startsAtPrimary reports whether a request whose route is not learned probably makes several queries at the primary.
 func (s *Service) startsAtPrimary(t *routeTable, fn *perigee.Function, method, urlPath string, class placement.RouteClass) bool {
 	m := &fn.Live.Manifest
-	if !defaults.HasStorage(m) {
+	if !manifest.HasStorage(m) {
 		return false
 	}
 
 	// A function that can reach other data needs evidence that it uses its own, or a write might leave its database.
 	isWrite := slices.Contains([]string{http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete}, method)
-	if isWrite && defaults.IsSelfContained(m) {
+	if isWrite && manifest.IsSelfContained(m) {
 		return true
 	}
-	if defaults.HasLocalReads(m) {
+	if manifest.HasLocalReads(m) {
 		return false
 	}
 	isSignedInPage := method == http.MethodGet && class.Credentials && path.Ext(urlPath) == "" // browsers send cookies for files too

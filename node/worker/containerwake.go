@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/node/peercall"
@@ -65,7 +65,7 @@ func keepsRunning(fn *perigee.Function) bool {
 
 // hasStandby reports whether the stored replicas of a function must run it only in place of the warm ones.
 func hasStandby(fn *perigee.Function) bool {
-	return defaults.HasOneInstance(fn) || fn.Live.Manifest.IsBackgroundWorker()
+	return manifest.HasOneInstance(fn) || fn.Live.Manifest.IsBackgroundWorker()
 }
 
 // runsAsPlanned reports whether a container has warm replicas, and each of them has an instance.

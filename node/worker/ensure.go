@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/bundle/exposure"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
@@ -348,7 +348,7 @@ func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) *guestSpec
 			Isolation: m.Isolation,
 			Args:      m.Args,
 			Warm:      warm,
-			Patient:   defaults.IsPatient(m),
+			Patient:   manifest.IsPatient(m),
 		},
 	}
 }
@@ -363,7 +363,7 @@ func (r *Replicator) loadAsCanary(ctx context.Context, spec *guestSpec) error {
 	isRecorded := func() bool { return fn != nil && (fn.Live.ID == rev.ID || r.isSplitCandidate(rev)) }
 
 	// A recorded revision was probed during its deploy. A server's standby must not run the startup for another probe.
-	needsProbe := (rev.Manifest.Health != "" && !defaults.IsServer(&rev.Manifest)) || !isRecorded()
+	needsProbe := (rev.Manifest.Health != "" && !manifest.IsServer(&rev.Manifest)) || !isRecorded()
 	if err := r.canaries.begin(rev.ID, first, needsProbe, forced); err != nil {
 		return err
 	}

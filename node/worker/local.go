@@ -10,8 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/devorigin"
 	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
@@ -53,7 +52,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		timeline.From(ctx).Enter(timeline.Transfer)
 		return l.serveSignedURL(ctx, fn, rev, w, r)
 	}
-	if defaults.SharesInstance(&fn.Live.Manifest) {
+	if manifest.SharesInstance(&fn.Live.Manifest) {
 		rev = l.replicator.singleRevision(fn.Name, rev)
 	}
 	other := l.otherRevisionFile(ctx, fn.Name, rev, w, r)
@@ -67,7 +66,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 // exemptsFiles reports whether gateways may keep the files that a revision serves now. During a traffic split, a response
 // may hold a file of the other revision.
 func (l *Local) exemptsFiles(fn *perigee.Function, rev perigee.RevisionID) bool {
-	if !defaults.GatewaysKeepFiles(fn) {
+	if !manifest.GatewaysKeepFiles(fn) {
 		return false
 	}
 	current := l.replicator.gossip.View().Desired.Functions[fn.Name]
@@ -195,7 +194,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 
 	// A single instance interleaves its requests, so a callee's placement.callers has to consider all of its clients.
-	if defaults.SharesInstance(&h.rev.Manifest) && callgraph.MakesCalls(&h.rev.Manifest) {
+	if manifest.SharesInstance(&h.rev.Manifest) && manifest.MakesCalls(&h.rev.Manifest) {
 		clients, region := l.replicator.leases.clientsOf(fn.Name), clientregion.Of(ctx)
 		clients.Enter(region)
 		defer clients.Leave(region)

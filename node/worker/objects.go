@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
@@ -27,7 +27,7 @@ func (l *Local) ObjectRevision(function, namespace string) (_ *perigee.Revision,
 		if f == nil {
 			continue
 		}
-		if class, ok := objectaccess.Class(&f.Live.Manifest, namespace); ok {
+		if class, ok := manifest.ClassOf(&f.Live.Manifest, namespace); ok {
 			return f.Live, class, nil
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/password"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -88,7 +88,7 @@ func (s *Secrets) computeDigest(ctx context.Context, owner string, e *perigee.Se
 	if value == "" {
 		return nil, fmt.Errorf("the password is empty: set it with `perigee secret set %s %s`", owner, e.Name)
 	}
-	return password.Digest(e, value), nil
+	return manifest.PasswordDigest(e, value), nil
 }
 
 // fetchDigest asks all nodes that may read the secret at once, so that a failed one does not delay a login.
@@ -112,7 +112,7 @@ func (s *Secrets) fetchDigest(ctx context.Context, owner string, e *perigee.Secr
 			switch digest, err := peercall.Post(ctx, s.controlTransport(p.ID), path, nil); {
 			case err != nil:
 				failures <- fmt.Errorf("%s: %w", p.ID, err)
-			case len(digest) != password.DigestSize:
+			case len(digest) != manifest.PasswordDigestSize:
 				failures <- fmt.Errorf("%s: invalid digest of %d bytes", p.ID, len(digest))
 			default:
 				digests <- digest

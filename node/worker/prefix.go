@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // headerForwardedPrefix carries the stripped path prefix, which functions need to generate links.
@@ -49,7 +49,7 @@ func routePrefixToStrip(m *perigee.Manifest, d *perigee.Desired, r *http.Request
 		route.Host = host
 		routes = []perigee.Route{route}
 	} else if !slices.ContainsFunc(routes, isOnHost) {
-		host = routehost.WildcardOf(host)
+		host = manifest.WildcardOf(host)
 	}
 
 	for _, route := range routes {

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -69,7 +69,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		// Once relieved, it unloads the revision after only a grace period.
 		want.relieved = hasStandby(fn) && runsAsPlanned(view, fn.Live.ID, plan)
 		targets[rev.ID], serving[rev.ID] = want, true
-		keptCopies[fn.Name] = want.replicaState == perigee.Warm && defaults.HasLocalReads(&rev.Manifest)
+		keptCopies[fn.Name] = want.replicaState == perigee.Warm && manifest.HasLocalReads(&rev.Manifest)
 		have := r.replicaState(rev.ID)
 		if have < want.replicaState && !inAdvance {
 			missing++

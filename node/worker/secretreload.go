@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // reloadIfSecretsChanged reloads a loaded revision whose secrets have new values.
@@ -23,7 +23,7 @@ func (r *Replicator) reloadIfSecretsChanged(view *perigee.View, rev *perigee.Rev
 	}
 	h := r.lookup(rev.ID)
 	loaded := h != nil && h.replicaState == perigee.Warm
-	if loaded && !complete && defaults.ChecksSecrets(m) { // a container would get the removed value in every start
+	if loaded && !complete && manifest.ChecksSecrets(m) { // a container would get the removed value in every start
 		r.unloadLocked(rev.ID, h)
 	}
 	r.mu.Unlock()

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
@@ -29,7 +29,7 @@ type serverState struct {
 }
 
 func (h *localRevision) isServerStandby() bool {
-	return h.replicaState == perigee.Warm && defaults.IsServer(&h.rev.Manifest) && !h.server.isHere.Load()
+	return h.replicaState == perigee.Warm && manifest.IsServer(&h.rev.Manifest) && !h.server.isHere.Load()
 }
 
 // hostServer notes that an instance is starting, and completes its lease.
@@ -56,7 +56,7 @@ func (r *Replicator) hostServer(h *localRevision, lease *mailbox.Lease) {
 // that a new function had no stores yet.
 func (r *Replicator) probesInOwnInstance(h *localRevision) bool {
 	m := &h.rev.Manifest
-	if !defaults.IsServer(m) {
+	if !manifest.IsServer(m) {
 		return isSingle(m)
 	}
 
@@ -69,12 +69,12 @@ func (r *Replicator) probesInOwnInstance(h *localRevision) bool {
 func (r *Replicator) placeServers(view *perigee.View, serving map[*perigee.Function]placement.Plan, now time.Time) {
 	for fn, plan := range serving {
 		h := r.lookup(fn.Live.ID)
-		if !defaults.IsServer(&fn.Live.Manifest) || h == nil || h.replicaState != perigee.Warm {
+		if !manifest.IsServer(&fn.Live.Manifest) || h == nil || h.replicaState != perigee.Warm {
 			continue
 		}
 
 		belongsHere := plan.Warm[r.self().ID]
-		if live := view.Desired.Functions[fn.Name]; defaults.HasOneInstance(fn) {
+		if live := view.Desired.Functions[fn.Name]; manifest.HasOneInstance(fn) {
 			belongsHere = placement.InstanceNode(live, view, r.rollouts.Of(view, live)) == r.self().ID
 		}
 

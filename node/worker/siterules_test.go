@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 func TestSiteAppliesItsRuleFiles(t *testing.T) {
@@ -114,7 +114,7 @@ func TestRewritesSkipFilesUnlessForcedOnEveryKindOfSite(t *testing.T) {
 		{"/* /index.html 200!", "/admin/", "200 home"},
 	} {
 		for _, kind := range kinds {
-			if got := siteResponse(t, perigee.Manifest{Assets: kind, Compatibility: defaults.Current}, c.redirects, c.path); got != c.want {
+			if got := siteResponse(t, perigee.Manifest{Assets: kind, Compatibility: manifest.CurrentCompatibility}, c.redirects, c.path); got != c.want {
 				t.Errorf("%+v with %+v: got %q", c, kind, got)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -49,7 +49,7 @@ func ForCall(ctx context.Context, d *perigee.Desired, callee string) perigee.Reg
 	if len(all) == 0 {
 		return ""
 	}
-	rules := append(callgraph.CallerRules(d, fn), fn.Policy().Callers...)
+	rules := append(manifest.CallerRules(d, fn), fn.Policy().Callers...)
 	return cmp.Or(
 		firstCovering(all, all, rules, d.Regions), // also right for background work on behalf of earlier clients
 		firstCovering(append(slices.Clip(present), Unknown), present, rules, d.Regions),

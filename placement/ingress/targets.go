@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -135,7 +135,7 @@ func (t Target) name(v *perigee.View) string {
 	// A proxy in front is most likely to know the hosts in the cluster's domain.
 	best, bestInDomain := "", false
 	for host := range v.Desired.Hosts() {
-		host = routehost.Sample(host)
+		host = manifest.SampleHost(host)
 		inDomain := InZone(host, v.Desired.Domain)
 		winsByDomain := inDomain && !bestInDomain
 		winsByName := inDomain == bestInDomain && host < best

@@ -5,7 +5,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -48,11 +48,11 @@ func UnservedHosts(v *perigee.View) (unserved []UnservedHost) {
 
 	ordersCertificates := hasACMEAccount(d)
 	for _, host := range slices.Sorted(d.Hosts()) {
-		wildcard := routehost.WildcardOf(host)
+		wildcard := manifest.WildcardOf(host)
 		canGetOwnCertificate := ordersCertificates && host != wildcard
-		needsWildcard := routehost.CertificateName(d, host) == wildcard && !canGetOwnCertificate
+		needsWildcard := manifest.CertificateName(d, host) == wildcard && !canGetOwnCertificate
 		switch {
-		case !hasGateway(routehost.RoutedSample(d, host)):
+		case !hasGateway(manifest.RoutedSampleHost(d, host)):
 			unserved = append(unserved, UnservedHost{Host: host})
 		case needsWildcard && !hasGateway(wildcard):
 			unserved = append(unserved, UnservedHost{Host: host, Wildcard: wildcard})

@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -19,7 +19,7 @@ func MayReadLocally(m *perigee.Manifest, declared perigee.BlobStore, r *http.Req
 	if !isRead || !isSafe || !isOwnEmbeddedStore {
 		return false
 	}
-	return defaults.ReadsLocally(m, declared.Reads)
+	return manifest.ReadsLocally(m, declared.Reads)
 }
 
 // localReadKey marks the context of a request for which MayReadLocally holds.

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -116,9 +116,9 @@ func (s *Service) Observer() func(write bool, status int, elapsed time.Duration)
 func (s *Service) open(function, name string, m *perigee.Manifest) *located {
 	fn := s.cfg.View().Desired.Functions[function]
 	if m != nil {
-		name = storename.Of(m.Blobs, name)
+		name = manifest.StoredName(m.Blobs, name)
 	} else if fn != nil {
-		name = storename.Of(fn.Live.Manifest.Blobs, name)
+		name = manifest.StoredName(fn.Live.Manifest.Blobs, name)
 	}
 	l := &located{Service: s, storeID: storeID{function, name}}
 	if m != nil {
@@ -142,7 +142,7 @@ func (s *Service) storesOwnedBy(m *perigee.Manifest) map[string]perigee.BlobStor
 			declared.Store = ""
 		}
 		if declared.Function == "" {
-			stores[storename.Of(m.Blobs, name)] = declared
+			stores[manifest.StoredName(m.Blobs, name)] = declared
 		}
 	}
 	return stores

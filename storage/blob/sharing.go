@@ -5,14 +5,14 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/sharing"
 )
 
 // openForGuest returns the store behind the entry [blob.NAME] of a guest's manifest. The result is not nil even with an error.
 func (s *Service) openForGuest(m *perigee.Manifest, name string) (*located, error) {
 	l := s.open(m.Name, name, m)
-	declared, ok := storekind.Blob.Named(m, name)
+	declared, ok := manifest.Blob.Named(m, name)
 	if !ok {
 		return l, l.errNoSuchStore()
 	}

@@ -14,8 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -65,9 +64,9 @@ func (l *located) sign(ctx context.Context, m *perigee.Manifest, name string, in
 	if err != nil {
 		return nil, err
 	}
-	grant.Store = storename.Of(m.Blobs, name)
+	grant.Store = manifest.StoredName(m.Blobs, name)
 	path := signedurl.Sign(m.Name, routes[0].Path, grant, secret)
-	host := routehost.RoutedSample(v.Desired, routes[0].Host)
+	host := manifest.RoutedSampleHost(v.Desired, routes[0].Host)
 	return &SignedURL{
 		URL:     "https://" + host + publicPort(v.Observed.Nodes[l.cfg.Self.ID]) + path,
 		Path:    path,

@@ -16,7 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -88,7 +88,7 @@ func (s *Service) verifyURL(m *perigee.Manifest, r *http.Request) (*located, *si
 	if time.Now().Unix() >= claim.Expires {
 		return nil, nil, errURLExpired
 	}
-	l, err := s.openForGuest(m, storename.Declared(m.Blobs, claim.Store))
+	l, err := s.openForGuest(m, manifest.DeclaredName(m.Blobs, claim.Store))
 	if err != nil { // a stranger must not learn which stores exist
 		return nil, nil, errBadSignature
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -15,7 +15,7 @@ import (
 
 // ShortensTTL reports whether a manifest gives the bucket with a stored name a shorter TTL. A ttl of 0 is the longest.
 func ShortensTTL(m *perigee.Manifest, bucket string, ttl time.Duration) bool {
-	b, _ := storename.Find(m.State, bucket)
+	b, _ := manifest.FindStored(m.State, bucket)
 	return b.TTL > 0 && (ttl == 0 || time.Duration(b.TTL) < ttl)
 }
 
@@ -54,8 +54,8 @@ func preservingRevision(fn *perigee.Function, stored replica.Stored) perigee.Rev
 
 // declaresBucketsOf reports whether rev has each bucket to which other gives a TTL.
 func declaresBucketsOf(rev, other *perigee.Revision) bool {
-	for name, b := range storename.Index(other.Manifest.State) {
-		if _, declared := storename.Find(rev.Manifest.State, name); b.TTL > 0 && !declared {
+	for name, b := range manifest.ByStoredName(other.Manifest.State) {
+		if _, declared := manifest.FindStored(rev.Manifest.State, name); b.TTL > 0 && !declared {
 			return false
 		}
 	}

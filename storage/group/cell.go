@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/storage/replica"
 )
@@ -77,7 +77,7 @@ func checkDirectory(v *perigee.View, function string, j objectid.Jurisdiction) e
 
 func residesIn(v *perigee.View, function string, j objectid.Jurisdiction) bool {
 	fn := v.Desired.Functions[function]
-	return fn != nil && objectaccess.ResidesIn(fn.Policy(), j.Group(), v.Desired.Regions)
+	return fn != nil && manifest.ResidesIn(fn.Policy(), j.Group(), v.Desired.Regions)
 }
 
 // registryOf returns the registry that a function's primary has published, or nil.

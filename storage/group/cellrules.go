@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -26,7 +26,7 @@ func CheckKeepsCells(v *perigee.View, next *perigee.Function) error {
 			return fmt.Errorf("the Durable Objects of %s are in several cells, and a failover that loses writes could give an object two owners: remove replication = %q, "+
 				"or first deploy object_placement = \"primary\" and wait until `perigee objects cells %[1]s` lists only cell 0; a cell stays while it has objects with a jurisdiction, or stored objects have unique IDs from it", next.Name, perigee.ReplicationAsync)
 		case c.Jurisdiction() == 0:
-		case directory == 0 && !objectaccess.ResidesIn(next.Policy(), j.Group(), v.Desired.Regions):
+		case directory == 0 && !manifest.ResidesIn(next.Policy(), j.Group(), v.Desired.Regions):
 			return fmt.Errorf("the primary of %s records where its Durable Objects with the jurisdiction %q are: keep placement.residency within %s, or deploy under another name", next.Name, j, j.Group())
 		case !key.hasNodeUnder(v, next.Policy()) && (live == nil || key.hasNodeUnder(v, live.Policy())):
 			return fmt.Errorf("%s has a cell for Durable Objects with the jurisdiction %q, but the placement allows no node in %s: allow one, or deploy under another name", next.Name, j, j.Group())
@@ -38,7 +38,7 @@ func CheckKeepsCells(v *perigee.View, next *perigee.Function) error {
 // UnconfinedJurisdictions returns the jurisdictions that a policy lets cell 0 leave.
 func UnconfinedJurisdictions(v *perigee.View, policy *perigee.Policy) []objectid.Jurisdiction {
 	return slices.DeleteFunc([]objectid.Jurisdiction{objectid.EU, objectid.FedRAMP}, func(j objectid.Jurisdiction) bool {
-		return objectaccess.ResidesIn(policy, j.Group(), v.Desired.Regions)
+		return manifest.ResidesIn(policy, j.Group(), v.Desired.Regions)
 	})
 }
 

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/storage/replica"
 )
@@ -34,7 +34,7 @@ func (s *Session) leasesOf(ctx context.Context) *scope.Leases {
 // usesLeases implements replica.Config.Leases.
 func (s *Service) usesLeases(name string) bool {
 	fn := s.cfg.View().Desired.Functions[KeyNamed(name).Function]
-	return fn != nil && defaults.ReadsUnderLease(&fn.Live.Manifest)
+	return fn != nil && manifest.ReadsUnderLease(&fn.Live.Manifest)
 }
 
 // hasTwin reports whether another machine runs a copy of this node's data directory, which may vote differently.

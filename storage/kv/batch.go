@@ -17,7 +17,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -258,7 +258,7 @@ func (s *Service) batchLimits(r *http.Request, function, bucket string) (store.L
 		if s.inNATS(m, bucket) {
 			return store.Limits{}, errBatchInNATS(bucket)
 		}
-		if declared, ok := storename.Find(m.State, bucket); ok {
+		if declared, ok := manifest.FindStored(m.State, bucket); ok {
 			return s.limitsForNewBucket(withBucketSettings(r.Context(), declared), function, bucket)
 		}
 	}

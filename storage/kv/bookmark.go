@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -23,7 +23,7 @@ func mayReadLocally(r *http.Request, bucket string) bool {
 	if m == nil || !isRead(r) {
 		return false
 	}
-	declared, ok := storename.Find(m.State, bucket)
+	declared, ok := manifest.FindStored(m.State, bucket)
 	if !ok || cmp.Or(declared.Reads, m.Reads) != readsLocal {
 		return false
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -46,7 +46,7 @@ func (s *Service) dropAtPrimary(ctx context.Context, function, kind, name string
 	}
 	v, declared := s.cfg.View(), false
 	if fn := v.Desired.Functions[function]; fn != nil { // upkeep may not have seen the latest deploy yet
-		_, declared = storekind.Listed(kind).StoredAs(&fn.Live.Manifest, name)
+		_, declared = manifest.ListedKind(kind).StoredAs(&fn.Live.Manifest, name)
 	}
 	if declared || stores[i].Until.IsZero() || s.groups.OnHold(v, g) {
 		return group.Errorf(http.StatusConflict, "%s is in use: deploy %s without it first, and wait for the rollout to finish", storeName{kind, name}, function)

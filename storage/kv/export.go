@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -42,7 +42,7 @@ const exportBarrierWait = time.Second
 func (s *Service) Export(function, id string, w io.Writer) error {
 	name, remote := strings.CutPrefix(id, nats.RemoteID(function, ""))
 	if m, _ := s.manifestFor(s.cfg.View(), function, name); remote && m != nil && s.inNATS(m, name) {
-		b, err := s.openRemote(function, name, storename.Index(m.State)[name])
+		b, err := s.openRemote(function, name, manifest.ByStoredName(m.State)[name])
 		if err != nil {
 			return err
 		}

@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -48,7 +48,7 @@ func (s *Service) CheckKeepsJurisdictions(ctx context.Context, next *perigee.Fun
 // mayHaveResidedIn judges a removed function, for which live is nil, by the region of its primary.
 func mayHaveResidedIn(v *perigee.View, live *perigee.Function, h *perigee.Home, j objectid.Jurisdiction) bool {
 	if live != nil {
-		return objectaccess.ResidesIn(live.Policy(), j.Group(), v.Desired.Regions)
+		return manifest.ResidesIn(live.Policy(), j.Group(), v.Desired.Regions)
 	}
 	p := v.Observed.Nodes[h.Node]
 	return p == nil || slices.Contains(v.Desired.Regions.Groups(p.Region), j.Group())

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -204,8 +204,8 @@ func (s *Service) keepDeclared(tx *store.Tx, source string, m *perigee.Manifest,
 // out the instances of Workflows, whose copies would repeat the effects of the originals.
 func (s *Service) ownStores(m *perigee.Manifest) map[storeName]bool {
 	stores := map[storeName]bool{}
-	for _, own := range storekind.Own(m) {
-		if _, isWorkflow := perigee.WorkflowOfClass(own.Stored); isWorkflow && own.Kind == storekind.Objects {
+	for _, own := range manifest.OwnStores(m) {
+		if _, isWorkflow := perigee.WorkflowOfClass(own.Stored); isWorkflow && own.Kind == manifest.Objects {
 			continue
 		}
 		stores[storeName{own.Kind.Listed, own.Stored}] = own.External == "" || (own.External == perigee.StoreNATS && s.cfg.NATS.Local)

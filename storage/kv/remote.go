@@ -8,8 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
@@ -25,13 +24,13 @@ type NATS struct {
 
 // inNATS reports whether a bucket is in the operator's cluster.
 func (s *Service) inNATS(m *perigee.Manifest, name string) bool {
-	b, _ := storename.Find(m.State, name)
+	b, _ := manifest.FindStored(m.State, name)
 	return b.Store == perigee.StoreNATS && !s.cfg.NATS.Local
 }
 
 // NeedsHome reports whether a function with the manifest stores data on the nodes.
 func (s *Service) NeedsHome(m *perigee.Manifest) bool {
-	return m.KeepsState() || (s.cfg.NATS.Local && storekind.Any(m, storekind.Store.IsOwn))
+	return m.KeepsState() || (s.cfg.NATS.Local && manifest.AnyStore(m, manifest.Store.IsOwn))
 }
 
 // declaredInNATS returns the declaration of the bucket that a request addresses, or nil if the bucket is on the nodes.
@@ -39,7 +38,7 @@ func (s *Service) declaredInNATS(ctx context.Context, function, name string) *pe
 	declared := bucketSettingsFrom(ctx)
 	if declared == nil {
 		if m, _ := s.manifestFor(s.cfg.View(), function, name); m != nil {
-			declared = new(storename.Index(m.State)[name])
+			declared = new(manifest.ByStoredName(m.State)[name])
 		}
 	}
 	if declared == nil || declared.Store != perigee.StoreNATS || s.cfg.NATS.Local {
@@ -58,7 +57,7 @@ func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*n
 	}
 	open := s.nats.Open
 	if m, frozen := s.manifestFor(s.cfg.View(), function, name); m != nil && s.inNATS(m, name) {
-		declared = storename.Index(m.State)[name]
+		declared = manifest.ByStoredName(m.State)[name]
 		if !frozen {
 			open = s.nats.Bucket
 		}
@@ -93,7 +92,7 @@ func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r 
 // KeptInNATS lists the buckets of a function that are in the operator's cluster. If this node cannot reach that cluster,
 // their sizes are zero and the error says why.
 func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
-	for name, declared := range storename.Index(m.State) {
+	for name, declared := range manifest.ByStoredName(m.State) {
 		if !s.inNATS(m, name) {
 			continue
 		}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/replica"
 )
 
@@ -63,5 +63,5 @@ func (n storeName) String() string {
 	case n.name == Messages:
 		return "the queue storage"
 	}
-	return storekind.Listed(n.kind).Noun + " " + n.name
+	return manifest.ListedKind(n.kind).Noun + " " + n.name
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -49,7 +49,7 @@ func (s *Service) manifestFor(v *perigee.View, function, name string) (m *perige
 func (s *Service) storedName(ctx context.Context, function, name string) string {
 	for _, m := range s.senderManifests(ctx, function) {
 		if _, ok := m.State[name]; ok {
-			return storename.Of(m.State, name)
+			return manifest.StoredName(m.State, name)
 		}
 	}
 	return name
@@ -81,7 +81,7 @@ func (s *Service) declaredLimits(m *perigee.Manifest, name string) (store.Limits
 	case Messages:
 		return messageLimits, slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Line() != "" })
 	}
-	b, ok := storename.Find(m.State, name)
+	b, ok := manifest.FindStored(m.State, name)
 	return limitsOf(b), ok && b.Function == "" && !s.inNATS(m, name)
 }
 

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/sharing"
 )
 
@@ -19,7 +19,7 @@ type guestKey struct{}
 func (s *Service) sharedManifest(guest *perigee.Manifest, bucket string) (*perigee.Manifest, error) {
 	v := s.cfg.View()
 	m := &perigee.Manifest{Name: guest.State[bucket].Function, State: map[string]perigee.Bucket{}}
-	for _, declared := range storekind.Bucket.All(guest) {
+	for _, declared := range manifest.Bucket.All(guest) {
 		if declared.Owner != m.Name {
 			continue
 		}
@@ -35,7 +35,7 @@ func (s *Service) sharedManifest(guest *perigee.Manifest, bucket string) (*perig
 	return m, nil
 }
 
-func refusalError(r *storekind.Refusal) error {
+func refusalError(r *manifest.SharingRefusal) error {
 	if r.Forbidden {
 		return newHTTPError(http.StatusForbidden, "%v", r)
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -109,7 +109,7 @@ func blobLimit(v *perigee.View, function string, b *store.BlobStore) int64 {
 	if fn == nil || b.Location != "" {
 		return 0
 	}
-	return blob.SizeLimit(storename.Index(fn.Live.Manifest.Blobs)[b.Name])
+	return blob.SizeLimit(manifest.ByStoredName(fn.Live.Manifest.Blobs)[b.Name])
 }
 
 // fullStores implements group.Kind.Full.
@@ -126,18 +126,18 @@ func fullStores(v *perigee.View, g *replica.Group, c *replica.Summary) (problems
 		}
 	}
 	for _, b := range c.Buckets {
-		if _, declared := storename.Find(m.State, b.Name); declared {
-			report("bucket", "state", storename.Declared(m.State, b.Name), b.Bytes, b.Limits.Size)
+		if _, declared := manifest.FindStored(m.State, b.Name); declared {
+			report("bucket", "state", manifest.DeclaredName(m.State, b.Name), b.Bytes, b.Limits.Size)
 		}
 	}
 	for _, d := range c.Databases {
 		if d.Removed.IsZero() && isFull(d.Size(), databaseLimit(d)) {
-			report("database", KindSQL, storename.Declared(m.SQL, d.Name), d.Size()-freeBytes(g, d.Name), databaseLimit(d))
+			report("database", KindSQL, manifest.DeclaredName(m.SQL, d.Name), d.Size()-freeBytes(g, d.Name), databaseLimit(d))
 		}
 	}
 	for _, b := range c.BlobStores {
 		if b.Removed.IsZero() {
-			report("blob store", KindBlob, storename.Declared(m.Blobs, b.Name), b.Bytes+b.Pending, blobLimit(v, g.Name(), b))
+			report("blob store", KindBlob, manifest.DeclaredName(m.Blobs, b.Name), b.Bytes+b.Pending, blobLimit(v, g.Name(), b))
 		}
 	}
 	return problems

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -94,7 +94,7 @@ func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*sto
 		}
 	}
 	if fn := v.Desired.Functions[function]; fn != nil && s.fallbackManifest(v, fn) == nil {
-		for name := range storename.Index(fn.Live.Manifest.State) { // create declared buckets now, so that they are listed before their first write
+		for name := range manifest.ByStoredName(fn.Live.Manifest.State) { // create declared buckets now, so that they are listed before their first write
 			limits, declared := s.declaredLimits(&fn.Live.Manifest, name)
 			if declared && !slices.ContainsFunc(buckets, func(b *store.Bucket) bool { return b.Name == name }) {
 				ops = append(ops, store.Op{Kind: store.OpConfigure, Bucket: name, Limits: limits})

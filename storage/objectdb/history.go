@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/retention"
@@ -36,7 +36,7 @@ func (d declarations) limitChanges(stored []*store.Namespace) (ops []store.Op) {
 	for _, name := range slices.Sorted(maps.Keys(d.live.Objects)) {
 		class := d.live.Objects[name]
 		want := store.Limits{Age: time.Duration(class.History), Size: int64(class.OwnHistorySize())}
-		if namespace, own := objectaccess.Namespace(d.live, name); own && want != have[namespace] {
+		if namespace, own := manifest.NamespaceOf(d.live, name); own && want != have[namespace] {
 			ops = append(ops, store.Op{Kind: store.OpLimitHistory, Bucket: store.ClassStore(namespace), Limits: want})
 		}
 	}
@@ -45,7 +45,7 @@ func (d declarations) limitChanges(stored []*store.Namespace) (ops []store.Op) {
 
 // totalHistory returns the limit on the sum of a namespace's histories, if it has one.
 func (d declarations) totalHistory(n *store.Namespace) (total int64, limited bool) {
-	class, declared := objectaccess.Class(d.live, n.Name)
+	class, declared := manifest.ClassOf(d.live, n.Name)
 	if size := d.live.Objects[class].HistorySize; size != 0 {
 		return int64(size), true
 	}

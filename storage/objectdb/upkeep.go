@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -88,7 +88,7 @@ func (s *Service) runsAlarms(function string, n *store.Namespace) bool {
 // implements accepts a nil manifest.
 func implements(m *perigee.Manifest, namespace string) (ok bool) {
 	if m != nil {
-		_, ok = objectaccess.Class(m, namespace)
+		_, ok = manifest.ClassOf(m, namespace)
 	}
 	return ok
 }
@@ -115,7 +115,7 @@ func (d declarations) inUse(namespace string) bool {
 // deleted reports whether the function is gone, or says that a class is. A class that is only absent keeps its objects,
 // because a rollback must not delete them.
 func (d declarations) deleted(namespace string) bool {
-	return d.live == nil || slices.Contains(objectaccess.DeletedNamespaces(d.live), namespace)
+	return d.live == nil || slices.Contains(manifest.DeletedNamespaces(d.live), namespace)
 }
 
 // changes returns the operations that make the stored namespaces match the declarations.

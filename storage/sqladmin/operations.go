@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
@@ -95,7 +95,7 @@ func fileOptions(v *perigee.View, c Command) pagedb.Options {
 		options.Undo = pagedb.UndoNever
 	}
 	if fn := v.Desired.Functions[c.Function]; fn != nil {
-		options.MaxSize = int64(storename.Index(fn.Live.Manifest.SQL)[c.Database].Size)
+		options.MaxSize = int64(manifest.ByStoredName(fn.Live.Manifest.SQL)[c.Database].Size)
 	}
 	return options
 }

@@ -2,7 +2,7 @@ package sqldb
 
 import (
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/sharing"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
@@ -25,7 +25,7 @@ func Resolve(v *perigee.View, m *perigee.Manifest, name string, node perigee.Nod
 }
 
 func resolveOwner(v *perigee.View, m *perigee.Manifest, name string, node perigee.NodeClaims) (target, *sqlapi.Error) {
-	declared, ok := storekind.SQL.Named(m, name)
+	declared, ok := manifest.SQL.Named(m, name)
 	if !ok {
 		return target{}, sqlapi.Errorf(sqlapi.CodeCantOpen, sqlapi.NotFound, "%s has no database %.80q: declare it with [sql.NAME] in perigee.toml", m.Name, name)
 	}

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
@@ -57,7 +57,7 @@ type Conn struct {
 func (s *Service) Connect(function, database string) *Conn {
 	c := &Conn{service: s, key: sqlrun.Key{Function: function, Database: database}, admin: true}
 	if fn := s.cfg.View().Desired.Functions[function]; fn != nil {
-		c.maxSize = int64(storename.Index(fn.Live.Manifest.SQL)[database].Size)
+		c.maxSize = int64(manifest.ByStoredName(fn.Live.Manifest.SQL)[database].Size)
 	}
 	return c
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/sqldb/hrana"
@@ -91,6 +91,6 @@ func (t *Transport) migrationsTable(owner target) string {
 	if fn := t.service.cfg.View().Desired.Functions[owner.Function]; fn != nil && owner.Function != m.Name {
 		m = &fn.Live.Manifest
 	}
-	declared, _ := storename.Find(m.SQL, owner.Database)
+	declared, _ := manifest.FindStored(m.SQL, owner.Database)
 	return declared.MigrationsTable
 }

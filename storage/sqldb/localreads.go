@@ -3,7 +3,7 @@ package sqldb
 import (
 	"context"
 
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
@@ -29,5 +29,5 @@ func (t *Transport) mayReadLocally(ctx context.Context, name string, request *gu
 	}
 
 	isPlainRead := !request.Transaction && !traits.Writes && !traits.Controls
-	return isPlainRead && defaults.ReadsLocally(t.manifest, declared.Reads)
+	return isPlainRead && manifest.ReadsLocally(t.manifest, declared.Reads)
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
@@ -39,10 +39,10 @@ func (s *Service) MigrateWithoutUndo(ctx context.Context, function, database, ta
 }
 
 // MigrateRevision is Migrate for a revision that is not live yet, and whose size limit applies.
-func (s *Service) MigrateRevision(ctx context.Context, manifest *perigee.Manifest, database string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
-	m := s.newMigrator(ctx, manifest.Name, storename.Of(manifest.SQL, database), manifest.SQL[database].MigrationsTable)
+func (s *Service) MigrateRevision(ctx context.Context, declared *perigee.Manifest, database string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	m := s.newMigrator(ctx, declared.Name, manifest.StoredName(declared.SQL, database), declared.SQL[database].MigrationsTable)
 	defer m.conn.Close()
-	m.conn.maxSize = int64(manifest.SQL[database].Size)
+	m.conn.maxSize = int64(declared.SQL[database].Size)
 	return m.migrate(all)
 }
 
@@ -51,11 +51,11 @@ var ErrHasTables = errors.New("the database already has tables")
 
 // MigrateFromSchema is MigrateRevision for migrations that build on a schema. It loads the schema only into a database
 // without tables, because such files often begin with DROP TABLE.
-func (s *Service) MigrateFromSchema(ctx context.Context, manifest *perigee.Manifest, database string, schema sqlapi.Migration, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
-	m := s.newMigrator(ctx, manifest.Name, storename.Of(manifest.SQL, database), manifest.SQL[database].MigrationsTable)
+func (s *Service) MigrateFromSchema(ctx context.Context, declared *perigee.Manifest, database string, schema sqlapi.Migration, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	m := s.newMigrator(ctx, declared.Name, manifest.StoredName(declared.SQL, database), declared.SQL[database].MigrationsTable)
 	defer m.conn.Close()
 
-	m.conn.maxSize = int64(manifest.SQL[database].Size)
+	m.conn.maxSize = int64(declared.SQL[database].Size)
 	m.needsEmptyDatabase = true
 	return m.migrate(append([]sqlapi.Migration{schema}, all...))
 }

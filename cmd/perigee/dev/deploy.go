@@ -16,8 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
@@ -98,7 +97,7 @@ func (f *function) tryDeploy(ctx context.Context) error {
 
 	// Any absent function may be the reason for a failure. After a success, only the owners of stores matter.
 	f.awaitingFunctions = slices.DeleteFunc(usedFunctions(m), d.isDeployed)
-	absentOwners := slices.DeleteFunc(callgraph.StateOwners(m), d.isDeployed)
+	absentOwners := slices.DeleteFunc(manifest.StateOwners(m), d.isDeployed)
 	f.adaptManifest(p)
 
 	keepsStores := d.Command == nil
@@ -189,8 +188,8 @@ func servePrivateLocally(w io.Writer, m *perigee.Manifest) {
 // standInForOwners gives a function its own store in place of each one whose owner is not in the local cluster. Durable Objects
 // need their owner's code, so they are left alone.
 func standInForOwners(w io.Writer, m *perigee.Manifest, deployed *perigee.Desired) {
-	storekind.Relink(m, func(s *storekind.Store) {
-		if s.Owner == "" || s.Kind == storekind.Objects || deployed.Functions[s.Owner] != nil {
+	manifest.RelinkStores(m, func(s *manifest.Store) {
+		if s.Owner == "" || s.Kind == manifest.Objects || deployed.Functions[s.Owner] != nil {
 			return
 		}
 		fmt.Fprintf(w, "note: %s is not deployed here, so %s gets a separate %s until it is: `perigee dev` takes both directories\n", s.Owner, m.Name, s)

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/cmd/perigee/needs"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // Project is a function to deploy and watch.
@@ -126,7 +126,7 @@ func (d *session) deployOrder() (order []*function) {
 }
 
 func usedFunctions(m *perigee.Manifest) []string {
-	return slices.Concat(callgraph.StateOwners(m), callgraph.Requested(m))
+	return slices.Concat(manifest.StateOwners(m), manifest.RequestedFunctions(m))
 }
 
 func (d *session) isDeployed(name string) bool {

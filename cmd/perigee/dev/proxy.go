@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/builder/source"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/devorigin"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
@@ -129,7 +129,7 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	pages := source.IsPython(fn.Live.Manifest.Source) // Python frameworks hide exceptions behind generic error pages
-	host := routehost.RoutedSample(m.View().Desired, routes[0].Host)
+	host := manifest.RoutedSampleHost(m.View().Desired, routes[0].Host)
 	local, public := "http://"+r.Host, "https://"+host
 	showsRouteHost := f.showsRouteHost.Load()
 	var isUploaded atomic.Bool

@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -51,15 +51,15 @@ func (k *keptStores) file(function, kind, name string) string {
 }
 
 // keptOf returns the stores of a function that are kept. Buckets are not among them.
-func keptOf(m *perigee.Manifest) []storekind.Store {
-	return slices.DeleteFunc(storekind.Own(m), func(s storekind.Store) bool { return s.Kind == storekind.Bucket })
+func keptOf(m *perigee.Manifest) []manifest.Store {
+	return slices.DeleteFunc(manifest.OwnStores(m), func(s manifest.Store) bool { return s.Kind == manifest.Bucket })
 }
 
 // awaitsLoad reports whether load has a file to load for a function.
 func (k *keptStores) awaitsLoad(m *perigee.Manifest) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return slices.ContainsFunc(keptOf(m), func(s storekind.Store) bool {
+	return slices.ContainsFunc(keptOf(m), func(s manifest.Store) bool {
 		path := k.file(m.Name, s.Kind.Listed, s.Stored)
 		_, done := k.saved[path]
 		_, err := os.Stat(path)
@@ -107,12 +107,12 @@ func (k *keptStores) loadFile(path string, load func(*os.File) error) {
 	k.saved[path] = ""
 }
 
-func (k *keptStores) loadStore(ctx context.Context, p *project.Project, s storekind.Store, f *os.File) error {
+func (k *keptStores) loadStore(ctx context.Context, p *project.Project, s manifest.Store, f *os.File) error {
 	function := p.Manifest.Name
 	switch s.Kind {
-	case storekind.Objects:
+	case manifest.Objects:
 		return k.loadObjects(ctx, function, s.Name, f)
-	case storekind.Blob:
+	case manifest.Blob:
 		_, err := remote.ImportBlobs(ctx, k.client, function, s.Stored, f)
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
@@ -86,7 +86,7 @@ func (a *warmAdvisor) nextPaths(ctx context.Context) (paths []string) {
 // adviseWarm compares the fuel of requests with and without a warm-up. It returns "" if there is nothing to suggest.
 func adviseWarm(ctx context.Context, target string, o project.Options, paths []string) (advice string, err error) {
 	p, err := project.Load(target, o)
-	if err != nil || p.Manifest.Source == "" || p.Manifest.Warm != "" || p.Manifest.Isolation == "shared" || defaults.SharesInstance(p.Manifest) || len(p.Manifest.SQL) > 0 { // there are no databases here
+	if err != nil || p.Manifest.Source == "" || p.Manifest.Warm != "" || p.Manifest.Isolation == "shared" || manifest.SharesInstance(p.Manifest) || len(p.Manifest.SQL) > 0 { // there are no databases here
 		return "", err
 	}
 	r, err := pipeline.NewPrivateRuntime()

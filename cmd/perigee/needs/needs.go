@@ -17,8 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
-	"github.com/perigee-edge/perigee/internal/manifest/dburl"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -40,7 +39,7 @@ func WithoutCluster(p *project.Project, archive *bundle.Archive) []Lack {
 
 // InVariables returns the rules that the URLs in a function's plain variables lack. archive is nil for an unread image.
 func InVariables(p *project.Project, archive *bundle.Archive) []Lack {
-	missing := dburl.MissingRules(p.Manifest, variablesOf(p.Manifest, archive))
+	missing := manifest.MissingDatabaseRules(p.Manifest, variablesOf(p.Manifest, archive))
 	maps.DeleteFunc(missing, func(name string, _ []string) bool { // .env also has the settings of other tools
 		return slices.Contains(p.Local.Undeclared, name) && !slices.Contains(p.UnsetDatabaseURLs(nil), name)
 	})
@@ -104,12 +103,12 @@ func InNewSecrets(m *perigee.Manifest, values map[string][]byte) []Lack {
 	for _, name := range m.Secrets {
 		received[name] = string(values[name])
 	}
-	return describeRules(m, dburl.MissingRules(m, received))
+	return describeRules(m, manifest.MissingDatabaseRules(m, received))
 }
 
-// describeRules describes a result of dburl.MissingRules.
+// describeRules describes a result of manifest.MissingDatabaseRules.
 func describeRules(m *perigee.Manifest, missing map[string][]string) (lacks []Lack) {
-	certain := !dburl.AllowsOutsideHost(m)
+	certain := !manifest.AllowsOutsideHost(m)
 	for _, name := range slices.Sorted(maps.Keys(missing)) {
 		var quoted []string
 		for _, rule := range missing[name] {
@@ -148,7 +147,7 @@ func addressCaveat(rules []string) string {
 
 // Services returns the functions that m calls and that are not among the deployed ones. advice says how to start one.
 func Services(m *perigee.Manifest, deployed []*perigee.Manifest, advice string) (lacks []Lack) {
-	callees := slices.Compact(slices.Sorted(slices.Values(callgraph.Requested(m))))
+	callees := slices.Compact(slices.Sorted(slices.Values(manifest.RequestedFunctions(m))))
 	found := map[string]bool{m.Name: true}
 	for _, other := range deployed {
 		found[other.Name] = true

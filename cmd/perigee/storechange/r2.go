@@ -7,8 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -31,10 +30,10 @@ func UnsharedBuckets(m *perigee.Manifest, r2 []string, functions []admin.Functio
 			continue
 		}
 
-		s, _ := storekind.Blob.Named(m, name)
+		s, _ := manifest.Blob.Named(m, name)
 		problem := fmt.Errorf("the R2 bucket %s is not shared with %s: each function has a separate blob store of that name; to use the files of %s, %s; "+
 			"to keep them separate, set %s = {}",
-			name, strings.Join(others, ", "), others[0], storekind.SharingAdvice(m, s, &perigee.Manifest{Name: others[0]}, s), s.Key())
+			name, strings.Join(others, ", "), others[0], manifest.SharingAdvice(m, s, &perigee.Manifest{Name: others[0]}, s), s.Key())
 		if _, exists := live.Blobs[name]; exists {
 			warnings = append(warnings, problem.Error())
 		} else {
@@ -55,9 +54,9 @@ func liveManifest(name string, functions []admin.FunctionStatus) *perigee.Manife
 }
 
 // CheckJurisdiction returns an error if the function that owns a store may keep it outside a group of regions.
-func CheckJurisdiction(s storekind.Store, group string, functions []admin.FunctionStatus) error {
+func CheckJurisdiction(s manifest.Store, group string, functions []admin.FunctionStatus) error {
 	for _, owner := range functions {
-		if owner.Name == s.Owner && !objectaccess.ResidesIn(owner.Policy(), group, perigee.BuiltinRegions()) {
+		if owner.Name == s.Owner && !manifest.ResidesIn(owner.Policy(), group, perigee.BuiltinRegions()) {
 			return fmt.Errorf("the %s has a jurisdiction, but its owner %s may store it elsewhere: give %[2]s placement.residency = [%q], or remove the jurisdiction",
 				s, owner.Name, group)
 		}

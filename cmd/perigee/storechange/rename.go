@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // KeepRenamed sets stored_as for the stores of next that a function has under another name and the same ID. On Workers, the ID
@@ -12,7 +12,7 @@ import (
 // fn is the function that next replaces, or whose data a preview copies.
 func KeepRenamed(fn *perigee.Function, next *perigee.Manifest) error {
 	live := &fn.Live.Manifest
-	for _, s := range storekind.Own(next) {
+	for _, s := range manifest.OwnStores(next) {
 		earlier, found := findEarlier(fn, s, next.Environment)
 		if !found || earlier.Stored == s.Stored || s.Stored != s.Name {
 			continue
@@ -38,7 +38,7 @@ func KeepRenamed(fn *perigee.Function, next *perigee.Manifest) error {
 
 // findEarlier includes the kept revisions, because the data of a store outlives its removal. A preview lacks the IDs of the
 // function that it has copied, so names count there too.
-func findEarlier(fn *perigee.Function, s storekind.Store, e perigee.Environment) (storekind.Store, bool) {
+func findEarlier(fn *perigee.Function, s manifest.Store, e perigee.Environment) (manifest.Store, bool) {
 	live := &fn.Live.Manifest
 	if earlier, found := s.Kind.WithID(live, s.ID); found {
 		return earlier, true
@@ -54,13 +54,13 @@ func findEarlier(fn *perigee.Function, s storekind.Store, e perigee.Environment)
 	return earlier, found && earlier.IsOwn() && e.IsPreview()
 }
 
-func setStoredName(m *perigee.Manifest, s storekind.Store, stored string) {
+func setStoredName(m *perigee.Manifest, s manifest.Store, stored string) {
 	switch s.Kind {
-	case storekind.Bucket:
+	case manifest.Bucket:
 		b := m.State[s.Name]
 		b.StoredAs = stored
 		m.State[s.Name] = b
-	case storekind.SQL:
+	case manifest.SQL:
 		d := m.SQL[s.Name]
 		d.StoredAs = stored
 		m.SQL[s.Name] = d

@@ -5,8 +5,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/consent"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -18,7 +17,7 @@ type Lister interface {
 // LostAccess names the other functions that lose the use of a store if next replaces live. For a removal, next is empty. It asks
 // the cluster only if live shares a store.
 func LostAccess(ctx context.Context, c Lister, live, next *perigee.Manifest) (warnings []string) {
-	if !storekind.Any(live, func(s storekind.Store) bool { return len(s.Allowed) > 0 }) {
+	if !manifest.AnyStore(live, func(s manifest.Store) bool { return len(s.Allowed) > 0 }) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
@@ -28,7 +27,7 @@ func LostAccess(ctx context.Context, c Lister, live, next *perigee.Manifest) (wa
 		return []string{fmt.Sprintf("cannot check which functions use the stores of %s: %v", live.Name, err)}
 	}
 	for _, fn := range functions {
-		for _, s := range storekind.All(&fn.Live.Manifest) {
+		for _, s := range manifest.Stores(&fn.Live.Manifest) {
 			if s.Owner != live.Name {
 				continue
 			}
@@ -42,8 +41,8 @@ func LostAccess(ctx context.Context, c Lister, live, next *perigee.Manifest) (wa
 }
 
 // sharedBy returns the store that user would get for s if its owner had the given manifest.
-func sharedBy(owner, user *perigee.Manifest, s storekind.Store) (storekind.Store, bool) {
+func sharedBy(owner, user *perigee.Manifest, s manifest.Store) (manifest.Store, bool) {
 	functions := map[string]*perigee.Function{s.Owner: {Live: &perigee.Revision{Manifest: *owner}}}
-	_, own, refusal := consent.FindOwner(&perigee.View{Desired: &perigee.Desired{Functions: functions}}, user, s)
+	_, own, refusal := manifest.FindOwner(&perigee.View{Desired: &perigee.Desired{Functions: functions}}, user, s)
 	return own, refusal == nil
 }

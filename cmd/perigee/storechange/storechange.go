@@ -12,9 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -127,7 +125,7 @@ func Find(s admin.State, kind, stored string) (found kv.Kept, ok bool) {
 }
 
 // store is a store that a manifest owns.
-type store struct{ storekind.Store }
+type store struct{ manifest.Store }
 
 func (s store) table() string {
 	if name, _ := perigee.WorkflowOfClass(s.Name); s.isWorkflow() {
@@ -138,16 +136,16 @@ func (s store) table() string {
 
 func (s store) isWorkflow() bool {
 	_, ok := perigee.WorkflowOfClass(s.Name)
-	return ok && s.Kind == storekind.Objects
+	return ok && s.Kind == manifest.Objects
 }
 
 // sameData ignores the service of a blob store, because a deploy must follow `perigee blob move`.
 func (s store) sameData(other store) bool {
-	return s.Kind == other.Kind && s.Stored == other.Stored && (s.Kind == storekind.Blob || s.External == other.External)
+	return s.Kind == other.Kind && s.Stored == other.Stored && (s.Kind == manifest.Blob || s.External == other.External)
 }
 
 func storesOf(m *perigee.Manifest) (list []store) {
-	for _, s := range storekind.Own(m) {
+	for _, s := range manifest.OwnStores(m) {
 		list = append(list, store{s})
 	}
 	slices.SortFunc(list, func(a, b store) int { return cmp.Compare(a.table(), b.table()) })
@@ -176,7 +174,7 @@ func compare(live, next *perigee.Manifest, deleted string) (changes []change) {
 			fate = "its data stays in " + s.External
 		} else if s.isWorkflow() {
 			fate = "its unfinished instances wait until a revision has it again"
-		} else if s.Kind == storekind.Objects && !slices.Contains(objectaccess.DeletedNamespaces(next), s.Stored) {
+		} else if s.Kind == manifest.Objects && !slices.Contains(manifest.DeletedNamespaces(next), s.Stored) {
 			fate = "its objects would be unreachable, but not deleted"
 		}
 		c := change{store: s, effect: "is not used by this revision, and " + fate}
@@ -184,7 +182,7 @@ func compare(live, next *perigee.Manifest, deleted string) (changes []change) {
 			c.loss = LaterLoss
 		}
 		for _, other := range after {
-			if other.Kind == s.Kind && s.Kind != storekind.Objects && other.External == s.External && !slices.ContainsFunc(before, other.sameData) {
+			if other.Kind == s.Kind && s.Kind != manifest.Objects && other.External == s.External && !slices.ContainsFunc(before, other.sameData) {
 				c.added = append(c.added, other)
 			}
 		}
@@ -210,19 +208,19 @@ func (c change) renameAdvice(s admin.State) string {
 // lowerLimit describes a change of settings that deletes some of a store's data, or returns "".
 func lowerLimit(s store, live, next *perigee.Manifest) string {
 	switch s.Kind {
-	case storekind.Bucket:
-		was, is := live.State[s.Name], storename.Index(next.State)[s.Stored]
+	case manifest.Bucket:
+		was, is := live.State[s.Name], manifest.ByStoredName(next.State)[s.Stored]
 		if is.TTL != 0 && (was.TTL == 0 || is.TTL < was.TTL) {
 			return fmt.Sprintf("gets a shorter ttl, so the rollout deletes its values that are older than %v", is.TTL)
 		}
 		if is.History < was.History {
 			return fmt.Sprintf("gets a shorter history, so each key keeps only %s", display.Plural(is.History, "earlier value"))
 		}
-	case storekind.SQL:
-		was, is := live.SQL[s.Name], storename.Index(next.SQL)[s.Stored]
+	case manifest.SQL:
+		was, is := live.SQL[s.Name], manifest.ByStoredName(next.SQL)[s.Stored]
 		return lowerHistory(was.History, is.History, was.HistorySize, is.HistorySize)
-	case storekind.Objects:
-		class, _ := objectaccess.Class(next, s.Stored)
+	case manifest.Objects:
+		class, _ := manifest.ClassOf(next, s.Stored)
 		was, is := live.Objects[s.Name], next.Objects[class]
 		if is.HistorySize == 0 && was.HistorySize == perigee.UnlimitedHistory {
 			return "gets a default history_size, so the rollout deletes any earlier versions beyond it: set that key to keep more"

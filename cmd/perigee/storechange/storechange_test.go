@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -163,7 +163,7 @@ func TestJurisdictionOfASharedBucketBindsItsOwner(t *testing.T) {
 	for residency, refused := range map[string]bool{"": true, "eu": true, "fra wdc": true, "eu27": false, "fra": false} {
 		owner := &perigee.Function{Name: "media", Live: &perigee.Revision{}}
 		owner.Live.Manifest.Placement.Residency = strings.Fields(residency)
-		err := CheckJurisdiction(storekind.Blob.All(m)[0], "eu27", []admin.FunctionStatus{{Function: owner}})
+		err := CheckJurisdiction(manifest.Blob.All(m)[0], "eu27", []admin.FunctionStatus{{Function: owner}})
 		if (err != nil) != refused {
 			t.Errorf("an owner with the residency %q: %v", residency, err)
 		}

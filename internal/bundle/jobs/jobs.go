@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // MaxWait is how long a trigger may wait, unless the manifest has a timeout. Workers and Lambda allow as much.
@@ -17,7 +17,7 @@ const MaxWait = 15 * time.Minute
 
 // Timeout returns how long a trigger's request may be silent, or 0 if there is no limit.
 func Timeout(m *perigee.Manifest) time.Duration {
-	if defaults.IsPatient(m) {
+	if manifest.IsPatient(m) {
 		return max(MaxWait, time.Duration(m.Limits.Timeout))
 	}
 	return time.Duration(m.Limits.Timeout)

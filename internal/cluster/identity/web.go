@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 const maxCertDNSNames = 100
@@ -95,7 +95,7 @@ func (a *Authority) checkCSR(csr *x509.CertificateRequest) error {
 		return fmt.Errorf("the certificate request has %d DNS names, the limit is %d", len(csr.DNSNames), maxCertDNSNames)
 	}
 	for _, name := range csr.DNSNames {
-		if err := routehost.Check(name); err != nil {
+		if err := manifest.CheckHost(name); err != nil {
 			return err
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/pipeline"
 	"github.com/perigee-edge/perigee/builder/project"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/internal/test/imagetest"
 	"github.com/perigee-edge/perigee/internal/test/poll"
@@ -115,7 +115,7 @@ func (c *cluster) deploy(t *testing.T, g guest) {
 }
 
 func (c *cluster) deployProject(t *testing.T, dir, name, settings string) {
-	writeFile(t, dir, "perigee.toml", fmt.Sprintf("name = %q\ncompatibility = %q\n%s\n", name, defaults.Current, settings))
+	writeFile(t, dir, "perigee.toml", fmt.Sprintf("name = %q\ncompatibility = %q\n%s\n", name, manifest.CurrentCompatibility, settings))
 	p, archive, err := pipeline.Build(t.Context(), dir, project.Options{}, false, io.Discard)
 	if err != nil {
 		t.Fatal(err)

@@ -5,15 +5,14 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // lossesUnder describes how the live settings would expire data that was saved under other ones.
 func lossesUnder(live, saved *perigee.Manifest) (losses []string) {
 	const removed = "the live revision no longer has the %s %s, so its restored data is unreachable and will be deleted"
-	for stored, was := range storename.Index(saved.State) {
-		switch now, declared := storename.Find(live.State, stored); {
+	for stored, was := range manifest.ByStoredName(saved.State) {
+		switch now, declared := manifest.FindStored(live.State, stored); {
 		case was.Store != "": // no backup has it
 		case !declared || now.Store != "":
 			losses = append(losses, fmt.Sprintf(removed, "bucket", stored))
@@ -21,18 +20,18 @@ func lossesUnder(live, saved *perigee.Manifest) (losses []string) {
 			losses = append(losses, fmt.Sprintf("the live revision gives the bucket %s a shorter ttl of %v, so the restored values that are older expire immediately", stored, now.TTL))
 		}
 	}
-	for stored, was := range storename.Index(saved.SQL) {
-		if _, declared := storename.Find(live.SQL, stored); !declared && was.Function == "" {
+	for stored, was := range manifest.ByStoredName(saved.SQL) {
+		if _, declared := manifest.FindStored(live.SQL, stored); !declared && was.Function == "" {
 			losses = append(losses, fmt.Sprintf(removed, "database", stored))
 		}
 	}
-	for stored, was := range storename.Index(saved.Blobs) {
-		if _, declared := storename.Find(live.Blobs, stored); !declared && was.Function == "" {
+	for stored, was := range manifest.ByStoredName(saved.Blobs) {
+		if _, declared := manifest.FindStored(live.Blobs, stored); !declared && was.Function == "" {
 			losses = append(losses, fmt.Sprintf(removed, "blob store", stored))
 		}
 	}
-	for _, namespace := range objectaccess.DeletedNamespaces(live) {
-		if class, ok := objectaccess.Class(saved, namespace); ok {
+	for _, namespace := range manifest.DeletedNamespaces(live) {
+		if class, ok := manifest.ClassOf(saved, namespace); ok {
 			losses = append(losses, fmt.Sprintf(removed, "class", class))
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/deploy/opening"
@@ -138,7 +138,7 @@ func (f *functionRestore) plan(ctx context.Context) error {
 	// restore, which is safe only if that replaces the objects.
 	var errLacksClass error
 	if live != nil && !f.manifest.Environment.IsPreview() {
-		errLacksClass = objectaccess.CheckKeepsObjects(&live.Live.Manifest, &f.manifest)
+		errLacksClass = manifest.CheckKeepsObjects(&live.Live.Manifest, &f.manifest)
 	}
 	if errLacksClass != nil && !f.source.Backup.HasState(f.Function) {
 		return errLacksClass

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/objectapi"
@@ -70,7 +70,7 @@ func (c *lostCell) classify(needs []admin.RestoreNeed) {
 // directoryOf is the same for the cells that can exchange objects. Cell 0 serves a jurisdiction in which the function resides.
 func (c *lostCell) directoryOf(key group.Key) objectid.Jurisdiction {
 	rules, regions := c.source.Rules(key.Function)
-	if j := key.Jurisdiction(); j != objectid.Anywhere && !objectaccess.ResidesIn(rules, j.Group(), regions) {
+	if j := key.Jurisdiction(); j != objectid.Anywhere && !manifest.ResidesIn(rules, j.Group(), regions) {
 		return j
 	}
 	return objectid.Anywhere

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/backup/storeimport"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -36,8 +36,8 @@ func SelectStore(m *perigee.Manifest, selector string) (o StoreOptions, err erro
 		name = table
 	}
 	var matches []string
-	for _, s := range storekind.All(m) {
-		if s.Name != name || s.Kind == storekind.Objects || (qualified && s.Kind.Table != table) {
+	for _, s := range manifest.Stores(m) {
+		if s.Name != name || s.Kind == manifest.Objects || (qualified && s.Kind.Table != table) {
 			continue
 		}
 		matches, o = append(matches, s.Key()), StoreOptions{Live: m, Kind: s.Kind.Listed, Name: name, Stored: s.Stored}

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -171,7 +171,7 @@ func (c Change) callers() []string {
 
 // stores includes those that Before does not declare, because their data is kept for a while.
 func (c Change) stores() (effects []string) {
-	for _, s := range storekind.Own(c.After) {
+	for _, s := range manifest.OwnStores(c.After) {
 		before, _ := s.Kind.StoredAs(c.Before, s.Stored)
 		effects = append(effects, additions(s.Key()+".allowed_functions", before.Allowed, s.Allowed)...)
 	}

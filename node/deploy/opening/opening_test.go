@@ -9,10 +9,10 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
-func manifest(t *testing.T, text string) *perigee.Manifest {
+func manifestOf(t *testing.T, text string) *perigee.Manifest {
 	t.Helper()
 	m, _, err := bundle.DecodeManifest("perigee.toml", []byte(text))
 	if err != nil {
@@ -45,14 +45,14 @@ func TestEveryKindOfRestrictionIsNamedWhenItIsLifted(t *testing.T) {
 		{"outbound", "", "outbound = ['https://a.example']", "https://a.example to outbound"},
 		{"outbound", "", "next = 'https://a.example'", "on to https://a.example"},
 	}
-	for _, k := range storekind.Kinds {
+	for _, k := range manifest.StoreKinds {
 		rows = append(rows, row{"stores", "[" + k.Table + ".a]", k.Table + ".a.allowed_functions = ['agency']", "agency to " + k.Table + ".a"})
 	}
 
 	var tested strings.Builder
 	for _, tt := range rows {
 		tested.WriteString(tt.closed + "\n" + tt.open + "\n")
-		closed, open := manifest(t, tt.closed), manifest(t, tt.open)
+		closed, open := manifestOf(t, tt.closed), manifestOf(t, tt.open)
 
 		got := opens(closed, open, func(k Kind) bool { return k.Name == tt.kind })
 		if all := opens(closed, open, All); len(got) != 1 || len(all) != 1 || !strings.Contains(got[0], tt.want) {
@@ -89,7 +89,7 @@ func TestEveryKindOfRestrictionIsNamedWhenItIsLifted(t *testing.T) {
 }
 
 func TestEachLoosenedHardRuleIsNamed(t *testing.T) {
-	if got := opens(manifest(t, "placement = {residency = ['eu'], forbid = ['lon']}"), manifest(t, ""), Strict); len(got) != 2 {
+	if got := opens(manifestOf(t, "placement = {residency = ['eu'], forbid = ['lon']}"), manifestOf(t, ""), Strict); len(got) != 2 {
 		t.Errorf("got %q, want both rules", got)
 	}
 }

@@ -4,8 +4,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/consent"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -26,11 +25,11 @@ func refusedCallProblems(v *perigee.View) (out []admin.Problem) {
 // only what the user's own requests are told.
 func refusedStoreProblems(v *perigee.View) (out []admin.Problem) {
 	for _, fn := range v.Desired.ByName() {
-		for _, s := range storekind.All(&fn.Live.Manifest) {
+		for _, s := range manifest.Stores(&fn.Live.Manifest) {
 			if s.Owner == "" {
 				continue
 			}
-			if _, _, refusal := consent.FindOwner(v, &fn.Live.Manifest, s); refusal != nil {
+			if _, _, refusal := manifest.FindOwner(v, &fn.Live.Manifest, s); refusal != nil {
 				out = append(out, functionProblem(admin.ProblemStoreRefused, admin.SeverityWarning, fn.Name, "perigee show",
 					fmt.Sprintf("function %s cannot use [%s], because %v", fn.Name, s.Key(), refusal)))
 				break

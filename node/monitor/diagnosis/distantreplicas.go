@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -152,11 +152,11 @@ func leaseRemedy(m *perigee.Manifest) string {
 	switch {
 	case m.Container != nil:
 		return "a container cannot read under a lease"
-	case defaults.SharesInstance(m):
+	case manifest.SharesInstance(m):
 		return "a single instance cannot read under a lease"
-	case m.RunsOnV8() && defaults.AllowsTCP(m):
+	case m.RunsOnV8() && manifest.AllowsTCP(m):
 		return "a function on V8 with a `tcp://` rule cannot read under a lease"
-	case defaults.ReadsUnderLease(m):
+	case manifest.ReadsUnderLease(m):
 		return ""
 	}
 	return "it has no lease; to get one, remove `reads = \"strict\"`: a primary whose virtual machine was frozen can then serve stale reads for 1.3 s"
@@ -165,7 +165,7 @@ func leaseRemedy(m *perigee.Manifest) string {
 // localReadsRemedy returns "" if the manifest has made the choice, or if no read could happen beside a distant client.
 func localReadsRemedy(fn *perigee.Function) string {
 	m, policy := &fn.Live.Manifest, fn.Policy()
-	if m.Reads != "" || m.Container != nil || defaults.SharesInstance(m) || len(policy.Prefer) > 0 || cmp.Or(policy.Near, perigee.NearClient) != perigee.NearClient {
+	if m.Reads != "" || m.Container != nil || manifest.SharesInstance(m) || len(policy.Prefer) > 0 || cmp.Or(policy.Near, perigee.NearClient) != perigee.NearClient {
 		return ""
 	}
 	if !slices.Contains(ownStoreReads(m), "") {

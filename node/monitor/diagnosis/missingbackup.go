@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storekind"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -22,7 +22,7 @@ func MissingBackupHints(v *perigee.View, continuous admin.BackupStatus, fileWrit
 
 	var names []string
 	for _, fn := range v.Desired.ByName() {
-		hasStores := storekind.Any(&fn.Live.Manifest, func(s storekind.Store) bool { return s.IsOwn() && s.External == "" })
+		hasStores := manifest.AnyStore(&fn.Live.Manifest, func(s manifest.Store) bool { return s.IsOwn() && s.External == "" })
 		if !hasStores || EnvironmentName(fn) != productionEnvironment {
 			continue
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle/jobs"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/preupgrade"
 )
@@ -76,7 +76,7 @@ var replicaDeployReasons = []deployReason{
 	{
 		applies: func(s *Snapshot, fn *perigee.Function) bool {
 			m := &fn.Live.Manifest
-			hasSeveralCounts := len(s.View.Observed.Nodes) > 1 && !defaults.SharesInstance(m)
+			hasSeveralCounts := len(s.View.Observed.Nodes) > 1 && !manifest.SharesInstance(m)
 			return s.Exposures[fn.Live.ID].RateLimit && m.Steer != "off" && hasSeveralCounts && isPublic(fn)
 		},
 		fault:  "has a rate limit binding, but a client can get another quota by asking for a region",

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/routehost"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
@@ -39,7 +39,7 @@ func unservedHostProblems(v *perigee.View) (out []admin.Problem) {
 		p.Functions = slices.Compact(p.Functions)
 
 		// A function that only has triggers gets a default host too, which may have no visitors.
-		if u.Host == routehost.Target(p.Functions[0], d.Domain) && len(d.Functions[p.Functions[0]].Live.Manifest.On) > 0 {
+		if u.Host == manifest.CNAMETarget(p.Functions[0], d.Domain) && len(d.Functions[p.Functions[0]].Live.Manifest.On) > 0 {
 			p.Severity = admin.SeverityWarning
 		}
 		out = append(out, p)

@@ -19,7 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/runtime"
@@ -116,11 +116,11 @@ func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEven
 			// A line that is bound to a jurisdiction may pass only through nodes that this allows. The client is told
 			// once.
 			switch within := list[i].Within; {
-			case within == "" || objectaccess.MayRelay(l.gossip.View(), within, q.relay):
+			case within == "" || manifest.MayRelay(l.gossip.View(), within, q.relay):
 				events = append(events, l.logEvent(&list[i]))
 			case !omitted:
 				omitted = true
-				events = append(events, admin.LogEvent{Node: l.self.ID, Omitted: objectaccess.RelayNotice(within, q.relay.ID, l.self.ID)})
+				events = append(events, admin.LogEvent{Node: l.self.ID, Omitted: manifest.RelayNotice(within, q.relay.ID, l.self.ID)})
 			}
 		}
 		if len(list) == 0 && behind {

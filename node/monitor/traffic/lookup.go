@@ -12,7 +12,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
@@ -130,8 +130,8 @@ func (s *Service) disclose(r *request, relay perigee.NodeClaims) (l admin.Reques
 	case !allowedOn(relay):
 		l.Node = s.cfg.Self.ID
 		l.Withheld = fmt.Sprintf("node %s is outside the residency of this request: run this command on a node inside it, such as %s", relay.ID, s.cfg.Self.ID)
-	case !objectaccess.MayRelay(s.cfg.View(), r.Within, relay):
-		l.Node, l.Withheld = s.cfg.Self.ID, objectaccess.RelayNotice(r.Within, relay.ID, s.cfg.Self.ID)
+	case !manifest.MayRelay(s.cfg.View(), r.Within, relay):
+		l.Node, l.Withheld = s.cfg.Self.ID, manifest.RelayNotice(r.Within, relay.ID, s.cfg.Self.ID)
 	default:
 		l.Request = s.describe(r)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
 	"github.com/perigee-edge/perigee/node/monitor/failures"
 	"github.com/perigee-edge/perigee/node/peercall"
@@ -149,7 +149,7 @@ func (s *Service) localSymptoms(ctx context.Context, query url.Values, asker per
 
 	maps.DeleteFunc(report.Uncaught, func(function string, _ failures.Uncaught) bool { return !visible(function) })
 	for function, u := range report.Uncaught {
-		if !residency.allows(&request{Function: function}) || !objectaccess.MayRelay(s.cfg.View(), u.Within, asker) {
+		if !residency.allows(&request{Function: function}) || !manifest.MayRelay(s.cfg.View(), u.Within, asker) {
 			u.Text = ""
 		}
 		u.Text = printable(u.Text)

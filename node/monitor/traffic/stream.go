@@ -14,7 +14,7 @@ import (
 	"unicode"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
@@ -86,7 +86,7 @@ type omissions struct {
 }
 
 func (o *omissions) allows(r *request) bool {
-	ok := objectaccess.MayRelay(o.view(), r.Within, o.relay)
+	ok := manifest.MayRelay(o.view(), r.Within, o.relay)
 	if !ok {
 		o.within.Store(r.Within)
 	}
@@ -99,7 +99,7 @@ func (o *omissions) appendNotice(events []admin.TailEvent) []admin.TailEvent {
 		return events
 	}
 	o.reported = true
-	return append(events, admin.TailEvent{Node: o.self, Omitted: objectaccess.RelayNotice(within, o.relay.ID, o.self)})
+	return append(events, admin.TailEvent{Node: o.self, Omitted: manifest.RelayNotice(within, o.relay.ID, o.self)})
 }
 
 func (s *Service) events(list []request) []admin.TailEvent {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/callgraph"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -286,7 +286,7 @@ func (c *consumer) addToBatch(ctx context.Context, m storedMessage) {
 	}
 	d := triggerset.Delivery{Trigger: t, Query: m.Header.Get(triggerset.HeaderWebhookQuery)}
 	desired := c.cfg.View().Desired
-	if fn := desired.Functions[c.function]; fn != nil && len(fn.Policy().Callers)+len(callgraph.CallerRules(desired, fn)) > 0 {
+	if fn := desired.Functions[c.function]; fn != nil && len(fn.Policy().Callers)+len(manifest.CallerRules(desired, fn)) > 0 {
 		d.CallerRegion = perigee.Region(m.Header.Get(triggerset.HeaderCallerRegion))
 	}
 	if t.Batch <= 1 || m.Tries > 0 {

@@ -8,13 +8,13 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/runtime/container/sandbox"
 )
 
 // withEnvironment adds the settings that only a sandbox has.
 func (p *pool) withEnvironment(spec sandbox.Spec) sandbox.Spec {
-	spec.Disk = int64(defaults.ContainerDisk(p.manifest))
+	spec.Disk = int64(manifest.ContainerDisk(p.manifest))
 	if p.lambda == nil {
 		// gunicorn and uvicorn take forwarded headers only from these addresses. A later entry overrides this one.
 		const trusted = "FORWARDED_ALLOW_IPS=127.0.0.1,::1," + sandbox.GatewayIPv4 + ",::ffff:" + sandbox.GatewayIPv4 + "," + sandbox.GatewayIPv6

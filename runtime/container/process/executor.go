@@ -21,7 +21,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/container/sandbox"
 	"github.com/perigee-edge/perigee/runtime/container/spool"
@@ -137,7 +137,7 @@ func (e *Executor) Reload(ctx context.Context, spec Spec) (err error) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if err != nil && !(FailedToStart(err) && defaults.ChecksSecrets(p.manifest)) {
+	if err != nil && !(FailedToStart(err) && manifest.ChecksSecrets(p.manifest)) {
 		p.closeLocked()
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/bundle/jobs"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
@@ -31,7 +31,7 @@ func (s *server) awaitApp(ctx context.Context, began time.Time) error {
 	p := s.instance.pool
 	check := s.checkHealth
 	if p.manifest.Health == "" {
-		if !defaults.ProbesAsClient(p.manifest) || !jobs.MayProbe(p.manifest) {
+		if !manifest.ProbesAsClient(p.manifest) || !jobs.MayProbe(p.manifest) {
 			return nil
 		}
 		check = s.checkRoute
@@ -65,7 +65,7 @@ func (s *server) checkHealth(ctx context.Context) error {
 		return err
 	case status >= http.StatusInternalServerError:
 		return fmt.Errorf("status %d", status)
-	case MissesHandler(status) && defaults.ProbesAsClient(s.instance.pool.manifest): // on V8, a static file may answer instead
+	case MissesHandler(status) && manifest.ProbesAsClient(s.instance.pool.manifest): // on V8, a static file may answer instead
 		return missedHandlerError(status)
 	}
 	return nil

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 const (
@@ -59,7 +59,7 @@ func isSmallUpload(r *http.Request) bool {
 
 // limitUpload returns the request with a limitedUpload, if it needs one.
 func (in *instance) limitUpload(r *http.Request) *http.Request {
-	if r.Body == nil || r.Body == http.NoBody || isSmallUpload(r) || defaults.ContainerDisk(in.pool.manifest) == 0 {
+	if r.Body == nil || r.Body == http.NoBody || isSmallUpload(r) || manifest.ContainerDisk(in.pool.manifest) == 0 {
 		return r
 	}
 	limited := *r
@@ -75,7 +75,7 @@ func (b *limitedUpload) Read(p []byte) (int, error) {
 	}
 	in, added := b.instance, b.read-b.counted
 	b.counted = b.read
-	if !in.uploads.admits(added, int64(defaults.ContainerDisk(in.pool.manifest)), b.measure) {
+	if !in.uploads.admits(added, int64(manifest.ContainerDisk(in.pool.manifest)), b.measure) {
 		b.refused.Store(true)
 		in.output.report(errNoRoomForUpload.Error())
 		return 0, errNoRoomForUpload

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
@@ -94,7 +94,7 @@ func (x *exchange) awaitLane(ctx context.Context, lane *semaphore.Weighted, part
 // uploadWait leaves the handler half of the timeout, because a 504 does not tell the client whether its upload was stored.
 func (x *exchange) uploadWait() time.Duration {
 	m := x.pool.manifest
-	if m.Limits.Timeout == 0 || defaults.IsPatient(m) {
+	if m.Limits.Timeout == 0 || manifest.IsPatient(m) {
 		return maxUploadWait
 	}
 	return min(time.Duration(m.Limits.Timeout)/2, maxUploadWait)

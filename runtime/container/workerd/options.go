@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // Command returns the arguments that serve a configuration. The process reads the result of Input from its standard input.
@@ -34,7 +34,7 @@ func Input(name string, env map[string]string) string {
 // NeedsNetwork reports whether a function may open TCP sockets. workerd cannot start TLS through a proxy, so it then connects by
 // itself. Only in a sandbox can the node apply the outbound rules to those connections.
 func NeedsNetwork(m *perigee.Manifest) bool {
-	return defaults.AllowsTCP(m)
+	return manifest.AllowsTCP(m)
 }
 
 // HeapFlags keeps V8 from sizing its heap for the whole machine. A full heap ends the process with all of its requests, so its

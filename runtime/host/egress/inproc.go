@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/consent"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
@@ -37,7 +37,7 @@ func (e *Egress) serveFunction(caller string, environment *perigee.Environment, 
 	default:
 		ctx := roundtrip.With(r.Context(), nil) // the called function's round trips are its own
 		ctx = timeline.With(ctx, nil)
-		ctx = consent.WithEnvironment(ctx, environment)
+		ctx = manifest.WithCallerEnvironment(ctx, environment)
 		r = r.WithContext(perigee.WithCall(ctx, depth+1, caller))
 		tracing.From(ctx).AddTo(r.Header)
 		e.functions.ServeFunction(name, w, r)

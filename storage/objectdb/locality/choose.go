@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
@@ -157,7 +157,7 @@ func (l *layout) onlyDirectoryIsLoaded(s site) bool {
 // startsInDirectory reports whether claiming a new object at a site would take too long, because each of its commits waits for
 // a distant voter. The site still gets the object if the directory's region has no room, or is the site itself.
 func (l *layout) startsInDirectory(s site) bool {
-	if s.commit <= defaults.NearbyVoter {
+	if s.commit <= manifest.NearbyVoter {
 		return false
 	}
 	region := l.primary

@@ -13,8 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/defaults"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
@@ -49,12 +48,12 @@ func (s *Service) NewSession(ctx context.Context, m *perigee.Manifest, o pagedb.
 // Open returns the file of the database [sql.name] for one SQLite connection. It contacts no other node.
 func (s *Session) Open(name string) (*File, error) {
 	m, resolve := s.manifest, s.service.cfg.Resolve
-	f := &File{session: s, target: target{m.Name, storename.Of(m.SQL, name)}, options: s.options}
+	f := &File{session: s, target: target{m.Name, manifest.StoredName(m.SQL, name)}, options: s.options}
 	switch d, declared := m.SQL[name]; {
 	case !declared:
 		return nil, fmt.Errorf("%s has no database %.80q: declare it with [sql.NAME] in perigee.toml", m.Name, name)
 	case d.Function == "":
-		f.options.MaxSize, f.mayBeLocal = int64(d.Size), !s.since.IsZero() && defaults.ReadsLocally(m, d.Reads)
+		f.options.MaxSize, f.mayBeLocal = int64(d.Size), !s.since.IsZero() && manifest.ReadsLocally(m, d.Reads)
 	case resolve == nil:
 		return nil, fmt.Errorf("the database %s belongs to %s, and cannot be opened as a file", name, d.Function)
 	default:

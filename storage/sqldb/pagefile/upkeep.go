@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -62,7 +62,7 @@ type declarations struct {
 // owned returns a database that a manifest, which may be nil, declares as its own.
 func owned(m *perigee.Manifest, name string) (d perigee.Database, ok bool) {
 	if m != nil {
-		d, ok = storename.Find(m.SQL, name)
+		d, ok = manifest.FindStored(m.SQL, name)
 	}
 	return d, ok && d.Function == ""
 }
@@ -96,7 +96,7 @@ func (ds declarations) changes(stored []*store.Database, now time.Time) (ops []s
 	if ds.live == nil || ds.fallback != nil {
 		return ops
 	}
-	for name := range storename.Index(ds.live.SQL) { // create declared databases now, so that they are listed before their first write
+	for name := range manifest.ByStoredName(ds.live.SQL) { // create declared databases now, so that they are listed before their first write
 		if d, ok := owned(ds.live, name); ok && !slices.ContainsFunc(stored, func(db *store.Database) bool { return db.Name == name }) {
 			configure(name, d)
 		}

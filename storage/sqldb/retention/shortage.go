@@ -13,8 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/manifest/objectaccess"
-	"github.com/perigee-edge/perigee/internal/manifest/storename"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
@@ -194,10 +193,10 @@ func (s *Service) expendableOf(g *replica.Group, name string, size int64) (list 
 
 func configuresHistory(m *perigee.Manifest, name string) bool {
 	if namespace, isClass := store.ParseClassStore(name); isClass {
-		class, _ := objectaccess.Class(m, namespace)
+		class, _ := manifest.ClassOf(m, namespace)
 		return m.Objects[class].History != 0 || m.Objects[class].OwnHistorySize() != 0
 	}
-	d, _ := storename.Find(m.SQL, name)
+	d, _ := manifest.FindStored(m.SQL, name)
 	return d.History != 0 || d.HistorySize != 0
 }
 

@@ -1,0 +1,11 @@
+package manifest
+
+import (
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/mutant"
+)
+
+func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}
