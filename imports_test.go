@@ -26,7 +26,7 @@ var groups = map[string][]string{
 	"webhook":                  nil,
 	"bill":                     {"usage", "internal/sys/strict"},
 	"internal/cluster/feature": nil,
-	"internal/reqctx/outcome":  nil,
+	"internal/reqctx":          nil,
 	"internal/manifest":        nil,
 	"internal/manifest":        nil,
 	"internal/manifest":        {"internal/manifest"},
@@ -48,8 +48,8 @@ var groups = map[string][]string{
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record", "placement"},
-	"edgeproxy": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest", "placement/clientregion", "internal/manifest", "internal/manifest", "internal/cluster/feature", "internal/reqctx/gatewayvote", "placement/ingress", "internal/bundle/jobs", "internal/reqctx/outcome", "internal/manifest", "internal/manifest", "placement/replicastats", "internal/manifest", "placement/routestats", "internal/reqctx/rpcsession", "internal/cluster/signedurl", "placement"},
-	"runtime":   {"internal/sys", "runtime/wasm", "runtime/host", "internal/cluster/digest", "internal/manifest/origin", "internal/reqctx/rpcsession", "internal/manifest/spin", "storage/sqldb/sqlapi"},
+	"edgeproxy": {"internal/sys", "internal/reqctx/bookmark", "internal/manifest", "placement/clientregion", "internal/manifest", "internal/manifest", "internal/cluster/feature", "internal/reqctx", "placement/ingress", "internal/bundle/jobs", "internal/reqctx", "internal/manifest", "internal/manifest", "placement/replicastats", "internal/manifest", "placement/routestats", "internal/reqctx", "internal/cluster/signedurl", "placement"},
+	"runtime":   {"internal/sys", "runtime/wasm", "runtime/host", "internal/cluster/digest", "internal/manifest/origin", "internal/reqctx", "internal/manifest/spin", "storage/sqldb/sqlapi"},
 	"state":     {"internal/sys", "storage", "storage/backupfile", "internal/manifest", "internal/cluster/feature", "internal/manifest", "internal/manifest", "internal/manifest", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
 	"configs":   {"internal/sys", "internal/manifest/origin"},

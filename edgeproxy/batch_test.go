@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // writeInBatches sends body as the server of static files does, and reports whether it could use batches.
@@ -90,7 +90,7 @@ func TestFailedBatchCountsAgainstClient(t *testing.T) {
 			}
 
 			got := <-ended
-			if got.Outcome != outcome.Canceled || got.Failure != nil || got.Bytes >= int64(len(body)) {
+			if got.Outcome != reqctx.Canceled || got.Failure != nil || got.Bytes >= int64(len(body)) {
 				t.Errorf("got %v after %d bytes, %+v", got.Outcome, got.Bytes, got.Failure)
 			}
 			if _, err := io.Copy(io.Discard, resp.Body); err == nil {

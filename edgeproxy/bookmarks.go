@@ -10,8 +10,8 @@ import (
 
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/internal/manifest"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
-	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
 )
 
 // Local reads must see the writes that a request depends on, which the bookmark.Set in its context lists. This file carries
@@ -142,18 +142,18 @@ func (v *requestState) noteHopWrites(ctx context.Context, h http.Header) {
 // of the callee's later messages counts as a write to any function. end gives the response its own body back.
 func (v *requestState) watchSessionWrites(ctx context.Context, resp *http.Response) (end func()) {
 	related := bookmark.From(ctx)
-	if related == nil || !rpcsession.Is(v.outRequest.Header) || !rpcsession.Is(resp.Header) {
+	if related == nil || !reqctx.IsRPCSession(v.outRequest.Header) || !reqctx.IsRPCSession(resp.Header) {
 		return func() {}
 	}
 
 	body := resp.Body
-	resp.Body = rpcsession.WatchLaterMessages(body, related.AddPossibleWrite)
+	resp.Body = reqctx.WatchLaterMessages(body, related.AddPossibleWrite)
 	return func() { resp.Body = body }
 }
 
 // watchCallerWrites is the other direction: the caller may have written before each of its later messages.
 func watchCallerWrites(r *http.Request, related *bookmark.Set) {
-	if r.Body != nil && rpcsession.Is(r.Header) {
-		r.Body = rpcsession.WatchLaterMessages(r.Body, func() { related.Add(bookmark.Received, bookmark.AllFunctions, bookmark.Unknown) })
+	if r.Body != nil && reqctx.IsRPCSession(r.Header) {
+		r.Body = reqctx.WatchLaterMessages(r.Body, func() { related.Add(bookmark.Received, bookmark.AllFunctions, bookmark.Unknown) })
 	}
 }

@@ -5,18 +5,18 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // classify returns the outcome of a request, or of an attempt, that has ended with the root cause err. The result is the
 // same before and after the gateway has sent its error response.
-func (v *requestState) classify(err error) outcome.Kind {
-	facts := outcome.Facts{Status: v.response.status}
+func (v *requestState) classify(err error) reqctx.Outcome {
+	facts := reqctx.OutcomeFacts{Status: v.response.status}
 	if err == nil {
 		err = v.response.headerErr
 	}
 	if err == nil {
-		return outcome.Of(facts)
+		return reqctx.OutcomeOf(facts)
 	}
 
 	status := v.errorResponse(err).status
@@ -27,11 +27,11 @@ func (v *requestState) classify(err error) outcome.Kind {
 		facts.Interrupted = true
 		facts.ClientLeft = blamesClient || v.response.writeFailed.Load()
 	case status == statusClientClosedRequest:
-		facts = outcome.Facts{ClientLeft: true, Uploading: v.body.err() != nil, Wait: time.Since(v.startedAt)}
+		facts = reqctx.OutcomeFacts{ClientLeft: true, Uploading: v.body.err() != nil, Wait: time.Since(v.startedAt)}
 	default:
-		facts = outcome.Facts{Status: status, FromGateway: true}
+		facts = reqctx.OutcomeFacts{Status: status, FromGateway: true}
 	}
-	return outcome.Of(facts)
+	return reqctx.OutcomeOf(facts)
 }
 
 // errorResponse returns the response that the gateway has sent for err, or would send if no other had begun.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 func TestOutcomeIsTheSameAcrossAHop(t *testing.T) {
@@ -18,17 +18,17 @@ func TestOutcomeIsTheSameAcrossAHop(t *testing.T) {
 		sent   int           // the status that the function sends, if any
 		aborts bool          // it then panics like a reverse proxy
 		leaves time.Duration // but first waits this long, until the client leaves
-		want   outcome.Kind
+		want   reqctx.Outcome
 		status int
 	}{
-		"a missing page":    {sent: 404, want: outcome.Served, status: 404},
-		"an error":          {sent: 503, want: outcome.Failed, status: 503},
-		"a rate limit":      {sent: 429, want: outcome.Refused, status: 429},
-		"an early abort":    {aborts: true, want: outcome.Failed, status: 502},
-		"a late abort":      {sent: 200, aborts: true, want: outcome.BrokenOff, status: 200},
-		"a canceled search": {aborts: true, leaves: time.Second / 2, want: outcome.Canceled, status: 499},
-		"a hang":            {aborts: true, leaves: 3 * time.Second, want: outcome.Abandoned, status: 499},
-		"a closed tab":      {sent: 200, aborts: true, leaves: 3 * time.Second, want: outcome.Canceled, status: 200},
+		"a missing page":    {sent: 404, want: reqctx.Served, status: 404},
+		"an error":          {sent: 503, want: reqctx.Failed, status: 503},
+		"a rate limit":      {sent: 429, want: reqctx.Refused, status: 429},
+		"an early abort":    {aborts: true, want: reqctx.Failed, status: 502},
+		"a late abort":      {sent: 200, aborts: true, want: reqctx.BrokenOff, status: 200},
+		"a canceled search": {aborts: true, leaves: time.Second / 2, want: reqctx.Canceled, status: 499},
+		"a hang":            {aborts: true, leaves: 3 * time.Second, want: reqctx.Abandoned, status: 499},
+		"a closed tab":      {sent: 200, aborts: true, leaves: 3 * time.Second, want: reqctx.Canceled, status: 200},
 	} {
 		for _, entry := range []string{"fra-1", "syd-1"} {
 			synctest.Test(t, func(t *testing.T) {
@@ -94,7 +94,7 @@ func TestBrokenResponseKeepsItsCause(t *testing.T) {
 			for _, target := range []string{"/exception", "/memory", "/aborted", "/exception?sized", "/aborted?sized"} {
 				_, aborted := send(p, request(method, target, nil))
 				s := <-summaries
-				if !aborted || s.Outcome != outcome.BrokenOff || s.Failure == nil || !strings.HasPrefix(target, "/"+s.Failure.Cause) {
+				if !aborted || s.Outcome != reqctx.BrokenOff || s.Failure == nil || !strings.HasPrefix(target, "/"+s.Failure.Cause) {
 					t.Errorf("%s, %s %s: aborted %v, outcome %v, failure %+v", how, method, target, aborted, s.Outcome, s.Failure)
 				}
 			}
@@ -117,7 +117,7 @@ func TestStalledClientDoesNotCountAgainstFunction(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops(), func(c *Config) { c.Observe = func(s RequestSummary) { got = s } })
 
 	send(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.ServeHTTP(stalledClient{w}, r) }), request("GET", "/", nil))
-	if got.Outcome != outcome.Canceled || got.Failure != nil {
+	if got.Outcome != reqctx.Canceled || got.Failure != nil {
 		t.Errorf("got %v, %+v", got.Outcome, got.Failure)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/placement"
@@ -114,7 +114,7 @@ func (v *requestState) allowFailover(err error, outage bool) bool {
 	if outage {
 		attempts = 1 // waiting, not counting, limits the attempts
 	}
-	if !mayRetry(failedAttempt{err, attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {
+	if !mayRetry(failedAttempt{err, attempts, v.response.headerWritten(), reqctx.IsIdempotent(v.clientRequest), v.body.state()}) {
 		return false
 	}
 
@@ -184,7 +184,7 @@ func (v *requestState) rootCause(ctx context.Context, err error) error {
 		return errBodyStalled
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case isUnresponsive(err) && !idempotent.Request(v.clientRequest):
+	case isUnresponsive(err) && !reqctx.IsIdempotent(v.clientRequest):
 		return fmt.Errorf("%w: %v", errNodeLost, err)
 	}
 	return err

@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
-	"github.com/perigee-edge/perigee/internal/reqctx/gatewayvote"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/placement"
@@ -207,7 +207,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 
 	// The guest's calls need the client's region for placement.callers. Storage needs the gateway's vote to confirm the
 	// primary.
-	ctx = gatewayvote.With(m.contextForGuest(ctx, fn, m.revision), m.vote)
+	ctx = reqctx.WithGatewayVote(m.contextForGuest(ctx, fn, m.revision), m.vote)
 
 	r = r.WithContext(ctx)
 	p.stripForwardedClaims(r.Header, m)

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // earlyMesh sends copies of bodies, as peerlink does. The first gateway stays silent after it has got the ClientHello, and
@@ -23,7 +23,7 @@ type earlyMesh struct {
 func (m *earlyMesh) RoundTrip(ctx context.Context, to perigee.NodeID, r *http.Request) (*http.Response, perigee.Load, error) {
 	lost, _ := r.GetBody()
 	hello := make([]byte, 64<<10)
-	if n, _ := lost.Read(hello); n == 0 || hello[0] != 22 || !idempotent.Request(r) {
+	if n, _ := lost.Read(hello); n == 0 || hello[0] != 22 || !reqctx.IsIdempotent(r) {
 		m.t.Errorf("%s with %d early bytes, want a repeatable request with a ClientHello", r.Method, n)
 	}
 	go io.Copy(io.Discard, lost)

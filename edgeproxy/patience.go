@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle/jobs"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // A function with the default timeout may keep its client waiting, because the runtime stops runaway code by its CPU time. The
@@ -67,7 +67,7 @@ func (v *requestState) clientIsWaiting() bool {
 // isWaitingForClientBody reports whether the client owes a part of its body. A function that waits for the answer to an RPC call
 // keeps the body open, but owes nothing.
 func (v *requestState) isWaitingForClientBody() bool {
-	isSession := v.targetFunction != nil && rpcsession.Is(v.clientRequest.Header)
+	isSession := v.targetFunction != nil && reqctx.IsRPCSession(v.clientRequest.Header)
 	return !isSession && v.stallGuard.waitingForBody()
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -64,7 +64,7 @@ func (v *requestState) lookUpPublicFile() (key cache.Key, plan cache.Plan, ok bo
 		return key, plan, false
 	case r.Method != http.MethodGet && r.Method != http.MethodHead, v.body != nil, v.upgrade != nil, v.isTrigger():
 		return key, plan, false
-	case rpcsession.CallOf(v.outRequest.Header).NamesEntrypoint():
+	case reqctx.ServiceCallOf(v.outRequest.Header).NamesEntrypoint():
 		return key, plan, false
 	case v.regionSteering.Mode == placement.SteerForce, !v.mayServeHere(perigee.ExemptFiles):
 		return key, plan, false

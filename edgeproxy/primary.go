@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -76,7 +76,7 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 				v.lastOverload = hop // the error response names the limit that was exceeded
 				return err
 			}
-			if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {
+			if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), reqctx.IsIdempotent(v.clientRequest), v.body.state()}) {
 				return err
 			}
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -64,9 +64,9 @@ func TestRequestIsIdempotentByMethodOrIdempotencyKey(t *testing.T) {
 		"POST": false, "PATCH": false, "QUERY": false, "get": false,
 	} {
 		r := &http.Request{Method: method, Header: http.Header{}}
-		equal(t, method, idempotent.Request(r), want)
+		equal(t, method, reqctx.IsIdempotent(r), want)
 		r.Header.Set("Idempotency-Key", "7")
-		equal(t, method+" with a key", idempotent.Request(r), true)
+		equal(t, method+" with a key", reqctx.IsIdempotent(r), true)
 	}
 }
 

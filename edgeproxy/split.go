@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -106,7 +106,7 @@ func (v *requestState) forwardAs(ctx context.Context, d *routingDecision) error 
 	}
 
 	result := v.classify(err)
-	failed := result.IsFailure() || (result == outcome.Abandoned && v.outlastedTimeout())
+	failed := result.IsFailure() || (result == reqctx.Abandoned && v.outlastedTimeout())
 	switch cfg := &v.proxy.cfg; {
 	case result.ClientLeft() && !failed:
 	case cfg.CountSplitClient != nil:

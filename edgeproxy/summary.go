@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
@@ -26,8 +26,8 @@ type RequestSummary struct {
 	Status   int    // 499 if the client left before the response
 	Bytes    int64  // size of the response body as sent
 
-	Outcome outcome.Kind  // how the request has ended for its client
-	Wait    time.Duration // until the response began; Duration if none did
+	Outcome reqctx.Outcome // how the request has ended for its client
+	Wait    time.Duration  // until the response began; Duration if none did
 
 	Trigger string // kind of trigger that sent the request, if any
 	Caller  string // function that sent the request, if any

@@ -7,15 +7,15 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/gatewayvote"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // votingLocal answers with the vote that the request has brought.
 type votingLocal struct{ replayingLocal }
 
 func (votingLocal) Invoke(ctx context.Context, _ *perigee.Function, _ perigee.RevisionID, w http.ResponseWriter, r *http.Request) (Result, error) {
-	ctx, vote := gatewayvote.Take(ctx)
-	_, inherited := gatewayvote.Take(ctx)
+	ctx, vote := reqctx.TakeGatewayVote(ctx)
+	_, inherited := reqctx.TakeGatewayVote(ctx)
 	_, err := io.WriteString(w, vote+inherited+r.Header.Get(headerHopVote))
 	return Result{Start: StartWarm}, err
 }

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
-	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 )
@@ -93,8 +93,8 @@ type functionInvoker struct{ n *Node }
 // ServeFunction serves a request through this node's gateway.
 func (f functionInvoker) ServeFunction(name string, w http.ResponseWriter, r *http.Request) {
 	// This saves a round trip. The worker decides for the other revisions that may be serving.
-	if fn := f.n.View().Desired.Functions[name]; fn != nil && !fn.Live.Manifest.RPCSessions && rpcsession.Is(r.Header) {
-		rpcsession.Decline(w)
+	if fn := f.n.View().Desired.Functions[name]; fn != nil && !fn.Live.Manifest.RPCSessions && reqctx.IsRPCSession(r.Header) {
+		reqctx.DeclineRPCSession(w)
 		return
 	}
 	f.n.serveWithFunction(w, r, name, r.URL.EscapedPath())

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
@@ -133,7 +133,7 @@ func (d *Deployer) offerBundle(ctx context.Context, to perigee.NodeID, records .
 	ctx, cancel := context.WithTimeoutCause(ctx, bundleOfferTimeout, fmt.Errorf("no response within %v", bundleOfferTimeout))
 	defer cancel()
 
-	answer, err := d.postRecords(idempotent.WithRetry(ctx), to, "/bundles/offer", http.NoBody, records...)
+	answer, err := d.postRecords(reqctx.WithRetry(ctx), to, "/bundles/offer", http.NoBody, records...)
 	if string(answer) == bundleOfferReplyLacksLayers {
 		return false, errLayersMissing
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // Mesh adapts a peerlink.Link to gossip.Mesh.
@@ -28,7 +28,7 @@ func (m Mesh) CallAddr(ctx context.Context, addr netip.AddrPort, path string, bo
 }
 
 func (m Mesh) call(ctx context.Context, rt http.RoundTripper, path string, body []byte) ([]byte, error) {
-	b, err := Post(idempotent.WithRetry(ctx), rt, path, body)
+	b, err := Post(reqctx.WithRetry(ctx), rt, path, body)
 	m.Ended(err)
 	return b, err
 }

@@ -15,7 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/runtime/host/assets"
 )
 
@@ -47,7 +47,7 @@ func newStaticSite(rev *perigee.Revision, b *bundle.Bundle) *staticSite {
 
 // hasFile reports whether a request matches a static file. A source program handles all other requests.
 func (s *staticSite) hasFile(r *http.Request) bool {
-	if s == nil || rpcsession.CallOf(r.Header).NamesEntrypoint() {
+	if s == nil || reqctx.ServiceCallOf(r.Header).NamesEntrypoint() {
 		return false
 	}
 	if s.router != nil {

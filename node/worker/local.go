@@ -11,9 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/internal/reqctx/devorigin"
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
-	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/node/billing"
@@ -81,9 +79,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 
 	// A revision without RPC sessions would take the call for an ordinary request.
-	if !h.rev.Manifest.RPCSessions && rpcsession.Is(r.Header) {
+	if !h.rev.Manifest.RPCSessions && reqctx.IsRPCSession(r.Header) {
 		signalAccepted(w)
-		rpcsession.Decline(w)
+		reqctx.DeclineRPCSession(w)
 		return res, nil
 	}
 
@@ -146,7 +144,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	// asked is the request as the function sees it.
 	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired, r)
 	if l.replicator.disposable { // under `perigee dev`, the function sees the browser's address
-		asked = devorigin.Restore(asked)
+		asked = reqctx.RestoreDevOrigin(asked)
 	}
 	isUpgrade := r.Header.Get("Upgrade") != ""
 	if isUpgrade && isSingleOnV8(&h.rev.Manifest) {
@@ -272,7 +270,7 @@ func (l *Local) recordOutcome(fn *perigee.Function, rev perigee.RevisionID, h *l
 	if l.replicator.canaries.recordRequest(rev, failed && !l.replicator.isSplitCandidate(h.rev)) {
 		l.replicator.requestRound()
 	}
-	l.countResponse(h, outcome.Of(outcome.Facts{Status: status, Interrupted: guest != nil}).IsFailure())
+	l.countResponse(h, reqctx.OutcomeOf(reqctx.OutcomeFacts{Status: status, Interrupted: guest != nil}).IsFailure())
 }
 
 // countResponse counts a response if it may be one of the revision's first. Later ones take no lock.

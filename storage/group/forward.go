@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // errNewElection ends the wait for a response. It is no sign that the node is down, so the request gets the full time to
@@ -36,7 +36,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 
 	out := forwardedRequest(ctx, c.Kind.PeerPath+"/"+key.String()+"/"+c.Name, c)
 	if c.Repeatable {
-		out = out.WithContext(idempotent.WithRetry(ctx))
+		out = out.WithContext(reqctx.WithRetry(ctx))
 	}
 
 	// If the body is withdrawn before it is read, the call has had no effect and may be sent again.

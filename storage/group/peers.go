@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/storage/replica"
 )
 
@@ -186,7 +186,7 @@ func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind repli
 		}
 		target += "?size=" + strconv.FormatInt(size, 10)
 	}
-	return RequestFromPeer(idempotent.WithRetry(ctx), link(to), http.MethodPost, target, body)
+	return RequestFromPeer(reqctx.WithRetry(ctx), link(to), http.MethodPost, target, body)
 }
 
 func (s *Service) serveReplica(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/storage/replica"
 )
@@ -243,7 +243,7 @@ func (s *Service) FetchCell(ctx context.Context, key Key, path string, request [
 // StreamCell is like FetchCell for a response of any size. A failover after the response has begun makes its reads fail.
 func (s *Service) StreamCell(ctx context.Context, key Key, path string, local func() (io.ReadCloser, error)) (io.ReadCloser, error) {
 	return askPrimary(ctx, s, key, local, func(primary perigee.NodeID) (io.ReadCloser, error) {
-		r, err := http.NewRequestWithContext(idempotent.WithRetry(ctx), http.MethodPost, "http://perigee"+path, http.NoBody)
+		r, err := http.NewRequestWithContext(reqctx.WithRetry(ctx), http.MethodPost, "http://perigee"+path, http.NoBody)
 		if err != nil {
 			return nil, err
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
@@ -66,7 +66,7 @@ type primaryLink struct {
 
 // RoundTrip implements http.RoundTripper.
 func (l primaryLink) RoundTrip(r *http.Request) (*http.Response, error) {
-	ctx, cancel := context.WithCancelCause(idempotent.WithRetry(r.Context()))
+	ctx, cancel := context.WithCancelCause(reqctx.WithRetry(r.Context()))
 	l.service.cancelAtFailover(ctx, cancel, l.key, l.primary)
 
 	resp, err := l.link.RoundTrip(r.WithContext(ctx))

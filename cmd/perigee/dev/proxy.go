@@ -19,7 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/internal/reqctx/devorigin"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 )
@@ -142,12 +142,12 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
 			p.Out.URL.RawQuery = r.URL.RawQuery // keep the parts that Go cannot parse
 			if !showsRouteHost {
-				p.Out.Header.Set(devorigin.Header, r.Host)
+				p.Out.Header.Set(reqctx.DevOriginHeader, r.Host)
 				return
 			}
 
 			// The function's same-origin checks compare these headers with the route's host.
-			p.Out.Header.Del(devorigin.Header)
+			p.Out.Header.Del(reqctx.DevOriginHeader)
 			replaceOrigin(p.Out.Header, "Origin", local, public)
 			replaceOrigin(p.Out.Header, "Referer", local, public)
 		},

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -43,11 +43,11 @@ func RequestNotes(r *admin.Request) (notes []string) {
 		notes = append(notes, "cached")
 	}
 	switch {
-	case r.Outcome == outcome.BrokenOff.String():
+	case r.Outcome == reqctx.BrokenOff.String():
 		notes = append(notes, "broke off")
-	case r.Outcome == outcome.Abandoned.String():
+	case r.Outcome == reqctx.Abandoned.String():
 		notes = append(notes, "client disconnected", "gave up waiting")
-	case r.Status == 499, r.Outcome == outcome.Canceled.String():
+	case r.Status == 499, r.Outcome == reqctx.Canceled.String():
 		notes = append(notes, "client disconnected")
 	}
 	return notes

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // Control returns a round tripper to a node's control handler. Bodies stream both ways. It closes
@@ -62,7 +62,7 @@ func (t controlRoundTripper) RoundTrip(r *http.Request) (*http.Response, error) 
 
 // readControlResponse is like readResponse, but does not keep a caller that will retry waiting on a bypassed connection.
 func (x *clientStream) readControlResponse(r *http.Request) (*http.Response, error) {
-	if !idempotent.WillRetry(r.Context()) {
+	if !reqctx.WillRetry(r.Context()) {
 		return x.readResponse(r)
 	}
 

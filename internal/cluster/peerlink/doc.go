@@ -39,7 +39,7 @@
 //
 // A connection cannot change its path. If it stays silent while a detour or a tunnel reaches the peer, it is bypassed.
 // That interrupts only the exchanges that can start again: hops that the worker has not accepted and that are safe to
-// repeat, and control calls with [idempotent.WithRetry] that have no response yet.
+// repeat, and control calls with [reqctx.WithRetry] that have no response yet.
 //
 // # Flow control and lanes
 //

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/idempotent"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // openQuiet starts a request that stays open without traffic. The channel gets the time at which it fails.
@@ -109,7 +109,7 @@ func TestAcceptedRequestEndsWhenItsWorkerIsGone(t *testing.T) {
 func TestRepeatableExchangesLeaveBrokenPathForDetour(t *testing.T) {
 	for name, send := range map[string]func(*testing.T, *Link) error{
 		"control call": func(t *testing.T, a *Link) error {
-			return controlCall(t, a, request(t, "POST", "http://b/", "x").WithContext(idempotent.WithRetry(t.Context())))
+			return controlCall(t, a, request(t, "POST", "http://b/", "x").WithContext(reqctx.WithRetry(t.Context())))
 		},
 		"GET to the only candidate": func(t *testing.T, a *Link) error {
 			resp, err := a.RoundTripHop("b", request(t, "GET", "http://f/", "").WithContext(WithoutAcceptTimeout(t.Context())))

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/monitor/failures"
 )
@@ -25,25 +25,25 @@ func inSeconds(s float64) time.Duration { return time.Duration(s * float64(time.
 func responds(status int, seconds float64) ending {
 	return func(r *rand.Rand) failures.Request {
 		wait := inSeconds(2 * seconds * r.Float64())
-		return failures.Request{Outcome: outcome.Of(outcome.Facts{Status: status}), Status: status, Wait: wait, Duration: wait}
+		return failures.Request{Outcome: reqctx.OutcomeOf(reqctx.OutcomeFacts{Status: status}), Status: status, Wait: wait, Duration: wait}
 	}
 }
 
 func leavesAfter(seconds float64) ending {
 	return func(*rand.Rand) failures.Request {
 		wait := inSeconds(seconds)
-		return failures.Request{Outcome: outcome.Of(outcome.Facts{ClientLeft: true, Wait: wait}), Status: 499, Wait: wait, Duration: wait}
+		return failures.Request{Outcome: reqctx.OutcomeOf(reqctx.OutcomeFacts{ClientLeft: true, Wait: wait}), Status: 499, Wait: wait, Duration: wait}
 	}
 }
 
-func streams(result outcome.Kind, seconds float64) ending {
+func streams(result reqctx.Outcome, seconds float64) ending {
 	return func(*rand.Rand) failures.Request {
 		return failures.Request{Outcome: result, Status: 200, Wait: 10 * time.Millisecond, Duration: inSeconds(seconds)}
 	}
 }
 
 func timesOutInBody(r *rand.Rand) failures.Request {
-	request := streams(outcome.BrokenOff, 30)(r)
+	request := streams(reqctx.BrokenOff, 30)(r)
 	request.TimedOut = true
 	return request
 }
@@ -144,7 +144,7 @@ func TestSufferingIsReportedWithinTwoMinutes(t *testing.T) {
 		"a quarter of payments fail":    {[]visits{pages, {"POST /pay", 2, ok, sometimes(.25, throws, ok)}}, "info route_errors", "/pay"},
 		"a crawler fills the table":     {append(rare("POST /checkout", nil, throws), visits{"GET /NAME/NAME", 20, ok, ok}), "warning route_errors", "/checkout"},
 
-		"responses break off":     {rare("POST /chat", ok, streams(outcome.BrokenOff, 1)), "warning responses_broken", "--status error"},
+		"responses break off":     {rare("POST /chat", ok, streams(reqctx.BrokenOff, 1)), "warning responses_broken", "--status error"},
 		"pages time out halfway":  {rare("GET /account", ok, timesOutInBody), "warning responses_broken", "/account"},
 		"the site hangs":          {[]visits{{"GET /", 1, ok, hangs}}, "warning requests_abandoned", "--min-duration 2.5s"},
 		"one route hangs":         {rare("POST /login", ok, hangs), "warning requests_abandoned", "/login"},
@@ -153,11 +153,11 @@ func TestSufferingIsReportedWithinTwoMinutes(t *testing.T) {
 		"a new site hangs":        {[]visits{{"GET /NAME", 1, nil, hangs}}, "warning requests_abandoned", ""},
 		"a new route hangs":       {rare("POST /login", nil, hangs), "info requests_abandoned", "/login"},
 		"a third of a pool hangs": {[]visits{{"GET /", 3, ok, sometimes(.33, hangs, ok)}}, "info requests_abandoned", ""},
-		"pages stall halfway":     {rare("GET /account", ok, streams(outcome.Canceled, 15)), "info requests_abandoned", "/account"},
+		"pages stall halfway":     {rare("GET /account", ok, streams(reqctx.Canceled, 15)), "info requests_abandoned", "/account"},
 
 		"every page waits for an API": {[]visits{{"GET /NAME", 3, ok, responds(200, 8)}}, "info requests_slow", "--min-duration"},
 		"an index was dropped":        {rare("GET /orders", ok, responds(200, .3)), "info requests_slow", "/orders"},
-		"downloads crawl":             {rare("GET /export", streams(outcome.Served, 1), streams(outcome.Served, 20)), "info requests_slow", "/export"},
+		"downloads crawl":             {rare("GET /export", streams(reqctx.Served, 1), streams(reqctx.Served, 20)), "info requests_slow", "/export"},
 		"impatient callers time out":  {rare("POST /hook", ok, leavesAfter(1)), "info requests_slow", "/hook"},
 
 		"most visitors get 429": {[]visits{{"GET /", 10, nil, sometimes(.79, responds(429, 0), ok)}}, "info requests_refused", "--status 429"},
@@ -193,7 +193,7 @@ func TestHarmlessVisitsRaiseNoWarning(t *testing.T) {
 		"long polls with a backlog":        {"GET /poll", 5, sometimes(.5, leavesAfter(25), ok), true},
 		"long polls without any news":      {"GET /poll/NAME", 20, leavesAfter(25), true},
 		"quiet streams that time out":      {"GET /events", 1, timesOutInBody, true},
-		"tabs that close on a stream":      {"GET /events", 2, streams(outcome.Canceled, 40), false},
+		"tabs that close on a stream":      {"GET /events", 2, streams(reqctx.Canceled, 40), false},
 		"tabs that close while loading":    {"GET /about", 5, leavesAfter(.01), false},
 		"canceled searches":                {"GET /search", 5, sometimes(.9, leavesAfter(.3), responds(200, .5)), false},
 		"canceled slow searches":           {"GET /search", 5, sometimes(.9, leavesAfter(1.5), responds(200, 2)), false},

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // This file finds the 5xx responses that one client brings upon itself, such as those of a scanner or a monitor.
@@ -41,7 +41,7 @@ func (m *majority) add(other majority) {
 func (s *slotClients) add(r *Request) {
 	bit := uint64(1) << (r.Client % 64)
 	switch {
-	case r.Outcome == outcome.Failed:
+	case r.Outcome == reqctx.Failed:
 		s.Failed |= bit
 		s.Failing.add(majority{r.Client, 1})
 	case r.Status == http.StatusNotFound:

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
@@ -95,7 +95,7 @@ func (f *functionRoutes) routesOf(r *Request, limit int) (exact, group *route) {
 	switch {
 	case r.isRejected(): // a scanner must not fill the table
 		limit = 0
-	case !r.Outcome.IsFailure() && r.Outcome != outcome.Abandoned: // the rest is reserved for routes in trouble
+	case !r.Outcome.IsFailure() && r.Outcome != reqctx.Abandoned: // the rest is reserved for routes in trouble
 		limit = limit * 3 / 4
 	}
 

@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 func failedRequest(function, path string, at time.Time) *Request {
-	return &Request{Function: function, Method: "GET", Path: path, Outcome: outcome.Failed, Status: 500, Ended: at}
+	return &Request{Function: function, Method: "GET", Path: path, Outcome: reqctx.Failed, Status: 500, Ended: at}
 }
 
 func TestRoutesAreBounded(t *testing.T) {

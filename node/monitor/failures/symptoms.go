@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // Symptom is what a request's outcome means, given what is normal for its route. Nodes exchange counts in this order, so
@@ -57,7 +57,7 @@ const (
 type Request struct {
 	Function, Method string
 	Path             string // "" if it may not be recorded
-	Outcome          outcome.Kind
+	Outcome          reqctx.Outcome
 	Status           int
 	FromGateway      bool   // the gateway has generated the response, or the function has thrown
 	Client           uint16 // equal for the requests of one client; 0 if unknown, as for a call from a function
@@ -69,7 +69,7 @@ type Request struct {
 
 func (r *Request) isRejected() bool { return r.Status/100 == 4 && !r.Outcome.ClientLeft() }
 
-func (r *Request) succeeded() bool { return r.Outcome == outcome.Served && !r.isRejected() }
+func (r *Request) succeeded() bool { return r.Outcome == reqctx.Served && !r.isRejected() }
 
 func (r *Request) isOwn503() bool { return r.Status == http.StatusServiceUnavailable && !r.FromGateway }
 
@@ -77,7 +77,7 @@ func (r *Request) isRedirected() bool { return r.Status/100 == 3 && r.Status != 
 
 func (r *Request) leftLate() bool { return r.Outcome.ClientLeft() && r.Duration >= MinGiveUpWait }
 
-func (r *Request) timedOutInBody() bool { return r.Outcome == outcome.BrokenOff && r.TimedOut }
+func (r *Request) timedOutInBody() bool { return r.Outcome == reqctx.BrokenOff && r.TimedOut }
 
 // baseline is what is normal for a route on one gateway. Only responses complete a batch, so a total outage never becomes
 // normal.
@@ -103,11 +103,11 @@ func (b *baseline) symptomOf(r *Request, own bool) Symptom {
 	isRare := func(share float64) bool { return own && share < rareShare }
 
 	switch {
-	case r.Outcome == outcome.Failed:
+	case r.Outcome == reqctx.Failed:
 		return Failed
 	case r.timedOutInBody() && !isRare(b.left):
 		return TimedOut
-	case r.Outcome == outcome.BrokenOff:
+	case r.Outcome == reqctx.BrokenOff:
 		return BrokenOff
 	case r.Status == http.StatusTooManyRequests:
 		return Limited
@@ -124,7 +124,7 @@ func (b *baseline) symptomOf(r *Request, own bool) Symptom {
 }
 
 func (b *baseline) symptomOfLeaving(r *Request, own bool) Symptom {
-	abandoned := r.Outcome == outcome.Abandoned
+	abandoned := r.Outcome == reqctx.Abandoned
 	overdue := abandoned && r.Wait >= max(MinGiveUpWait, giveUpFactor*b.wait)
 
 	switch {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 const (
@@ -59,7 +59,7 @@ type failureList struct {
 }
 
 func isError(r *request) bool {
-	return r.Failure != nil || r.Outcome.IsFailure() || r.Outcome == outcome.Abandoned
+	return r.Failure != nil || r.Outcome.IsFailure() || r.Outcome == reqctx.Abandoned
 }
 
 func (b *recentRequests) add(r *request) {
@@ -68,7 +68,7 @@ func (b *recentRequests) add(r *request) {
 		if b.failed == nil {
 			b.failed = map[failureList][]request{}
 		}
-		name := failureList{r.Function, r.Failure != nil && r.Failure.Refused, r.Outcome == outcome.Abandoned}
+		name := failureList{r.Function, r.Failure != nil && r.Failure.Refused, r.Outcome == reqctx.Abandoned}
 		_, known := b.failed[name]
 		b.failed[name] = append(b.failed[name], *r)
 		b.trim(name)

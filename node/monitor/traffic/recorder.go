@@ -24,7 +24,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/node/monitor/failures"
 )
 
@@ -82,7 +82,7 @@ func (r *Recorder) Observe(s edgeproxy.RequestSummary) {
 // ObserveEvent shows an event of a Durable Object to the clients that follow requests, and keeps it if it has failed. It is
 // no request, so the statistics do not count it.
 func (r *Recorder) ObserveEvent(s edgeproxy.RequestSummary) {
-	s.Outcome = outcome.Of(outcome.Facts{Status: s.Status, Interrupted: s.Failure != nil})
+	s.Outcome = reqctx.OutcomeOf(reqctx.OutcomeFacts{Status: s.Status, Interrupted: s.Failure != nil})
 
 	r.mu.Lock()
 	defer r.mu.Unlock()

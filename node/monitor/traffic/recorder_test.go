@@ -14,7 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -100,11 +100,11 @@ func TestFailedRequestsAreKeptLongerThanSuccessfulOnes(t *testing.T) {
 	var b recentRequests
 	refusal := &edgeproxy.RequestFailure{Refused: true}
 	b.add(&request{ID: "ok", Function: "shop", Status: 200})
-	b.add(&request{ID: "failed", Function: "shop", Status: 500, Outcome: outcome.Failed})
+	b.add(&request{ID: "failed", Function: "shop", Status: 500, Outcome: reqctx.Failed})
 	for i := range 50_000 {
 		b.add(&request{Function: "shop", Status: 200})
 		b.add(&request{Function: "shop", Status: 429, Failure: refusal})
-		b.add(&request{Function: fmt.Sprint("f", i/100), Status: 500, Outcome: outcome.Failed})
+		b.add(&request{Function: fmt.Sprint("f", i/100), Status: 500, Outcome: reqctx.Failed})
 	}
 	if found := b.find(func(r *request) bool { return r.ID != "" }); len(found) != 1 || found[0].ID != "failed" {
 		t.Errorf("got %+v, want only the failed request", found)

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/node/monitor/failures"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
@@ -54,7 +54,7 @@ func (r *Recorder) countRouteLocked(s *request) {
 
 		// Many WebSockets end without a closing handshake, so only a crash counts.
 		if s.Failure == nil || !s.Failure.Exception {
-			counted.Outcome = outcome.Served
+			counted.Outcome = reqctx.Served
 		}
 	}
 	r.routes.Add(&counted)

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/node/monitor/failures"
 )
 
@@ -22,7 +22,7 @@ func failForAMinute(n int, trigger string, gateways ...*Service) {
 	for range n {
 		time.Sleep(time.Minute / time.Duration(n))
 		for _, s := range gateways {
-			s.cfg.Recorder.Observe(request{Function: "shop", Method: "POST", Path: "/checkout", Status: 500, Outcome: outcome.Failed, Trigger: trigger, Started: time.Now()})
+			s.cfg.Recorder.Observe(request{Function: "shop", Method: "POST", Path: "/checkout", Status: 500, Outcome: reqctx.Failed, Trigger: trigger, Started: time.Now()})
 			for range 30 {
 				s.cfg.Recorder.Observe(request{Function: "shop", Method: "GET", Path: "/", Status: 200, Trigger: trigger, Started: time.Now()})
 			}

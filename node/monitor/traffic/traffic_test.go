@@ -19,7 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/reqctx/outcome"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -86,7 +86,7 @@ func (s *Service) client() *admin.Client {
 }
 
 func (s *Service) observe(function string, status int, d time.Duration) {
-	s.cfg.Recorder.Observe(request{Function: function, Status: status, Outcome: outcome.Of(outcome.Facts{Status: status}), Started: time.Now().Add(-d), Duration: d, Region: "ams", Revision: "0123456789ab"})
+	s.cfg.Recorder.Observe(request{Function: function, Status: status, Outcome: reqctx.OutcomeOf(reqctx.OutcomeFacts{Status: status}), Started: time.Now().Add(-d), Duration: d, Region: "ams", Revision: "0123456789ab"})
 }
 
 func mustQuery(t testing.TB, s *Service, q admin.TrafficQuery) *admin.Traffic {

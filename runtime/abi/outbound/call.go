@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/sys/panics"
 	"github.com/perigee-edge/perigee/runtime/abi"
@@ -141,7 +141,7 @@ func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *ht
 	if c.exchanges == nil {
 		c.exchanges = map[uint32]*exchange{}
 	}
-	isSession := rpcsession.Is(r.Header)
+	isSession := reqctx.IsRPCSession(r.Header)
 	if isSession {
 		c.openSessions++
 	}

@@ -5,7 +5,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
@@ -44,7 +44,7 @@ func (c *Call) retainRequestBody() {
 	}
 	deadline := time.Now().Add(retainBodyTimeout)
 	kept := &asyncBodyReader{countBytes: s.countBytes, err: errBodyReleased}
-	for !rpcsession.Is(c.Request.Header) && len(kept.buf) <= maxRetainedBodyBytes && c.waitReadable(s, deadline) {
+	for !reqctx.IsRPCSession(c.Request.Header) && len(kept.buf) <= maxRetainedBodyBytes && c.waitReadable(s, deadline) {
 		b, err := s.read(c, maxChunkBytes)
 		if err != nil {
 			kept.err = err

@@ -12,7 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
@@ -90,7 +90,7 @@ func (s *serviceCall) readStart(r *http.Request, resp *http.Response) {
 	}
 
 	switch {
-	case s.isSession && (resp.ContentLength < 0 || !rpcsession.Is(resp.Header)): // the callee may be waiting for the caller
+	case s.isSession && (resp.ContentLength < 0 || !reqctx.IsRPCSession(resp.Header)): // the callee may be waiting for the caller
 	case r.Method == http.MethodHead:
 		s.startErr = io.EOF
 	case resp.ContentLength <= limit && resp.StatusCode != http.StatusSwitchingProtocols:

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/reqctx/rpcsession"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
@@ -17,7 +17,7 @@ import (
 func (c *Call) openSession(call *hostcall.Call, f *jsFetch, r *http.Request, first []byte) (any, error) {
 	f.service, f.skipDecoding = &serviceCall{isSession: true}, true
 	f.upload.attachToRequest(r)
-	if _, err := f.write(c, rpcsession.TextMessage(first, false)); err != nil {
+	if _, err := f.write(c, reqctx.TextMessage(first, false)); err != nil {
 		return nil, err
 	}
 	return c.sendAndAnnounce(call, f, r)
@@ -27,7 +27,7 @@ func (c *Call) openSession(call *hostcall.Call, f *jsFetch, r *http.Request, fir
 // text. Otherwise it is http.response.
 func (c *Call) takeAnswer(f *jsFetch, handle uint64) (any, error) {
 	s := f.service
-	text, rest, last, ok := rpcsession.CutText(s.start)
+	text, rest, last, ok := reqctx.CutText(s.start)
 	isComplete := ok && last && len(rest) == 0 && s.startErr == io.EOF
 	if !isComplete {
 		return f.openAfterStart(c)
@@ -47,7 +47,7 @@ func readFirstMessage(c *Call, _ *hostcall.Call) (any, error) {
 		return nil, nil
 	}
 
-	text, rest, _, ok := rpcsession.CutText(s.buf)
+	text, rest, _, ok := reqctx.CutText(s.buf)
 	if !ok {
 		return nil, nil
 	}
@@ -57,6 +57,6 @@ func readFirstMessage(c *Call, _ *hostcall.Call) (any, error) {
 
 // respondWithMessage implements http.lastMessage(text), which responds to a session with its last message.
 func respondWithMessage(c *Call, call *hostcall.Call) (any, error) {
-	c.beginResponse(http.StatusOK, rpcsession.ResponseHeaders, rpcsession.TextMessage(call.Bytes(0), true), false)
+	c.beginResponse(http.StatusOK, reqctx.ResponseHeaders, reqctx.TextMessage(call.Bytes(0), true), false)
 	return nil, nil
 }

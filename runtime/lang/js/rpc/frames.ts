@@ -5,7 +5,7 @@ import type { Message } from '../runtime/channel.ts';
 import { decoder, type Bytes, type Source } from '../web/source.ts';
 import { maxMessageBytes, tooLarge } from './attachments.ts';
 
-/** Nodes recognize a session by this Content-Type (internal/reqctx/rpcsession). */
+/** Nodes recognize a session by this Content-Type (internal/reqctx). */
 export const sessionType = 'application/vnd.perigee.rpc';
 
 const enum Flags { Text = 1, Last = 2 }

@@ -1,4 +1,4 @@
-package rpcsession
+package reqctx
 
 import (
 	"encoding/binary"

@@ -1,30 +1,31 @@
-// Package outcome defines how a request has ended for its client. The status, `perigee tail`, canary runs, traffic splits
-// and the ejection of replicas share this classification, and apply their own thresholds to it.
-package outcome
+package reqctx
 
 import (
 	"net/http"
 	"time"
 )
 
-// Kind is the outcome of a request.
-type Kind uint8
+// This file defines how a request has ended for its client. The status, `perigee tail`, canary runs, traffic splits
+// and the ejection of replicas share this classification, and apply their own thresholds to it.
+
+// Outcome is the outcome of a request.
+type Outcome uint8
 
 // Every request has exactly one of these outcomes.
 const (
-	Served    Kind = iota // the response was complete; this includes a function's 404
-	Failed                // the status was 5xx
-	BrokenOff             // an error ended a response that had begun with a lower status
-	Abandoned             // the client left after it had waited for the response to begin
-	Refused               // the status was 429, or a 4xx from the gateway
-	Canceled              // the client left early, during its upload or during the response
+	Served    Outcome = iota // the response was complete; this includes a function's 404
+	Failed                   // the status was 5xx
+	BrokenOff                // an error ended a response that had begun with a lower status
+	Abandoned                // the client left after it had waited for the response to begin
+	Refused                  // the status was 429, or a 4xx from the gateway
+	Canceled                 // the client left early, during its upload or during the response
 )
 
 // minAbandonedWait separates a client that gave up from one that has changed its mind.
 const minAbandonedWait = 900 * time.Millisecond
 
-// Facts describes the end of a request.
-type Facts struct {
+// OutcomeFacts describes the end of a request.
+type OutcomeFacts struct {
 	Status      int           // 0 if no response has begun
 	FromGateway bool          // the gateway has generated that response
 	Interrupted bool          // an error kept the function from completing its response
@@ -33,8 +34,8 @@ type Facts struct {
 	Wait        time.Duration // until the response began or the client left
 }
 
-// Of classifies a request.
-func Of(f Facts) Kind {
+// OutcomeOf classifies a request.
+func OutcomeOf(f OutcomeFacts) Outcome {
 	began := f.Status != 0
 	switch {
 	case f.Status >= http.StatusInternalServerError:
@@ -55,12 +56,12 @@ func Of(f Facts) Kind {
 
 // IsFailure reports whether the function or the cluster has failed. Whether an abandoned request is a failure too depends
 // on how long such requests may take, which the caller must judge.
-func (k Kind) IsFailure() bool { return k == Failed || k == BrokenOff }
+func (k Outcome) IsFailure() bool { return k == Failed || k == BrokenOff }
 
 // ClientLeft reports whether it was the client that ended the request.
-func (k Kind) ClientLeft() bool { return k == Abandoned || k == Canceled }
+func (k Outcome) ClientLeft() bool { return k == Abandoned || k == Canceled }
 
 // String returns the name that the admin API uses.
-func (k Kind) String() string {
+func (k Outcome) String() string {
 	return [...]string{"served", "failed", "broken_off", "abandoned", "refused", "canceled"}[k]
 }

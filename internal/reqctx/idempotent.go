@@ -1,13 +1,14 @@
-// Package idempotent decides whether a request may run twice. The gateway and the mesh must agree on this.
-package idempotent
+package reqctx
 
 import (
 	"context"
 	"net/http"
 )
 
-// Request reports whether r has an idempotent method (RFC 9110, section 9.2.2) or an Idempotency-Key.
-func Request(r *http.Request) bool {
+// This file decides whether a request may run twice. The gateway and the mesh must agree on this.
+
+// IsIdempotent reports whether r has an idempotent method (RFC 9110, section 9.2.2) or an Idempotency-Key.
+func IsIdempotent(r *http.Request) bool {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
 		return true
