@@ -16,7 +16,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/runtime/wasm/component"
@@ -201,7 +200,7 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	if err := osfile.Rename(codeFiles[0], target); err != nil {
 		return compileRecord{}, fmt.Errorf("store compiled code: %w", err)
 	}
-	if err := atomicfile.SyncDir(filepath.Dir(target)); err != nil {
+	if err := osfile.SyncDir(filepath.Dir(target)); err != nil {
 		return compileRecord{}, fmt.Errorf("store compiled code: %w", err)
 	}
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // ErrQuarantined means that this node crashed more than once while loading the module and will not load it for a while.
@@ -51,7 +51,7 @@ func (b *crashLoopBreaker) recordInterruptedLoads() error {
 		return fmt.Errorf("read module crash records: %w", err)
 	}
 	for _, f := range files {
-		if strings.HasPrefix(f.Name(), atomicfile.TempPrefix) {
+		if strings.HasPrefix(f.Name(), osfile.TempPrefix) {
 			_ = os.Remove(filepath.Join(b.dir, f.Name()))
 			continue
 		}
@@ -118,7 +118,7 @@ func (b *crashLoopBreaker) readRecord(name string) (s crashRecord) {
 func (b *crashLoopBreaker) writeRecord(name string, s crashRecord) error {
 	content, err := json.Marshal(s)
 	if err == nil {
-		err = atomicfile.Write(filepath.Join(b.dir, name), content)
+		err = osfile.WriteAtomic(filepath.Join(b.dir, name), content)
 	}
 	if err != nil {
 		return fmt.Errorf("write module crash record: %w", err)

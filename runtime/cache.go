@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // codeCacheEntry describes the cached files of one module.
@@ -132,7 +132,7 @@ func (r *Runtime) cacheEntries() (entries []codeCacheEntry, orphans []string) {
 // isRecentTempFile reports whether d is a recent temporary file that a process may still rename. Writes are quick, so older
 // temporary files were left by a crash.
 func isRecentTempFile(d fs.DirEntry) bool {
-	if !strings.HasPrefix(d.Name(), atomicfile.TempPrefix) {
+	if !strings.HasPrefix(d.Name(), osfile.TempPrefix) {
 		return false
 	}
 	info, err := d.Info()
@@ -179,7 +179,7 @@ func (r *Runtime) storeSkeleton(rec compileRecord, wasm []byte) error {
 	if info, err := os.Stat(r.skeletonPath(rec)); err == nil && info.Size() == int64(len(wasm)) {
 		return nil
 	}
-	if err := atomicfile.WriteSync(r.skeletonPath(rec), wasm); err != nil {
+	if err := osfile.WriteSync(r.skeletonPath(rec), wasm); err != nil {
 		return fmt.Errorf("cache the module without its function bodies: %w", err)
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/runtime/wasm/component"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
@@ -111,7 +111,7 @@ func (r *Runtime) writeCompileRecord(rec compileRecord) error {
 	rec.Checksum = rec.checksum()
 	b, err := json.MarshalIndent(rec, "", "\t")
 	if err == nil {
-		err = atomicfile.WriteSync(filepath.Join(r.config.Dir, compileRecordDir, compileRecordFileName(rec.Module)), b)
+		err = osfile.WriteSync(filepath.Join(r.config.Dir, compileRecordDir, compileRecordFileName(rec.Module)), b)
 	}
 	if err != nil {
 		return fmt.Errorf("write compile record: %w", err)

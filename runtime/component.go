@@ -17,7 +17,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/wasm/component"
@@ -55,7 +55,7 @@ func (r *Runtime) storeLinkedComponent(rec compileRecord, linked *wasmbin.Rewrit
 	if err == nil {
 		sum := digest.Sum(b.Bytes()[len(perigee.Digest{}):])
 		copy(b.Bytes(), sum[:])
-		err = atomicfile.Write(r.linkedComponentPath(rec), b.Bytes())
+		err = osfile.WriteAtomic(r.linkedComponentPath(rec), b.Bytes())
 	}
 	if err != nil {
 		r.config.Logger.Warn("failed to cache linked component", "digest", rec.Module, "err", err)

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/wasm/component"
 	"github.com/perigee-edge/perigee/runtime/wasm/demangle"
@@ -40,7 +40,7 @@ func (r *Runtime) storeFunctionNames(rec compileRecord, wasm []byte) {
 
 	names, err := functionNames(rec, wasm)
 	if err == nil {
-		err = atomicfile.Write(path, encodeFunctionNames(names))
+		err = osfile.WriteAtomic(path, encodeFunctionNames(names))
 	}
 	if err != nil {
 		r.config.Logger.Warn("failed to cache function names", "digest", rec.Module, "err", err)

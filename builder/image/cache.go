@@ -17,7 +17,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
@@ -63,7 +62,7 @@ func (c cache) save(key string, v any) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(c.entryFile(key), text)
+	return osfile.WriteAtomic(c.entryFile(key), text)
 }
 
 // layer returns the layer that was added with a key, if its file is intact.

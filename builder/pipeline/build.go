@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/internal/sys/filelock"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
@@ -35,11 +35,11 @@ func isInsideBuildScript(p *project.Project) bool { return os.Getenv(buildingEnv
 // lockProject lets the commands of one project build in turn, because they write the same files. If the file system has no
 // locks, or ctx is canceled, the build goes ahead without one.
 func lockProject(ctx context.Context, dir string) (unlock func()) {
-	f, err := filelock.OpenDir(dir)
+	f, err := osfile.OpenDirLock(dir)
 	if err != nil {
 		return func() {} // the build reports it
 	}
-	for errors.Is(filelock.TryLock(f), filelock.ErrHeld) {
+	for errors.Is(osfile.TryLock(f), osfile.ErrLocked) {
 		if !backoff.Sleep(ctx, 20*time.Millisecond) {
 			break
 		}

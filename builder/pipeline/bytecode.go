@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
@@ -85,7 +85,7 @@ func CompilePython(ctx context.Context, p *source.Program, dev bool, progress io
 			if len(code[name]) > 0 {
 				p.Files[modules[name].Bytecode] = code[name]
 			}
-			if err := atomicfile.Write(file(name), code[name]); err != nil {
+			if err := osfile.WriteAtomic(file(name), code[name]); err != nil {
 				return err
 			}
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/join"
 )
 
@@ -109,7 +109,7 @@ func downloadBackup(ctx context.Context, path string, download func(context.Cont
 // saveBackup writes a backup to a file, which gets its final name only after verification.
 func saveBackup(path string, r io.Reader) (b *join.Backup, err error) {
 	download := &backupDownload{Reader: r}
-	err = atomicfile.WriteFunc(path, func(f *os.File) (err error) {
+	err = osfile.WriteAtomicFunc(path, func(f *os.File) (err error) {
 		if b, err = join.ReadBackup(io.TeeReader(download, f)); err != nil && download.broken {
 			return fmt.Errorf("%w (%w), for example by a failover or a restart, so no file was written: "+
 				"run the backup again, and see \"backup failed\" in the node's log if this repeats", errBackupInterrupted, err)

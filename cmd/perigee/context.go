@@ -15,7 +15,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/join"
@@ -127,7 +126,7 @@ func (c clusterContext) write(dir string) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(dir, contextFile), append(b, '\n'))
+	return osfile.WriteAtomic(filepath.Join(dir, contextFile), append(b, '\n'))
 }
 
 func loadContext(name string) (c clusterContext, err error) {
@@ -154,7 +153,7 @@ func useContext(name string) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(h, "current"), []byte(name+"\n"))
+	return osfile.WriteAtomic(filepath.Join(h, "current"), []byte(name+"\n"))
 }
 
 var errNoCurrentContext = errors.New("no context is selected")

@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/project"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // A source file without a manifest gets its function name from its file name, which may collide with another function.
@@ -89,5 +89,5 @@ func recordDeploySource(cluster perigee.ClusterID, name, path string) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(file, append(b, '\n'))
+	return osfile.WriteAtomic(file, append(b, '\n'))
 }

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/dev"
-	"github.com/perigee-edge/perigee/internal/sys/filelock"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/join"
 )
 
@@ -43,10 +43,10 @@ func claimDevContext() (*devContext, error) {
 		}
 
 		// If the file system has no locks, any existing context may belong to a running session.
-		err := filelock.TryLock(c.lock)
+		err := osfile.TryLock(c.lock)
 		isAbandoned := err == nil && exists(filepath.Join(c.dir, dev.CAFile))
 		_, errContext := os.Stat(c.dir)
-		isUnused := errContext != nil && !errors.Is(err, filelock.ErrHeld)
+		isUnused := errContext != nil && !errors.Is(err, osfile.ErrLocked)
 		if isAbandoned || isUnused {
 			return c, nil
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/configs"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -50,7 +50,7 @@ func newNodeExport(t *clusterTarget) *cobra.Command {
 
 // exportNode verifies the file before it gets its final name.
 func exportNode(ctx context.Context, dir join.Dir, path string) (b *join.Backup, omitted []string, err error) {
-	err = atomicfile.WriteFunc(path, func(f *os.File) (err error) {
+	err = osfile.WriteAtomicFunc(path, func(f *os.File) (err error) {
 		defer context.AfterFunc(ctx, func() { f.Close() })()
 		if omitted, err = restore.Export(dir, f); err != nil {
 			return err

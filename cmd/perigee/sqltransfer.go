@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 func newSQLImport(t *clusterTarget) *cobra.Command {
@@ -150,7 +150,7 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 				return writeExport(cmd.Context(), download, cmd.OutOrStdout(), dump)
 			}
 
-			err = atomicfile.WriteFunc(args[2], func(f *os.File) error { return errors.Join(writeExport(cmd.Context(), download, f, dump), f.Sync()) })
+			err = osfile.WriteAtomicFunc(args[2], func(f *os.File) error { return errors.Join(writeExport(cmd.Context(), download, f, dump), f.Sync()) })
 			show.ClearPending()
 			if err != nil {
 				return err
@@ -167,7 +167,7 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 func writeExport(ctx context.Context, file io.Reader, to io.Writer, dump bool) error {
 	if dump {
 		return sqltool.WithScratchFile(func(scratch string) error {
-			if err := atomicfile.WriteFunc(scratch, func(f *os.File) error { return writeExport(ctx, file, f, false) }); err != nil {
+			if err := osfile.WriteAtomicFunc(scratch, func(f *os.File) error { return writeExport(ctx, file, f, false) }); err != nil {
 				return err
 			}
 			return sqltool.Dump(ctx, scratch, to)

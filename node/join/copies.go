@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // A node's identity files cannot be fetched from peers, and a flipped bit must not disable the node. Each file
@@ -38,12 +38,12 @@ func (d Dir) readOrRestore(names []string, read func() error) (restored []string
 			continue
 		}
 		if statErr == nil {
-			_ = atomicfile.WriteSync(d.Path(name+corruptFileSuffix), is) // kept for diagnosis
-			undo = append(undo, func() { _ = atomicfile.WriteSync(d.Path(name), is) })
+			_ = osfile.WriteSync(d.Path(name+corruptFileSuffix), is) // kept for diagnosis
+			undo = append(undo, func() { _ = osfile.WriteSync(d.Path(name), is) })
 		} else {
 			undo = append(undo, func() { _ = os.Remove(d.Path(name)) })
 		}
-		if werr := atomicfile.WriteSync(d.Path(name), good); werr != nil {
+		if werr := osfile.WriteSync(d.Path(name), good); werr != nil {
 			err = errors.Join(err, werr)
 			break
 		}
@@ -70,7 +70,7 @@ func (d Dir) updateBackupCopy(name string) {
 	}
 	sum := digest.Sum(b)
 	if err := os.MkdirAll(d.Path(backupCopiesDir), 0o700); err == nil {
-		_ = atomicfile.WriteSync(filepath.Join(d.Path(backupCopiesDir), name), append(sum[:], b...))
+		_ = osfile.WriteSync(filepath.Join(d.Path(backupCopiesDir), name), append(sum[:], b...))
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
@@ -21,7 +21,7 @@ func TestCorruptIdentityFilesAreRestoredFromLocalCopies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := atomicfile.WriteSync(s.dir.Path(seedsFile), digest.AppendChecksumLine(b)); err != nil {
+	if err := osfile.WriteSync(s.dir.Path(seedsFile), digest.AppendChecksumLine(b)); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := s.dir.Load(); err != nil { // loading creates the copies

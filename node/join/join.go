@@ -20,8 +20,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/inherit"
 )
 
@@ -204,7 +204,7 @@ func (d Dir) saveSeeds(socket net.PacketConn, reply joinReply) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.WriteSync(d.Path(seedsFile), digest.AppendChecksumLine(b))
+	return osfile.WriteSync(d.Path(seedsFile), digest.AppendChecksumLine(b))
 }
 
 // lockForJoin creates and locks the directory and returns the node's key, reusing the key of an interrupted join.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -29,7 +29,7 @@ func (s *Service) load(v *perigee.View, now time.Time) {
 	if s.cfg.File == "" {
 		return
 	}
-	content, err := atomicfile.LoadMap[savedProfile](s.cfg.File)
+	content, err := osfile.LoadMap[savedProfile](s.cfg.File)
 	if err != nil {
 		s.cfg.Logger.Warn("failed to read the route profiles; they will be learned again", "file", s.cfg.File, "err", err)
 	}
@@ -79,10 +79,10 @@ func (s *Service) save(v *perigee.View, now time.Time) {
 	if s.cfg.File == "" || (s.file.content != nil && maps.Equal(content, s.file.content)) {
 		return
 	}
-	if err := atomicfile.SaveMap(s.cfg.File, content); err != nil {
+	if err := osfile.SaveMap(s.cfg.File, content); err != nil {
 		s.cfg.Logger.Warn("failed to save the route profiles", "err", err)
 		content = nil
-		_ = atomicfile.SaveMap(s.cfg.File, content) // a full disk must not preserve names that have to go
+		_ = osfile.SaveMap(s.cfg.File, content) // a full disk must not preserve names that have to go
 	}
 	s.file.content = content
 }

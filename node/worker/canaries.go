@@ -15,7 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
@@ -448,7 +448,7 @@ func (t *Trials) save(id perigee.RevisionID, tr *canaryRun) error {
 	if err != nil {
 		return err
 	}
-	if err := atomicfile.Write(filepath.Join(t.dir, string(id)), digest.AppendChecksumLine(b)); err != nil {
+	if err := osfile.WriteAtomic(filepath.Join(t.dir, string(id)), digest.AppendChecksumLine(b)); err != nil {
 		return fmt.Errorf("save the canary state of revision %s: %w", id, err)
 	}
 	return nil

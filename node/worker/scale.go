@@ -7,8 +7,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -29,14 +29,14 @@ func Scale(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Pl
 
 // ScaleWithHistory is like Scale, and keeps the past demand in a file so that it survives a restart.
 func ScaleWithHistory(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Plans, file string, log *slog.Logger) error {
-	history, err := atomicfile.LoadMap[map[perigee.Region]placement.PastDemand](file)
+	history, err := osfile.LoadMap[map[perigee.Region]placement.PastDemand](file)
 	if err != nil {
 		log.Warn("failed to read the past demand; it will be learned again", "file", file, "err", err)
 	}
 	scaler := placement.NewScaler(self)
 	scaler.Restore(history)
 	return scale(ctx, scaler, g, plans, func() {
-		if err := atomicfile.SaveMap(file, scaler.History()); err != nil {
+		if err := osfile.SaveMap(file, scaler.History()); err != nil {
 			log.Warn("failed to save the past demand", "err", err)
 		}
 	})

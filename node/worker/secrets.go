@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -85,7 +85,7 @@ func (s *Secrets) Leave(d *perigee.Desired) {
 	maps.DeleteFunc(s.decrypted, func(k secretVersionID, _ string) bool { return outside(k.function) })
 	files, err := os.ReadDir(s.keyDir)
 	for _, f := range files {
-		function, name, _ := strings.Cut(strings.TrimPrefix(f.Name(), atomicfile.TempPrefix), ".")
+		function, name, _ := strings.Cut(strings.TrimPrefix(f.Name(), osfile.TempPrefix), ".")
 		if outside(function) || (len(files) >= maxKeyFilesBeforeCleanup && d.Secrets[function][name] == nil) {
 			err = errors.Join(err, os.Remove(filepath.Join(s.keyDir, f.Name())))
 		}
@@ -244,7 +244,7 @@ func (s *Secrets) FetchKeys(ctx context.Context, m *perigee.Manifest) {
 func (s *Secrets) saveKey(file string, version uint64, wrap []byte) {
 	err := os.MkdirAll(s.keyDir, 0o700)
 	if err == nil {
-		err = atomicfile.Write(file, append([]byte(strconv.FormatUint(version, 10)+"\n"), wrap...))
+		err = osfile.WriteAtomic(file, append([]byte(strconv.FormatUint(version, 10)+"\n"), wrap...))
 	}
 	if err != nil {
 		s.log.Warn("failed to store a secret's key: it must be fetched from another node again after a restart", "file", file, "err", err)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/internal/sys/filelock"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -130,8 +130,8 @@ func LockDir(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	f, err := filelock.Open(filepath.Join(dir, lockFile))
-	if errors.Is(err, filelock.ErrHeld) {
+	f, err := osfile.OpenLocked(filepath.Join(dir, lockFile))
+	if errors.Is(err, osfile.ErrLocked) {
 		return nil, fmt.Errorf("the node is restarting: try again: %w", ErrLocked)
 	}
 	return f, err

@@ -14,8 +14,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -274,7 +274,7 @@ func (r *Restorer) Rebuild(function string, create func(dir string) (*store.DB, 
 }
 
 func (r *Restorer) syncDirs() error {
-	return errors.Join(atomicfile.SyncDir(filepath.Join(r.dir, restoredDir)), atomicfile.SyncDir(r.dir), atomicfile.SyncDir(filepath.Dir(r.dir)))
+	return errors.Join(osfile.SyncDir(filepath.Join(r.dir, restoredDir)), osfile.SyncDir(r.dir), osfile.SyncDir(filepath.Dir(r.dir)))
 }
 
 // startRestoredGroups starts the databases that a Restorer has written. The name of a function sorts before those of its cells.

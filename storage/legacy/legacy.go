@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 )
@@ -112,14 +112,14 @@ func (s *Reader) Open() error {
 			return err
 		}
 		_ = os.Rename(filepath.Join(dir, cleanShutdownFileName), filepath.Join(s.dir, cleanShutdownFileName)) // if the clean shutdown marker is lost, the next start merely verifies all data
-		if err := errors.Join(atomicfile.SyncDir(dir), os.Rename(streams, filepath.Join(s.dir, streamsDirName)), atomicfile.SyncDir(s.dir)); err != nil {
+		if err := errors.Join(osfile.SyncDir(dir), os.Rename(streams, filepath.Join(s.dir, streamsDirName)), osfile.SyncDir(s.dir)); err != nil {
 			return err
 		}
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if err != nil || info.IsDir() {
-		if err := atomicfile.WriteSync(streams, []byte(downgradeBlockerText)); err != nil {
+		if err := osfile.WriteSync(streams, []byte(downgradeBlockerText)); err != nil {
 			return err
 		}
 	}

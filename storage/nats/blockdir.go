@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // blockDir is the directory of a bucket's block files. The server creates a new file every few megabytes and syncs the
@@ -44,7 +44,7 @@ func (f *blockDir) syncIfChanged() error {
 
 func syncDirs(paths ...string) error {
 	for _, path := range paths {
-		if err := atomicfile.SyncDir(path); err != nil {
+		if err := osfile.SyncDir(path); err != nil {
 			return fmt.Errorf("sync the bucket directory: %w", err)
 		}
 	}

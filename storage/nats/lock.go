@@ -4,7 +4,7 @@ import (
 	"errors"
 	"os"
 
-	"github.com/perigee-edge/perigee/internal/sys/filelock"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -13,8 +13,8 @@ var ErrLocked = group.ErrLocked
 
 // lockFile takes an exclusive lock on a file. Two servers that share a directory would lose writes.
 func lockFile(path string) (*os.File, error) {
-	f, err := filelock.Open(path)
-	if errors.Is(err, filelock.ErrHeld) {
+	f, err := osfile.OpenLocked(path)
+	if errors.Is(err, osfile.ErrLocked) {
 		return nil, ErrLocked
 	}
 	return f, err

@@ -14,7 +14,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // The server must never read a corrupt record. Depending on which bit is flipped, it discards all later records,
@@ -96,7 +96,7 @@ func (b *Bucket) rewriteBlock(number int, blk block) error {
 	for _, r := range blk.records {
 		good = append(good, r.raw...)
 	}
-	return atomicfile.WriteSync(b.blockPath(number), good)
+	return osfile.WriteSync(b.blockPath(number), good)
 }
 
 // invalidateIndex forces the server to read all blocks at its next start, by adding an empty block that is not in its
@@ -106,7 +106,7 @@ func (b *Bucket) invalidateIndex() error {
 	if err != nil || len(numbers) == 0 {
 		return err
 	}
-	return atomicfile.WriteSync(b.blockPath(numbers[0]+1), nil)
+	return osfile.WriteSync(b.blockPath(numbers[0]+1), nil)
 }
 
 // configPath returns the path of a file in the stream's directory.
@@ -125,7 +125,7 @@ func (b *Bucket) backUpConfig() error {
 	if spare, _ := os.ReadFile(b.configPath(configBackupFile)); bytes.Equal(spare, config) {
 		return nil
 	}
-	return atomicfile.WriteSync(b.configPath(configBackupFile), config)
+	return osfile.WriteSync(b.configPath(configBackupFile), config)
 }
 
 // restoreConfig restores the configuration from its backup if the server would reject it.
@@ -148,5 +148,5 @@ func (b *Bucket) restoreConfig() error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(atomicfile.WriteSync(configPath, config), atomicfile.WriteSync(sumPath, sumOf(config)))
+	return errors.Join(osfile.WriteSync(configPath, config), osfile.WriteSync(sumPath, sumOf(config)))
 }

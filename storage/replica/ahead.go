@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // A file with the database's name exists in the directory DIR.ahead while a sole voter has acknowledged writes that its learner
@@ -29,7 +29,7 @@ func IsAhead(hostDir, name string, group uint64) bool {
 func (g *Group) writeAhead() error {
 	path := aheadPath(g.host.cfg.Dir, g.name)
 	dir := filepath.Dir(path)
-	return errors.Join(os.MkdirAll(dir, 0o700), atomicfile.SyncDir(filepath.Dir(dir)), atomicfile.WriteSync(path, strconv.AppendUint(nil, g.group, 10)))
+	return errors.Join(os.MkdirAll(dir, 0o700), osfile.SyncDir(filepath.Dir(dir)), osfile.WriteSync(path, strconv.AppendUint(nil, g.group, 10)))
 }
 
 // removeAhead leaves the file of a later group alone. If a power cut undoes the removal, the next leadership repeats it.

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -49,7 +49,7 @@ func (g *Group) writeNote(dir string) {
 
 func (h *Host) storeNote(dir string, note Note) {
 	data, _ := json.Marshal(note) // only numbers
-	if err := atomicfile.WriteSync(filepath.Join(dir, noteFile), data); err != nil {
+	if err := osfile.WriteSync(filepath.Join(dir, noteFile), data); err != nil {
 		h.log.Warn("cannot record why a replica is out of service", "dir", dir, "err", err)
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -77,7 +76,7 @@ func (h *Host) load() error {
 			return err
 		}
 	}
-	if err := errors.Join(atomicfile.SyncDir(h.cfg.Dir), atomicfile.SyncDir(filepath.Dir(h.cfg.Dir))); err != nil {
+	if err := errors.Join(osfile.SyncDir(h.cfg.Dir), osfile.SyncDir(filepath.Dir(h.cfg.Dir))); err != nil {
 		return err
 	}
 
@@ -155,7 +154,7 @@ func (h *Host) install(db *store.DB, subdir, name string, state persistentState)
 	if err != nil {
 		return nil, err
 	}
-	if err := atomicfile.SyncDir(db.Dir()); err != nil {
+	if err := osfile.SyncDir(db.Dir()); err != nil {
 		return nil, err
 	}
 	dir, err := h.move(db.Dir(), subdir, name)
@@ -182,7 +181,7 @@ func (h *Host) move(from, subdir, name string) (string, error) {
 	if err := osfile.Rename(from, to); err != nil {
 		return "", err
 	}
-	return to, errors.Join(atomicfile.SyncDir(filepath.Dir(to)), atomicfile.SyncDir(filepath.Dir(from)))
+	return to, errors.Join(osfile.SyncDir(filepath.Dir(to)), osfile.SyncDir(filepath.Dir(from)))
 }
 
 // Delete removes a closed database. It renames the directory first, so that a crash cannot leave a part of it in place.
@@ -191,7 +190,7 @@ func (h *Host) Delete(dir string) error {
 	if err := osfile.Rename(dir, temp); err != nil {
 		return err
 	}
-	return errors.Join(atomicfile.SyncDir(filepath.Dir(dir)), os.RemoveAll(temp))
+	return errors.Join(osfile.SyncDir(filepath.Dir(dir)), os.RemoveAll(temp))
 }
 
 // deleteDamaged removes the damaged copies of a database, once it has been replaced.

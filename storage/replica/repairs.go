@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 const (
@@ -62,7 +62,7 @@ func (h *Host) replaceRepairs(name string, with ...Repair) {
 	}
 	h.repairs.list = append(slices.DeleteFunc(h.repairs.list, func(r Repair) bool { return r.Name == name || r.isOld() }), with...)
 	data, _ := json.Marshal(h.repairs.list) // only strings and times
-	if err := atomicfile.Write(filepath.Join(h.cfg.Dir, repairsFile), data); err != nil {
+	if err := osfile.WriteAtomic(filepath.Join(h.cfg.Dir, repairsFile), data); err != nil {
 		h.log.Warn("cannot record the repair of a replica", "function", name, "err", err)
 	}
 }

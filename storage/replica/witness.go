@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // An old copy of a disk looks like a disk that was merely switched off, so only other nodes can tell the two apart. Each Host
@@ -118,7 +118,7 @@ func (h *Host) saveMarks() error {
 	own, saved := w.Runs[len(w.Runs)-1], w.marks
 	data, _ := json.Marshal(saved) // only numbers and names
 	w.mu.Unlock()
-	if err := atomicfile.WriteSync(filepath.Join(h.cfg.Dir, marksFile), data); err != nil {
+	if err := osfile.WriteSync(filepath.Join(h.cfg.Dir, marksFile), data); err != nil {
 		return err
 	}
 	w.mu.Lock()

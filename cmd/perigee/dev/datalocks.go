@@ -5,7 +5,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/sys/filelock"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 // dataLocks lets only one session save a function's stores, because each save replaces whole files. A session that came second
@@ -23,11 +23,11 @@ func (l *dataLocks) claim(dir string) {
 	}
 
 	_ = os.MkdirAll(dir, 0o700)
-	f, err := filelock.OpenDir(dir)
+	f, err := osfile.OpenDirLock(dir)
 	if err != nil {
 		return
 	}
-	if err := filelock.TryLock(f); errors.Is(err, filelock.ErrHeld) {
+	if err := osfile.TryLock(f); errors.Is(err, osfile.ErrLocked) {
 		f.Close()
 		l.foreign = append(l.foreign, dir)
 		return

@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/cmd/perigee/tour"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -67,7 +67,7 @@ func saveState(ctx context.Context, p *admin.UserClient, file string) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.WriteFunc(file, func(f *os.File) error {
+	return osfile.WriteAtomicFunc(file, func(f *os.File) error {
 		out := json.NewEncoder(f)
 		for _, b := range s.Buckets {
 			if b.Role != kv.KeptHome || tracksTriggerProgress(b.Bucket) || b.Function == tour.CounterFunction {

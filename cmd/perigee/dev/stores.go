@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -266,14 +266,14 @@ func (k *keptStores) saveFile(ctx context.Context, s admin.State, store kv.Kept,
 			State:     s,
 			Connect:   k.connector(ctx, store.Function),
 		}
-		return atomicfile.WriteFunc(path, func(f *os.File) error { return errors.Join(export.Write(ctx, f), f.Sync()) })
+		return osfile.WriteAtomicFunc(path, func(f *os.File) error { return errors.Join(export.Write(ctx, f), f.Sync()) })
 	}
 	contents, err := k.client.ExportBucket(ctx, store)
 	if err != nil {
 		return err
 	}
 	defer contents.Close()
-	return atomicfile.WriteFunc(path, func(f *os.File) error {
+	return osfile.WriteAtomicFunc(path, func(f *os.File) error {
 		_, err := io.Copy(f, contents)
 		return errors.Join(err, f.Sync())
 	})

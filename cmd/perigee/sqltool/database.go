@@ -14,7 +14,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/perigee-edge/perigee/internal/sys/scratch"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
@@ -98,7 +98,7 @@ func (d Database) Migrate(ctx context.Context, all []sqlapi.Migration) (report s
 
 // WithScratchFile calls use with the name of a file in a private directory, which is deleted afterwards.
 func WithScratchFile(use func(path string) error) error {
-	dir, err := os.MkdirTemp(scratch.Dir(), "perigee-sql-")
+	dir, err := os.MkdirTemp(osfile.ScratchDir(), "perigee-sql-")
 	if err != nil {
 		return err
 	}

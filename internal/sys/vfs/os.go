@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"runtime"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
@@ -73,7 +72,7 @@ func (OS) ReadDir(dir string) ([]fs.DirEntry, error) { return os.ReadDir(dir) }
 func (OS) Stat(name string) (fs.FileInfo, error) { return os.Lstat(name) }
 
 // SyncDir implements FS.
-func (OS) SyncDir(dir string) error { return atomicfile.SyncDir(dir) }
+func (OS) SyncDir(dir string) error { return osfile.SyncDir(dir) }
 
 // Free implements FS.
 func (OS) Free(dir string) (int64, error) { return freeBytes(dir) }

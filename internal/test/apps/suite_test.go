@@ -17,7 +17,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/sys/filelock"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
@@ -125,7 +125,7 @@ var lockCacheDir = sync.OnceValues(func() (*os.File, error) {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return nil, err
 		}
-		if lock, err := filelock.Open(filepath.Join(dir, "lock")); !errors.Is(err, filelock.ErrHeld) {
+		if lock, err := osfile.OpenLocked(filepath.Join(dir, "lock")); !errors.Is(err, osfile.ErrLocked) {
 			return lock, err
 		}
 	}

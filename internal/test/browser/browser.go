@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/sys/filelock"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/test/inputs"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
@@ -48,7 +48,7 @@ func install(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	defer lock.Close()
-	if err := filelock.Lock(lock); err != nil { // the tests of two packages may run at once
+	if err := osfile.Lock(lock); err != nil { // the tests of two packages may run at once
 		t.Fatal(err)
 	}
 	wanted, err := lock.Stat()

@@ -11,7 +11,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/scratch"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/storage/backupfile"
@@ -43,7 +43,7 @@ func (s *Source) ExtractCode(ctx context.Context, rev *perigee.Revision) (*Code,
 	if !s.hasCode(rev) {
 		return nil, s.errLacks("code", rev.Manifest.Name)
 	}
-	dir, err := os.MkdirTemp(scratch.Dir(), "perigee-restore-")
+	dir, err := os.MkdirTemp(osfile.ScratchDir(), "perigee-restore-")
 	if err != nil {
 		return nil, err
 	}

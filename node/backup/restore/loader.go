@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -31,7 +31,7 @@ func SavePendingBackups(dir join.Dir, files []*Source) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.WriteSync(dir.Path(pendingBackupsFile), text)
+	return osfile.WriteSync(dir.Path(pendingBackupsFile), text)
 }
 
 // Progress remembers the data that has been delivered, because the cluster's view of it lags behind.

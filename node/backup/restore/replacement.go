@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/scratch"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/backupfile"
 )
@@ -26,7 +26,7 @@ type Replacement struct {
 // Prepare reads all groups of a function, so that damage in the last one is found before the first one is replaced. The caller
 // closes the result.
 func (s *Source) Prepare(ctx context.Context, function string) (*Replacement, error) {
-	temp, err := os.MkdirTemp(scratch.Dir(), "perigee-restore-")
+	temp, err := os.MkdirTemp(osfile.ScratchDir(), "perigee-restore-")
 	if err != nil {
 		return nil, err
 	}

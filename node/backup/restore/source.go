@@ -15,7 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/internal/sys/scratch"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/node/join"
@@ -223,7 +223,7 @@ func (s *Source) Rebuild(ctx context.Context, functions []string, use func(funct
 			return err
 		}
 	}
-	temp, err := os.MkdirTemp(scratch.Dir(), "perigee-restore-")
+	temp, err := os.MkdirTemp(osfile.ScratchDir(), "perigee-restore-")
 	if err != nil {
 		return err
 	}

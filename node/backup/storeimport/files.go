@@ -10,7 +10,6 @@ import (
 	"os"
 
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
-	"github.com/perigee-edge/perigee/internal/sys/scratch"
 )
 
 // withInput lets use read the input any number of times. Unless it is a regular file, it is copied to the temporary directory.
@@ -23,7 +22,7 @@ func withInput(in io.Reader, use func(open func() io.Reader) error) error {
 			return use(func() io.Reader { return io.NewSectionReader(f, start, info.Size()-start) })
 		}
 	}
-	f, err := osfile.CreateTemp(scratch.Dir(), "perigee-import-")
+	f, err := osfile.CreateTemp(osfile.ScratchDir(), "perigee-import-")
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
@@ -133,7 +132,7 @@ func (t *Table) rebuild(into map[Key]Key, changed func() bool) error {
 }
 
 // syncDir makes the result of rebuild survive a power failure.
-func (t *Table) syncDir() error { return atomicfile.SyncDir(filepath.Dir(t.path)) }
+func (t *Table) syncDir() error { return osfile.SyncDir(filepath.Dir(t.path)) }
 
 // keyAfterCompaction returns the key of the row into which Fold merges k.
 func (k Key) keyAfterCompaction() Key { return Key{Function: k.Function, Region: k.Region} }

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
@@ -265,5 +264,5 @@ func renameDurably(from, to string) error {
 	if err := osfile.Rename(from, to); err != nil {
 		return err
 	}
-	return atomicfile.SyncDir(filepath.Dir(to))
+	return osfile.SyncDir(filepath.Dir(to))
 }

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/perigee-edge/perigee/internal/sys/filelock"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/unixsock"
 )
 
@@ -106,7 +106,7 @@ func lockDir(path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := filelock.TryLock(dir); err != nil {
+	if err := osfile.TryLock(dir); err != nil {
 		dir.Close()
 		return nil, fmt.Errorf("another sandbox service uses the directory %s: %w", path, err)
 	}

@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
 
 const (
@@ -92,7 +92,7 @@ func (p Package) Install(archive io.Reader, path string) (release string, err er
 	if err := makePublicDir(dir); err != nil {
 		return "", err
 	}
-	staged, err := os.CreateTemp(dir, atomicfile.TempPrefix+"workerd-")
+	staged, err := os.CreateTemp(dir, osfile.TempPrefix+"workerd-")
 	if err != nil {
 		return "", err
 	}
@@ -109,7 +109,7 @@ func (p Package) Install(archive io.Reader, path string) (release string, err er
 	if err := os.Rename(staged.Name(), path); err != nil {
 		return "", err
 	}
-	return release, atomicfile.SyncDir(dir)
+	return release, osfile.SyncDir(dir)
 }
 
 func integrityOf(content []byte) string {

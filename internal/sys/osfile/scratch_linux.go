@@ -1,4 +1,4 @@
-package scratch
+package osfile
 
 import "golang.org/x/sys/unix"
 

@@ -1,41 +1,40 @@
-// Package atomicfile writes files atomically by renaming a temporary file in the same directory. Readers see either the
-// old or the new content, even after a crash. Goroutines and processes may write the same file concurrently, and the
-// last writer wins. Files have mode 0600.
-//
-// Use package vfs instead for state that is tested on simulated disks. google/renameio does not fit because it syncs
-// every file but never the directory, and its temporary files are not recognizable by name.
-package atomicfile
+package osfile
 
 import (
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
-
-	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
+
+// This part of the package writes files atomically by renaming a temporary file in the same directory. Readers see either the
+// old or the new content, even after a crash. Goroutines and processes may write the same file concurrently, and the
+// last writer wins. Files have mode 0600.
+//
+// Use package vfs instead for state that is tested on simulated disks. google/renameio does not fit because it syncs
+// every file but never the directory, and its temporary files are not recognizable by name.
 
 // TempPrefix precedes the target's name in temporary file names. A killed process leaves these files behind, and the
 // directory's owner must remove them.
 const TempPrefix = ".tmp-"
 
-// Write atomically replaces a file without syncing. The result survives a process crash, but survives a power failure
+// WriteAtomic atomically replaces a file without syncing. The result survives a process crash, but survives a power failure
 // only once the OS has flushed its cache.
-func Write(name string, content []byte) error {
-	return WriteFunc(name, func(f *os.File) error {
+func WriteAtomic(name string, content []byte) error {
+	return WriteAtomicFunc(name, func(f *os.File) error {
 		_, err := f.Write(content)
 		return err
 	})
 }
 
-// WriteFunc is like Write but calls write to produce the content. If write fails, the file is left unchanged.
-func WriteFunc(name string, write func(*os.File) error) error {
-	return writeAndRename(name, write, osfile.Rename)
+// WriteAtomicFunc is like WriteAtomic but calls write to produce the content. If write fails, the file is left unchanged.
+func WriteAtomicFunc(name string, write func(*os.File) error) error {
+	return writeAndRename(name, write, Rename)
 }
 
 // WriteSync atomically replaces a file and syncs it, so that the result survives a power failure.
 func WriteSync(name string, content []byte) error {
-	return writeAndRenameSync(name, content, osfile.Rename)
+	return writeAndRenameSync(name, content, Rename)
 }
 
 // CreateSync durably creates a new file. If the name exists, it is left unchanged and the error wraps fs.ErrExist.
@@ -44,11 +43,11 @@ func CreateSync(name string, content []byte) error {
 }
 
 // SyncDir fsyncs a directory so that creations, renames and deletions in it survive a crash.
-func SyncDir(dir string) error { return osfile.Sync(dir) }
+func SyncDir(dir string) error { return Sync(dir) }
 
 func writeAndRenameSync(name string, content []byte, rename func(temp, name string) error) error {
 	write := func(f *os.File) error {
-		if err := osfile.MakePrivate(f.Name()); err != nil { // keys are written this way
+		if err := MakePrivate(f.Name()); err != nil { // keys are written this way
 			return err
 		}
 		if _, err := f.Write(content); err != nil {
@@ -81,7 +80,7 @@ func writeAndRename(name string, write func(*os.File) error, rename func(temp, n
 func renameNoReplace(link func(from, to string) error, temp, name string) error {
 	err := link(temp, name)
 	if err == nil {
-		return osfile.Remove(temp)
+		return Remove(temp)
 	}
 	if errors.Is(err, fs.ErrExist) {
 		return err
@@ -89,5 +88,5 @@ func renameNoReplace(link func(from, to string) error, temp, name string) error 
 	if _, err := os.Lstat(name); err == nil {
 		return fs.ErrExist
 	}
-	return osfile.Rename(temp, name)
+	return Rename(temp, name)
 }

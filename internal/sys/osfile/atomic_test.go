@@ -1,4 +1,4 @@
-package atomicfile
+package osfile
 
 import (
 	"bytes"
@@ -18,7 +18,7 @@ func TestReadersNeverSeePartialWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	var wg sync.WaitGroup
-	for i, write := range []func(string, []byte) error{Write, WriteSync, Write, WriteSync} {
+	for i, write := range []func(string, []byte) error{WriteAtomic, WriteSync, WriteAtomic, WriteSync} {
 		content := bytes.Repeat([]byte{byte(i)}, 10_000*(i+1))
 		wg.Go(func() {
 			for range 10 {
@@ -46,7 +46,7 @@ func TestFailedWriteLeavesFileUnchanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	broken := errors.New("broken")
-	err := WriteFunc(name, func(f *os.File) error {
+	err := WriteAtomicFunc(name, func(f *os.File) error {
 		_, err := f.WriteString("half")
 		return errors.Join(err, broken)
 	})
@@ -56,7 +56,7 @@ func TestFailedWriteLeavesFileUnchanged(t *testing.T) {
 	if err := CreateSync(name, []byte("new")); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("a file that is there: %v", err)
 	}
-	if err := Write(filepath.Join(name, "below"), nil); err == nil {
+	if err := WriteAtomic(filepath.Join(name, "below"), nil); err == nil {
 		t.Error("a file in a file was written")
 	}
 	if b, err := os.ReadFile(name); string(b) != "old" {

@@ -1,4 +1,4 @@
-package scratch
+package osfile
 
 import "testing"
 
@@ -19,7 +19,7 @@ func TestOnlyDirectoryInMemoryIsReplaced(t *testing.T) {
 
 func TestTMPDIRIsUsedEvenInMemory(t *testing.T) {
 	t.Setenv("TMPDIR", inMemory)
-	if got := Dir(); got != inMemory {
+	if got := ScratchDir(); got != inMemory {
 		t.Errorf("got %s", got)
 	}
 }

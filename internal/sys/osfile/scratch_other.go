@@ -1,5 +1,5 @@
 //go:build !linux
 
-package scratch
+package osfile
 
 func preferDisk(usual, _ string) string { return usual }

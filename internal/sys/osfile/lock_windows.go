@@ -1,4 +1,4 @@
-package filelock
+package osfile
 
 import (
 	"crypto/sha256"
@@ -9,12 +9,12 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// ErrHeld means that another open file holds the lock. A file system without locks causes a different error.
-var ErrHeld error = windows.ERROR_LOCK_VIOLATION
+// ErrLocked means that another open file holds the lock. A file system without locks causes a different error.
+var ErrLocked error = windows.ERROR_LOCK_VIOLATION
 
-// OpenDir opens the file whose lock stands for a directory. Windows cannot lock the directory itself, so it is an empty
+// OpenDirLock opens the file whose lock stands for a directory. Windows cannot lock the directory itself, so it is an empty
 // file in the user's cache.
-func OpenDir(dir string) (*os.File, error) {
+func OpenDirLock(dir string) (*os.File, error) {
 	dir, err := filepath.Abs(dir)
 	if err == nil {
 		dir, err = filepath.EvalSymlinks(dir) // this also corrects the letter case
@@ -36,7 +36,7 @@ func OpenDir(dir string) (*os.File, error) {
 	return os.OpenFile(filepath.Join(locks, fmt.Sprintf("%x", sum[:16])), os.O_CREATE|os.O_RDWR, 0o600)
 }
 
-// TryLock takes an exclusive lock, or returns ErrHeld without waiting.
+// TryLock takes an exclusive lock, or returns ErrLocked without waiting.
 func TryLock(f *os.File) error {
 	return lock(f, windows.LOCKFILE_EXCLUSIVE_LOCK|windows.LOCKFILE_FAIL_IMMEDIATELY)
 }

@@ -1,19 +1,19 @@
 //go:build unix
 
-package filelock
+package osfile
 
 import (
 	"os"
 	"syscall"
 )
 
-// ErrHeld means that another open file holds the lock. A file system without locks causes a different error.
-var ErrHeld error = syscall.EWOULDBLOCK
+// ErrLocked means that another open file holds the lock. A file system without locks causes a different error.
+var ErrLocked error = syscall.EWOULDBLOCK
 
-// OpenDir opens the file whose lock stands for a directory.
-func OpenDir(dir string) (*os.File, error) { return os.Open(dir) }
+// OpenDirLock opens the file whose lock stands for a directory.
+func OpenDirLock(dir string) (*os.File, error) { return os.Open(dir) }
 
-// TryLock takes an exclusive lock, or returns ErrHeld without waiting.
+// TryLock takes an exclusive lock, or returns ErrLocked without waiting.
 func TryLock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) }
 
 // Lock waits for an exclusive lock.

@@ -1,4 +1,4 @@
-package atomicfile
+package osfile
 
 import (
 	"encoding/json"
@@ -14,7 +14,7 @@ func SaveMap[V any](name string, m map[string]V) error {
 	if len(m) == 0 {
 		return ignoreMissing(os.Remove(name))
 	}
-	return WriteFunc(name, func(f *os.File) error { return json.NewEncoder(f).Encode(m) })
+	return WriteAtomicFunc(name, func(f *os.File) error { return json.NewEncoder(f).Encode(m) })
 }
 
 // LoadMap reads the file of SaveMap, and removes its temporary files. A missing file is an empty map.
