@@ -106,7 +106,7 @@ var groups = map[string][]string{
 	"placement/clientregion": {"internal/manifest", "placement"},
 
 	// DNS challenges are subject to residency rules.
-	"placement/ingress": {"internal/sys/sockerr", "internal/cluster/feature", "internal/manifest", "placement"},
+	"placement/ingress": {"internal/sys/osnet", "internal/cluster/feature", "internal/manifest", "placement"},
 
 	// The pipeline runs guest code to compile Python and to take snapshots.
 	"builder/pipeline": {"internal/sys", "builder", "internal/cluster", "runtime/lang", "runtime"},

@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
-	"github.com/perigee-edge/perigee/internal/sys/listen"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -59,11 +59,11 @@ func (n *Node) checkDNSPortFree(predecessor *handover.Predecessor) error {
 	if n.cfg.DNS == "" || slices.Contains(predecessor.HeldPorts, n.socketName(socketNameDNS, n.cfg.DNS)) {
 		return nil
 	}
-	c, err := listen.UDP(n.cfg.DNS)
+	c, err := osnet.ListenUDP(n.cfg.DNS)
 	if err == nil {
 		c.Close()
 		var l net.Listener
-		if l, err = listen.TCP(n.cfg.DNS); err == nil {
+		if l, err = osnet.ListenTCP(n.cfg.DNS); err == nil {
 			return l.Close()
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee/configs"
-	"github.com/perigee-edge/perigee/internal/sys/listen"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/node/inherit"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -145,7 +145,7 @@ func adaptListenAddresses(cfg configs.Node) configs.Node {
 	d := configs.Default()
 	for addr, standard := range map[*string]string{&cfg.HTTP: d.HTTP, &cfg.AdminHTTP: d.AdminHTTP} {
 		if *addr == standard {
-			*addr = netip.AddrPortFrom(listen.Loopback(), netip.MustParseAddrPort(standard).Port()).String()
+			*addr = netip.AddrPortFrom(osnet.Loopback(), netip.MustParseAddrPort(standard).Port()).String()
 		}
 	}
 	return cfg

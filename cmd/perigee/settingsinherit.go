@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/perigee-edge/perigee/internal/sys/listen"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 // inheritSettings adds the cluster's settings to the node.toml that was just created for a join, and to r.cfg.
@@ -17,7 +17,7 @@ func (r *nodeRunner) inheritSettings(set *nodeConfigFlags, warn io.Writer) error
 
 	// The token is spent, so a port that is taken must not keep the node from starting.
 	if cfg.RedirectHTTP && !r.cfg.RedirectHTTP {
-		l, err := listen.TCP(cfg.HTTP)
+		l, err := osnet.ListenTCP(cfg.HTTP)
 		if err != nil {
 			fmt.Fprintf(warn, "warning: the cluster redirects HTTP to HTTPS, but this node cannot (%v): free the port, and set http = %q and redirect_http = true in %s\n",
 				err, cfg.HTTP, r.configPath)

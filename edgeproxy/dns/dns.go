@@ -31,7 +31,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/listen"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -111,10 +111,10 @@ func New(conf Config) (*Server, error) {
 }
 
 func (s *Server) listen() (err error) {
-	if s.udp, err = listen.UDP(s.conf.Listen); err != nil {
+	if s.udp, err = osnet.ListenUDP(s.conf.Listen); err != nil {
 		return err
 	}
-	if s.tcp, err = listen.TCP(s.udp.LocalAddr().String()); err != nil {
+	if s.tcp, err = osnet.ListenTCP(s.udp.LocalAddr().String()); err != nil {
 		s.udp.Close()
 	}
 	return err

@@ -28,7 +28,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/sys/listen"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster/wan"
@@ -100,7 +100,7 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 		cfg.CodeDir = filepath.Join(cfg.Dir, "code")
 	}
 	if !cfg.IP.IsValid() {
-		cfg.IP = listen.Loopback()
+		cfg.IP = osnet.Loopback()
 	}
 	if cfg.Domain == "" {
 		cfg.Domain = "localhost"
@@ -233,7 +233,7 @@ func (f *Cluster) httpsAddr(i int) string {
 	return net.JoinHostPort(f.cfg.IP.String(), strconv.Itoa(f.cfg.Port+i))
 }
 
-func anyLoopbackPort() string { return netip.AddrPortFrom(listen.Loopback(), 0).String() }
+func anyLoopbackPort() string { return netip.AddrPortFrom(osnet.Loopback(), 0).String() }
 
 func (f *Cluster) listenMesh(region perigee.Region, addr string) (net.PacketConn, error) {
 	c, err := node.ListenMesh(addr)

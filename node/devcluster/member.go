@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/sys/sockerr"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
@@ -130,7 +130,7 @@ func (f *Cluster) Restart(ctx context.Context, m *Member) error {
 		return fmt.Errorf("restart %s: the node is still running", m.ID())
 	}
 	err := f.runAgain(m, m.HTTPS())
-	if errors.Is(err, sockerr.EADDRINUSE) && f.cfg.Port == 0 {
+	if errors.Is(err, osnet.EADDRINUSE) && f.cfg.Port == 0 {
 		err = f.runAgain(m, f.httpsAddr(0))
 	}
 	if err != nil {

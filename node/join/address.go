@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/sys/listen"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 // Address returns the mesh address to advertise. In order of preference, this is the advertise setting, the address
@@ -87,7 +87,7 @@ func localIP(local netip.AddrPort) netip.Addr {
 	if six.IsValid() {
 		return six
 	}
-	return listen.Loopback()
+	return osnet.Loopback()
 }
 
 // IsOwn reports whether an address is one of this machine's.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/sockerr"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 const (
@@ -84,7 +84,7 @@ func (c *Checker) checkAll(ctx context.Context) {
 }
 
 func (d *verdict) record(err error) {
-	for _, local := range []error{sockerr.ENETUNREACH, sockerr.EADDRNOTAVAIL, sockerr.EAFNOSUPPORT, syscall.EMFILE} {
+	for _, local := range []error{osnet.ENETUNREACH, osnet.EADDRNOTAVAIL, osnet.EAFNOSUPPORT, syscall.EMFILE} {
 		if errors.Is(err, local) { // for example, this node has no IPv6, which says nothing about the gateway
 			*d = verdict{}
 			return
@@ -107,9 +107,9 @@ func describeFailure(err error) string {
 	switch {
 	case err == nil:
 		return ""
-	case errors.Is(err, sockerr.ECONNREFUSED):
+	case errors.Is(err, osnet.ECONNREFUSED):
 		return "connection refused"
-	case errors.Is(err, sockerr.EHOSTUNREACH):
+	case errors.Is(err, osnet.EHOSTUNREACH):
 		return "host unreachable"
 	case errors.As(err, &netErr) && netErr.Timeout():
 		return "timeout"

@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/internal/sys/unixsock"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/storage/replica"
 )
 
@@ -119,7 +119,7 @@ func (s *Service) listenForOtherProcess() *http.Server {
 		return nil
 	}
 	_ = os.Remove(s.cfg.Socket) // left by a killed process
-	l, err := unixsock.Listen(s.cfg.Socket)
+	l, err := osnet.ListenUnix(s.cfg.Socket)
 	if err == nil {
 		err = os.Chmod(s.cfg.Socket, 0o600)
 	}
@@ -161,7 +161,7 @@ func (s *Service) otherProcess() http.RoundTripper {
 		DisableKeepAlives:  true,
 		DisableCompression: true,
 		DialContext: func(context.Context, string, string) (net.Conn, error) {
-			return unixsock.Dial(s.cfg.Socket)
+			return osnet.DialUnix(s.cfg.Socket)
 		},
 	}
 }

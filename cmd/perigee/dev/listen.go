@@ -10,8 +10,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/internal/sys/listen"
-	"github.com/perigee-edge/perigee/internal/sys/sockerr"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 // defaultHTTPPort is the default port for plain HTTP. If it is in use, a free port is chosen.
@@ -35,7 +34,7 @@ func ParseAddress(s string) (a Address, err error) {
 	a.httpPort = port
 	switch strings.ToLower(host) {
 	case "localhost":
-		a.ip = listen.Loopback()
+		a.ip = osnet.Loopback()
 	case "":
 		a.ip = netip.IPv4Unspecified()
 	default:
@@ -47,8 +46,8 @@ func ParseAddress(s string) (a Address, err error) {
 }
 
 func (a Address) listen(port string) (net.Listener, error) {
-	l, err := listen.TCP(net.JoinHostPort(a.ip.String(), port))
-	if errors.Is(err, sockerr.EADDRNOTAVAIL) {
+	l, err := osnet.ListenTCP(net.JoinHostPort(a.ip.String(), port))
+	if errors.Is(err, osnet.EADDRNOTAVAIL) {
 		return nil, fmt.Errorf("%s is not an address of this machine: choose another with --listen", a.ip)
 	}
 	return l, err
@@ -62,11 +61,11 @@ func (a Address) checkHTTPSPorts(first, nodes int) error {
 			port = first + i
 		}
 		l, err := a.listen(strconv.Itoa(port))
-		if errors.Is(err, sockerr.EADDRINUSE) {
+		if errors.Is(err, osnet.EADDRINUSE) {
 			return fmt.Errorf("%w: %s need the ports %d to %d: stop the process that uses them (another `perigee dev`?), or use --port N, or --port 0 for any",
 				err, display.Plural(nodes, "node"), first, first+nodes-1)
 		}
-		if errors.Is(err, sockerr.EACCES) {
+		if errors.Is(err, osnet.EACCES) {
 			return fmt.Errorf("%w: the system reserves that port, as Hyper-V does on Windows: use --port N, or --port 0 for any", err)
 		}
 		if err != nil {
@@ -104,7 +103,7 @@ func (a Address) listenHTTP(index int, anyPort bool) (net.Listener, error) {
 func (a Address) localIP() string {
 	ip := a.ip
 	if ip.IsUnspecified() {
-		ip = listen.Loopback()
+		ip = osnet.Loopback()
 	}
 	if ip.Is6() {
 		return "[" + ip.String() + "]"

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/quic-go/quic-go"
 
-	"github.com/perigee-edge/perigee/internal/sys/listen"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 // Client timeouts match the Link defaults, except for a longer handshake timeout that suits interactive use.
@@ -55,7 +55,7 @@ type Client struct {
 // configuration from package identity. In TLS 1.3 the server verifies the client certificate after the client's
 // handshake completes, so a rejection usually appears as ErrIdentityRefused from the first RoundTrip.
 func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error) {
-	socket, err := listen.UDP(":0")
+	socket, err := osnet.ListenUDP(":0")
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/perigee-edge/perigee/internal/sys/rawfd"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 // OpenSharedPort opens a second socket on first's port for the successor. Packets are divided according to the Steering.
@@ -51,7 +51,7 @@ func discardQueuedPackets(second net.PacketConn) error {
 	}
 	return raw.Read(func(fd uintptr) bool {
 		for {
-			if _, err := rawfd.Read(fd, make([]byte, 1)); err != nil {
+			if _, err := osnet.ReadFD(fd, make([]byte, 1)); err != nil {
 				return true // the socket is empty
 			}
 		}

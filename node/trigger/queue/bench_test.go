@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/unixsock"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
@@ -60,7 +60,7 @@ func (quiet) Cleanup(func())    {}
 func listen(dir, name string, h http.HandlerFunc) {
 	path := filepath.Join(dir, name)
 	_ = os.Remove(path)
-	l, err := unixsock.Listen(path)
+	l, err := osnet.ListenUnix(path)
 	if err != nil {
 		panic(err)
 	}
@@ -73,7 +73,7 @@ var transports sync.Map // by socket path
 func ask(dir, name string, r *http.Request) (*http.Response, error) {
 	path := filepath.Join(dir, name)
 	t, _ := transports.LoadOrStore(path, &http.Transport{MaxIdleConnsPerHost: 32, DialContext: func(context.Context, string, string) (net.Conn, error) {
-		return unixsock.Dial(path)
+		return osnet.DialUnix(path)
 	}})
 	return t.(*http.Transport).RoundTrip(r)
 }
@@ -147,7 +147,7 @@ func TestAcknowledgedMessagesSurviveKills(t *testing.T) {
 			twice.Add(1)
 		}
 	})}
-	l, err := unixsock.Listen(filepath.Join(dir, "ledger"))
+	l, err := osnet.ListenUnix(filepath.Join(dir, "ledger"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"net"
 
-	"github.com/perigee-edge/perigee/internal/sys/sockerr"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 )
 
@@ -68,9 +68,9 @@ func httpErrorOf(err error) httpError {
 		return httpErrCertificate
 	case errors.As(err, &record):
 		return httpErrTLS
-	case errors.Is(err, sockerr.ECONNREFUSED):
+	case errors.Is(err, osnet.ECONNREFUSED):
 		return httpErrConnectionRefused
-	case errors.Is(err, sockerr.ECONNRESET), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
+	case errors.Is(err, osnet.ECONNRESET), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
 		return httpErrConnectionTerminated
 	}
 	switch outbound.Code(err) {

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/perigee-edge/perigee/internal/sys/unixsock"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/runtime/container/sandbox"
 )
 
@@ -94,10 +94,10 @@ func (c *child) Close() {
 }
 
 func (c *child) Dial(_ context.Context, port int) (net.Conn, error) {
-	return unixsock.Dial(c.socket(port))
+	return osnet.DialUnix(c.socket(port))
 }
 
-func (c *child) Listen(port int) (net.Listener, error) { return unixsock.Listen(c.socket(port)) }
+func (c *child) Listen(port int) (net.Listener, error) { return osnet.ListenUnix(c.socket(port)) }
 
 func (c *child) socket(port int) string { return filepath.Join(c.cmd.Dir, strconv.Itoa(port)) }
 

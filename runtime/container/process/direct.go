@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/rawfd"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 // directClient sends the commonest requests to an HTTP/1 server in the caller's goroutine. http.Transport passes each one through
@@ -142,7 +142,7 @@ func (c *directConn) isSilent() bool {
 		return false
 	}
 
-	_ = raw.Control(func(fd uintptr) { _, err = rawfd.Read(fd, make([]byte, 1)) }) // the socket does not block
+	_ = raw.Control(func(fd uintptr) { _, err = osnet.ReadFD(fd, make([]byte, 1)) }) // the socket does not block
 	return err == syscall.EAGAIN
 }
 

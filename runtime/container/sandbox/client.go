@@ -14,7 +14,7 @@ import (
 	"syscall"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/unixsock"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 // Client is a node's access to a service. It keeps no connection of its own, so it survives restarts of the service. It is
@@ -129,7 +129,7 @@ func (c *Client) call(ctx context.Context, req request) (response, error) {
 
 // open sends the first request of a new connection.
 func (c *Client) open(ctx context.Context, req request) (*net.UnixConn, response, error) {
-	dialed, err := unixsock.Dial(c.socket)
+	dialed, err := osnet.DialUnix(c.socket)
 	if err != nil {
 		remedy := "start it with `systemctl enable --now perigee-sandbox`; if it fails, `journalctl -u perigee-sandbox` says why"
 		if errors.Is(err, fs.ErrPermission) {

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
-	"github.com/perigee-edge/perigee/internal/sys/unixsock"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 // launch checks the machine, and starts the server as a child process in new namespaces.
@@ -115,7 +115,7 @@ func lockDir(path string) (*os.File, error) {
 
 // listenUnix listens at path, and replaces the socket of a service that has stopped.
 func listenUnix(path string) (*os.File, error) {
-	if conn, err := unixsock.Dial(path); err == nil {
+	if conn, err := osnet.DialUnix(path); err == nil {
 		conn.Close()
 		return nil, fmt.Errorf("another service listens at %s", path)
 	}
@@ -125,7 +125,7 @@ func listenUnix(path string) (*os.File, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
 		return nil, err
 	}
-	l, err := unixsock.Listen(path)
+	l, err := osnet.ListenUnix(path)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/rawfd"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 // The client sends a request and waits for its response. Each message is a 32-bit big-endian length followed by JSON.
@@ -90,7 +90,7 @@ func writeMessage(conn *net.UnixConn, message any, fds ...int) error {
 	}
 	var rights []byte
 	if len(fds) > 0 {
-		rights = rawfd.Rights(fds...)
+		rights = osnet.Rights(fds...)
 	}
 	frame := append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...)
 	n, _, err := conn.WriteMsgUnix(frame, rights, nil)
@@ -145,25 +145,25 @@ type descriptorReader struct {
 
 // Read implements io.Reader.
 func (r *descriptorReader) Read(p []byte) (int, error) {
-	control := rawfd.RightsBuffer(maxDescriptors)
+	control := osnet.RightsBuffer(maxDescriptors)
 	n, size, flags, _, err := r.conn.ReadMsgUnix(p, control)
 	if err != nil {
 		return 0, err
 	}
-	r.truncated = r.truncated || flags&rawfd.FlagTruncated != 0
-	fds, err := rawfd.ParseRights(control[:size])
+	r.truncated = r.truncated || flags&osnet.FlagTruncated != 0
+	fds, err := osnet.ParseRights(control[:size])
 	r.fds = append(r.fds, fds...)
 	return n, err
 }
 
 func closeDescriptors(fds []int) {
 	for _, fd := range fds {
-		rawfd.Close(fd)
+		osnet.CloseFD(fd)
 	}
 }
 
 // pipeFile wraps one end of a pipe, so that waiting for it needs no thread and ends when it is closed.
 func pipeFile(fd int) *os.File {
-	_ = rawfd.SetNonblock(fd) // fails only for an invalid descriptor, which the first use reports
+	_ = osnet.SetNonblock(fd) // fails only for an invalid descriptor, which the first use reports
 	return os.NewFile(uintptr(fd), "pipe")
 }

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/perigee-edge/perigee/internal/sys/rawfd"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 )
 
 // destinations are the addresses at which a server may listen, best first. A server takes a connection to the
@@ -88,7 +88,7 @@ func (in *Instance) moveInside(kind socketKind) func(string, string, syscall.Raw
 		if err != nil {
 			return err
 		}
-		defer rawfd.Close(inside)
+		defer osnet.CloseFD(inside)
 		if kind == tcpSocket || kind == tcp6Socket {
 			if err := allowGatewaySource(inside); err != nil {
 				return err

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/perigee-edge/perigee/internal/sys/sockerr"
+	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 )
 
@@ -122,13 +122,13 @@ func NetworkError(err error) error {
 		code = "ETIMEDOUT"
 	case errors.As(err, new(*net.DNSError)):
 		code = "ENOTFOUND"
-	case errors.Is(err, sockerr.ECONNREFUSED):
+	case errors.Is(err, osnet.ECONNREFUSED):
 		code = "ECONNREFUSED"
-	case errors.Is(err, sockerr.EHOSTUNREACH) || errors.Is(err, sockerr.ENETUNREACH):
+	case errors.Is(err, osnet.EHOSTUNREACH) || errors.Is(err, osnet.ENETUNREACH):
 		code = "EHOSTUNREACH"
 	case errors.Is(err, syscall.EPIPE) || errors.Is(err, io.ErrClosedPipe):
 		code = "EPIPE"
-	case errors.Is(err, sockerr.ECONNRESET) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
+	case errors.Is(err, osnet.ECONNRESET) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 		code = "ECONNRESET"
 	}
 	return Errorf(code, "%s: %v", code, err)

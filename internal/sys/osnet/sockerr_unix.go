@@ -1,6 +1,6 @@
 //go:build unix
 
-package sockerr
+package osnet
 
 import "syscall"
 

@@ -1,4 +1,4 @@
-package unixsock
+package osnet
 
 import (
 	"errors"
@@ -17,15 +17,15 @@ func TestSocketStaysAtItsPathWhateverTheLength(t *testing.T) {
 			t.Fatal(err)
 		}
 		path := filepath.Join(dir, "s")
-		if _, err := Dial(path); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), path) {
+		if _, err := DialUnix(path); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), path) {
 			t.Errorf("got %v, want an error that names the missing socket %s", err, path)
 		}
 
-		l, err := Listen(path)
+		l, err := ListenUnix(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		conn, err := Dial(path)
+		conn, err := DialUnix(path)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -42,7 +42,7 @@ func TestSocketStaysAtItsPathWhateverTheLength(t *testing.T) {
 }
 
 func TestLongFileNameIsRefusedWithAdvice(t *testing.T) {
-	_, err := Listen(filepath.Join(t.TempDir(), strings.Repeat("s", 110)))
+	_, err := ListenUnix(filepath.Join(t.TempDir(), strings.Repeat("s", 110)))
 	if err == nil || !strings.Contains(err.Error(), "choose a shorter one") {
 		t.Errorf("got %v", err)
 	}

@@ -1,17 +1,16 @@
-// Package listen opens sockets in a way that also works on a machine without IPv4.
-//
-// If 127.0.0.1 does not exist, package net concludes that dual-stack sockets do not work, and opens an IPv4 socket for
-// every wildcard address, even for "[::]:443". No client could connect to it.
-package listen
+package osnet
 
 import (
 	"errors"
 	"net"
 	"net/netip"
 	"sync"
-
-	"github.com/perigee-edge/perigee/internal/sys/sockerr"
 )
+
+// This file opens sockets in a way that also works on a machine without IPv4.
+//
+// If 127.0.0.1 does not exist, package net concludes that dual-stack sockets do not work, and opens an IPv4 socket for
+// every wildcard address, even for "[::]:443". No client could connect to it.
 
 // Loopback returns 127.0.0.1, or ::1 if the machine has only that loopback address.
 func Loopback() netip.Addr {
@@ -21,8 +20,8 @@ func Loopback() netip.Addr {
 	return netip.AddrFrom4([4]byte{127, 0, 0, 1})
 }
 
-// TCP is like net.Listen for the network "tcp".
-func TCP(addr string) (net.Listener, error) {
+// ListenTCP is like net.Listen for the network "tcp".
+func ListenTCP(addr string) (net.Listener, error) {
 	wildcard, ok := ipv6Wildcard(addr)
 	if !ok {
 		return net.Listen("tcp", addr)
@@ -34,8 +33,8 @@ func TCP(addr string) (net.Listener, error) {
 	return l, nil
 }
 
-// UDP is like net.ListenPacket for the network "udp".
-func UDP(addr string) (net.PacketConn, error) {
+// ListenUDP is like net.ListenPacket for the network "udp".
+func ListenUDP(addr string) (net.PacketConn, error) {
 	wildcard, ok := ipv6Wildcard(addr)
 	if !ok {
 		return net.ListenPacket("udp", addr)
@@ -59,7 +58,7 @@ func ipv6Wildcard(addr string) (_ netip.AddrPort, ok bool) {
 
 var ipv6Only = sync.OnceValue(func() bool {
 	err := probe("127.0.0.1:0")
-	return (errors.Is(err, sockerr.EADDRNOTAVAIL) || errors.Is(err, sockerr.EAFNOSUPPORT)) && probe("[::1]:0") == nil
+	return (errors.Is(err, EADDRNOTAVAIL) || errors.Is(err, EAFNOSUPPORT)) && probe("[::1]:0") == nil
 })
 
 func probe(addr string) error {

@@ -1,8 +1,4 @@
-// Package unixsock opens Unix sockets in directories of any depth.
-//
-// The address of a socket holds only about 100 bytes. A longer path is reached through a temporary link to its
-// directory, so the socket stays where it is, and that directory's permissions still protect it.
-package unixsock
+package osnet
 
 import (
 	"crypto/rand"
@@ -13,14 +9,19 @@ import (
 	"syscall"
 )
 
+// This part of the package opens Unix sockets in directories of any depth.
+//
+// The address of a socket holds only about 100 bytes. A longer path is reached through a temporary link to its
+// directory, so the socket stays where it is, and that directory's permissions still protect it.
+
 // ShortTempDir is a temporary directory whose path is short. TMPDIR has about 50 bytes on macOS.
 const ShortTempDir = "/tmp"
 
-// Fits reports whether this system accepts path as the address of a socket.
-func Fits(path string) bool { return len(path) < len(syscall.RawSockaddrUnix{}.Path) }
+// FitsUnixAddress reports whether this system accepts path as the address of a socket.
+func FitsUnixAddress(path string) bool { return len(path) < len(syscall.RawSockaddrUnix{}.Path) }
 
-// Listen creates a socket at path, and returns a *net.UnixListener. Closing it does not remove the file.
-func Listen(path string) (net.Listener, error) {
+// ListenUnix creates a socket at path, and returns a *net.UnixListener. Closing it does not remove the file.
+func ListenUnix(path string) (net.Listener, error) {
 	l, err := withShortPath(path, net.Listen)
 	if err != nil {
 		return nil, err
@@ -29,11 +30,11 @@ func Listen(path string) (net.Listener, error) {
 	return l, nil
 }
 
-// Dial connects to the socket at path, and returns a *net.UnixConn. It does not wait for a busy listener.
-func Dial(path string) (net.Conn, error) { return withShortPath(path, net.Dial) }
+// DialUnix connects to the socket at path, and returns a *net.UnixConn. It does not wait for a busy listener.
+func DialUnix(path string) (net.Conn, error) { return withShortPath(path, net.Dial) }
 
 func withShortPath[T any](path string, open func(network, address string) (T, error)) (socket T, err error) {
-	if Fits(path) {
+	if FitsUnixAddress(path) {
 		return open("unix", path)
 	}
 
@@ -48,7 +49,7 @@ func withShortPath[T any](path string, open func(network, address string) (T, er
 	defer os.Remove(link)
 
 	short := filepath.Join(link, filepath.Base(path))
-	if !Fits(short) {
+	if !FitsUnixAddress(short) {
 		return socket, fmt.Errorf("the file name of the socket %s is too long: choose a shorter one", path)
 	}
 	socket, err = open("unix", short)

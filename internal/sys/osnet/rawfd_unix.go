@@ -1,17 +1,17 @@
 //go:build unix
 
-package rawfd
+package osnet
 
 import "syscall"
 
 // FlagTruncated is set on a received message from which descriptors were dropped.
 const FlagTruncated = syscall.MSG_CTRUNC
 
-// Read makes one read call. It does not wait if the descriptor belongs to package net or os.
-func Read(fd uintptr, b []byte) (int, error) { return syscall.Read(int(fd), b) }
+// ReadFD makes one read call. It does not wait if the descriptor belongs to package net or os.
+func ReadFD(fd uintptr, b []byte) (int, error) { return syscall.Read(int(fd), b) }
 
-// Close closes a descriptor.
-func Close(fd int) error { return syscall.Close(fd) }
+// CloseFD closes a descriptor.
+func CloseFD(fd int) error { return syscall.Close(fd) }
 
 // CloseOnExec keeps child processes from inheriting a descriptor.
 func CloseOnExec(fd int) { syscall.CloseOnExec(fd) }

@@ -1,4 +1,4 @@
-package sockerr
+package osnet
 
 import "golang.org/x/sys/windows"
 

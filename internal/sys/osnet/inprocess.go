@@ -1,4 +1,4 @@
-package unixsock
+package osnet
 
 import (
 	"context"

@@ -1,0 +1,2 @@
+// Package osnet has the operations on sockets and their descriptors that differ between systems.
+package osnet

@@ -1,3 +1,0 @@
-// Package rawfd works with bare file descriptors, which nodes pass to their successors and receive from the sandbox service.
-// Windows has neither, so every call fails there.
-package rawfd
