@@ -34,8 +34,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -84,7 +84,7 @@ type Node struct {
 	metricsRegistry *prometheus.Registry
 	seedFile        join.SeedFile
 	disk            *worker.Disk
-	diskSpeed       diskspeed.Monitor
+	diskSpeed       machine.DiskMonitor
 	diskReport      atomic.Pointer[diskReport]
 	retention       *retention.Service
 	bundleStore     *bundle.Store

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
-	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -66,7 +66,7 @@ type memberPlanner struct {
 	anchorRegion     perigee.Region
 	self             perigee.NodeClaims // this node, which leads the group
 	status           replica.Status
-	disks            map[perigee.NodeID]diskspeed.Speed // of the members
+	disks            map[perigee.NodeID]machine.DiskSpeed // of the members
 	withoutRoom      map[perigee.NodeID]NoRoom
 	now              time.Time
 	asyncReplication bool

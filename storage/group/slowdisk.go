@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/storage/replica"
 )
 
@@ -13,8 +13,8 @@ import (
 // its replicas, and avoids leading.
 
 // disksOf returns the speeds of the disks of a group's members.
-func (s *Service) disksOf(status replica.Status) map[perigee.NodeID]diskspeed.Speed {
-	disks := map[perigee.NodeID]diskspeed.Speed{}
+func (s *Service) disksOf(status replica.Status) map[perigee.NodeID]machine.DiskSpeed {
+	disks := map[perigee.NodeID]machine.DiskSpeed{}
 	if st := s.storage.Load(); st != nil {
 		for _, m := range status.Members {
 			disks[m.Node] = st.Replicas.DiskOf(m.Node)

@@ -18,7 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
-	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
@@ -52,7 +52,7 @@ type Config struct {
 	// GiveWay deletes optional copies for a transfer that lacks some bytes of disk space. It is optional.
 	GiveWay func(missing int64)
 	// Disk returns the speed of the disk. It is optional.
-	Disk func() diskspeed.Speed
+	Disk func() machine.DiskSpeed
 	// RTT returns the measured round-trip time to a node. It is optional.
 	RTT func(perigee.NodeID) (time.Duration, bool)
 	// Gone reports that a node has been silent for too long to wait for it. Without it, a node is gone once it is declared dead.

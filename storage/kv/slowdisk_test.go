@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 )
 
 var (
-	soundDisk     = diskspeed.Speed{AtMost: time.Millisecond}
-	slowDisk      = diskspeed.Speed{AtLeast: time.Second / 2, AtMost: time.Second / 2, Unreliable: true}
-	recoveredDisk = diskspeed.Speed{AtMost: time.Millisecond, Unreliable: true}
+	soundDisk     = machine.DiskSpeed{AtMost: time.Millisecond}
+	slowDisk      = machine.DiskSpeed{AtLeast: time.Second / 2, AtMost: time.Second / 2, Unreliable: true}
+	recoveredDisk = machine.DiskSpeed{AtMost: time.Millisecond, Unreliable: true}
 )
 
 func TestPrimaryLeavesSlowDiskOnlyForClearlyFasterOne(t *testing.T) {
@@ -21,15 +21,15 @@ func TestPrimaryLeavesSlowDiskOnlyForClearlyFasterOne(t *testing.T) {
 		w.settled(GuaranteeMajority)
 		for _, step := range []struct {
 			name    string
-			disks   [3]diskspeed.Speed
+			disks   [3]machine.DiskSpeed
 			primary perigee.NodeID
 		}{
-			{"the others are unknown", [3]diskspeed.Speed{slowDisk}, "fra-1"},
-			{"all are slow", [3]diskspeed.Speed{slowDisk, slowDisk, slowDisk}, "fra-1"},
-			{"one is faster", [3]diskspeed.Speed{slowDisk, slowDisk, soundDisk}, "par-1"},
-			{"all are slow again", [3]diskspeed.Speed{slowDisk, slowDisk, slowDisk}, "par-1"},
-			{"all have just recovered", [3]diskspeed.Speed{recoveredDisk, recoveredDisk, recoveredDisk}, "par-1"},
-			{"all are sound", [3]diskspeed.Speed{soundDisk, soundDisk, soundDisk}, "fra-1"},
+			{"the others are unknown", [3]machine.DiskSpeed{slowDisk}, "fra-1"},
+			{"all are slow", [3]machine.DiskSpeed{slowDisk, slowDisk, slowDisk}, "fra-1"},
+			{"one is faster", [3]machine.DiskSpeed{slowDisk, slowDisk, soundDisk}, "par-1"},
+			{"all are slow again", [3]machine.DiskSpeed{slowDisk, slowDisk, slowDisk}, "par-1"},
+			{"all have just recovered", [3]machine.DiskSpeed{recoveredDisk, recoveredDisk, recoveredDisk}, "par-1"},
+			{"all are sound", [3]machine.DiskSpeed{soundDisk, soundDisk, soundDisk}, "fra-1"},
 		} {
 			before := w.primaryClaim()
 			for i, id := range nodes {

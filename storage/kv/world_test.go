@@ -23,7 +23,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
-	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/placement"
@@ -48,7 +48,7 @@ type world struct {
 	feedsStalled atomic.Bool
 	moves        sync.Map // the reasons of the automatic moves, by time
 	ownViews     sync.Map // by node; see isolate
-	disks        sync.Map // by node: its diskspeed.Speed
+	disks        sync.Map // by node: its machine.DiskSpeed
 	rooms        sync.Map // by node: its free bytes, as an int64; there is no limit without one
 	simulated    bool     // time is fake, which rules out sockets
 }
@@ -112,9 +112,9 @@ func (w *world) start(id perigee.NodeID) *Service {
 			w.Claim(function, h)
 			return nil
 		},
-		Disk: func() diskspeed.Speed {
-			speed, _ := w.disks.LoadOrStore(id, diskspeed.Speed{})
-			return speed.(diskspeed.Speed)
+		Disk: func() machine.DiskSpeed {
+			speed, _ := w.disks.LoadOrStore(id, machine.DiskSpeed{})
+			return speed.(machine.DiskSpeed)
 		},
 		Room: func() int64 {
 			room, _ := w.rooms.LoadOrStore(id, int64(math.MaxInt64))

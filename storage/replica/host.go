@@ -33,7 +33,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
-	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -68,7 +68,7 @@ type Config struct {
 	// Full returns an error while the disk is short of space. Optional.
 	Full func() error
 	// Disk returns the speed of the disk, which pings pass on to the peers. It must not block. Optional.
-	Disk func() diskspeed.Speed
+	Disk func() machine.DiskSpeed
 	// Leases reports whether the leader of a database keeps a lease for reads. It is called like Plan, and for each leased read.
 	// Optional.
 	Leases func(name string) bool

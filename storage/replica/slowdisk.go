@@ -7,11 +7,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/diskspeed"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 )
 
 // diskPing follows leasePing in the payload of a ping, in big-endian order.
-type diskPing = diskspeed.Speed
+type diskPing = machine.DiskSpeed
 
 func (h *Host) appendDiskPing(payload []byte) []byte {
 	payload, _ = binary.Append(payload, binary.BigEndian, h.DiskOf(h.cfg.Self)) // it has a fixed size
@@ -26,7 +26,7 @@ func decodeDiskPing(payload []byte) (ping diskPing) {
 }
 
 // DiskOf returns the speed of the disk of this node, or of one with which it shares a group.
-func (h *Host) DiskOf(node perigee.NodeID) diskspeed.Speed {
+func (h *Host) DiskOf(node perigee.NodeID) machine.DiskSpeed {
 	if node != h.cfg.Self {
 		p := h.peer(node)
 		p.mu.Lock()
@@ -34,7 +34,7 @@ func (h *Host) DiskOf(node perigee.NodeID) diskspeed.Speed {
 		return p.disk
 	}
 	if h.cfg.Disk == nil {
-		return diskspeed.Speed{}
+		return machine.DiskSpeed{}
 	}
 	return h.cfg.Disk()
 }

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/threadtime"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 )
 
 const (
@@ -164,10 +164,10 @@ func (p *pacer) run(work func()) bool {
 
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	cpuAtStart := threadtime.CPU()
+	cpuAtStart := machine.ThreadTime()
 	work()
 
-	pause := max(pausePerCPUTime*(threadtime.CPU()-cpuAtStart), pausePerDuration*time.Since(start))
+	pause := max(pausePerCPUTime*(machine.ThreadTime()-cpuAtStart), pausePerDuration*time.Since(start))
 	p.next = time.Now().Add(pause)
 	return true
 }

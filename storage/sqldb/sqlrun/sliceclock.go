@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/threadtime"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 )
 
 // sliceClock measures a time slice. A long slice may be one slow SQL function, or a pause of the process, a busy machine or
@@ -19,7 +19,7 @@ func (c *sliceClock) start() {
 	if !c.running {
 		runtime.LockOSThread()
 	}
-	c.running, c.cpuAtStart, c.began = true, threadtime.CPU(), time.Now()
+	c.running, c.cpuAtStart, c.began = true, machine.ThreadTime(), time.Now()
 }
 
 // stop returns the duration of the slice, or 0 if the clock is not running. Above longestCountedTick, that is the CPU time.
@@ -30,7 +30,7 @@ func (c *sliceClock) stop() time.Duration {
 	}
 	took := time.Since(c.began)
 	if took > longestCountedTick {
-		took = threadtime.CPU() - c.cpuAtStart
+		took = machine.ThreadTime() - c.cpuAtStart
 	}
 	c.running = false
 	runtime.UnlockOSThread()

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/threadtime"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
@@ -266,7 +266,7 @@ func TestLongStepCostsFuelOnlyIfItComputes(t *testing.T) {
 	c.file.onNextWrite = func() { time.Sleep(long) }
 	c.expectCall(call, "[[2]]")
 	c.file.onNextWrite = func() {
-		for began := threadtime.CPU(); threadtime.CPU()-began < long; {
+		for began := machine.ThreadTime(); machine.ThreadTime()-began < long; {
 		}
 	}
 	c.expectCall(call, "SQLITE_INTERRUPT: interrupted: the statement has used up")

@@ -1,4 +1,4 @@
-package diskspeed
+package machine
 
 import (
 	"errors"
@@ -10,7 +10,7 @@ import (
 )
 
 type fakeDisk struct {
-	Monitor
+	DiskMonitor
 	delay atomic.Int64
 }
 
@@ -33,7 +33,7 @@ func TestSlowOrHungDiskIsReportedUntilItRecovers(t *testing.T) {
 			time.Sleep(time.Minute)
 			d.delay.Store(int64(delay))
 			time.Sleep(30 * time.Second)
-			if s := d.Speed(); !strings.HasPrefix(s.Trouble(), word) || !sound.Speed().Outpaces(s) || (Speed{}).Outpaces(s) {
+			if s := d.Speed(); !strings.HasPrefix(s.Trouble(), word) || !sound.Speed().Outpaces(s) || (DiskSpeed{}).Outpaces(s) {
 				t.Errorf("a %s disk: %+v, %q", word, s, s.Trouble())
 			}
 
@@ -83,14 +83,14 @@ func TestDisksThatChangeTogetherNeverOutpaceEachOther(t *testing.T) {
 }
 
 func TestStarvedProcessAndFailingDiskAreNeitherSlowNorFast(t *testing.T) {
-	var starved, failing Monitor
+	var starved, failing DiskMonitor
 	for range recentProbes {
 		starved.running.waited = 2 * waitStep
 		starved.finish(time.Minute, nil)
 		failing.finish(time.Millisecond, errors.New("input/output error"))
 	}
-	for _, s := range []Speed{starved.Speed(), failing.Speed()} {
-		if s.Unreliable || s.Outpaces(Speed{AtLeast: time.Second}) {
+	for _, s := range []DiskSpeed{starved.Speed(), failing.Speed()} {
+		if s.Unreliable || s.Outpaces(DiskSpeed{AtLeast: time.Second}) {
 			t.Errorf("%+v", s)
 		}
 	}

@@ -1,4 +1,4 @@
-package threadtime
+package machine
 
 import (
 	"time"

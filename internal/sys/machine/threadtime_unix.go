@@ -1,6 +1,6 @@
 //go:build unix
 
-package threadtime
+package machine
 
 import (
 	"time"

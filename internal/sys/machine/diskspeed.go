@@ -1,8 +1,4 @@
-// Package diskspeed measures how long a disk takes to sync a small write. Every machine makes the same write, so the results
-// are comparable whatever else they store, and an idle disk is seen to recover.
-//
-// Monitor.Run owns one goroutine for the write. If the disk hangs, that goroutine outlives Run.
-package diskspeed
+package machine
 
 import (
 	"context"
@@ -16,6 +12,11 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 )
+
+// This file measures how long a disk takes to sync a small write. Every machine makes the same write, so the results
+// are comparable whatever else they store, and an idle disk is seen to recover.
+//
+// Monitor.Run owns one goroutine for the write. If the disk hangs, that goroutine outlives Run.
 
 const (
 	probeInterval = 5 * time.Second
@@ -34,8 +35,8 @@ const (
 	waitStep = 25 * time.Millisecond
 )
 
-// Speed describes the recent syncs of a disk. The zero value means that they are unknown.
-type Speed struct {
+// DiskSpeed describes the recent syncs of a disk. The zero value means that they are unknown.
+type DiskSpeed struct {
 	// All recent syncs but one took AtLeast, and all but one took AtMost. Comparing one disk's AtLeast with another's AtMost
 	// keeps them equal while both slow down or recover.
 	AtLeast, AtMost time.Duration
@@ -44,15 +45,15 @@ type Speed struct {
 }
 
 // IsSlow reports whether the disk is slow or hangs.
-func (s Speed) IsSlow() bool { return s.AtLeast >= slowSync }
+func (s DiskSpeed) IsSlow() bool { return s.AtLeast >= slowSync }
 
 // Outpaces reports whether another disk is slow, and this one is clearly faster.
-func (s Speed) Outpaces(other Speed) bool {
+func (s DiskSpeed) Outpaces(other DiskSpeed) bool {
 	return other.IsSlow() && s.AtMost > 0 && s.AtMost <= other.AtLeast/clearRatio
 }
 
 // Trouble describes a slow disk for its operator, or returns "".
-func (s Speed) Trouble() string {
+func (s DiskSpeed) Trouble() string {
 	const advice = "check its health, its I/O limits and other programs that use it, for example with `iostat -x 5`"
 	switch {
 	case s.AtLeast >= hungSync:
@@ -63,8 +64,8 @@ func (s Speed) Trouble() string {
 	return ""
 }
 
-// Monitor measures one disk. The zero value is ready to use, and its methods are safe for concurrent use.
-type Monitor struct {
+// DiskMonitor measures one disk. The zero value is ready to use, and its methods are safe for concurrent use.
+type DiskMonitor struct {
 	mu      sync.Mutex // guards the fields below
 	recent  []probe
 	running probe
@@ -79,7 +80,7 @@ type probe struct {
 }
 
 // Run measures the disk that holds a directory until ctx is canceled. It leaves no file there.
-func (m *Monitor) Run(ctx context.Context, dir string) {
+func (m *DiskMonitor) Run(ctx context.Context, dir string) {
 	var file *os.File
 	m.run(ctx, func() (err error) {
 		if file == nil {
@@ -107,7 +108,7 @@ func createUnnamed(dir string) (*os.File, error) {
 	return f, nil
 }
 
-func (m *Monitor) run(ctx context.Context, write func() error) {
+func (m *DiskMonitor) run(ctx context.Context, write func() error) {
 	for ticks := time.Tick(probeInterval); ctx.Err() == nil; {
 		m.measure(ctx, write)
 		select {
@@ -119,7 +120,7 @@ func (m *Monitor) run(ctx context.Context, write func() error) {
 
 // measure counts its own wake-ups during a write. A process that is short of CPU time has few of them, however long the write
 // seems to take.
-func (m *Monitor) measure(ctx context.Context, write func() error) {
+func (m *DiskMonitor) measure(ctx context.Context, write func() error) {
 	began, done := time.Now(), make(chan error, 1)
 	go func() { done <- write() }()
 
@@ -140,7 +141,7 @@ func (m *Monitor) measure(ctx context.Context, write func() error) {
 	}
 }
 
-func (m *Monitor) finish(elapsed time.Duration, err error) {
+func (m *DiskMonitor) finish(elapsed time.Duration, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -157,13 +158,13 @@ func (m *Monitor) finish(elapsed time.Duration, err error) {
 }
 
 // Speed returns the present result. It never waits for the disk.
-func (m *Monitor) Speed() Speed {
+func (m *DiskMonitor) Speed() DiskSpeed {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.speedLocked()
 }
 
-func (m *Monitor) speedLocked() (s Speed) {
+func (m *DiskMonitor) speedLocked() (s DiskSpeed) {
 	switch {
 	case m.running.waited >= hungSync:
 		s.AtLeast, s.AtMost = m.running.waited, m.running.elapsed
