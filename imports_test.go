@@ -100,7 +100,7 @@ var groups = map[string][]string{
 	"node/backup/restore": {"internal/sys", "internal/cluster", "node/objectapi", "node/backup", "node/backup/storeimport", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
-	"node/backup/storeimport": {"internal/sys", "internal/bundle/backupscan", "internal/manifest", "internal/manifest", "storage", "state", "node/admin"},
+	"node/backup/storeimport": {"internal/sys", "internal/bundle/selection", "internal/manifest", "internal/manifest", "storage", "state", "node/admin"},
 
 	// The region of a call depends on which callers rules apply.
 	"placement/clientregion": {"internal/manifest", "placement"},
@@ -136,7 +136,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "runtime/container/network", "runtime/host", "storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"runtime/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
-	"github.com/klauspost/compress":        {"edgeproxy", "runtime/container/sandbox", "runtime/lang/engine", "runtime/host", "node/backup", "builder/image", "internal/bundle/backupscan", "internal/bundle/delta", "internal/cluster/peerlink"},
+	"github.com/klauspost/compress":        {"edgeproxy", "runtime/container/sandbox", "runtime/lang/engine", "runtime/host", "node/backup", "builder/image", "internal/bundle/selection", "internal/bundle/delta", "internal/cluster/peerlink"},
 	"github.com/restic/chunker":            {"internal/bundle/delta"},
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
 	"github.com/ianlancetaylor/demangle":   {"runtime/wasm"},

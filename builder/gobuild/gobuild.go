@@ -26,7 +26,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/builder/advice"
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 )
@@ -239,8 +239,8 @@ func (b *builder) listPackages(ctx context.Context, flags ...string) error {
 func (b *builder) checkEmbeddedFiles() error {
 	for _, p := range b.packages {
 		for _, name := range p.EmbedFiles {
-			if file := filepath.Join(p.Dir, name); !p.Standard && !b.inModuleCache(file) && backupscan.File(file) {
-				return fmt.Errorf("cannot embed %s, which %s: %s", file, backupscan.Reason, backupscan.Advice)
+			if file := filepath.Join(p.Dir, name); !p.Standard && !b.inModuleCache(file) && selection.IsBackupFile(file) {
+				return fmt.Errorf("cannot embed %s, which %s: %s", file, selection.BackupReason, selection.BackupAdvice)
 			}
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
@@ -77,7 +76,7 @@ func (f *filter) notes() (notes []string) {
 	for _, e := range f.notable {
 		switch e.Reason {
 		case selection.Backup:
-			notes = append(notes, fmt.Sprintf("%s is left out, because it %s: %s", e.Name, backupscan.Reason, backupscan.Advice))
+			notes = append(notes, fmt.Sprintf("%s is left out, because it %s: %s", e.Name, selection.BackupReason, selection.BackupAdvice))
 		case selection.Credentials, selection.NodeData:
 			notes = append(notes, fmt.Sprintf("%s is left out, because it may contain credentials: use secrets, or write !%[1]s in %s", e.Name, selection.IgnoreFile))
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 const (
@@ -83,8 +83,8 @@ func checkLayer(in io.Reader, want v1.Hash, limit perigee.Bytes) (c contents, er
 		if err := checkEntry(h, links); err != nil {
 			return c, err
 		}
-		if h.Size > 0 && backupscan.Stream(h.Name, archive) { // a read error returns with the next entry
-			return c, fmt.Errorf("the file %.200q %s: %s, and build the image again", h.Name, backupscan.Reason, backupscan.Advice)
+		if h.Size > 0 && selection.IsBackupStream(h.Name, archive) { // a read error returns with the next entry
+			return c, fmt.Errorf("the file %.200q %s: %s, and build the image again", h.Name, selection.BackupReason, selection.BackupAdvice)
 		}
 		c.Entries++
 		c.Unpacked += perigee.Bytes(max(0, h.Size))

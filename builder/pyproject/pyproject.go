@@ -18,7 +18,6 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/builder/advice"
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
@@ -122,7 +121,7 @@ const (
 var omissionAdvice = []struct{ reason, advice string }{
 	{selection.Gitignored, "if the app needs one of these files, list it under include in perigee.toml; otherwise list it in .perigeeignore to silence this warning"},
 	{selection.Credentials, "the app cannot read these files, so pass their values with secrets or [env] in perigee.toml"},
-	{backupscan.Reason, backupscan.Advice},
+	{selection.BackupReason, selection.BackupAdvice},
 	{reasonBadSymlink, "copy the link's target into the project if the app needs it"},
 	{reasonHomeOrTempDir, "move the app to its own directory to deploy all of its files"},
 }

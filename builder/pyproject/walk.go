@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 	"github.com/perigee-edge/perigee/internal/bundle/selection"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
@@ -112,8 +111,8 @@ func (c *collector) visit(d walkState, entry fs.DirEntry) error {
 		return c.walk(d)
 	case !info.Mode().IsRegular():
 		c.Omitted[name] = reasonSpecialFile
-	case backupscan.File(file):
-		c.Omitted[name] = backupscan.Reason
+	case selection.IsBackupFile(file):
+		c.Omitted[name] = selection.BackupReason
 	default:
 		return c.addFile(name, info.Size(), func() ([]byte, error) { return os.ReadFile(file) })
 	}

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
@@ -65,8 +64,8 @@ func (p *resolver) includedFilesModule() (string, error) {
 		if !info.Mode().IsRegular() {
 			return "", fmt.Errorf("cannot include %s, which is not a regular file: if it is a link to a folder, include that folder instead", file)
 		}
-		if backupscan.File(file) {
-			return "", fmt.Errorf("cannot include %s, which %s: %s", file, backupscan.Reason, backupscan.Advice)
+		if selection.IsBackupFile(file) {
+			return "", fmt.Errorf("cannot include %s, which %s: %s", file, selection.BackupReason, selection.BackupAdvice)
 		}
 		size += info.Size()
 		if size > MaxIncludedBytes {

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 )
 
 // openTerminal returns both ends of a pseudo-terminal.
@@ -173,7 +173,7 @@ func TestDeclinedCommandsNameClusterAndLossAndChangeNothing(t *testing.T) {
 	script("state import shop carts --undo-file "+dir+"/undo", `{"key": "anna", "value": "coffee"}`)
 	write(t, dir+"/photos", script("state export shop photos", ""))
 	for _, name := range []string{"ls", "undo", "photos"} {
-		if !backupscan.File(filepath.Join(dir, name)) {
+		if !selection.IsBackupFile(filepath.Join(dir, name)) {
 			t.Errorf("a deploy would pack %s", name)
 		}
 	}

@@ -6,8 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 )
 
 // maxCachedBytes bounds the memory of a Cache. Further files are read once for each listing, and again to pack them.
@@ -105,9 +103,9 @@ func (f *candidate) isBackup() bool {
 	case f.backup != nil:
 	case f.content != nil:
 		whole := io.NewSectionReader(bytes.NewReader(f.content), 0, int64(len(f.content)))
-		f.backup = new(backupscan.Stream(filepath.Base(f.path), whole))
+		f.backup = new(IsBackupStream(filepath.Base(f.path), whole))
 	default:
-		f.backup = new(backupscan.File(f.path))
+		f.backup = new(IsBackupFile(f.path))
 	}
 	return *f.backup
 }

@@ -5,8 +5,6 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
-
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 )
 
 func writeAt(t *testing.T, file, text string, modified time.Time) {
@@ -42,7 +40,7 @@ func TestCacheReadsEachVersionOfAFileOnce(t *testing.T) {
 		t.Errorf("got %+v with %q", e, s.CheckedContents(e))
 	}
 
-	for reason, text := range map[string]string{Credentials: private, Backup: `{"etag":"` + backupscan.UndoTag + `"}`, "": public} {
+	for reason, text := range map[string]string{Credentials: private, Backup: `{"etag":"` + UndoTag + `"}`, "": public} {
 		then = then.Add(time.Second)
 		writeAt(t, file, text, then)
 		if e := onlyEntry(t, s); e.Reason != reason {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 )
 
@@ -64,7 +63,7 @@ const (
 	Gitignored  = "listed in .gitignore"
 	Credentials = "may contain credentials"
 	NodeData    = "data of a Perigee node"
-	Backup      = backupscan.Reason
+	Backup      = BackupReason
 	Hidden      = "hidden"
 	Irregular   = "a link, or not a readable file"
 )

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
 )
 
 // Warnings explains the decisions that the author may not expect.
@@ -41,7 +39,7 @@ func (s Selector) Warnings(entries []Entry) (warnings []string) {
 	for _, reason := range []string{VersionControl, desktopFile, downloadMark, editorFile} {
 		warnings = append(warnings, summarize(byReason[reason], reason)...)
 	}
-	warnings = append(warnings, summarize(byReason[Backup], "such a file "+Backup+"; "+backupscan.Advice)...)
+	warnings = append(warnings, summarize(byReason[Backup], "such a file "+Backup+"; "+BackupAdvice)...)
 
 	hasContent := slices.ContainsFunc(byReason[""], func(e Entry) bool { return !slices.Contains(s.Named, e.Name) })
 	if s.is(Public) && !hasContent && len(byReason[Ignored]) > 0 {

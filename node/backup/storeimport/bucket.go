@@ -14,7 +14,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/perigee-edge/perigee/internal/bundle/backupscan"
+	"github.com/perigee-edge/perigee/internal/bundle/selection"
 	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
 	"github.com/perigee-edge/perigee/storage/nats"
 )
@@ -173,7 +173,7 @@ func (b *Bucket) save(e importRecord) error {
 		Value   *string `json:"value,omitempty"`
 		Base64  []byte  `json:"base64,omitempty"`
 		Deleted bool    `json:"deleted,omitempty"`
-	}{Tag: backupscan.UndoTag, Key: e.Key}
+	}{Tag: selection.UndoTag, Key: e.Key}
 	if e.Type != untyped { // naming the default would take more space than the value had
 		record.Type = e.Type
 	}

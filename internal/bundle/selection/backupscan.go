@@ -1,7 +1,4 @@
-// Package backupscan recognizes the files in which Perigee saves a cluster's data, so that no deploy ships one: backup
-// files, objects of a continuous backup, undo files, and archives of blobs and Durable Objects. It looks inside gzip, zstd,
-// bzip2, tar and zip files. It guards against accidents, and not against an author who hides a backup.
-package backupscan
+package selection
 
 import (
 	"archive/tar"
@@ -21,10 +18,14 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Reason and Advice are the parts of a message about such a file.
+// This file recognizes the files in which Perigee saves a cluster's data, so that no deploy ships one: backup
+// files, objects of a continuous backup, undo files, and archives of blobs and Durable Objects. It looks inside gzip, zstd,
+// bzip2, tar and zip files. It guards against accidents, and not against an author who hides a backup.
+
+// Reason and BackupAdvice are the parts of a message about such a file.
 const (
-	Reason = "contains a backup of Perigee data"
-	Advice = "keep backups and undo files outside the project"
+	BackupReason = "contains a backup of Perigee data"
+	BackupAdvice = "keep backups and undo files outside the project"
 )
 
 // UndoTag is the "etag" with which each record of a bucket's undo file starts. Without it, the file would look like an
@@ -53,11 +54,13 @@ var (
 	objectEntry = regexp.MustCompile(`^[0-9a-f]{64}\.sqlite$`)
 )
 
-// File is like FS for a path on this machine.
-func File(file string) bool { return FS(os.DirFS(filepath.Dir(file)), filepath.Base(file)) }
+// IsBackupFile is like IsBackupIn for a path on this machine.
+func IsBackupFile(file string) bool {
+	return IsBackupIn(os.DirFS(filepath.Dir(file)), filepath.Base(file))
+}
 
-// FS reports whether a regular file is or contains a backup. An unreadable file does not, and the caller fails to pack it.
-func FS(fsys fs.FS, name string) bool {
+// IsBackupIn reports whether a regular file is or contains a backup. An unreadable file does not, and the caller fails to pack it.
+func IsBackupIn(fsys fs.FS, name string) bool {
 	f, err := fsys.Open(name)
 	if err != nil {
 		return false
@@ -65,13 +68,13 @@ func FS(fsys fs.FS, name string) bool {
 	defer f.Close()
 	info, err := f.Stat()
 	if at, ok := f.(io.ReaderAt); ok && err == nil {
-		return Stream(name, io.NewSectionReader(at, 0, info.Size()))
+		return IsBackupStream(name, io.NewSectionReader(at, 0, info.Size()))
 	}
-	return Stream(name, f)
+	return IsBackupStream(name, f)
 }
 
-// Stream is like FS for content that can be read only once. It consumes an unspecified part of it.
-func Stream(name string, content io.Reader) bool {
+// IsBackupStream is like IsBackupIn for content that can be read only once. It consumes an unspecified part of it.
+func IsBackupStream(name string, content io.Reader) bool {
 	s := scanner{remaining: maxUnpackedBytes}
 	return s.scan(name, content, 0)
 }

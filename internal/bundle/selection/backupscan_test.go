@@ -1,4 +1,4 @@
-package backupscan
+package selection
 
 import (
 	"archive/tar"
@@ -76,7 +76,7 @@ func TestBackupsAreFoundInEveryWrapping(t *testing.T) {
 		{"\x1f\x8b damaged", false},
 	} {
 		for i, content := range wrappings(c.content) {
-			file, stream := FS(fstest.MapFS{"ls": {Data: []byte(content)}}, "ls"), Stream("ls", strings.NewReader(content))
+			file, stream := IsBackupIn(fstest.MapFS{"ls": {Data: []byte(content)}}, "ls"), IsBackupStream("ls", strings.NewReader(content))
 			if file != c.want || stream != c.want {
 				t.Errorf("%.40q in wrapping %d: %t as a file and %t as a stream, want %t", c.content, i, file, stream, c.want)
 			}
@@ -89,7 +89,7 @@ func TestUnreadableFormatsAreFoundByName(t *testing.T) {
 		"old/monday.backup.xz": true, "shop-carts-20260131T101500.000.jsonl": true,
 		"settings.backup": false, "words.xz": false, "backup.js.br": false, "events-20260131.jsonl": false,
 	} {
-		if got := Stream(name, strings.NewReader("text")); got != want {
+		if got := IsBackupStream(name, strings.NewReader("text")); got != want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
