@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/bundle/delta"
+	"github.com/perigee-edge/perigee/internal/bundle/transfer"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
@@ -66,7 +66,7 @@ type bundleUpload struct {
 // uploadBundle uploads a bundle ahead of its deploy, and returns the replica that has it. It returns "" if the deploy has
 // to carry the bundle.
 func (p *UserClient) uploadBundle(ctx context.Context, opt DeployOptions, m *perigee.Manifest, unsigned unsignedDeploy, progress func(DeployEvent)) (perigee.NodeID, error) {
-	if opt.Archive == nil || unsigned.size < delta.MinSize {
+	if opt.Archive == nil || unsigned.size < transfer.MinSize {
 		return "", nil
 	}
 
@@ -154,12 +154,12 @@ func (u *bundleUpload) send(ctx context.Context, offer UploadOffer) error {
 	}
 
 	query := url.Values{"offset": {strconv.FormatInt(offer.Offset, 10)}}
-	var indexes []delta.Index
+	var indexes []transfer.Index
 	for _, base := range offer.Bases {
 		query.Add("base", base.Digest.String())
 		indexes = append(indexes, base.Index)
 	}
-	difference, err := delta.Compare(ctx, u.archive, offer.Offset, u.size, indexes...)
+	difference, err := transfer.Compare(ctx, u.archive, offer.Offset, u.size, indexes...)
 	if err != nil {
 		return refusedUploadError{err}
 	}

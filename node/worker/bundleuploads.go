@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/bundle/delta"
+	"github.com/perigee-edge/perigee/internal/bundle/transfer"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
@@ -65,7 +65,7 @@ func (r *Replicator) OfferUpload(ctx context.Context, rev *perigee.Revision) (ad
 		if err != nil {
 			continue // there is no such base, or it has just been deleted
 		}
-		index, err := delta.NewIndex(ctx, file, int64(rev.Size))
+		index, err := transfer.NewIndex(ctx, file, int64(rev.Size))
 		file.Close()
 		if err == nil {
 			offer.Bases = append(offer.Bases, admin.UploadBase{Digest: base, Index: index})
@@ -144,7 +144,7 @@ func (r *Replicator) TakeUpload(ctx context.Context, rev *perigee.Revision, offs
 		files = append(files, file)
 	}
 
-	rebuilt, err := delta.NewReader(difference, int64(rev.Size)-offset, files...)
+	rebuilt, err := transfer.NewDifferenceReader(difference, int64(rev.Size)-offset, files...)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/bundle/delta"
+	"github.com/perigee-edge/perigee/internal/bundle/transfer"
 )
 
 // onRead is an empty reader with a side effect.
@@ -25,7 +25,7 @@ func TestRunningUploadStopsWhenNewRulesExcludeTheNode(t *testing.T) {
 	rev, _, _ := s.sign(p)
 
 	var wire bytes.Buffer
-	difference, err := delta.Compare(t.Context(), p.Archive, 0, p.Archive.Size)
+	difference, err := transfer.Compare(t.Context(), p.Archive, 0, p.Archive.Size)
 	if err == nil {
 		err = difference.Encode(&wire)
 	}

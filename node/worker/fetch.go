@@ -17,13 +17,13 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/bundle/swarm"
+	"github.com/perigee-edge/perigee/internal/bundle/transfer"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// This file downloads bundles in slices from several peers in parallel. Package swarm decides which slice to request
+// This file downloads bundles in slices from several peers in parallel. Package transfer decides which slice to request
 // from which peer.
 
 const (
@@ -62,12 +62,12 @@ type bundleDownload struct {
 	layer           *perigee.Layer // the layer of rev to download; nil = its bundle
 	preferredSource perigee.NodeID // optional source that may not advertise the bundle yet
 	partialBundle   *bundle.Partial
-	sliceScheduler  *swarm.Swarm
+	sliceScheduler  *transfer.Swarm
 
 	ctx                  context.Context
 	pendingCallbacks     chan func()
 	goroutines           sync.WaitGroup
-	cancelBySliceRequest map[swarm.SliceRequest]context.CancelCauseFunc
+	cancelBySliceRequest map[transfer.SliceRequest]context.CancelCauseFunc
 	retryAfter           map[perigee.NodeID]time.Time // when each dropped source may be retried
 	lastErrors           map[perigee.NodeID]error     // last error of each source
 	slicesBySource       map[perigee.NodeID]int       // slices received from each source
@@ -120,9 +120,9 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, lay
 		layer:                layer,
 		preferredSource:      from,
 		partialBundle:        into,
-		sliceScheduler:       swarm.New(self.ID, self.Region, into.SliceCount(), time.Now()),
+		sliceScheduler:       transfer.NewSwarm(self.ID, self.Region, into.SliceCount(), time.Now()),
 		pendingCallbacks:     make(chan func(), 64),
-		cancelBySliceRequest: map[swarm.SliceRequest]context.CancelCauseFunc{},
+		cancelBySliceRequest: map[transfer.SliceRequest]context.CancelCauseFunc{},
 		retryAfter:           map[perigee.NodeID]time.Time{},
 		lastErrors:           map[perigee.NodeID]error{},
 		slicesBySource:       map[perigee.NodeID]int{},
@@ -232,7 +232,7 @@ func (f *bundleDownload) addSource(id perigee.NodeID, complete bool, now time.Ti
 	if now.Before(f.retryAfter[id]) || f.replicator.isBanned(id, now) {
 		return
 	}
-	src := swarm.Source{ID: id, Complete: complete}
+	src := transfer.Source{ID: id, Complete: complete}
 	src.RTT, _ = f.replicator.rtt(id)
 	if p := f.replicator.gossip.View().Observed.Nodes[id]; p != nil {
 		src.Region = p.Region
@@ -316,7 +316,7 @@ func (f *bundleDownload) readSliceList(id perigee.NodeID) error {
 }
 
 // startRequest starts downloading a slice in the background.
-func (f *bundleDownload) startRequest(a swarm.SliceRequest) {
+func (f *bundleDownload) startRequest(a transfer.SliceRequest) {
 	ctx, cancel := context.WithCancelCause(f.ctx)
 	f.cancelBySliceRequest[a] = cancel
 	f.goroutines.Go(func() {
@@ -331,7 +331,7 @@ func (f *bundleDownload) startRequest(a swarm.SliceRequest) {
 }
 
 // handleSliceOutcome updates the download state with the outcome of a slice request.
-func (f *bundleDownload) handleSliceOutcome(a swarm.SliceRequest, outcome string, err error) {
+func (f *bundleDownload) handleSliceOutcome(a transfer.SliceRequest, outcome string, err error) {
 	delete(f.cancelBySliceRequest, a)
 	now := time.Now()
 	switch outcome {
@@ -357,7 +357,7 @@ func (f *bundleDownload) handleSliceOutcome(a swarm.SliceRequest, outcome string
 }
 
 // fetchSlice downloads, verifies and stores one slice.
-func (f *bundleDownload) fetchSlice(ctx context.Context, cancel context.CancelCauseFunc, a swarm.SliceRequest) (outcome string, err error) {
+func (f *bundleDownload) fetchSlice(ctx context.Context, cancel context.CancelCauseFunc, a transfer.SliceRequest) (outcome string, err error) {
 	alarm := time.AfterFunc(sliceIdleTimeout, func() { cancel(errSliceStalled) })
 	defer alarm.Stop()
 	defer func() {

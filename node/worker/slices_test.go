@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/bundle/swarm"
+	"github.com/perigee-edge/perigee/internal/bundle/transfer"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
@@ -61,10 +61,10 @@ func TestNodeSharesPartsOfBundleWhileStillDownloadingIt(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	f := &bundleDownload{
-		replicator: wdc.rep, rev: rev, partialBundle: into, sliceScheduler: swarm.New("wdc-1", "wdc", into.SliceCount(), time.Now()), ctx: ctx, pendingCallbacks: make(chan func(), 64),
-		cancelBySliceRequest: map[swarm.SliceRequest]context.CancelCauseFunc{}, retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
+		replicator: wdc.rep, rev: rev, partialBundle: into, sliceScheduler: transfer.NewSwarm("wdc-1", "wdc", into.SliceCount(), time.Now()), ctx: ctx, pendingCallbacks: make(chan func(), 64),
+		cancelBySliceRequest: map[transfer.SliceRequest]context.CancelCauseFunc{}, retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
 	}
-	f.sliceScheduler.AddSource(swarm.Source{ID: "fra-1", Region: "fra"})
+	f.sliceScheduler.AddSource(transfer.Source{ID: "fra-1", Region: "fra"})
 	ended := make(chan error, 1)
 	go func() { ended <- f.readSliceList("fra-1") }()
 	next := func(what string, want int) {
@@ -97,7 +97,7 @@ func TestNodeSharesPartsOfBundleWhileStillDownloadingIt(t *testing.T) {
 	if got, _, _ := into.SlicesAfter(0); len(got) != 2 {
 		t.Errorf("%v are here, want two slices", got)
 	}
-	if outcome, err := f.fetchSlice(ctx, func(error) {}, swarm.SliceRequest{From: "fra-1", Slice: 2}); outcome != sliceOutcomeNotFound {
+	if outcome, err := f.fetchSlice(ctx, func(error) {}, transfer.SliceRequest{From: "fra-1", Slice: 2}); outcome != sliceOutcomeNotFound {
 		t.Errorf("a slice that has not come there: %s, %v", outcome, err)
 	}
 	if err := coming.Close(); err != nil {

@@ -1,4 +1,14 @@
-// Package swarm schedules the download of a blob in slices from several nodes. It performs no I/O, starts no goroutines
+package transfer
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// This file schedules the download of a blob in slices from several nodes. It performs no I/O, starts no goroutines
 // and takes the current time as an argument.
 //
 // Nodes that download the same blob concurrently exchange slices. Each node fetches its own share from a complete
@@ -12,15 +22,6 @@
 //
 // Scheduling affects only speed. The receiver verifies every slice, so sources need not be trusted. The caller should
 // Drop a source that sends invalid data.
-package swarm
-
-import (
-	"cmp"
-	"slices"
-	"time"
-
-	"github.com/perigee-edge/perigee"
-)
 
 const (
 	initialRequestWindow    = 4 // initial number of concurrent requests per source
@@ -84,8 +85,8 @@ type sourceState struct {
 	pausedUntil   time.Time
 }
 
-// New returns the scheduler for a node's download of a blob with count slices.
-func New(self perigee.NodeID, region perigee.Region, count int, now time.Time) *Swarm {
+// NewSwarm returns the scheduler for a node's download of a blob with count slices.
+func NewSwarm(self perigee.NodeID, region perigee.Region, count int, now time.Time) *Swarm {
 	return &Swarm{
 		self:           self,
 		region:         region,

@@ -1,15 +1,4 @@
-// Package delta sends a file, the target, as a compressed difference from files that the receiver has, the bases. The
-// receiver lists the content-defined chunks of each base in an Index, so the sender needs only the target. The receiver
-// must verify the result, because the hashes of chunks are short. The package starts no goroutines.
-//
-// # Wire format
-//
-// An Index has 12 bytes for each chunk, in order: its length as a big-endian uint32, and the first 8 bytes of its BLAKE3
-// digest.
-//
-// A difference is a Zstandard stream of operations. Each starts with three big-endian uint32: a source, an offset and a
-// length. Source n copies that range of the nth base. Source 0 is followed by that many literal bytes.
-package delta
+package transfer
 
 import (
 	"context"
@@ -21,6 +10,18 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
+
+// This part of the package sends a file, the target, as a compressed difference from files that the receiver has, the bases. The
+// receiver lists the content-defined chunks of each base in an Index, so the sender needs only the target. The receiver
+// must verify the result, because the hashes of chunks are short. The package starts no goroutines.
+//
+// # Wire format
+//
+// An Index has 12 bytes for each chunk, in order: its length as a big-endian uint32, and the first 8 bytes of its BLAKE3
+// digest.
+//
+// A difference is a Zstandard stream of operations. Each starts with three big-endian uint32: a source, an offset and a
+// length. Source n copies that range of the nth base. Source 0 is followed by that many literal bytes.
 
 const (
 	// MinSize is the size of a target below which a difference is not worth its additional round trips.

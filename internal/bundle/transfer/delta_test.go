@@ -1,4 +1,4 @@
-package delta
+package transfer
 
 import (
 	"bytes"
@@ -45,7 +45,7 @@ func apply(wire []byte, length int, bases ...[]byte) ([]byte, error) {
 	for _, base := range bases {
 		files = append(files, bytes.NewReader(base))
 	}
-	r, err := NewReader(bytes.NewReader(wire), int64(length), files...)
+	r, err := NewDifferenceReader(bytes.NewReader(wire), int64(length), files...)
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package delta
+package transfer
 
 import (
 	"encoding/binary"
@@ -9,9 +9,9 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Reader rebuilds a target from an untrusted difference. Its memory is constant, and its work is bounded by the expected
+// DifferenceReader rebuilds a target from an untrusted difference. Its memory is constant, and its work is bounded by the expected
 // size of the result.
-type Reader struct {
+type DifferenceReader struct {
 	in         *zstd.Decoder
 	bases      []io.ReaderAt
 	remaining  int64            // bytes of the result after the current operation
@@ -19,19 +19,19 @@ type Reader struct {
 	operations int
 }
 
-// NewReader returns a reader of the length bytes that a difference describes. The caller must close it.
-func NewReader(difference io.Reader, length int64, bases ...io.ReaderAt) (*Reader, error) {
+// NewDifferenceReader returns a reader of the length bytes that a difference describes. The caller must close it.
+func NewDifferenceReader(difference io.Reader, length int64, bases ...io.ReaderAt) (*DifferenceReader, error) {
 	// Without a limit, the decoder would skip empty frames for ever. The margin is for headers.
 	limited := io.LimitReader(difference, length+length/32+1024)
 	in, err := zstd.NewReader(limited, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(windowSize))
 	if err != nil {
 		return nil, err
 	}
-	return &Reader{in: in, bases: bases, remaining: length}, nil
+	return &DifferenceReader{in: in, bases: bases, remaining: length}, nil
 }
 
 // Read returns io.EOF only if the difference has ended after exactly the expected length.
-func (r *Reader) Read(b []byte) (n int, err error) {
+func (r *DifferenceReader) Read(b []byte) (n int, err error) {
 	if r.current.N == 0 {
 		err = r.nextOperation()
 		if err == io.EOF && r.remaining == 0 {
@@ -51,7 +51,7 @@ func (r *Reader) Read(b []byte) (n int, err error) {
 	return n, fmt.Errorf("apply the difference: %w", err)
 }
 
-func (r *Reader) nextOperation() error {
+func (r *DifferenceReader) nextOperation() error {
 	var op operation
 	if err := binary.Read(r.in, binary.BigEndian, &op); err != nil {
 		return err
@@ -77,4 +77,4 @@ func (r *Reader) nextOperation() error {
 }
 
 // Close releases the decoder.
-func (r *Reader) Close() { r.in.Close() }
+func (r *DifferenceReader) Close() { r.in.Close() }

@@ -1,4 +1,4 @@
-package swarm
+package transfer
 
 import (
 	"cmp"
@@ -72,7 +72,7 @@ func (w *world) add(region perigee.Region, n int, whole bool) *member {
 			m.here[i] = true
 		}
 	} else {
-		m.swarm = New(m.id, region, w.count, w.now)
+		m.swarm = NewSwarm(m.id, region, w.count, w.now)
 	}
 	w.nodes[m.id] = m
 	w.order = append(w.order, m.id)
@@ -245,7 +245,7 @@ func TestDownloadCompletesDespiteSlowUnresponsiveOrLyingPeers(t *testing.T) {
 // more than twice concurrently.
 func TestPeerIsAskedOnlyForSlicesItHasAndWithinItsRequestLimit(t *testing.T) {
 	now := time.Unix(0, 0)
-	s := New("a", "fra", 100, now)
+	s := NewSwarm("a", "fra", 100, now)
 	s.AddSource(Source{ID: "b", Region: "fra", Complete: true})
 	if asks := s.Next(now); len(asks) != initialRequestWindow {
 		t.Errorf("%d requests at once of a source that answered none", len(asks))
@@ -296,7 +296,7 @@ func TestPeerIsAskedOnlyForSlicesItHasAndWithinItsRequestLimit(t *testing.T) {
 // The first response makes the duplicate request obsolete. If no nearby source delivers a slice, a distant one is used.
 func TestStalledSliceIsRequestedFromAnotherSource(t *testing.T) {
 	now := time.Unix(0, 0)
-	s := New("a", "fra", 2, now)
+	s := NewSwarm("a", "fra", 2, now)
 	s.AddSource(Source{ID: "b", Region: "fra", Complete: true})
 	s.AddSource(Source{ID: "c", Region: "syd", Complete: true, RTT: 200 * time.Millisecond})
 	if asks := s.Next(now); !slices.Equal(asks, []SliceRequest{{"b", 0}, {"b", 1}}) {
