@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/edgeproxy/measured"
+	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
@@ -20,7 +20,7 @@ import (
 //
 //	GET /distances    round trips to clients' networks, in microseconds: {"198.51.100.0/24": 21000}
 type clientLatencies struct {
-	localRTTs *measured.Table
+	localRTTs *gateways.RoundTrips
 	self      perigee.NodeID
 	view      func() *perigee.View
 	fetch     func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
@@ -36,7 +36,7 @@ const (
 )
 
 func newClientLatencies(n *Node) *clientLatencies {
-	return &clientLatencies{localRTTs: measured.New(), self: n.ID(), view: n.View, fetch: n.fetchFromPeer, log: n.log}
+	return &clientLatencies{localRTTs: gateways.NewRoundTrips(), self: n.ID(), view: n.View, fetch: n.fetchFromPeer, log: n.log}
 }
 
 func (d *clientLatencies) observe(client netip.Addr, rtt time.Duration) {
@@ -51,7 +51,7 @@ func (d *clientLatencies) serve(w http.ResponseWriter, _ *http.Request) {
 // DNS response and when looking for a nearer gateway.
 func (d *clientLatencies) rttByRegion(client netip.Addr) map[perigee.Region]time.Duration {
 	t := d.rttByNetwork.Load()
-	network, ok := measured.Network(client)
+	network, ok := gateways.ClientNetwork(client)
 	if t == nil || !ok {
 		return nil
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/edgeproxy/measured"
+	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 )
 
 // The lowest latency to each region counts. Nodes that do not respond, send malformed data or are not gateways are
@@ -28,7 +28,7 @@ func TestClientLatencyToRegionIsLowestThatItsGatewaysReport(t *testing.T) {
 		v.Observed.Nodes[id] = p
 	}
 	network := netip.MustParsePrefix("198.51.100.0/24")
-	d := &clientLatencies{localRTTs: measured.New(), self: "n-fra-1", view: func() *perigee.View { return v }, log: slog.New(slog.DiscardHandler)}
+	d := &clientLatencies{localRTTs: gateways.NewRoundTrips(), self: "n-fra-1", view: func() *perigee.View { return v }, log: slog.New(slog.DiscardHandler)}
 	d.fetch = func(_ context.Context, from perigee.NodeID, path string) ([]byte, error) {
 		switch {
 		case path != "/distances":

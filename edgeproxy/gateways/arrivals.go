@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/edgeproxy/measured"
 )
 
 const (
@@ -33,7 +32,7 @@ type arrival struct {
 func (c *Chooser) NoteArrival(host string, client netip.Addr, entry perigee.Region, now time.Time) {
 	c.noteRequest(now)
 
-	network, ok := measured.Network(client)
+	network, ok := ClientNetwork(client)
 	if !ok {
 		return
 	}

@@ -1,4 +1,4 @@
-package measured
+package gateways
 
 import (
 	"net/netip"
@@ -8,7 +8,7 @@ import (
 
 func TestTableReportsRTTPerNetworkAfterEnoughSamples(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
-	tab := New()
+	tab := NewRoundTrips()
 	addr := netip.MustParseAddr
 	for range 2 {
 		tab.Observe(addr("198.51.100.7"), 20*time.Millisecond, now)
@@ -44,7 +44,7 @@ func TestTableReportsRTTPerNetworkAfterEnoughSamples(t *testing.T) {
 
 func TestFullLatencyTableKeepsFrequentlySeenClientNetworks(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
-	tab := New()
+	tab := NewRoundTrips()
 	regular := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{198, 18, byte(i), 1}) }
 	for i := range 200 {
 		for range 5 {
@@ -60,7 +60,7 @@ func TestFullLatencyTableKeepsFrequentlySeenClientNetworks(t *testing.T) {
 	}
 	left := 0
 	for i := range 200 {
-		n, _ := Network(regular(i))
+		n, _ := ClientNetwork(regular(i))
 		if _, ok := tab.rttByNetwork.Peek(n); ok {
 			left++
 		}

@@ -1,8 +1,4 @@
-// Package measured tracks round-trip times to client networks, using the measurements that TCP and QUIC already make. A
-// network is an IPv4 /24 or an IPv6 /48, as in DNS (RFC 7871). The table has a fixed size and uses 2Q eviction (Johnson
-// and Shasha, VLDB 1994), so a flood of one-time networks does not evict frequent ones. The package does no I/O and
-// starts no goroutines.
-package measured
+package gateways
 
 import (
 	"net/netip"
@@ -12,6 +8,11 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 )
 
+// This file tracks round-trip times to client networks, using the measurements that TCP and QUIC already make. A
+// network is an IPv4 /24 or an IPv6 /48, as in DNS (RFC 7871). The table has a fixed size and uses 2Q eviction (Johnson
+// and Shasha, VLDB 1994), so a flood of one-time networks does not evict frequent ones. The package does no I/O and
+// starts no goroutines.
+
 const (
 	maxNetworks        = 4096             // capacity of the table
 	minSamplesToReport = 3                // samples needed before an RTT is reported
@@ -20,8 +21,8 @@ const (
 	maxPlausibleRTT    = 10 * time.Second // larger samples indicate an outage and are ignored
 )
 
-// Table holds the round-trip times from one node to client networks. It is safe for concurrent use.
-type Table struct {
+// RoundTrips holds the round-trip times from one node to client networks. It is safe for concurrent use.
+type RoundTrips struct {
 	mu           sync.Mutex // guards nets
 	rttByNetwork networkCache
 }
@@ -41,17 +42,17 @@ type networkRTT struct {
 	lastSampleAt time.Time
 }
 
-// New makes an empty table.
-func New() *Table {
+// NewRoundTrips makes an empty table.
+func NewRoundTrips() *RoundTrips {
 	nets, err := lru.New2Q[netip.Prefix, networkRTT](maxNetworks)
 	if err != nil { // only an invalid size fails
 		panic(err)
 	}
-	return &Table{rttByNetwork: nets}
+	return &RoundTrips{rttByNetwork: nets}
 }
 
-// Network returns the network of a client. It returns false for addresses that are not public.
-func Network(a netip.Addr) (netip.Prefix, bool) {
+// ClientNetwork returns the network of a client. It returns false for addresses that are not public.
+func ClientNetwork(a netip.Addr) (netip.Prefix, bool) {
 	a = a.Unmap().WithZone("")
 	if !a.IsGlobalUnicast() || a.IsPrivate() {
 		return netip.Prefix{}, false
@@ -65,8 +66,8 @@ func Network(a netip.Addr) (netip.Prefix, bool) {
 }
 
 // Observe records the round-trip time of one connection.
-func (t *Table) Observe(client netip.Addr, rtt time.Duration, now time.Time) {
-	n, ok := Network(client)
+func (t *RoundTrips) Observe(client netip.Addr, rtt time.Duration, now time.Time) {
+	n, ok := ClientNetwork(client)
 	if !ok || rtt <= 0 || rtt > maxPlausibleRTT {
 		return
 	}
@@ -83,7 +84,7 @@ func (t *Table) Observe(client netip.Addr, rtt time.Duration, now time.Time) {
 }
 
 // Figures returns the round-trip time in microseconds for each network with enough recent samples.
-func (t *Table) Figures(now time.Time) map[netip.Prefix]uint32 {
+func (t *RoundTrips) Figures(now time.Time) map[netip.Prefix]uint32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	out := map[netip.Prefix]uint32{}
