@@ -15,7 +15,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/runtime/abi/wasihttp"
 	"github.com/perigee-edge/perigee/runtime/wasm/component"
-	"github.com/perigee-edge/perigee/runtime/wasm/demangle"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin"
 )
 
@@ -103,7 +102,7 @@ func (q *invocation) logStackTrace(err error) {
 	log.Line(slog.LevelError, []byte("stack trace, innermost call first:"))
 	for _, index := range slices.Compact(frames) {
 		if name := names[index]; name != "" {
-			log.Line(slog.LevelError, fmt.Appendf(nil, "    at %s", demangle.Rust(name)))
+			log.Line(slog.LevelError, fmt.Appendf(nil, "    at %s", demangleRust(name)))
 		}
 	}
 }

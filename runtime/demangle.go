@@ -1,5 +1,4 @@
-// Package demangle turns the symbols that Rust writes into a module's name section back into paths.
-package demangle
+package runtime
 
 import (
 	"regexp"
@@ -8,6 +7,8 @@ import (
 
 	"github.com/ianlancetaylor/demangle"
 )
+
+// This file turns the symbols that demangleRust writes into a module's name section back into paths.
 
 // References to earlier parts let a short v0 symbol describe a huge path.
 const (
@@ -21,8 +22,8 @@ var (
 		"$C$", ",", "$u20$", " ", "$u2b$", "+", "$u3b$", ";", "$u3d$", "=", "$u5b$", "[", "$u5d$", "]", "$u7b$", "{", "$u7d$", "}")
 )
 
-// Rust returns the path of a symbol in Rust's legacy or v0 mangling, without hashes. It returns any other name unchanged.
-func Rust(symbol string) string {
+// demangleRust returns the path of a symbol in Rust's legacy or v0 mangling, without hashes. It returns any other name unchanged.
+func demangleRust(symbol string) string {
 	if strings.HasPrefix(symbol, "_R") {
 		return demangleV0(symbol)
 	}

@@ -1,4 +1,4 @@
-package demangle
+package runtime
 
 import (
 	"strings"
@@ -27,7 +27,7 @@ var pathBySymbol = map[string]string{
 
 func TestRustSymbolsBecomePaths(t *testing.T) {
 	for symbol, want := range pathBySymbol {
-		if got := Rust(symbol); got != want {
+		if got := demangleRust(symbol); got != want {
 			t.Errorf("%s: got %s, want %s", symbol, got, want)
 		}
 	}
@@ -38,7 +38,7 @@ func FuzzRust(f *testing.F) {
 		f.Add(symbol)
 	}
 	f.Fuzz(func(t *testing.T, symbol string) {
-		if path := Rust(symbol); len(path) > max(2*len(symbol), maxPathBytes) {
+		if path := demangleRust(symbol); len(path) > max(2*len(symbol), maxPathBytes) {
 			t.Errorf("%q has grown to %q", symbol, path)
 		}
 	})
