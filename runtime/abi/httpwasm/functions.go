@@ -6,7 +6,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
-	"github.com/perigee-edge/perigee/runtime/abi/hostmodule"
+	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
 // hostFunction is a function that the guest can import. It receives its arguments on the stack and overwrites the first
@@ -16,7 +16,7 @@ type hostFunction struct {
 	run       func(c *Call, mod api.Module, stack []uint64)
 }
 
-// Import implements hostmodule.Function.
+// Import implements abi.HostFunction.
 func (f hostFunction) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
 		c := ctx.Value(callContextKey{}).(*Call)
@@ -55,13 +55,13 @@ var functionsByModule = map[string][]hostFunction{Module: hostFunctions, Extensi
 // Signatures returns the functions that a guest may import from Module or Extension, each with its
 // signature written as "iii:I" for (i32, i32, i32) -> i64.
 func Signatures(module string) map[string]string {
-	return hostmodule.Signatures(functionsByModule[module])
+	return abi.Signatures(functionsByModule[module])
 }
 
 // Instantiate registers the host modules, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
 	for name, functions := range functionsByModule {
-		if err := hostmodule.Instantiate(ctx, r, name, functions); err != nil {
+		if err := abi.InstantiateHostModule(ctx, r, name, functions); err != nil {
 			return err
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/tetratelabs/wazero/api"
 
 	"github.com/perigee-edge/perigee/runtime/abi"
-	"github.com/perigee-edge/perigee/runtime/abi/hostmodule"
 )
 
 // Module is the name of the import module.
@@ -33,7 +32,7 @@ type hostFunction struct {
 	run       func(c *Call, ctx context.Context, mod api.Module, stack []uint64)
 }
 
-// Import implements hostmodule.Function.
+// Import implements abi.HostFunction.
 func (f hostFunction) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
 		c := ctx.Value(callContextKey{}).(*Call)
@@ -58,11 +57,11 @@ var hostFunctions = []hostFunction{
 
 // Signatures returns the functions that a guest may import from Module, each with its signature written
 // as "iiiI:i" for (i32, i32, i32, i64) -> i32.
-func Signatures() map[string]string { return hostmodule.Signatures(hostFunctions) }
+func Signatures() map[string]string { return abi.Signatures(hostFunctions) }
 
 // Instantiate registers the host module, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
-	return hostmodule.Instantiate(ctx, r, Module, hostFunctions)
+	return abi.InstantiateHostModule(ctx, r, Module, hostFunctions)
 }
 
 func (c *Call) hostSend(ctx context.Context, mod api.Module, s []uint64) {

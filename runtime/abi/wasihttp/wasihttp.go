@@ -23,7 +23,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
-	"github.com/perigee-edge/perigee/runtime/abi/hostmodule"
+	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
 // hostFunction is a host function. It receives its arguments on the stack and overwrites the first with its result. For
@@ -33,7 +33,7 @@ type hostFunction struct {
 	run       func(c *Call, p []uint64)
 }
 
-// Import implements hostmodule.Function.
+// Import implements abi.HostFunction.
 func (f hostFunction) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
 		c := ctx.Value(callContextKey{}).(*Call)
@@ -107,7 +107,7 @@ func Signatures(iface string) map[string]string {
 	if functionsByInterface[iface] == nil {
 		return nil
 	}
-	return hostmodule.Signatures(functionsByInterface[iface])
+	return abi.Signatures(functionsByInterface[iface])
 }
 
 // Provided reports whether the host has a function.
@@ -122,7 +122,7 @@ func Absent(iface string) bool {
 // Instantiate registers the host modules, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
 	for iface, functions := range functionsByInterface {
-		if err := hostmodule.Instantiate(ctx, r, iface, functions); err != nil {
+		if err := abi.InstantiateHostModule(ctx, r, iface, functions); err != nil {
 			return err
 		}
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
-	"github.com/perigee-edge/perigee/runtime/abi/hostmodule"
+	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
 // Module is the import module of WASI preview 1.
@@ -38,7 +38,7 @@ type hostFunction struct {
 	run       func(s *System, m api.Memory, p []uint64) errno
 }
 
-// Import implements hostmodule.Function.
+// Import implements abi.HostFunction.
 func (f hostFunction) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
 		s := ctx.Value(systemContextKey{}).(*System)
@@ -102,14 +102,14 @@ var hostFunctions = []hostFunction{
 
 // Signatures returns the functions that a guest may import from Module, each with its signature
 // written as "iiI:i" for (i32, i32, i64) -> i32.
-func Signatures() map[string]string { return hostmodule.Signatures(hostFunctions) }
+func Signatures() map[string]string { return abi.Signatures(hostFunctions) }
 
 // TCPSignatures is Signatures for the import module TCP.
-func TCPSignatures() map[string]string { return hostmodule.Signatures(tcpFunctions) }
+func TCPSignatures() map[string]string { return abi.Signatures(tcpFunctions) }
 
 // Instantiate registers the host modules, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
-	return errors.Join(hostmodule.Instantiate(ctx, r, Module, hostFunctions), hostmodule.Instantiate(ctx, r, TCP, tcpFunctions))
+	return errors.Join(abi.InstantiateHostModule(ctx, r, Module, hostFunctions), abi.InstantiateHostModule(ctx, r, TCP, tcpFunctions))
 }
 
 // noMemory stands in when a guest has no memory. It implements only the methods that this package calls.

@@ -1,5 +1,4 @@
-// Package hostmodule builds the wazero modules from which guests import host functions.
-package hostmodule
+package abi
 
 import (
 	"context"
@@ -10,14 +9,16 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// Function is a host function. The signature "iiI:i" means (i32, i32, i64) -> i32. It receives its arguments on the
+// This file builds the wazero modules from which guests import host functions.
+
+// HostFunction is a host function. The signature "iiI:i" means (i32, i32, i64) -> i32. It receives its arguments on the
 // stack and overwrites the first with its result.
-type Function interface {
+type HostFunction interface {
 	Import() (name, signature string, call api.GoModuleFunc)
 }
 
 // Signatures returns the signatures of functions by their names.
-func Signatures[F Function](functions []F) map[string]string {
+func Signatures[F HostFunction](functions []F) map[string]string {
 	out := make(map[string]string, len(functions))
 	for _, f := range functions {
 		name, signature, _ := f.Import()
@@ -26,8 +27,8 @@ func Signatures[F Function](functions []F) map[string]string {
 	return out
 }
 
-// Instantiate registers a host module, which all guests in r share.
-func Instantiate[F Function](ctx context.Context, r wazero.Runtime, module string, functions []F) error {
+// InstantiateHostModule registers a host module, which all guests in r share.
+func InstantiateHostModule[F HostFunction](ctx context.Context, r wazero.Runtime, module string, functions []F) error {
 	b := r.NewHostModuleBuilder(module)
 	for _, f := range functions {
 		name, signature, call := f.Import()
