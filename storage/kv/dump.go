@@ -15,7 +15,6 @@ import (
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
-	"github.com/perigee-edge/perigee/storage/wire"
 )
 
 // A dump is a sequence of parts. Each part is a line of JSON (dumpHeader) followed by entries in the format of
@@ -189,7 +188,7 @@ func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (
 		Whole:   true,
 	}
 	for _, b := range tx.Buckets() {
-		one := dumpBucket{Name: b.Name, Limits: wire.EncodeLimits(b.Limits), Next: max(next[b.Name], 1)}
+		one := dumpBucket{Name: b.Name, Limits: nats.EncodeLimits(b.Limits), Next: max(next[b.Name], 1)}
 		for one.Next < b.Next && entries.Len() < nats.MaxValue {
 			list, more := tx.Scan(b, store.Range{
 				From:       one.Next,
@@ -202,7 +201,7 @@ func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (
 				if e.Time.After(header.lastWrite) {
 					header.lastWrite = e.Time
 				}
-				if err := wire.EncodeEntry(e).Write(entries); err != nil {
+				if err := nats.EncodeEntry(e).Write(entries); err != nil {
 					return header, err
 				}
 			}

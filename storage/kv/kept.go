@@ -11,7 +11,6 @@ import (
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
-	"github.com/perigee-edge/perigee/storage/wire"
 )
 
 // Kept describes a bucket on one node. With Kind, it describes a SQL database or a blob store, whose name is in Bucket.
@@ -142,7 +141,7 @@ func (s *Service) describeBucket(function string, b *store.Bucket, settings stor
 		Bytes:    b.Bytes,
 		Since:    b.Created,
 		Number:   settings.Number,
-		Limits:   wire.EncodeLimits(b.Limits),
+		Limits:   nats.EncodeLimits(b.Limits),
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
-	"github.com/perigee-edge/perigee/storage/wire"
 )
 
 // keyspace reads one bucket. The entries that it returns may be tombstones or have expired, unless stated otherwise.
@@ -127,7 +126,7 @@ func (k natsKeyspace) now() time.Time { return k.clock.Now() }
 
 func (k natsKeyspace) label() string { return k.stream.ID() }
 
-func (k natsKeyspace) limits() store.Limits { return wire.DecodeLimits("", k.stream.Info().Limits) }
+func (k natsKeyspace) limits() store.Limits { return nats.DecodeLimits("", k.stream.Info().Limits) }
 
 func (k natsKeyspace) get(key string) (*store.Entry, error) {
 	e, err := k.stream.Get(key)
@@ -136,7 +135,7 @@ func (k natsKeyspace) get(key string) (*store.Entry, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	return wire.DecodeEntry(e), nil
+	return nats.DecodeEntry(e), nil
 }
 
 func (k natsKeyspace) getVersion(key, etag string) (*store.Entry, error) {
@@ -145,10 +144,10 @@ func (k natsKeyspace) getVersion(key, etag string) (*store.Entry, error) {
 
 func (k natsKeyspace) history(key string) ([]*store.Entry, error) {
 	list, err := k.stream.History(key)
-	return wire.DecodeEntries(list), err
+	return nats.DecodeEntries(list), err
 }
 
 func (k natsKeyspace) scan(r store.Range) ([]*store.Entry, uint64, error) {
 	list, next, err := k.stream.List(r.Prefix, r.From, r.Limit)
-	return wire.DecodeEntries(list), next, err
+	return nats.DecodeEntries(list), next, err
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
-	"github.com/perigee-edge/perigee/storage/wire"
 )
 
 // Messages is the bucket that holds the messages of a function's queues. A manifest cannot declare it, so guests cannot
@@ -28,7 +27,7 @@ import (
 //	DELETE /                   records the outcome of deliveries, even if the disk is full
 //	GET /?prefix=P&from=N      returns up to 1,000 messages from a position on
 //	GET /?counts               returns the number of messages in each queue
-const Messages = wire.MessageBucket
+const Messages = nats.MessageBucket
 
 // ForgetMessages is how long the key of a delivered message is remembered, to detect duplicates.
 const ForgetMessages = time.Hour
@@ -94,7 +93,7 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 	list, next, err := k.scan(store.Range{Prefix: q.Get("prefix"), From: from, Limit: maxKeysPerPage, Values: true})
 	var body bytes.Buffer
 	for _, e := range list {
-		err = errors.Join(err, wire.EncodeEntry(e).Write(&body))
+		err = errors.Join(err, nats.EncodeEntry(e).Write(&body))
 	}
 	from = max(from, next)
 	if next == 0 && k.bucket != nil {

@@ -13,7 +13,6 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
-	"github.com/perigee-edge/perigee/storage/wire"
 )
 
 // NATS configures the buckets with store = "nats". They have no primary: each node connects to the operator's cluster.
@@ -62,7 +61,7 @@ func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*n
 			open = s.nats.Bucket
 		}
 	}
-	return open(nats.Info{Function: function, Name: name, Number: 1, Limits: wire.EncodeLimits(limitsOf(declared))})
+	return open(nats.Info{Function: function, Name: name, Number: 1, Limits: nats.EncodeLimits(limitsOf(declared))})
 }
 
 // serveRemote serves a request to a bucket in the operator's external NATS cluster.
@@ -112,7 +111,7 @@ func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
 			Role:     KeptNATS,
 			Keys:     size.Keys,
 			Bytes:    size.Bytes,
-			Limits:   wire.EncodeLimits(limitsOf(declared)),
+			Limits:   nats.EncodeLimits(limitsOf(declared)),
 		})
 	}
 	return list, err
@@ -162,7 +161,7 @@ func (s *Service) writeRemote(ctx context.Context, b *nats.RemoteBucket, op *sto
 		}
 		var err error
 		e.Version.Number = b.Info().Number
-		if e.Version.Seq, err = b.Put(wire.EncodeEntry(e), expected); !errors.Is(err, nats.ErrChanged) {
+		if e.Version.Seq, err = b.Put(nats.EncodeEntry(e), expected); !errors.Is(err, nats.ErrChanged) {
 			result.Version = e.Version
 			return result, failure, err
 		}

@@ -19,7 +19,6 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
-	"github.com/perigee-edge/perigee/storage/wire"
 )
 
 // Restore loads a function's dump into the running node and makes the node its primary. next returns the parts that Dump
@@ -174,7 +173,7 @@ func loadDumpPart(db *store.DB, part []byte, mode store.SyncMode) error {
 			if b == nil {
 				b = tx.CreateBucket(store.Bucket{
 					Name:    one.Name,
-					Limits:  wire.DecodeLimits(one.Name, one.Limits),
+					Limits:  nats.DecodeLimits(one.Name, one.Limits),
 					Created: time.Now(),
 				})
 			}
@@ -183,7 +182,7 @@ func loadDumpPart(db *store.DB, part []byte, mode store.SyncMode) error {
 				if err != nil {
 					return err
 				}
-				tx.Import(b, *wire.DecodeEntry(e))
+				tx.Import(b, *nats.DecodeEntry(e))
 			}
 		}
 		return nil

@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
-	"github.com/perigee-edge/perigee/storage/wire"
 )
 
 // A conversion writes a new database, reads it back, and compares counts and digests. One synced rename then puts it in
@@ -171,7 +170,7 @@ const MaxLowDiskBytes = 16 << 20
 // copyBucket copies all entries with their versions, times and positions, so that ETags and cursors stay valid.
 func (s *Reader) copyBucket(ctx context.Context, from *nats.Bucket, to *store.DB) (*entryDigest, error) {
 	info, digest, position, total := from.Info(), newEntryDigest(), uint64(1), 0
-	limits := wire.DecodeLimits(info.Name, info.Limits)
+	limits := nats.DecodeLimits(info.Name, info.Limits)
 
 	// Load calls this function for one page after another, until it returns io.EOF.
 	return digest, to.Load(func(tx *store.Tx) (size int, err error) {
@@ -206,7 +205,7 @@ func (s *Reader) copyBucket(ctx context.Context, from *nats.Bucket, to *store.DB
 		if page, position, err = from.Log("", position, entriesPerPage); err != nil {
 			return 0, err
 		}
-		for _, e := range wire.DecodeEntries(page) {
+		for _, e := range nats.DecodeEntries(page) {
 			tx.Import(b, *e)
 			digest.add(e)
 			size += len(e.Key) + e.Size + 64 // a rough size with overhead is enough for Load's batches and the disk check
@@ -256,7 +255,7 @@ func newEntryDigest() *entryDigest { return &entryDigest{hash: sha256.New()} }
 
 func (d *entryDigest) add(e *store.Entry) {
 	fmt.Fprintln(d.hash, e.Position)
-	_ = wire.EncodeEntry(e).Write(d.hash) // a hash never fails
+	_ = nats.EncodeEntry(e).Write(d.hash) // a hash never fails
 	d.entries, d.maxGeneration = d.entries+1, max(d.maxGeneration, e.Version.Number)
 }
 

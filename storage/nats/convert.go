@@ -1,17 +1,17 @@
-// Package wire converts entries and limits between the types of package store and those of package engine. The latter
-// are part of the public API, and define the format of dumps, of queue messages between nodes, and of buckets in NATS.
-package wire
+package nats
 
 import (
-	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 )
+
+// This file converts entries and limits between the types of package store and those of package engine. The latter
+// are part of the public API, and define the format of dumps, of queue messages between nodes, and of buckets in NATS.
 
 // MessageBucket is the name of the bucket that holds a function's queue messages.
 const MessageBucket = "_queue"
 
 // DecodeEntry converts an entry to the form of package store.
-func DecodeEntry(e *nats.Entry) *store.Entry {
+func DecodeEntry(e *Entry) *store.Entry {
 	return &store.Entry{
 		Key:      e.Key,
 		Version:  store.Version{Number: e.Version.Number, Seq: e.Version.Seq},
@@ -26,7 +26,7 @@ func DecodeEntry(e *nats.Entry) *store.Entry {
 }
 
 // DecodeEntries applies DecodeEntry to a list.
-func DecodeEntries(list []*nats.Entry) (out []*store.Entry) {
+func DecodeEntries(list []*Entry) (out []*store.Entry) {
 	for _, e := range list {
 		out = append(out, DecodeEntry(e))
 	}
@@ -34,10 +34,10 @@ func DecodeEntries(list []*nats.Entry) (out []*store.Entry) {
 }
 
 // EncodeEntry converts an entry to the form of package engine.
-func EncodeEntry(e *store.Entry) *nats.Entry {
-	return &nats.Entry{
+func EncodeEntry(e *store.Entry) *Entry {
+	return &Entry{
 		Key:     e.Key,
-		Version: nats.Version{Number: e.Version.Number, Seq: e.Version.Seq},
+		Version: Version{Number: e.Version.Number, Seq: e.Version.Seq},
 		Time:    e.Time,
 		Type:    e.Type,
 		Removed: e.Removed,
@@ -48,7 +48,7 @@ func EncodeEntry(e *store.Entry) *nats.Entry {
 }
 
 // DecodeLimits converts a bucket's limits to the form of package store.
-func DecodeLimits(bucket string, l nats.Limits) store.Limits {
+func DecodeLimits(bucket string, l Limits) store.Limits {
 	return store.Limits{
 		Age:          l.Age,
 		Size:         l.Size,
@@ -59,6 +59,6 @@ func DecodeLimits(bucket string, l nats.Limits) store.Limits {
 }
 
 // EncodeLimits converts a bucket's limits to the form of package engine.
-func EncodeLimits(l store.Limits) nats.Limits {
-	return nats.Limits{Age: l.Age, Size: l.Size, History: l.History, Forget: l.TombstoneAge}
+func EncodeLimits(l store.Limits) Limits {
+	return Limits{Age: l.Age, Size: l.Size, History: l.History, Forget: l.TombstoneAge}
 }
