@@ -10,7 +10,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/sharing"
 )
 
 // proposal is a function as it would be if a revision went live, by any command.
@@ -78,7 +77,7 @@ func (d *Deployer) checkProject(ctx context.Context, p *proposal) error {
 	m := &p.next.Live.Manifest
 
 	// A shared store's owner must consent and allow the planned replicas. A new store must not reuse another store's ID.
-	if err := sharing.CheckDeploy(p.view, m, p.plan.Holders); err != nil {
+	if err := group.CheckDeployedStores(p.view, m, p.plan.Holders); err != nil {
 		return err
 	}
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/storage/sharing"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // openForGuest returns the store behind the entry [blob.NAME] of a guest's manifest. The result is not nil even with an error.
@@ -19,7 +19,7 @@ func (s *Service) openForGuest(m *perigee.Manifest, name string) (*located, erro
 	if declared.Owner == "" {
 		return l, nil
 	}
-	switch owner, own, refusal := sharing.Resolve(s.cfg.View(), m, declared, s.cfg.Self); {
+	switch owner, own, refusal := group.ResolveStore(s.cfg.View(), m, declared, s.cfg.Self); {
 	case refusal == nil:
 		return s.open(owner.Name, own.Name, owner), nil
 	case refusal.Forbidden:

@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/blob"
-	"github.com/perigee-edge/perigee/storage/sharing"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func TestOtherFunctionUsesAStoreOnlyWhileItsOwnerConsents(t *testing.T) {
@@ -31,7 +31,7 @@ func TestOtherFunctionUsesAStoreOnlyWhileItsOwnerConsents(t *testing.T) {
 				t.Errorf("%s of %s on %s: %d %q, %v; want %d %q", method, m.Name, node, resp.StatusCode, got, err, status, text)
 			}
 		}
-		err := sharing.CheckDeploy(w.View(), m, []perigee.NodeID{node})
+		err := group.CheckDeployedStores(w.View(), m, []perigee.NodeID{node})
 		if (err == nil) != (status == http.StatusOK) || (err != nil && !strings.Contains(err.Error(), text)) {
 			t.Errorf("a deploy of %s to %s: %v", m.Name, node, err)
 		}
@@ -69,7 +69,7 @@ func TestStoreOfAnotherFunctionIsNeitherServedToOperatorsNorPassedOn(t *testing.
 		}
 	}
 	third := &perigee.Manifest{Name: "third", Blobs: map[string]perigee.BlobStore{"shared": {Function: w.function}}}
-	if err := sharing.CheckDeploy(w.View(), third, nil); !strings.Contains(fmt.Sprint(err), "owns no blob store") {
+	if err := group.CheckDeployedStores(w.View(), third, nil); !strings.Contains(fmt.Sprint(err), "owns no blob store") {
 		t.Errorf("a third function got %v", err)
 	}
 	if _, err := w.node("fra").Open(w.function, "shared", nil).Head(t.Context(), "a"); !strings.Contains(fmt.Sprint(err), "has no blob store") {

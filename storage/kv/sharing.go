@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/storage/sharing"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // A request to another function's bucket is served as a request of that function, with a manifest that has only what the
@@ -23,7 +23,7 @@ func (s *Service) sharedManifest(guest *perigee.Manifest, bucket string) (*perig
 		if declared.Owner != m.Name {
 			continue
 		}
-		switch owner, own, refusal := sharing.Resolve(v, guest, declared, s.cfg.Self); {
+		switch owner, own, refusal := group.ResolveStore(v, guest, declared, s.cfg.Self); {
 		case refusal == nil:
 			b := owner.State[own.Name]
 			b.StoredAs, b.Reads = own.Stored, ""

@@ -3,7 +3,7 @@ package sqldb
 import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/storage/sharing"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
 )
@@ -29,7 +29,7 @@ func resolveOwner(v *perigee.View, m *perigee.Manifest, name string, node perige
 	if !ok {
 		return target{}, sqlapi.Errorf(sqlapi.CodeCantOpen, sqlapi.NotFound, "%s has no database %.80q: declare it with [sql.NAME] in perigee.toml", m.Name, name)
 	}
-	switch owner, own, refusal := sharing.Resolve(v, m, declared, node); {
+	switch owner, own, refusal := group.ResolveStore(v, m, declared, node); {
 	case refusal == nil:
 		return target{sqlrun.Key{Function: owner.Name, Database: own.Stored}, int64(own.Size)}, nil
 	case refusal.Forbidden:

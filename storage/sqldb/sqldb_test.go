@@ -12,8 +12,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
-	"github.com/perigee-edge/perigee/storage/sharing"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
@@ -262,7 +262,7 @@ func TestDeployNeverGetsAnUnexpectedEmptyDatabase(t *testing.T) {
 		{borrower("blog"), "fra", "allowed_functions"},
 		{borrower("report-a"), "iad", "may not be used on iad"},
 	} {
-		if err := sharing.CheckDeploy(newView("fra", "iad"), tt.m, []perigee.NodeID{tt.node}); (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {
+		if err := group.CheckDeployedStores(newView("fra", "iad"), tt.m, []perigee.NodeID{tt.node}); (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%s %v: %v", tt.m.Name, tt.m.SQL, err)
 		}
 	}

@@ -1,18 +1,18 @@
-// Package sharing decides where a function may use another function's bucket, database or blob store, and keeps a deploy from
-// creating an empty store where its author expects an existing one. It does no I/O.
-package sharing
+package group
 
 import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
-// Resolve returns the manifest that owns a store which m declares, and the store's declaration there. If that is another
+// This file decides where a function may use another function's bucket, database or blob store, and keeps a deploy from
+// creating an empty store where its author expects an existing one. It does no I/O.
+
+// ResolveStore returns the manifest that owns a store which m declares, and the store's declaration there. If that is another
 // function, it must consent, and its hard rules must allow the nodes.
-func Resolve(v *perigee.View, m *perigee.Manifest, s manifest.Store, nodes ...perigee.NodeClaims) (*perigee.Manifest, manifest.Store, *manifest.SharingRefusal) {
+func ResolveStore(v *perigee.View, m *perigee.Manifest, s manifest.Store, nodes ...perigee.NodeClaims) (*perigee.Manifest, manifest.Store, *manifest.SharingRefusal) {
 	if s.Owner == "" {
 		return m, s, nil
 	}
@@ -21,7 +21,7 @@ func Resolve(v *perigee.View, m *perigee.Manifest, s manifest.Store, nodes ...pe
 		return nil, own, refusal
 	}
 	for _, node := range nodes {
-		if rule, ok := group.MayHandle(v, s.Owner, node); !ok {
+		if rule, ok := MayHandle(v, s.Owner, node); !ok {
 			return nil, own, &manifest.SharingRefusal{Forbidden: true, Message: fmt.Sprintf(
 				"the %s may not be used on %s, which the placement of its owner %s excludes (%s): give %s the same rule in [placement]", s, node.ID, s.Owner, rule, m.Name)}
 		}
@@ -29,9 +29,9 @@ func Resolve(v *perigee.View, m *perigee.Manifest, s manifest.Store, nodes ...pe
 	return owner, own, nil
 }
 
-// CheckDeploy returns an error if a new revision could not use its stores on the given nodes, or would get an empty store with
+// CheckDeployedStores returns an error if a new revision could not use its stores on the given nodes, or would get an empty store with
 // the ID of an existing one. Package manifest checks the classes of Durable Objects.
-func CheckDeploy(v *perigee.View, m *perigee.Manifest, ids []perigee.NodeID) error {
+func CheckDeployedStores(v *perigee.View, m *perigee.Manifest, ids []perigee.NodeID) error {
 	var nodes []perigee.NodeClaims
 	for _, id := range ids {
 		if p := v.Observed.Nodes[id]; p != nil {
@@ -42,7 +42,7 @@ func CheckDeploy(v *perigee.View, m *perigee.Manifest, ids []perigee.NodeID) err
 		if s.Kind == manifest.Objects {
 			continue
 		}
-		if _, _, refusal := Resolve(v, m, s, nodes...); refusal != nil {
+		if _, _, refusal := ResolveStore(v, m, s, nodes...); refusal != nil {
 			return refusal
 		}
 		if err := checkSoleOwner(v, m, s); err != nil {

@@ -1,4 +1,4 @@
-package sharing
+package group
 
 import (
 	"fmt"
@@ -34,7 +34,7 @@ func TestDeployNeverSplitsANamespaceOrUsesAForbiddenNode(t *testing.T) {
 		{"monitor", perigee.Bucket{ID: id, StoredAs: "results"}, "fra", ""},
 	} {
 		m := &perigee.Manifest{Name: tt.function, State: map[string]perigee.Bucket{"status": tt.bucket}}
-		if err := CheckDeploy(w.View(), m, []perigee.NodeID{tt.node}); (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {
+		if err := CheckDeployedStores(w.View(), m, []perigee.NodeID{tt.node}); (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%s with %+v on %s: %v", tt.function, tt.bucket, tt.node, err)
 		}
 	}
