@@ -67,7 +67,6 @@ import (
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
-	"github.com/perigee-edge/perigee/storage/sqladmin"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 	"github.com/perigee-edge/perigee/storage/sqldb/retention"
@@ -111,7 +110,7 @@ type Node struct {
 	secrets         *worker.Secrets
 	state           *kv.Service
 	sql             *sqldb.Service
-	sqlAdmin        *sqladmin.Service
+	sqlAdmin        *sqldb.Admin
 	objectStore     *objectdb.Service
 	objectActivity  *adminapi.ObjectActivity
 	blobs           *blob.Service

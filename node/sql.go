@@ -6,7 +6,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/sqladmin"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
@@ -23,7 +22,7 @@ func (n *Node) initSQL() {
 			return sqldb.Resolve(n.View(), m, name, n.Claims())
 		},
 	})
-	n.sqlAdmin = sqladmin.New(sqladmin.Config{
+	n.sqlAdmin = sqldb.NewAdmin(sqldb.AdminConfig{
 		Groups: groups,
 		Pages:  n.files.Set(),
 		Self:   n.ID(),

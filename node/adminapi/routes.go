@@ -5,7 +5,7 @@ import (
 
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
-	"github.com/perigee-edge/perigee/storage/sqladmin"
+	"github.com/perigee-edge/perigee/storage/sqldb"
 )
 
 // adminRoute is a route of the admin API. Package admin has the types of its request and response.
@@ -198,21 +198,21 @@ func (api *API) routes() []adminRoute {
 		// `before`.
 		{"POST /v1/sql/{function}/{database}/migrations", api.functionInScope, stream(api.SQL.serveSQLMigrations)},
 		// The current bookmark, as a JSON string. It takes `at=POINT`.
-		{"GET /v1/sql/{function}/{database}/bookmark", api.functionInScope, api.SQL.sqlCommand(sqladmin.Bookmark, "")},
+		{"GET /v1/sql/{function}/{database}/bookmark", api.functionInScope, api.SQL.sqlCommand(sqldb.Bookmark, "")},
 		// `since`, `bytes`, `max_age`, `max_bytes`, and `undo_points` with `bookmark`, `bytes`, `replaced` and `until`.
-		{"GET /v1/sql/{function}/{database}/history", api.functionInScope, api.SQL.sqlCommand(sqladmin.History, "")},
+		{"GET /v1/sql/{function}/{database}/history", api.functionInScope, api.SQL.sqlCommand(sqldb.History, "")},
 		// A SQLite file. It takes `at=POINT`.
-		{"GET /v1/sql/{function}/{database}/export", api.functionInScope, api.SQL.sqlCommand(sqladmin.Export, "")},
+		{"GET /v1/sql/{function}/{database}/export", api.functionInScope, api.SQL.sqlCommand(sqldb.Export, "")},
 		// Replaces the database with a SQLite file whose pages have 4,096 bytes. The node checks only its header and length.
 		// The result has the bookmarks `before` and `after`, and the time `until` which `before` is kept. Like a restore and
 		// migrations, it takes [`no-undo=true`](../data/sql.md#undo-points).
-		{"POST /v1/sql/{function}/{database}/import", api.functionInScope, api.SQL.sqlCommand(sqladmin.Import, admin.ActionSQLImport)},
+		{"POST /v1/sql/{function}/{database}/import", api.functionInScope, api.SQL.sqlCommand(sqldb.Import, admin.ActionSQLImport)},
 		// Restores an earlier state. The query is `at=POINT`. The result is as for an import.
-		{"POST /v1/sql/{function}/{database}/restore", api.functionInScope, api.SQL.sqlCommand(sqladmin.Restore, admin.ActionSQLRestore)},
+		{"POST /v1/sql/{function}/{database}/restore", api.functionInScope, api.SQL.sqlCommand(sqldb.Restore, admin.ActionSQLRestore)},
 		// Deletes the earlier versions.
-		{"POST /v1/sql/{function}/{database}/erase-history", api.functionInScope, api.SQL.sqlCommand(sqladmin.EraseHistory, admin.ActionSQLEraseHistory)},
+		{"POST /v1/sql/{function}/{database}/erase-history", api.functionInScope, api.SQL.sqlCommand(sqldb.EraseHistory, admin.ActionSQLEraseHistory)},
 		// Deletes a database that is no longer declared.
-		{"POST /v1/sql/{function}/{database}/delete", api.functionInScope, api.SQL.sqlCommand(sqladmin.Delete, admin.ActionSQLDelete)},
+		{"POST /v1/sql/{function}/{database}/delete", api.functionInScope, api.SQL.sqlCommand(sqldb.Delete, admin.ActionSQLDelete)},
 
 		// # Durable Objects
 		//

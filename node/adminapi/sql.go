@@ -20,7 +20,6 @@ import (
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/sqladmin"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
@@ -34,7 +33,7 @@ type SQL struct {
 
 	Changes    *history.Recorder
 	Statements *sqldb.Service
-	Databases  *sqladmin.Service
+	Databases  *sqldb.Admin
 	Fallback   func(*perigee.View, *perigee.Function) *perigee.Manifest
 }
 
@@ -156,18 +155,18 @@ func readSQLRequests(ctx context.Context, fail context.CancelCauseFunc, body io.
 // sqlCommand returns the handler for an operation on a whole database. If action is not "", it is added to the history.
 func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		c := sqladmin.Command{
+		c := sqldb.AdminCommand{
 			Function:  r.PathValue("function"),
 			Database:  r.PathValue("database"),
 			Operation: operation,
 			At:        r.URL.Query().Get("at"),
 		}
-		if operation == sqladmin.Import {
+		if operation == sqldb.Import {
 			c.File = peercall.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 		}
 		declared, undeclared := api.declaredDatabase(r)
 		c.Declared, c.NoUndo = undeclared == nil, r.URL.Query().Get("no-undo") == "true"
-		if operation == sqladmin.Delete { // an unused database may be stored under the new name of a renamed one
+		if operation == sqldb.Delete { // an unused database may be stored under the new name of a renamed one
 			c.Declared = c.Declared && declared.StoredAs == c.Database
 		} else if c.Declared {
 			c.Database = declared.StoredAs
@@ -195,7 +194,7 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 			})
 		}
 		w.Header().Set("Content-Type", "application/json")
-		if operation == sqladmin.Export {
+		if operation == sqldb.Export {
 			w.Header().Set("Content-Type", "application/vnd.sqlite3")
 		}
 		if _, err := io.Copy(peercall.PacedWriter(w), result); err != nil { // the client must not mistake a partial export for a complete one

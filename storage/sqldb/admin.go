@@ -1,8 +1,4 @@
-// Package sqladmin performs an operator's commands on whole SQL databases: export, import, restore and deletion.
-//
-// These can take longer than a routed call may, and move much data. So a short call first finds the primary, and the
-// command then goes to that node once, over the bulk link. The package owns no goroutine beyond the export that is being read.
-package sqladmin
+package sqldb
 
 import (
 	"context"
@@ -18,8 +14,13 @@ import (
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
 
-// Config holds the dependencies of a Service.
-type Config struct {
+// This part of the package performs an operator's commands on whole SQL databases: export, import, restore and deletion.
+//
+// These can take longer than a routed call may, and move much data. So a short call first finds the primary, and the
+// command then goes to that node once, over the bulk link. The package owns no goroutine beyond the export that is being read.
+
+// AdminConfig holds the dependencies of a Admin.
+type AdminConfig struct {
 	Groups *group.Service
 	Pages  *pagedb.Set
 	Self   perigee.NodeID
@@ -27,14 +28,14 @@ type Config struct {
 	Bulk   func(perigee.NodeID) http.RoundTripper
 }
 
-// Service runs commands from any node that may handle a function's state. Its methods are safe for concurrent use.
-type Service struct {
-	cfg  Config
+// Admin runs commands from any node that may handle a function's state. Its methods are safe for concurrent use.
+type Admin struct {
+	cfg  AdminConfig
 	kind *group.Kind
 }
 
-// Command is an operation on a database.
-type Command struct {
+// AdminCommand is an operation on a database.
+type AdminCommand struct {
 	Function, Database string
 	Operation          string    // one of the constants below
 	At                 string    // a bookmark or a time in RFC 3339 format; "" = now
@@ -55,9 +56,9 @@ const (
 	Delete        = "delete"
 )
 
-// New registers a Service with the groups.
-func New(c Config) *Service {
-	s := &Service{cfg: c}
+// NewAdmin registers a Admin with the groups.
+func NewAdmin(c AdminConfig) *Admin {
+	s := &Admin{cfg: c}
 	s.kind = &group.Kind{
 		PeerPath:    "/sqladmin",
 		ProcessPath: "/sqladmin",
@@ -74,12 +75,12 @@ func New(c Config) *Service {
 }
 
 // findPrimary returns a call whose response is the ID of the primary.
-func (s *Service) findPrimary(function, name string, r *http.Request) *group.Call {
+func (s *Admin) findPrimary(function, name string, r *http.Request) *group.Call {
 	return &group.Call{Kind: s.kind, Function: function, Name: name, Request: r, Repeatable: true, ReadOnly: true}
 }
 
 // Do runs a command on the primary and returns its result, which the caller must close.
-func (s *Service) Do(ctx context.Context, c Command) (io.ReadCloser, error) {
+func (s *Admin) Do(ctx context.Context, c AdminCommand) (io.ReadCloser, error) {
 	if c.Database != url.PathEscape(c.Database) || strings.Contains(c.Database, ".") {
 		return nil, errNoDatabase(c)
 	}
@@ -111,8 +112,8 @@ func (s *Service) Do(ctx context.Context, c Command) (io.ReadCloser, error) {
 	return group.SuccessfulBody(resp, nil)
 }
 
-func (s *Service) servePeer(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	body, err := s.run(r.Context(), Command{
+func (s *Admin) servePeer(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	body, err := s.run(r.Context(), AdminCommand{
 		Function:  r.PathValue("function"),
 		Database:  r.PathValue("name"),
 		Operation: r.PathValue("operation"),

@@ -1,4 +1,4 @@
-package sqladmin
+package sqldb
 
 import (
 	"bufio"
@@ -20,12 +20,12 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-func errNoDatabase(c Command) error {
+func errNoDatabase(c AdminCommand) error {
 	return group.Errorf(http.StatusNotFound, "%s has no database %.80q: `perigee sql ls %[1]s` lists them", c.Function, c.Database)
 }
 
 // run runs a command on this node, which has just confirmed that it is the primary.
-func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
+func (s *Admin) run(ctx context.Context, c AdminCommand) (io.ReadCloser, error) {
 	v := s.cfg.View()
 	g := s.cfg.Groups.ReplicaOf(v, c.Function)
 	if g == nil {
@@ -42,7 +42,7 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 		return nil, errNoDatabase(c)
 	}
 
-	f := s.cfg.Pages.Open(g, c.Database, fileOptions(v, c)) // only a handle: it reads nothing yet and needs no closing
+	f := s.cfg.Pages.Open(g, c.Database, adminFileOptions(v, c)) // only a handle: it reads nothing yet and needs no closing
 	point, err := parsePoint(c)
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(append(text, '\n'))), err
 }
 
-func fileOptions(v *perigee.View, c Command) pagedb.Options {
+func adminFileOptions(v *perigee.View, c AdminCommand) pagedb.Options {
 	options := pagedb.Options{Undo: pagedb.UndoAssured}
 	if c.NoUndo {
 		options.Undo = pagedb.UndoNever
@@ -100,7 +100,7 @@ func fileOptions(v *perigee.View, c Command) pagedb.Options {
 	return options
 }
 
-func parsePoint(c Command) (p pagedb.Point, err error) {
+func parsePoint(c AdminCommand) (p pagedb.Point, err error) {
 	if c.At == "" && c.Operation != Restore {
 		return p, nil
 	}
@@ -114,7 +114,7 @@ func parsePoint(c Command) (p pagedb.Point, err error) {
 }
 
 // export waits for the first bytes, so that most failures are errors rather than truncated files.
-func export(ctx context.Context, c Command, f *pagedb.File, p pagedb.Point) (io.ReadCloser, error) {
+func export(ctx context.Context, c AdminCommand, f *pagedb.File, p pagedb.Point) (io.ReadCloser, error) {
 	r, w := io.Pipe()
 	go func() { // ends when the result is closed
 		var err error
@@ -135,7 +135,7 @@ func export(ctx context.Context, c Command, f *pagedb.File, p pagedb.Point) (io.
 	}{file, r}, nil
 }
 
-func replace(ctx context.Context, c Command, f *pagedb.File, p pagedb.Point) (r sqlapi.Replacement, err error) {
+func replace(ctx context.Context, c AdminCommand, f *pagedb.File, p pagedb.Point) (r sqlapi.Replacement, err error) {
 	var before, after pagedb.Bookmark
 	if c.Operation == Import {
 		before, after, err = f.Import(ctx, c.File)
@@ -179,7 +179,7 @@ func history(ctx context.Context, f *pagedb.File) (sqlapi.History, error) {
 }
 
 // explain returns a final error for the operator.
-func explain(c Command, err error) error {
+func explain(c AdminCommand, err error) error {
 	status, advice := http.StatusConflict, ""
 	switch known, ok := errors.AsType[*group.StatusError](err); {
 	case errors.As(err, new(pagedb.NoUndoError)):
