@@ -26,7 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/subprocess"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/sqldb/protocolenv"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 const proxyHelp = "The proxy listens on 127.0.0.1 and acts with your key. Clients need a token that is new for each run.\n" +
@@ -57,7 +57,7 @@ func newSQLProxy(t *clusterTarget) *cobra.Command {
 			}
 			handler := storeproxy.NewSQL(link, args[1], table, token)
 			defer handler.Close()
-			return t.serveProxy(cmd, args, handler, func(url string) []string { return protocolenv.SQL(url, token) })
+			return t.serveProxy(cmd, args, handler, func(url string) []string { return sqlapi.SQLVariables(url, token) })
 		},
 	}
 	return withPortFlag(c)
@@ -91,9 +91,9 @@ func newBlobProxy(t *clusterTarget) *cobra.Command {
 			}
 			return t.serveProxy(cmd, args, handler, func(url string) []string {
 				const remote = "RCLONE_CONFIG_PERIGEE_"
-				return append(protocolenv.S3(url, handler.Secret, buckets),
+				return append(sqlapi.S3Variables(url, handler.Secret, buckets),
 					remote+"TYPE=s3", remote+"PROVIDER=Other", remote+"ENDPOINT="+url,
-					remote+"ACCESS_KEY_ID="+protocolenv.AccessKeyID, remote+"SECRET_ACCESS_KEY="+handler.Secret)
+					remote+"ACCESS_KEY_ID="+sqlapi.AccessKeyID, remote+"SECRET_ACCESS_KEY="+handler.Secret)
 			})
 		},
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/sqldb/protocolenv"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 // HostSuffix ends the host of every request of a guest.
@@ -80,7 +80,7 @@ func (s *Server) Serve(r *http.Request) *http.Response {
 // Target returns what a URL names, in the virtual-hosted style or in the path style.
 func Target(u *url.URL) (bucket, key string) {
 	path := strings.TrimPrefix(u.Path, "/")
-	if bucket, ok := strings.CutSuffix(strings.ToLower(u.Host), "."+protocolenv.S3Host); ok {
+	if bucket, ok := strings.CutSuffix(strings.ToLower(u.Host), "."+sqlapi.S3Host); ok {
 		return bucket, path
 	}
 	bucket, key, _ = strings.Cut(path, "/")
@@ -89,8 +89,8 @@ func Target(u *url.URL) (bucket, key string) {
 
 func (s *Server) dispatch(r *http.Request) (_ *http.Response, err error) {
 	// Another host may name a bucket in a way that Target would miss.
-	if host := strings.ToLower(r.URL.Host); strings.HasSuffix(host, HostSuffix) && !strings.HasSuffix("."+host, "."+protocolenv.S3Host) {
-		return nil, invalid("unknown host %.80q: use the endpoint http://%s", host, protocolenv.S3Host)
+	if host := strings.ToLower(r.URL.Host); strings.HasSuffix(host, HostSuffix) && !strings.HasSuffix("."+host, "."+sqlapi.S3Host) {
+		return nil, invalid("unknown host %.80q: use the endpoint http://%s", host, sqlapi.S3Host)
 	}
 	c := &call{Request: r, server: s}
 	c.bucket, c.key = Target(r.URL)

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/storage/sqldb/protocolenv"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 const (
@@ -37,8 +37,8 @@ func CheckSignature(r *http.Request, secret string, now time.Time) error {
 	switch {
 	case s.value == "" || err != nil:
 		return Errorf(http.StatusForbidden, "AccessDenied", "sign the request with Signature Version 4 and the keys that the proxy has printed")
-	case id != protocolenv.AccessKeyID:
-		return Errorf(http.StatusForbidden, "InvalidAccessKeyId", "the access key ID is %s", protocolenv.AccessKeyID)
+	case id != sqlapi.AccessKeyID:
+		return Errorf(http.StatusForbidden, "InvalidAccessKeyId", "the access key ID is %s", sqlapi.AccessKeyID)
 	case now.Before(signedAt.Add(-maxClockSkew)) || now.After(signedAt.Add(s.lifetime)):
 		return Errorf(http.StatusForbidden, "AccessDenied", "the signature has expired, or the client's clock is wrong")
 	}

@@ -1,5 +1,4 @@
-// Package protocolenv has the environment variables by which libSQL and S3 clients find a function's storage.
-package protocolenv
+package sqlapi
 
 import (
 	"maps"
@@ -8,8 +7,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
+// This file has the environment variables by which libSQL and S3Variables clients find a function's storage.
+
 const (
-	// S3Host is where a guest reaches its blob stores with S3's API. A store's name precedes it, or starts the path.
+	// S3Host is where a guest reaches its blob stores with S3Variables's API. A store's name precedes it, or starts the path.
 	S3Host = "blob.s3.internal"
 	// S3Region is the region that clients are told to sign for. It says nothing about where the data is.
 	S3Region = "us-east-1"
@@ -20,20 +21,20 @@ const (
 	placeholder = "unused"
 )
 
-// For returns the variables of a container, as NAME=VALUE. Those that select a database or a store are set only if the
+// VariablesFor returns the variables of a container, as NAME=VALUE. Those that select a database or a store are set only if the
 // manifest leaves no choice.
-func For(m *perigee.Manifest) (env []string) {
+func VariablesFor(m *perigee.Manifest) (env []string) {
 	if names := slices.Collect(maps.Keys(m.SQL)); len(names) == 1 {
-		env = SQL("http://"+names[0]+".sql.internal", placeholder)
+		env = SQLVariables("http://"+names[0]+".sql.internal", placeholder)
 	}
 	if len(m.Blobs) > 0 {
-		env = append(env, S3("http://"+S3Host, placeholder, slices.Collect(maps.Keys(m.Blobs)))...)
+		env = append(env, S3Variables("http://"+S3Host, placeholder, slices.Collect(maps.Keys(m.Blobs)))...)
 	}
 	return env
 }
 
-// SQL returns the variables for one database.
-func SQL(url, token string) []string {
+// SQLVariables returns the variables for one database.
+func SQLVariables(url, token string) []string {
 	return []string{
 		"DATABASE_URL=" + url, "DATABASE_AUTH_TOKEN=" + token,
 		"LIBSQL_URL=" + url, "LIBSQL_AUTH_TOKEN=" + token,
@@ -41,8 +42,8 @@ func SQL(url, token string) []string {
 	}
 }
 
-// S3 returns the variables for an endpoint with some buckets.
-func S3(url, secret string, buckets []string) []string {
+// S3Variables returns the variables for an endpoint with some buckets.
+func S3Variables(url, secret string, buckets []string) []string {
 	env := []string{
 		"AWS_ENDPOINT_URL_S3=" + url,
 		"AWS_ACCESS_KEY_ID=" + AccessKeyID, "AWS_SECRET_ACCESS_KEY=" + secret,
