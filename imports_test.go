@@ -122,7 +122,7 @@ var groups = map[string][]string{
 
 var commandImports = []string{
 	"internal/sys", "builder", "internal/cli", "internal/cluster", "runtime/container", "runtime/host", "runtime/lang", "internal/ops", "internal/test/inputs", "internal/test/need",
-	"storage/blob", "storage/objectarchive", "internal/manifest/objectid", "storage/sqldb/sqlapi",
+	"storage/blob", "storage/objectdb", "internal/manifest/objectid", "storage/sqldb/sqlapi",
 	"storage/sqldb/hrana", "storage/sqldb/sqlapi", "storage/blob/s3api",
 	"storage/group", // for the names of cells
 	"bill", "configs", "edgeproxy", "node", "placement", "queue", "runtime", "schedule", "state", "usage",

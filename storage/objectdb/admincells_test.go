@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/objectarchive"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
@@ -124,7 +123,7 @@ func TestObjectsPassOnlyThroughNodesOfTheirJurisdiction(t *testing.T) {
 func TestSplitArchiveReportsTheFailureOfOnePart(t *testing.T) {
 	c := &cluster{t: t}
 	archive := c.archiveOf(time.Now(), objectid.ID{0}, objectid.ID{0, 1}, objectid.ID{1})
-	stored, err := objectarchive.Split(archive, func(id objectid.ID) (byte, error) { return id[0], nil }, func(to byte, part io.Reader) (int, error) {
+	stored, err := objectdb.SplitArchive(archive, func(id objectid.ID) (byte, error) { return id[0], nil }, func(to byte, part io.Reader) (int, error) {
 		if to == 1 {
 			return 0, group.Errorf(http.StatusServiceUnavailable, "no majority")
 		}

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/perigee-edge/perigee/storage/objectarchive"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -18,7 +17,7 @@ import (
 
 // An archive is a tar file with the entry ID.sqlite for each object. Its name and its alarm are in PAX records.
 const (
-	archiveSuffix = objectarchive.Suffix
+	archiveSuffix = ArchiveSuffix
 	recordName    = "PERIGEE.name"  // escaped as in a query
 	recordAlarm   = "PERIGEE.alarm" // in Unix milliseconds
 )
@@ -79,7 +78,7 @@ func parseEntry(h *tar.Header, pages io.Reader) (a archived, err error) {
 		a.alarm, err = strconv.ParseInt(text, 10, 64)
 	}
 	if err != nil || a.alarm < 0 || a.size%pagedb.PageSize != 0 {
-		return a, objectarchive.InvalidEntry(h)
+		return a, InvalidArchiveEntry(h)
 	}
 	return a, nil
 }

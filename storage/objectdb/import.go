@@ -14,7 +14,6 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/objectarchive"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
@@ -39,7 +38,7 @@ type importResult struct {
 // with the same IDs, and leaves the others alone.
 func (s *Service) ImportNamespace(ctx context.Context, function, namespace string, archive io.Reader) (objects int, err error) {
 	birthOf := func(id objectid.ID) (uint16, error) { return s.ensureBirthCell(ctx, Ref{function, namespace, id}) }
-	objects, err = objectarchive.Split(archive, birthOf, func(cell uint16, part io.Reader) (int, error) {
+	objects, err = SplitArchive(archive, birthOf, func(cell uint16, part io.Reader) (int, error) {
 		return s.sendArchive(ctx, group.Key{Function: function, Cell: cell}, namespace, 0, part)
 	})
 	if _, ok := errors.AsType[*group.StatusError](err); err != nil && !ok {
@@ -121,10 +120,10 @@ type importer struct {
 // run returns the number of objects that are durable.
 func (in *importer) run(ctx context.Context, archive io.Reader) (int, error) {
 	own := group.KeyOf(in.group)
-	others := objectarchive.NewSplitter(func(cell uint16, part io.Reader) (int, error) {
+	others := NewSplitter(func(cell uint16, part io.Reader) (int, error) {
 		return in.sendArchive(ctx, group.Key{Function: own.Function, Cell: cell}, in.namespace, in.hops+1, part)
 	})
-	err := objectarchive.Read(archive, func(h *tar.Header, id objectid.ID, pages io.Reader) error {
+	err := ReadArchive(archive, func(h *tar.Header, id objectid.ID, pages io.Reader) error {
 		contents, err := parseEntry(h, pages)
 		if err != nil {
 			return err

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/objectarchive"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 // JurisdictionNodes returns the running nodes that may handle a function's objects with a jurisdiction, with the connected node
@@ -57,7 +57,7 @@ func ImportObjects(ctx context.Context, function, class string, archive io.Reade
 		clients[j] = p.Client
 		return p.Client, body.Close()
 	}
-	return objectarchive.Split(archive, clientFor, func(c *admin.Client, part io.Reader) (int, error) {
+	return objectdb.SplitArchive(archive, clientFor, func(c *admin.Client, part io.Reader) (int, error) {
 		body, err := c.Objects(ctx, http.MethodPost, []string{function, class, "import"}, nil, io.NopCloser(part))
 		if err != nil {
 			return 0, err

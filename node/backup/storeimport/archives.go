@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/storage/blob"
-	"github.com/perigee-edge/perigee/storage/objectarchive"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
 
@@ -58,10 +58,10 @@ func (o Objects) Import(archive io.Reader) (written int, err error) {
 	space := Space{Limit: limit, Setting: "objects." + o.Class + ".size"}
 	err = withInput(archive, func(open func() io.Reader) error {
 		ids := map[objectid.ID]bool{}
-		err := objectarchive.Read(open(), func(h *tar.Header, id objectid.ID, _ io.Reader) error {
+		err := objectdb.ReadArchive(open(), func(h *tar.Header, id objectid.ID, _ io.Reader) error {
 			ids[id] = true
 			if h.Size%pagedb.PageSize != 0 {
-				return objectarchive.InvalidEntry(h)
+				return objectdb.InvalidArchiveEntry(h)
 			}
 			if err := space.Check(h.Size); err != nil {
 				return fmt.Errorf("object %s: %w", id, err)
@@ -93,7 +93,7 @@ func (o Objects) save(ids map[objectid.ID]bool) error {
 		if err != nil {
 			return err
 		}
-		err = objectarchive.Read(present, func(h *tar.Header, id objectid.ID, pages io.Reader) error {
+		err = objectdb.ReadArchive(present, func(h *tar.Header, id objectid.ID, pages io.Reader) error {
 			if !ids[id] {
 				return nil
 			}
@@ -109,7 +109,7 @@ func (o Objects) save(ids map[objectid.ID]bool) error {
 		}
 	}
 	for id := range ids {
-		if err := out.WriteHeader(&tar.Header{Name: id.String() + objectarchive.Suffix, Mode: 0o644}); err != nil {
+		if err := out.WriteHeader(&tar.Header{Name: id.String() + objectdb.ArchiveSuffix, Mode: 0o644}); err != nil {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
-	"github.com/perigee-edge/perigee/storage/objectarchive"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
 func TestInvalidOrOversizedRecordsWriteNothing(t *testing.T) {
@@ -45,7 +45,7 @@ func TestInvalidOrOversizedRecordsWriteNothing(t *testing.T) {
 
 func TestObjectThatExceedsItsLimitWritesNothing(t *testing.T) {
 	var archive bytes.Buffer
-	name := objectid.FromName("Room", "a", objectid.Anywhere).String() + objectarchive.Suffix
+	name := objectid.FromName("Room", "a", objectid.Anywhere).String() + objectdb.ArchiveSuffix
 	if err := tar.NewWriter(&archive).WriteHeader(&tar.Header{Name: name, Size: 16 << 10}); err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,4 @@
-// Package objectarchive reads and divides archives of Durable Objects, which are tar files with the entry ID.sqlite for each
-// object. Commands divide them by jurisdiction, and nodes by cell. The goroutines of a Splitter end with its Close.
-package objectarchive
+package objectdb
 
 import (
 	"archive/tar"
@@ -15,17 +13,20 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 )
 
+// This file reads and divides archives of Durable Objects, which are tar files with the entry ID.sqlite for each
+// object. Commands divide them by jurisdiction, and nodes by cell. The goroutines of a Splitter end with its Close.
+
 // Servers give up on a silent upload. So a part ends when it has been idle, or before a large entry would leave it idle.
 const (
 	maxPartIdle     = 2 * time.Second
 	largeEntryBytes = 4 << 20
 )
 
-// Suffix follows the ID in the name of an entry.
-const Suffix = ".sqlite"
+// ArchiveSuffix follows the ID in the name of an entry.
+const ArchiveSuffix = ".sqlite"
 
-// Read calls each for the objects of an archive. Their IDs are not validated.
-func Read(archive io.Reader, each func(*tar.Header, objectid.ID, io.Reader) error) error {
+// ReadArchive calls each for the objects of an archive. Their IDs are not validated.
+func ReadArchive(archive io.Reader, each func(*tar.Header, objectid.ID, io.Reader) error) error {
 	for in := tar.NewReader(archive); ; {
 		h, err := in.Next()
 		switch {
@@ -36,9 +37,9 @@ func Read(archive io.Reader, each func(*tar.Header, objectid.ID, io.Reader) erro
 		case h.Typeflag == tar.TypeDir:
 			continue
 		}
-		id, err := objectid.Decode(strings.TrimSuffix(path.Base(h.Name), Suffix))
+		id, err := objectid.Decode(strings.TrimSuffix(path.Base(h.Name), ArchiveSuffix))
 		if err != nil {
-			return InvalidEntry(h)
+			return InvalidArchiveEntry(h)
 		}
 		if err := each(h, id, in); err != nil {
 			return err
@@ -46,16 +47,16 @@ func Read(archive io.Reader, each func(*tar.Header, objectid.ID, io.Reader) erro
 	}
 }
 
-// InvalidEntry returns the error for an entry that is not an object.
-func InvalidEntry(h *tar.Header) error {
+// InvalidArchiveEntry returns the error for an entry that is not an object.
+func InvalidArchiveEntry(h *tar.Header) error {
 	return fmt.Errorf("the archive's entry %.100q is not an object: expected what `perigee state export` writes", h.Name)
 }
 
-// Split divides an archive by the destinations of its objects, without buffering it. It calls send concurrently, at least
+// SplitArchive divides an archive by the destinations of its objects, without buffering it. It calls send concurrently, at least
 // once for each destination, with an archive of its own. The result is the sum of the numbers that send returns.
-func Split[D comparable](archive io.Reader, destinationOf func(objectid.ID) (D, error), send func(D, io.Reader) (int, error)) (int, error) {
+func SplitArchive[D comparable](archive io.Reader, destinationOf func(objectid.ID) (D, error), send func(D, io.Reader) (int, error)) (int, error) {
 	parts := NewSplitter(send)
-	err := Read(archive, func(h *tar.Header, id objectid.ID, contents io.Reader) error {
+	err := ReadArchive(archive, func(h *tar.Header, id objectid.ID, contents io.Reader) error {
 		destination, err := destinationOf(id)
 		if err != nil {
 			return err
@@ -83,7 +84,7 @@ type part struct {
 	err    error
 }
 
-// NewSplitter returns a Splitter that calls send as Split does.
+// NewSplitter returns a Splitter that calls send as SplitArchive does.
 func NewSplitter[D comparable](send func(D, io.Reader) (int, error)) *Splitter[D] {
 	return &Splitter[D]{send: send, open: map[D]*part{}}
 }
