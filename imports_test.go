@@ -64,7 +64,7 @@ var groups = map[string][]string{
 	// These read the components of a node, and no component imports them. Diagnosis uses only their types and pure functions.
 	"node/access": {"internal/cluster", "storage/group", "gossip", "placement", "node/peercall", "node/deploy"},
 	"node/monitor/diagnosis": {
-		"internal/cluster", "runtime/lang/engine", "node/routeprofile", "node/certfault", "node/monitor/failures", "node/preupgrade", "node/problemkind", "storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
+		"internal/cluster", "runtime/lang/engine", "node/routeprofile", "node/certfault", "node/monitor/failures", "node/preupgrade", "node/admin", "storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
 		"node/admin", "node/billing", "node/peercall", "node/trigger/cron", "node/object", "node/trigger/queue", "node/certs", "node/worker", "node/workflow",
 	},
 	"node/monitor": {"internal/cluster", "internal/ops", "storage/group", "gossip", "node", "placement", "state"},
@@ -97,7 +97,7 @@ var groups = map[string][]string{
 	"storage/objectdb/locality": {"internal/sys/backoff", "internal/manifest", "storage", "internal/reqctx/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
-	"node/backup/restore": {"internal/sys", "internal/cluster", "node/objectapi", "node/backup", "node/backup/storeimport", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
+	"node/backup/restore": {"internal/sys", "internal/cluster", "node/admin", "node/backup", "node/backup/storeimport", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
 	"node/backup/storeimport": {"internal/sys", "internal/bundle/selection", "internal/manifest", "internal/manifest", "storage", "state", "node/admin"},

@@ -16,7 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/stats"
-	"github.com/perigee-edge/perigee/node/objectapi"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 var twoContinents = []perigee.NodeID{"fra-1", "ams-1", "par-1", "syd-1", "syd-2", "syd-3"}
@@ -166,7 +166,7 @@ func (b *bench) measureSpread(ctx context.Context, dir string) error {
 		if err := calls.Wait(); err != nil {
 			return err
 		}
-		var page objectapi.Page
+		var page admin.ObjectPage
 		out, err := w.first.Exec(ctx, "--json", "objects", "ls", perigee.ObjectsNearUsers, "Room", "--limit", "0")
 		if err == nil {
 			err = json.Unmarshal([]byte(out), &page)

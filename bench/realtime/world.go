@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
-	"github.com/perigee-edge/perigee/node/objectapi"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 const (
@@ -88,7 +88,7 @@ func (w *world) gateway(id perigee.NodeID, function string) server {
 }
 
 // locate returns the location of a room of the function that places its objects.
-func (w *world) locate(ctx context.Context, room string) (at objectapi.Location, err error) {
+func (w *world) locate(ctx context.Context, room string) (at admin.ObjectLocation, err error) {
 	out, err := w.first.Exec(ctx, "--json", "objects", "show", perigee.ObjectsNearUsers, "Room", room)
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &at)

@@ -19,7 +19,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/objectapi"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -56,7 +55,7 @@ func (f *pageFlags) fetch(query url.Values, get func() (count int, next string, 
 	}
 	for next, left := f.after, f.limit; ; {
 		query.Set("after", next)
-		query.Set("limit", strconv.Itoa(min(cmp.Or(left, objectapi.MaxPage), objectapi.MaxPage)))
+		query.Set("limit", strconv.Itoa(min(cmp.Or(left, admin.MaxObjectPage), admin.MaxObjectPage)))
 		var count int
 		if count, next, err = get(); err != nil || next == "" || (f.limit > 0 && count >= left) {
 			return next, err
@@ -109,13 +108,13 @@ func newObjectsLs(t *clusterTarget) *cobra.Command {
 				return err
 			}
 
-			all, query := objectapi.Page{Objects: []objectapi.Object{}}, url.Values{"active": {strconv.FormatBool(active)}, "jurisdiction": {strings.ToLower(jurisdiction)}}
+			all, query := admin.ObjectPage{Objects: []admin.Object{}}, url.Values{"active": {strconv.FormatBool(active)}, "jurisdiction": {strings.ToLower(jurisdiction)}}
 			if all.Next, err = pages.fetch(query, func() (int, string, error) {
-				var page objectapi.Page
+				var page admin.ObjectPage
 				err := objectsJSON(cmd.Context(), p, http.MethodGet, args, query, nil, &page)
 				all.Objects = append(all.Objects, page.Objects...)
 				for _, o := range page.Omitted {
-					if !slices.ContainsFunc(all.Omitted, func(known objectapi.Omission) bool { return known.Cell == o.Cell }) {
+					if !slices.ContainsFunc(all.Omitted, func(known admin.ObjectOmission) bool { return known.Cell == o.Cell }) {
 						all.Omitted = append(all.Omitted, o)
 					}
 				}
@@ -161,13 +160,13 @@ func (t *clusterTarget) listAllNamespaces(cmd *cobra.Command) error {
 }
 
 func (t *clusterTarget) listClasses(cmd *cobra.Command, p *admin.UserClient, function string) error {
-	var classes []objectapi.Class
+	var classes []admin.ObjectClass
 	if err := objectsJSON(cmd.Context(), p, http.MethodGet, []string{function}, nil, nil, &classes); err != nil {
 		return err
 	}
 	out := display.NewTable("CLASS", "NAMESPACE", "OBJECTS", "SIZE", "ALARMS", "AWAKE", "SOCKETS")
 	out.EmptyMessage = function + " implements no Durable Object class"
-	var omitted []objectapi.Omission
+	var omitted []admin.ObjectOmission
 	for _, c := range classes {
 		omitted = c.Omitted // they are the same for every class
 		name := cmp.Or(c.Class, "(not deployed)")
@@ -179,14 +178,14 @@ func (t *clusterTarget) listClasses(cmd *cobra.Command, p *admin.UserClient, fun
 	return errors.Join(t.printTable(cmd, classes, out), reportOmitted(cmd.ErrOrStderr(), omitted))
 }
 
-func formatObjectName(o objectapi.Object) string {
+func formatObjectName(o admin.Object) string {
 	if o.Name == "" {
 		return "-"
 	}
 	return strconv.Quote(o.Name)
 }
 
-func formatObjectState(o objectapi.Object) string {
+func formatObjectState(o admin.Object) string {
 	switch {
 	case o.Awake:
 		return "awake"
@@ -196,7 +195,7 @@ func formatObjectState(o objectapi.Object) string {
 	return "asleep"
 }
 
-func formatAlarm(o objectapi.Object) string {
+func formatAlarm(o admin.Object) string {
 	switch at := o.Alarm.UTC().Format(time.RFC3339); {
 	case o.Alarm.IsZero():
 		return "-"

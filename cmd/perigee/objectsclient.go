@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/objectapi"
 )
 
 // withinJurisdiction returns a client of a node through which the objects of a jurisdiction may pass. p is from stateClient. As
@@ -39,7 +38,7 @@ func (t *clusterTarget) listingClient(ctx context.Context, p *admin.UserClient, 
 	}
 	// Errors are left to the list, which names the cells that it omits.
 	cells, _ := objectCells(ctx, p, function)
-	if i := slices.IndexFunc(cells, func(c objectapi.Cell) bool { return c.Jurisdiction != "" }); i >= 0 {
+	if i := slices.IndexFunc(cells, func(c admin.ObjectCell) bool { return c.Jurisdiction != "" }); i >= 0 {
 		if via, err := t.listingClient(ctx, p, function, cells[i].Jurisdiction); err == nil {
 			return via, nil
 		}
@@ -55,13 +54,13 @@ func parseJurisdictionFlag(name string) (objectid.Jurisdiction, error) {
 	return j, nil
 }
 
-func objectCells(ctx context.Context, p *admin.UserClient, function string) (cells []objectapi.Cell, err error) {
+func objectCells(ctx context.Context, p *admin.UserClient, function string) (cells []admin.ObjectCell, err error) {
 	err = objectsJSON(ctx, p, http.MethodGet, []string{function, "-", "cells"}, nil, nil, &cells)
 	return cells, err
 }
 
 // reportOmitted names the cells that a list lacks. It returns an error if any of them is unreachable.
-func reportOmitted(stderr io.Writer, omitted []objectapi.Omission) error {
+func reportOmitted(stderr io.Writer, omitted []admin.ObjectOmission) error {
 	unreachable := 0
 	for _, o := range omitted {
 		fmt.Fprintf(stderr, "warning: the objects of cell %d are left out: %s\n", o.Cell, o.Reason)

@@ -19,7 +19,6 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/objectapi"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
@@ -64,7 +63,7 @@ func newObjectsShow(t *clusterTarget) *cobra.Command {
 		Long:    "Show does not wake the object.",
 		Example: "  perigee objects show chat Room lobby",
 	}, func(o selectedObject, _ []string) error {
-		var d objectapi.Details
+		var d admin.ObjectDetails
 		if err := o.call(http.MethodGet, "info", nil, &d); err != nil {
 			return err
 		}
@@ -79,7 +78,7 @@ func newObjectsShow(t *clusterTarget) *cobra.Command {
 			modified = d.Modified.UTC().Format(time.RFC3339)
 		}
 		return t.printResult(o.cmd, d, "id:        %s\nname:      %s\nnode:      %s\nreason:    %s\nstate:     %s\nsockets:   %d\nalarm:     %s\nsize:      %s\nmodified:  %s\nkeys:      %d\ntables:    %s\n",
-			d.ID, formatObjectName(d.Object), formatSite(d.Site), formatPlacementReason(d.Location),
+			d.ID, formatObjectName(d.Object), formatSite(d.ObjectSite), formatPlacementReason(d.ObjectLocation),
 			activity, d.Sockets, formatAlarm(d.Object), display.Size(perigee.Bytes(d.Bytes)), modified, d.Keys, tables)
 	})
 }
@@ -101,10 +100,10 @@ func newObjectsKeys(t *clusterTarget) *cobra.Command {
 			"arrays that begin with the type's name.",
 		Example: "  perigee objects keys shop Cart anna\n  perigee objects keys shop Cart anna item: --json",
 	}, func(o selectedObject, prefix []string) (err error) {
-		all := objectapi.KeyPage{Keys: []objectapi.Key{}}
+		all := admin.ObjectKeyPage{Keys: []admin.ObjectKey{}}
 		o.query["prefix"] = prefix
 		if all.Next, err = pages.fetch(o.query, func() (int, string, error) {
-			var page objectapi.KeyPage
+			var page admin.ObjectKeyPage
 			err := o.call(http.MethodGet, "keys", nil, &page)
 			all.Keys = append(all.Keys, page.Keys...)
 			return len(page.Keys), page.Next, err
@@ -201,7 +200,7 @@ func newObjectsRm(t *clusterTarget) *cobra.Command {
 			"This cannot be undone. On a terminal, rm asks for confirmation.",
 		Example: "  perigee objects rm chat Room lobby",
 	}, func(o selectedObject, _ []string) error {
-		var d objectapi.Details
+		var d admin.ObjectDetails
 		if err := o.call(http.MethodGet, "info", nil, &d); err != nil {
 			return err
 		}

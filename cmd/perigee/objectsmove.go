@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/node/objectapi"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newObjectsMove(t *clusterTarget) *cobra.Command {
@@ -31,7 +31,7 @@ func newObjectsMove(t *clusterTarget) *cobra.Command {
 	}, func(o selectedObject, place []string) error {
 		o.query["to"] = place
 		o.query.Set("auto", strconv.FormatBool(auto))
-		var moved objectapi.Moved
+		var moved admin.MovedObject
 		if err := o.call(http.MethodPost, "move", nil, &moved); err != nil {
 			return err
 		}
@@ -39,7 +39,7 @@ func newObjectsMove(t *clusterTarget) *cobra.Command {
 		if auto {
 			next = "is placed automatically"
 		}
-		return t.printResult(o.cmd, moved, "%s %q is on %s, and %s\n", o.class, o.query.Get("object"), formatSite(moved.Site), next)
+		return t.printResult(o.cmd, moved, "%s %q is on %s, and %s\n", o.class, o.query.Get("object"), formatSite(moved.ObjectSite), next)
 	})
 	c.Flags().BoolVar(&auto, "auto", false, "let the object follow its users again")
 	return c
@@ -75,14 +75,14 @@ func newObjectsCells(t *clusterTarget) *cobra.Command {
 	}
 }
 
-func formatSite(s objectapi.Site) string {
+func formatSite(s admin.ObjectSite) string {
 	if s.Jurisdiction != "" {
 		return fmt.Sprintf("%s (%s, cell %d, jurisdiction %s)", s.Node, s.Region, s.Cell, s.Jurisdiction)
 	}
 	return fmt.Sprintf("%s (%s, cell %d)", s.Node, s.Region, s.Cell)
 }
 
-func formatPlacementReason(at objectapi.Location) string {
+func formatPlacementReason(at admin.ObjectLocation) string {
 	text := cmp.Or(printableText(at.Reason), "-")
 	if !at.Placed.IsZero() {
 		text += " (" + at.Placed.UTC().Format(time.RFC3339) + ")"

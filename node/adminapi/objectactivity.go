@@ -8,8 +8,8 @@ import (
 	"net/url"
 
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/object"
-	"github.com/perigee-edge/perigee/node/objectapi"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/replica"
@@ -66,7 +66,7 @@ func (oa *ObjectActivity) serve(ctx context.Context, g *replica.Group, call *gro
 	if call.Name == moveObject {
 		return oa.serveMove(call)
 	}
-	query, byNamespace := call.Request.URL.Query(), map[string][]objectapi.Object{}
+	query, byNamespace := call.Request.URL.Query(), map[string][]admin.Object{}
 	for _, a := range oa.objects.Active(call.Function) {
 		id := objectid.ID(a.ID).String()
 		switch {
@@ -80,10 +80,10 @@ func (oa *ObjectActivity) serve(ctx context.Context, g *replica.Group, call *gro
 			}
 			oa.objects.Reset(call.Function, a.Namespace, a.ID)
 		}
-		byNamespace[a.Namespace] = append(byNamespace[a.Namespace], objectapi.Object{
-			ID:       id,
-			Name:     a.Name,
-			Activity: objectapi.Activity{Awake: a.Awake, Sockets: a.Sockets, Calls: a.Calls, MemoryBytes: a.MemoryBytes},
+		byNamespace[a.Namespace] = append(byNamespace[a.Namespace], admin.Object{
+			ID:             id,
+			Name:           a.Name,
+			ObjectActivity: admin.ObjectActivity{Awake: a.Awake, Sockets: a.Sockets, Calls: a.Calls, MemoryBytes: a.MemoryBytes},
 		})
 	}
 	return group.RespondJSON(call.Request, byNamespace)
@@ -96,7 +96,7 @@ func (oa *ObjectActivity) resetObject(ctx context.Context, key group.Key, ref ob
 }
 
 // call returns the objects of a cell that a call concerns and that are awake or have sockets, by namespace.
-func (oa *ObjectActivity) call(ctx context.Context, key group.Key, name string, query url.Values) (byNamespace map[string][]objectapi.Object, err error) {
+func (oa *ObjectActivity) call(ctx context.Context, key group.Key, name string, query url.Values) (byNamespace map[string][]admin.Object, err error) {
 	err = oa.send(ctx, key, name, query, &byNamespace)
 	return byNamespace, err
 }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/node/objectapi"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
@@ -28,7 +28,7 @@ func (api *Objects) cellsOf(o objectRequest) []group.Cell {
 }
 
 // askCells asks all cells at once. It fails only if none has a result.
-func askCells[T any](cells []group.Cell, ask func(group.Key) (T, error)) (results []T, omitted []objectapi.Omission, err error) {
+func askCells[T any](cells []group.Cell, ask func(group.Key) (T, error)) (results []T, omitted []admin.ObjectOmission, err error) {
 	answers, errs := make([]T, len(cells)), make([]error, len(cells))
 	var asking sync.WaitGroup
 	for i, c := range cells {
@@ -40,7 +40,7 @@ func askCells[T any](cells []group.Cell, ask func(group.Key) (T, error)) (result
 			results = append(results, answers[i])
 			continue
 		}
-		omitted = append(omitted, objectapi.Omission{
+		omitted = append(omitted, admin.ObjectOmission{
 			Cell:         c.Cell,
 			Jurisdiction: c.Key.Jurisdiction().String(),
 			Unreachable:  !hasStatus(errs[i], http.StatusForbidden),
@@ -54,15 +54,15 @@ func askCells[T any](cells []group.Cell, ask func(group.Key) (T, error)) (result
 }
 
 func (api *Objects) listCells(o objectRequest) (any, error) {
-	list := []objectapi.Cell{}
+	list := []admin.ObjectCell{}
 	for _, c := range group.Cells(api.View(), o.function) {
-		list = append(list, objectapi.Cell{Site: api.siteOf(c.Key), Anchor: c.Anchor, Directory: c.Directory})
+		list = append(list, admin.ObjectCell{ObjectSite: api.siteOf(c.Key), Anchor: c.Anchor, Directory: c.Directory})
 	}
 	return list, nil
 }
 
-func (api *Objects) siteOf(key group.Key) objectapi.Site {
-	v, site := api.View(), objectapi.Site{Cell: key.Cell, Jurisdiction: key.Jurisdiction().String()}
+func (api *Objects) siteOf(key group.Key) admin.ObjectSite {
+	v, site := api.View(), admin.ObjectSite{Cell: key.Cell, Jurisdiction: key.Jurisdiction().String()}
 	if h := key.LatestHome(v); h != nil {
 		site.Node = h.Node
 	}
@@ -72,8 +72,8 @@ func (api *Objects) siteOf(key group.Key) objectapi.Site {
 	return site
 }
 
-func (api *Objects) locationOf(owner objectdb.Owner, id string) objectapi.Location {
-	at := objectapi.Location{Site: api.siteOf(owner.Key), Reason: cmp.Or(owner.Reason, "created here"), Fixed: owner.Fixed}
+func (api *Objects) locationOf(owner objectdb.Owner, id string) admin.ObjectLocation {
+	at := admin.ObjectLocation{ObjectSite: api.siteOf(owner.Key), Reason: cmp.Or(owner.Reason, "created here"), Fixed: owner.Fixed}
 	if parsed, err := objectdb.ParseID(id); err == nil { // cell 0 may have objects with and without a jurisdiction
 		at.Jurisdiction = objectdb.JurisdictionOf(parsed).String()
 	}
@@ -86,7 +86,7 @@ func (api *Objects) locationOf(owner objectdb.Owner, id string) objectapi.Locati
 func (api *Objects) listObjectClasses(o objectRequest) (any, error) {
 	type contents struct {
 		stored []objectdb.Namespace
-		active map[string][]objectapi.Object
+		active map[string][]admin.Object
 	}
 	cells, omitted, err := askCells(api.cellsOf(o), func(key group.Key) (c contents, err error) {
 		c.stored, err = api.Store.NamespacesIn(o.Context(), key)
@@ -95,10 +95,10 @@ func (api *Objects) listObjectClasses(o objectRequest) (any, error) {
 		}
 		return c, err
 	})
-	classes := map[string]*objectapi.Class{}
-	classOf := func(namespace string) *objectapi.Class {
+	classes := map[string]*admin.ObjectClass{}
+	classOf := func(namespace string) *admin.ObjectClass {
 		if classes[namespace] == nil {
-			classes[namespace] = &objectapi.Class{Namespace: namespace, Omitted: omitted}
+			classes[namespace] = &admin.ObjectClass{Namespace: namespace, Omitted: omitted}
 		}
 		return classes[namespace]
 	}
@@ -125,8 +125,8 @@ func (api *Objects) listObjectClasses(o objectRequest) (any, error) {
 			}
 		}
 	}
-	list := slices.AppendSeq([]*objectapi.Class{}, maps.Values(classes))
-	slices.SortFunc(list, func(a, b *objectapi.Class) int { return strings.Compare(a.Namespace, b.Namespace) })
+	list := slices.AppendSeq([]*admin.ObjectClass{}, maps.Values(classes))
+	slices.SortFunc(list, func(a, b *admin.ObjectClass) int { return strings.Compare(a.Namespace, b.Namespace) })
 	return list, err
 }
 
@@ -143,10 +143,10 @@ func (api *Objects) listObjects(o objectRequest) (any, error) {
 	if err != nil {
 		return nil, group.Errorf(http.StatusBadRequest, "invalid parameter active: expected true or false")
 	}
-	pages, omitted, err := askCells(api.cellsOf(o), func(key group.Key) (objectapi.Page, error) {
+	pages, omitted, err := askCells(api.cellsOf(o), func(key group.Key) (admin.ObjectPage, error) {
 		return api.listCell(o, key, after, limit, onlyActive)
 	})
-	page := objectapi.Join(pages, limit)
+	page := admin.JoinObjectPages(pages, limit)
 	page.Omitted = omitted
 	if err == nil && onlyActive {
 		err = api.addStoredFields(o, page.Objects)
@@ -154,7 +154,7 @@ func (api *Objects) listObjects(o objectRequest) (any, error) {
 	return page, err
 }
 
-func (api *Objects) listCell(o objectRequest, key group.Key, after string, limit int, onlyActive bool) (page objectapi.Page, err error) {
+func (api *Objects) listCell(o objectRequest, key group.Key, after string, limit int, onlyActive bool) (page admin.ObjectPage, err error) {
 	if err := api.Store.CheckJurisdiction(key.Jurisdiction()); err != nil {
 		return page, err
 	}
@@ -164,7 +164,7 @@ func (api *Objects) listCell(o objectRequest, key group.Key, after string, limit
 	}
 	active := byNamespace[o.namespace]
 	for i, a := range active {
-		active[i].Location = api.locationOf(objectdb.Owner{Key: key}, a.ID)
+		active[i].ObjectLocation = api.locationOf(objectdb.Owner{Key: key}, a.ID)
 		active[i].Reason = "" // only the storage knows it
 	}
 	if !onlyActive {
@@ -181,21 +181,21 @@ func (api *Objects) listCell(o objectRequest, key group.Key, after string, limit
 	return page, nil
 }
 
-func (api *Objects) describeObject(key group.Key, s objectdb.Object) objectapi.Object {
-	return objectapi.Object{
-		ID:           s.ID,
-		Name:         s.Name,
-		Bytes:        s.Size,
-		Created:      s.Created,
-		Modified:     s.Modified,
-		Alarm:        s.Alarm,
-		AlarmRetries: s.AlarmRetries,
-		Location:     api.locationOf(objectdb.Owner{Key: key, Placement: s.Placement}, s.ID),
+func (api *Objects) describeObject(key group.Key, s objectdb.Object) admin.Object {
+	return admin.Object{
+		ID:             s.ID,
+		Name:           s.Name,
+		Bytes:          s.Size,
+		Created:        s.Created,
+		Modified:       s.Modified,
+		Alarm:          s.Alarm,
+		AlarmRetries:   s.AlarmRetries,
+		ObjectLocation: api.locationOf(objectdb.Owner{Key: key, Placement: s.Placement}, s.ID),
 	}
 }
 
 // addStoredFields completes the descriptions of active objects.
-func (api *Objects) addStoredFields(o objectRequest, objects []objectapi.Object) error {
+func (api *Objects) addStoredFields(o objectRequest, objects []admin.Object) error {
 	lookups, ctx := errgroup.WithContext(o.Context())
 	lookups.SetLimit(8)
 	for i, active := range objects {
@@ -207,7 +207,7 @@ func (api *Objects) addStoredFields(o objectRequest, objects []objectapi.Object)
 			ref := objectdb.Ref{Function: o.function, Namespace: o.namespace, ID: id}
 			d, err := api.describeActiveObject(ctx, group.Key{Function: o.function, Cell: active.Cell}, ref, active)
 			if objectdb.IsElsewhere(err) {
-				d, err = objectdb.AtOwner(ctx, api.Store, ref, func(owner objectdb.Owner) (objectapi.Details, error) {
+				d, err = objectdb.AtOwner(ctx, api.Store, ref, func(owner objectdb.Owner) (admin.ObjectDetails, error) {
 					return api.describeActiveObject(ctx, owner.Key, ref, active)
 				})
 			}
@@ -219,16 +219,16 @@ func (api *Objects) addStoredFields(o objectRequest, objects []objectapi.Object)
 }
 
 // describeActiveObject adds the stored data, if there is any. An active without an ID means that the object is not active.
-func (api *Objects) describeActiveObject(ctx context.Context, key group.Key, ref objectdb.Ref, active objectapi.Object) (objectapi.Details, error) {
+func (api *Objects) describeActiveObject(ctx context.Context, key group.Key, ref objectdb.Ref, active admin.Object) (admin.ObjectDetails, error) {
 	stored, err := api.Store.InspectIn(ctx, key, ref)
 	if isNotFound(err) && active.ID != "" {
-		return objectapi.Details{Object: active, Tables: []string{}}, nil
+		return admin.ObjectDetails{Object: active, Tables: []string{}}, nil
 	}
-	d := objectapi.Details{
+	d := admin.ObjectDetails{
 		Object: api.describeObject(key, stored.Object),
 		Keys:   stored.Keys,
 		Tables: append([]string{}, stored.Tables...),
 	}
-	d.Activity, d.Name = active.Activity, cmp.Or(d.Name, active.Name)
+	d.ObjectActivity, d.Name = active.ObjectActivity, cmp.Or(d.Name, active.Name)
 	return d, err
 }

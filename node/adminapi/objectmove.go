@@ -18,7 +18,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
-	"github.com/perigee-edge/perigee/node/objectapi"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/replica"
@@ -65,7 +64,7 @@ func (api *Objects) moveObject(o objectRequest, ref objectdb.Ref) (any, error) {
 	}
 	owner, err := api.Store.FindOwner(ctx, ref)
 	id := objectid.ID(ref.ID).String()
-	return objectapi.Moved{ID: id, Location: api.locationOf(owner, id)}, err
+	return admin.MovedObject{ID: id, ObjectLocation: api.locationOf(owner, id)}, err
 }
 
 // ensureCellAt returns a cell whose anchor is a node, or is in a region. It prefers the current cell, and then an existing one.

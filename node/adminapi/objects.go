@@ -17,7 +17,6 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/object"
-	"github.com/perigee-edge/perigee/node/objectapi"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
@@ -124,8 +123,8 @@ func (api *Objects) findNamespace(o objectRequest, class string) (string, error)
 
 func (o objectRequest) limit() (int, error) {
 	limit, err := strconv.Atoi(cmp.Or(o.URL.Query().Get("limit"), strconv.Itoa(defaultObjectPage)))
-	if err != nil || limit < 1 || limit > objectapi.MaxPage {
-		return 0, group.Errorf(http.StatusBadRequest, "invalid parameter limit: expected a number from 1 to %d", objectapi.MaxPage)
+	if err != nil || limit < 1 || limit > admin.MaxObjectPage {
+		return 0, group.Errorf(http.StatusBadRequest, "invalid parameter limit: expected a number from 1 to %d", admin.MaxObjectPage)
 	}
 	return limit, nil
 }
@@ -167,23 +166,23 @@ func (api *Objects) oneObjectRoute(serve func(objectRequest, objectdb.Ref) (any,
 }
 
 func (api *Objects) showObject(o objectRequest, ref objectdb.Ref) (any, error) {
-	return objectdb.AtOwner(o.Context(), api.Store, ref, func(owner objectdb.Owner) (objectapi.Details, error) {
+	return objectdb.AtOwner(o.Context(), api.Store, ref, func(owner objectdb.Owner) (admin.ObjectDetails, error) {
 		return api.describeAtOwner(o.Context(), owner, ref)
 	})
 }
 
-func (api *Objects) describeAtOwner(ctx context.Context, owner objectdb.Owner, ref objectdb.Ref) (objectapi.Details, error) {
+func (api *Objects) describeAtOwner(ctx context.Context, owner objectdb.Owner, ref objectdb.Ref) (admin.ObjectDetails, error) {
 	all, err := api.Activity.call(ctx, owner.Key, listActiveObjects, nil)
 	if err != nil {
-		return objectapi.Details{}, err
+		return admin.ObjectDetails{}, err
 	}
-	var active objectapi.Object
+	var active admin.Object
 	id := objectid.ID(ref.ID).String()
-	if i := slices.IndexFunc(all[ref.Namespace], func(a objectapi.Object) bool { return a.ID == id }); i >= 0 {
+	if i := slices.IndexFunc(all[ref.Namespace], func(a admin.Object) bool { return a.ID == id }); i >= 0 {
 		active = all[ref.Namespace][i]
 	}
 	d, err := api.describeActiveObject(ctx, owner.Key, ref, active)
-	d.Location = api.locationOf(owner, id)
+	d.ObjectLocation = api.locationOf(owner, id)
 	return d, err
 }
 
@@ -193,9 +192,9 @@ func (api *Objects) listObjectKeys(o objectRequest, ref objectdb.Ref) (any, erro
 		return nil, err
 	}
 	stored, err := api.Store.Keys(o.Context(), ref, o.URL.Query().Get("prefix"), o.URL.Query().Get("after"), limit)
-	page := objectapi.KeyPage{Keys: []objectapi.Key{}, Next: stored.Next}
+	page := admin.ObjectKeyPage{Keys: []admin.ObjectKey{}, Next: stored.Next}
 	for _, e := range stored.Entries {
-		page.Keys = append(page.Keys, objectapi.Key{Key: e.Key, Bytes: e.Size, Value: e.Value})
+		page.Keys = append(page.Keys, admin.ObjectKey{Key: e.Key, Bytes: e.Size, Value: e.Value})
 	}
 	return page, err
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/object"
-	"github.com/perigee-edge/perigee/node/objectapi"
 	"github.com/perigee-edge/perigee/node/workflow"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
@@ -93,7 +92,7 @@ func (api *Objects) showWorkflowInstance(o objectRequest) (any, error) {
 		return nil, err
 	}
 
-	result, err := api.readWorkflow(o, id, workflow.Request{Op: "show", Offset: offset, Limit: objectapi.MaxPage})
+	result, err := api.readWorkflow(o, id, workflow.Request{Op: "show", Offset: offset, Limit: admin.MaxObjectPage})
 	if isNotFound(err) {
 		return nil, o.errNoInstance(id)
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
-	"github.com/perigee-edge/perigee/node/problemkind"
 )
 
 // hintsTimeout is short, because every deploy waits for the hints and can do without them.
@@ -44,5 +43,5 @@ func (mon *Monitor) Hints(ctx context.Context, function string) []admin.Problem 
 
 // isIrrelevant reports whether a problem is advice about machines, in a cluster that has none.
 func (mon *Monitor) isIrrelevant(p admin.Problem) bool {
-	return mon.Simulated && problemkind.Named(string(p.Kind)).AboutMachines
+	return mon.Simulated && admin.DescribeProblem(string(p.Kind)).AboutMachines
 }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/problemkind"
 )
 
 func TestEveryKindOfProblemIsExported(t *testing.T) {
@@ -17,7 +16,7 @@ func TestEveryKindOfProblemIsExported(t *testing.T) {
 		{desc: m.nodeProblem, subject: "cluster"}:    {},
 	}
 
-	for _, kind := range problemkind.All {
+	for _, kind := range admin.ProblemKinds {
 		for want, p := range subjects {
 			p.Kind, p.Severity = admin.ProblemKind(kind.Name), admin.SeverityWarning
 			want.kind, want.severity = p.Kind, p.Severity

@@ -11,7 +11,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/monitor/failures"
-	"github.com/perigee-edge/perigee/node/problemkind"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -113,7 +112,7 @@ func environmentOf(f *admin.FunctionStatus) string {
 // problemBadge returns the badge for a function's worst problem among the kinds that have one, or the zero badge.
 func problemBadge(status *admin.Status, function string) badge {
 	for _, p := range status.Problems {
-		if label := problemkind.Named(string(p.Kind)).Badge; label != "" && slices.Contains(p.Functions, function) {
+		if label := admin.DescribeProblem(string(p.Kind)).Badge; label != "" && slices.Contains(p.Functions, function) {
 			return badge{severityHealth(p.Severity), label}
 		}
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/objectapi"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -131,12 +130,12 @@ func (c *lostCell) takes(o store.Owner) bool {
 // listObjects returns the IDs that the running cells have. An incomplete list only makes the upload larger, so errors end it.
 func listObjects(ctx context.Context, c *admin.Client, function, namespace string) map[string]bool {
 	ids := map[string]bool{}
-	for query := (url.Values{"limit": {strconv.Itoa(objectapi.MaxPage)}}); ; {
+	for query := (url.Values{"limit": {strconv.Itoa(admin.MaxObjectPage)}}); ; {
 		body, err := c.Objects(ctx, http.MethodGet, []string{function, namespace}, query, nil)
 		if err != nil {
 			return ids
 		}
-		var page objectapi.Page
+		var page admin.ObjectPage
 		err = errors.Join(json.NewDecoder(body).Decode(&page), body.Close())
 		for _, o := range page.Objects {
 			ids[o.ID] = true

@@ -9,7 +9,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/problemkind"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -42,7 +41,7 @@ func ForNode(v *perigee.View, problems []admin.Problem, node perigee.NodeClaims)
 	peer := v.Observed.Nodes[node.ID]
 	for i, p := range problems {
 		// A node that does not know the kind would pass its message on to any function that receives problem events.
-		wouldLeak := peer != nil && feature.Predates(peer, feature.Feature(problemkind.Named(string(p.Kind)).Level))
+		wouldLeak := peer != nil && feature.Predates(peer, feature.Feature(admin.DescribeProblem(string(p.Kind)).Level))
 		problems[i] = confine(v, p, func(residency *perigee.Policy) bool {
 			_, ok := placement.Allowed(residency, node, v.Desired.Regions)
 			return ok && (!wouldLeak || len(residency.Residency) == 0)
@@ -53,7 +52,7 @@ func ForNode(v *perigee.View, problems []admin.Problem, node perigee.NodeClaims)
 
 // confine replaces a message that quotes a function, unless its reader is within every residency of that function.
 func confine(v *perigee.View, p admin.Problem, isWithin func(residency *perigee.Policy) bool) admin.Problem {
-	if !problemkind.Named(string(p.Kind)).QuotesGuest {
+	if !admin.DescribeProblem(string(p.Kind)).QuotesGuest {
 		return p
 	}
 

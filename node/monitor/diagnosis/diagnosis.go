@@ -1,7 +1,7 @@
 // Package diagnosis finds the problems that `perigee status` reports, with their causes and next steps. It is a pure
 // function of a Snapshot: it does no I/O and reads no clock. Package monitor gathers the facts.
 //
-// To report a new problem, describe it in package problemkind, write a rule and list it in Snapshot.rules. If only
+// To report a new problem, describe it in package admin, write a rule and list it in Snapshot.rules. If only
 // one node can see the problem, also add its facts to Local.
 package diagnosis
 

@@ -1,5 +1,4 @@
-// Package objectapi defines the responses of the admin routes below /v1/objects, which docs/reference/admin-api.md lists.
-package objectapi
+package admin
 
 import (
 	"cmp"
@@ -10,11 +9,13 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// MaxPage is the largest number of objects or keys in one response.
-const MaxPage = 1000
+// This file defines the responses of the admin routes below /v1/objects, which docs/reference/admin-api.md lists.
 
-// Class summarizes the Durable Objects of one namespace.
-type Class struct {
+// MaxObjectPage is the largest number of objects or keys in one response.
+const MaxObjectPage = 1000
+
+// ObjectClass summarizes the Durable Objects of one namespace.
+type ObjectClass struct {
 	Class     string    `json:"class"` // "" if the live revision has no class for the namespace
 	Namespace string    `json:"namespace"`
 	Objects   int64     `json:"objects"` // those that have stored data or an alarm
@@ -24,44 +25,44 @@ type Class struct {
 	Sockets   int       `json:"sockets"`
 	Removed   time.Time `json:"removed,omitzero"` // when its class was deleted
 
-	Omitted []Omission `json:"omitted,omitempty"` // the cells that the numbers lack
+	Omitted []ObjectOmission `json:"omitted,omitempty"` // the cells that the numbers lack
 }
 
-// Omission names a cell whose objects are missing from a response.
-type Omission struct {
+// ObjectOmission names a cell whose objects are missing from a response.
+type ObjectOmission struct {
 	Cell         uint16 `json:"cell"`
 	Jurisdiction string `json:"jurisdiction,omitempty"`
 	Unreachable  bool   `json:"unreachable"` // if false, the responding node is outside the jurisdiction
 	Reason       string `json:"reason"`
 }
 
-// Site says where the objects of a cell run.
-type Site struct {
+// ObjectSite says where the objects of a cell run.
+type ObjectSite struct {
 	Cell         uint16         `json:"cell"`
 	Node         perigee.NodeID `json:"node"` // the cell's leader
 	Region       perigee.Region `json:"region"`
 	Jurisdiction string         `json:"jurisdiction,omitempty"`
 }
 
-// Cell describes one of the Raft groups that store a function's objects.
-type Cell struct {
-	Site
+// ObjectCell describes one of the Raft groups that store a function's objects.
+type ObjectCell struct {
+	ObjectSite
 	Anchor    perigee.NodeID `json:"anchor"`    // the node that leads the cell whenever it can
 	Directory bool           `json:"directory"` // the cell records where the named objects of its jurisdiction are
 }
 
-// Location says where an object lives, and why.
-type Location struct {
-	Site
+// ObjectLocation says where an object lives, and why.
+type ObjectLocation struct {
+	ObjectSite
 	Reason string    `json:"reason,omitempty"`
 	Fixed  bool      `json:"fixed"` // the object does not follow its users
 	Placed time.Time `json:"placed,omitzero"`
 }
 
-// Moved is the result of a move.
-type Moved struct {
+// MovedObject is the result of a move.
+type MovedObject struct {
 	ID string `json:"id"`
-	Location
+	ObjectLocation
 }
 
 // Object describes an object that has stored data, an alarm, an instance or sockets.
@@ -73,41 +74,41 @@ type Object struct {
 	Modified     time.Time `json:"modified,omitzero"`
 	Alarm        time.Time `json:"alarm,omitzero"`
 	AlarmRetries int       `json:"alarm_retries,omitempty"`
-	Activity
-	Location
+	ObjectActivity
+	ObjectLocation
 }
 
-// Activity is the part of an object that exists only in its node's memory.
-type Activity struct {
+// ObjectActivity is the part of an object that exists only in its node's memory.
+type ObjectActivity struct {
 	Awake       bool  `json:"awake"`
 	Sockets     int   `json:"sockets"`
 	Calls       int   `json:"calls"` // in progress
 	MemoryBytes int64 `json:"memory_bytes"`
 }
 
-// Page is a part of a class's objects, ordered by ID.
-type Page struct {
+// ObjectPage is a part of a class's objects, ordered by ID.
+type ObjectPage struct {
 	Objects []Object `json:"objects"`
 	Next    string   `json:"next,omitempty"` // the parameter after for the next page; "" on the last one
 
-	Omitted []Omission `json:"omitted,omitempty"`
+	Omitted []ObjectOmission `json:"omitted,omitempty"`
 }
 
-// Details describes one object.
-type Details struct {
+// ObjectDetails describes one object.
+type ObjectDetails struct {
 	Object
 	Keys   int64    `json:"keys"`
 	Tables []string `json:"tables"`
 }
 
-// KeyPage is a part of an object's key-value storage, ordered by key.
-type KeyPage struct {
-	Keys []Key  `json:"keys"`
-	Next string `json:"next,omitempty"`
+// ObjectKeyPage is a part of an object's key-value storage, ordered by key.
+type ObjectKeyPage struct {
+	Keys []ObjectKey `json:"keys"`
+	Next string      `json:"next,omitempty"`
 }
 
-// Key is an entry of an object's key-value storage.
-type Key struct {
+// ObjectKey is an entry of an object's key-value storage.
+type ObjectKey struct {
 	Key   string `json:"key"`
 	Bytes int    `json:"bytes"`
 	Value string `json:"value"` // as text, which is cut off if it is long
@@ -115,12 +116,12 @@ type Key struct {
 
 // Merge adds the active objects to a page of stored ones that begins after an ID. An active object may have stored
 // nothing, so the page can grow, and is then cut at limit.
-func (p *Page) Merge(active []Object, after string, limit int) {
+func (p *ObjectPage) Merge(active []Object, after string, limit int) {
 	compare := func(a, b Object) int { return strings.Compare(a.ID, b.ID) }
 	stored := len(p.Objects)
 	for _, o := range active {
 		if i, found := slices.BinarySearchFunc(p.Objects[:stored], o, compare); found {
-			p.Objects[i].Activity = o.Activity
+			p.Objects[i].ObjectActivity = o.ObjectActivity
 		} else if o.ID > after && (p.Next == "" || o.ID <= p.Next) {
 			p.Objects = append(p.Objects, o)
 		}
@@ -131,10 +132,10 @@ func (p *Page) Merge(active []Object, after string, limit int) {
 	}
 }
 
-// Join combines the pages of several cells, which begin after the same ID. It ends where the first unfinished one does. An
+// JoinObjectPages combines the pages of several cells, which begin after the same ID. It ends where the first unfinished one does. An
 // object that two cells have listed, because it was moving, appears with its later location.
-func Join(pages []Page, limit int) Page {
-	all := Page{Objects: []Object{}}
+func JoinObjectPages(pages []ObjectPage, limit int) ObjectPage {
+	all := ObjectPage{Objects: []Object{}}
 	for _, p := range pages {
 		all.Objects = append(all.Objects, p.Objects...)
 		if p.Next != "" && (all.Next == "" || p.Next < all.Next) {

@@ -1,4 +1,4 @@
-package problemkind
+package admin
 
 import (
 	"fmt"
@@ -26,7 +26,7 @@ func TestEveryKindIsDescribedOnce(t *testing.T) {
 		declared[string(match[1])] = true
 	}
 
-	for _, kind := range All {
+	for _, kind := range ProblemKinds {
 		if !declared[kind.Name] {
 			t.Errorf("%s is listed twice, or has no constant in package admin", kind.Name)
 		}
@@ -42,7 +42,7 @@ func TestEveryKindIsDescribedOnce(t *testing.T) {
 
 func TestReferenceIsCurrent(t *testing.T) {
 	var rows []string
-	for _, kind := range All {
+	for _, kind := range ProblemKinds {
 		alerts := strings.Join(slices.Concat(kind.Alerts, kind.AlsoAlerts), ", ")
 		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s | %s |\n", kind.Name, kind.Severity, kind.Description, alerts))
 	}

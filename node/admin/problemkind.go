@@ -1,14 +1,15 @@
-// Package problemkind describes each kind of problem once. The summary of `perigee status`, the dashboard's badges and
-// the manual's reference read its table, and a test compares the table with the alert rules.
-//
-// To add a kind, declare its constant in package admin, add an entry to All, and report it from package diagnosis. Metrics,
-// the alert PerigeeProblem and problem events need no change.
-package problemkind
+package admin
 
 import "slices"
 
-// Kind describes a kind of problem.
-type Kind struct {
+// This part of the package describes each kind of problem once. The summary of `perigee status`, the dashboard's badges and
+// the manual's reference read its table, and a test compares the table with the alert rules.
+//
+// To add a kind, declare its constant in problems.go, add an entry to ProblemKinds, and report it from package diagnosis. Metrics,
+// the alert PerigeeProblem and problem events need no change.
+
+// ProblemInfo describes a kind of problem.
+type ProblemInfo struct {
 	Name        string // the value of its admin.ProblemKind
 	Severity    string // the severities that it can have, in words
 	Description string // sentences in Markdown, without links
@@ -24,7 +25,7 @@ type Kind struct {
 	AboutMachines bool
 
 	// Headline names the problem in the summary of the status. Without one, the summary only counts it.
-	Headline Headline
+	Headline ProblemHeadline
 	// Badge labels the affected functions in the dashboard. Without one, a function's own problem gets a general label.
 	Badge string
 
@@ -34,13 +35,13 @@ type Kind struct {
 	AlsoAlerts []string
 }
 
-// Headline has the formats for the name of one subject, and for the number of several.
-type Headline struct{ One, Many string }
+// ProblemHeadline has the formats for the name of one subject, and for the number of several.
+type ProblemHeadline struct{ One, Many string }
 
-// Named returns a kind, or the zero Kind for one that only a later release knows.
-func Named(name string) Kind {
-	if i := slices.IndexFunc(All, func(k Kind) bool { return k.Name == name }); i >= 0 {
-		return All[i]
+// DescribeProblem returns a kind, or the zero ProblemInfo for one that only a later release knows.
+func DescribeProblem(name string) ProblemInfo {
+	if i := slices.IndexFunc(ProblemKinds, func(k ProblemInfo) bool { return k.Name == name }); i >= 0 {
+		return ProblemKinds[i]
 	}
-	return Kind{}
+	return ProblemInfo{}
 }

@@ -1,4 +1,4 @@
-package objectapi
+package admin
 
 import (
 	"fmt"
@@ -10,15 +10,15 @@ func TestPagesListEachStoredOrActiveObjectOnce(t *testing.T) {
 	stored := []Object{{ID: "b", Bytes: 1}, {ID: "d", Bytes: 1}, {ID: "e", Bytes: 1}, {ID: "g", Bytes: 1}}
 	var active []Object
 	for _, id := range []string{"h", "d", "a", "c", "i", "j"} {
-		active = append(active, Object{ID: id, Activity: Activity{Sockets: 2}})
+		active = append(active, Object{ID: id, ObjectActivity: ObjectActivity{Sockets: 2}})
 	}
 	want := []string{"a02", "b10", "c02", "d12", "e10", "g10", "h02", "i02", "j02"}
 	for limit := 1; limit <= len(want)+1; limit++ {
 		var got []string
 		for after, more := "", true; more; more = after != "" {
-			page := Page{Objects: slices.DeleteFunc(slices.Clone(stored), func(o Object) bool { return o.ID <= after })}
+			page := ObjectPage{Objects: slices.DeleteFunc(slices.Clone(stored), func(o Object) bool { return o.ID <= after })}
 			if len(page.Objects) > limit {
-				page = Page{Objects: page.Objects[:limit], Next: page.Objects[limit-1].ID}
+				page = ObjectPage{Objects: page.Objects[:limit], Next: page.Objects[limit-1].ID}
 			}
 			if page.Merge(active, after, limit); len(page.Objects) > limit {
 				t.Fatalf("a page has %d objects, but the limit is %d", len(page.Objects), limit)
@@ -39,7 +39,7 @@ func TestJoinedPagesListEveryObjectOnce(t *testing.T) {
 	for limit := 1; limit < 12; limit++ {
 		got := ""
 		for after, more := "", true; more; more = after != "" {
-			pages := make([]Page, len(cells))
+			pages := make([]ObjectPage, len(cells))
 			for i, ids := range cells {
 				var objects []Object
 				for _, id := range ids {
@@ -47,7 +47,7 @@ func TestJoinedPagesListEveryObjectOnce(t *testing.T) {
 				}
 				pages[i].Merge(objects, after, max(1, limit-i)) // a cell may return fewer than it was asked for
 			}
-			page := Join(pages, limit)
+			page := JoinObjectPages(pages, limit)
 			if len(page.Objects) > limit {
 				t.Errorf("limit %d: a page has %d objects", limit, len(page.Objects))
 			}

@@ -1,4 +1,4 @@
-package problemkind
+package admin
 
 import (
 	"regexp"
@@ -54,7 +54,7 @@ func TestEveryKindHasAnAlert(t *testing.T) {
 	alerts := readAlerts(t)
 	excluded := kindsIn(alerts[generalAlert])
 
-	for _, kind := range All {
+	for _, kind := range ProblemKinds {
 		if slices.Contains(excluded, kind.Name) != (len(kind.Alerts) > 0) {
 			t.Errorf("%s must exclude %s if and only if that kind has Alerts", generalAlert, kind.Name)
 		}
@@ -72,7 +72,7 @@ func TestEveryKindHasAnAlert(t *testing.T) {
 
 func TestEveryAlertHasAKindOrIsATrend(t *testing.T) {
 	explained := append([]string{generalAlert}, trendAlerts...)
-	for _, kind := range All {
+	for _, kind := range ProblemKinds {
 		explained = slices.Concat(explained, kind.Alerts, kind.AlsoAlerts)
 	}
 
@@ -81,7 +81,7 @@ func TestEveryAlertHasAKindOrIsATrend(t *testing.T) {
 			t.Errorf("the status knows nothing of %s: add a kind of problem that names it, or list it in trendAlerts", name)
 		}
 		for _, kind := range kindsIn(expr) {
-			if Named(kind).Name == "" {
+			if DescribeProblem(kind).Name == "" {
 				t.Errorf("%s names the unknown kind %s", name, kind)
 			}
 		}
