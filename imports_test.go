@@ -36,7 +36,7 @@ var groups = map[string][]string{
 	"internal/bundle/transfer": nil,
 	"placement/replicastats":   {"internal/sys/backoff", "placement"},
 	"placement/routestats":     {"placement"},
-	"node/triggerset":          {"internal/cluster/feature", "placement"},
+	"node/trigger":             {"internal/cluster/feature", "placement"},
 
 	// Foundations know nothing about gateways or nodes.
 	"internal/sys":     nil,

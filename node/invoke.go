@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/adminapi"
-	"github.com/perigee-edge/perigee/node/triggerset"
+	"github.com/perigee-edge/perigee/node/trigger"
 )
 
 // serveWithFunction runs a request in the named function through this node's gateway. The request's URL becomes the
@@ -22,7 +22,7 @@ func (n *Node) serveWithFunction(w http.ResponseWriter, r *http.Request, name, p
 
 // serveTrigger is serveWithFunction for schedules and queues. It runs only a revision that declares the trigger.
 func (n *Node) serveTrigger(w http.ResponseWriter, r *http.Request, name, path string) {
-	d := triggerset.DeliveryFrom(r.Context())
+	d := trigger.DeliveryFrom(r.Context())
 	r.URL.RawQuery = d.Query
 	d.Overloaded = n.serveTarget(w, r, edgeproxy.Target{
 		Function: name,
@@ -40,7 +40,7 @@ func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgepr
 	}
 	serving := *n.rollouts.Of(v, fn).Function(fn)
 	if target.Accepts != nil && !target.Accepts(&serving.Live.Manifest) { // the rollout is stalled
-		serving.Live = triggerset.ForFunction(v, fn, n.rollouts.Of).ServingRevision
+		serving.Live = trigger.ForFunction(v, fn, n.rollouts.Of).ServingRevision
 	}
 	routes := serving.Routes(v.Desired.Domain)
 	if len(routes) == 0 && (perigee.TriggerFrom(r.Context()) != "" || serving.Live.Manifest.Private) { // these requests need no public URL

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
-	"github.com/perigee-edge/perigee/node/triggerset"
+	"github.com/perigee-edge/perigee/node/trigger"
 )
 
 // pauseResult is the JSON output of the commands that pause and resume.
@@ -30,7 +30,7 @@ func (t *clusterTarget) pauseTriggers(cmd *cobra.Command, kind string, args []st
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(deployedTriggers(fn), func(t triggerset.Trigger) bool { return t.CoveredBy(want) }) {
+	if !slices.ContainsFunc(deployedTriggers(fn), func(t trigger.Trigger) bool { return t.CoveredBy(want) }) {
 		return errNoSuchTrigger(fn.Name, want)
 	}
 
@@ -70,11 +70,11 @@ func (t *clusterTarget) resumeTriggers(cmd *cobra.Command, kind string, args []s
 	}
 
 	triggers := deployedTriggers(fn)
-	beginning, ending, err := triggerset.PlanResume(triggers, fn.ActivePauses(), want)
+	beginning, ending, err := trigger.PlanResume(triggers, fn.ActivePauses(), want)
 	if err != nil {
 		return fmt.Errorf("nothing was resumed, because %w: end all pauses with `perigee %s resume %s`", err, kind, fn.Name)
 	}
-	if len(ending) == 0 && !slices.ContainsFunc(triggers, func(t triggerset.Trigger) bool { return t.CoveredBy(want) }) {
+	if len(ending) == 0 && !slices.ContainsFunc(triggers, func(t trigger.Trigger) bool { return t.CoveredBy(want) }) {
 		return errNoSuchTrigger(fn.Name, want)
 	}
 
@@ -118,11 +118,11 @@ func (t *clusterTarget) selectPause(ctx context.Context, kind string, args []str
 }
 
 // deployedTriggers returns the triggers of the live revision, and of the one that serves until its rollout has succeeded.
-func deployedTriggers(fn *admin.FunctionStatus) []triggerset.Trigger {
-	triggers := triggerset.FromManifest(&fn.Live.Manifest)
+func deployedTriggers(fn *admin.FunctionStatus) []trigger.Trigger {
+	triggers := trigger.FromManifest(&fn.Live.Manifest)
 	for _, rev := range fn.Kept {
 		if fn.Rollout != nil && rev.ID == fn.Rollout.Before {
-			triggers = append(triggers, triggerset.FromManifest(&rev.Manifest)...)
+			triggers = append(triggers, trigger.FromManifest(&rev.Manifest)...)
 		}
 	}
 	return triggers
@@ -158,7 +158,7 @@ func printPausedBacklog(ctx context.Context, out io.Writer, p *admin.UserClient,
 	defer cancel()
 	list, _ := p.Queues(ctx, function)
 	for _, s := range list {
-		if s.Oldest != nil && (triggerset.Trigger{QueueName: s.Queue}).CoveredBy(pause) {
+		if s.Oldest != nil && (trigger.Trigger{QueueName: s.Queue}).CoveredBy(pause) {
 			fmt.Fprintf(out, "%s holds %s, the oldest for %s\n", s.Queue, display.Plural(s.Waiting, "message"), display.Age(*s.Oldest))
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/node/queueaccess"
+	"github.com/perigee-edge/perigee/node/trigger"
 )
 
 var (
@@ -44,7 +44,7 @@ func TestWildcardsOfEveryListStayWithinTheirEnvironment(t *testing.T) {
 		}},
 		"allowed_senders": {"allowed_senders.jobs = [%q]\non = [{queue = 'jobs'}]", func(owner, user *perigee.Manifest) bool {
 			outOfScope := func(perigee.KeyID, string) bool { return false }
-			return queueaccess.Decide(&perigee.Revision{Manifest: *user}, owner, "jobs", outOfScope) == queueaccess.Allowed
+			return trigger.DecideSend(&perigee.Revision{Manifest: *user}, owner, "jobs", outOfScope) == trigger.Allowed
 		}},
 	}
 	for _, k := range manifest.StoreKinds {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/peercall"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
-	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -50,7 +50,7 @@ func (api *Schedules) serveCron(r *http.Request) (any, error) {
 // listSchedules asks the primary of a function's state for its schedules, because this node may not be allowed to
 // read the run history.
 func (api *Schedules) listSchedules(ctx context.Context, fn *perigee.Function) []cron.Status {
-	if !slices.ContainsFunc(triggerset.ForFunction(api.View(), fn, api.Rollouts.Of).Declared(), func(t triggerset.Trigger) bool { return t.Cron != "" }) {
+	if !slices.ContainsFunc(trigger.ForFunction(api.View(), fn, api.Rollouts.Of).Declared(), func(t trigger.Trigger) bool { return t.Cron != "" }) {
 		return nil
 	}
 	if h, err := kv.Home(api.View(), fn.Name); err == nil && h.Node != api.ID() {

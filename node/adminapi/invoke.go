@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/trigger/events"
-	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
@@ -67,7 +67,7 @@ func (api *Invocations) sampleTriggerRequest(r *http.Request, function, path str
 		path = plain
 	}
 	fn = api.Rollouts.Of(api.View(), fn).Function(fn)
-	for _, t := range triggerset.FromManifest(&fn.Live.Manifest) {
+	for _, t := range trigger.FromManifest(&fn.Live.Manifest) {
 		if t.Where() != path {
 			paths = append(paths, t.Where())
 			continue
@@ -81,7 +81,7 @@ func (api *Invocations) sampleTriggerRequest(r *http.Request, function, path str
 }
 
 // sampleMessageRequest turns r into the delivery of a sample message, in the format that the trigger uses.
-func sampleMessageRequest(r *http.Request, fn *perigee.Function, t triggerset.Trigger) (*http.Request, error) {
+func sampleMessageRequest(r *http.Request, fn *perigee.Function, t trigger.Trigger) (*http.Request, error) {
 	sample, err := events.Sample(fn, &t.Trigger, time.Now())
 	if err != nil {
 		return nil, err

@@ -11,8 +11,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/peercall"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -55,7 +55,7 @@ func (api *Queues) serveQueues(r *http.Request) (any, error) {
 // listQueues asks the primary of a function's state for its queues, because this node may not be allowed to read the
 // messages.
 func (api *Queues) listQueues(ctx context.Context, fn *perigee.Function) (list []queue.Status) {
-	if !slices.ContainsFunc(triggerset.ForFunction(api.View(), fn, api.Rollouts.Of).Declared(), func(t triggerset.Trigger) bool { return t.QueueName != "" }) && !api.isStatePrimaryAlive(fn.Name) {
+	if !slices.ContainsFunc(trigger.ForFunction(api.View(), fn, api.Rollouts.Of).Declared(), func(t trigger.Trigger) bool { return t.QueueName != "" }) && !api.isStatePrimaryAlive(fn.Name) {
 		return nil
 	}
 	if h, err := kv.Home(api.View(), fn.Name); err == nil && h.Node != api.ID() {

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/queueaccess"
+	"github.com/perigee-edge/perigee/node/trigger"
 )
 
 // maxNamed limits the names for one obstacle, so that the running node prints the others too.
@@ -115,7 +115,7 @@ func functionsWhere(matches func(*admin.FunctionStatus) bool) func(*Cluster) []s
 // queuesWithExemptSenders relies on the running node, because only a node knows the scopes of the senders' keys.
 func queuesWithExemptSenders(c *Cluster) (names []string) {
 	for _, p := range c.Status.Problems {
-		if p.Kind == queueaccess.ExemptionProblem {
+		if p.Kind == trigger.ExemptionProblem {
 			names = append(names, p.Subject.Function)
 		}
 	}
@@ -127,5 +127,5 @@ func unreportedExemptions(c *Cluster) []string {
 	for _, fn := range c.Functions {
 		functions = append(functions, fn.Function)
 	}
-	return queueaccess.UnreportedExemptions(functions)
+	return trigger.UnreportedExemptions(functions)
 }

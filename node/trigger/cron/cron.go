@@ -18,7 +18,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -85,7 +84,7 @@ const (
 // scheduledJob is a schedule that this node runs.
 type scheduledJob struct {
 	function string
-	trigger  triggerset.Trigger
+	trigger  trigger.Trigger
 }
 
 // Run runs the schedules of the functions whose primary is this node, until ctx is canceled.
@@ -175,7 +174,7 @@ func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 	}
 
 	// The gateway needs the trigger in order to run only a revision that declares it.
-	runnerCtx = triggerset.WithDelivery(runnerCtx, &triggerset.Delivery{Trigger: j.trigger})
+	runnerCtx = trigger.WithDelivery(runnerCtx, &trigger.Delivery{Trigger: j.trigger})
 	stats, stopTracking := r.trackStats(j)
 	defer stopTracking()
 
@@ -330,7 +329,7 @@ func Trigger(r *http.Request, function, scheduleID string, scheduledAt time.Time
 }
 
 // triggers returns the current triggers of a function.
-func (r *Runner) triggers(function string) triggerset.FunctionTriggers {
+func (r *Runner) triggers(function string) trigger.FunctionTriggers {
 	v := r.cfg.View()
-	return triggerset.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
+	return trigger.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

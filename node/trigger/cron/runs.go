@@ -16,7 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
-	"github.com/perigee-edge/perigee/node/triggerset"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -186,7 +186,7 @@ const maxListedRuns = 5
 
 // List returns the schedules of a function.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []Status) {
-	triggers := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout)
+	triggers := trigger.ForFunction(r.cfg.View(), fn, r.cfg.Rollout)
 	declared := triggers.Declared()
 	for i, t := range declared {
 		if t.Cron == "" || slices.ContainsFunc(declared[:i], t.SameEventSource) {

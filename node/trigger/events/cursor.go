@@ -8,7 +8,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/perigee-edge/perigee/node/triggerset"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -75,7 +75,7 @@ func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 // several triggers can have in common.
 func (r *Runner) wasLastUserOfQueueName(j eventSubscription) bool {
 	if fn := r.cfg.View().Desired.Functions[j.function]; fn != nil {
-		_, t := triggerset.LastTriggerForQueue(fn, j.trigger.Line())
+		_, t := trigger.LastTriggerForQueue(fn, j.trigger.Line())
 		return j.trigger.SameEventSource(t)
 	}
 	return false

@@ -19,7 +19,6 @@ import (
 	"github.com/perigee-edge/perigee/node/problemevent"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -71,7 +70,7 @@ const (
 // eventSubscription is a trigger whose events this node polls for.
 type eventSubscription struct {
 	function string
-	trigger  triggerset.Trigger
+	trigger  trigger.Trigger
 }
 
 // eventSource returns the events after a position, the next position, and whether more events are ready. The position
@@ -191,7 +190,7 @@ func (r *Runner) enqueueNewEvents(ctx context.Context, j eventSubscription, find
 }
 
 // triggers returns the current triggers of a function.
-func (r *Runner) triggers(function string) triggerset.FunctionTriggers {
+func (r *Runner) triggers(function string) trigger.FunctionTriggers {
 	v := r.cfg.View()
-	return triggerset.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
+	return trigger.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

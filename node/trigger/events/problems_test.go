@@ -9,14 +9,14 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/problemevent"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/node/triggerset"
 )
 
 // The primary fails after it has enqueued a start, and the problem is over before the next primary looks.
 func TestProblemEventsSurviveAFailover(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{Event: "problem"})
-	j := eventSubscription{"digest", triggerset.FromManifest(&w.View().Desired.Functions["digest"].Live.Manifest)[0]}
+	j := eventSubscription{"digest", trigger.FromManifest(&w.View().Desired.Functions["digest"].Live.Manifest)[0]}
 	o := problemevent.Observation{Problems: []admin.Problem{{Kind: admin.ProblemNoSigner, Severity: admin.SeverityWarning}}}
 	var ids []string
 	r := New(Config{

@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/manifest/webhook"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -167,13 +167,13 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 			m.Header[name] = values
 		}
 	}
-	m.Header.Set(triggerset.HeaderWebhookIdentity, triggerset.EncodeWebhookIdentity(manifest, t))
+	m.Header.Set(trigger.HeaderWebhookIdentity, trigger.EncodeWebhookIdentity(manifest, t))
 
 	// The gateway omits the region if it cannot locate the sender. All of the function's placement.callers rules then
 	// apply.
-	m.Header.Set(triggerset.HeaderCallerRegion, cmp.Or(in.Header.Get(triggerset.HeaderCallerRegion), "unknown"))
+	m.Header.Set(trigger.HeaderCallerRegion, cmp.Or(in.Header.Get(trigger.HeaderCallerRegion), "unknown"))
 	if in.URL.RawQuery != "" {
-		m.Header.Set(triggerset.HeaderWebhookQuery, in.URL.RawQuery)
+		m.Header.Set(trigger.HeaderWebhookQuery, in.URL.RawQuery)
 	}
 
 	if err := r.cfg.Send(ctx, function, name, m); err != nil {

@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
@@ -37,9 +36,9 @@ type consumer struct {
 	messagesAwaitingUpgrade map[string]time.Time // due times of messages that the previous process may still be delivering
 	messagesAwaitingTrigger map[string]time.Time // due times of messages that no active trigger receives
 	messagesAwaitingLease   map[string]time.Time // ends of the leases of messages that are being delivered, by any node
-	activeTriggers          []triggerset.Trigger
-	declaredTriggers        []triggerset.Trigger // the active and the paused triggers
-	batch                   deliveryRequest      // the request being filled
+	activeTriggers          []trigger.Trigger
+	declaredTriggers        []trigger.Trigger // the active and the paused triggers
+	batch                   deliveryRequest   // the request being filled
 
 	inFlight         atomic.Int64                         // requests; each one subtracts itself when it ends
 	slotFreed        chan struct{}                        // signals that inFlight has fallen
@@ -50,7 +49,7 @@ type consumer struct {
 
 // deliveryRequest is the content of one delivery.
 type deliveryRequest struct {
-	triggerset.Delivery
+	trigger.Delivery
 	messages  []storedMessage
 	bodyBytes int // total bytes of the bodies
 }
@@ -159,7 +158,7 @@ func (c *consumer) refreshTriggers() {
 	set := c.triggers(c.function)
 
 	// A paused queue has no consumer, but its trigger may also receive the messages that wait under an earlier name.
-	active := slices.DeleteFunc(set.Active(), func(t triggerset.Trigger) bool { return set.Pause(t) != nil })
+	active := slices.DeleteFunc(set.Active(), func(t trigger.Trigger) bool { return set.Pause(t) != nil })
 	if known := set.Declared(); !slices.Equal(active, c.activeTriggers) || !slices.Equal(known, c.declaredTriggers) {
 		c.activeTriggers, c.declaredTriggers = active, known
 		c.rescheduleMessages(c.messagesAwaitingTrigger)
@@ -284,10 +283,10 @@ func (c *consumer) addToBatch(ctx context.Context, m storedMessage) {
 		c.messagesAwaitingTrigger[m.key] = m.Due
 		return
 	}
-	d := triggerset.Delivery{Trigger: t, Query: m.Header.Get(triggerset.HeaderWebhookQuery)}
+	d := trigger.Delivery{Trigger: t, Query: m.Header.Get(trigger.HeaderWebhookQuery)}
 	desired := c.cfg.View().Desired
 	if fn := desired.Functions[c.function]; fn != nil && len(fn.Policy().Callers)+len(manifest.CallerRules(desired, fn)) > 0 {
-		d.CallerRegion = perigee.Region(m.Header.Get(triggerset.HeaderCallerRegion))
+		d.CallerRegion = perigee.Region(m.Header.Get(trigger.HeaderCallerRegion))
 	}
 	if t.Batch <= 1 || m.Tries > 0 {
 		c.startDelivery(ctx, deliveryRequest{Delivery: d, messages: []storedMessage{m}})
@@ -331,7 +330,7 @@ func (c *consumer) startDelivery(ctx context.Context, r deliveryRequest) {
 
 // acquireDeliverySlot takes one of the queue's slots and, if the function sets limits.concurrency, one of the slots
 // that all its queues share. It fails if ctx is canceled.
-func (c *consumer) acquireDeliverySlot(ctx context.Context, t triggerset.Trigger) (release func(), ok bool) {
+func (c *consumer) acquireDeliverySlot(ctx context.Context, t trigger.Trigger) (release func(), ok bool) {
 	for c.inFlight.Load() >= int64(cmp.Or(t.Concurrency, defaultConcurrency)) {
 		select {
 		case <-c.slotFreed:

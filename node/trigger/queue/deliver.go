@@ -15,7 +15,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
@@ -88,7 +87,7 @@ func (c *consumer) postWithOverloadRetry(ctx, runnerCtx context.Context, r deliv
 	if r.Trigger.Batch > 0 {
 		runnerCtx = traceBatch(runnerCtx, header, r.messages)
 	}
-	runnerCtx = triggerset.WithDelivery(runnerCtx, &r.Delivery)
+	runnerCtx = trigger.WithDelivery(runnerCtx, &r.Delivery)
 	for began, pause := time.Now(), minOverloadBackoff; ; pause = backoff.Next(pause, minOverloadBackoff, maxOverloadBackoff) {
 		r.Overloaded = false
 		a, err := trigger.Post(runnerCtx, c.cfg.Serve, c.function, r.Trigger.Where(), r.Trigger.Kind(), header, body)

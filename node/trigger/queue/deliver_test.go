@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/triggerset"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
@@ -124,7 +124,7 @@ func TestDeliveryRespectsConcurrencyLimit(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 		if requests.Add(1)%5 == 0 { // a client occupies the function
-			triggerset.DeliveryFrom(r.Context()).Overloaded = true
+			trigger.DeliveryFrom(r.Context()).Overloaded = true
 			w.Header().Set("Retry-After", "3600")
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return

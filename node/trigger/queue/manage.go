@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/triggerset"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
@@ -48,7 +48,7 @@ const (
 
 // List returns the queues of a function, including those of removed triggers that still have messages.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
-	triggers := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout)
+	triggers := trigger.ForFunction(r.cfg.View(), fn, r.cfg.Rollout)
 	byName := map[string]*Status{}
 	of := func(queueName string) *Status {
 		if byName[queueName] == nil {
@@ -124,7 +124,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 // checkQueueExists returns an error if a queue has neither a trigger nor any messages.
 func (r *Runner) checkQueueExists(ctx context.Context, function, name string) error {
 	name, _ = queueformat.Live(name)
-	if slices.ContainsFunc(r.triggers(function).Declared(), func(t triggerset.Trigger) bool { return t.QueueName == name }) {
+	if slices.ContainsFunc(r.triggers(function).Declared(), func(t trigger.Trigger) bool { return t.QueueName == name }) {
 		return nil
 	}
 	for _, name := range []string{name, queueformat.Dead(name)} {
@@ -258,7 +258,7 @@ func (r *Runner) Manage(w http.ResponseWriter, in *http.Request) {
 		n, err = r.Purge(ctx, function, queueName, q["id"])
 		out = Changed{n}
 	default:
-		copyResponse(w, r.acceptMessages(in, function, queueName, in.Header.Get(triggerset.HeaderCallerRegion), nil))
+		copyResponse(w, r.acceptMessages(in, function, queueName, in.Header.Get(trigger.HeaderCallerRegion), nil))
 		return
 	}
 	if err != nil {

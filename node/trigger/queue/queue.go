@@ -17,7 +17,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -140,7 +139,7 @@ func (r *Runner) Run(ctx context.Context) error {
 }
 
 // triggers returns the current triggers of a function.
-func (r *Runner) triggers(function string) triggerset.FunctionTriggers {
+func (r *Runner) triggers(function string) trigger.FunctionTriggers {
 	v := r.cfg.View()
-	return triggerset.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
+	return trigger.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

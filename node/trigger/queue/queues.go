@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/node/triggerset"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
@@ -34,7 +33,7 @@ func (r *Runner) queuesToConsume() map[queueID]*functionQueues {
 	defer r.mu.Unlock()
 	for _, function := range led {
 		triggers := r.triggers(function)
-		declared := slices.DeleteFunc(triggers.Declared(), func(t triggerset.Trigger) bool { return t.QueueName == "" })
+		declared := slices.DeleteFunc(triggers.Declared(), func(t trigger.Trigger) bool { return t.QueueName == "" })
 		if len(declared) == 0 {
 			continue
 		}
@@ -81,7 +80,7 @@ func (r *Runner) discoverStoredQueues(ctx context.Context, function string, f *f
 
 // triggerForMessage returns the trigger that receives a message. That is the trigger which owns the queue or, if
 // there is none, the same trigger under its new queue name.
-func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *queueformat.Message) (triggerset.Trigger, bool) {
+func (r *Runner) triggerForMessage(j queueID, triggers []trigger.Trigger, m *queueformat.Message) (trigger.Trigger, bool) {
 	for _, t := range triggers {
 		if t.QueueName == j.queueName {
 			return t, true
@@ -90,12 +89,12 @@ func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *
 
 	fn := r.cfg.View().Desired.Functions[j.function]
 	if fn == nil || !strings.Contains(j.queueName, ":") {
-		return triggerset.Trigger{}, false
+		return trigger.Trigger{}, false
 	}
 
-	manifest, owner := triggerset.LastTriggerForQueue(fn, j.queueName)
+	manifest, owner := trigger.LastTriggerForQueue(fn, j.queueName)
 	key := queueformat.DecodeAttribute(m.Header.Get("Ce-Subject"))
-	hasSameSource := func(t triggerset.Trigger) bool {
+	hasSameSource := func(t trigger.Trigger) bool {
 		if manifest != nil {
 			return t.SameEventSource(owner)
 		}
@@ -107,9 +106,9 @@ func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *
 		}
 	}
 
-	origin := m.Header.Get(triggerset.HeaderWebhookIdentity)
+	origin := m.Header.Get(trigger.HeaderWebhookIdentity)
 	if origin == "" && manifest != nil { // an earlier release accepted the message
-		origin = triggerset.EncodeWebhookIdentity(manifest, &owner.Trigger)
+		origin = trigger.EncodeWebhookIdentity(manifest, &owner.Trigger)
 	}
-	return triggerset.FindRenamedWebhook(triggers, origin)
+	return trigger.FindRenamedWebhook(triggers, origin)
 }

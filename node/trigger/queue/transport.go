@@ -14,8 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
-	"github.com/perigee-edge/perigee/node/queueaccess"
-	"github.com/perigee-edge/perigee/node/triggerset"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
@@ -86,11 +85,11 @@ func (g *guestTransport) refusal(function, queueName string) string {
 		return ""
 	}
 	// Both revisions must agree, so a restriction applies as soon as it is deployed, and until its removal is rolled out.
-	for _, rev := range slices.Compact([]*perigee.Revision{fn.Live, triggerset.ForFunction(v, fn, cfg.Rollout).ServingRevision}) {
-		switch queueaccess.Decide(g.revision, &rev.Manifest, queueName, cfg.InScope) {
-		case queueaccess.Private:
+	for _, rev := range slices.Compact([]*perigee.Revision{fn.Live, trigger.ForFunction(v, fn, cfg.Rollout).ServingRevision}) {
+		switch trigger.DecideSend(g.revision, &rev.Manifest, queueName, cfg.InScope) {
+		case trigger.Private:
 			return fmt.Sprintf("%s may not send to the private function %s: add %[1]q to allowed_callers in the manifest of %[2]s, and deploy it", sender, function)
-		case queueaccess.NoConsent:
+		case trigger.NoConsent:
 			return fmt.Sprintf("%s may not send to the queue %s of %s, which is outside the scope of the key that deployed %[1]s: add %[1]q to allowed_senders.%[2]s in the manifest of %[3]s, and deploy it", sender, queueName, function)
 		}
 	}
@@ -111,9 +110,9 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 
 	declared := r.triggers(function).Declared()
 	if sender != nil && sender.Name == function {
-		declared = append(declared, triggerset.FromManifest(sender)...)
+		declared = append(declared, trigger.FromManifest(sender)...)
 	}
-	if name == "" || !slices.ContainsFunc(declared, func(t triggerset.Trigger) bool { return t.Queue == name }) {
+	if name == "" || !slices.ContainsFunc(declared, func(t trigger.Trigger) bool { return t.Queue == name }) {
 		return textResponse(in, http.StatusNotFound, fmt.Sprintf("%s has no queue %q: add an [[on]] table with queue = %[2]q to its perigee.toml", function, name))
 	}
 
@@ -125,7 +124,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	for i := range list {
 		list[i].Delay = delay
 		if caller != "" { // placement.callers applies to the sender's region
-			list[i].Header.Set(triggerset.HeaderCallerRegion, caller)
+			list[i].Header.Set(trigger.HeaderCallerRegion, caller)
 		}
 	}
 
@@ -171,7 +170,7 @@ func (r *Runner) AcceptKey(in *http.Request, function, name string) *http.Respon
 	digest := queueformat.DigestOf(key)
 	for _, want := range digests {
 		if subtle.ConstantTimeCompare([]byte(digest), []byte(want)) == 1 {
-			return r.acceptMessages(in, function, name, in.Header.Get(triggerset.HeaderCallerRegion), nil)
+			return r.acceptMessages(in, function, name, in.Header.Get(trigger.HeaderCallerRegion), nil)
 		}
 	}
 	resp := textResponse(in, http.StatusUnauthorized, "missing or invalid queue key: send the header Authorization: Bearer KEY")
@@ -187,7 +186,7 @@ func (r *Runner) forwardToNode(in *http.Request, to perigee.NodeID, function, na
 	}
 	out.Header = withTrace(senderContext(in), eventHeaders(in.Header))
 	if caller != "" {
-		out.Header.Set(triggerset.HeaderCallerRegion, caller)
+		out.Header.Set(trigger.HeaderCallerRegion, caller)
 	}
 	return r.cfg.Control(to).RoundTrip(out)
 }

@@ -1,6 +1,4 @@
-// Package triggerset decides which triggers of a function are in effect during and after a rollout, and
-// since when. It does no I/O.
-package triggerset
+package trigger
 
 import (
 	"slices"
@@ -11,6 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/placement"
 )
+
+// This part of the package decides which triggers of a function are in effect during and after a rollout, and
+// since when. It does no I/O.
 
 // Trigger is a trigger together with the parts of its manifest that determine how it is delivered.
 // It is comparable.

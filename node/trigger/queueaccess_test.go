@@ -1,4 +1,4 @@
-package queueaccess
+package trigger
 
 import (
 	"strings"
@@ -15,7 +15,7 @@ func TestSenderOfAnyReleaseNeedsConsent(t *testing.T) {
 		shop := &perigee.Revision{Manifest: perigee.Manifest{Name: "shop", Outbound: []string{"fn:billing"}, QueueExemptions: exemptions}}
 		for name, c := range map[string]struct {
 			receiver perigee.Manifest
-			want     Verdict
+			want     SendVerdict
 		}{
 			"not listed":             {perigee.Manifest{}, NoConsent},
 			"listed":                 {perigee.Manifest{AllowedSenders: listed}, Allowed},
@@ -27,7 +27,7 @@ func TestSenderOfAnyReleaseNeedsConsent(t *testing.T) {
 			billing.Name = "billing"
 			billing.On = []perigee.Trigger{{Queue: "refunds"}}
 			billing.QueueExemptions = exemptions
-			if got := Decide(shop, &billing, "refunds", noScope); got != c.want {
+			if got := DecideSend(shop, &billing, "refunds", noScope); got != c.want {
 				t.Errorf("%s with %+v: got verdict %d, want %d", name, exemptions, got, c.want)
 			}
 		}

@@ -1,5 +1,4 @@
-// Package queueaccess decides which functions may send to the queue of another function. It does no I/O.
-package queueaccess
+package trigger
 
 import (
 	"slices"
@@ -8,22 +7,24 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
-// Verdict says whether a function may send to a queue, or why it may not.
-type Verdict int
+// This part of the package decides which functions may send to the queue of another function. It does no I/O.
+
+// SendVerdict says whether a function may send to a queue, or why it may not.
+type SendVerdict int
 
 // The verdicts.
 const (
-	NoConsent Verdict = iota // the queue is outside the scope of the sender's key, and does not list the sender
-	Private                  // allowed_callers does not list the sender
+	NoConsent SendVerdict = iota // the queue is outside the scope of the sender's key, and does not list the sender
+	Private                      // allowed_callers does not list the sender
 	Allowed
 )
 
 // InScope reports whether a key's scope covers a function, even if the key has been revoked since.
 type InScope func(key perigee.KeyID, function string) bool
 
-// Decide judges a message from a revision to a queue of another function, which the revision lists under outbound.
+// DecideSend judges a message from a revision to a queue of another function, which the revision lists under outbound.
 // A deploy cannot decide this: fn:NAME permits both calls and messages, so it does not show whether a function sends.
-func Decide(sender *perigee.Revision, receiver *perigee.Manifest, queue string, inScope InScope) Verdict {
+func DecideSend(sender *perigee.Revision, receiver *perigee.Manifest, queue string, inScope InScope) SendVerdict {
 	user := manifest.UserOf(&sender.Manifest)
 	hasQueue := slices.ContainsFunc(receiver.On, func(t perigee.Trigger) bool { return t.Queue == queue })
 	switch {

@@ -1,4 +1,4 @@
-package triggerset
+package trigger
 
 import (
 	"fmt"

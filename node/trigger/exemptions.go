@@ -1,4 +1,4 @@
-package queueaccess
+package trigger
 
 import (
 	"fmt"
