@@ -8,7 +8,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/node/problemevent"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/trigger/events"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
@@ -29,7 +28,7 @@ func (n *Node) initEvents() {
 		Send:    n.queue.Send,
 		Rollout: n.rollouts.Of,
 		Logger:  n.log,
-		Problems: func(ctx context.Context, receiver *perigee.Revision) (problemevent.Observation, bool) {
+		Problems: func(ctx context.Context, receiver *perigee.Revision) (events.ProblemObservation, bool) {
 			return n.problems.Observe(ctx, receiver) // the feed is created later
 		},
 	})

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
-	"github.com/perigee-edge/perigee/node/problemevent"
+	"github.com/perigee-edge/perigee/node/trigger/events"
 )
 
 const (
@@ -96,19 +96,19 @@ func (f *Feed) requestIfExpired() (arrived <-chan struct{}) {
 }
 
 // Observe returns the problems that may be reported to a revision, or false if they are not known yet.
-func (f *Feed) Observe(ctx context.Context, receiver *perigee.Revision) (problemevent.Observation, bool) {
+func (f *Feed) Observe(ctx context.Context, receiver *perigee.Revision) (events.ProblemObservation, bool) {
 	s, ok := f.latest(ctx)
 	v := f.monitor.Gossip.View()
 	fn := v.Desired.Functions[receiver.Manifest.Name]
 	if !ok || fn == nil || time.Now().After(s.expires) {
-		return problemevent.Observation{}, false
+		return events.ProblemObservation{}, false
 	}
 
 	// During a rollout, either revision may get the event.
 	inScope := func(function string) bool {
 		return f.monitor.Gossip.InScope(receiver.Author, function) && f.monitor.Gossip.InScope(fn.Live.Author, function)
 	}
-	return problemevent.Observation{
+	return events.ProblemObservation{
 		At:       s.at,
 		Problems: diagnosis.ForReceiver(v, s.problems, fn, inScope),
 		InScope:  inScope,

@@ -10,14 +10,14 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/problemevent"
+	"github.com/perigee-edge/perigee/node/trigger/events"
 	"github.com/perigee-edge/perigee/storage/sqldb/retention"
 )
 
 func TestEachStageOfAShortDiskStartsAnIncident(t *testing.T) {
 	s := Snapshot{View: viewtest.New(perigee.Manifest{Name: "shop"}).View(), Now: time.Now()}
-	var tracker problemevent.Tracker
-	var cursor problemevent.Cursor
+	var tracker events.ProblemTracker
+	var cursor events.ProblemCursor
 
 	const details = "the details"
 	for i, beginStage := range []func(){
@@ -29,7 +29,7 @@ func TestEachStageOfAShortDiskStartsAnIncident(t *testing.T) {
 		for range 2 { // an incident starts once its problem has lasted
 			s.Now = s.Now.Add(time.Minute)
 			problems := slices.Concat(s.processProblems(nil), s.localWarnings())
-			cursor = tracker.Step(cursor.Open, problemevent.Observation{At: s.Now, Problems: problems})
+			cursor = tracker.Step(cursor.Open, events.ProblemObservation{At: s.Now, Problems: problems})
 		}
 		if len(cursor.Pending) != 1 || !strings.Contains(cursor.Pending[0].Message, details) {
 			t.Errorf("stage %d has the events %+v", i, cursor.Pending)

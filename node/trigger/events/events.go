@@ -16,7 +16,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/node/problemevent"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/placement"
@@ -45,7 +44,7 @@ type Config struct {
 
 	// Problems returns the problems that a revision may see, or false if they are not known yet. If it is nil, there are
 	// no problem events.
-	Problems func(context.Context, *perigee.Revision) (problemevent.Observation, bool)
+	Problems func(context.Context, *perigee.Revision) (ProblemObservation, bool)
 }
 
 // Runner produces the events for the triggers that are assigned to this node. Its methods are safe for

@@ -7,20 +7,19 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/problemevent"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 )
 
 // problemSource produces the problem events of one trigger.
 type problemSource struct {
 	runner  *Runner
-	tracker problemevent.Tracker
+	tracker ProblemTracker
 }
 
-// poll is an eventSource whose position is a problemevent.Cursor. One call puts new events into the position, and the
+// poll is an eventSource whose position is a ProblemCursor. One call puts new events into the position, and the
 // next one returns them.
 func (s *problemSource) poll(ctx context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error) {
-	var cursor problemevent.Cursor
+	var cursor ProblemCursor
 	if position != "" {
 		if err := json.Unmarshal([]byte(position), &cursor); err != nil {
 			return nil, position, false, fmt.Errorf("invalid event cursor: %w", err)
@@ -45,6 +44,6 @@ func (s *problemSource) poll(ctx context.Context, j eventSubscription, position 
 	return list, string(text), len(cursor.Pending) > 0, err
 }
 
-func newProblemMessage(t *perigee.Trigger, function string, e problemevent.Event, at time.Time) (queue.Message, error) {
+func newProblemMessage(t *perigee.Trigger, function string, e ProblemEvent, at time.Time) (queue.Message, error) {
 	return newEventMessage(t, function, e.Incident+"-"+e.State, string(e.Kind), at, e)
 }

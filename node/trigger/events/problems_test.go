@@ -8,7 +8,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/problemevent"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 )
@@ -17,13 +16,13 @@ import (
 func TestProblemEventsSurviveAFailover(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{Event: "problem"})
 	j := eventSubscription{"digest", trigger.FromManifest(&w.View().Desired.Functions["digest"].Live.Manifest)[0]}
-	o := problemevent.Observation{Problems: []admin.Problem{{Kind: admin.ProblemNoSigner, Severity: admin.SeverityWarning}}}
+	o := ProblemObservation{Problems: []admin.Problem{{Kind: admin.ProblemNoSigner, Severity: admin.SeverityWarning}}}
 	var ids []string
 	r := New(Config{
 		Self:  "a",
 		View:  w.View,
 		State: w.state.Do,
-		Problems: func(context.Context, *perigee.Revision) (problemevent.Observation, bool) {
+		Problems: func(context.Context, *perigee.Revision) (ProblemObservation, bool) {
 			o.At = o.At.Add(time.Minute)
 			return o, true
 		},

@@ -10,7 +10,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/manifest/webhook"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/problemevent"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -33,10 +32,10 @@ func Sample(fn *perigee.Function, t *perigee.Trigger, now time.Time) (m queue.Me
 	return queue.Message{ID: id, Header: cloudEventHeaders(t, fn.Name, "", now, "")}, nil
 }
 
-func sampleProblem(id string, now time.Time) problemevent.Event {
-	return problemevent.Event{
+func sampleProblem(id string, now time.Time) ProblemEvent {
+	return ProblemEvent{
 		Incident: id,
-		State:    problemevent.Started,
+		State:    ProblemStarted,
 		Problem: admin.Problem{
 			Kind:     admin.ProblemNodeDown,
 			Severity: admin.SeverityWarning,

@@ -1,6 +1,4 @@
-// Package problemevent decides which starts and ends of problems are reported to a function. It does no I/O and reads no
-// clock. Package node/trigger/events stores the Cursor as JSON in the receiver's state, and delivers the events.
-package problemevent
+package events
 
 import (
 	"crypto/rand"
@@ -11,6 +9,9 @@ import (
 
 	"github.com/perigee-edge/perigee/node/admin"
 )
+
+// This file decides which starts and ends of problems are reported to a function. It does no I/O and reads no
+// clock. Package node/trigger/events stores the ProblemCursor as JSON in the receiver's state, and delivers the events.
 
 const (
 	// startDelay keeps quiet about elections and restarts, which are over in seconds.
@@ -24,33 +25,33 @@ const (
 	maxPending = 50
 )
 
-// The values of Event.State.
+// The values of ProblemEvent.State.
 const (
-	Started = "started"
-	Ended   = "ended"
+	ProblemStarted = "started"
+	ProblemEnded   = "ended"
 )
 
-// Event is the data of a dev.perigee.problem event.
-type Event struct {
+// ProblemEvent is the data of a dev.perigee.problem event.
+type ProblemEvent struct {
 	Incident string `json:"incident"` // the same for a start and its end
 	State    string `json:"state"`
 	admin.Problem
 }
 
-// Observation is the list of problems that a receiver may see at one moment.
-type Observation struct {
+// ProblemObservation is the list of problems that a receiver may see at one moment.
+type ProblemObservation struct {
 	At       time.Time
 	Problems []admin.Problem
 	InScope  func(function string) bool
 }
 
-// Cursor records what a receiver has been told.
-type Cursor struct {
+// ProblemCursor records what a receiver has been told.
+type ProblemCursor struct {
 	// Open has the incidents that have started and not ended, without their messages.
-	Open []Event `json:"open,omitempty"`
+	Open []ProblemEvent `json:"open,omitempty"`
 	// Pending events are stored before they are enqueued. The next primary could not derive them again, because the
 	// problem may be over by then.
-	Pending []Event `json:"pending,omitempty"`
+	Pending []ProblemEvent `json:"pending,omitempty"`
 }
 
 // condition identifies a problem over time. Messages cannot, because they contain counts and times, and the status
@@ -74,9 +75,9 @@ func conditionsOf(p admin.Problem) (list []condition) {
 	return list
 }
 
-// Tracker measures how long problems have been present or absent. It is not stored, so a new primary measures again with
+// ProblemTracker measures how long problems have been present or absent. It is not stored, so a new primary measures again with
 // its own clock. The zero value is ready to use.
-type Tracker struct {
+type ProblemTracker struct {
 	began time.Time
 	seen  map[condition]sighting
 }
@@ -85,16 +86,16 @@ type sighting struct{ first, last time.Time }
 
 // Step returns the cursor that follows from the open incidents and an observation. It may be repeated with the same
 // arguments if the result could not be stored.
-func (t *Tracker) Step(open []Event, o Observation) Cursor {
+func (t *ProblemTracker) Step(open []ProblemEvent, o ProblemObservation) ProblemCursor {
 	t.observe(o)
 
-	var next Cursor
+	var next ProblemCursor
 	t.endIncidents(&next, open, o)
 	t.startIncidents(&next, o)
 	return next
 }
 
-func (t *Tracker) observe(o Observation) {
+func (t *ProblemTracker) observe(o ProblemObservation) {
 	if t.seen == nil {
 		t.began, t.seen = o.At, map[condition]sighting{}
 	}
@@ -114,14 +115,14 @@ func (t *Tracker) observe(o Observation) {
 	maps.DeleteFunc(t.seen, func(_ condition, s sighting) bool { return o.At.Sub(s.last) >= delay })
 }
 
-func (o Observation) endDelay() time.Duration {
+func (o ProblemObservation) endDelay() time.Duration {
 	if slices.ContainsFunc(o.Problems, func(p admin.Problem) bool { return p.Kind == admin.ProblemNodeUnresponsive }) {
 		return uncertainEndDelay
 	}
 	return endDelay
 }
 
-func (t *Tracker) endIncidents(next *Cursor, open []Event, o Observation) {
+func (t *ProblemTracker) endIncidents(next *ProblemCursor, open []ProblemEvent, o ProblemObservation) {
 	watchedLongEnough := o.At.Sub(t.began) >= o.endDelay()
 	isRecent := func(c condition) bool { return !t.seen[c].last.IsZero() }
 
@@ -138,12 +139,12 @@ func (t *Tracker) endIncidents(next *Cursor, open []Event, o Observation) {
 			next.Open = append(next.Open, e)
 			continue
 		}
-		e.State, e.Message = Ended, fmt.Sprintf("the problem %s of %s has ended", e.Kind, label(e.Problem))
+		e.State, e.Message = ProblemEnded, fmt.Sprintf("the problem %s of %s has ended", e.Kind, label(e.Problem))
 		next.Pending = append(next.Pending, e)
 	}
 }
 
-func (t *Tracker) startIncidents(next *Cursor, o Observation) {
+func (t *ProblemTracker) startIncidents(next *ProblemCursor, o ProblemObservation) {
 	reported := map[condition]admin.Severity{}
 	markReported := func(p admin.Problem) {
 		for _, c := range conditionsOf(p) {
@@ -170,7 +171,7 @@ func (t *Tracker) startIncidents(next *Cursor, o Observation) {
 		if p.Since.IsZero() {
 			p.Since = t.seen[conditions[due]].first.UTC()
 		}
-		e := Event{Incident: rand.Text(), State: Started, Problem: p}
+		e := ProblemEvent{Incident: rand.Text(), State: ProblemStarted, Problem: p}
 		next.Pending = append(next.Pending, e)
 		e.Message = ""
 		next.Open = append(next.Open, e)

@@ -1,4 +1,4 @@
-package problemevent
+package events
 
 import (
 	"fmt"
@@ -36,18 +36,18 @@ func TestEventsFollowProblems(t *testing.T) {
 		{"over after a failover", "aaa|...", "2 started[a] 6 ended[a]"},
 		{"no longer in scope", "aaa<....", "2 started[a]"},
 	} {
-		var tracker Tracker
-		var cursor Cursor
+		var tracker ProblemTracker
+		var cursor ProblemCursor
 		var got []string
 		inScope := true
 		for i, step := range c.course {
 			switch step {
 			case newPrimary:
-				tracker = Tracker{}
+				tracker = ProblemTracker{}
 			case smallerScope:
 				inScope = false
 			}
-			o := Observation{time.Unix(int64(10*i), 0), observations[step], func(string) bool { return inScope }}
+			o := ProblemObservation{time.Unix(int64(10*i), 0), observations[step], func(string) bool { return inScope }}
 			tracker.Step(cursor.Open, o) // an attempt whose result is lost
 			cursor = tracker.Step(cursor.Open, o)
 			for _, e := range cursor.Pending {
@@ -61,11 +61,11 @@ func TestEventsFollowProblems(t *testing.T) {
 }
 
 func TestLargeOutageIsReportedInSteps(t *testing.T) {
-	o := Observation{At: time.Unix(0, 0), InScope: func(string) bool { return true }}
+	o := ProblemObservation{At: time.Unix(0, 0), InScope: func(string) bool { return true }}
 	for i := range maxPending + 1 {
 		o.Problems = append(o.Problems, degraded(admin.SeverityWarning, fmt.Sprint("f", i)))
 	}
-	var tracker Tracker
+	var tracker ProblemTracker
 	cursor := tracker.Step(nil, o)
 
 	for _, problems := range [][]admin.Problem{o.Problems, nil} {
