@@ -13,7 +13,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/node/billing/budget"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
@@ -156,7 +155,7 @@ func (b *Budgets) serveLedger(w http.ResponseWriter, r *http.Request) {
 
 // mergeLedger merges the spending entries that a peer sent into this node's copy of a budget's ledger, and returns the
 // entries of that copy.
-func (b *Budgets) mergeLedger(q ledgerRequest) budget.Ledger {
+func (b *Budgets) mergeLedger(q ledgerRequest) Ledger {
 	b.mu.Lock()
 	p := b.localBudgets[q.BudgetID]
 	b.mu.Unlock()
@@ -173,18 +172,18 @@ func (b *Budgets) mergeLedger(q ledgerRequest) budget.Ledger {
 
 // ledgerRequest requests a node's copy of a budget's ledger, and optionally sends it newer entries.
 type ledgerRequest struct {
-	BudgetID         budgetID      `json:"pool"`
-	KnownEntries     budget.Ledger `json:"tells"`
-	ReleaseAllowance bool          `json:"release,omitempty"` // give up unused allowance first
+	BudgetID         budgetID `json:"pool"`
+	KnownEntries     Ledger   `json:"tells"`
+	ReleaseAllowance bool     `json:"release,omitempty"` // give up unused allowance first
 }
 
 // localLedger returns this node's copy of a budget's per-node spending entries, after updating the entry for this node.
-func (b *Budgets) localLedger(id budgetID) budget.Ledger {
+func (b *Budgets) localLedger(id budgetID) Ledger {
 	b.mu.Lock()
 	p := b.localBudgets[id]
 	b.mu.Unlock()
 	if p == nil {
-		return budget.Ledger{}
+		return Ledger{}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -12,7 +12,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
-	"github.com/perigee-edge/perigee/node/billing/budget"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
@@ -21,20 +20,20 @@ import (
 type coordinatorLedger struct {
 	lock                   chan struct{}    // lock for the fields below; held during requests to peers
 	membersAtLastSync      []perigee.NodeID // live members when the entries were last gathered
-	spendingByNode         budget.Ledger
+	spendingByNode         Ledger
 	monthlyLimit           float64
 	lastWarnedSpentPercent int // highest percentage that has been logged
 }
 
 // replicateLedger copies the ledger to the node that would become the coordinator after a failover.
-func (b *Budgets) replicateLedger(ctx context.Context, id budgetID, entries budget.Ledger, alive []perigee.NodeID) {
+func (b *Budgets) replicateLedger(ctx context.Context, id budgetID, entries Ledger, alive []perigee.NodeID) {
 	next := budgetCoordinator(id, slices.DeleteFunc(slices.Clone(alive), func(node perigee.NodeID) bool { return node == b.Self }))
 	if next == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	var has budget.Ledger
+	var has Ledger
 	if err := postJSON(ctx, b.To(next), "/budget/known", ledgerRequest{BudgetID: id, KnownEntries: entries}, &has); err != nil {
 		b.Log.Debug("failed to replicate a budget's spending records", "peer", next, "err", err)
 	}
@@ -62,7 +61,7 @@ func (b *Budgets) serveAllowance(w http.ResponseWriter, r *http.Request) {
 
 // grantAllowance gives a node a share of a budget to spend. It runs on the budget's coordinator, and replicates the
 // grant before returning it.
-func (b *Budgets) grantAllowance(ctx context.Context, node perigee.NodeID, q *allowanceRequest) budget.Ledger {
+func (b *Budgets) grantAllowance(ctx context.Context, node perigee.NodeID, q *allowanceRequest) Ledger {
 	nodes := aliveNodeIDs(b.Members())
 	entries := b.recordGrant(ctx, node, q, nodes)
 	if entries[node].Allowed > q.Question.Allowed {
@@ -72,7 +71,7 @@ func (b *Budgets) grantAllowance(ctx context.Context, node perigee.NodeID, q *al
 }
 
 // recordGrant adds a node's new share of a budget to the budget's ledger, and returns a copy of the ledger.
-func (b *Budgets) recordGrant(ctx context.Context, node perigee.NodeID, q *allowanceRequest, alive []perigee.NodeID) budget.Ledger {
+func (b *Budgets) recordGrant(ctx context.Context, node perigee.NodeID, q *allowanceRequest, alive []perigee.NodeID) Ledger {
 	k := b.ledgerFor(q.BudgetID)
 	k.lock <- struct{}{}
 	defer func() { <-k.lock }()
@@ -106,7 +105,7 @@ func (b *Budgets) ledgerFor(id budgetID) *coordinatorLedger {
 		maps.DeleteFunc(b.coordinatedLedgers, func(has budgetID, _ *coordinatorLedger) bool {
 			return has.functionOrAccount() == id.functionOrAccount() && has.Month < id.Month
 		})
-		k = &coordinatorLedger{lock: make(chan struct{}, 1), spendingByNode: budget.Ledger{}}
+		k = &coordinatorLedger{lock: make(chan struct{}, 1), spendingByNode: Ledger{}}
 		b.coordinatedLedgers[id] = k
 	}
 	return k
@@ -114,14 +113,14 @@ func (b *Budgets) ledgerFor(id budgetID) *coordinatorLedger {
 
 // collectLedgers asks the given nodes for their copies of a budget's ledger and merges the entries into the argument
 // into.
-func (b *Budgets) collectLedgers(ctx context.Context, q ledgerRequest, into budget.Ledger, nodes []perigee.NodeID, timeout time.Duration) {
+func (b *Budgets) collectLedgers(ctx context.Context, q ledgerRequest, into Ledger, nodes []perigee.NodeID, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var mu sync.Mutex // guards into
 	var all sync.WaitGroup
 	for _, node := range nodes {
 		all.Go(func() {
-			var entries budget.Ledger
+			var entries Ledger
 			if node == b.Self {
 				entries = b.mergeLedger(q)
 			} else if err := postJSON(ctx, b.To(node), "/budget/known", q, &entries); err != nil {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/billing/budget"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 )
 
@@ -64,7 +63,7 @@ func (m *Meter) Begin(ctx context.Context, onWait func()) (*Spending, error) {
 		if err != nil {
 			copy(s.spentPerBudget, s.reservedPerBudget) // a request that never ran must not lower the cost estimates
 			s.End()
-			if errors.Is(err, budget.ErrSpent) {
+			if errors.Is(err, ErrSpent) {
 				err = &SpentError{p.id.functionOrAccount(), p.config.Amount}
 			}
 			return nil, err

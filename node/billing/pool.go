@@ -7,7 +7,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/node/billing/budget"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 )
 
@@ -16,13 +15,13 @@ type localBudget struct {
 	id              budgetID
 	config          *perigee.Budget
 	prices          unitPrices
-	allowance       *budget.Allowance
+	allowance       *Allowance
 	refillRequested chan struct{} // signals that the coordinator should be contacted
 
 	fallbackAllowance float64 // amount to spend while the coordinator is unreachable: an equal share of the remaining budget
 
 	mu     sync.Mutex // guards ledger
-	ledger budget.Ledger
+	ledger Ledger
 }
 
 func newLocalBudget(id budgetID, terms *perigee.Budget, self perigee.NodeID, rows map[perigee.NodeID][]usage.Span) *localBudget {
@@ -31,7 +30,7 @@ func newLocalBudget(id budgetID, terms *perigee.Budget, self perigee.NodeID, row
 		config:          terms,
 		prices:          newUnitPrices(&terms.Price),
 		refillRequested: make(chan struct{}, 1),
-		ledger:          budget.Ledger{},
+		ledger:          Ledger{},
 	}
 	for node, rows := range rows {
 		spent := 0.0
@@ -40,9 +39,9 @@ func newLocalBudget(id budgetID, terms *perigee.Budget, self perigee.NodeID, row
 				spent += p.prices.cost(&r.Counts)
 			}
 		}
-		p.ledger[node] = budget.Entry{Spent: spent, Allowed: spent}
+		p.ledger[node] = Entry{Spent: spent, Allowed: spent}
 	}
-	p.allowance = budget.NewAllowance(p.ledger[self].Spent, terms.Then == perigee.BudgetWarn, p.requestRefill)
+	p.allowance = NewAllowance(p.ledger[self].Spent, terms.Then == perigee.BudgetWarn, p.requestRefill)
 	p.allowance.Set(terms.Amount.Float(), 1)
 	p.allowance.SetMinCost(p.prices.perRequest)
 	return p
@@ -74,11 +73,11 @@ func (b *Budgets) maintainAllowance(ctx context.Context, p *localBudget) {
 
 // allowanceRequest is a node's request to a budget's coordinator.
 type allowanceRequest struct {
-	BudgetID budgetID              `json:"pool"`
-	Limit    float64               `json:"limit"`  // current limit; below Amount for a throttling budget
-	Amount   float64               `json:"amount"` // limit for the whole month
-	Soft     bool                  `json:"soft"`
-	Question budget.SpendingReport `json:"question"`
+	BudgetID budgetID       `json:"pool"`
+	Limit    float64        `json:"limit"`  // current limit; below Amount for a throttling budget
+	Amount   float64        `json:"amount"` // limit for the whole month
+	Soft     bool           `json:"soft"`
+	Question SpendingReport `json:"question"`
 }
 
 func (b *Budgets) requestAllowance(ctx context.Context, p *localBudget) error {
@@ -98,7 +97,7 @@ func (b *Budgets) requestAllowance(ctx context.Context, p *localBudget) error {
 		p.updateFallbackAllowance(b.Self, limit, len(nodes))
 	}
 	coordinator := budgetCoordinator(p.id, nodes)
-	var entries budget.Ledger
+	var entries Ledger
 	if coordinator == b.Self {
 		entries = b.grantAllowance(ctx, b.Self, &q)
 	} else {

@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/billing/budget"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
@@ -26,7 +25,7 @@ type State struct {
 type ledgerCopy struct {
 	BudgetID budgetID       `json:"pool"`
 	Terms    perigee.Budget `json:"terms"`
-	Entries  budget.Ledger  `json:"entries"`
+	Entries  Ledger         `json:"entries"`
 }
 
 func (b *Budgets) ledgerCopies() []ledgerCopy {
@@ -45,7 +44,7 @@ func (b *Budgets) ledgerCopies() []ledgerCopy {
 
 // statesByID asks all nodes how much of each budget is spent.
 func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]State, error) {
-	books, terms := map[budgetID]budget.Ledger{}, map[budgetID]perigee.Budget{}
+	books, terms := map[budgetID]Ledger{}, map[budgetID]perigee.Budget{}
 	var mu sync.Mutex // guards books and terms
 	err := peercall.AskAll(ctx, b.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		ledgerCopies, err := b.fetchLedgerCopies(ctx, p.ID)
@@ -57,7 +56,7 @@ func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]State, error) {
 		defer mu.Unlock()
 		for _, ledgerCopy := range ledgerCopies {
 			if books[ledgerCopy.BudgetID] == nil {
-				books[ledgerCopy.BudgetID], terms[ledgerCopy.BudgetID] = budget.Ledger{}, ledgerCopy.Terms
+				books[ledgerCopy.BudgetID], terms[ledgerCopy.BudgetID] = Ledger{}, ledgerCopy.Terms
 			}
 
 			// A node's own entry is newer than a copy with the same sequence number.

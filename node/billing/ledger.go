@@ -1,4 +1,12 @@
-// Package budget enforces a monthly spending limit across nodes without a network round trip for each request.
+package billing
+
+import (
+	"maps"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// This part of the package enforces a monthly spending limit across nodes without a network round trip for each request.
 //
 // One node, the budget's coordinator, grants allowances to the others. A node requests more
 // before it runs out, doubles its requests while it spends quickly, and returns any surplus. The whole budget can
@@ -6,13 +14,6 @@
 // when it runs out.
 //
 // The package does no I/O, and only Allowance.Take blocks. Package node/billing carries the messages between nodes.
-package budget
-
-import (
-	"maps"
-
-	"github.com/perigee-edge/perigee"
-)
 
 // Entry is one node's spending and allowance for a budget in one month.
 type Entry struct {
