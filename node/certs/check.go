@@ -11,7 +11,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/node/certfault"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
@@ -23,7 +22,7 @@ const (
 
 // Check reports what is wrong with the certificates that this node's handshakes would present for the public hosts. It
 // sends nothing. A fault that a pending order would explain is reported only once earlier calls have seen it for a while.
-func (s *Issuer) Check(certs *Certs, now time.Time) (faults []certfault.Fault) {
+func (s *Issuer) Check(certs *Certs, now time.Time) (faults []Fault) {
 	certs.checking.Lock()
 	defer certs.checking.Unlock()
 
@@ -33,7 +32,7 @@ func (s *Issuer) Check(certs *Certs, now time.Time) (faults []certfault.Fault) {
 	faultySince := map[string]time.Time{}
 	for host := range check.view.Desired.Hosts() {
 		fault := check.host(host)
-		if fault.Kind == certfault.None {
+		if fault.Kind == NoFault {
 			continue
 		}
 
@@ -49,7 +48,7 @@ func (s *Issuer) Check(certs *Certs, now time.Time) (faults []certfault.Fault) {
 	}
 
 	certs.faultySince = faultySince
-	slices.SortFunc(faults, func(a, b certfault.Fault) int { return strings.Compare(a.Host, b.Host) })
+	slices.SortFunc(faults, func(a, b Fault) int { return strings.Compare(a.Host, b.Host) })
 	return faults
 }
 
@@ -81,58 +80,58 @@ func (c *certCheck) accessTo(name string) keyAccess {
 }
 
 // host checks one host. Since is zero if the fault may be about to go away.
-func (c *certCheck) host(host string) certfault.Fault {
+func (c *certCheck) host(host string) Fault {
 	d := c.view.Desired
 	e := d.CertificateFor(host)
 	if !IsPublicHost(host) || (e == nil && !c.hasPublicCA) {
-		return certfault.Fault{} // it uses the cluster's own CA on purpose
+		return Fault{} // it uses the cluster's own CA on purpose
 	}
 	if _, ok := placement.Terminates(d, manifest.RoutedSampleHost(d, host), c.certs.identity.Claims()); !ok {
-		return certfault.Fault{} // the gateways within its residency check it
+		return Fault{} // the gateways within its residency check it
 	}
 	if e == nil {
-		return certfault.Fault{Kind: certfault.Untrusted, Cause: c.whyNotOrdered(host)}
+		return Fault{Kind: Untrusted, Cause: c.whyNotOrdered(host)}
 	}
 
 	cert := c.certs.ForHost(host) // as in a handshake
 	switch {
 	case c.now.After(e.Expires):
-		return certfault.Fault{
-			Kind:  certfault.Untrusted,
+		return Fault{
+			Kind:  Untrusted,
 			Since: e.Expires,
 			Cause: "the certificate has expired: see `perigee cert ls`",
 		}
 	case cert == nil:
 		return c.missingKey(e.Name)
 	case c.now.Before(cert.Leaf.NotBefore):
-		return certfault.Fault{Kind: certfault.Untrusted, Cause: "the certificate is not valid yet: import one that is, or correct the node's clock"}
+		return Fault{Kind: Untrusted, Cause: "the certificate is not valid yet: import one that is, or correct the node's clock"}
 	}
 
 	held := (*c.certs.decrypted.Load())[e.WebName]
 	if held == nil || held.cert == nil {
-		return certfault.Fault{} // it has just been replaced
+		return Fault{} // it has just been replaced
 	}
 	if since := c.renewalFailingSince(held); !since.IsZero() {
-		return certfault.Fault{Kind: certfault.RenewalOverdue, Since: since, Cause: c.whyNotOrdered(e.Name)}
+		return Fault{Kind: RenewalOverdue, Since: since, Cause: c.whyNotOrdered(e.Name)}
 	}
 	if cause := held.distrust(); cause != "" {
-		return certfault.Fault{Kind: certfault.Doubtful, Since: e.Created, Cause: cause}
+		return Fault{Kind: Doubtful, Since: e.Created, Cause: cause}
 	}
-	return certfault.Fault{}
+	return Fault{}
 }
 
-func (c *certCheck) missingKey(name string) certfault.Fault {
+func (c *certCheck) missingKey(name string) Fault {
 	access := c.accessTo(name)
 	if access.self {
-		return certfault.Fault{Kind: certfault.Untrusted, Cause: "the node has not received the key: start an issuer that has it (`perigee node ls` shows the roles)"}
+		return Fault{Kind: Untrusted, Cause: "the node has not received the key: start an issuer that has it (`perigee node ls` shows the roles)"}
 	}
 
-	fault := certfault.Fault{
-		Kind:  certfault.Untrusted,
+	fault := Fault{
+		Kind:  Untrusted,
 		Cause: fmt.Sprintf("another function's residency restricts the key of %s: give that function a host outside this wildcard, or the other hosts their own certificates", name),
 	}
 	if access.otherGateway {
-		fault.Kind = certfault.PassedThrough
+		fault.Kind = PassedThrough
 	}
 	return fault
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
-	"github.com/perigee-edge/perigee/node/certfault"
 )
 
 func TestGatewayChecksCertificatesThatItWouldPresent(t *testing.T) {
@@ -31,21 +30,21 @@ func TestGatewayChecksCertificatesThatItWouldPresent(t *testing.T) {
 		fn    *perigee.Function
 		entry *perigee.WebEntry
 		at    time.Time
-		want  certfault.Kind
+		want  FaultKind
 		cause string
 	}{
-		"valid":             {ordered, e, now, certfault.None, ""},
-		"due":               {ordered, e, due.Add(23 * time.Hour), certfault.None, ""},
-		"overdue":           {ordered, e, due.Add(day), certfault.RenewalOverdue, ""},
-		"expired":           {ordered, e, now.Add(90 * day), certfault.Untrusted, "expired"},
-		"not yet valid":     {ordered, e, now.Add(-day), certfault.Untrusted, "not valid yet"},
-		"no public CA":      {unordered, e, now, certfault.None, ""},
-		"never ordered":     {unordered, account, now, certfault.Untrusted, "no order"},
-		"private name":      {routedAt("b", "b.internal"), account, now, certfault.None, ""},
-		"outside residency": {routedAt("b", "b.example", "wdc"), account, now, certfault.None, ""},
-		"no issuer":         {routedAt("b", "b.example", "fra"), account, now, certfault.Untrusted, "within the residency"},
-		"no dns-01":         {routedAt("b", "*.b.example"), account, now, certfault.Untrusted, "acme_dns"},
-		"key withheld":      {routedAt("b", ""), &wildcard, now, certfault.PassedThrough, "another function's residency"},
+		"valid":             {ordered, e, now, NoFault, ""},
+		"due":               {ordered, e, due.Add(23 * time.Hour), NoFault, ""},
+		"overdue":           {ordered, e, due.Add(day), RenewalOverdue, ""},
+		"expired":           {ordered, e, now.Add(90 * day), Untrusted, "expired"},
+		"not yet valid":     {ordered, e, now.Add(-day), Untrusted, "not valid yet"},
+		"no public CA":      {unordered, e, now, NoFault, ""},
+		"never ordered":     {unordered, account, now, Untrusted, "no order"},
+		"private name":      {routedAt("b", "b.internal"), account, now, NoFault, ""},
+		"outside residency": {routedAt("b", "b.example", "wdc"), account, now, NoFault, ""},
+		"no issuer":         {routedAt("b", "b.example", "fra"), account, now, Untrusted, "within the residency"},
+		"no dns-01":         {routedAt("b", "*.b.example"), account, now, Untrusted, "acme_dns"},
+		"key withheld":      {routedAt("b", ""), &wildcard, now, PassedThrough, "another function's residency"},
 	} {
 		v := issuerView(map[perigee.NodeID]perigee.NodeState{"i-wdc-1": perigee.NodeAlive}, c.fn, routedAt("us", "", "wdc"))
 		v.Observed.Nodes["i-wdc-1"].HTTPS = ":443"
@@ -56,7 +55,7 @@ func TestGatewayChecksCertificatesThatItWouldPresent(t *testing.T) {
 		if got := issuer.Check(certs, c.at); c.at.Equal(now) && len(got) > 0 {
 			t.Errorf("%s: reported before an order could finish: %+v", name, got)
 		}
-		got := append(issuer.Check(certs, c.at.Add(certArrivalTime)), certfault.Fault{})[0]
+		got := append(issuer.Check(certs, c.at.Add(certArrivalTime)), Fault{})[0]
 		if got.Kind != c.want || !strings.Contains(got.Cause, c.cause) {
 			t.Errorf("%s: got %+v", name, got)
 		}

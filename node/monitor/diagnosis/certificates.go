@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/certfault"
+	"github.com/perigee-edge/perigee/node/certs"
 )
 
 // seenOn precedes the gateways at the end of a message. They are not its Subject, because it is about functions.
@@ -14,9 +14,9 @@ const seenOn = "; seen on "
 
 // presentedCertificateProblems reports the faults of this gateway's certificates, with one problem for each cause.
 func (s *Snapshot) presentedCertificateProblems() (out []admin.Problem) {
-	var groups [][]certfault.Fault
+	var groups [][]certs.Fault
 	for _, f := range s.CertificateFaults {
-		i := slices.IndexFunc(groups, func(g []certfault.Fault) bool { return g[0].Kind == f.Kind && g[0].Cause == f.Cause })
+		i := slices.IndexFunc(groups, func(g []certs.Fault) bool { return g[0].Kind == f.Kind && g[0].Cause == f.Cause })
 		if i < 0 {
 			i, groups = len(groups), append(groups, nil)
 		}
@@ -30,7 +30,7 @@ func (s *Snapshot) presentedCertificateProblems() (out []admin.Problem) {
 }
 
 // certificateProblem describes faults with the same kind and cause.
-func (s *Snapshot) certificateProblem(faults []certfault.Fault) admin.Problem {
+func (s *Snapshot) certificateProblem(faults []certs.Fault) admin.Problem {
 	p := admin.Problem{
 		Kind:     admin.ProblemCertificate,
 		Severity: admin.SeverityInfo,
@@ -58,16 +58,16 @@ func (s *Snapshot) certificateProblem(faults []certfault.Fault) admin.Problem {
 
 	var format string
 	switch faults[0].Kind {
-	case certfault.Untrusted:
+	case certs.Untrusted:
 		format = "clients get no trusted certificate for %s, because %s"
 		if !s.BehindProxy { // which may present its own
 			p.Kind, p.Severity = admin.ProblemCertificateMissing, admin.SeverityCritical
 		}
-	case certfault.RenewalOverdue:
+	case certs.RenewalOverdue:
 		format, p.Severity = "the certificate for %s is overdue for renewal, because %s", admin.SeverityWarning
-	case certfault.Doubtful:
+	case certs.Doubtful:
 		format = "browsers may reject the certificate for %s, because %s"
-	case certfault.PassedThrough:
+	case certs.PassedThrough:
 		format = "connections for %s are passed to another gateway, which is slower, because %s"
 	}
 	p.Message = fmt.Sprintf(format, subject, faults[0].Cause) + seenOn + string(s.Self.ID)

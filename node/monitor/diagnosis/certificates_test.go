@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/certfault"
+	"github.com/perigee-edge/perigee/node/certs"
 )
 
 func TestCertificateFaultOfManyHostsAndGatewaysIsOneProblem(t *testing.T) {
@@ -16,7 +16,7 @@ func TestCertificateFaultOfManyHostsAndGatewaysIsOneProblem(t *testing.T) {
 	for i := range 1000 {
 		name := fmt.Sprint("app", i)
 		d.Functions[name] = &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: perigee.Manifest{Name: name}}}
-		s.CertificateFaults = append(s.CertificateFaults, certfault.Fault{Host: name + ".fn.example", Kind: certfault.Untrusted})
+		s.CertificateFaults = append(s.CertificateFaults, certs.Fault{Host: name + ".fn.example", Kind: certs.Untrusted})
 	}
 	s.View = &perigee.View{Desired: perigee.NewDesired(d)}
 

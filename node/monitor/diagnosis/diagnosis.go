@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/certfault"
+	"github.com/perigee-edge/perigee/node/certs"
 	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/routeprofile"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
@@ -103,7 +103,7 @@ type Local struct {
 
 	// Certificates
 	CertificateWarnings []string
-	CertificateFaults   []certfault.Fault
+	CertificateFaults   []certs.Fault
 	BehindProxy         bool      // the node has trusted proxies
 	WebCAExpires        time.Time // zero if unknown
 	IssuerFailure       string    // why the public CA is unreachable
