@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/domainname"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 )
 
 // maxHostListBytes has room for 100,000 hosts.
@@ -71,7 +71,7 @@ func readHosts(cmd *cobra.Command, args []string) (hosts []string, invalid []adm
 
 	seen := map[string]bool{}
 	for _, text := range args {
-		host, err := domainname.Parse(text)
+		host, err := domains.Parse(text)
 		if err != nil {
 			invalid = append(invalid, admin.DomainChange{Host: text, Error: err.Error()})
 		} else if !seen[host] {

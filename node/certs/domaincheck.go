@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
-	"github.com/perigee-edge/perigee/node/domainname"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -192,8 +192,8 @@ func progressAfterCheck(d *perigee.Desired, claim *perigee.Domain, check dnsChec
 func whyNotAdmitted(d *perigee.Desired, claim *perigee.Domain) string {
 	m := &d.Functions[claim.Function].Live.Manifest
 	_, isPublic := m.DomainRoute()
-	_, isReserved := domainname.Reserved(d, claim.Host)
-	parsed, _ := domainname.Parse(claim.Host)
+	_, isReserved := domains.Reserved(d, claim.Host)
+	parsed, _ := domains.Parse(claim.Host)
 
 	switch {
 	case parsed != claim.Host || d.HasRoute(claim.Host) || (isReserved && !claim.ByOperator):

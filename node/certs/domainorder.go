@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/domainname"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -156,7 +156,7 @@ type domainOrder struct {
 }
 
 func newDomainOrder(d *perigee.Domain, at time.Time) domainOrder {
-	return domainOrder{at: at, function: d.Function, registered: domainname.Registered(d.Host)}
+	return domainOrder{at: at, function: d.Function, registered: domains.Registered(d.Host)}
 }
 
 // nextOrderSlot returns when Let's Encrypt's limits have room for a domain's first certificate.
@@ -201,7 +201,7 @@ func (s *domainIssuer) takeOrderSlot(ctx context.Context, d *perigee.Domain) boo
 
 // isReserved reports whether a domain shares its registered domain, and so the CA's weekly limit, with routes.
 func (s *domainIssuer) isReserved(d *perigee.Domain) bool {
-	_, isReserved := domainname.Reserved(s.gossip.View().Desired, d.Host)
+	_, isReserved := domains.Reserved(s.gossip.View().Desired, d.Host)
 	return isReserved
 }
 

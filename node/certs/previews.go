@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/node/domainname"
+	"github.com/perigee-edge/perigee/node/certs/domains"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -33,13 +33,13 @@ func (s *Issuer) checkPreviewShare(view *perigee.View, name string, now time.Tim
 	return &postponedError{
 		minTime(until, now.Add(spareNameRecheckInterval)),
 		fmt.Sprintf("the remaining certificates for %s are kept for production until %s: give previews a wildcard certificate, or run `perigee cert renew %s`",
-			domainname.Registered(name), until.UTC().Format(time.DateTime+" MST"), name),
+			domains.Registered(name), until.UTC().Format(time.DateTime+" MST"), name),
 	}
 }
 
 // nextSpareName returns when a name can get its first certificate without using one of the namesForProduction.
 func (s *Issuer) nextSpareName(view *perigee.View, name string, now time.Time) time.Time {
-	domain := domainname.Registered(name)
+	domain := domains.Registered(name)
 
 	// A history outlasts its host, so previews and domains that have ended count too.
 	var firstOrders []time.Time

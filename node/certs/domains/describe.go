@@ -10,7 +10,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/domainname"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -98,7 +97,7 @@ func shownState(desired *perigee.Desired, d *perigee.Domain, now time.Time) (per
 // expectedRecords prefers a CNAME record, which follows GeoDNS. A registered domain cannot have one.
 func expectedRecords(v *perigee.View, d *perigee.Domain, gateways []netip.Addr) (records []admin.DNSRecord) {
 	target := manifest.CNAMETarget(d.Function, v.Desired.Domain)
-	if len(ingress.NameServers(v, target)) > 0 && !domainname.IsApex(d.Host) {
+	if len(ingress.NameServers(v, target)) > 0 && !IsApex(d.Host) {
 		return []admin.DNSRecord{{Type: "CNAME", Name: d.Host, Value: target}}
 	}
 

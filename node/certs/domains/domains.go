@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/domainname"
 )
 
 // Config holds the dependencies of a Service.
@@ -117,7 +116,7 @@ func (s *Service) Remove(ctx context.Context, function, text string) error {
 	if err != nil {
 		return err
 	}
-	if _, reserved := domainname.Reserved(d, claim.Host); reserved && claim.ByOperator {
+	if _, reserved := Reserved(d, claim.Host); reserved && claim.ByOperator {
 		return errorf(CodeForbidden, "only an operator can remove %s", claim.Host)
 	}
 	return s.submitForFunction(ctx, &record.Domain{Function: function, Host: claim.Host, Removed: true, Deployment: d.Functions[function].Head})
@@ -138,7 +137,7 @@ func (s *Service) Check(ctx context.Context, function, text string) (admin.Domai
 }
 
 func parseHost(text string) (string, error) {
-	host, err := domainname.Parse(text)
+	host, err := Parse(text)
 	if err != nil {
 		return "", errorf(CodeInvalid, "%v", err)
 	}
@@ -178,7 +177,7 @@ func checkClaim(v *perigee.View, function, host string, byOperator bool) error {
 	}
 
 	owner := d.Domains.Owner(host)
-	registered, reserved := domainname.Reserved(d, host)
+	registered, reserved := Reserved(d, host)
 	switch {
 	case reserved && !byOperator:
 		return errorf(CodeForbidden, "%s belongs to %s, which this service uses itself: only an operator can add it", host, registered)

@@ -1,6 +1,4 @@
-// Package domainname parses the host names that customers type into forms, and knows which names a function may not
-// claim. It does no I/O.
-package domainname
+package domains
 
 import (
 	"errors"
@@ -16,6 +14,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 )
+
+// This file parses the host names that customers type into forms, and knows which names a function may not
+// claim. It does no I/O.
 
 const (
 	// maxTextBytes leaves room for the longest name in any script, and bounds the quadratic time of Punycode.

@@ -1,4 +1,4 @@
-package domainname
+package domains
 
 import (
 	"strings"
