@@ -64,7 +64,7 @@ var groups = map[string][]string{
 	// These read the components of a node, and no component imports them. Diagnosis uses only their types and pure functions.
 	"node/access": {"internal/cluster", "storage/group", "gossip", "placement", "node/peercall", "node/deploy"},
 	"node/monitor/diagnosis": {
-		"internal/cluster", "runtime/lang/engine", "node/routeprofile", "node/certs", "node/monitor/failures", "node/preupgrade", "node/admin", "storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
+		"internal/cluster", "runtime/lang/engine", "node/routeprofile", "node/certs", "node/monitor/traffic", "node/preupgrade", "node/admin", "storage", "internal/sys/clustertime", "internal/sys/timeslice", "internal/sys/truncate", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
 		"node/admin", "node/billing", "node/peercall", "node/trigger/cron", "node/object", "node/trigger/queue", "node/certs", "node/worker", "node/workflow",
 	},
 	"node/monitor": {"internal/cluster", "internal/ops", "storage/group", "gossip", "node", "placement", "state"},

@@ -6,7 +6,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/access"
-	"github.com/perigee-edge/perigee/node/monitor/failures"
 	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/routeprofile"
@@ -39,7 +38,7 @@ func (n *Node) initTraffic(mux *http.ServeMux) {
 func (n *Node) keepLine(l runtime.Line) {
 	n.logBuffer.Keep(l)
 	if l.Level >= slog.LevelWarn {
-		line := failures.Line{Time: l.Time, Function: l.Function, Request: l.Request, Text: l.Text, Within: l.Within}
+		line := traffic.Line{Time: l.Time, Function: l.Function, Request: l.Request, Text: l.Text, Within: l.Within}
 		n.recorder.ObserveErrorLine(line, n.secrets.Redact)
 	}
 }

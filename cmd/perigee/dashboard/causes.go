@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/monitor/failures"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 )
 
 const (
@@ -26,7 +26,7 @@ type causeList struct {
 }
 
 type causeRow struct {
-	failures.Cause
+	traffic.Cause
 	Since time.Time     // when the cause first occurred; zero = unknown
 	After *admin.Change // the function's last change before Since; nil = none
 }
@@ -55,9 +55,9 @@ func (v *visit) failuresQuery(f *admin.FunctionStatus) query[[]*admin.Request] {
 }
 
 // newCauseList groups the failures since a time. t has the table ByTime and may be nil. changes are newest first.
-func newCauseList(sample result[[]*admin.Request], from time.Time, t *traffic, changes []admin.Change) causeList {
+func newCauseList(sample result[[]*admin.Request], from time.Time, t *trafficReport, changes []admin.Change) causeList {
 	requests := slices.DeleteFunc(slices.Clone(sample.Value), func(r *admin.Request) bool { return r.Time.Before(from) })
-	causes := failures.Causes(requests)
+	causes := traffic.Causes(requests)
 	l := causeList{Sample: sample, Others: max(0, len(causes)-maxCauses)}
 	var oldestError time.Time
 	for _, c := range causes {
@@ -70,7 +70,7 @@ func newCauseList(sample result[[]*admin.Request], from time.Time, t *traffic, c
 	// speak for the most frequent cause.
 	start, end := t.errorOnset()
 	truncated := !end.IsZero() && end.Before(oldestError)
-	mainError := slices.IndexFunc(causes, func(c failures.Cause) bool { return c.Latest.Status >= 500 })
+	mainError := slices.IndexFunc(causes, func(c traffic.Cause) bool { return c.Latest.Status >= 500 })
 	for i, c := range causes[:len(causes)-l.Others] {
 		row, before := causeRow{Cause: c, Since: c.First}, c.First
 		switch {
@@ -88,7 +88,7 @@ func newCauseList(sample result[[]*admin.Request], from time.Time, t *traffic, c
 }
 
 // errorOnset returns the first interval of the latest series of intervals with many errors, or zeros if there is none.
-func (t *traffic) errorOnset() (start, end time.Time) {
+func (t *trafficReport) errorOnset() (start, end time.Time) {
 	if t == nil {
 		return start, end
 	}

@@ -14,7 +14,7 @@ import (
 func TestCauseNamesChangeBeforeItsFirstOccurrence(t *testing.T) {
 	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
 	changes := []admin.Change{{Time: at(400), Key: "k", Target: "later"}, {Time: at(130), Key: "k", Target: "culprit"}, {Time: at(10), Key: "k"}}
-	tr := &traffic{Traffic: &admin.Traffic{Step: perigee.Duration(time.Minute)}, tables: map[admin.Grouping][]admin.TrafficRow{}}
+	tr := &trafficReport{Traffic: &admin.Traffic{Step: perigee.Duration(time.Minute)}, tables: map[admin.Grouping][]admin.TrafficRow{}}
 	for minute, errors := range []uint64{50, 0, 40, 100, 100, 100, 100, 100} {
 		tr.tables[admin.ByTime] = append(tr.tables[admin.ByTime], admin.TrafficRow{Time: at(60 * int64(minute)), TrafficStats: admin.TrafficStats{Requests: 100, Status5xx: errors}})
 	}

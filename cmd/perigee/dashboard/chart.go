@@ -72,7 +72,7 @@ func perRequest(value func(*admin.TrafficStats) float64) measure {
 func requests(s *admin.TrafficStats) uint64 { return s.Requests }
 func p95(s *admin.TrafficStats) float64     { return s.P95 }
 
-func (t *traffic) newChart(id, title, unit string, changes []admin.Change) chart {
+func (t *trafficReport) newChart(id, title, unit string, changes []admin.Change) chart {
 	c := chart{ID: id, Title: title, Unit: unit, Summary: title + ": no requests."}
 	step := max(time.Duration(t.Step), time.Minute)
 	for at := t.From; at.Before(t.To); at = at.Add(step) {
@@ -90,7 +90,7 @@ func (t *traffic) newChart(id, title, unit string, changes []admin.Change) chart
 }
 
 // addSeries adds a line for rows that are grouped by time.
-func (t *traffic) addSeries(c *chart, s series, rows []admin.TrafficRow, value measure) {
+func (t *trafficReport) addSeries(c *chart, s series, rows []admin.TrafficRow, value measure) {
 	byTime := map[int64]admin.TrafficStats{}
 	for _, row := range rows {
 		byTime[row.Time.Unix()] = row.TrafficStats
@@ -107,7 +107,7 @@ func (t *traffic) addSeries(c *chart, s series, rows []admin.TrafficRow, value m
 }
 
 // LatencyChart shows the percentiles of the table ByTime.
-func (t *traffic) LatencyChart(changes []admin.Change) chart {
+func (t *trafficReport) LatencyChart(changes []admin.Change) chart {
 	c, rows := t.newChart("latency", "Latency", "ms", changes), t.tables[admin.ByTime]
 	t.addSeries(&c, series{Label: "p50", Color: "c1"}, rows, perRequest(func(s *admin.TrafficStats) float64 { return s.P50 }))
 	t.addSeries(&c, series{Label: "p95", Color: "c0", Fill: true}, rows, perRequest(p95))
@@ -119,7 +119,7 @@ func (t *traffic) LatencyChart(changes []admin.Change) chart {
 }
 
 // RequestsChart shows the rates of requests and errors in the table ByTime.
-func (t *traffic) RequestsChart(changes []admin.Change) chart {
+func (t *trafficReport) RequestsChart(changes []admin.Change) chart {
 	c, rows := t.newChart("requests", "Requests and errors", "rate", changes), t.tables[admin.ByTime]
 	t.addSeries(&c, series{Label: "all", Color: "c0", Fill: true}, rows, perSecond(requests))
 	t.addSeries(&c, series{Label: "4xx", Color: "c3"}, rows, perSecond(func(s *admin.TrafficStats) uint64 { return s.Status4xx }))
@@ -130,7 +130,7 @@ func (t *traffic) RequestsChart(changes []admin.Change) chart {
 
 // RegionCharts shows the traffic, errors and latency of the busiest entry regions, from the tables ByEntry and
 // ByTime|ByEntry.
-func (t *traffic) RegionCharts(changes []admin.Change) []chart {
+func (t *trafficReport) RegionCharts(changes []admin.Change) []chart {
 	entries := slices.Clone(t.tables[admin.ByEntry])
 	slices.SortStableFunc(entries, func(a, b admin.TrafficRow) int { return cmp.Compare(b.Requests, a.Requests) })
 	suffix := " by entry region"

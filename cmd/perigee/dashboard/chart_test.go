@@ -14,7 +14,7 @@ import (
 func TestChartShowsRequestsPerSecondWithGapsOnlyWhereDataIsMissing(t *testing.T) {
 	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
 	stats := admin.TrafficStats{Requests: 60, P95: 7}
-	tr := &traffic{
+	tr := &trafficReport{
 		Traffic: &admin.Traffic{From: at(0), To: at(255), Step: perigee.Duration(time.Minute)}, since: at(90),
 		tables: map[admin.Grouping][]admin.TrafficRow{admin.ByTime: {
 			{Time: at(60), TrafficStats: stats}, {Time: at(180), TrafficStats: stats}, {Time: at(240), TrafficStats: stats},

@@ -104,7 +104,7 @@ func trafficTab(v *visit, f *admin.FunctionStatus) page {
 		Template: "function-traffic",
 		Commands: []string{"show " + f.Name, "tail " + f.Name},
 		Data: struct {
-			Traffic   result[*traffic]
+			Traffic   result[*trafficReport]
 			Geography geography
 			History   result[admin.History]
 			Causes    causeList
@@ -155,7 +155,7 @@ func revisionsTab(v *visit, f *admin.FunctionStatus) page {
 		Title:    "Revisions",
 		Commands: commands,
 		Data: struct {
-			Traffic result[*traffic]
+			Traffic result[*trafficReport]
 			Rows    []revisionRow
 			History result[admin.History]
 		}{t, rows, history},

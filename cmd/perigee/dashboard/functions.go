@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/monitor/failures"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -23,7 +23,7 @@ const (
 // functionList is a table of functions with their traffic.
 type functionList struct {
 	Functions result[[]admin.FunctionStatus]
-	Traffic   result[*traffic]
+	Traffic   result[*trafficReport]
 	Rows      []functionRow
 	Troubled  int // functions that have a problem, apart from previews
 
@@ -84,7 +84,7 @@ func functionsPage(v *visit) page {
 	return page{Template: "functions", Title: "Functions", Section: "functions", Commands: []string{"ls"}, Data: l}
 }
 
-func newFunctionList(functions result[[]admin.FunctionStatus], status result[admin.Status], t result[*traffic], grouping admin.Grouping, from perigee.Region) functionList {
+func newFunctionList(functions result[[]admin.FunctionStatus], status result[admin.Status], t result[*trafficReport], grouping admin.Grouping, from perigee.Region) functionList {
 	l := functionList{Functions: functions, Traffic: t, From: from}
 	stats := map[string]admin.TrafficStats{}
 	if t.OK {
@@ -180,7 +180,7 @@ func newFunctionRow(f *admin.FunctionStatus, stats admin.TrafficStats, status *a
 
 // splitFailing reports whether the candidate's recent requests meet the condition of the alert PerigeeSplitErrors.
 func splitFailing(s *placement.Split) bool {
-	return s.Recent.Candidate.Errors >= failures.MinErrors && s.Recent.Candidate.ErrorPercent() > 100*failures.MaxShare
+	return s.Recent.Candidate.Errors >= traffic.MinErrors && s.Recent.Candidate.ErrorPercent() > 100*traffic.MaxShare
 }
 
 func splitBadge(s *placement.Split) badge {

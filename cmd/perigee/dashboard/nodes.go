@@ -87,7 +87,7 @@ func nodesPage(v *visit) page {
 type nodeView struct {
 	nodeRow
 	Problems  []admin.Problem
-	Gateway   result[*traffic] // requests that entered at the node
+	Gateway   result[*trafficReport] // requests that entered at the node
 	Functions result[[]admin.FunctionStatus]
 	Replicas  []replicaRow
 	Certs     result[[]admin.CertStatus]
@@ -114,7 +114,7 @@ func nodePage(v *visit) page {
 		n.Gateway = v.trafficQuery(v.Range, admin.TrafficQuery{Node: id, Groups: []admin.Grouping{admin.ByTime}}).load(v)
 	}
 	if n.Gateway.OK && n.Gateway.Value.Missing() != nil { // the only node that was asked has not responded
-		n.Gateway = result[*traffic]{Err: errors.New(n.Gateway.Value.Missing()[0].Missing)}
+		n.Gateway = result[*trafficReport]{Err: errors.New(n.Gateway.Value.Missing()[0].Missing)}
 	}
 	n.Problems = problemsOf(status(), func(p admin.Problem) bool {
 		return p.Subject.Node == id || p.Subject == admin.Subject{Region: n.Region}

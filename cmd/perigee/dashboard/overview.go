@@ -25,7 +25,7 @@ const (
 
 type overview struct {
 	Status    result[admin.Status]
-	Traffic   result[*traffic]
+	Traffic   result[*trafficReport]
 	Geography geography
 	Functions functionList
 	History   result[admin.History]

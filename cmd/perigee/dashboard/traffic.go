@@ -11,22 +11,22 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// traffic is the result of a traffic query, with its tables by grouping.
-type traffic struct {
+// trafficReport is the result of a traffic query, with its tables by grouping.
+type trafficReport struct {
 	*admin.Traffic
 	tables map[admin.Grouping][]admin.TrafficRow
 	since  time.Time // start of the period for which any node has data
 }
 
 // trafficQuery completes q with a period.
-func (v *visit) trafficQuery(period timeRange, q admin.TrafficQuery) query[*traffic] {
-	return query[*traffic]{"traffic", fmt.Sprint(period.Name, q), v.refreshInterval(), func(ctx context.Context, c Cluster) (*traffic, error) {
+func (v *visit) trafficQuery(period timeRange, q admin.TrafficQuery) query[*trafficReport] {
+	return query[*trafficReport]{"traffic", fmt.Sprint(period.Name, q), v.refreshInterval(), func(ctx context.Context, c Cluster) (*trafficReport, error) {
 		q.From, q.Step = time.Now().Add(-period.Length), period.Step
 		response, err := c.Traffic(ctx, q)
 		if err != nil {
 			return nil, err
 		}
-		t := &traffic{Traffic: response, tables: map[admin.Grouping][]admin.TrafficRow{}, since: response.To}
+		t := &trafficReport{Traffic: response, tables: map[admin.Grouping][]admin.TrafficRow{}, since: response.To}
 		for i, table := range response.Tables[:min(len(response.Tables), len(q.Groups))] {
 			t.tables[q.Groups[i]] = table
 		}
@@ -48,7 +48,7 @@ func latest(a, b time.Time) time.Time {
 }
 
 // Rate converts a number of requests to requests per second. The time before the cluster started does not count.
-func (t *traffic) Rate(requests uint64) float64 {
+func (t *trafficReport) Rate(requests uint64) float64 {
 	return float64(requests) / max(1, t.To.Sub(t.since).Seconds())
 }
 
@@ -109,7 +109,7 @@ func (r route) Heat() int {
 
 // geography shows where requests enter and where they run, as a map and as a table.
 type geography struct {
-	Traffic  result[*traffic]
+	Traffic  result[*trafficReport]
 	Period   timeRange
 	Function string // "" = all
 	Regions  []*region
@@ -134,7 +134,7 @@ const (
 )
 
 // geography arranges the tables ByEntry and byRoute of t. usual is the traffic to compare with, or nil.
-func (v *visit) geography(t result[*traffic], period timeRange, usual *traffic) geography {
+func (v *visit) geography(t result[*trafficReport], period timeRange, usual *trafficReport) geography {
 	regions := v.regions()
 	g := geography{Traffic: t, Period: period, Regions: regions}
 	var routes []route
@@ -165,7 +165,7 @@ func (v *visit) geography(t result[*traffic], period timeRange, usual *traffic) 
 	return g
 }
 
-func routesOf(t, usual *traffic) (routes []route) {
+func routesOf(t, usual *trafficReport) (routes []route) {
 	entered := map[perigee.Region]uint64{}
 	for _, row := range t.tables[byRoute] {
 		entered[row.Entry] += row.Requests
@@ -188,7 +188,7 @@ func routesOf(t, usual *traffic) (routes []route) {
 	return routes
 }
 
-func newEntryRow(r *region, t *traffic, routes []route, columns []perigee.Region) entryRow {
+func newEntryRow(r *region, t *trafficReport, routes []route, columns []perigee.Region) entryRow {
 	row := entryRow{region: r, Routes: make([]route, len(columns))}
 	for _, total := range t.tables[admin.ByEntry] {
 		if total.Entry == r.Code {

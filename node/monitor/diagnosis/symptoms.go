@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/sys/truncate"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/monitor/failures"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -16,18 +16,18 @@ import (
 const pathFlag = " --path "
 
 // symptomReports has the words for each symptom, and the flags with which `perigee tail` lists its requests.
-var symptomReports = map[failures.Symptom]struct {
+var symptomReports = map[traffic.Symptom]struct {
 	kind         admin.ProblemKind
 	what, filter string
 	isAboutTime  bool
 }{
-	failures.Failed:     {admin.ProblemRouteErrors, "fail", "--status 5xx", false},
-	failures.BrokenOff:  {admin.ProblemResponsesBroken, "get a response that breaks off", "--status error", false},
-	failures.GaveUp:     {admin.ProblemRequestsAbandoned, "wait until their clients give up", "--min-duration " + failures.MinGiveUpWait.String(), true},
-	failures.Slow:       {admin.ProblemRequestsSlow, "take several times as long as usual", "--min-duration " + failures.MinSlowdown.String(), true},
-	failures.Limited:    {admin.ProblemRequestsRefused, "are refused with 429", "--status 429", false},
-	failures.Rejected:   {admin.ProblemRequestsRefused, "get a 4xx response, which used to be rare", "--status 4xx", false},
-	failures.Redirected: {admin.ProblemRequestsRefused, "are redirected, which used to be rare", "--status 3xx", false},
+	traffic.Failed:     {admin.ProblemRouteErrors, "fail", "--status 5xx", false},
+	traffic.BrokenOff:  {admin.ProblemResponsesBroken, "get a response that breaks off", "--status error", false},
+	traffic.GaveUp:     {admin.ProblemRequestsAbandoned, "wait until their clients give up", "--min-duration " + traffic.MinGiveUpWait.String(), true},
+	traffic.Slow:       {admin.ProblemRequestsSlow, "take several times as long as usual", "--min-duration " + traffic.MinSlowdown.String(), true},
+	traffic.Limited:    {admin.ProblemRequestsRefused, "are refused with 429", "--status 429", false},
+	traffic.Rejected:   {admin.ProblemRequestsRefused, "get a 4xx response, which used to be rare", "--status 4xx", false},
+	traffic.Redirected: {admin.ProblemRequestsRefused, "are redirected, which used to be rare", "--status 3xx", false},
 }
 
 // maxQuoteBytes leaves room for the advice at the end of an exception.
@@ -36,8 +36,8 @@ const maxQuoteBytes = 2 << 10
 // Symptoms is what all nodes have recently seen of one function.
 type Symptoms struct {
 	Function   string
-	Routes     []failures.RouteCounts // the counts of all gateways
-	Uncaught   failures.Uncaught
+	Routes     []traffic.RouteCounts // the counts of all gateways
+	Uncaught   traffic.Uncaught
 	Split      *placement.Split // may be nil
 	LastChange *admin.Change    // may be nil
 	Failed     []*admin.Request // a sample of the requests with a 5xx response; see NeedsCause
@@ -52,11 +52,11 @@ func (s *Symptoms) NeedsCause() bool {
 
 // Problems reports what the function's visitors suffer, and what fails outside its responses.
 func (s *Symptoms) Problems() (out []admin.Problem) {
-	routes := failures.Merge(s.Routes)
+	routes := traffic.MergeFindings(s.Routes)
 	candidate := s.describeFailingCandidate(routes)
-	for _, f := range failures.Findings(routes, s.changedAt()) {
+	for _, f := range traffic.Findings(routes, s.changedAt()) {
 		if f.IsOutage() {
-			message := fmt.Sprintf("function %s fails %s in the last %.0f minutes", s.Function, describeErrors(f.Counts), failures.Window.Minutes())
+			message := fmt.Sprintf("function %s fails %s in the last %.0f minutes", s.Function, describeErrors(f.Counts), traffic.FailureWindow.Minutes())
 			out = append(out, s.errorProblem(admin.ProblemFunctionErrors, admin.SeverityCritical, message+candidate+s.describeCause(nil)))
 			candidate = ""
 		} else {
@@ -89,7 +89,7 @@ func (s *Symptoms) errorProblem(kind admin.ProblemKind, severity admin.Severity,
 	return p
 }
 
-func (s *Symptoms) findingProblem(f *failures.Finding) admin.Problem {
+func (s *Symptoms) findingProblem(f *traffic.Finding) admin.Problem {
 	report := symptomReports[f.Symptom]
 	message := fmt.Sprintf("%.0f%% of the latest requests (%d of %d) to %s %s", 100*f.Share(), f.Errors, f.Requests, describeRoute(s.Function, f.Route), report.what)
 	if f.Excused {
@@ -98,7 +98,7 @@ func (s *Symptoms) findingProblem(f *failures.Finding) admin.Problem {
 	if f.Others > 0 {
 		message += fmt.Sprintf("; %d routes are affected", f.Others+1)
 	}
-	if f.Symptom == failures.Failed {
+	if f.Symptom == traffic.Failed {
 		message += s.describeCause(func(r *admin.Request) bool { return f.Route.Covers(r.Method, r.Path) })
 	}
 	if report.isAboutTime {
@@ -119,7 +119,7 @@ func (s *Symptoms) uncaughtProblems() []admin.Problem {
 		return nil
 	}
 
-	message := fmt.Sprintf("function %s had %d uncaught exceptions outside its responses in the last %.0f minutes", s.Function, count, failures.Window.Minutes())
+	message := fmt.Sprintf("function %s had %d uncaught exceptions outside its responses in the last %.0f minutes", s.Function, count, traffic.FailureWindow.Minutes())
 	if s.Uncaught.Text != "" {
 		message += "; the latest: " + quote(s.Uncaught.Text)
 	}
@@ -133,12 +133,12 @@ func (s *Symptoms) uncaughtProblems() []admin.Problem {
 }
 
 // describeFailingCandidate returns "" unless the candidate of a running split fails.
-func (s *Symptoms) describeFailingCandidate(routes []failures.RouteCounts) string {
+func (s *Symptoms) describeFailingCandidate(routes []traffic.RouteCounts) string {
 	if s.Split == nil || s.Split.State != placement.SplitRunning {
 		return ""
 	}
-	candidate, others := failures.Counts(s.Split.Recent.Candidate), failures.Counts(s.Split.Recent.Live)
-	if !failures.CandidateFails(candidate, routes, s.changedAt()) {
+	candidate, others := traffic.Counts(s.Split.Recent.Candidate), traffic.Counts(s.Split.Recent.Live)
+	if !traffic.CandidateFails(candidate, routes, s.changedAt()) {
 		return ""
 	}
 
@@ -161,8 +161,8 @@ func (s *Symptoms) describeCause(matches func(*admin.Request) bool) string {
 		}
 	}
 
-	causes := failures.Causes(slices.DeleteFunc(slices.Clone(s.Failed), func(r *admin.Request) bool {
-		isOld := r.Time.Before(s.changedAt()) || latest.Sub(r.Time) > failures.Window
+	causes := traffic.Causes(slices.DeleteFunc(slices.Clone(s.Failed), func(r *admin.Request) bool {
+		isOld := r.Time.Before(s.changedAt()) || latest.Sub(r.Time) > traffic.FailureWindow
 		isFromVisitor := r.Trigger == "" && !r.IsObjectEvent()
 		return isOld || !isFromVisitor || (matches != nil && !matches(r))
 	}))
@@ -184,11 +184,11 @@ func describeLastChange(c *admin.Change) string {
 	return fmt.Sprintf("; last change: %s %s at %s", c.Author(), c.Description(), c.Time.UTC().Format(time.RFC3339))
 }
 
-func describeErrors(c failures.Counts) string {
+func describeErrors(c traffic.Counts) string {
 	return fmt.Sprintf("%.0f%% of its requests (%d of %d)", 100*c.Share(), c.Errors, c.Requests)
 }
 
-func describeRoute(function string, c *failures.RouteCounts) string {
+func describeRoute(function string, c *traffic.RouteCounts) string {
 	switch {
 	case c.IsFunction():
 		return "function " + function

@@ -13,43 +13,43 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/monitor/failures"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 )
 
 // ending decides how a simulated request ends. It sets the outcome, the status and the times.
-type ending func(*rand.Rand) failures.Request
+type ending func(*rand.Rand) traffic.FinishedRequest
 
 func inSeconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
 
 // responds returns a status after a wait that varies around a mean.
 func responds(status int, seconds float64) ending {
-	return func(r *rand.Rand) failures.Request {
+	return func(r *rand.Rand) traffic.FinishedRequest {
 		wait := inSeconds(2 * seconds * r.Float64())
-		return failures.Request{Outcome: reqctx.OutcomeOf(reqctx.OutcomeFacts{Status: status}), Status: status, Wait: wait, Duration: wait}
+		return traffic.FinishedRequest{Outcome: reqctx.OutcomeOf(reqctx.OutcomeFacts{Status: status}), Status: status, Wait: wait, Duration: wait}
 	}
 }
 
 func leavesAfter(seconds float64) ending {
-	return func(*rand.Rand) failures.Request {
+	return func(*rand.Rand) traffic.FinishedRequest {
 		wait := inSeconds(seconds)
-		return failures.Request{Outcome: reqctx.OutcomeOf(reqctx.OutcomeFacts{ClientLeft: true, Wait: wait}), Status: 499, Wait: wait, Duration: wait}
+		return traffic.FinishedRequest{Outcome: reqctx.OutcomeOf(reqctx.OutcomeFacts{ClientLeft: true, Wait: wait}), Status: 499, Wait: wait, Duration: wait}
 	}
 }
 
 func streams(result reqctx.Outcome, seconds float64) ending {
-	return func(*rand.Rand) failures.Request {
-		return failures.Request{Outcome: result, Status: 200, Wait: 10 * time.Millisecond, Duration: inSeconds(seconds)}
+	return func(*rand.Rand) traffic.FinishedRequest {
+		return traffic.FinishedRequest{Outcome: result, Status: 200, Wait: 10 * time.Millisecond, Duration: inSeconds(seconds)}
 	}
 }
 
-func timesOutInBody(r *rand.Rand) failures.Request {
+func timesOutInBody(r *rand.Rand) traffic.FinishedRequest {
 	request := streams(reqctx.BrokenOff, 30)(r)
 	request.TimedOut = true
 	return request
 }
 
 func sometimes(share float64, then, otherwise ending) ending {
-	return func(r *rand.Rand) failures.Request {
+	return func(r *rand.Rand) traffic.FinishedRequest {
 		if r.Float64() < share {
 			return then(r)
 		}
@@ -59,14 +59,14 @@ func sometimes(share float64, then, otherwise ending) ending {
 
 // from makes one client send the requests. Otherwise each has a random one.
 func from(client uint16, end ending) ending {
-	return func(r *rand.Rand) failures.Request {
+	return func(r *rand.Rand) traffic.FinishedRequest {
 		request := end(r)
 		request.Client = client
 		return request
 	}
 }
 
-func refusedByGateway(r *rand.Rand) failures.Request {
+func refusedByGateway(r *rand.Rand) traffic.FinishedRequest {
 	request := responds(503, .01)(r)
 	request.FromGateway = true
 	return request
@@ -86,7 +86,7 @@ const warmUpTime = 3 * time.Minute
 func watchVisits(seed uint64, length time.Duration, flows ...visits) (polls [][]admin.Problem) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	start := time.Unix(1e9+random.Int64N(60), 0)
-	var requests []failures.Request
+	var requests []traffic.FinishedRequest
 	for _, flow := range flows {
 		for at := time.Duration(0); at < warmUpTime+length; at += inSeconds(1 / flow.perSecond) {
 			end := flow.before
@@ -104,15 +104,15 @@ func watchVisits(seed uint64, length time.Duration, flows ...visits) (polls [][]
 			requests = append(requests, r)
 		}
 	}
-	slices.SortFunc(requests, func(a, b failures.Request) int { return a.Ended.Compare(b.Ended) })
+	slices.SortFunc(requests, func(a, b traffic.FinishedRequest) int { return a.Ended.Compare(b.Ended) })
 
-	gateways := []failures.Routes{{}, {}, {}}
+	gateways := []traffic.Routes{{}, {}, {}}
 	for at := time.Duration(0); at <= warmUpTime+length; at += 10 * time.Second {
 		now := start.Add(at)
 		for ; len(requests) > 0 && requests[0].Ended.Before(now); requests = requests[1:] {
 			gateways[random.IntN(len(gateways))].Add(&requests[0])
 		}
-		var counts []failures.RouteCounts
+		var counts []traffic.RouteCounts
 		for _, g := range gateways {
 			g.Prune(now)
 			counts = append(counts, g.Counts("shop", now)...)
@@ -257,8 +257,8 @@ func TestProblemsQuoteTheWholeCause(t *testing.T) {
 	text := strings.Repeat("long ", 200) + "is not supported; set `runtime = \"v8\"`"
 	s := Symptoms{
 		Function: "shop",
-		Routes:   []failures.RouteCounts{{Name: "POST /pay", Exact: true}},
-		Uncaught: failures.Uncaught{Slots: [15]uint32{2, 2, 1}, Last: now, Text: text},
+		Routes:   []traffic.RouteCounts{{Name: "POST /pay", Exact: true}},
+		Uncaught: traffic.Uncaught{Slots: [15]uint32{2, 2, 1}, Last: now, Text: text},
 		Failed: []*admin.Request{
 			{Time: now, Method: "POST", Path: "/pay", Status: 500, Reason: text},
 			{Time: now, Method: "GET", Path: "/other", Status: 500, Reason: "another route"},
@@ -266,7 +266,7 @@ func TestProblemsQuoteTheWholeCause(t *testing.T) {
 		},
 	}
 	for i := range 3 {
-		s.Routes[0].Slots[i][failures.Failed] = 3
+		s.Routes[0].Slots[i][traffic.Failed] = 3
 	}
 
 	got := s.Problems()

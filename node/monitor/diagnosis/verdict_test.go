@@ -8,7 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/monitor/failures"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -37,8 +37,8 @@ func TestFailingCandidateIsReportedUntilItsSplitEnds(t *testing.T) {
 		{placement.SplitRunning, 100, admin.ProblemFunctionErrors, "`perigee rollback shop`"},
 		{placement.SplitRolledBack, 10_000, "", ""},
 	} {
-		s := Symptoms{Function: "shop", Routes: make([]failures.RouteCounts, 1), Split: &placement.Split{State: c.state, Candidate: "new"}}
-		s.Routes[0].Slots[0][failures.None], s.Routes[0].Slots[0][failures.Failed] = uint32(c.live)+59, 41
+		s := Symptoms{Function: "shop", Routes: make([]traffic.RouteCounts, 1), Split: &placement.Split{State: c.state, Candidate: "new"}}
+		s.Routes[0].Slots[0][traffic.NoSymptom], s.Routes[0].Slots[0][traffic.Failed] = uint32(c.live)+59, 41
 		s.Split.Recent = perigee.SplitCounts{Live: perigee.RequestCounts{Requests: c.live}, Candidate: perigee.RequestCounts{Requests: 100, Errors: 41}}
 		if got := append(s.Problems(), admin.Problem{})[0]; got.Kind != c.kind || !strings.Contains(got.Message, c.inMessage) {
 			t.Errorf("%+v: got %+v", c, got)

@@ -25,7 +25,6 @@ import (
 
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/reqctx"
-	"github.com/perigee-edge/perigee/node/monitor/failures"
 )
 
 // request is a finished request.
@@ -42,8 +41,8 @@ type Recorder struct {
 	openMinutes map[int64]table
 	totals      functionTotals
 	recent      recentRequests
-	routes      failures.Routes
-	uncaught    failures.UncaughtLog
+	routes      Routes
+	uncaught    UncaughtLog
 	followers   []*follower
 
 	history history
@@ -63,8 +62,8 @@ func NewRecorder() *Recorder {
 		batches:     make([]batch, 2*runtime.GOMAXPROCS(0)),
 		openMinutes: map[int64]table{},
 		totals:      functionTotals{},
-		routes:      failures.Routes{},
-		uncaught:    failures.UncaughtLog{},
+		routes:      Routes{},
+		uncaught:    UncaughtLog{},
 		history:     history{maxBytes: maxHistoryBytes, since: minuteOf(time.Now())},
 	}
 }

@@ -15,15 +15,14 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx"
-	"github.com/perigee-edge/perigee/node/monitor/failures"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // symptomReport is a node's response to GET /symptoms. The maps are keyed by function.
 type symptomReport struct {
-	Symptoms map[string]uint64                 `json:"symptoms"` // requests that had a symptom
-	Routes   map[string][]failures.RouteCounts `json:"routes"`   // only for the functions that were asked for
-	Uncaught map[string]failures.Uncaught      `json:"uncaught,omitempty"`
+	Symptoms map[string]uint64        `json:"symptoms"` // requests that had a symptom
+	Routes   map[string][]RouteCounts `json:"routes"`   // only for the functions that were asked for
+	Uncaught map[string]Uncaught      `json:"uncaught,omitempty"`
 }
 
 // countRouteLocked adds a request to the table of routes. No visitor waits for a trigger, so only its exception counts.
@@ -35,7 +34,7 @@ func (r *Recorder) countRouteLocked(s *request) {
 		return
 	}
 
-	counted := failures.Request{
+	counted := FinishedRequest{
 		Function:    s.Function,
 		Method:      s.Method,
 		Path:        s.Path,
@@ -66,11 +65,11 @@ func (r *Recorder) countTriggerLocked(s *request) {
 		return
 	}
 	text := "Uncaught (in a " + s.Trigger + " trigger): " + strings.TrimPrefix(s.Failure.Message, "Uncaught exception: ")
-	r.uncaught.Add(failures.Line{Time: finishTime(s), Function: s.Function, Text: text, Retried: true})
+	r.uncaught.Add(Line{Time: finishTime(s), Function: s.Function, Text: text, Retried: true})
 }
 
 // ObserveErrorLine looks for uncaught exceptions in a guest's standard error. redact removes the secrets from their text.
-func (r *Recorder) ObserveErrorLine(l failures.Line, redact func(function, text string) string) {
+func (r *Recorder) ObserveErrorLine(l Line, redact func(function, text string) string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.uncaught.Read(l, redact)
@@ -136,7 +135,7 @@ func (s *Service) localSymptoms(ctx context.Context, query url.Values, asker per
 	}
 	report := s.cfg.Recorder.symptoms(query["function"])
 	maps.DeleteFunc(report.Symptoms, func(function string, _ uint64) bool { return !visible(function) })
-	maps.DeleteFunc(report.Routes, func(function string, _ []failures.RouteCounts) bool { return !visible(function) })
+	maps.DeleteFunc(report.Routes, func(function string, _ []RouteCounts) bool { return !visible(function) })
 
 	residency := residencyCheck{view: s.cfg.View, nodes: []perigee.NodeClaims{s.cfg.Self, asker}}
 	for function, routes := range report.Routes {
@@ -147,7 +146,7 @@ func (s *Service) localSymptoms(ctx context.Context, query url.Values, asker per
 		}
 	}
 
-	maps.DeleteFunc(report.Uncaught, func(function string, _ failures.Uncaught) bool { return !visible(function) })
+	maps.DeleteFunc(report.Uncaught, func(function string, _ Uncaught) bool { return !visible(function) })
 	for function, u := range report.Uncaught {
 		if !residency.allows(&request{Function: function}) || !manifest.MayRelay(s.cfg.View(), u.Within, asker) {
 			u.Text = ""
@@ -164,7 +163,7 @@ func (r *Recorder) symptoms(withRoutes []string) *symptomReport {
 	defer r.mu.Unlock()
 
 	now := time.Now()
-	report := &symptomReport{Symptoms: map[string]uint64{}, Routes: map[string][]failures.RouteCounts{}}
+	report := &symptomReport{Symptoms: map[string]uint64{}, Routes: map[string][]RouteCounts{}}
 	report.Uncaught = r.uncaught.Counts(now)
 	for function := range r.routes {
 		if n := r.routes.Symptoms(function, now); n > 0 {

@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/reqctx"
-	"github.com/perigee-edge/perigee/node/monitor/failures"
 )
 
 // failForAMinute records n failed requests at each gateway.
@@ -44,7 +43,7 @@ func TestRoutesOfAllGatewaysAddUp(t *testing.T) {
 		}
 
 		failForAMinute(4, "", fra, syd)
-		got := failures.Findings(failures.Merge(fra.Survey(t.Context(), "", time.Second).Routes["shop"]), time.Time{})
+		got := Findings(MergeFindings(fra.Survey(t.Context(), "", time.Second).Routes["shop"]), time.Time{})
 		if len(got) != 1 || got[0].Route.Name != "POST /checkout" || got[0].Errors != 8 {
 			t.Errorf("got %+v", got)
 		}
@@ -70,7 +69,7 @@ func TestRoutesObeyResidencyAndScope(t *testing.T) {
 
 		for from, named := range map[perigee.Region]bool{"ams": true, "syd": false} {
 			report := ask("", from)
-			found := failures.Findings(failures.Merge(report.Routes["shop"]), time.Time{})
+			found := Findings(MergeFindings(report.Routes["shop"]), time.Time{})
 			if strings.Contains(fmt.Sprint(report), "checkout") != named || len(found) != 1 || !found[0].Warning {
 				t.Errorf("%s got %v, and found %v", from, report, found)
 			}
@@ -93,7 +92,7 @@ func TestUncaughtExceptionsOfAllNodesAddUp(t *testing.T) {
 		thrown := &edgeproxy.RequestFailure{Exception: true, Message: "Uncaught exception: KeyError: 'to'"}
 		for range 3 {
 			for _, s := range []*Service{fra, syd} {
-				s.cfg.Recorder.ObserveErrorLine(failures.Line{Time: time.Now(), Function: "shop", Text: "Promise rejected but never handled: 1"}, unredacted)
+				s.cfg.Recorder.ObserveErrorLine(Line{Time: time.Now(), Function: "shop", Text: "Promise rejected but never handled: 1"}, unredacted)
 			}
 			time.Sleep(20 * time.Second)
 			for _, trigger := range []string{perigee.TriggerQueue, perigee.TriggerCron, ""} {
@@ -102,7 +101,7 @@ func TestUncaughtExceptionsOfAllNodesAddUp(t *testing.T) {
 		}
 
 		got := fra.Survey(t.Context(), "", time.Second).Uncaught["shop"]
-		hasRetried := got.Retried != failures.Uncaught{}.Retried
+		hasRetried := got.Retried != Uncaught{}.Retried
 		if n, warning := got.Judge(time.Time{}); n != 9 || !warning || !hasRetried || got.Text != "Uncaught (in a queue trigger): KeyError: 'to'" {
 			t.Errorf("got %+v", got)
 		}
@@ -119,7 +118,7 @@ func TestUncaughtExceptionsObeyResidencyJurisdictionAndScope(t *testing.T) {
 		}
 		for function, within := range map[string]string{"shop": "", "chat": "eu"} {
 			for _, text := range []string{"Uncaught (in an alarm):", "Error: no cart for anna"} {
-				fra.cfg.Recorder.ObserveErrorLine(failures.Line{Time: time.Now(), Function: function, Text: text, Within: within}, unredacted)
+				fra.cfg.Recorder.ObserveErrorLine(Line{Time: time.Now(), Function: function, Text: text, Within: within}, unredacted)
 			}
 		}
 

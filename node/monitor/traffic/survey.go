@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/monitor/failures"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
@@ -21,8 +20,8 @@ const maxExaminedFunctions = 100
 
 // Survey has the recent symptoms of the functions that one key may see. Both maps are keyed by function.
 type Survey struct {
-	Routes   map[string][]failures.RouteCounts // of every gateway, if the function has enough symptoms for a finding
-	Uncaught map[string]failures.Uncaught
+	Routes   map[string][]RouteCounts // of every gateway, if the function has enough symptoms for a finding
+	Uncaught map[string]Uncaught
 
 	service   *Service
 	key       perigee.KeyID
@@ -33,8 +32,8 @@ type Survey struct {
 // routes. The timeout applies to each round.
 func (s *Service) Survey(ctx context.Context, key perigee.KeyID, timeout time.Duration) *Survey {
 	survey := &Survey{
-		Routes:   map[string][]failures.RouteCounts{},
-		Uncaught: map[string]failures.Uncaught{},
+		Routes:   map[string][]RouteCounts{},
+		Uncaught: map[string]Uncaught{},
 		service:  s,
 		key:      key,
 	}
@@ -48,7 +47,7 @@ func (s *Service) Survey(ctx context.Context, key perigee.KeyID, timeout time.Du
 			survey.Uncaught[function] = uncaught
 		}
 	})
-	maps.DeleteFunc(symptoms, func(_ string, n uint64) bool { return n < failures.MinErrors })
+	maps.DeleteFunc(symptoms, func(_ string, n uint64) bool { return n < MinErrors })
 	if len(symptoms) == 0 {
 		return survey
 	}

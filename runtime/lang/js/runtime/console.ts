@@ -70,7 +70,7 @@ export function logException(thrown: unknown): void {
   printError(/^\w*Error:/.test(text) ? text : `thrown: ${text}`);
 }
 
-/** Logs an exception that no response reveals. The status counts its heading (node/monitor/failures/uncaught.go). */
+/** Logs an exception that no response reveals. The status counts its heading (node/monitor/traffic/uncaught.go). */
 export function logUncaught(thrown: unknown, place?: string): void {
   if (place) printError(`Uncaught (in ${place}):`);
   logException(thrown);

@@ -1,4 +1,4 @@
-package failures
+package traffic
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package failures
+package traffic
 
 import (
 	"cmp"
@@ -92,8 +92,8 @@ func (f *Finding) lastSeen() time.Time {
 // IsOutage reports whether the whole function is failing.
 func (f *Finding) IsOutage() bool { return f.Symptom == Failed && f.Route.IsFunction() && f.Warning }
 
-// failsOverall reports whether too many requests of the Window got a 5xx response, and those have not ended. It needs no
-// minSlots, because a short burst is a small share of the Window.
+// failsOverall reports whether too many requests of the FailureWindow got a 5xx response, and those have not ended. It needs no
+// minSlots, because a short burst is a small share of the FailureWindow.
 func (c *RouteCounts) failsOverall() bool {
 	var newestFirst [numSlots]Counts
 	for i := range c.Slots {
@@ -127,7 +127,7 @@ func (c *RouteCounts) Covers(method, path string) bool {
 func (c *RouteCounts) IsFunction() bool { return c.Name == "" && !c.Withheld }
 
 // ongoing returns the counts of the shortest recent period in which some symptoms occurred MinErrors times, and in the
-// given number of slots. So a busy route is judged by its last minute, and a rare one by the whole Window. The result is
+// given number of slots. So a busy route is judged by its last minute, and a rare one by the whole FailureWindow. The result is
 // zero if there is no such period, or the symptoms have ended.
 func (c *RouteCounts) ongoing(slots int, symptoms ...Symptom) (sum Counts) {
 	var newestFirst [numSlots]Counts

@@ -1,4 +1,4 @@
-package failures
+package traffic
 
 import (
 	"fmt"
@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
-func failedRequest(function, path string, at time.Time) *Request {
-	return &Request{Function: function, Method: "GET", Path: path, Outcome: reqctx.Failed, Status: 500, Ended: at}
+func failedRequest(function, path string, at time.Time) *FinishedRequest {
+	return &FinishedRequest{Function: function, Method: "GET", Path: path, Outcome: reqctx.Failed, Status: 500, Ended: at}
 }
 
 func TestRoutesAreBounded(t *testing.T) {
@@ -52,7 +52,7 @@ func TestFindingNeedsLastingErrorsSinceTheLastChange(t *testing.T) {
 			now = now.Add(c.interval)
 			routes.Add(failedRequest("shop", "/pay", now))
 			for range 30 {
-				routes.Add(&Request{Function: "shop", Method: "GET", Path: "/help/about", Status: 200, Ended: now})
+				routes.Add(&FinishedRequest{Function: "shop", Method: "GET", Path: "/help/about", Status: 200, Ended: now})
 			}
 		}
 		if got := Findings(routes.Counts("shop", now), start.Add(c.change)); len(got) != c.want {

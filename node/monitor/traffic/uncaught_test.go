@@ -1,4 +1,4 @@
-package failures
+package traffic
 
 import (
 	"strings"
@@ -30,7 +30,7 @@ func TestOnlyUncaughtExceptionsCount(t *testing.T) {
 		if got := log.Counts(now)["shop"]; got.Text != want || (got.Slots[0] == 1) != (want != "") {
 			t.Errorf("%q: got %+v", output, got)
 		}
-		if got := log.Counts(now.Add(Window)); len(got) > 0 || len(log) > 0 {
+		if got := log.Counts(now.Add(FailureWindow)); len(got) > 0 || len(log) > 0 {
 			t.Errorf("%q is never forgotten", output)
 		}
 	}

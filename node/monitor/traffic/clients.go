@@ -1,4 +1,4 @@
-package failures
+package traffic
 
 import (
 	"net/http"
@@ -38,7 +38,7 @@ func (m *majority) add(other majority) {
 	}
 }
 
-func (s *slotClients) add(r *Request) {
+func (s *slotClients) add(r *FinishedRequest) {
 	bit := uint64(1) << (r.Client % 64)
 	switch {
 	case r.Outcome == reqctx.Failed:

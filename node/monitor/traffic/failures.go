@@ -1,14 +1,15 @@
-// Package failures decides whether a function is failing, and summarizes why. It does no I/O.
-//
-// Routes compares each request's outcome with what is normal for its route, and Findings judges the resulting symptoms.
-// UncaughtLog counts the exceptions that no response reveals.
-package failures
+package traffic
 
 import "time"
 
+// This part of the package decides whether a function is failing, and summarizes why. It does no I/O.
+//
+// Routes compares each request's outcome with what is normal for its route, and Findings judges the resulting symptoms.
+// UncaughtLog counts the exceptions that no response reveals.
+
 const (
-	// Window is the period over which requests are judged.
-	Window = 5 * time.Minute
+	// FailureWindow is the period over which requests are judged.
+	FailureWindow = 5 * time.Minute
 	// MaxShare is the share of 5xx responses above which a whole function is failing. The alert PerigeeFunctionErrors in
 	// configs/prometheus-alerts.yml has the same threshold.
 	MaxShare = 0.05

@@ -1,4 +1,4 @@
-package failures
+package traffic
 
 import (
 	"bytes"
@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// Routes count their requests in slots, which together cover the Window.
+	// Routes count their requests in slots, which together cover the FailureWindow.
 	slotTime = 20 * time.Second
-	numSlots = int(Window / slotTime)
+	numSlots = int(FailureWindow / slotTime)
 
 	// The functions share maxRoutes equally. A route takes about 1.5 KiB.
 	maxRoutes            = 4096
@@ -59,7 +59,7 @@ type RouteCounts struct {
 func slotOf(t time.Time) int64 { return t.Unix() / int64(slotTime/time.Second) }
 
 // Add counts a request. It allocates only to add or drop routes.
-func (t Routes) Add(r *Request) {
+func (t Routes) Add(r *FinishedRequest) {
 	slot := slotOf(r.Ended)
 	f := t[r.Function]
 	if f == nil {
@@ -88,7 +88,7 @@ func (t Routes) limit() int {
 }
 
 // routesOf returns the route of a request and its group. Either may be nil.
-func (f *functionRoutes) routesOf(r *Request, limit int) (exact, group *route) {
+func (f *functionRoutes) routesOf(r *FinishedRequest, limit int) (exact, group *route) {
 	if r.Path == "" {
 		return nil, nil
 	}
@@ -119,15 +119,15 @@ func (f *functionRoutes) findOrAdd(name []byte, limit int) *route {
 	return found
 }
 
-func (c *route) add(r *Request, symptom Symptom, slot int64) {
+func (c *route) add(r *FinishedRequest, symptom Symptom, slot int64) {
 	// A new route may be slower than the others without being slower than usual.
 	if symptom == Slow && !c.baseline.known {
-		symptom = None
+		symptom = NoSymptom
 	}
 
 	c.advance(slot)
 	c.Slots[c.slot-slot][symptom]++
-	if symptom != None && r.Ended.After(c.LastSymptom) {
+	if symptom != NoSymptom && r.Ended.After(c.LastSymptom) {
 		c.LastSymptom = r.Ended
 	}
 	if symptom == Failed && r.Ended.After(c.LastFailure) {
@@ -164,17 +164,17 @@ func advance[T any](slots []T, first, wanted int64) int64 {
 	return wanted
 }
 
-// totals returns the requests of the Window, and those among them that had a symptom.
+// totals returns the requests of the FailureWindow, and those among them that had a symptom.
 func (c *route) totals(now time.Time) (sum Counts) {
 	c.advance(slotOf(now))
 	for i := range c.Slots {
 		requests := c.requestsIn(i)
-		sum.Add(Counts{requests, requests - uint64(c.Slots[i][None])})
+		sum.Add(Counts{requests, requests - uint64(c.Slots[i][NoSymptom])})
 	}
 	return sum
 }
 
-// failures returns the requests of the Window, and those among them that got a 5xx response.
+// failures returns the requests of the FailureWindow, and those among them that got a 5xx response.
 func (c *RouteCounts) failures() (sum Counts) {
 	for i := range c.Slots {
 		sum.Add(Counts{c.requestsIn(i), uint64(c.Slots[i][Failed])})
@@ -212,7 +212,7 @@ func (t Routes) Prune(now time.Time) {
 	}
 }
 
-// Symptoms returns the number of a function's requests in the Window that had a symptom.
+// Symptoms returns the number of a function's requests in the FailureWindow that had a symptom.
 func (t Routes) Symptoms(function string, now time.Time) uint64 {
 	if f := t[function]; f != nil {
 		return f.all.totals(now).Errors
@@ -220,7 +220,7 @@ func (t Routes) Symptoms(function string, now time.Time) uint64 {
 	return 0
 }
 
-// Counts returns the counts of a function and of its routes that had requests in the Window.
+// Counts returns the counts of a function and of its routes that had requests in the FailureWindow.
 func (t Routes) Counts(function string, now time.Time) (list []RouteCounts) {
 	f := t[function]
 	if f == nil {
@@ -234,8 +234,8 @@ func (t Routes) Counts(function string, now time.Time) (list []RouteCounts) {
 	return list
 }
 
-// Merge adds up a function's counts from several gateways. Routes whose names are withheld stay apart.
-func Merge(list []RouteCounts) (merged []RouteCounts) {
+// MergeFindings adds up a function's counts from several gateways. Routes whose names are withheld stay apart.
+func MergeFindings(list []RouteCounts) (merged []RouteCounts) {
 	index := map[string]int{}
 	for _, c := range list {
 		if at, known := index[c.Name]; known && !c.Withheld {

@@ -1,4 +1,4 @@
-package failures
+package traffic
 
 import (
 	"math"
@@ -14,7 +14,7 @@ type Symptom int
 
 // A request has exactly one of these.
 const (
-	None       Symptom = iota
+	NoSymptom  Symptom = iota
 	Failed             // a 5xx response
 	BrokenOff          // an incomplete response
 	GaveUp             // the client left after a wait that is abnormal for the route
@@ -53,8 +53,8 @@ const (
 	weightOfBetter = 1.0 / 4
 )
 
-// Request is a finished request, as far as Routes needs it.
-type Request struct {
+// FinishedRequest is a finished request, as far as Routes needs it.
+type FinishedRequest struct {
 	Function, Method string
 	Path             string // "" if it may not be recorded
 	Outcome          reqctx.Outcome
@@ -67,17 +67,23 @@ type Request struct {
 	TimedOut         bool          // the function's timeout has ended it
 }
 
-func (r *Request) isRejected() bool { return r.Status/100 == 4 && !r.Outcome.ClientLeft() }
+func (r *FinishedRequest) isRejected() bool { return r.Status/100 == 4 && !r.Outcome.ClientLeft() }
 
-func (r *Request) succeeded() bool { return r.Outcome == reqctx.Served && !r.isRejected() }
+func (r *FinishedRequest) succeeded() bool { return r.Outcome == reqctx.Served && !r.isRejected() }
 
-func (r *Request) isOwn503() bool { return r.Status == http.StatusServiceUnavailable && !r.FromGateway }
+func (r *FinishedRequest) isOwn503() bool {
+	return r.Status == http.StatusServiceUnavailable && !r.FromGateway
+}
 
-func (r *Request) isRedirected() bool { return r.Status/100 == 3 && r.Status != http.StatusNotModified }
+func (r *FinishedRequest) isRedirected() bool {
+	return r.Status/100 == 3 && r.Status != http.StatusNotModified
+}
 
-func (r *Request) leftLate() bool { return r.Outcome.ClientLeft() && r.Duration >= MinGiveUpWait }
+func (r *FinishedRequest) leftLate() bool {
+	return r.Outcome.ClientLeft() && r.Duration >= MinGiveUpWait
+}
 
-func (r *Request) timedOutInBody() bool { return r.Outcome == reqctx.BrokenOff && r.TimedOut }
+func (r *FinishedRequest) timedOutInBody() bool { return r.Outcome == reqctx.BrokenOff && r.TimedOut }
 
 // baseline is what is normal for a route on one gateway. Only responses complete a batch, so a total outage never becomes
 // normal.
@@ -86,12 +92,12 @@ type baseline struct {
 	wait, duration             time.Duration // means
 	left, rejected, redirected float64       // shares
 
-	batch, previous batch
+	batch, previous failureBatch
 	learnedAt       int64 // the slot in which the previous batch ended
 }
 
-// batch sums up the requests that a baseline has yet to learn from.
-type batch struct {
+// failureBatch sums up the requests that a baseline has yet to learn from.
+type failureBatch struct {
 	requests, left, rejected, redirected float64
 
 	timed          int
@@ -99,7 +105,7 @@ type batch struct {
 }
 
 // symptomOf judges a request. own is false if b is not the baseline of its route, but of a wider group of requests.
-func (b *baseline) symptomOf(r *Request, own bool) Symptom {
+func (b *baseline) symptomOf(r *FinishedRequest, own bool) Symptom {
 	isRare := func(share float64) bool { return own && share < rareShare }
 
 	switch {
@@ -120,10 +126,10 @@ func (b *baseline) symptomOf(r *Request, own bool) Symptom {
 	case b.isSlow(r) && !r.isRejected():
 		return Slow
 	}
-	return None
+	return NoSymptom
 }
 
-func (b *baseline) symptomOfLeaving(r *Request, own bool) Symptom {
+func (b *baseline) symptomOfLeaving(r *FinishedRequest, own bool) Symptom {
 	abandoned := r.Outcome == reqctx.Abandoned
 	overdue := abandoned && r.Wait >= max(MinGiveUpWait, giveUpFactor*b.wait)
 
@@ -131,7 +137,7 @@ func (b *baseline) symptomOfLeaving(r *Request, own bool) Symptom {
 	case overdue && !own:
 		return Unanswered
 	case !own, b.left >= rareShare:
-		return None
+		return NoSymptom
 	case overdue && r.Wait < slowFactor*b.latestWait(): // the route still responds after similar waits
 		return Unanswered
 	case overdue && b.wait >= minPollWait:
@@ -143,7 +149,7 @@ func (b *baseline) symptomOfLeaving(r *Request, own bool) Symptom {
 	case abandoned && b.isSlow(r):
 		return Slow
 	}
-	return None
+	return NoSymptom
 }
 
 // latestWait returns the mean wait for the latest responses. The first ones of a long poll are the quickest, so its baseline
@@ -152,14 +158,14 @@ func (b *baseline) latestWait() time.Duration {
 	return max(b.batch.meanWait(), b.previous.meanWait())
 }
 
-func (b *baseline) isSlow(r *Request) bool {
+func (b *baseline) isSlow(r *FinishedRequest) bool {
 	beganLate := r.Wait > max(slowFactor*b.wait, b.wait+MinSlowdown)
 	endedLate := r.Duration > max(slowFactor*b.duration, b.duration+minBodySlowdown)
 	return b.known && !r.Untimed && (beganLate || endedLate)
 }
 
 // learn adds a request that ended in a slot.
-func (b *baseline) learn(r *Request, slot int64) {
+func (b *baseline) learn(r *FinishedRequest, slot int64) {
 	n := &b.batch
 	n.add(r)
 	if n.timed < minBatch || (b.known && slot == b.learnedAt) {
@@ -172,7 +178,7 @@ func (b *baseline) learn(r *Request, slot int64) {
 	b.rejected = b.adapt(b.rejected, n.rejected/n.requests)
 	b.redirected = b.adapt(b.redirected, n.redirected/n.requests)
 	b.known, b.learnedAt = true, slot
-	b.previous, b.batch = b.batch, batch{}
+	b.previous, b.batch = b.batch, failureBatch{}
 }
 
 func (b *baseline) adapt(usual, latest float64) float64 {
@@ -190,9 +196,9 @@ func (b *baseline) adaptDuration(usual, latest time.Duration) time.Duration {
 	return time.Duration(math.Expm1(b.adapt(math.Log1p(float64(usual)), math.Log1p(float64(latest)))))
 }
 
-func (n *batch) meanWait() time.Duration { return n.wait / time.Duration(max(n.timed, 1)) }
+func (n *failureBatch) meanWait() time.Duration { return n.wait / time.Duration(max(n.timed, 1)) }
 
-func (n *batch) add(r *Request) {
+func (n *failureBatch) add(r *FinishedRequest) {
 	n.requests++
 	switch {
 	case r.leftLate(), r.timedOutInBody(): // the two ways in which a stream ends

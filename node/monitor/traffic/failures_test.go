@@ -1,4 +1,4 @@
-package failures
+package traffic
 
 import (
 	"fmt"
@@ -29,7 +29,7 @@ func TestFunctionFailsWithManyErrorsThatHaveNotEnded(t *testing.T) {
 	} {
 		var function RouteCounts
 		for i, n := range c.newestFirst {
-			function.Slots[i][None], function.Slots[i][Failed] = uint32(n.Requests-n.Errors), uint32(n.Errors)
+			function.Slots[i][NoSymptom], function.Slots[i][Failed] = uint32(n.Requests-n.Errors), uint32(n.Errors)
 		}
 		if got := Findings([]RouteCounts{function}, time.Time{}); (len(got) == 1 && got[0].IsOutage()) != c.want {
 			t.Errorf("%s: got %v", name, got)
@@ -42,9 +42,9 @@ func TestOtherSymptomsDoNotReviveFailuresThatAChangeHasEnded(t *testing.T) {
 	for range 30 {
 		routes.Add(failedRequest("shop", "/", start))
 	}
-	routes.Add(&Request{Function: "shop", Status: 429, Ended: start.Add(2 * time.Second)})
+	routes.Add(&FinishedRequest{Function: "shop", Status: 429, Ended: start.Add(2 * time.Second)})
 
-	counts := Merge(routes.Counts("shop", start))
+	counts := MergeFindings(routes.Counts("shop", start))
 	if before, after := Findings(counts, start), Findings(counts, start.Add(time.Second)); len(before) != 1 || len(after) != 0 {
 		t.Errorf("got %v, and after a change %v", before, after)
 	}

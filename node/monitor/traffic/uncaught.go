@@ -1,4 +1,4 @@
-package failures
+package traffic
 
 import (
 	"slices"
@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// MinUncaught is the number of uncaught exceptions in the Window that are worth reporting.
+	// MinUncaught is the number of uncaught exceptions in the FailureWindow that are worth reporting.
 	MinUncaught = 5
 	// maxReportTime is how long after its heading the rest of a report can arrive.
 	maxReportTime = 5 * time.Second
@@ -164,7 +164,7 @@ func (t UncaughtLog) entry(function string) *uncaughtEntry {
 	return t[function]
 }
 
-// Counts returns the functions that had exceptions in the Window, and forgets the others.
+// Counts returns the functions that had exceptions in the FailureWindow, and forgets the others.
 func (t UncaughtLog) Counts(now time.Time) map[string]Uncaught {
 	counts := map[string]Uncaught{}
 	for function, e := range t {
